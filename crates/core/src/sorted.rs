@@ -16,7 +16,9 @@ mod sort;
 mod tests;
 
 pub use entry::{Entry, OccupiedEntry, VacantEntry};
-pub use iter::{IntoIter, IntoKeys, Iter, IterMut, KeyRange, Keys, Range, Values};
+pub use iter::{
+    IntoIter, IntoKeys, IntoValues, Iter, IterMut, KeyRange, Keys, Range, Values, ValuesMut,
+};
 pub use map::SortedMap;
 pub use set::SortedSet;
 pub use sort::StableSort;

@@ -1,9 +1,7 @@
 //! Backups: the elements of a node, which merge into any other engine.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
-use quorate_core::UnixMillis;
+use quorate_core::{SortedMap, SortedSet, UnixMillis};
 use quorate_engine::{Engine, EngineError, Result, View};
 
 use super::address::{Address, Span, Type};
@@ -47,7 +45,7 @@ pub fn visit_live<E: From<EngineError>>(
     visit: &mut dyn FnMut(LiveElement) -> std::result::Result<(), E>,
 ) -> std::result::Result<(), E> {
     // The elements of keys with the same hash lie among each other. A key's deadline comes first, and then its winning type.
-    let (mut hash, mut keys) = (None, BTreeMap::<Bytes, (Lifetime, Option<Type>)>::new());
+    let (mut hash, mut keys) = (None, SortedMap::<Bytes, (Lifetime, Option<Type>)>::new());
     for element in export(view, None) {
         let mut element = element?;
         let (own, of) =
@@ -100,10 +98,10 @@ pub fn import<E: Engine>(
 /// # Errors
 /// The first error of an export.
 pub fn count_keys(mut exports: Vec<impl Iterator<Item = Result<Element>>>) -> Result<u64> {
-    let mut heads = BTreeMap::<Address, (Element, Vec<usize>)>::new();
+    let mut heads = SortedMap::<Address, (Element, Vec<usize>)>::new();
     let mut due = Vec::from_iter(0..exports.len());
     // The elements of keys with the same hash lie among each other.
-    let (mut count, mut hash, mut keys) = (0, None, BTreeSet::new());
+    let (mut count, mut hash, mut keys) = (0, None, SortedSet::new());
     loop {
         for place in due {
             let Some(element) = exports[place].next().transpose()? else { continue };

@@ -1,11 +1,10 @@
 //! Background work that deletes: tombstones that all have passed, the totals of former actors, the rest of undeclared
 //! prefixes, and the content of an old disk. Each step handles one page.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_engine::{Batch, Engine, Result};
 
 use super::address::{Address, Partition, Span};
@@ -24,7 +23,7 @@ pub(super) struct Cleanup {
     totals: Vec<Range<Bytes>>,
 
     /// The partitions of an old disk that are still to check, and the rest of one whose old writes are being deleted.
-    rolled_back: BTreeSet<Partition>,
+    rolled_back: SortedSet<Partition>,
     stripped: Option<Span>,
     /// The rest of a partition whose prefix is undeclared.
     undeclared: Option<Span>,
@@ -73,7 +72,7 @@ impl<E: Engine> Eventual<E> {
         };
         let (keys, mut next) =
             self.disk.reader()?.keys(range.clone(), self.config.page_elements)?;
-        let mut totals = BTreeMap::<Actor, Vec<(Address, Writer)>>::new();
+        let mut totals = SortedMap::<Actor, Vec<(Address, Writer)>>::new();
         for key in keys {
             if self.disk.is_record_due() {
                 next = Some(key);

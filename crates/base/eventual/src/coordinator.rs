@@ -1,8 +1,8 @@
 //! The life of a request: it reads page by page, stores what it changes, and replies.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_engine::Engine;
 
 use super::element::{Element, Epoch};
@@ -24,8 +24,8 @@ pub(super) enum Asker {
 /// The requests in flight.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Requests {
-    open: BTreeMap<Asker, Open>,
-    pub(super) rounds: BTreeMap<Exchange, Round>,
+    open: SortedMap<Asker, Open>,
+    pub(super) rounds: SortedMap<Exchange, Round>,
     /// The rounds that may be able to go on.
     due: VecDeque<Exchange>,
     /// The rounds that wait for a record of this node.
@@ -93,7 +93,7 @@ impl<E: Engine> Eventual<E> {
             quorums: Quorums { r: members.max(1) as u8, ..prefix.quorums },
             epoch,
             began_at: self.ticks,
-            answers: BTreeMap::new(),
+            answers: SortedMap::new(),
         };
         self.requests.held_bytes = self.requests.held_bytes - open.bytes + open.task.size();
         open.bytes = open.task.size();

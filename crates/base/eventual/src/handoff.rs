@@ -2,9 +2,7 @@
 //!
 //! A home with a full disk may lack it, if W others have it. That home gets it from those, and the hint holds up no epoch.
 
-use std::collections::BTreeMap;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_engine::Engine;
 
 use super::address::{Partition, Span};
@@ -18,9 +16,9 @@ const OFFER_INTERVALS: u64 = 12;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Handoffs {
-    jobs: BTreeMap<Exchange, Job>,
+    jobs: SortedMap<Exchange, Job>,
     /// The last attempt for each partition that still has hints.
-    attempts: BTreeMap<Partition, Attempt>,
+    attempts: SortedMap<Partition, Attempt>,
 }
 
 /// One page of a partition on its way.

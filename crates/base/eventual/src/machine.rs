@@ -1,10 +1,9 @@
 //! The state machine: its inputs, and what its host may ask of it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{CollectMap, Input, NodeId, Out, Protocol, RequestId, UnixMillis};
+use quorate_core::{Input, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet, UnixMillis};
 use quorate_engine::{AnyEngine, Engine, EngineError};
 
 use super::address::Partition;
@@ -63,7 +62,7 @@ pub struct Eventual<E: Engine = AnyEngine> {
     pub(super) disk: Disk<E>,
     pub(super) topology: Topology,
     pub(super) ring: Ring,
-    pub(super) peers: BTreeMap<NodeId, Peer>,
+    pub(super) peers: SortedMap<NodeId, Peer>,
     /// Zero until the node has begun to work.
     pub(super) run: Run,
     pub(super) actor: Actor,
@@ -86,7 +85,7 @@ pub struct Eventual<E: Engine = AnyEngine> {
     /// The first epoch since which no member has restarted, and the topology has not changed.
     pub(super) calm_from: Epoch,
     /// The partitions that have had hints all through this epoch.
-    pub(super) undelivered: BTreeSet<Partition>,
+    pub(super) undelivered: SortedSet<Partition>,
     /// The newest stamp on the disk when the node started.
     pub(super) newest_at_start: Stamp,
     /// The ring that the disk had when the node started.
@@ -265,7 +264,8 @@ impl<E: Engine> Eventual<E> {
         let others = topology.members.iter().map(|it| it.node).filter(|it| *it != self.config.me);
         let mut known = std::mem::take(&mut self.peers);
         let peer = |node| (node, known.remove(&node).unwrap_or_else(|| Peer::new(self.ticks)));
-        self.peers = BTreeSet::from_iter(others).into_iter().map(peer).collect_map();
+        self.peers =
+            SortedSet::from_iter(others).into_iter().map(peer).collect::<SortedMap<_, _>>();
         (self.ring, self.topology) = (Ring::new(&topology), topology);
         self.closing = None;
         if self.run == Run::default() {
@@ -457,7 +457,7 @@ impl<E: Engine> Protocol for Eventual<E> {
             disk: Disk::new(durable),
             topology: Topology::default(),
             ring: Ring::new(&Topology::default()),
-            peers: BTreeMap::new(),
+            peers: SortedMap::new(),
             run: Run::default(),
             actor: Actor::default(),
             clock: Clock::default(),
@@ -472,7 +472,7 @@ impl<E: Engine> Protocol for Eventual<E> {
             gap: None,
             entered_at: 0,
             calm_from: Epoch::default(),
-            undelivered: BTreeSet::new(),
+            undelivered: SortedSet::new(),
             newest_at_start: Stamp::default(),
             ring_at_start: Ring::new(&Topology::default()),
             names: Names::default(),

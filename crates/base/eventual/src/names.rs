@@ -7,10 +7,8 @@
 //! Each disk has a random *name*, which a copy shares. Heartbeats carry it, and each member stores the names that it has seen
 //! in a later epoch. A disk in epoch 0 with such a name is a copy.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedSet};
 use quorate_engine::Engine;
 
 use super::clock::Stamp;
@@ -62,7 +60,7 @@ pub(super) enum Origin {
     #[default]
     New,
     /// With the members that have never seen it in a later epoch, and the tick of the first such answer.
-    Unknown(BTreeSet<NodeId>, Option<u64>),
+    Unknown(SortedSet<NodeId>, Option<u64>),
     Copy,
 }
 
@@ -85,7 +83,7 @@ impl<E: Engine> Eventual<E> {
         self.newest_at_start = self.disk.index.newest;
         let has_writes = self.newest_at_start > Stamp::default();
         if self.standing.epoch == Epoch(0) && has_writes && self.names.own.is_some() {
-            self.origin = Origin::Unknown(BTreeSet::new(), None);
+            self.origin = Origin::Unknown(SortedSet::new(), None);
         }
     }
 

@@ -1,9 +1,7 @@
 //! A sloppy quorum: one question to the first N nodes of the ring that answer, and the read repair after it.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_engine::Engine;
 
 use super::address::Partition;
@@ -23,7 +21,7 @@ pub(super) struct Round {
     /// The epoch in which the request began to read.
     pub(super) epoch: Epoch,
     pub(super) began_at: u64,
-    pub(super) answers: BTreeMap<NodeId, Answer>,
+    pub(super) answers: SortedMap<NodeId, Answer>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -88,7 +86,7 @@ impl Round {
         let tallies = pages.clone().flat_map(|page| &page.tallies).flatten().copied().collect();
         let left_out = if let Question::Read(_, next) = &self.question { next } else { &None };
         let next = pages.clone().flat_map(|page| &page.next).chain(left_out).min().cloned();
-        let mut merged = BTreeMap::new();
+        let mut merged = SortedMap::new();
         for element in pages.flat_map(|page| &page.elements) {
             if next.as_ref().is_none_or(|next| element.address.bytes() < next) {
                 let entry = merged.entry(&element.address);

@@ -3,7 +3,7 @@
 //! A comparison only sends. The peer's own comparison covers the other direction. When one has ended, the peer durably has
 //! all that this node had at its beginning, of the partitions that both are homes of.
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, StableSort};
 use quorate_engine::{Engine, Result};
 
 use super::address::Span;
@@ -122,7 +122,7 @@ impl<E: Engine> Eventual<E> {
                 session.branches.extend(self.disk.reader()?.children(branch)?);
             }
         }
-        session.spans.sort_by(|a, b| a.start.cmp(&b.start));
+        session.spans.stable_sort_by(|a, b| a.start.cmp(&b.start));
         Ok(())
     }
 

@@ -3,9 +3,7 @@
 //! Zones take turns in that order: first one member of each zone, then a second one of each. So for any N, no zone has more
 //! homes than it must.
 
-use std::collections::BTreeMap;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, StableSort};
 use quorate_placement::consistent_hashing::{Member, place_of, ring};
 
 use super::address::Partition;
@@ -26,10 +24,10 @@ impl Ring {
         let on_ring = topology.members.iter().filter(|member| member.is_on_ring);
         let mut members: Vec<Member> =
             on_ring.map(|it| Member { node: it.node, weight: 1 }).collect();
-        members.sort_by_key(|member| member.node);
+        members.stable_sort_by_key(|member| member.node);
         members.dedup();
         let points = ring(&members, POINTS);
-        let zones = BTreeMap::from_iter(topology.zones.iter().copied());
+        let zones = SortedMap::from_iter(topology.zones.iter().copied());
         let order = |number: u8| {
             let from = points.partition_point(|(point, _)| *point < place_of(number.into()));
             let mut is_met = vec![false; members.len()];
@@ -56,11 +54,11 @@ impl Ring {
 }
 
 /// Lets the zones take turns, and otherwise keeps the order.
-fn by_zones(nodes: impl Iterator<Item = NodeId>, zones: &BTreeMap<NodeId, u32>) -> Vec<NodeId> {
-    let mut met = BTreeMap::<u32, usize>::new();
+fn by_zones(nodes: impl Iterator<Item = NodeId>, zones: &SortedMap<NodeId, u32>) -> Vec<NodeId> {
+    let mut met = SortedMap::<u32, usize>::new();
     let mut turn_in = |zone: &u32| *met.entry(*zone).and_modify(|turn| *turn += 1).or_default();
     let mut turns =
         Vec::from_iter(nodes.map(|node| (zones.get(&node).map_or(0, &mut turn_in), node)));
-    turns.sort_by_key(|(turn, _)| *turn);
+    turns.stable_sort_by_key(|(turn, _)| *turn);
     turns.into_iter().map(|(_, node)| node).collect()
 }

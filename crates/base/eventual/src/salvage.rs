@@ -4,10 +4,8 @@
 //! is the newest that this node had, so the node keeps its epoch. The trees and the index of tombstones are built again from
 //! the elements. The counters' own totals are left behind, and the node goes on as a new actor.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_engine::{Engine, EngineError, Import, Result};
 
 use super::address::Span;
@@ -205,7 +203,7 @@ impl<E: Engine> Eventual<E> {
         if !self.config.mutants.has("is_complete_after_salvage") {
             standing.complete_from = standing.complete_from.max(standing.epoch.plus(2));
         }
-        let mut rest = BTreeMap::from([
+        let mut rest = SortedMap::from([
             (Bytes::from(STANDING), standing.to_bytes()),
             (Bytes::from(GAP), Gap::LostKeys.to_bytes()),
             (Bytes::from(TOPOLOGY), self.topology.to_bytes()),

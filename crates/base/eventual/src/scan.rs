@@ -1,9 +1,7 @@
 //! Lists the keys of a prefix, partition by partition.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use quorate_core::UnixMillis;
+use quorate_core::{SortedMap, UnixMillis};
 
 use super::address::{Address, Partition, Span, position_in};
 use super::deadline::Deadline;
@@ -26,7 +24,7 @@ pub(super) struct ScanTask {
     /// What is still to read of the current partition.
     pub(super) span: Span,
     /// By the hash of each key.
-    keys: BTreeMap<(u32, Bytes), Type>,
+    keys: SortedMap<(u32, Bytes), Type>,
     /// The deadlines that have passed, of the keys with the latest hash.
     passed: Vec<(Address, Deadline)>,
     pages: u32,
@@ -50,7 +48,7 @@ impl ScanTask {
             count,
             cursor,
             span,
-            keys: BTreeMap::new(),
+            keys: SortedMap::new(),
             passed: Vec::new(),
             pages: 0,
             bytes: 0,

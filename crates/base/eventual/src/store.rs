@@ -10,11 +10,10 @@
 //!
 //! Each change of an element is one batch with its index entries and branches, so they agree after any crash.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes};
-use quorate_core::UnixMillis;
+use quorate_core::{SortedMap, SortedSet, UnixMillis};
 use quorate_engine::{Batch, Engine, EngineError, Result, View};
 
 use super::address::{Address, Partition, Span};
@@ -33,15 +32,15 @@ pub(super) const PAGE_BYTES: usize = 256 << 10;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Index {
     /// The roots of the partitions that have elements.
-    pub(super) roots: BTreeMap<Partition, Summary>,
+    pub(super) roots: SortedMap<Partition, Summary>,
     /// No deadline of a partition is due before this time. A partition without an entry must be read first.
-    pub(super) due: BTreeMap<Partition, UnixMillis>,
+    pub(super) due: SortedMap<Partition, UnixMillis>,
     /// By a branch and the hash of a key: a digest of the branch, and the key's live elements at that digest.
-    pub(super) counts: BTreeMap<(Branch, u64), (u64, u64)>,
+    pub(super) counts: SortedMap<(Branch, u64), (u64, u64)>,
     /// The newest stamp that was ever stored.
     pub(super) newest: Stamp,
     /// The changes that no record has yet.
-    pub(super) unlogged: BTreeMap<Bytes, Option<Bytes>>,
+    pub(super) unlogged: SortedMap<Bytes, Option<Bytes>>,
     pub(super) unlogged_bytes: usize,
     pub(super) records_read: u64,
     /// The last error of a read.
@@ -176,8 +175,8 @@ impl<E: Engine> Reader<'_, E> {
     }
 
     /// The children of a branch that have elements.
-    pub(super) fn children(&mut self, branch: Branch) -> Result<BTreeMap<Branch, Summary>> {
-        let mut children = BTreeMap::<Branch, Summary>::new();
+    pub(super) fn children(&mut self, branch: Branch) -> Result<SortedMap<Branch, Summary>> {
+        let mut children = SortedMap::<Branch, Summary>::new();
         if self.stored(branch)?.is_some_and(|stored| stored.is_split) {
             for child in branch.children() {
                 children.extend(self.stored(child)?.map(|summary| (child, summary)));
@@ -249,14 +248,14 @@ impl<E: Engine> Editor<'_, E> {
             summary.add(&after);
             self.set_branch(branch, summary, &mut batch);
         }
-        let epochs = |element: &Element| -> BTreeSet<Epoch> {
+        let epochs = |element: &Element| -> SortedSet<Epoch> {
             element.writes.iter().filter_map(Write::removed_in).collect()
         };
         let (had, has) = (epochs(&old), epochs(&new));
         let entry = |epoch: &Epoch| tombstone_key(*epoch, address.bytes());
         had.difference(&has).for_each(|epoch| batch.delete(entry(epoch)));
         // After a salvage, a deleted entry may have stood for the other tombstones too.
-        let indexed = if had.is_subset(&has) { had } else { BTreeSet::new() };
+        let indexed = if had.is_subset(&has) { had } else { SortedSet::new() };
         has.difference(&indexed).for_each(|epoch| batch.put(entry(epoch), Bytes::new()));
         // A copy, so that the engine does not keep the whole message alive that the address is a part of.
         let key = Bytes::copy_from_slice(address.bytes());

@@ -1,9 +1,7 @@
 //! What a command reads, writes and replies. A task gets the merged elements page by page, and knows no node.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
-use quorate_core::{CollectMap, UnixMillis};
+use quorate_core::{SortedMap, SortedSet, UnixMillis};
 
 use super::address::{Address, Partition, Span, cursor_at, position_in};
 use super::deadline::Lifetime;
@@ -33,7 +31,7 @@ pub(super) struct KeyTask {
     /// The elements that the command names, in its order.
     pub(super) named: Vec<Address>,
     /// What was read of the named elements, or all live ones if the reply lists them.
-    pub(super) found: BTreeMap<Address, Element>,
+    pub(super) found: SortedMap<Address, Element>,
     /// What is still to read, with the first span last.
     spans: Vec<Span>,
     /// Whether all elements are read. Otherwise only the named ones are, and those of other types, which are rare.
@@ -347,7 +345,7 @@ impl KeyTask {
             }
             Command::SetLength | Command::HashLength => Reply::Integer(self.length),
             Command::SetMembers | Command::HashNames => {
-                let members: BTreeSet<_> = self.found.keys().map(Address::member).collect();
+                let members: SortedSet<_> = self.found.keys().map(Address::member).collect();
                 Reply::Members(members.into_iter().collect())
             }
             Command::HashGetAll => Reply::Fields(self.fields()),
@@ -359,12 +357,12 @@ impl KeyTask {
 
     fn fields(&self) -> Vec<(Bytes, Bytes)> {
         let field = |it: &Element| Some((it.member(), it.value()?));
-        self.found.values().filter_map(field).collect_map().into_iter().collect()
+        self.found.values().filter_map(field).collect::<SortedMap<_, _>>().into_iter().collect()
     }
 
     /// The value that the command gives to each named element. Of two for one field, the later counts.
-    pub(super) fn values(&self) -> BTreeMap<Address, Bytes> {
-        self.named.iter().cloned().zip(arguments(&self.command).1).collect_map()
+    pub(super) fn values(&self) -> SortedMap<Address, Bytes> {
+        self.named.iter().cloned().zip(arguments(&self.command).1).collect::<SortedMap<_, _>>()
     }
 }
 

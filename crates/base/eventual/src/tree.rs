@@ -4,9 +4,8 @@
 //! A branch is split when it gets more than [`LEAF_ELEMENTS`]. Digests below a leaf are computed from its elements, so two
 //! replicas can compare any branch, however their trees have grown.
 
-use std::collections::BTreeMap;
-
 use bytes::{BufMut, Bytes};
+use quorate_core::SortedMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::PrefixId;
@@ -147,7 +146,7 @@ pub(super) struct Builder {
     /// The branches above the last element from its root on, each with its finished children.
     open: Vec<(Branch, Summary, Children)>,
     /// The branches that get a record, in the order of their keys.
-    built: BTreeMap<(u8, Branch), Summary>,
+    built: SortedMap<(u8, Branch), Summary>,
     elements: u64,
 }
 

@@ -12,11 +12,11 @@ pub mod quota;
 pub mod redis;
 pub mod scram;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::SortedSet;
 
 use crate::error::Error;
 use crate::request::{KeyRange, LeaseId, Revision};
@@ -260,7 +260,7 @@ pub(crate) struct User {
     pub(crate) verifiers: Vec<Verifier>,
     /// The revision at which the password became what it is.
     pub(crate) since: u64,
-    pub(crate) roles: BTreeSet<String>,
+    pub(crate) roles: SortedSet<String>,
     /// None instead of empty grants.
     pub(crate) grants: Option<Arc<Grants>>,
 }

@@ -7,9 +7,8 @@
 //! Not here: sort options outside the closed set. [`crate::request::SortTarget`] and [`crate::request::SortOrder`] cannot
 //! hold one, so the API refuses them where it reads its wire format.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 
 use crate::auth::acl::{AccessChange, Acl};
 use crate::auth::quota::Quota;
@@ -259,10 +258,10 @@ fn check_operations(
 /// later may delete what the earlier puts; and a deletion of every key from some key on conflicts with nothing.
 #[derive(Default)]
 struct Writes<'a> {
-    puts: BTreeSet<&'a [u8]>,
-    deleted_keys: BTreeSet<&'a [u8]>,
+    puts: SortedSet<&'a [u8]>,
+    deleted_keys: SortedSet<&'a [u8]>,
     /// Starts with their ends. The ranges are disjoint, so that a key can only lie in the last that starts before it.
-    deleted_ranges: BTreeMap<&'a [u8], &'a [u8]>,
+    deleted_ranges: SortedMap<&'a [u8], &'a [u8]>,
 }
 
 impl<'a> Writes<'a> {
@@ -287,7 +286,7 @@ impl<'a> Writes<'a> {
     }
 
     fn add_nested(&mut self, success: Self, failure: Self) -> Result<(), Error> {
-        let puts: BTreeSet<_> = success.puts.union(&failure.puts).copied().collect();
+        let puts: SortedSet<_> = success.puts.union(&failure.puts).copied().collect();
         for key in puts {
             self.put(key)?;
         }

@@ -24,7 +24,7 @@
 
 use std::collections::VecDeque;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, StableSort};
 
 use super::hash;
 
@@ -53,7 +53,7 @@ pub struct Rules {
 /// No node has more than ⌈(1 + ε) · share⌉ shards. Its share is that of its weight, or all shards if that is less.
 pub fn place(members: &[Member], shards: u32, rules: &Rules) -> Vec<Vec<NodeId>> {
     let mut members: Vec<Member> = members.iter().copied().filter(|it| it.weight > 0).collect();
-    members.sort_by_key(|member| member.node);
+    members.stable_sort_by_key(|member| member.node);
     members.dedup_by_key(|member| member.node);
     let replicas = rules.replicas.min(members.len());
     let ring = ring(&members, rules.points);
@@ -187,7 +187,7 @@ impl Table {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use quorate_core::SortedMap;
 
     use super::*;
 
@@ -197,8 +197,8 @@ mod tests {
         nodes.into_iter().map(|node| Member { node: NodeId(node), weight: 1 }).collect()
     }
 
-    fn loads(placed: &[Vec<NodeId>]) -> BTreeMap<NodeId, u32> {
-        let mut loads = BTreeMap::new();
+    fn loads(placed: &[Vec<NodeId>]) -> SortedMap<NodeId, u32> {
+        let mut loads = SortedMap::new();
         placed.iter().flatten().for_each(|node| *loads.entry(*node).or_default() += 1);
         loads
     }

@@ -29,11 +29,10 @@
 //! does not help if the live members are a majority only of the uncommitted membership. The group then waits for another voter.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
-use quorate_core::{NodeId, Out, RequestId};
+use quorate_core::{NodeId, Out, RequestId, SortedMap, SortedSet};
 
 use super::log::{Entry, Index, Log, Term};
 use super::membership::{Member, Membership, Memberships, Standing, voters_of};
@@ -103,10 +102,10 @@ impl Change {
     /// `incarnation_of` says in which incarnation a node was last heard of.
     fn apply_to(
         &self,
-        members: &mut BTreeMap<NodeId, Member>,
+        members: &mut SortedMap<NodeId, Member>,
         incarnation_of: &dyn Fn(NodeId) -> u64,
     ) -> Result<(), Refusal> {
-        let stand = |members: &mut BTreeMap<NodeId, Member>, node, standing| {
+        let stand = |members: &mut SortedMap<NodeId, Member>, node, standing| {
             let member = members.get_mut(&node).ok_or(Refusal::NoSuchMember)?;
             let before = std::mem::replace(&mut member.standing, standing);
             if before == standing { Err(Refusal::AlreadyThere) } else { Ok(()) }
@@ -143,16 +142,16 @@ pub(super) struct Changes {
     /// Who waits for the change under way.
     asked: Option<RequestId>,
     /// Who answered between the last two looks for a majority.
-    active: BTreeSet<NodeId>,
+    active: SortedSet<NodeId>,
     /// Who had caught up at the last look.
-    caught_up: BTreeSet<NodeId>,
+    caught_up: SortedSet<NodeId>,
     /// Who took no part any more at the last look, and was still sent the log.
-    leaving: BTreeSet<NodeId>,
+    leaving: SortedSet<NodeId>,
     /// Who answered in this term for another incarnation than the membership named, and for which. Only that one may be
     /// named: one that was heard of in any other way may be over (`is_counted`).
-    reborn: BTreeMap<NodeId, u64>,
+    reborn: SortedMap<NodeId, u64>,
     /// Who has forgotten the end of its log in this term, and was not told yet.
-    forgetful: BTreeSet<NodeId>,
+    forgetful: SortedSet<NodeId>,
     /// Who was told last, and the incarnation that is over for it.
     told: Option<(NodeId, u64)>,
 }
@@ -464,10 +463,10 @@ impl Raft {
     fn admit(
         &self,
         config: &Config,
-        members: BTreeMap<NodeId, Member>,
+        members: SortedMap<NodeId, Member>,
     ) -> Result<Membership, Refusal> {
-        let before: BTreeSet<NodeId> = voters_of(&self.memberships.newest().members).collect();
-        let after: BTreeSet<NodeId> = voters_of(&members).collect();
+        let before: SortedSet<NodeId> = voters_of(&self.memberships.newest().members).collect();
+        let after: SortedSet<NodeId> = voters_of(&members).collect();
         if after.is_empty() {
             return Err(Refusal::LastVoter);
         }
@@ -482,7 +481,7 @@ impl Raft {
         if !after.iter().all(is_named) || !after.difference(&before).all(has_caught_up) {
             return Err(Refusal::NotCaughtUp);
         }
-        let mut changed = Membership { members, outgoing: BTreeMap::new() };
+        let mut changed = Membership { members, outgoing: SortedMap::new() };
         if before != after && !changed.has_majority(|node| self.is_active(config, node)) {
             return Err(Refusal::NoQuorum);
         }
@@ -568,7 +567,7 @@ impl Raft {
         }
         let membership = self.memberships.newest().clone();
         if membership.is_joint() {
-            let last = Membership { outgoing: BTreeMap::new(), ..(*membership).clone() };
+            let last = Membership { outgoing: SortedMap::new(), ..(*membership).clone() };
             self.append_membership(config, last, out);
             return;
         }
@@ -605,7 +604,7 @@ impl Raft {
     pub(super) fn look_after_members(
         &mut self,
         config: &Config,
-        answered: BTreeSet<NodeId>,
+        answered: SortedSet<NodeId>,
         out: &mut Out<'_, Self>,
     ) {
         let last = self.log.last_index();

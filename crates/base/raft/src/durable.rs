@@ -1,9 +1,8 @@
 //! What a member writes, and what it knows of it after a crash.
 
-use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 
 use super::log::{Entry, Index, Log, Term};
 use super::memory::KnownIncarnation;
@@ -63,7 +62,7 @@ pub enum Record {
         /// As in [`Record::Booted`].
         boot: u64,
         /// All that [`Record::Known`] ever said.
-        known: BTreeMap<NodeId, KnownIncarnation>,
+        known: SortedMap<NodeId, KnownIncarnation>,
         /// As in [`Record::Voted`].
         term: Term,
         /// As in [`Record::Voted`].
@@ -85,7 +84,7 @@ pub struct Durable {
     /// Whether something that was durable is lost. For the world to say, if it knows; the rest may then be nothing.
     pub memory_lost: bool,
     /// What it has heard of the others.
-    pub known: BTreeMap<NodeId, KnownIncarnation>,
+    pub known: SortedMap<NodeId, KnownIncarnation>,
     /// The newest term it has seen.
     pub term: Term,
     /// Its vote in that term.
@@ -206,7 +205,7 @@ mod tests {
             incarnation: 0,
             born: 0,
             boot: 3,
-            known: BTreeMap::new(),
+            known: SortedMap::new(),
             term: Term(3),
             vote: None,
             commit: Index(67),
@@ -232,7 +231,7 @@ mod tests {
         durable.fold(8, appended(51, 1));
         durable.fold(9, appended(49, 3));
         let snapshot = Snapshot { index: Index(49), term: Term(2), ..Snapshot::default() };
-        let (incarnation, born, boot, known) = (0, 0, 1, BTreeMap::new());
+        let (incarnation, born, boot, known) = (0, 0, 1, SortedMap::new());
         let (term, vote, commit) = (Term(2), None, Index(52));
         durable.fold(
             10,
@@ -265,7 +264,7 @@ mod tests {
             incarnation: 7,
             born: 3,
             boot: 3,
-            known: BTreeMap::new(),
+            known: SortedMap::new(),
             term: Term(1),
             vote: None,
             commit: Index(0),

@@ -1,9 +1,8 @@
 //! Who leads: campaigns, votes, and how a leader is deposed (§5.2, thesis §4.2.3 and §9.6).
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{NodeId, Out, RequestId};
+use quorate_core::{NodeId, Out, RequestId, SortedSet};
 
 use super::changes::Count;
 use super::log::{Entry, Index, Term};
@@ -69,11 +68,11 @@ impl Raft {
         }
         let term = self.term.next();
         if kind == VoteKind::Pre {
-            self.role = Role::PreCandidate { votes: BTreeSet::from([config.me]) };
+            self.role = Role::PreCandidate { votes: SortedSet::from([config.me]) };
         } else {
             self.enter_term(config, term, Some(config.me), out);
             let voted = out.persisted();
-            self.role = Role::Candidate { votes: BTreeSet::from([config.me]), voted };
+            self.role = Role::Candidate { votes: SortedSet::from([config.me]), voted };
         }
         self.has_heard_leader = false;
         out.arm(Timer::Election, config.election_timeout..config.election_timeout * 2);
@@ -287,7 +286,7 @@ impl Raft {
             .progress
             .iter_mut()
             .filter_map(|(node, progress)| progress.take_answered().then_some(*node));
-        let answered: BTreeSet<NodeId> = answered.collect();
+        let answered: SortedSet<NodeId> = answered.collect();
         // A transfer that has not happened by now was lost, or its receiver is; we go on.
         leader.transfer_to = None;
         let membership = self.memberships.newest();

@@ -23,10 +23,9 @@
 //! [`Config::states_promises`], an answer counts only beside a [`Message::Promised`] that lasts the leader's election timeout.
 //! A member that restarts with other settings must first wait until its earlier promise has ended. That is up to its host.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{NodeId, Out};
+use quorate_core::{NodeId, Out, SortedSet};
 
 use super::replication::Progress;
 use super::{Config, Message, Raft, Role, Term, Timer};
@@ -52,7 +51,7 @@ impl Lease {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Held {
     /// The rounds whose timers have not run out.
-    running: BTreeSet<u64>,
+    running: SortedSet<u64>,
     /// Whether leadership was offered to another in this term.
     is_forgone: bool,
 }

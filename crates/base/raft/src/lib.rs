@@ -47,12 +47,11 @@ mod reads;
 mod replication;
 mod seen;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{Input, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 use crate::MutantSwitch as Mutants;
 
@@ -321,11 +320,11 @@ enum Role {
         leader: Option<NodeId>,
     },
     PreCandidate {
-        votes: BTreeSet<NodeId>,
+        votes: SortedSet<NodeId>,
     },
     /// Our own vote counts once the record of this number is durable.
     Candidate {
-        votes: BTreeSet<NodeId>,
+        votes: SortedSet<NodeId>,
         voted: u64,
     },
     Leader(Box<Leader>),
@@ -334,13 +333,13 @@ enum Role {
 /// What only a leader knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Leader {
-    progress: BTreeMap<NodeId, Progress>,
+    progress: SortedMap<NodeId, Progress>,
     /// The index of the empty entry that opened our term.
     opened_at: Index,
     /// Proposals gathered for the next batch.
     batch: Vec<Entry>,
     /// The proposals of other members that we have taken in this term.
-    taken: BTreeMap<NodeId, proposals::Taken>,
+    taken: SortedMap<NodeId, proposals::Taken>,
     reads: LeaderReads,
     lease: lease::Held,
     /// Whom we are handing leadership to.

@@ -1,11 +1,10 @@
 //! Who takes part in a group, in which role: a part of the log like everything else (thesis §4).
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, quorum};
+use quorate_core::{NodeId, SortedMap, SortedSet, quorum};
 
 use super::log::Index;
 
@@ -39,9 +38,9 @@ pub struct Member {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     /// All members.
-    pub members: BTreeMap<NodeId, Member>,
+    pub members: SortedMap<NodeId, Member>,
     /// The voters before the change under way; empty if there is none.
-    pub outgoing: BTreeMap<NodeId, Member>,
+    pub outgoing: SortedMap<NodeId, Member>,
 }
 
 impl Hash for Membership {
@@ -59,7 +58,7 @@ impl Membership {
     pub fn of_voters(voters: impl IntoIterator<Item = NodeId>) -> Self {
         let voter = Member { standing: Standing::Voter, incarnation: 0, context: Bytes::new() };
         let members = voters.into_iter().map(|node| (node, voter.clone())).collect();
-        Membership { members, outgoing: BTreeMap::new() }
+        Membership { members, outgoing: SortedMap::new() }
     }
 
     /// Whether a change is under way that must win two majorities.
@@ -73,12 +72,12 @@ impl Membership {
     }
 
     /// Everybody who is sent the log, in order.
-    pub fn nodes(&self) -> BTreeSet<NodeId> {
+    pub fn nodes(&self) -> SortedSet<NodeId> {
         self.members.keys().chain(self.outgoing.keys()).copied().collect()
     }
 
     /// Everybody whose vote is asked for, in order: it counts in one majority at least.
-    pub fn voters(&self) -> BTreeSet<NodeId> {
+    pub fn voters(&self) -> SortedSet<NodeId> {
         voters_of(&self.members).chain(self.outgoing.keys().copied()).collect()
     }
 
@@ -120,7 +119,7 @@ impl Membership {
     }
 }
 
-pub(super) fn voters_of(members: &BTreeMap<NodeId, Member>) -> impl Iterator<Item = NodeId> + '_ {
+pub(super) fn voters_of(members: &SortedMap<NodeId, Member>) -> impl Iterator<Item = NodeId> + '_ {
     let votes = |member: &Member| member.standing == Standing::Voter;
     members.iter().filter(move |(_, member)| votes(member)).map(|(node, _)| *node)
 }
@@ -183,7 +182,7 @@ impl Memberships {
 mod tests {
     use super::*;
 
-    fn voters(nodes: &[u64]) -> BTreeMap<NodeId, Member> {
+    fn voters(nodes: &[u64]) -> SortedMap<NodeId, Member> {
         Membership::of_voters(nodes.iter().copied().map(NodeId)).members
     }
 

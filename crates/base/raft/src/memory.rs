@@ -66,10 +66,9 @@
 //!
 //! An operator who puts back a copy of a disk should say so.
 
-use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
-use quorate_core::{NodeId, Out};
+use quorate_core::{NodeId, Out, SortedMap};
 
 use super::log::{Index, Term};
 use super::membership::Standing;
@@ -137,7 +136,7 @@ pub(super) struct Memory {
     pub(super) incarnation: u64,
     /// The run in which that incarnation began; 0 for the first.
     pub(super) born: u64,
-    pub(super) known: BTreeMap<NodeId, KnownIncarnation>,
+    pub(super) known: SortedMap<NodeId, KnownIncarnation>,
     /// The newest record that somebody has told us, until it is durable.
     unsynced: Option<u64>,
     /// How often this member will still greet, as a newcomer, the peers that have not answered.

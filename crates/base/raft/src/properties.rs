@@ -8,22 +8,20 @@
 //! log, and the one committed log that all of them must agree with. So a member that has compacted its log, or begins
 //! it at a snapshot, is still held to what was there.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap, SortedSet};
 
 use super::{Entry, Index, Log, Membership, Origin, Raft, Snapshot, Term};
 
 /// The history of a cluster, as far as its promises speak of it.
 #[derive(Clone, Debug, Default)]
 pub struct Properties {
-    leaders: BTreeMap<Term, NodeId>,
+    leaders: SortedMap<Term, NodeId>,
     /// Every entry that was ever in a log, with the term of the one before it.
-    entries: BTreeMap<(Index, Term), (Term, Entry)>,
+    entries: SortedMap<(Index, Term), (Term, Entry)>,
     committed: Vec<Committed>,
     /// The proposals among them, each by its origin.
-    origins: BTreeSet<(NodeId, u64, RequestId)>,
-    members: BTreeMap<NodeId, Seen>,
+    origins: SortedSet<(NodeId, u64, RequestId)>,
+    members: SortedMap<NodeId, Seen>,
 }
 
 #[derive(Clone, Debug)]

@@ -26,10 +26,8 @@
 //! comes back with a state ahead of its log passes over entries too, but has no open proposals; those of its earlier runs
 //! have another boot number, which is why the record that a compaction writes repeats it.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
-use quorate_core::{NodeId, Out, RequestId};
+use quorate_core::{NodeId, Out, RequestId, SortedMap, SortedSet};
 
 use super::log::{Entry, Index, Origin, Term};
 use super::message::{Message, Submission};
@@ -44,11 +42,11 @@ const BYTES_PER_TIMEOUT: usize = 16 << 20;
 /// The own proposals of a member that are not settled.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Proposals {
-    open: BTreeMap<RequestId, Open>,
+    open: SortedMap<RequestId, Open>,
     /// The size of their payloads.
     bytes: usize,
     /// Those that wait for a leader to be submitted to.
-    fresh: BTreeSet<RequestId>,
+    fresh: SortedSet<RequestId>,
     /// The name that the next proposal will have, at least.
     next: RequestId,
 }
@@ -207,14 +205,14 @@ impl Proposals {
 pub(super) struct Taken {
     boot: u64,
     settled_below: RequestId,
-    ids: BTreeSet<RequestId>,
+    ids: SortedSet<RequestId>,
 }
 
 impl Taken {
     /// Takes note of a message; whether its proposals are of the member's newest known run.
     fn observe(&mut self, boot: u64, settled_below: RequestId) -> bool {
         if boot > self.boot {
-            *self = Taken { boot, settled_below, ids: BTreeSet::new() };
+            *self = Taken { boot, settled_below, ids: SortedSet::new() };
         } else if boot == self.boot && settled_below > self.settled_below {
             self.settled_below = settled_below;
             self.ids = self.ids.split_off(&settled_below);

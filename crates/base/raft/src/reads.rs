@@ -3,9 +3,9 @@
 //! A leader that notes its commit index, and *then* hears from a majority that it still leads, knows that nothing
 //! newer was acknowledged when the read came in. One round of messages serves every read that came before it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use quorate_core::{NodeId, Out, RequestId};
+use quorate_core::{NodeId, Out, RequestId, SortedMap};
 
 use super::log::Index;
 use super::message::{Message, Ticket};
@@ -16,9 +16,9 @@ use super::{Config, Raft, Refusal, Response, Role};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Reads {
     /// Those that no question to a leader covers yet, each with the number of retries.
-    fresh: BTreeMap<RequestId, u32>,
+    fresh: SortedMap<RequestId, u32>,
     /// Those that a question covers, by its number.
-    asked: BTreeMap<u64, BTreeMap<RequestId, u32>>,
+    asked: SortedMap<u64, SortedMap<RequestId, u32>>,
     last_number: u64,
     /// The newest question at the last retry: those up to it have had time enough.
     last_retried: u64,
@@ -26,7 +26,7 @@ pub(super) struct Reads {
 
 impl Reads {
     pub(super) fn len(&self) -> usize {
-        self.fresh.len() + self.asked.values().map(BTreeMap::len).sum::<usize>()
+        self.fresh.len() + self.asked.values().map(SortedMap::len).sum::<usize>()
     }
 
     /// How many no question covers yet.
@@ -69,7 +69,7 @@ impl Reads {
         Some(self.last_number)
     }
 
-    fn answer(&mut self, number: u64) -> BTreeMap<RequestId, u32> {
+    fn answer(&mut self, number: u64) -> SortedMap<RequestId, u32> {
         self.asked.remove(&number).unwrap_or_default()
     }
 }

@@ -1,8 +1,6 @@
 //! What diagrams and sentences about a member need beside what the database asks.
 
-use std::collections::BTreeSet;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedSet};
 
 use super::{Raft, Role};
 
@@ -13,7 +11,7 @@ impl Raft {
     }
 
     /// Who has granted this candidate a vote, or would; none if it asks for none.
-    pub fn votes(&self) -> Option<&BTreeSet<NodeId>> {
+    pub fn votes(&self) -> Option<&SortedSet<NodeId>> {
         match &self.role {
             Role::PreCandidate { votes } | Role::Candidate { votes, .. } => Some(votes),
             Role::Follower { .. } | Role::Leader(_) => None,

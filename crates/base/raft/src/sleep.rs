@@ -24,10 +24,9 @@
 //! A group that reads by its leader's [lease](super::lease) sleeps only with [`Config::states_promises`]. The lease runs out
 //! meanwhile, so the first read takes a round of messages.
 
-use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 
-use quorate_core::{Input, NodeId, Out};
+use quorate_core::{Input, NodeId, Out, SortedSet};
 
 use super::log::{Index, Term};
 use super::membership::Standing;
@@ -44,7 +43,7 @@ pub(super) struct Rest {
     /// The looks for a majority since anything was asked of the group.
     quiet_looks: u32,
     /// The members that have said that they sleep.
-    asleep: BTreeSet<NodeId>,
+    asleep: SortedSet<NodeId>,
     /// Whether heartbeats leave at the end of this batch.
     has_heartbeat: bool,
 }

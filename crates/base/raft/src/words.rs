@@ -1,9 +1,7 @@
 //! Messages, records and entries in words, for traces and diagrams.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 
 use super::{
     Append, Entry, Index, InstallSnapshot, Member, Membership, Message, Outcome, Record, Standing,
@@ -181,7 +179,7 @@ fn boot(boot: u64) -> String {
 /// Voters by number, learners in brackets, in square ones those that recover, with a mark if it is not their first
 /// incarnation; while the membership is joint, the voters before the change first.
 fn membership(membership: &Membership) -> String {
-    let names = |members: &BTreeMap<NodeId, Member>| {
+    let names = |members: &SortedMap<NodeId, Member>| {
         let names: Vec<String> = members
             .iter()
             .map(|(node, member)| {

@@ -1,10 +1,9 @@
 //! The trait with which a protocol describes itself to the runtime: the encoding of its messages and records, and its peers.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::{NodeId, Protocol};
+use quorate_core::{NodeId, Protocol, SortedMap};
 use thiserror::Error;
 
 use crate::{Load, Writer};
@@ -60,7 +59,7 @@ pub trait Roster<P: Protocol> {
     fn version(state: &P) -> u64;
     /// The nodes, and where each listens for peers, as `host:port`, the likeliest first. Whether this node is among them
     /// doesn't matter.
-    fn peers(state: &P) -> BTreeMap<NodeId, Vec<String>>;
+    fn peers(state: &P) -> SortedMap<NodeId, Vec<String>>;
     /// The feature level that the cluster has come to: peers that know less are not talked to. It is asked every turn, and so
     /// must be cheap.
     fn level(_state: &P) -> u32 {

@@ -18,7 +18,7 @@
 //! The connections share the loop's thread, so requests may have arrived that no connection has read yet. While several clients
 //! write, a turn begins by letting the connections read those, so that they share its sync.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
 use std::ops::Range;
 use std::pin::pin;
@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 use crate::tasks;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quorate_core::{Host, Input, NodeId, Protocol, RequestId, Visible, World};
+use quorate_core::{Host, Input, NodeId, Protocol, RequestId, SortedMap, Visible, World};
 use quorate_storage::log::Log;
 use quorate_storage::vfs::Vfs;
 use tokio::sync::{mpsc, oneshot};
@@ -70,7 +70,7 @@ pub struct Options {
     /// Who it is to its peers.
     pub identity: Identity,
     /// Who its peers are, and where they listen, as [`Identity`] has it, until the protocol knows (see [`Roster`]).
-    pub addresses: BTreeMap<NodeId, Vec<String>>,
+    pub addresses: SortedMap<NodeId, Vec<String>>,
     /// How long the connection to a former peer stays open, so that the peer can still be told that it was removed.
     pub hang_up_after: Duration,
     /// How long a call for an event loop waits for that loop to start.

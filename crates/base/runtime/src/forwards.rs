@@ -8,10 +8,9 @@
 //! clients that wait for their answers may cause it. But their stream dries up when it is held, and then holding is tried more
 //! and more rarely.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 
 /// Held forwards leave with the first one that comes so long after the oldest. So a stream needs no wake-up by a timer.
 const HOLD_FOR: Duration = Duration::from_micros(900);
@@ -27,7 +26,7 @@ const PAUSE_MAX: u32 = 4_096;
 const MERGED_MAX: usize = 64;
 
 /// The forwards that have not left, by peer.
-pub(crate) struct Forwards<M>(BTreeMap<NodeId, Queue<M>>);
+pub(crate) struct Forwards<M>(SortedMap<NodeId, Queue<M>>);
 
 struct Queue<M> {
     message: Option<M>,
@@ -55,7 +54,7 @@ struct Stream {
 
 impl<M> Forwards<M> {
     pub(crate) fn new() -> Self {
-        Forwards(BTreeMap::new())
+        Forwards(SortedMap::new())
     }
 
     /// Adds a forward. Returns the merged message if that is full.

@@ -1,11 +1,10 @@
 //! The runtime's counters, which any thread can read.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 
 use crate::pulse::LoopPulses;
 
@@ -115,7 +114,7 @@ pub struct Metrics {
     /// Those of them that timed out.
     pub reads_timed_out: AtomicU64,
     /// Locked once for each connection, and when the metrics are read.
-    peers: Mutex<BTreeMap<NodeId, Arc<PeerBytes>>>,
+    peers: Mutex<SortedMap<NodeId, Arc<PeerBytes>>>,
     /// How many logs have no room. The stores count as one more.
     full_logs: AtomicU32,
     /// Whether the first event loop's log is among them.

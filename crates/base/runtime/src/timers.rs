@@ -4,9 +4,11 @@
 //! a later time, its old entry stays in the queue, and is moved only when it is the first.
 
 use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
-use std::collections::{BTreeMap, BinaryHeap};
 use std::time::{Duration, Instant};
+
+use quorate_core::SortedMap;
 
 /// A loop that is later than this for a deadline was *absent*: busy, blocked or paused.
 const ABSENT_AFTER: Duration = Duration::from_millis(50);
@@ -16,7 +18,7 @@ const GRACE_MAX: Duration = Duration::from_millis(500);
 /// The timers of one node that are set.
 #[derive(Debug)]
 pub(crate) struct Timers<T> {
-    set: BTreeMap<T, Deadline>,
+    set: SortedMap<T, Deadline>,
     /// In the order of time; the time of an entry may be before its timer's deadline, never after it.
     queue: BinaryHeap<Reverse<(Instant, T)>>,
     /// Those that fire at the end of the batch.
@@ -34,7 +36,7 @@ struct Deadline {
 impl<T: Clone + Ord> Timers<T> {
     pub(crate) fn new() -> Self {
         Timers {
-            set: BTreeMap::new(),
+            set: SortedMap::new(),
             queue: BinaryHeap::new(),
             now: Vec::new(),
             period_ended_at: None,

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use quorate_core::StableSort;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
 
@@ -36,6 +37,6 @@ pub async fn hide<T>(
         Some((shard, item))
     };
     let mut hidden: Vec<_> = items.extract_if(.., is_private).filter_map(renamed).collect();
-    hidden.sort_by_key(|(shard, _)| *shard);
+    hidden.stable_sort_by_key(|(shard, _)| *shard);
     items.extend(hidden.into_iter().map(|(_, item)| item));
 }

@@ -3,9 +3,7 @@
 //! A member sends a random token of its own to each peer. The peer calls the member's peer URL to confirm a new token. Unlike a
 //! [ticket](quorate_duties::tickets), a token lasts, and so it must be good for only one receiver. It is never stored.
 
-use std::collections::BTreeMap;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_duties::BoxFuture;
 use quorate_duties::service::Member;
 use quorate_raft::Membership;
@@ -17,8 +15,8 @@ use crate::member::MemberArchiver;
 /// The tokens of one run, by peer.
 #[derive(Default)]
 pub(crate) struct CallerTokens {
-    sent: BTreeMap<u64, u64>,
-    confirmed: BTreeMap<u64, u64>,
+    sent: SortedMap<u64, u64>,
+    confirmed: SortedMap<u64, u64>,
 }
 
 impl CallerTokens {

@@ -4,9 +4,7 @@
 //! report. A leader that was paused all the time reports the commit index that it had at T. If a majority is still in its term
 //! after T, no other leader had committed more. So the positions are the committed state of the whole cluster at T.
 
-use std::collections::BTreeMap;
-
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap};
 use quorate_multiraft::archive::{LogPosition, ROOT_KIND};
 use quorate_multiraft::backup::StateInfo;
 use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
@@ -20,7 +18,7 @@ pub(crate) struct ArchiveCut {
     /// The head without the fields that depend on the point before.
     pub(crate) head: PointHead,
     /// An unavailable chain has no position, and stays as it was in the point before.
-    pub(crate) positions: BTreeMap<ChainId, Option<StateInfo>>,
+    pub(crate) positions: SortedMap<ChainId, Option<StateInfo>>,
 }
 
 /// A chain that a point should have.

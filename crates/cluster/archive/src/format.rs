@@ -8,13 +8,12 @@
 //!
 //! A piece is a sequence of frames, each a varint length and so many bytes. A frame is a chunk of a base, or a log entry.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_catalog::archive::ArchiveOmissions;
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_multiraft::backup::StateInfo;
 use quorate_multiraft::wire::{decode_snapshot, encode_snapshot};
 use quorate_raft::{Entry, Origin, Snapshot, Term};
@@ -40,7 +39,7 @@ pub struct RestorePoint {
     /// The point's times and settings.
     pub head: PointHead,
     /// Root, each archived shard, and each member's data outside the shards.
-    pub chains: BTreeMap<ChainId, Chain>,
+    pub chains: SortedMap<ChainId, Chain>,
 }
 
 /// The description of a restore point. Times are cluster time, in milliseconds since 1970.

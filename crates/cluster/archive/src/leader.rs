@@ -6,10 +6,11 @@
 mod failures;
 mod orders;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_duties::event_loops::ClusterView;
 use quorate_duties::{BoxFuture, LocalNode, until};
 use quorate_multiraft::directory::Kind;
@@ -58,9 +59,9 @@ struct ArchiveLeader<'a> {
     /// When the newest successful upload was ordered.
     store_worked_at: Duration,
     /// The replicas that gave no base, by group and member, each with the time until which it is not asked again.
-    unreadable: BTreeMap<(u32, u64), Duration>,
+    unreadable: SortedMap<(u32, u64), Duration>,
     /// The chains that the last cut has gone without.
-    excused: BTreeSet<ChainId>,
+    excused: SortedSet<ChainId>,
     /// Since when only such chains as a cut can go without have kept it from being taken.
     blocked_since: Option<Duration>,
     cut_due_at: Duration,
@@ -84,8 +85,8 @@ pub(crate) fn lead<'a>(
         cuts: VecDeque::new(),
         uploads: Vec::new(),
         store_worked_at: Duration::ZERO,
-        unreadable: BTreeMap::new(),
-        excused: BTreeSet::new(),
+        unreadable: SortedMap::new(),
+        excused: SortedSet::new(),
         blocked_since: None,
         cut_due_at: local.node.uptime(),
     };
@@ -233,9 +234,9 @@ impl ArchiveLeader<'_> {
             }
         }
         let mut cut =
-            ArchiveCut { head: self.head(start_ms, after.level), positions: BTreeMap::new() };
+            ArchiveCut { head: self.head(start_ms, after.level), positions: SortedMap::new() };
         let is_overdue = self.blocked_since.is_some_and(|since| now >= since + BLOCKED_MAX);
-        let (mut excused, mut blocker) = (BTreeSet::new(), None);
+        let (mut excused, mut blocker) = (SortedSet::new(), None);
         for chain in &wanted {
             let is_stranded = reports.is_stranded(chain.id);
             let why = match reports.position(chain, self.node.mutants()) {

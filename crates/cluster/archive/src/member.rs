@@ -1,11 +1,10 @@
 //! The duty of every member: it answers root's leader, and runs the [leader's duty](crate::leader) while it leads root.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{AbortHandle, abortable};
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap};
 use quorate_duties::peers::PeerServices;
 use quorate_duties::{BoxFuture, LocalNode, until};
 use quorate_multiraft::archive::LogPosition;
@@ -53,7 +52,7 @@ pub(crate) struct ArchiverState {
     /// The id of the last report.
     report: u64,
     /// The positions in the last report.
-    reported: BTreeMap<u32, (EventLoop, LogPosition)>,
+    reported: SortedMap<u32, (EventLoop, LogPosition)>,
     uploads: Vec<RunningUpload>,
     polled_at: Duration,
 }
@@ -220,7 +219,7 @@ impl MemberArchiver {
             self.node.loops().map(|it| (it, self.node.call_loop(it, ReportPositions))),
         );
         let (mut reply, mut present) =
-            (ArchiveReply { pause: Some(0), ..ArchiveReply::default() }, BTreeMap::new());
+            (ArchiveReply { pause: Some(0), ..ArchiveReply::default() }, SortedMap::new());
         for (event_loop, call) in calls {
             let (pause, positions) = call.await?;
             reply.pause = reply.pause.zip(pause).map(|(sum, number)| sum + number);

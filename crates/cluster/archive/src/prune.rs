@@ -2,10 +2,8 @@
 //!
 //! Pruning keeps no state and takes no lock. It may stop at any step, and may run beside the archiver and beside itself.
 
-use std::collections::BTreeSet;
-
 use futures_util::future::join_all;
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedSet};
 
 use crate::format::{DATA, number_in, point_name};
 use crate::reader::REQUESTS_AT_ONCE;
@@ -64,7 +62,7 @@ impl Archive {
         oldest: &RestorePoint,
         pruned: &mut Pruned,
     ) -> Result<(), ArchiveError> {
-        let (mut named, mut after) = (BTreeSet::new(), None::<String>);
+        let (mut named, mut after) = (SortedSet::new(), None::<String>);
         named.extend(oldest.pieces().map(Piece::object));
         let floor = oldest.head.floor;
         loop {

@@ -1,10 +1,10 @@
 //! Finds the restore points of an archive. This needs neither a cluster nor a key.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use quorate_core::SortedMap;
 
 use crate::format::{
     DATA, OWNER, POINTS, PointManifest, digest_of, number_in, point_name, read_owner,
@@ -140,7 +140,7 @@ impl Archive {
     /// Finds the missing and the cut objects that a restore of a point would read. A listing shows no altered one.
     pub fn check_sizes<'a>(&'a self, point: &'a RestorePoint) -> ArchiveFuture<'a, ()> {
         Box::pin(async move {
-            let (mut sizes, mut listed) = (BTreeMap::new(), Vec::<ObjectInfo>::new());
+            let (mut sizes, mut listed) = (SortedMap::new(), Vec::<ObjectInfo>::new());
             for chain in point.chains.values() {
                 sizes.extend(chain.replayed_pieces().map(|it| (it.object(), it.object_bytes)));
             }

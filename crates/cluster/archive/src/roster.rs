@@ -1,9 +1,9 @@
 //! The members as root's leader sees them: whether they answer, and where their replicas stand.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_core::SortedMap;
 use quorate_duties::BoxFuture;
 use quorate_duties::service::Member;
 use quorate_multiraft::archive::LogPosition;
@@ -25,7 +25,7 @@ const PAUSE_SLACK: Duration = Duration::from_millis(30);
 pub(crate) struct Roster {
     local: MemberArchiver,
     edition: u64,
-    pub(crate) peers: BTreeMap<u64, ArchivePeer>,
+    pub(crate) peers: SortedMap<u64, ArchivePeer>,
     round: u64,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct ArchivePeer {
     relay: Option<Member>,
     /// The id of the report that `positions` are from.
     report: u64,
-    positions: BTreeMap<u32, LogPosition>,
+    positions: SortedMap<u32, LogPosition>,
     /// None unless that report is of this round. Then whether the member was paused from before the cut until its report.
     was_paused: Option<bool>,
 }
@@ -63,7 +63,7 @@ pub(crate) struct UploadFailure {
 
 impl Roster {
     pub(crate) fn new(local: MemberArchiver, edition: u64) -> Self {
-        Roster { local, edition, peers: BTreeMap::new(), round: 0 }
+        Roster { local, edition, peers: SortedMap::new(), round: 0 }
     }
 
     pub(crate) fn set_members(&mut self, members: Vec<Member>) {
@@ -81,7 +81,7 @@ impl Roster {
                 pause: None,
                 relay: None,
                 report: 0,
-                positions: BTreeMap::new(),
+                positions: SortedMap::new(),
                 was_paused: None,
             };
             let peer = self.peers.entry(member.node.0).or_insert(new);

@@ -1,10 +1,10 @@
 //! Gives the chains of a point to the synchronous code that replays them.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::iter::from_fn;
 
 use futures_util::future::BoxFuture;
+use quorate_core::SortedSet;
 use quorate_multiraft::model::EngineError;
 use quorate_multiraft::replay::GroupHistory;
 use quorate_raft::Index;
@@ -67,7 +67,7 @@ impl<'a> PointSource<'a> {
 
     /// Reads each object that a replay of these chains needs, and checks its digest.
     pub fn check_objects(&self, chains: &[&Chain]) -> Result<(), EngineError> {
-        let (mut digests, mut pieces) = (BTreeSet::new(), Vec::<Piece>::new());
+        let (mut digests, mut pieces) = (SortedSet::new(), Vec::<Piece>::new());
         for piece in chains.iter().copied().flat_map(Chain::replayed_pieces) {
             if digests.insert(piece.digest.clone()) {
                 pieces.push(piece.clone());

@@ -1,12 +1,11 @@
 //! Points are published, read and pruned in a store in memory. The simulator runs the duties.
 
-use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap};
 use quorate_multiraft::archive::LogPosition;
 use quorate_multiraft::backup::StateInfo;
 use quorate_multiraft::directory::Kind;
@@ -23,7 +22,7 @@ use crate::{
 const ID: ChainId = (1024, 0);
 
 #[derive(Default)]
-struct Objects(Mutex<BTreeMap<String, Bytes>>);
+struct Objects(Mutex<SortedMap<String, Bytes>>);
 
 /// Writes one chain, as root's leader does.
 #[derive(Default)]

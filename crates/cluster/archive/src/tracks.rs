@@ -1,8 +1,7 @@
 //! What the store has of each chain beyond the newest point, and the manifest of the next point.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_core::SortedMap;
 use quorate_multiraft::backup::StateInfo;
 
 use crate::cut::ArchiveCut;
@@ -20,7 +19,7 @@ const CHANGES_BYTES_MIN: u64 = 2 << 20;
 pub(crate) struct Tracks {
     /// The newest point. Its manifest may not be written yet.
     pub(crate) point: RestorePoint,
-    pub(crate) open: BTreeMap<ChainId, Track>,
+    pub(crate) open: SortedMap<ChainId, Track>,
     /// The next manifest is full after so many more bytes of manifests.
     full_after_bytes: usize,
     /// The next manifest is full from this time on. Pruning ends at a full manifest.
@@ -48,7 +47,7 @@ pub(crate) struct Track {
 
 impl Tracks {
     pub(crate) fn after(point: RestorePoint) -> Self {
-        let mut open = BTreeMap::new();
+        let mut open = SortedMap::new();
         for (id, chain) in &point.chains {
             let (term, start, end) = (chain.state.term, chain.base_index, chain.end());
             open.insert(*id, Track { term, start, end, is_published: true, ..Track::default() });
@@ -154,7 +153,7 @@ impl Tracks {
             .values()
             .flat_map(|it| it.base.iter().flat_map(|base| &base.1).chain(&it.changes));
         head.floor = unnamed.map(|it| it.number).chain(uploading).fold(head.number + 1, u64::min);
-        let mut earlier = BTreeMap::new();
+        let mut earlier = SortedMap::new();
         for lacking in &before.lacking {
             earlier.extend(
                 lacking.groups.iter().map(|it| ((*it, lacking.member), lacking.complete_until_ms)),

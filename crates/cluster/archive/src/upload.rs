@@ -2,10 +2,10 @@
 //!
 //! A large piece is an object of its own. Small pieces share a *pack*, so that many quiet partitions need few requests.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_age::Recipient;
+use quorate_core::SortedMap;
 use quorate_multiraft::EventLoop;
 use quorate_multiraft::backup::Exported;
 use quorate_multiraft::model::EngineError;
@@ -36,7 +36,7 @@ struct Uploader<'a> {
     archive: Archive,
     recipients: Vec<Recipient>,
     number: u64,
-    pieces: BTreeMap<u32, Vec<Piece>>,
+    pieces: SortedMap<u32, Vec<Piece>>,
     pack: Vec<u8>,
     /// The group and the place of each piece in the pack.
     packed: Vec<(u32, usize)>,
@@ -62,7 +62,7 @@ pub(crate) fn upload<'a>(
 ) -> ArchiveFuture<'a, Vec<UploadedGroup>> {
     Box::pin(async move {
         let archive = member.archive(settings).await?;
-        let (recipients, pieces) = (recipients_of(settings)?, BTreeMap::new());
+        let (recipients, pieces) = (recipients_of(settings)?, SortedMap::new());
         let mut uploader = Uploader {
             member,
             archive,

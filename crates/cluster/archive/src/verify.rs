@@ -1,9 +1,8 @@
 //! Checks that the objects of restore points exist and are as they were written. It may run beside the archiver and its pruning.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use futures_util::future::join_all;
 use quorate_age::Identity;
+use quorate_core::{SortedMap, SortedSet};
 
 use crate::format::point_name;
 use crate::reader::REQUESTS_AT_ONCE;
@@ -26,7 +25,7 @@ pub struct Verified {
     /// How many of them were encrypted, and were checked only by their digests.
     pub undecrypted: u64,
     /// The message of each fault, with the newest manifest that leads to it.
-    pub faults: BTreeMap<String, u64>,
+    pub faults: SortedMap<String, u64>,
 }
 
 /// Goes from the newest manifest to the oldest.
@@ -36,9 +35,9 @@ struct Verifier<'a> {
     report: &'a mut (dyn FnMut(&Verified) + Send),
     result: Verified,
     /// The objects that were named since the last full manifest.
-    named: BTreeSet<String>,
+    named: SortedSet<String>,
     /// The same for the manifests after that one. Forgetting still later objects bounds the memory.
-    named_later: BTreeSet<String>,
+    named_later: SortedSet<String>,
     unread: Vec<UnreadObject>,
 }
 

@@ -12,7 +12,7 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::CollectMap;
+use quorate_core::SortedMap;
 use quorate_engine::EngineError;
 use quorate_kv::request::{KeyRange, Level, RangeEnd};
 use quorate_multiraft::backup::{ChunkStream, StateInfo};
@@ -132,7 +132,11 @@ impl Manifest {
     pub fn keyspaces(&self) -> Vec<BackedUpKeyspace> {
         let keyspaces = self.directory.keyspaces().filter(|it| it.kind != Kind::RANGES);
         let (used, is_overlapping) = self.directory.used_for_slots(&self.states);
-        let keys = self.states.iter().map(|it| (it.group, it.description.keys)).collect_map();
+        let keys = self
+            .states
+            .iter()
+            .map(|it| (it.group, it.description.keys))
+            .collect::<SortedMap<_, _>>();
         let summaries = keyspaces.map(|keyspace| BackedUpKeyspace {
             name: keyspace.name.into(),
             shards: keyspace.shards.len(),

@@ -3,12 +3,11 @@
 //! Every kind of recovery fills in an [`Assessment`]: the shards that go on from a survivor, and the [`Evidence`] of one replica
 //! of each shard. Each keyspace then [finds its concerns](BackupPart::concerns).
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_multiraft::backup::{Description, StateInfo};
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::evidence::{Evidence, TransactionPart};
@@ -58,7 +57,7 @@ pub struct Assessment {
     /// The directory before the recovery.
     pub directory: Directory,
     /// The recovered shards, and the shards that may share transactions with them, by their groups.
-    pub shards: BTreeMap<u32, AssessedShard>,
+    pub shards: SortedMap<u32, AssessedShard>,
     /// The evidence of root, which commits the writes of ranges.
     pub root: Evidence,
     /// The ranges that a salvage lacks.
@@ -129,7 +128,7 @@ impl AssessedShard {
 impl Assessment {
     /// Begins with the shards of the wanted keyspaces. No shard is recovered or has a replica yet.
     pub fn new(directory: &Directory, is_wanted: &dyn Fn(Kind, &str) -> bool) -> Self {
-        let mut shards = BTreeMap::new();
+        let mut shards = SortedMap::new();
         for keyspace in directory.keyspaces().filter(|it| is_wanted(it.kind, it.name)) {
             for (number, entry) in keyspace.shards.iter().enumerate() {
                 let (group, slots) = (entry.group().0, entry.slots());
@@ -158,7 +157,7 @@ impl Assessment {
     pub fn of_salvage(
         manifest: &Manifest,
         gaps: &Gaps,
-        states: &BTreeMap<u32, (NodeId, StateInfo)>,
+        states: &SortedMap<u32, (NodeId, StateInfo)>,
     ) -> Self {
         let is_wanted = |kind: Kind, name: &str| {
             kind != Kind::RANGES && !manifest.left_out.contains(kind, name)

@@ -1,11 +1,10 @@
 //! The steps of a backup. A *cut* is a view of each shard, such that the views tear no transaction.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join};
-use quorate_core::CollectMap;
+use quorate_core::{SortedMap, StableSort};
 use quorate_duties::LocalNode;
 use quorate_duties::peers::PeerServices;
 use quorate_members::LocalMember;
@@ -224,8 +223,9 @@ async fn cut_under_locks(
     }
     service.drop_omitted(&directory, &mut views);
     // Of several views of a shard, the one that has applied most stays.
-    views.sort_by_key(|view| view.info.applied);
-    let by_group: BTreeMap<_, _> = views.into_iter().map(|it| (it.info.group, it)).collect_map();
+    views.stable_sort_by_key(|view| view.info.applied);
+    let by_group: SortedMap<_, _> =
+        views.into_iter().map(|it| (it.info.group, it)).collect::<SortedMap<_, _>>();
     let views = Vec::from_iter(by_group.into_values());
     let mut manifest = Manifest::of(&root, &states_of(&views));
     manifest.left_out = service.left_out.clone();

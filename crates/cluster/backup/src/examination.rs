@@ -1,11 +1,10 @@
 //! Collects the evidence for an [`Assessment`] from running members. Evidence has keys, so a member gives it only for a
 //! confirmed [ticket](quorate_duties::tickets).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_duties::service::Member;
 use quorate_duties::{BoxFuture, LocalNode, calls};
@@ -90,7 +89,7 @@ impl Assessment {
 impl BackupService {
     /// Adds the concerns to the manifest, if the backup is salvaged.
     pub fn add_concerns<'a>(&'a self, backup: &'a mut ClusterBackup) -> BoxFuture<'a, ()> {
-        let mut states = BTreeMap::new();
+        let mut states = SortedMap::new();
         states.extend(backup.views.iter().map(|it| (it.info.group, (it.node(), it.info))));
         let gaps = backup.root.gaps().clone();
         let salvaged = backup.manifest.as_mut().filter(|it| it.is_salvaged());

@@ -1,7 +1,6 @@
 //! The keyspaces that a client leaves out of a backup.
 
-use std::collections::BTreeSet;
-
+use quorate_core::SortedSet;
 use quorate_multiraft::backup::StateInfo;
 use quorate_multiraft::directory::{ArchiveOmissions, Directory, Kind, RANGE_KEYSPACE};
 
@@ -46,7 +45,7 @@ impl BackupService {
     /// The error for views that lack a wanted shard.
     pub(crate) fn lack(&self, directory: &Directory, states: &[StateInfo]) -> Option<String> {
         let lost = directory.lost(states, &self.left_out).into_iter().next()?;
-        let mut groups = BTreeSet::new();
+        let mut groups = SortedSet::new();
         groups.extend(states.iter().map(|it| it.group));
         Some(format!(
             "no leader has {lost}{}",
@@ -57,7 +56,7 @@ impl BackupService {
     /// Drops the views that are left out. A partition that the directory lacks may be of any topic, and no restore uses it.
     pub(crate) fn drop_omitted(&self, directory: &Directory, views: &mut Vec<MemberView>) {
         let wanted = directory.keyspaces().filter(|it| !self.left_out.contains(it.kind, it.name));
-        let mut groups = BTreeSet::new();
+        let mut groups = SortedSet::new();
         groups.extend(wanted.flat_map(|it| it.shards).map(|it| it.group().0));
         views.retain(|MemberView { info, .. }| {
             !self.left_out.kinds.contains(&info.kind)

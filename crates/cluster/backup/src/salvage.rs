@@ -1,8 +1,8 @@
 //! Takes a backup without locks and without a majority, from the newest replicas that can be read.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
+use quorate_core::{SortedMap, StableSort};
 use quorate_root::backup::Backup;
 
 use crate::session::states_of;
@@ -53,8 +53,8 @@ impl BackupService {
 
 /// One view of each shard: the one that has applied most, of those that can be read to their end.
 async fn newest_readable(mut views: Vec<MemberView>) -> Vec<MemberView> {
-    views.sort_by_key(|view| Reverse(view.info.recency()));
-    let mut by_group = BTreeMap::new();
+    views.stable_sort_by_key(|view| Reverse(view.info.recency()));
+    let mut by_group = SortedMap::new();
     for view in views {
         if !by_group.contains_key(&view.info.group) && is_readable(&view).await {
             by_group.insert(view.info.group, view);

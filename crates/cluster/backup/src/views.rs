@@ -3,12 +3,11 @@
 //! Any process can reach the peer port. So a backup is named by a [ticket](quorate_duties::tickets), and a member keeps or
 //! gives nothing before the member that has the ticket has confirmed it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{CollectMap, NodeId};
+use quorate_core::{NodeId, SortedMap};
 use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_duties::{LocalNode, calls};
 use quorate_kv::error::Error as StoreError;
@@ -39,13 +38,13 @@ calls! {
 pub(crate) struct KeptViews {
     pub(crate) node: LocalNode,
     /// By the number of the ticket.
-    backups: Arc<Mutex<BTreeMap<u64, ViewLease>>>,
+    backups: Arc<Mutex<SortedMap<u64, ViewLease>>>,
 }
 
 #[derive(Debug)]
 struct ViewLease {
     kept_revision: Revision,
-    views: BTreeMap<u32, Exported>,
+    views: SortedMap<u32, Exported>,
     /// The uptime at which the lease ends.
     until: Duration,
 }
@@ -172,7 +171,11 @@ impl KeptViews {
     /// Keeps the views of a backup, and describes them.
     async fn keep(&self, backup: u64, views: Vec<Exported>) -> Result<Vec<StateInfo>, Error> {
         let states = views.iter().map(|view| view.info).collect();
-        let views = views.into_iter().rev().map(|view| (view.info.group, view)).collect_map();
+        let views = views
+            .into_iter()
+            .rev()
+            .map(|view| (view.info.group, view))
+            .collect::<SortedMap<_, _>>();
         self.backups.lock().await.get_mut(&backup).ok_or(UNKNOWN)?.views = views;
         Ok(states)
     }
@@ -188,7 +191,7 @@ impl KeptViews {
         }
         let held = ViewLease {
             kept_revision: Revision(request.kept_revision),
-            views: BTreeMap::new(),
+            views: SortedMap::new(),
             until,
         };
         self.change(|backups| {
@@ -209,7 +212,7 @@ impl KeptViews {
     }
 
     /// Changes the backups, and tells the node which history they need. The lock keeps those requests in order.
-    async fn change(&self, change: impl FnOnce(&mut BTreeMap<u64, ViewLease>)) {
+    async fn change(&self, change: impl FnOnce(&mut SortedMap<u64, ViewLease>)) {
         let mut backups = self.backups.lock().await;
         change(&mut backups);
         let kept = backups.values().map(|held| held.kept_revision).min();

@@ -4,7 +4,6 @@
 //! All calls share the other field numbers, and a number is never used again. An earlier version ignores the fields that it
 //! does not know, so a reply must tell whether its call was understood.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
+use quorate_core::SortedMap;
 use quorate_kv::error::Error as StoreError;
 use quorate_root::error::Error;
 use quorate_root::members::{DATA_NODE_TOO_EARLY, TOO_MANY_DATA_NODES};
@@ -54,7 +54,7 @@ type Handler = Box<dyn Fn(Bytes) -> Option<Answering> + Send + Sync>;
 
 /// The handlers of the calls that a process answers.
 #[derive(Default)]
-pub struct PeerServices(BTreeMap<u32, Handler>);
+pub struct PeerServices(SortedMap<u32, Handler>);
 
 #[derive(Message)]
 struct QuestionHead {

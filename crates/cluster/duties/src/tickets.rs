@@ -3,9 +3,10 @@
 //! The peer port accepts calls from any process. So a member sends a ticket with its call: its id and a random number. The
 //! receiver calls that member at its peer URL, and asks whether the number is one of its open tickets.
 
-use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use quorate_core::SortedSet;
 
 use crate::LocalNode;
 use crate::peers::{PeerCall, PeerError, PeerServices};
@@ -19,7 +20,7 @@ pub struct PeerTicket {
 }
 
 #[derive(Debug, Default)]
-struct OpenTickets(Mutex<BTreeSet<u64>>);
+struct OpenTickets(Mutex<SortedSet<u64>>);
 
 #[derive(prost::Message)]
 struct ConfirmTicket {
@@ -67,7 +68,7 @@ impl LocalNode {
 }
 
 impl OpenTickets {
-    fn numbers(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+    fn numbers(&self) -> MutexGuard<'_, SortedSet<u64>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,10 +3,11 @@
 //! A client chooses how often it is denied, so the lines are bounded. Within a minute, a denial is logged once, and each API has
 //! a limit for one user and a limit for all. The field `omitted` counts the denials of that API since its previous line.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use quorate_core::{SortedMap, SortedSet};
 
 const WINDOW: Duration = Duration::from_secs(60);
 const USER_LINES_MAX: usize = 100;
@@ -14,13 +15,13 @@ const API_LINES_MAX: usize = 500;
 const FIELD_BYTES_MAX: usize = 256;
 
 /// The window of each API.
-static WINDOWS: Mutex<BTreeMap<&'static str, Window>> = Mutex::new(BTreeMap::new());
+static WINDOWS: Mutex<SortedMap<&'static str, Window>> = Mutex::new(SortedMap::new());
 
 #[derive(Default)]
 struct Window {
     began: Option<Instant>,
     /// For each line, the hash of its user and the hash of its request.
-    logged: BTreeSet<(u64, u64)>,
+    logged: SortedSet<(u64, u64)>,
     omitted: u64,
 }
 

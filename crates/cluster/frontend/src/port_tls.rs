@@ -5,6 +5,7 @@ mod flags;
 
 use std::path::{Path, PathBuf};
 
+use quorate_core::StableSort;
 use quorate_tls::{Allowed, Authorities, CipherSuites, PairFiles, Port, Version, Versions};
 use thiserror::Error;
 
@@ -268,7 +269,7 @@ impl TlsSide {
     fn hosts(&self) -> Vec<String> {
         let secure = self.listens_at.iter().filter(|url| url.is_tls);
         let mut hosts: Vec<String> = secure.map(|url| url.host.clone()).collect();
-        hosts.sort();
+        hosts.stable_sort();
         hosts.dedup();
         hosts
     }

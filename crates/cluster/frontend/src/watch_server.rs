@@ -5,12 +5,11 @@
 
 mod queued;
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap};
 use quorate_kv::watch::{History, Hub, Limits, Notice, Refusal, SilentShard, StreamId, Watch};
 use quorate_root::error::Error;
 use quorate_runtime::memory::SMALL_BYTES;
@@ -149,7 +148,7 @@ impl WatchServer {
         let serving = Serving {
             node: self.node.clone(),
             hub: None,
-            streams: BTreeMap::new(),
+            streams: SortedMap::new(),
             is_unread: false,
             queued: QueuedEvents::default(),
             is_short: false,
@@ -176,7 +175,7 @@ struct Serving {
     node: NodeClient,
     /// None before the first watch.
     hub: Option<Hub>,
-    streams: BTreeMap<StreamId, UnboundedSender<Notice>>,
+    streams: SortedMap<StreamId, UnboundedSender<Notice>>,
     /// Whether the hub could not read its history at the last step.
     is_unread: bool,
     queued: QueuedEvents,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::StableSort;
 use quorate_duties::LocalNode;
 use quorate_duties::event_loops::Drain;
 use quorate_multiraft::host::drain::Remaining;
@@ -42,7 +43,7 @@ async fn drain_once(node: &LocalNode) -> Remaining {
             all.peers.extend(remaining.peers);
         }
     }
-    all.peers.sort();
+    all.peers.stable_sort();
     all.peers.dedup();
     all
 }

@@ -12,10 +12,9 @@ mod comparison;
 mod digests;
 mod scrub;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap};
 use quorate_duties::LocalNode;
 use quorate_duties::service::Alarm;
 use quorate_multiraft::care::Damage;
@@ -41,7 +40,7 @@ pub fn start(local: &LocalMember, period: Option<Duration>) {
 
 /// Logs and counts what the replicas have found. Ends when the node has stopped.
 async fn report(node: LocalNode, vitals: Vitals) -> Result<(), Error> {
-    let mut known: BTreeMap<GroupId, Damage> = BTreeMap::new();
+    let mut known: SortedMap<GroupId, Damage> = SortedMap::new();
     loop {
         let (damaged, mut gone) = (node.disk_usage().await?.damage, Vec::new());
         let suspects = {

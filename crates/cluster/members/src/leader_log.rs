@@ -3,10 +3,9 @@
 //!
 //! [`crate::maintenance`] calls [`LeaderLog::tell`] a few times a second.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_duties::service::{Member, Status};
 use tracing::{info, warn};
 
@@ -84,7 +83,7 @@ pub(crate) struct LeaderLog {
     missing_said_at: Option<Duration>,
     /// When the minute began in which changes are counted, and how many were said since.
     minute: (Duration, u32),
-    heard: BTreeMap<NodeId, Heard>,
+    heard: SortedMap<NodeId, Heard>,
 }
 
 impl LeaderLog {
@@ -98,7 +97,7 @@ impl LeaderLog {
             since: now,
             missing_said_at: None,
             minute: (now, 0),
-            heard: BTreeMap::new(),
+            heard: SortedMap::new(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::StableSort;
 use quorate_duties::LocalNode;
 use quorate_duties::event_loops::GetVotes;
 use quorate_multiraft::ROOT;
@@ -65,7 +66,7 @@ async fn all_votes(node: &LocalNode) -> Option<Votes> {
                 .extend(node.call_loop(other, GetVotes { directory_version }).await.ok()?.missing);
         }
     }
-    missing.sort();
+    missing.stable_sort();
     missing.dedup();
     Some(Votes { missing, directory_version, needs_loops, has_slots })
 }

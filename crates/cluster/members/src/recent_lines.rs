@@ -1,15 +1,15 @@
 //! Keeps a duty that retries from filling the log.
 
-use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_core::SortedMap;
 use quorate_duties::LocalNode;
 
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-struct RecentLines(Mutex<BTreeMap<String, Duration>>);
+struct RecentLines(Mutex<SortedMap<String, Duration>>);
 
 /// Whether a line about this subject is due, because the node has logged none lately.
 pub(crate) fn is_news(node: &LocalNode, subject: &str) -> bool {

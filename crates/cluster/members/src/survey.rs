@@ -8,12 +8,11 @@
 //!
 //! The same answers say which members serve the Redis API, so that no cluster client is sent to a closed port.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, ok};
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_duties::event_loops::{ClusterView, GetReplicas};
 use quorate_duties::peers::{PeerCall, PeerError, PeerServices};
 use quorate_duties::service::Member;
@@ -46,7 +45,7 @@ const SHARDS_NAMED_MAX: usize = 16;
 #[derive(Default, PartialEq)]
 struct MemberNews {
     members: Arc<Membership>,
-    unavailable: BTreeSet<NodeId>,
+    unavailable: SortedSet<NodeId>,
     leader: Option<NodeId>,
 }
 
@@ -304,8 +303,8 @@ impl LocalMember {
         &self,
         members: Vec<Member>,
         previous: &ReplicaSurvey,
-    ) -> (Reports, BTreeSet<NodeId>) {
-        let (mut reports, mut without_redis) = (BTreeMap::new(), BTreeSet::new());
+    ) -> (Reports, SortedSet<NodeId>) {
+        let (mut reports, mut without_redis) = (SortedMap::new(), SortedSet::new());
         for (node, answer) in self.ask_each(members).await {
             let serves_redis = match &answer {
                 Ok(answer) => answer.serves_redis,

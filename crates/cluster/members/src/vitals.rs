@@ -1,8 +1,6 @@
 //! The state of a node that its background tasks find out, and that probes and metrics report.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_multiraft::clock::ClockStatus;
 use quorate_multiraft::health::{Health, NodeReport};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -10,7 +8,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::version::BuildVersion;
 
 /// What each member says of its replicas.
-pub type Reports = BTreeMap<NodeId, NodeReport>;
+pub type Reports = SortedMap<NodeId, NodeReport>;
 
 /// Cheap to clone; all clones share one state.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +24,7 @@ pub struct Vitals {
     /// Takes the requests of [`Vitals::ask_members`], once the node's surveys run.
     pub surveyor: watch::Sender<Option<mpsc::Sender<oneshot::Sender<Reports>>>>,
     /// The keyspaces that can have a quota of their own, by name.
-    pub keyspaces: watch::Sender<BTreeMap<&'static str, KeyspaceSize>>,
+    pub keyspaces: watch::Sender<SortedMap<&'static str, KeyspaceSize>>,
     /// The disk of the data directory.
     pub disk: watch::Sender<DiskCapacity>,
     /// Whether the node has Redis ports, and they have begun to admit clients.
@@ -47,7 +45,7 @@ pub struct ReplicaSurvey {
     /// The keyspaces of `health` that have such shards, for frequent readers. A cluster may have thousands of others.
     pub troubled: Health,
     /// The members that are down, or run without the Redis API.
-    pub without_redis: BTreeSet<NodeId>,
+    pub without_redis: SortedSet<NodeId>,
 }
 
 /// The results of the checks of a node's replicas, since its start.
@@ -56,11 +54,11 @@ pub struct IntegrityResults {
     /// How often a replica was found damaged.
     pub damage_found: u64,
     /// The replicas that have given their state up, and wait for another.
-    pub unusable: BTreeSet<GroupId>,
+    pub unusable: SortedSet<GroupId>,
     /// The replicas with a damaged file that go on, because no other replica can replace them.
-    pub irreplaceable: BTreeSet<GroupId>,
+    pub irreplaceable: SortedSet<GroupId>,
     /// The shards whose replicas differ, with no majority for one state.
-    pub disputed: BTreeSet<GroupId>,
+    pub disputed: SortedSet<GroupId>,
     /// What the scrub has read.
     pub scrubbed_bytes: u64,
     /// How often this node has compared the replicas of a shard.
@@ -68,7 +66,7 @@ pub struct IntegrityResults {
     /// How often this node has compared the replicas of root.
     pub root_comparisons: u64,
     /// The groups whose replicas have differed in any of those comparisons.
-    pub mismatched: BTreeSet<GroupId>,
+    pub mismatched: SortedSet<GroupId>,
 }
 
 impl IntegrityResults {
@@ -100,7 +98,7 @@ pub struct KeyspaceSize {
 
 impl Vitals {
     /// The shards that the last survey found unavailable.
-    pub fn unavailable_shards(&self) -> BTreeSet<GroupId> {
+    pub fn unavailable_shards(&self) -> SortedSet<GroupId> {
         self.survey.borrow().troubled.unavailable()
     }
 

@@ -3,10 +3,10 @@
 //! The entries are kept only in memory, within a limit. So a store that is down costs no disk space, and delays no write.
 //! `docs/internals/archive.md` has the design.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap, SortedSet};
 use quorate_raft::{Entry, Index, Log, Raft, Term};
 
 use crate::backup::{CHUNK_BYTES, Description, Exported, StateInfo};
@@ -64,7 +64,7 @@ pub trait ArchivedGroups {
 
 /// What an event loop keeps for the archive.
 pub struct LoopArchive {
-    kept: BTreeMap<GroupId, KeptEntries>,
+    kept: SortedMap<GroupId, KeptEntries>,
     kept_bytes: usize,
     memory: Part,
     /// How many records the guest machine has written in this run.
@@ -74,7 +74,7 @@ pub struct LoopArchive {
     /// The ticks until the pause ends by itself; 0 without a pause.
     pause_ticks: u32,
     /// The groups that have acted during the pause. The others need not know of it.
-    paused: BTreeSet<GroupId>,
+    paused: SortedSet<GroupId>,
 }
 
 /// Consecutive committed entries. They share their payloads with Raft's log.
@@ -88,13 +88,13 @@ struct KeptEntries {
 impl LoopArchive {
     pub(crate) fn new(memory: &ReplicaMemory) -> Self {
         LoopArchive {
-            kept: BTreeMap::new(),
+            kept: SortedMap::new(),
             kept_bytes: 0,
             memory: memory.archive_part(),
             guest_index: 0,
             pauses: 0,
             pause_ticks: 0,
-            paused: BTreeSet::new(),
+            paused: SortedSet::new(),
         }
     }
 

@@ -4,9 +4,7 @@
 
 mod parcel;
 
-use std::collections::BTreeMap;
-
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_raft::Index;
 
 use crate::directory::Kind;
@@ -115,7 +113,7 @@ pub struct ReplicaInfo {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskUsage {
     /// The space that the replicas of each [kind](ReplicaInfo::kind) occupy.
-    pub bytes: BTreeMap<Option<Kind>, u64>,
+    pub bytes: SortedMap<Option<Kind>, u64>,
     /// The bytes that are yet to be written.
     pub unflushed_bytes: u64,
     /// The kind of each replica whose last flush or merge has failed for lack of space.

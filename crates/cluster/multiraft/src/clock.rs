@@ -10,9 +10,7 @@
 //! - A node that has seen no agreement since its start takes the cluster time of a peer that has. Without such a peer it takes
 //!   the earliest clock that is not behind its data: a late expiry does less harm than an early one.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{Mutants, NodeId, UnixMillis};
+use quorate_core::{Mutants, NodeId, SortedMap, StableSort, UnixMillis};
 use quorate_raft::Membership;
 
 /// Clocks agree if they differ by no more than this.
@@ -115,7 +113,7 @@ pub struct Clock {
     /// The steady time of the first reading.
     started: Option<UnixMillis>,
     correction_ms: i64,
-    samples: BTreeMap<NodeId, Sample>,
+    samples: SortedMap<NodeId, Sample>,
     is_agreed: bool,
     was_agreed: bool,
     /// Since when the majority has asked for a large step.
@@ -130,7 +128,7 @@ impl Clock {
             steady: UnixMillis(0),
             started: None,
             correction_ms: 0,
-            samples: BTreeMap::new(),
+            samples: SortedMap::new(),
             is_agreed: false,
             was_agreed: false,
             step_wanted_since: None,
@@ -251,9 +249,9 @@ impl Clock {
         let mut clocks: Vec<Offset> = voters.map(|(_, sample)| sample.system).collect();
         let support = |one: &Offset| clocks.iter().filter(|other| one.agrees_with(**other)).count();
         clocks.iter().find(|one| support(one) >= majority)?;
-        clocks.sort_by_key(|clock| -clock.lowest());
+        clocks.stable_sort_by_key(|clock| -clock.lowest());
         let at_least = clocks[majority - 1].lowest();
-        clocks.sort_by_key(|clock| clock.highest());
+        clocks.stable_sort_by_key(|clock| clock.highest());
         let at_most = clocks[majority - 1].highest();
         // Two majorities share a clock, so the bounds are in order.
         Some(self.correction_ms.clamp(at_least, at_most))

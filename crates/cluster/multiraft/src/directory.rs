@@ -19,7 +19,6 @@ mod restored;
 mod shared_map;
 mod table;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -28,7 +27,7 @@ use prost::Message as _;
 use quorate_catalog::ClusterRecord;
 pub use quorate_catalog::archive::ArchiveOmissions;
 pub use quorate_catalog::{Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
-use quorate_core::{CollectMap, GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_placement::balancer::Step;
 use quorate_raft::{Member, Membership, Standing};
 
@@ -461,7 +460,7 @@ impl Directory {
     }
 
     /// The next directory, in which the nodes that were to join or to leave these shards have done so.
-    pub fn complete_moves(&self, groups: &BTreeSet<GroupId>) -> Directory {
+    pub fn complete_moves(&self, groups: &SortedSet<GroupId>) -> Directory {
         let mut next = self.clone();
         for group in groups {
             next.change_shard(*group, &mut |shard| {
@@ -593,7 +592,7 @@ pub fn membership_of(founders: &[InitialMember]) -> Membership {
         let (standing, context) = (Standing::Voter, Bytes::new());
         (NodeId(founder.node), Member { standing, incarnation: founder.incarnation, context })
     });
-    Membership { members: members.collect_map(), outgoing: BTreeMap::new() }
+    Membership { members: members.collect::<SortedMap<_, _>>(), outgoing: SortedMap::new() }
 }
 
 /// Slots by their numbers, cut to those that exist.

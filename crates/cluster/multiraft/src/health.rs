@@ -10,11 +10,10 @@ mod lag;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_placement::balancer;
 use quorate_raft::Membership;
 
@@ -144,15 +143,15 @@ pub struct ShardHealth {
 #[derive(Debug)]
 pub struct Assessor {
     election_time: Duration,
-    leaderless_since: BTreeMap<GroupId, Duration>,
+    leaderless_since: SortedMap<GroupId, Duration>,
     lags: FollowerLags,
 }
 
 /// All that is known of one shard.
 struct Evidence<'a> {
     shard: &'a ShardEntry,
-    nodes: &'a BTreeMap<NodeId, NodeReport>,
-    replicas: BTreeMap<NodeId, &'a ReplicaReport>,
+    nodes: &'a SortedMap<NodeId, NodeReport>,
+    replicas: SortedMap<NodeId, &'a ReplicaReport>,
     lagging: Vec<NodeId>,
 }
 
@@ -218,10 +217,10 @@ impl Health {
     }
 
     /// The replicas that do not work, also those of shards that have enough others.
-    pub fn broken_replicas(&self) -> BTreeSet<(GroupId, NodeId)> {
+    pub fn broken_replicas(&self) -> SortedSet<(GroupId, NodeId)> {
         let keyspaces = self.keyspaces.iter();
         let shards = keyspaces.flat_map(|it| it.under_replicated.iter().chain(&it.unavailable));
-        let mut broken = BTreeSet::new();
+        let mut broken = SortedSet::new();
         for shard in shards.chain(&self.surplus) {
             broken.extend(shard.missing.iter().map(|node| (GroupId(shard.group), NodeId(*node))));
         }
@@ -229,12 +228,12 @@ impl Health {
     }
 
     /// The unavailable shards of all keyspaces.
-    pub fn unavailable(&self) -> BTreeSet<GroupId> {
+    pub fn unavailable(&self) -> SortedSet<GroupId> {
         self.keyspaces.iter().flat_map(|it| &it.unavailable).map(|it| GroupId(it.group)).collect()
     }
 
     /// The under-replicated shards of all keyspaces.
-    pub fn under_replicated(&self) -> BTreeSet<GroupId> {
+    pub fn under_replicated(&self) -> SortedSet<GroupId> {
         let shards = self.keyspaces.iter().flat_map(|it| &it.under_replicated);
         shards.map(|it| GroupId(it.group)).collect()
     }
@@ -243,14 +242,18 @@ impl Health {
 impl Assessor {
     /// A shard that could still elect a leader counts as available for `election_time`.
     pub fn new(election_time: Duration) -> Self {
-        Assessor { election_time, leaderless_since: BTreeMap::new(), lags: FollowerLags::default() }
+        Assessor {
+            election_time,
+            leaderless_since: SortedMap::new(),
+            lags: FollowerLags::default(),
+        }
     }
 
     /// Assesses all shards. A node without an entry in `nodes` is down. `previous` may come from another node's assessor.
     pub fn assess(
         &mut self,
         (directory, members): (&Directory, &Membership),
-        nodes: &BTreeMap<NodeId, NodeReport>,
+        nodes: &SortedMap<NodeId, NodeReport>,
         previous: &Health,
         now: Duration,
     ) -> Health {
@@ -260,7 +263,7 @@ impl Assessor {
         let mut health = Health::default();
         self.lags.update(nodes, &previous.broken_replicas(), now);
         // A count decodes all members, and thousands of keyspaces ask for the same count.
-        let mut counts = BTreeMap::new();
+        let mut counts = SortedMap::new();
         for keyspace in directory.keyspaces() {
             let (mut unavailable, mut under_replicated) = (Vec::new(), Vec::new());
             let is_reachable = |node| directory.is_reachable_at(keyspace.kind, NodeId(node));
@@ -308,7 +311,7 @@ impl Assessor {
 pub fn can_do_without(
     member: NodeId,
     directory: &Directory,
-    nodes: &BTreeMap<NodeId, NodeReport>,
+    nodes: &SortedMap<NodeId, NodeReport>,
 ) -> bool {
     let mut reports = by_group(nodes);
     directory.placed().filter(|shard| shard.is_at(member)).all(|shard| {
@@ -384,9 +387,9 @@ impl Evidence<'_> {
 
 /// The reports of all nodes, by group and node.
 pub fn by_group(
-    nodes: &BTreeMap<NodeId, NodeReport>,
-) -> BTreeMap<GroupId, BTreeMap<NodeId, &ReplicaReport>> {
-    let mut groups: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    nodes: &SortedMap<NodeId, NodeReport>,
+) -> SortedMap<GroupId, SortedMap<NodeId, &ReplicaReport>> {
+    let mut groups: SortedMap<_, SortedMap<_, _>> = SortedMap::new();
     for (node, report) in nodes {
         let NodeReport::Replicas(replicas) = report else { continue };
         for replica in replicas {

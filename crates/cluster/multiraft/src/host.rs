@@ -24,12 +24,11 @@ mod sleepers;
 mod time;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_raft::{self as raft, Membership};
 
 use crate::activity::{Activity, Observer};
@@ -135,24 +134,24 @@ pub struct Host {
     /// Counts the changes of root's members; 0 until root is known.
     members_version: u64,
     /// The groups that wait for a heartbeat, each with how often [`Timer::Heartbeat`] fires until then.
-    heartbeats: BTreeMap<GroupId, u32>,
+    heartbeats: SortedMap<GroupId, u32>,
     /// The groups that wait for the end of the batch.
-    flushes: BTreeSet<GroupId>,
+    flushes: SortedSet<GroupId>,
     /// The groups that wait for [`Timer::Batch`].
-    batches: BTreeSet<GroupId>,
+    batches: SortedSet<GroupId>,
     /// The groups for which it has fired last.
     batched: Vec<GroupId>,
     /// The number of the last record that holds anything but entries.
     last_urgent_record: u64,
     pub(crate) read_rounds: u64,
     /// The groups with requests that wait for their state.
-    waiting: BTreeSet<GroupId>,
+    waiting: SortedSet<GroupId>,
     /// The groups that wait for [`Timer::Transfers`].
-    transfers: BTreeSet<GroupId>,
+    transfers: SortedSet<GroupId>,
     /// The groups with records that are not durable yet, each with the number of its last one.
-    unsynced: BTreeMap<GroupId, u64>,
+    unsynced: SortedMap<GroupId, u64>,
     /// The timers of [`Context::arm_once`] that are running.
-    armed: BTreeSet<Timer>,
+    armed: SortedSet<Timer>,
     pub(crate) outbox: Outbox,
     pub(crate) leaders: Leaders,
     pub(crate) kept_replies: KeptBytes,
@@ -176,7 +175,7 @@ pub struct Host {
     /// The planned stop, once it has begun.
     drain: Option<Drain>,
     /// The shards that had no replica here when root had first caught up. Readiness does not wait for them.
-    elsewhere_at_start: Option<BTreeSet<GroupId>>,
+    elsewhere_at_start: Option<SortedSet<GroupId>>,
     observer: RefCell<Option<Observer>>,
     pub(crate) invalid_inputs: u64,
     unread: u64,
@@ -221,16 +220,16 @@ impl Host {
             root: RootState::default(),
             directory: Arc::default(),
             members_version: 0,
-            heartbeats: BTreeMap::new(),
-            flushes: BTreeSet::new(),
-            batches: BTreeSet::new(),
+            heartbeats: SortedMap::new(),
+            flushes: SortedSet::new(),
+            batches: SortedSet::new(),
             batched: Vec::new(),
             last_urgent_record: 0,
             read_rounds: 0,
-            waiting: BTreeSet::new(),
-            transfers: BTreeSet::new(),
-            unsynced: BTreeMap::new(),
-            armed: BTreeSet::new(),
+            waiting: SortedSet::new(),
+            transfers: SortedSet::new(),
+            unsynced: SortedMap::new(),
+            armed: SortedSet::new(),
             outbox: Outbox::default(),
             leaders: Leaders::default(),
             kept_replies: KeptBytes::default(),

@@ -1,10 +1,8 @@
 //! What is known of a member beside its vote. It travels in root's membership, so every node has all of it.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::{CollectMap, NodeId};
+use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_placement::balancer::{self, Health, Zone};
 use quorate_raft::{Membership, Standing};
 
@@ -189,7 +187,7 @@ impl Alarm {
 }
 
 /// The members of root that have raised an alarm.
-pub(crate) fn with_alarm(root: &Membership, alarm: Alarm) -> BTreeSet<NodeId> {
+pub(crate) fn with_alarm(root: &Membership, alarm: Alarm) -> SortedSet<NodeId> {
     let has_it = |context| MemberInfo::decode_or_default(context).alarms().any(|it| it == alarm);
     root.members
         .iter()
@@ -199,15 +197,19 @@ pub(crate) fn with_alarm(root: &Membership, alarm: Alarm) -> BTreeSet<NodeId> {
 }
 
 /// Where peers reach the members of root.
-pub fn peer_urls(members: &Membership) -> BTreeMap<NodeId, Vec<String>> {
+pub fn peer_urls(members: &Membership) -> SortedMap<NodeId, Vec<String>> {
     let urls = |node| Some(MemberInfo::decode_or_default(&members.get(node)?.context).peer_urls);
-    members.nodes().into_iter().filter_map(|node| Some((node, urls(node)?))).collect_map()
+    members
+        .nodes()
+        .into_iter()
+        .filter_map(|node| Some((node, urls(node)?)))
+        .collect::<SortedMap<_, _>>()
 }
 
 /// The members of root that may hold replicas: voters and data nodes. A data node counts once it has introduced itself, because
 /// its zone is not known before. Health is what the membership alone shows, and no member is marked as draining.
 pub fn holders(root: &Membership) -> Vec<balancer::Member> {
-    let mut zones = BTreeMap::new();
+    let mut zones = SortedMap::new();
     let holders = root.members.iter().filter_map(|(node, member)| {
         let info = MemberInfo::decode_or_default(&member.context);
         let health = match member.standing {

@@ -9,11 +9,10 @@
 //! The old group is never repaired, so nothing that its members do can reach the new one. `docs/internals/backups.md` has the
 //! argument.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_raft::{Entry, Index, Member, Membership, Standing};
 
 use crate::backup::Description;
@@ -80,7 +79,7 @@ pub struct Remains {
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     /// The shards; if there are none, all that need a recovery.
-    pub shards: &'a BTreeSet<GroupId>,
+    pub shards: &'a SortedSet<GroupId>,
     /// Whether a shard of which no replica is left may begin empty.
     pub allows_empty: bool,
     /// The cluster's feature level.
@@ -88,7 +87,7 @@ pub struct Request<'a> {
     /// The members of root.
     pub members: &'a Membership,
     /// The answer of each member. They must be newer than the directory.
-    pub reports: &'a BTreeMap<NodeId, NodeReport>,
+    pub reports: &'a SortedMap<NodeId, NodeReport>,
 }
 
 /// The result of [`plan`].
@@ -164,7 +163,7 @@ struct Leaderless<'a> {
 struct Planner<'a> {
     request: Request<'a>,
     next: Directory,
-    replicas: BTreeMap<GroupId, BTreeMap<NodeId, &'a ReplicaReport>>,
+    replicas: SortedMap<GroupId, SortedMap<NodeId, &'a ReplicaReport>>,
     leaderless: Vec<Leaderless<'a>>,
     findings: Vec<Finding>,
 }
@@ -222,7 +221,7 @@ impl<M: Model> Replica<M> {
     pub(crate) fn report_with_remains(&self) -> ReplicaReport {
         let (mut report, description) = (self.report(self.group), self.state.describe());
         let (log, members) = (self.raft.log(), self.raft.membership());
-        let voters = |of: &BTreeMap<NodeId, Member>| {
+        let voters = |of: &SortedMap<NodeId, Member>| {
             let voters = of.iter().filter(|(_, it)| it.standing == Standing::Voter);
             let named = |(node, it): (&NodeId, &Member)| InitialMember {
                 node: node.0,
@@ -292,7 +291,7 @@ impl<'a> Planner<'a> {
     /// Whether a replica of a named shard has slots of this one, because it has missed a split. A recovery deletes that replica.
     fn depends_on_named(&self, directory: &Directory, kind: Kind, shard: &ShardEntry) -> bool {
         let named = self.request.shards.iter().filter_map(|group| directory.shard(*group));
-        let doomed: BTreeSet<GroupId> = named.flat_map(ShardEntry::all_groups).collect();
+        let doomed: SortedSet<GroupId> = named.flat_map(ShardEntry::all_groups).collect();
         kind == Kind::SLOTS && self.sources(kind, shard).any(|it| doomed.contains(&it.group))
     }
 

@@ -8,12 +8,12 @@ mod integrity;
 mod maintenance;
 mod transfers;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId};
+use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 use quorate_engine::EngineError;
 use quorate_raft::{self as raft, Index, Raft, Snapshot};
 
@@ -67,9 +67,9 @@ pub struct Replica<S: StateMachine> {
     /// The newest of them when overdue requests were last given up.
     overdue: Option<Index>,
     /// Reads that wait for a read index. They are boxed, because a map shifts its values whenever the oldest one leaves.
-    queries: BTreeMap<RequestId, Box<S::Query>>,
-    readable: BTreeMap<(Index, RequestId), Waiting<Box<S::Query>>>,
-    pub(crate) controls: BTreeSet<RequestId>,
+    queries: SortedMap<RequestId, Box<S::Query>>,
+    readable: SortedMap<(Index, RequestId), Waiting<Box<S::Query>>>,
+    pub(crate) controls: SortedSet<RequestId>,
     /// The outcomes of forwarded writes; none in a group without a router.
     pub(crate) sessions: Option<Sessions<S::Reply>>,
     /// The damage because of which the replica waits for a snapshot.
@@ -133,9 +133,9 @@ impl<S: StateMachine> Replica<S> {
             marker: SnapshotEncoder::default(),
             committed: VecDeque::new(),
             overdue: None,
-            queries: BTreeMap::new(),
-            readable: BTreeMap::new(),
-            controls: BTreeSet::new(),
+            queries: SortedMap::new(),
+            readable: SortedMap::new(),
+            controls: SortedSet::new(),
             sessions: encode_reply.map(|encode| {
                 Sessions::new(encode, &applied, cx.host.kept_replies.clone(), reply_bytes_max)
             }),

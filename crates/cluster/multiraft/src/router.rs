@@ -15,9 +15,7 @@ mod sending;
 mod serving;
 pub(crate) mod sessions;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_raft::Term;
 
 use crate::directory::Directory;
@@ -72,31 +70,31 @@ pub struct Sender {
 /// The requests of one model that are in flight on this node.
 pub(crate) struct Router<M: Model> {
     /// The requests that this node sends. A write gets a new id for each attempt.
-    open: BTreeMap<u64, Open<M>>,
+    open: SortedMap<u64, Open<M>>,
     last_open: u64,
     /// The replicas to ask first with [`Access::AnyReplica`].
-    preferred: BTreeMap<GroupId, NodeId>,
+    preferred: SortedMap<GroupId, NodeId>,
     /// The requests that replicas here have accepted.
-    accepted: BTreeMap<RequestId, (GroupId, Origin<M::Purpose>)>,
+    accepted: SortedMap<RequestId, (GroupId, Origin<M::Purpose>)>,
     last_accepted: u64,
     /// The requests of peers that have no answer yet, by node, run and id.
-    executing: BTreeSet<(NodeId, u64, u64)>,
+    executing: SortedSet<(NodeId, u64, u64)>,
     taken: Taken,
     /// The newest terms in which this process has led each shard.
-    led: BTreeMap<GroupId, BTreeSet<u64>>,
+    led: SortedMap<GroupId, SortedSet<u64>>,
 }
 
 impl<M: Model> Router<M> {
     pub(crate) fn new(event_loop: EventLoop) -> Self {
         Router {
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             last_open: relay::first_id(M::KIND, event_loop),
-            preferred: BTreeMap::new(),
-            accepted: BTreeMap::new(),
+            preferred: SortedMap::new(),
+            accepted: SortedMap::new(),
             last_accepted: 0,
-            executing: BTreeSet::new(),
+            executing: SortedSet::new(),
             taken: Taken::default(),
-            led: BTreeMap::new(),
+            led: SortedMap::new(),
         }
     }
 
@@ -115,7 +113,7 @@ impl<M: Model> Router<M> {
     }
 
     /// Forgets the groups that were dropped. Only `changed` groups may have been led from here.
-    pub(crate) fn forget_dropped(&mut self, directory: &Directory, changed: &BTreeSet<GroupId>) {
+    pub(crate) fn forget_dropped(&mut self, directory: &Directory, changed: &SortedSet<GroupId>) {
         self.preferred.retain(|group, _| !directory.was_dropped(*group));
         for group in changed.iter().copied().filter(|it| directory.was_dropped(*it)) {
             self.led.remove(&group);

@@ -15,10 +15,10 @@ mod space;
 mod survey;
 mod usage;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use quorate_core::{GroupId, Input, NodeId};
+use quorate_core::{GroupId, Input, NodeId, SortedMap, SortedSet};
 use quorate_engine::EngineError;
 use quorate_raft::{Membership, Raft};
 
@@ -68,23 +68,23 @@ pub struct Shards<M: Model> {
     pub(crate) config: Arc<Config>,
     options: M::Options,
     volumes: Volumes<M::Volume>,
-    pub(crate) replicas: BTreeMap<GroupId, Box<Replica<M>>>,
+    pub(crate) replicas: SortedMap<GroupId, Box<Replica<M>>>,
     pub(crate) router: Router<M>,
     pub(crate) events: VecDeque<Event<M>>,
-    pub(crate) busy: BTreeSet<GroupId>,
-    leadership: BTreeMap<GroupId, Leadership>,
+    pub(crate) busy: SortedSet<GroupId>,
+    leadership: SortedMap<GroupId, Leadership>,
     /// The shards whose size is far from that in the directory, and for how many surveys it has been.
-    resized: BTreeMap<GroupId, u32>,
+    resized: SortedMap<GroupId, u32>,
     /// The first replicas of recovered shards, while they are being made.
-    rebuilds: BTreeMap<GroupId, Rebuild<M>>,
+    rebuilds: SortedMap<GroupId, Rebuild<M>>,
     /// The groups that are kept only for a recovery. Their replicas hear no peer and serve no request.
-    pub(crate) replaced: BTreeSet<GroupId>,
+    pub(crate) replaced: SortedSet<GroupId>,
     /// The volumes of planned ranges that may be on the disk, and have no replica.
-    unstarted: BTreeSet<GroupId>,
+    unstarted: SortedSet<GroupId>,
     /// The last directory by which replicas were created and removed.
     followed: Arc<Directory>,
     /// The groups whose replicas may not be as that directory wants them. All others need no visit until their entries change.
-    unsettled: BTreeSet<GroupId>,
+    unsettled: SortedSet<GroupId>,
     /// The dropped partitions whose replicas wait for their turn to be removed.
     dropped: VecDeque<GroupId>,
     survey: survey::ShardSurvey,
@@ -107,16 +107,16 @@ impl<M: Model> Shards<M> {
             config: Arc::new(config),
             options,
             volumes,
-            replicas: BTreeMap::new(),
+            replicas: SortedMap::new(),
             events: VecDeque::new(),
-            busy: BTreeSet::new(),
-            unstarted: BTreeSet::new(),
-            leadership: BTreeMap::new(),
-            resized: BTreeMap::new(),
-            rebuilds: BTreeMap::new(),
-            replaced: BTreeSet::new(),
+            busy: SortedSet::new(),
+            unstarted: SortedSet::new(),
+            leadership: SortedMap::new(),
+            resized: SortedMap::new(),
+            rebuilds: SortedMap::new(),
+            replaced: SortedSet::new(),
             followed: Arc::default(),
-            unsettled: BTreeSet::new(),
+            unsettled: SortedSet::new(),
             dropped: VecDeque::new(),
             survey: survey::ShardSurvey::default(),
             measured: usage::Measurements::default(),

@@ -4,10 +4,12 @@
 //! them, and gives answers of type `A`. A task is polled when it starts and after each answer, in that order.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
+
+use quorate_core::SortedMap;
 
 use crate::activity::Activity;
 
@@ -27,7 +29,7 @@ pub struct Mailbox<C, A>(Rc<RefCell<Calls<C, A>>>);
 struct Calls<C, A> {
     last: CallId,
     new: Vec<(CallId, C)>,
-    answers: BTreeMap<u32, A>,
+    answers: SortedMap<u32, A>,
 }
 
 /// The result of a poll.
@@ -40,7 +42,7 @@ pub enum Polled<C, T> {
 
 /// Running tasks, each with an output of type `T`.
 pub struct Tasks<C, A, T> {
-    running: BTreeMap<u64, (Work<T>, Mailbox<C, A>)>,
+    running: SortedMap<u64, (Work<T>, Mailbox<C, A>)>,
     last: u64,
     ready: VecDeque<u64>,
 }
@@ -77,7 +79,7 @@ impl<C, A> Mailbox<C, A> {
 
 impl<C, A, T> Default for Tasks<C, A, T> {
     fn default() -> Self {
-        Tasks { running: BTreeMap::new(), last: 0, ready: VecDeque::new() }
+        Tasks { running: SortedMap::new(), last: 0, ready: VecDeque::new() }
     }
 }
 
@@ -92,7 +94,7 @@ impl<C, A, T> Tasks<C, A, T> {
         self.last += 1;
         let last = CallId { task: self.last, call: 0 };
         let calls =
-            Rc::new(RefCell::new(Calls { last, new: Vec::new(), answers: BTreeMap::new() }));
+            Rc::new(RefCell::new(Calls { last, new: Vec::new(), answers: SortedMap::new() }));
         self.running.insert(self.last, (work(Mailbox(calls.clone())), Mailbox(calls)));
         self.ready.push_back(self.last);
     }

@@ -4,11 +4,10 @@
 //! cannot make the two differ. A volume without a state belongs to a replica whose creation a crash has interrupted.
 
 use std::cell::{RefCell, RefMut};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::task::Poll;
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap};
 use quorate_engine::EngineError;
 use quorate_raft as raft;
 
@@ -57,14 +56,14 @@ pub struct Volumes<V>(Rc<RefCell<Inventory<V>>>);
 pub(crate) struct Inventory<V> {
     pub(crate) factory: Box<dyn VolumeFactory<V>>,
     /// The volumes from before the start, with their logs, until a model finds that they are its own.
-    pub(crate) unclaimed: BTreeMap<GroupId, (V, Option<raft::Durable>)>,
+    pub(crate) unclaimed: SortedMap<GroupId, (V, Option<raft::Durable>)>,
 }
 
 impl<V> Volumes<V> {
     /// Begins with the volumes that were found at the start, and takes their logs.
     pub fn new(
         factory: Box<dyn VolumeFactory<V>>,
-        found: BTreeMap<GroupId, V>,
+        found: SortedMap<GroupId, V>,
         logs: &mut Logs,
     ) -> Self {
         let with_log = |(group, volume)| (group, (volume, logs.groups.remove(&group)));

@@ -5,11 +5,10 @@
 //! directory, and the leaders of the shards execute them. So a new leader of root needs
 //! nothing of the old one: it only counts each member's silence from zero.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_kv::request::Level;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::member::holders;
@@ -68,7 +67,7 @@ pub(crate) struct Balancing {
     term: Term,
     led_for: Duration,
     /// For how long the members have been silent that are.
-    silences: BTreeMap<NodeId, Duration>,
+    silences: SortedMap<NodeId, Duration>,
     /// When in its term the balancer last ran.
     ran_at: Duration,
     /// The state for which it had nothing to do.

@@ -10,11 +10,10 @@
 //! The notes are only in memory, and each lease gets one attempt. The lease clock ends the leases that are left: for example,
 //! those that were last renewed under another leader.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::RequestId;
+use quorate_core::{RequestId, SortedMap, SortedSet};
 use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::request::{Command, LeaseId, Response};
 use quorate_kv::store::Store;
@@ -31,10 +30,10 @@ pub(crate) struct Expiries {
     term: Term,
     /// The time that was counted for leases.
     now: Duration,
-    due: BTreeMap<LeaseId, Duration>,
-    by_due: BTreeSet<(Duration, LeaseId)>,
+    due: SortedMap<LeaseId, Duration>,
+    by_due: SortedSet<(Duration, LeaseId)>,
     /// The leases whose time is over, and that no entry up to `searched` renews.
-    overdue: BTreeSet<LeaseId>,
+    overdue: SortedSet<LeaseId>,
     searched: Index,
     /// With shards: those that have become overdue, until the keyspace takes them.
     newly_overdue: Vec<LeaseId>,

@@ -1,15 +1,13 @@
 //! Requests that wait until a replica's store has a newer revision.
 
-use std::collections::BTreeSet;
-
-use quorate_core::RequestId;
+use quorate_core::{RequestId, SortedSet};
 use quorate_kv::request::Revision;
 use quorate_kv::watch::Known;
 
 /// The requests that wait for a newer revision than they know.
 #[derive(Debug, Default)]
 pub(crate) struct LongPolls {
-    waiting: BTreeSet<(Revision, RequestId)>,
+    waiting: SortedSet<(Revision, RequestId)>,
     /// The version of the users and roles that all of them know.
     auth: u64,
 }
@@ -27,7 +25,7 @@ impl LongPolls {
             return Vec::new();
         }
         let patient = match is_changed {
-            true => BTreeSet::new(),
+            true => SortedSet::new(),
             false => self.waiting.split_off(&(now.revision, RequestId(0))),
         };
         let shown = std::mem::replace(&mut self.waiting, patient);

@@ -10,10 +10,10 @@
 //!
 //! A *data node* is a learner that holds replicas of shards. It stays one until an operator promotes it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap, SortedSet};
 use quorate_kv::request::Level;
 pub use quorate_multiraft::member::{Alarm, MemberInfo, NO_MEMBER};
 use quorate_raft::{self as raft, Change, Index, Membership, Raft, Refusal, Standing};
@@ -148,10 +148,10 @@ pub(crate) struct MembershipRequests {
     agreed: Arc<Membership>,
     alarms: Alarms,
     /// Changes and linearizable reads that Raft has in flight.
-    asked: BTreeSet<RequestId>,
+    asked: SortedSet<RequestId>,
     /// Reads that wait until this replica knows what was committed at their index, each with whether it was waiting
     /// already when overdue ones were last given up.
-    readable: BTreeMap<(Index, RequestId), bool>,
+    readable: SortedMap<(Index, RequestId), bool>,
     /// What is to be answered at the end of the step.
     done: Vec<(RequestId, Result<(), Error>)>,
 }
@@ -163,8 +163,8 @@ impl MembershipRequests {
             agreed: raft.committed_membership().clone(),
             alarms: Alarms::of(raft.committed_membership()),
             version: u64::from(!raft.membership().members.is_empty()),
-            asked: BTreeSet::new(),
-            readable: BTreeMap::new(),
+            asked: SortedSet::new(),
+            readable: SortedMap::new(),
             done: Vec::new(),
         }
     }

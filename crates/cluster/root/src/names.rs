@@ -1,9 +1,7 @@
 //! Raft needs the names of proposals to rise. Those of clients do, and so do those of the node's own tasks, but not both
 //! together. So from a task's first proposal on, all get new names. Without shards none does.
 
-use std::collections::BTreeMap;
-
-use quorate_core::RequestId;
+use quorate_core::{RequestId, SortedMap};
 
 /// The node's own requests have ids from this one on. Those of clients count from 1.
 pub const OWN_REQUESTS: RequestId = RequestId(1 << 63);
@@ -15,7 +13,7 @@ const FIRST: u64 = 3 << 62;
 #[derive(Default)]
 pub(super) struct Names {
     given: u64,
-    originals: BTreeMap<RequestId, RequestId>,
+    originals: SortedMap<RequestId, RequestId>,
 }
 
 impl Names {

@@ -1,10 +1,10 @@
 //! A node's replica of root.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{GroupId, Input, NodeId, RequestId};
+use quorate_core::{GroupId, Input, NodeId, RequestId, SortedMap};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_kv::store::Store;
 use quorate_kv::watch::{History, Known};
@@ -44,7 +44,7 @@ pub struct Root {
 }
 
 /// The groups that a node's configuration names: root in the first event loop, and none in the others.
-pub struct Roots(pub BTreeMap<GroupId, Root>);
+pub struct Roots(pub SortedMap<GroupId, Root>);
 
 impl Root {
     /// Starts the replica from its log and its engine.

@@ -1,8 +1,6 @@
 //! An overview for operators: the members with their loads, the keyspaces, and the zones that a majority depends on.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{CollectMap, GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_placement::balancer::critical_zones;
 use quorate_raft::Membership;
@@ -61,7 +59,8 @@ impl Topology {
         let members = listed(root);
         let risks = risks(&members, directory);
         let empty = |member: Member| (member.node, MemberLoad { member, replicas: 0, bytes: 0 });
-        let mut loads: BTreeMap<NodeId, MemberLoad> = members.into_iter().map(empty).collect_map();
+        let mut loads: SortedMap<NodeId, MemberLoad> =
+            members.into_iter().map(empty).collect::<SortedMap<_, _>>();
         for shard in directory.placed() {
             for node in shard.nodes() {
                 let Some(load) = loads.get_mut(&node) else { continue };
@@ -81,11 +80,12 @@ impl Topology {
 
 fn risks(members: &[Member], directory: &Directory) -> Vec<ZoneRisk> {
     let zoned = members.iter().filter(|member| !member.info.zone.is_empty());
-    let zones: BTreeMap<NodeId, &str> = zoned.map(|it| (it.node, &*it.info.zone)).collect_map();
+    let zones: SortedMap<NodeId, &str> =
+        zoned.map(|it| (it.node, &*it.info.zone)).collect::<SortedMap<_, _>>();
     let critical = |voters: &mut dyn Iterator<Item = NodeId>| {
         critical_zones(&voters.map(|node| zones.get(&node).copied()).collect::<Vec<_>>())
     };
-    let mut risks: BTreeMap<&str, ZoneRisk> = BTreeMap::new();
+    let mut risks: SortedMap<&str, ZoneRisk> = SortedMap::new();
     for zone in critical(&mut members.iter().filter(|it| !it.is_learner).map(|it| it.node)) {
         risks.entry(zone).or_default().stops_root = true;
     }

@@ -38,6 +38,12 @@ pub struct Keys<'a, K, V = ()>(pub(super) Iter<'a, K, V>);
 /// All values of a map.
 pub struct Values<'a, K, V>(pub(super) Iter<'a, K, V>);
 
+/// All mutable values of a map.
+pub struct ValuesMut<'a, K, V>(pub(super) IterMut<'a, K, V>);
+
+/// The values of a map that is consumed.
+pub struct IntoValues<K, V>(pub(super) IntoIter<K, V>);
+
 /// The elements of a set in a range.
 pub struct KeyRange<'a, K>(pub(super) Range<'a, K, ()>);
 
@@ -218,6 +224,8 @@ macro_rules! projection {
 
 projection!(['a, K, V] Keys<'a, K, V>, &'a K, 0);
 projection!(['a, K, V] Values<'a, K, V>, &'a V, 1);
+projection!(['a, K, V] ValuesMut<'a, K, V>, &'a mut V, 1);
+projection!([K, V] IntoValues<K, V>, V, 1);
 projection!(['a, K] KeyRange<'a, K>, &'a K, 0);
 projection!([K, V] IntoKeys<K, V>, K, 0);
 
@@ -226,6 +234,7 @@ impl<K, V> ExactSizeIterator for IntoIter<K, V> {}
 impl<K, V> ExactSizeIterator for Keys<'_, K, V> {}
 impl<K, V> ExactSizeIterator for Values<'_, K, V> {}
 impl<K, V> ExactSizeIterator for IntoKeys<K, V> {}
+impl<K, V> ExactSizeIterator for IntoValues<K, V> {}
 
 // A derived `Clone` would demand it of the keys and values too.
 impl<K, V> Clone for Range<'_, K, V> {

@@ -7,7 +7,7 @@ use std::ops::{Bound, Index, RangeBounds};
 use std::{fmt, mem};
 
 use super::entry::{Entry, OccupiedEntry, VacantEntry};
-use super::iter::{IntoIter, IntoKeys, Iter, IterMut, Keys, Range, Values};
+use super::iter::{IntoIter, IntoKeys, IntoValues, Iter, IterMut, Keys, Range, Values, ValuesMut};
 
 /// An ordered map. A small map is one sorted vector, a *run*.
 ///
@@ -79,8 +79,8 @@ impl<K, V> SortedMap<K, V> {
     }
 
     /// The mutable values in the order of their keys.
-    pub fn values_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut V> {
-        self.iter_mut().map(|(_, value)| value)
+    pub fn values_mut(&mut self) -> ValuesMut<'_, K, V> {
+        ValuesMut(self.iter_mut())
     }
 
     /// The keys in ascending order, without the values.
@@ -89,8 +89,8 @@ impl<K, V> SortedMap<K, V> {
     }
 
     /// The values in the order of their keys, without the keys.
-    pub fn into_values(self) -> impl DoubleEndedIterator<Item = V> + ExactSizeIterator {
-        self.into_iter().map(|(_, value)| value)
+    pub fn into_values(self) -> IntoValues<K, V> {
+        IntoValues(self.into_iter())
     }
 
     /// The entry with the lowest key.

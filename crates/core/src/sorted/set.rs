@@ -2,7 +2,7 @@
 
 use std::borrow::Borrow;
 use std::fmt;
-use std::ops::RangeBounds;
+use std::ops::{BitOr, RangeBounds, Sub};
 
 use super::iter::{IntoKeys, KeyRange, Keys};
 use super::map::SortedMap;
@@ -134,6 +134,27 @@ impl<T: Ord> SortedSet<T> {
         small.iter().filter(|element| large.contains(*element))
     }
 
+    /// The elements of both sets, in order and each once.
+    pub fn union<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a T> {
+        let (mut ours, mut theirs) = (self.iter().peekable(), other.iter().peekable());
+        std::iter::from_fn(move || {
+            let next = *ours.peek().into_iter().chain(theirs.peek()).min()?;
+            ours.next_if_eq(&next);
+            theirs.next_if_eq(&next);
+            Some(next)
+        })
+    }
+
+    /// The elements that only one of the sets has, in order.
+    pub fn symmetric_difference<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a T> {
+        self.union(other).filter(|element| self.contains(*element) != other.contains(*element))
+    }
+
+    /// Whether the sets have no element in common.
+    pub fn is_disjoint(&self, other: &Self) -> bool {
+        self.intersection(other).next().is_none()
+    }
+
     /// Whether `other` has each element of this set.
     pub fn is_subset(&self, other: &Self) -> bool {
         self.difference(other).next().is_none()
@@ -149,6 +170,22 @@ impl<T> Default for SortedSet<T> {
 impl<T: fmt::Debug> fmt::Debug for SortedSet<T> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_set().entries(self).finish()
+    }
+}
+
+impl<T: Ord + Clone> BitOr for &SortedSet<T> {
+    type Output = SortedSet<T>;
+
+    fn bitor(self, other: Self) -> SortedSet<T> {
+        self.union(other).cloned().collect()
+    }
+}
+
+impl<T: Ord + Clone> Sub for &SortedSet<T> {
+    type Output = SortedSet<T>;
+
+    fn sub(self, other: Self) -> SortedSet<T> {
+        self.difference(other).cloned().collect()
     }
 }
 

@@ -112,6 +112,9 @@ fn a_set_behaves_as_the_standard_set() {
         same!(ours, model, |it| format!("{it:?}"));
         same!(ours, model, |it| Vec::from_iter(it[0].difference(&it[1])));
         same!(ours, model, |it| Vec::from_iter(it[0].intersection(&it[1])));
+        same!(ours, model, |it| Vec::from_iter(it[0].symmetric_difference(&it[1])));
+        same!(ours, model, |it| Vec::from_iter(&it[0] | &it[1]));
+        same!(ours, model, |it| (&it[0] - &it[1]).is_disjoint(&it[1]));
         same!(ours, model, |it| (it[0].is_subset(&it[1]), it[1].is_subset(&it[0])));
         same!(ours, model, |it| (it[0].cmp(&it[1]), it[0].first(), it[0].last()));
         same!(ours, model, |it| Vec::from_iter(it[0].range(1..len / 2 + 1).rev()));

@@ -1,6 +1,5 @@
 //! What every call of the API needs: the configuration, the node, and what the calls share.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use quorate_access::password::{BCRYPT_COST, Passwords};
 use quorate_access::quotas::NodeQuotas;
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::metrics::grpc::GrpcMetrics;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_frontend::access::{RedisGuard, RedisPasswords};
 use quorate_frontend::backups::Backups;
 use quorate_frontend::memory::ReplyWindow;
@@ -173,7 +172,7 @@ pub struct EtcdService {
 /// The clones of a face for the users that have called lately, by their names. A clone for each call would count up and down
 /// some twenty references.
 #[derive(Debug, Default)]
-struct UserFaces(Mutex<BTreeMap<String, Arc<EtcdService>>>);
+struct UserFaces(Mutex<SortedMap<String, Arc<EtcdService>>>);
 
 /// The faces are those of the original, which the clone may come to differ from.
 impl Clone for UserFaces {

@@ -6,10 +6,8 @@
 //!
 //! Reads that name a revision come before the commit: shards keep only recent revisions after a compaction.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use quorate_core::CollectMap;
+use quorate_core::SortedMap;
 use quorate_kv::ledger::Span;
 use quorate_kv::request::{
     DeleteRangeResponse, KeyRange, KeyValue, Operation, PutResponse, RangeRequest, RangeResponse,
@@ -33,13 +31,13 @@ struct Outcome<'a> {
 
 /// The answers of a transaction's reads that name a revision, by their places.
 pub(crate) struct Past {
-    ranges: BTreeMap<usize, RangeResponse>,
+    ranges: SortedMap<usize, RangeResponse>,
     /// How many bytes the other answers may take.
     room: usize,
 }
 
 pub(crate) async fn read_past(task: &Task, plan: &Plan<'_>) -> Result<Past, Error> {
-    let mut past = Past { ranges: BTreeMap::new(), room: Allowance::TXN.bytes };
+    let mut past = Past { ranges: SortedMap::new(), room: Allowance::TXN.bytes };
     for (place, operation) in plan.operations().into_iter().enumerate() {
         if let Operation::Range(request) = operation
             && let Some(revision) = request.revision.filter(|at| at.0 > 0)
@@ -147,8 +145,8 @@ fn replay(
     range: &KeyRange,
     made: Revision,
 ) -> Vec<KeyValue> {
-    let base: BTreeMap<Bytes, KeyValue> =
-        kvs.into_iter().map(|kv| (kv.key.clone(), kv)).collect_map();
+    let base: SortedMap<Bytes, KeyValue> =
+        kvs.into_iter().map(|kv| (kv.key.clone(), kv)).collect::<SortedMap<_, _>>();
     let mut now = base.clone();
     for operation in operations {
         match operation {

@@ -2,12 +2,12 @@
 //! children run, splits those that are too large or too busy, ends leases, and surveys old ones.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{CollectMap, GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_kv::ledger::{BATCHES, Forget, LedgerCommand, Position};
 use quorate_kv::request::{Command, KeyRange, LeaseId, Revision};
 use quorate_kv::store::{Ledger, Store};
@@ -45,11 +45,11 @@ pub(crate) enum Job {
 /// What a node keeps for its background jobs.
 #[derive(Default)]
 pub(crate) struct Background {
-    running: BTreeSet<Job>,
+    running: SortedSet<Job>,
     /// Root's revision at some times, oldest first. The first is the next floor, once it is old enough.
     revisions: VecDeque<(Duration, Revision)>,
     /// Since when shards have had too many writes.
-    busy_since: BTreeMap<GroupId, Duration>,
+    busy_since: SortedMap<GroupId, Duration>,
     declined: Declined,
     silence: Rc<Silence>,
     /// The lease at which the search for unknown footprints goes on, unless it begins again.
@@ -57,7 +57,7 @@ pub(crate) struct Background {
 }
 
 /// The large shards that were not worth a split, each with its size then.
-type Declined = Rc<RefCell<BTreeMap<GroupId, u64>>>;
+type Declined = Rc<RefCell<SortedMap<GroupId, u64>>>;
 
 impl Background {
     pub(crate) fn end(&mut self, job: Job) {
@@ -98,7 +98,7 @@ impl Background {
         let groups = directory.ranges().iter().map(|shard| shard.group());
         let busy = groups.filter(|group| commits(*group).nth(writes_max as usize).is_some());
         let since = |group| self.busy_since.get(&group).copied().unwrap_or(now);
-        self.busy_since = busy.map(|group| (group, since(group))).collect_map();
+        self.busy_since = busy.map(|group| (group, since(group))).collect::<SortedMap<_, _>>();
         let mut due =
             self.busy_since.iter().filter(|(_, since)| now >= **since + config.split_after);
         due.find_map(|(group, _)| {
@@ -188,13 +188,13 @@ impl Ranges {
 async fn states(
     task: &Task,
     directory: &Directory,
-    skipped: &BTreeSet<GroupId>,
-) -> BTreeMap<GroupId, ReplicaState> {
+    skipped: &SortedSet<GroupId>,
+) -> SortedMap<GroupId, ReplicaState> {
     let groups =
         directory.ranges().iter().map(|shard| shard.group()).filter(|it| !skipped.contains(it));
     let ask = |group| (group, task.ask_by(Call::Probe(group, Kind::Status(()))));
     let asked: Vec<_> = groups.map(ask).collect();
-    let mut states = BTreeMap::new();
+    let mut states = SortedMap::new();
     for (group, reply) in asked {
         if let Ok(Some(reply)) = reply.await {
             states.insert(group, reply.replica);
@@ -204,9 +204,9 @@ async fn states(
 }
 
 /// The states of all shards. Those that can answer again are no longer taken for silent.
-async fn hear(task: &Task, silence: &Silence) -> Result<BTreeMap<GroupId, ReplicaState>, Error> {
+async fn hear(task: &Task, silence: &Silence) -> Result<SortedMap<GroupId, ReplicaState>, Error> {
     let last = if silence.is_empty() { None } else { Some(task.last_commits().await?) };
-    let states = states(task, &task.directory(), &BTreeSet::new()).await;
+    let states = states(task, &task.directory(), &SortedSet::new()).await;
     last.iter().for_each(|last| silence.hear(last, &states));
     Ok(states)
 }
@@ -215,7 +215,7 @@ async fn hear(task: &Task, silence: &Silence) -> Result<BTreeMap<GroupId, Replic
 async fn round(
     task: &Task,
     config: PlacementConfig,
-    states: BTreeMap<GroupId, ReplicaState>,
+    states: SortedMap<GroupId, ReplicaState>,
     floor: Option<Revision>,
     busiest: Option<Bytes>,
     declined: Declined,
@@ -262,7 +262,7 @@ async fn round(
 /// The shards.
 pub(crate) async fn list(
     task: &Task,
-    skipped: &BTreeSet<GroupId>,
+    skipped: &SortedSet<GroupId>,
 ) -> Result<Vec<RangeStatus>, Error> {
     let directory = task.view(false, Some(Vec::new())).await?.directory;
     let states = states(task, &directory, skipped).await;

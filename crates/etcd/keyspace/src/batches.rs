@@ -3,11 +3,10 @@
 //! A batch leaves at the end of the turn in which it was begun, so no write waits for a larger one. A task of its own sends it,
 //! and its answer goes to all tasks that have a part in it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use prost::Message;
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap};
 use quorate_kv::ledger::{Attempt, Batch, Holder, LedgerCommand, Reservation, Stage};
 use quorate_kv::request::{Command, Response};
 use quorate_multiraft::tasks::{CallId, Work};
@@ -33,7 +32,7 @@ pub(crate) enum Part {
 /// The batches that have not left.
 #[derive(Default)]
 pub(crate) struct Batches {
-    stages: BTreeMap<(GroupId, bool), ForShard>,
+    stages: SortedMap<(GroupId, bool), ForShard>,
     root: ForRoot,
 }
 

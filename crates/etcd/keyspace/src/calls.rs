@@ -2,11 +2,11 @@
 //!
 //! A question for a shard changes nothing if it is asked twice. So it simply goes to the next replica when one does not answer.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{GroupId, RequestId};
+use quorate_core::{GroupId, RequestId, SortedMap};
 use quorate_duties::call::CallPayload;
 use quorate_duties::service::NodeResponse;
 use quorate_kv::auth::AuthQuery;
@@ -33,7 +33,7 @@ const RESUMED_AT_ONCE: usize = 4;
 #[derive(Default)]
 pub(crate) struct Calls {
     last: u64,
-    at_root: BTreeMap<RequestId, CallId>,
+    at_root: SortedMap<RequestId, CallId>,
     paused: VecDeque<CallId>,
 }
 

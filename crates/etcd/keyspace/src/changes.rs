@@ -1,9 +1,7 @@
 //! The changes of all shards in one order, for watches and backups.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap, StableSort};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::Span;
 use quorate_kv::request::{Event, KeyRange, RangeEnd, Revision};
@@ -74,7 +72,7 @@ pub(crate) async fn read(
     }
     // The directory is at least as new as this revision, so its shards have all changes up to it.
     let mut upto = upto.min(view.revision);
-    let mut spans = BTreeMap::<GroupId, Vec<Span>>::new();
+    let mut spans = SortedMap::<GroupId, Vec<Span>>::new();
     let mut groups = Vec::new();
     for (group, part) in keys.iter().flat_map(|range| view.directory.ranges_over(range)) {
         groups.extend(Some(group).filter(|group| !spans.contains_key(group)));
@@ -106,7 +104,7 @@ pub(crate) async fn read(
     };
     // A replica of an earlier version gives the changes of all its keys.
     items.retain(|item| item.kv.mod_revision <= upto.0 && is_wanted(&item.kv.key));
-    items.sort_by(|a, b| {
+    items.stable_sort_by(|a, b| {
         (a.kv.mod_revision, a.order, &a.kv.key).cmp(&(b.kv.mod_revision, b.order, &b.kv.key))
     });
     let (mut events, mut bytes) = (Vec::<Event>::new(), 0);

@@ -1,10 +1,9 @@
 //! The process's side of etcd's shards: its calls, and the duty that carries messages between event loops.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_duties::call::CallPayload;
 use quorate_duties::{BoxFuture, KeyShards, LocalNode, calls};
 use quorate_kv::request::{KeyRange, Revision};
@@ -25,10 +24,10 @@ calls! {
     /// List the shards; there are none while the keys are in root.
     ListRanges {
         /// The shards that are not asked for their state, because they would not answer.
-        skipped: BTreeSet<GroupId>,
+        skipped: SortedSet<GroupId>,
     } -> Result<Vec<RangeStatus>, Error>;
     /// Give the revision of each shard's last commit, as this node's replica of root has it. No shard is asked.
-    GetLastCommits -> Result<BTreeMap<GroupId, Revision>, Error>;
+    GetLastCommits -> Result<SortedMap<GroupId, Revision>, Error>;
     /// Give this node's counts of conflicts and reservations.
     GetContention -> Result<Contention, Error>;
     /// Put the keys of root into shards. The directory has them when the answer comes.
@@ -110,12 +109,12 @@ pub struct RangeReader;
 
 impl RangesClient<'_> {
     /// The shards in the order of their keys. The `skipped` shards are not asked for their leader and size.
-    pub async fn list(self, skipped: BTreeSet<GroupId>) -> Result<Vec<RangeStatus>, Error> {
+    pub async fn list(self, skipped: SortedSet<GroupId>) -> Result<Vec<RangeStatus>, Error> {
         self.0.call(ListRanges { skipped }).await?
     }
 
     /// The revision of the last commit to each shard.
-    pub async fn last_commits(self) -> Result<BTreeMap<GroupId, Revision>, Error> {
+    pub async fn last_commits(self) -> Result<SortedMap<GroupId, Revision>, Error> {
         self.0.call(GetLastCommits).await?
     }
 

@@ -1,9 +1,9 @@
 //! What the replicas of an event loop know of root's ledger. The first loop has root itself, and each other loop a copy of the
 //! part that concerns its shards. A copy is a past state of root, so to a replica it looks like a root that lags.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap};
 use quorate_kv::ledger::Due;
 use quorate_kv::request::{LeaseId, Revision};
 use quorate_kv::store::{LeaseGrants, Ledger, Store};
@@ -35,7 +35,7 @@ pub(crate) enum Commits<'a> {
 #[derive(Clone, Default)]
 pub(crate) struct LedgerCopy {
     head: Head,
-    shards: BTreeMap<GroupId, ShardCommits>,
+    shards: SortedMap<GroupId, ShardCommits>,
     /// Root's leases, while a shard is being recovered. An update has them only after a change of the directory.
     leases: Option<LeaseGrants>,
 }

@@ -6,10 +6,9 @@
 //! back. So a lease waits for a dead shard only if no other shard has a witness.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap, SortedSet};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{
@@ -46,9 +45,9 @@ pub(crate) enum Ender<'a> {
 /// The shards that have not answered, so that the next lease does not wait for them again.
 #[derive(Default)]
 pub(crate) struct Silence {
-    shards: RefCell<BTreeSet<GroupId>>,
+    shards: RefCell<SortedSet<GroupId>>,
     /// The leases that are over and can't end before one of some shards answers, as was found at a revision.
-    stuck: RefCell<BTreeMap<LeaseId, (Revision, Vec<GroupId>)>>,
+    stuck: RefCell<SortedMap<LeaseId, (Revision, Vec<GroupId>)>>,
 }
 
 /// Where the keys of a lease are.
@@ -69,8 +68,8 @@ impl Silence {
     /// Forgets the shards that are gone, or have a replica that has applied the last commit.
     pub(crate) fn hear(
         &self,
-        last: &BTreeMap<GroupId, Revision>,
-        states: &BTreeMap<GroupId, ReplicaState>,
+        last: &SortedMap<GroupId, Revision>,
+        states: &SortedMap<GroupId, ReplicaState>,
     ) {
         self.shards.borrow_mut().retain(|group| {
             last.get(group)
@@ -127,7 +126,7 @@ pub(crate) async fn end(task: &Task, ender: Ender<'_>, id: LeaseId) -> Result<Re
         if is_wide && found.witness.is_some() {
             found.spans = vec![Span::of(&KeyRange::all())];
         }
-        let mut shards = BTreeSet::new();
+        let mut shards = SortedSet::new();
         for span in found.spans {
             shards.extend(view.directory.ranges_over(&span.range()).map(|(group, _)| group.0));
             commit.writes.push(Write { span, is_deletion: true, lease: None });

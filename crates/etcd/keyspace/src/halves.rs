@@ -9,13 +9,12 @@
 //! The copies are only a shortcut to the first states of `replicas.rs`, and have the same records. Until its marker is durable, a
 //! copy is no state. So a node may drop its copies at any time, as a crash does: it then copies again, before or after the split.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap};
 use quorate_engine::{AnyEngine, Engine, EngineError};
 use quorate_kv::request::{KeyRange, RangeEnd, Revision};
 use quorate_kv::store::{Allowance, FollowingPart, PreparedPart, applied_in};
@@ -36,15 +35,15 @@ const FLUSH_TICKS: u64 = 3;
 #[derive(Default)]
 pub(crate) struct Splits {
     /// By the parent.
-    copies: BTreeMap<GroupId, Copies>,
+    copies: SortedMap<GroupId, Copies>,
     /// On root's leader: since when a majority of a shard's nodes is ready.
-    majority_since: BTreeMap<GroupId, Duration>,
+    majority_since: SortedMap<GroupId, Duration>,
 }
 
 /// The copies of one replica.
 struct Copies {
     /// Those whose replicas have not started. There are none if they have fallen too far behind.
-    halves: BTreeMap<GroupId, Half>,
+    halves: SortedMap<GroupId, Half>,
     /// How many snapshots the parent had installed when they began.
     adoptions: u64,
     /// Whether they have been up to date once.

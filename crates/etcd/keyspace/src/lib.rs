@@ -65,12 +65,11 @@ mod tasks;
 mod usage;
 mod write;
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{GroupId, RequestId};
+use quorate_core::{GroupId, RequestId, SortedSet};
 use quorate_duties::service::NodeResponse;
 use quorate_engine::AnyEngine;
 use quorate_kv::request::Revision;
@@ -119,7 +118,7 @@ pub struct Ranges {
     pub shards: Shards<RangeState>,
     config: Arc<Config>,
     /// The replicas that need garbage collection.
-    garbage: BTreeSet<GroupId>,
+    garbage: SortedSet<GroupId>,
     /// The version of the directory and the revision that were last followed.
     followed: (u64, Revision),
     tasks: Tasks<Call, Result<Answer, Error>, Output>,
@@ -161,7 +160,7 @@ impl Ranges {
         Ranges {
             shards: Shards::new(hosting, config.clone(), volumes),
             config,
-            garbage: BTreeSet::new(),
+            garbage: SortedSet::new(),
             followed: (0, Revision(0)),
             tasks: Tasks::default(),
             surroundings,

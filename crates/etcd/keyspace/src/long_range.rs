@@ -4,13 +4,13 @@
 //! *hold* the revision, until the reader is dropped. A replica that holds a revision removes no garbage that it needs. If a
 //! compaction has passed the revision, and another replica takes over, the read ends with `Compacted`.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap, SortedSet};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{
     KeyRange, KeyValue, RangeRequest, RangeResponse, Response, Revision, SortOrder, SortTarget,
@@ -51,7 +51,7 @@ pub(crate) struct Holds {
     /// By the long reads of this node.
     wanted: Vec<(Revision, KeyRange, Weak<()>)>,
     /// By the replicas here, each until some time.
-    granted: BTreeMap<(GroupId, Revision), (Arc<()>, Duration)>,
+    granted: SortedMap<(GroupId, Revision), (Arc<()>, Duration)>,
 }
 
 /// Executes a [`LongRange`].
@@ -110,7 +110,7 @@ impl Ranges {
     /// Asks the shards for the wanted holds from a place on.
     fn ask_for_holds(&mut self, first: usize, root: &Root) {
         let directory = self.surroundings.directory.borrow().clone();
-        let mut holds = BTreeSet::new();
+        let mut holds = SortedSet::new();
         for (at, range, _) in &self.holds.wanted[first..] {
             holds.extend(directory.ranges_over(range).map(|(group, _)| (group, *at)));
         }

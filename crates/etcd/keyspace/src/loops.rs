@@ -8,12 +8,11 @@
 //! gives it to the other. Mail may be lost: questions time out, and all else is sent again.
 
 use std::any::Any;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap};
 use quorate_kv::store::PreparedPart;
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::{Context, EventLoop, Failure, Host};
@@ -76,19 +75,19 @@ struct Mailed {
 /// What a loop keeps about the others.
 #[derive(Default)]
 pub(crate) struct Loops {
-    outboxes: BTreeMap<EventLoop, Outbox>,
+    outboxes: SortedMap<EventLoop, Outbox>,
     /// In the first loop: the calls that other loops route, each with the time at which it is given up.
-    mailed: BTreeMap<Ticket, (ShardCall, Duration)>,
+    mailed: SortedMap<Ticket, (ShardCall, Duration)>,
     last_ticket: u64,
     /// In the first loop: the questions that wait for the node's layout.
     unaddressed: Vec<Mailed>,
     /// In the first loop: what the replicas of the others hold.
-    pub(crate) usages: BTreeMap<EventLoop, Usage>,
+    pub(crate) usages: SortedMap<EventLoop, Usage>,
     /// In another loop: the questions that wait for their directory, each with the time at which it is dropped.
     early: Vec<(Mailed, Duration)>,
     pub(crate) ledger: LedgerCopy,
     /// In another loop: root's keys for the first shards that are being created.
-    parts: BTreeMap<GroupId, PreparedPart>,
+    parts: SortedMap<GroupId, PreparedPart>,
 }
 
 struct Outbox {

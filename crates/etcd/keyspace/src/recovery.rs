@@ -12,6 +12,7 @@
 //! answer of this shard (`endings.rs`).
 
 use bytes::Bytes;
+use quorate_core::StableSort;
 use quorate_engine::EngineError;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{Advance, Due};
@@ -81,7 +82,7 @@ impl RangeState {
         let (after, former) = (self.store.revision(), shard.all_groups().skip(1));
         let due = former.flat_map(|group| root.due(group, after, STEPS_AT_ONCE));
         let mut due: Vec<Due> = due.collect();
-        due.sort_by_key(|due| due.revision);
+        due.stable_sort_by_key(|due| due.revision);
         due.iter().take(STEPS_AT_ONCE).try_for_each(|due| self.store.recover_commit(due))?;
         Ok(due.len() < STEPS_AT_ONCE)
     }

@@ -4,11 +4,11 @@
 //! No view is held. Old revisions do not change, so any replica gives the same pages until they are compacted. For a backup,
 //! all nodes [keep them](crate::Ranges::keep_history). A digest that a compaction overtakes fails, and can be begun again.
 
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::CollectMap;
+use quorate_core::SortedMap;
 use quorate_duties::Call;
 use quorate_duties::service::{NodeResponse, RequestBody};
 use quorate_engine::EngineError;
@@ -82,8 +82,8 @@ pub fn wanted_changes(
             Written::of(read((from, upto), Detail::Keys, met)?)
         }
     };
-    let keys: BTreeMap<&Bytes, bool> =
-        written.keys.iter().map(|(_, key)| (key, (wanted.holds)(key))).collect_map();
+    let keys: SortedMap<&Bytes, bool> =
+        written.keys.iter().map(|(_, key)| (key, (wanted.holds)(key))).collect::<SortedMap<_, _>>();
     let mut revisions = written.keys.iter().filter(|(_, key)| keys[key]).map(|(at, _)| *at);
     let Some(first) = revisions.next() else {
         return Ok(Changes { events: Vec::new(), upto: written.upto });
@@ -100,7 +100,7 @@ pub fn wanted_changes(
 
 /// Ranges that hold the wanted ones of some keys, and none of the others. Each stays within one of the shards' parts, so that no
 /// shard between two keys is asked.
-fn runs(keys: BTreeMap<&Bytes, bool>, parts: &[KeyRange]) -> Vec<KeyRange> {
+fn runs(keys: SortedMap<&Bytes, bool>, parts: &[KeyRange]) -> Vec<KeyRange> {
     let (mut ranges, mut follows_wanted) = (Vec::<KeyRange>::new(), false);
     let part_of = |key: &Bytes| parts.partition_point(|part| part.start <= *key);
     for (key, is_wanted) in keys {

@@ -7,10 +7,9 @@
 //! releases any others that have its name. Root's leader releases those of a node that has stopped renewing.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::CollectMap;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{Cover, Holder, Reservation, Span};
 use quorate_kv::request::{KeyRange, Operation, TxnRequest};
@@ -58,7 +57,7 @@ pub struct Contention {
 /// The tasks of this node that have asked for reservations.
 #[derive(Default)]
 pub(crate) struct Holders {
-    running: RefCell<BTreeSet<Holder>>,
+    running: RefCell<SortedSet<Holder>>,
     /// Those that have ended without a commit.
     ended: RefCell<Vec<Holder>>,
     pub(crate) contention: Cell<Contention>,
@@ -68,11 +67,11 @@ pub(crate) struct Holders {
 #[derive(Default)]
 pub(crate) struct Queue {
     /// The calls that wait for the end of each reservation, and since when.
-    waiting: BTreeMap<Holder, Vec<(CallId, Wait, Duration)>>,
+    waiting: SortedMap<Holder, Vec<(CallId, Wait, Duration)>>,
     /// The last entry of root that they have seen.
     applied: Index,
     /// At root's leader: the count of each holding node's renewals, and since when it is that.
-    renewals: BTreeMap<u64, (u64, Duration)>,
+    renewals: SortedMap<u64, (u64, Duration)>,
 }
 
 impl Holders {
@@ -229,7 +228,7 @@ impl Queue {
             let same = self.renewals.get(&node).filter(|(before, _)| *before == count);
             (node, same.copied().unwrap_or((count, now)))
         });
-        self.renewals = renewals.collect_map();
+        self.renewals = renewals.collect::<SortedMap<_, _>>();
         ledger.holders().filter(|holder| now >= self.renewals[&holder.node].1 + patience).collect()
     }
 }

@@ -6,11 +6,11 @@
 //!
 //! The reserved prefix is often compacted further. Then only the reserved keys end later, and users' transactions stay whole.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedSet};
 use quorate_engine::EngineError;
 use quorate_kv::request::{Event, KeyRange, LeaseId, Revision};
 use quorate_kv::reserved::{self, PrefixCompaction};
@@ -65,7 +65,7 @@ struct Salvaged {
     unsurveyed: VecDeque<Part>,
     parts: Vec<Part>,
     /// The leases of all versions; none unless root is ahead of some part.
-    bound: Option<BTreeSet<LeaseId>>,
+    bound: Option<SortedSet<LeaseId>>,
 }
 
 impl Source {
@@ -160,7 +160,7 @@ pub fn salvage(backup: Backup, root: &mut Root, sources: &[Source]) -> Backup {
             Part { keys: keys.clone(), contents: (source.open)(wanted), next: None }
         };
         let unsurveyed = parts.iter().map(part).collect();
-        let bound = is_behind.then(BTreeSet::new);
+        let bound = is_behind.then(SortedSet::new);
         Box::new(Salvaged { root, compacted, upto, unsurveyed, parts: Vec::new(), bound })
     };
     backup.salvaged(end, gaps, Arc::new(contents))
@@ -225,7 +225,7 @@ impl Contents for Salvaged {
 
     fn leases(&self) -> Result<Vec<(LeaseId, i64)>, EngineError> {
         let mut leases = self.root.leases()?;
-        let known: BTreeSet<LeaseId> = leases.iter().map(|(id, _)| *id).collect();
+        let known: SortedSet<LeaseId> = leases.iter().map(|(id, _)| *id).collect();
         let ended = self.bound.iter().flatten().filter(|id| id.0 != 0 && !known.contains(id));
         leases.extend(ended.map(|id| (*id, ENDED_TTL_SECONDS)));
         Ok(leases)

@@ -1,10 +1,9 @@
 //! A replica answers the questions of coordinators, on this node or on others. It need not lead.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, RequestId};
+use quorate_core::{GroupId, RequestId, SortedMap};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyValue, LeaseId, Revision};
 use quorate_kv::reserved::{self, PrefixCompaction};
@@ -21,7 +20,7 @@ use crate::{RangeShard, Ranges};
 const CHANGES: Portion = Portion { changes: 1024, bytes: Allowance::SHORT.bytes };
 
 /// Reads by the revision that their replica must be settled to, each with the time at which it came.
-pub(crate) type Waiting = BTreeMap<(GroupId, i64, RequestId), (Kind, Duration)>;
+pub(crate) type Waiting = SortedMap<(GroupId, i64, RequestId), (Kind, Duration)>;
 
 /// Answers a read from a store that is settled far enough.
 pub(crate) fn read(store: &Store, kind: &Kind) -> Result<Reply, StoreError> {

@@ -1,13 +1,12 @@
 //! The requests that a node coordinates, each as an `async` function of a [deterministic executor](quorate_multiraft::tasks).
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, Mutants, RequestId};
+use quorate_core::{GroupId, Mutants, RequestId, SortedMap};
 use quorate_duties::service::NodeResponse;
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
@@ -65,7 +64,7 @@ pub(crate) enum Call {
 pub(crate) enum Answer {
     Root(Response),
     View(Box<View>),
-    LastCommits(BTreeMap<GroupId, Revision>),
+    LastCommits(SortedMap<GroupId, Revision>),
     Shard(Reply),
     /// The shard was split, and takes no more questions.
     Retired,
@@ -84,9 +83,9 @@ pub(crate) struct View {
     pub(crate) directory: Arc<Directory>,
     pub(crate) members: Arc<Membership>,
     /// The leases that were asked for.
-    pub(crate) leases: BTreeMap<LeaseId, LeaseStatus>,
+    pub(crate) leases: SortedMap<LeaseId, LeaseStatus>,
     /// The footprints of those, as far as they are known.
-    pub(crate) footprints: BTreeMap<LeaseId, Cover>,
+    pub(crate) footprints: SortedMap<LeaseId, Cover>,
     /// All leases, if they were asked for.
     pub(crate) all_leases: Vec<LeaseId>,
 }
@@ -194,7 +193,7 @@ impl Task {
     }
 
     /// The revision of each shard's last commit.
-    pub(crate) async fn last_commits(&self) -> Result<BTreeMap<GroupId, Revision>, Error> {
+    pub(crate) async fn last_commits(&self) -> Result<SortedMap<GroupId, Revision>, Error> {
         match self.mailbox.call(Call::LastCommits).await? {
             Answer::LastCommits(last) => Ok(last),
             _ => unreachable!("a call for the last commits had another answer"),

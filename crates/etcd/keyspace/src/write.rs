@@ -1,11 +1,10 @@
 //! A transaction over many shards: it is evaluated, staged and committed. A put or a deletion is one of a single operation.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
 use prost::Message;
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap};
 use quorate_kv::auth::{Access, Principal};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{
@@ -348,7 +347,7 @@ async fn stage(task: &Task, at: Revision, parts: Vec<ShardPart>) -> Result<Stage
 
 /// The operations of each shard.
 fn parts_of(view: &View, plan: &Plan<'_>) -> Vec<ShardPart> {
-    let mut parts: BTreeMap<GroupId, (Vec<Operation>, Vec<u32>)> = BTreeMap::new();
+    let mut parts: SortedMap<GroupId, (Vec<Operation>, Vec<u32>)> = SortedMap::new();
     for (operation, rank) in plan.operations().into_iter().zip(0..) {
         let Some(write) = write_of(operation) else { continue };
         for (group, range) in view.directory.ranges_over(&write.span.range()) {

@@ -17,6 +17,7 @@ use quorate_admin::keyspace::{
     BackupPart, Collecting, KeyspaceAdmin, MetricsSection, PrivateNames,
 };
 use quorate_admin::{private_names, wire};
+use quorate_core::StableSort;
 use quorate_feed::FeedSurvey;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_catalog::{FeedDirectory, TOPIC_PREFIX};
@@ -145,7 +146,7 @@ async fn partition_list(
             preferred_leader: shard.preferred_leader().map_or(0, |node| node.0),
         }));
     }
-    partitions.sort_by(|one, other| one.keyspace.cmp(&other.keyspace));
+    partitions.stable_sort_by(|one, other| one.keyspace.cmp(&other.keyspace));
     private_names::hide(endpoints, node, &mut partitions, |it| &mut it.keyspace).await;
     Ok(wire::PartitionsResponse { partitions })
 }

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_core::StableSort;
 use quorate_kafka_wire::messages::*;
 use quorate_kafka_wire::{ApiKey, ErrorCode, Message, RequestHeader, Response};
 
@@ -205,7 +206,7 @@ fn versions(names_unsupported: bool) -> ApiVersionsResponse {
     api_keys.retain(|api| {
         names_unsupported || unsupported::APIS.iter().all(|it| it.code() != api.api_key)
     });
-    api_keys.sort_by_key(|api| api.api_key);
+    api_keys.stable_sort_by_key(|api| api.api_key);
     ApiVersionsResponse { api_keys, ..Default::default() }
 }
 

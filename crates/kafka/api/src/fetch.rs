@@ -3,13 +3,13 @@
 mod sessions;
 mod zones;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{Either, join_all, ready, select_all};
+use quorate_core::{SortedMap, SortedSet};
 use quorate_frontend::memory::SMALL_BYTES;
 use quorate_kafka_catalog::FeedDirectory;
 use quorate_kafka_keyspace::{KafkaShard, TopicCatalog};
@@ -146,7 +146,7 @@ async fn fetch_partitions(cx: &Context, request: FetchRequest) -> Result<FetchRe
     };
 
     let mut response = FetchResponse::default();
-    let (mut places, mut taken) = (BTreeMap::new(), 0);
+    let (mut places, mut taken) = (SortedMap::new(), 0);
     let (mut has_memory, mut is_sent_back) = (true, false);
     let mut hints = LeaderHints::new(cx, &catalog, misdirected(&wanted, &found)).await;
     // The order of the request decides who gets the bytes: clients and sessions rotate it, so that no partition starves.
@@ -246,7 +246,7 @@ fn wanted<'a>(
     catalog: &'a TopicCatalog,
     request: &'a FetchRequest,
 ) -> Vec<Wanted<'a>> {
-    let (mut seen, mut wanted) = (BTreeSet::new(), Vec::new());
+    let (mut seen, mut wanted) = (SortedSet::new(), Vec::new());
     for topic in &request.topics {
         for partition in &topic.partitions {
             if seen.insert((partition.partition, key(topic))) {
@@ -286,7 +286,7 @@ async fn find(
         leader_epoch: partition.current_leader_epoch,
         allows_follower,
     };
-    let mut by_loop = BTreeMap::<_, Vec<_>>::new();
+    let mut by_loop = SortedMap::<_, Vec<_>>::new();
     for Wanted { partition, shard, .. } in wanted {
         if let Ok(shard) = shard {
             by_loop.entry(shard.event_loop).or_default().push((shard.group, command(partition)));
@@ -298,7 +298,7 @@ async fn find(
             _ => (event_loop, Vec::new().into_iter()),
         })
     };
-    let mut peeked = BTreeMap::from_iter(join_all(by_loop.into_iter().map(ask)).await);
+    let mut peeked = SortedMap::from_iter(join_all(by_loop.into_iter().map(ask)).await);
     let mut asked = Vec::with_capacity(wanted.len());
     for Wanted { partition, shard, .. } in wanted {
         asked.push(shard.map(|shard| {
@@ -330,7 +330,7 @@ async fn wait(
     deadline: Instant,
 ) -> bool {
     let timeout = deadline.saturating_duration_since(Instant::now()).min(WAIT_STEP);
-    let mut by_loop = BTreeMap::<_, Vec<_>>::new();
+    let mut by_loop = SortedMap::<_, Vec<_>>::new();
     for (wanted, found) in wanted.iter().zip(found) {
         if let (Ok(shard), Ok(found)) = (wanted.shard, found) {
             by_loop.entry(shard.event_loop).or_default().push((shard.group, found.end_offset));

@@ -2,9 +2,7 @@
 //!
 //! A hint may be old. Clients follow it only if its epoch is newer than the one that they know.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_kafka_keyspace::{KafkaLeader, KafkaShard, TopicCatalog};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{LeaderIdAndEpoch, NodeEndpoint, ProduceResponse};
@@ -15,7 +13,7 @@ use crate::context::Context;
 pub(crate) struct LeaderHints<'a> {
     cx: &'a Context,
     catalog: &'a TopicCatalog,
-    leaders: BTreeMap<GroupId, KafkaLeader>,
+    leaders: SortedMap<GroupId, KafkaLeader>,
     /// The brokers that the hints have named, at their addresses for the request's listener.
     pub(crate) endpoints: Vec<NodeEndpoint>,
 }

@@ -1,10 +1,9 @@
 //! Metadata and DescribeCluster. Every broker takes the requests for a controller, so each names itself.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_kafka_catalog::is_topic_name;
 use quorate_kafka_keyspace::{CatalogBroker, CatalogTopic, KafkaLeader, KafkaShard, TopicCatalog};
 use quorate_kafka_wire::messages::{
@@ -35,9 +34,9 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
     let confirmed = cx.confirmed_catalog().await;
     let is_confirmed = confirmed.is_some();
     let mut catalog = confirmed.unwrap_or_else(|| cx.node().cached_catalog());
-    let mut refusals = BTreeMap::new();
+    let mut refusals = SortedMap::new();
     if let Some(named) = &mut named {
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         named.retain(|topic| seen.insert((topic.name.clone(), topic.topic_id)));
         let creates_topics =
             catalog.settings.get(CREATES_TOPICS).unwrap_or(cx.config().creates_topics);
@@ -53,7 +52,7 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
         }
     }
     let mut response = MetadataResponse::default();
-    let mut found = BTreeMap::new();
+    let mut found = SortedMap::new();
     for wanted in named.iter().flatten() {
         match find(cx, &catalog, wanted) {
             Ok(topic) => drop(found.insert(topic.name.clone(), topic.clone())),
@@ -104,7 +103,7 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
         }
         response.topics.push(described);
     }
-    let leading: BTreeSet<NodeId> =
+    let leading: SortedSet<NodeId> =
         leaders.values().map(|leader| leader.node).chain(catalog.lister).collect();
     let listed = catalog.brokers.iter().filter(|it| is_up(cx, it) || leading.contains(&it.node));
     response.brokers.extend(listed.filter_map(|broker| {
@@ -124,8 +123,8 @@ pub(crate) async fn elected_leaders(
     cx: &Context,
     mut waiting: Vec<&KafkaShard>,
     within: Duration,
-) -> BTreeMap<GroupId, KafkaLeader> {
-    let (deadline, mut leaders) = (Instant::now() + within, BTreeMap::new());
+) -> SortedMap<GroupId, KafkaLeader> {
+    let (deadline, mut leaders) = (Instant::now() + within, SortedMap::new());
     while !waiting.is_empty() && Instant::now() < deadline {
         sleep(LEADERS_EVERY).await;
         leaders.extend(cx.node().leaders(waiting.clone()).await);
@@ -155,7 +154,7 @@ fn find<'a>(
 }
 
 /// The replicas that the last survey found not to work, such as those that lag or are getting a snapshot.
-pub(crate) fn broken_replicas(cx: &Context) -> BTreeSet<(GroupId, NodeId)> {
+pub(crate) fn broken_replicas(cx: &Context) -> SortedSet<(GroupId, NodeId)> {
     cx.config().vitals.survey.borrow().troubled.broken_replicas()
 }
 
@@ -163,8 +162,8 @@ pub(crate) fn describe(
     cx: &Context,
     catalog: &TopicCatalog,
     topic: &CatalogTopic,
-    leaders: &BTreeMap<GroupId, KafkaLeader>,
-    broken: &BTreeSet<(GroupId, NodeId)>,
+    leaders: &SortedMap<GroupId, KafkaLeader>,
+    broken: &SortedSet<(GroupId, NodeId)>,
 ) -> MetadataResponseTopic {
     let partition = |(partition_index, shard): (i32, &KafkaShard)| {
         let mut answer = MetadataResponsePartition { partition_index, ..Default::default() };

@@ -2,8 +2,7 @@
 //!
 //! Each request first asks all its partitions and then collects the replies, so their rounds to the replicas overlap.
 
-use std::collections::BTreeSet;
-
+use quorate_core::SortedSet;
 use quorate_engine::EngineError;
 use quorate_kafka_keyspace::{CatalogTopic, Failure, KafkaShard, TopicCatalog};
 use quorate_kafka_log::{Command, Found, Reply, Target};
@@ -38,7 +37,7 @@ pub(crate) async fn list(cx: &Context, request: ListOffsetsRequest) -> ListOffse
     };
     let catalog = cx.catalog_that(is_known).await;
     let is_committed = request.isolation_level == READ_COMMITTED;
-    let (mut asked, mut seen) = (Vec::new(), BTreeSet::new());
+    let (mut asked, mut seen) = (Vec::new(), SortedSet::new());
     for topic in &request.topics {
         for wanted in &topic.partitions {
             let index = wanted.partition_index;

@@ -1,9 +1,10 @@
 //! CreateTopics, DeleteTopics and CreatePartitions. Each topic of a request is changed by itself, atomically.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::{SortedMap, SortedSet};
 use quorate_kafka_keyspace::{CatalogTopic, NewTopic, TopicCatalog, TopicError, TopicRefusal};
 use quorate_kafka_wire::messages::{
     CreatableTopic, CreatableTopicResult, CreatePartitionsRequest, CreatePartitionsResponse,
@@ -109,9 +110,9 @@ async fn create_one(
 pub(crate) async fn create_on_first_use(
     cx: &Context,
     names: Vec<&str>,
-) -> BTreeMap<String, ErrorCode> {
+) -> SortedMap<String, ErrorCode> {
     let (deadline, catalog) = (deadline(FIRST_USE_MS), cx.node().cached_catalog());
-    let (mut created, mut refusals) = (Vec::new(), BTreeMap::new());
+    let (mut created, mut refusals) = (Vec::new(), SortedMap::new());
     for name in names {
         let topic = NewTopic {
             name: name.into(),
@@ -263,14 +264,14 @@ pub(crate) fn replicas(topic: &CatalogTopic) -> usize {
 }
 
 /// The items that occur more than once.
-pub(crate) fn repeated<T: Ord + Copy>(items: impl Iterator<Item = T>) -> BTreeSet<T> {
-    let mut seen = BTreeSet::new();
+pub(crate) fn repeated<T: Ord + Copy>(items: impl Iterator<Item = T>) -> SortedSet<T> {
+    let mut seen = SortedSet::new();
     items.filter(|item| !seen.insert(*item)).collect()
 }
 
 /// A topic that a request names twice gets one result.
 fn first_of_each<'a, T, K: Ord>(topics: &'a [T], key: impl Fn(&'a T) -> K) -> Vec<&'a T> {
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     topics.iter().filter(|topic| seen.insert(key(topic))).collect()
 }
 

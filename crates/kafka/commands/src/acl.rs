@@ -3,6 +3,7 @@
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use quorate_command::error::CliError;
 use quorate_command::{complain, wait_for};
+use quorate_core::StableSort;
 use quorate_kafka_catalog::is_topic_name;
 use quorate_kafka_wire::messages::{
     AclCreation, CreateAclsRequest, DeleteAclsFilter, DeleteAclsRequest, DescribeAclsRequest,
@@ -310,7 +311,7 @@ fn show(acls: Vec<Acl>, format: RowFormat) -> Result<(), CliError> {
         ]
     };
     let mut rows: Vec<_> = acls.into_iter().map(row).collect();
-    rows.sort();
+    rows.stable_sort();
     rows.dedup();
     let header = ["user", "resource", "name", "effect", "operation", "host"];
     let objects = rows.into_iter().map(|cells| Value::from_iter(header.into_iter().zip(cells)));

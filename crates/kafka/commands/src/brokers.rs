@@ -2,7 +2,6 @@
 
 mod source;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -13,6 +12,7 @@ use quorate_client::{Credentials, Dialer};
 use quorate_command::api_ports::{ApiAccess, PORTS_FLAG, PortApi};
 use quorate_command::endpoints::{EndpointArgs, HEADING};
 use quorate_command::error::CliError;
+use quorate_core::SortedMap;
 use quorate_kafka_client::{
     BrokerConnection, BrokerError, BrokerOptions, SaslLogin, ScramHash, host_of,
 };
@@ -79,7 +79,7 @@ pub(crate) struct Brokers {
     /// The value of `--timeout`.
     metadata_within: Option<Duration>,
     options: BrokerOptions,
-    connections: BTreeMap<String, IdleConnection>,
+    connections: SortedMap<String, IdleConnection>,
 }
 
 struct IdleConnection {
@@ -91,9 +91,9 @@ struct IdleConnection {
 /// A topic with its leaders and offsets, by partition. A partition whose leader does not answer has no offsets.
 pub(crate) struct TopicDetails {
     pub(crate) topic: MetadataResponseTopic,
-    pub(crate) leaders: BTreeMap<i32, String>,
-    pub(crate) starts: BTreeMap<i32, i64>,
-    pub(crate) ends: BTreeMap<i32, i64>,
+    pub(crate) leaders: SortedMap<i32, String>,
+    pub(crate) starts: SortedMap<i32, i64>,
+    pub(crate) ends: SortedMap<i32, i64>,
 }
 
 /// Paces the attempts of a request that may be repeated.
@@ -228,7 +228,7 @@ impl Brokers {
     pub(crate) async fn at_each<R: Request>(
         &mut self,
         version: i16,
-        requests: &BTreeMap<String, R>,
+        requests: &SortedMap<String, R>,
     ) -> Vec<Result<R::Response, CliError>> {
         let known = Vec::from_iter(requests.keys().map(|it| self.connections.remove(it)));
         let calls = requests.iter().zip(known);
@@ -287,7 +287,7 @@ impl Brokers {
     pub(crate) async fn topic(
         &mut self,
         name: &str,
-    ) -> Result<(MetadataResponseTopic, BTreeMap<i32, String>), CliError> {
+    ) -> Result<(MetadataResponseTopic, SortedMap<i32, String>), CliError> {
         let retry = RetryPacer::for_description();
         loop {
             let mut cluster = self.metadata(Some(&[name])).await?;
@@ -352,10 +352,10 @@ impl Brokers {
     pub(crate) async fn offsets_at(
         &mut self,
         name: &str,
-        leaders: &BTreeMap<i32, String>,
+        leaders: &SortedMap<i32, String>,
         timestamp: i64,
-    ) -> BTreeMap<i32, i64> {
-        let mut found = BTreeMap::new();
+    ) -> SortedMap<i32, i64> {
+        let mut found = SortedMap::new();
         for (leader, partitions) in by_leader(leaders) {
             let partitions = partitions.into_iter().map(|partition_index| ListOffsetsPartition {
                 partition_index,
@@ -541,7 +541,7 @@ pub async fn is_ready(port: u16, dialer: Option<Dialer>) -> bool {
 pub(crate) fn leaders(
     cluster: &MetadataResponse,
     topic: &MetadataResponseTopic,
-) -> BTreeMap<i32, String> {
+) -> SortedMap<i32, String> {
     let leaders = topic.partitions.iter().filter_map(|partition| {
         let leader = cluster.brokers.iter().find(|it| it.node_id == partition.leader_id)?;
         Some((partition.partition_index, address(&leader.host, leader.port)))
@@ -550,8 +550,8 @@ pub(crate) fn leaders(
 }
 
 /// The partitions of each leader.
-pub(crate) fn by_leader(leaders: &BTreeMap<i32, String>) -> BTreeMap<&str, Vec<i32>> {
-    let mut led = BTreeMap::<&str, Vec<i32>>::new();
+pub(crate) fn by_leader(leaders: &SortedMap<i32, String>) -> SortedMap<&str, Vec<i32>> {
+    let mut led = SortedMap::<&str, Vec<i32>>::new();
     for (partition, leader) in leaders {
         led.entry(leader).or_default().push(*partition);
     }

@@ -2,13 +2,11 @@
 
 mod members;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use quorate_command::error::CliError;
 use quorate_command::numbers::unix_ms;
 use quorate_command::{print, wait_for};
-use quorate_core::CollectMap;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_kafka_wire::messages::{
     DeleteGroupsRequest, ListGroupsRequest, OffsetCommitRequest, OffsetCommitRequestPartition,
     OffsetCommitRequestTopic, OffsetFetchRequest,
@@ -134,8 +132,8 @@ async fn list(brokers: &mut Brokers, format: RowFormat) -> Result<(), CliError> 
 }
 
 /// Any broker may list groups.
-async fn list_once(brokers: &mut Brokers) -> Result<BTreeSet<[String; 3]>, CliError> {
-    let mut rows = BTreeSet::new();
+async fn list_once(brokers: &mut Brokers) -> Result<SortedSet<[String; 3]>, CliError> {
+    let mut rows = SortedSet::new();
     for broker in brokers.metadata(Some(&[])).await?.brokers {
         let answer = brokers
             .at(&address(&broker.host, broker.port), 4, &ListGroupsRequest::default())
@@ -151,9 +149,9 @@ async fn describe(brokers: &mut Brokers, name: &str, format: RowFormat) -> Resul
     let (group, committed) =
         (members::describe(brokers, name).await?, committed(brokers, name).await?);
     let members::Group { mut summary, members, owners } = group;
-    let partitions: BTreeSet<_> = committed.keys().chain(owners.keys()).collect();
-    let (mut ends, retry) = (BTreeMap::new(), RetryPacer::for_description());
-    for topic in partitions.iter().map(|(topic, _)| topic).collect::<BTreeSet<_>>() {
+    let partitions: SortedSet<_> = committed.keys().chain(owners.keys()).collect();
+    let (mut ends, retry) = (SortedMap::new(), RetryPacer::for_description());
+    for topic in partitions.iter().map(|(topic, _)| topic).collect::<SortedSet<_>>() {
         // A member may still have a topic that was deleted.
         if let Ok(described) = brokers.describe(topic, &retry).await {
             ends.insert(topic, described.ends);
@@ -205,7 +203,7 @@ async fn delete(brokers: &mut Brokers, name: &str) -> Result<(), CliError> {
 
 async fn reset(brokers: &mut Brokers, args: &ResetArgs) -> Result<(), CliError> {
     let committed = committed(brokers, &args.name).await?;
-    let names: BTreeSet<_> = match &args.topic[..] {
+    let names: SortedSet<_> = match &args.topic[..] {
         [] => committed.keys().map(|(topic, _)| topic).collect(),
         given => given.iter().collect(),
     };
@@ -262,13 +260,17 @@ async fn targets(
     brokers: &mut Brokers,
     args: &ResetArgs,
     topic: &str,
-    committed: &BTreeMap<Partition, i64>,
+    committed: &SortedMap<Partition, i64>,
 ) -> Result<Vec<(i32, i64)>, CliError> {
     let starts = brokers.offsets(topic, args.partition, EARLIEST).await?;
     let ends = brokers.offsets(topic, args.partition, LATEST).await?;
     let by_time = match args.to_time {
-        Some(time) => brokers.offsets(topic, args.partition, time).await?.into_iter().collect_map(),
-        None => BTreeMap::new(),
+        Some(time) => brokers
+            .offsets(topic, args.partition, time)
+            .await?
+            .into_iter()
+            .collect::<SortedMap<_, _>>(),
+        None => SortedMap::new(),
     };
     let mut targets = Vec::new();
     for ((index, start), (_, end)) in starts.into_iter().zip(ends) {
@@ -299,7 +301,7 @@ async fn targets(
 async fn committed(
     brokers: &mut Brokers,
     name: &str,
-) -> Result<BTreeMap<Partition, i64>, CliError> {
+) -> Result<SortedMap<Partition, i64>, CliError> {
     let request = OffsetFetchRequest { group_id: name.into(), topics: None, ..Default::default() };
     let topics = ask(brokers, name, 7, &request, |it| Some(it.error_code)).await?.topics;
     let offsets = topics.iter().flat_map(|topic| {

@@ -12,6 +12,7 @@ mod trim;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use quorate_command::error::CliError;
 use quorate_command::{print, wait_for};
+use quorate_core::StableSort;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     CreatableTopic, CreatableTopicConfig, CreatePartitionsRequest, CreatePartitionsTopic,
@@ -191,7 +192,7 @@ async fn create(brokers: &mut Brokers, args: CreateArgs) -> Result<String, CliEr
 async fn list(brokers: &mut Brokers, format: RowFormat) -> Result<(), CliError> {
     let mut topics = brokers.metadata(None).await?.topics;
     topics.retain(|it| !it.is_internal);
-    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    topics.stable_sort_by(|a, b| a.name.cmp(&b.name));
     let rows = topics.iter().map(|topic| {
         let replicas = topic.partitions.first().map_or(0, |it| it.replica_nodes.len());
         json!({ "topic": topic.name, "partitions": topic.partitions.len(), "replicas": replicas })

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use quorate_core::StableSort;
 use quorate_duties::LocalNode;
 use quorate_kafka_catalog::{
     FeedDirectory, FeedEntry, FeedRefusal, TOPIC_PARTITIONS_MAX, is_reserved_name, is_topic_name,
@@ -256,7 +257,7 @@ pub async fn list(node: &LocalNode, topic: Option<&str>) -> Result<Vec<FeedSnaps
         topic.is_none_or(|it| it == *name)
             && may(&users, node, Operation::Describe, (ResourceType::Topic, name))
     });
-    feeds.sort_by_key(|(name, _)| *name);
+    feeds.stable_sort_by_key(|(name, _)| *name);
     Ok(inspect(node, feeds, true).await)
 }
 

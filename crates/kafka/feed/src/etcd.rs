@@ -12,7 +12,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::UnixMillis;
+use quorate_core::{StableSort, UnixMillis};
 use quorate_kafka_catalog::FeedEntry;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::request::{KeyRange, KeyValue, Query, RangeEnd, RangeRequest, Response, Revision};
@@ -177,7 +177,7 @@ fn read(
     let Changes { mut events, upto } =
         history.read_wanted(from, history.now, PORTION, false, wanted).map_err(Error::from)?;
     // This order depends neither on the replica nor on the shards.
-    events.sort_by(|one, other| {
+    events.stable_sort_by(|one, other| {
         (one.kv.mod_revision, &one.kv.key).cmp(&(other.kv.mod_revision, &other.kv.key))
     });
     let revisions = events.chunk_by(|one, other| one.kv.mod_revision == other.kv.mod_revision);

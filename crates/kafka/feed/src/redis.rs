@@ -6,7 +6,6 @@
 //!
 //! The task of an idle shard waits in a long poll. Its reply only says when to read again.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -15,6 +14,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use quorate_core::SortedSet;
 use quorate_duties::until;
 use quorate_kafka_catalog::{FeedDirectory, FeedEntry};
 use quorate_kafka_keyspace::KafkaClient;
@@ -48,7 +48,7 @@ struct Relay<'a> {
     feed: &'a FeedEntry,
     may_read: &'a RedisCheck,
     throttle: &'a LogThrottle,
-    cleared: Mutex<BTreeSet<Slot>>,
+    cleared: Mutex<SortedSet<Slot>>,
     pages: Semaphore,
     /// Ends the polls when there is a new shard. The old one must read again to clear it.
     has_split: Notify,
@@ -71,7 +71,7 @@ pub(crate) async fn run(
 ) -> Result<Infallible, Interruption> {
     let (cleared, pages) = (Mutex::default(), Semaphore::new(PAGES_MAX));
     let relay = Relay { node, feed, may_read, throttle, cleared, pages, has_split: Notify::new() };
-    let (mut known, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
+    let (mut known, mut tasks) = (SortedSet::new(), FuturesUnordered::new());
     loop {
         for slots in shards_of(&node.cluster(false).await?.directory) {
             if known.insert(slots.first) {

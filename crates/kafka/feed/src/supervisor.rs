@@ -1,8 +1,8 @@
 //! Starts and ends the tasks of a node. Where a task runs matters only for speed: two of one kind do no harm.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_core::SortedMap;
 use quorate_duties::{LocalNode, until};
 use quorate_kafka_catalog::FeedDirectory;
 use quorate_kafka_keyspace::KafkaClient;
@@ -34,7 +34,7 @@ fn start(node: KafkaClient, redis_check: RedisCheck, runs_here: Chooser) {
 }
 
 async fn run(node: KafkaClient, redis_check: RedisCheck, runs_here: Chooser) {
-    let (me, mut relays, mut of_leader) = (node.me(), BTreeMap::<u64, _>::new(), None);
+    let (me, mut relays, mut of_leader) = (node.me(), SortedMap::<u64, _>::new(), None);
     while let Ok(catalog) = node.catalog(false).await {
         if catalog.directory().feeds_version() == 0 {
             node.next_round(CHECK_WITHOUT_FEEDS_EVERY).await;

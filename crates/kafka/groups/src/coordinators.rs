@@ -1,9 +1,8 @@
 //! The replicas of one event loop, and what their leaders do beside applying entries.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{GroupId, RequestId};
+use quorate_core::{GroupId, RequestId, SortedMap, SortedSet};
 use quorate_engine::AnyEngine;
 use quorate_kafka_catalog::SettingValues;
 use quorate_multiraft::host::busy::EXCUSED_MAX;
@@ -53,9 +52,9 @@ pub struct Coordinators {
     pub shards: Shards<GroupState>,
     options: Options,
     settings: Settings,
-    leaders: BTreeMap<GroupId, Leader>,
+    leaders: SortedMap<GroupId, Leader>,
     /// The requests that wait for a read index, and are held if they are still pending then.
-    awaiting: BTreeMap<RequestId, (GroupId, Request)>,
+    awaiting: SortedMap<RequestId, (GroupId, Request)>,
     last_tick: u64,
     /// The transactions that have ended under the leaders here.
     ended: Census,
@@ -69,7 +68,7 @@ struct Leader {
     timers: Timers,
     duties: Duties,
     /// By their groups, the requests that wait for a rebalance, with the times until which they are held.
-    held: BTreeMap<String, Vec<(RequestId, Request, u64)>>,
+    held: SortedMap<String, Vec<(RequestId, Request, u64)>>,
     held_count: usize,
 }
 
@@ -104,8 +103,8 @@ impl Coordinators {
             shards,
             settings: Settings::new(options.clone(), own),
             options,
-            leaders: BTreeMap::new(),
-            awaiting: BTreeMap::new(),
+            leaders: SortedMap::new(),
+            awaiting: SortedMap::new(),
             last_tick: 0,
             ended: Census::default(),
         }
@@ -292,7 +291,7 @@ impl Coordinators {
         let Some(replica) = self.shards.get_mut(shard) else { return };
         let (answers, store) = (std::mem::take(&mut replica.answers), &mut replica.state.store);
         let changed = store.changed.as_mut().map(std::mem::take).unwrap_or_default();
-        let (mut due, ended) = (BTreeSet::new(), std::mem::take(&mut store.ids.ended));
+        let (mut due, ended) = (SortedSet::new(), std::mem::take(&mut store.ids.ended));
         if let Some(leader) = self.leaders.get_mut(&shard) {
             self.ended += ended;
             for id in changed {
@@ -332,13 +331,13 @@ impl Coordinators {
         self.settings.follow(cx.host.directory(), &mut self.options);
         let former = self.leaders.remove(&shard);
         if let Some(store) = replica.map(|it| &mut it.state.store) {
-            store.changed = term.map(|_| BTreeSet::new());
+            store.changed = term.map(|_| SortedSet::new());
             if let Some(term) = term {
                 let (now_ms, timers) = (store.now_ms, Timers::start(store, &self.options));
                 let duties = Duties::start(now_ms, &self.options);
                 self.leaders.insert(
                     shard,
-                    Leader { term, now_ms, timers, duties, held: BTreeMap::new(), held_count: 0 },
+                    Leader { term, now_ms, timers, duties, held: SortedMap::new(), held_count: 0 },
                 );
             }
         }

@@ -1,9 +1,9 @@
 //! One group with its members, and what can be read from it. `rebalance.rs` and `consumers.rs` change it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use quorate_core::{SortedMap, SortedSet};
 
 use crate::consumers::{Consumer, Matches, Topic};
 use crate::limits::ensure;
@@ -121,7 +121,7 @@ pub(crate) struct Member {
 }
 
 /// Members by their ids. A changed copy of a group shares those that have not changed.
-pub(crate) type Members = BTreeMap<String, Arc<Member>>;
+pub(crate) type Members = SortedMap<String, Arc<Member>>;
 
 #[derive(Clone, Default)]
 pub(crate) struct Group {
@@ -137,8 +137,8 @@ impl Member {
     }
 
     /// The topics that a consumer names in any of its protocols; none if its metadata is not a consumer's.
-    pub(crate) fn topics(&self) -> Option<BTreeSet<&[u8]>> {
-        let mut topics = BTreeSet::new();
+    pub(crate) fn topics(&self) -> Option<SortedSet<&[u8]>> {
+        let mut topics = SortedSet::new();
         for Protocol { metadata, .. } in &self.protocols {
             // All versions begin alike.
             let mut rest = metadata.get(2..)?;
@@ -288,8 +288,8 @@ impl Group {
     }
 
     /// The topics that the members read; none if that is not known.
-    pub(crate) fn topics(&self) -> Option<BTreeSet<&[u8]>> {
-        let mut topics = BTreeSet::new();
+    pub(crate) fn topics(&self) -> Option<SortedSet<&[u8]>> {
+        let mut topics = SortedSet::new();
         for member in self.members.values() {
             match &member.consumer {
                 Some(consumer) => topics.extend(self.subscription(consumer).map(String::as_bytes)),

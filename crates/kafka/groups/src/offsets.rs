@@ -1,9 +1,8 @@
 //! Committed offsets, and their expiry.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
 
 use crate::group::Group;
@@ -34,7 +33,7 @@ pub(crate) struct Record {
 }
 
 /// Keys with their new records; none for those that are deleted.
-pub(crate) type Changes = BTreeMap<Bytes, Option<Bytes>>;
+pub(crate) type Changes = SortedMap<Bytes, Option<Bytes>>;
 
 impl Store {
     pub(crate) fn may_commit(&self, id: &str, commit: &Commit) -> Result<(), Refusal> {
@@ -178,7 +177,7 @@ impl Store {
         id: &str,
         topics: &[String],
     ) -> Result<Offsets, EngineError> {
-        let prefixes: BTreeSet<_> = match topics {
+        let prefixes: SortedSet<_> = match topics {
             [] => [key(OFFSET, &[id])].into(),
             _ => topics.iter().map(|topic| key(OFFSET, &[id, topic])).collect(),
         };

@@ -3,10 +3,9 @@
 //! Eager and cooperative rebalancing differ only in what members put into their metadata. Each method changes a copy of the
 //! group, which the store drops after a refusal.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_core::{CollectMap, Mutants};
+use quorate_core::{Mutants, SortedMap};
 
 use crate::group::{Group, Member};
 use crate::limits::{MEMBERS_MAX, ensure};
@@ -124,8 +123,11 @@ impl Group {
         )?;
         self.change(&membership.who.member, |member| member.synced = generation);
         if self.phase() == Phase::CompletingRebalance && membership.who.member == self.head.leader {
-            let mut given =
-                sync.assignments.into_iter().map(|it| (it.member, it.assignment)).collect_map();
+            let mut given = sync
+                .assignments
+                .into_iter()
+                .map(|it| (it.member, it.assignment))
+                .collect::<SortedMap<_, _>>();
             for (id, member) in &mut self.members {
                 Arc::make_mut(member).assignment = given.remove(id).unwrap_or_default();
             }
@@ -237,10 +239,10 @@ impl Group {
     fn vote(&self) -> String {
         let members = || self.members.values();
         let names = members().take(1).flat_map(|it| &it.protocols).map(|it| it.name.as_str());
-        let mut votes: BTreeMap<&str, usize> = names
+        let mut votes: SortedMap<&str, usize> = names
             .filter(|name| members().all(|it| it.metadata(name).is_some()))
             .map(|name| (name, 0))
-            .collect_map();
+            .collect::<SortedMap<_, _>>();
         for member in members() {
             if let Some(choice) = member.protocols.iter().find(|it| votes.contains_key(&*it.name)) {
                 *votes.entry(&choice.name).or_default() += 1;

@@ -16,12 +16,11 @@
 //!
 //! Each name has its length in 2 bytes before it. Numbers in keys are big-endian, and records are protocol buffers.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap, SortedSet};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_multiraft::model::Stop;
 
@@ -47,14 +46,14 @@ const TIME_KEY: &[u8] = b"t";
 
 pub(crate) struct Store {
     pub(crate) table: Table,
-    pub(crate) groups: BTreeMap<String, Group>,
+    pub(crate) groups: SortedMap<String, Group>,
     pub(crate) ids: Ids,
     pub(crate) stakes: Stakes,
     pub(crate) journal: Journal,
     /// For how long the shard has had leaders. No wall clock counts, so a wrong one expires nothing.
     pub(crate) now_ms: u64,
     /// The groups that have changed, for the leader's timers. It is none until they run.
-    pub(crate) changed: Option<BTreeSet<String>>,
+    pub(crate) changed: Option<SortedSet<String>>,
     pub(crate) mutants: Mutants,
     /// What the groups count towards [`SHARD_BYTES_MAX`].
     pub(crate) bytes: usize,
@@ -67,7 +66,7 @@ impl Store {
     pub(crate) fn new(engine: AnyEngine, mutants: Mutants) -> Self {
         Store {
             table: Table::new(engine),
-            groups: BTreeMap::new(),
+            groups: SortedMap::new(),
             ids: Ids::default(),
             stakes: Stakes::default(),
             journal: Journal::default(),
@@ -80,7 +79,7 @@ impl Store {
     }
 
     pub(crate) fn load(&mut self) -> Result<(), Stop> {
-        (self.groups, self.changed) = (BTreeMap::new(), None);
+        (self.groups, self.changed) = (SortedMap::new(), None);
         self.table.load()?;
         self.journal = Journal::load(&self.table)?;
         self.now_ms = self.table.get(TIME_KEY)?.map_or(Ok(0), |it| decode(&it))?;

@@ -2,10 +2,10 @@
 //!
 //! Changes wait in memory until the batch ends, because an engine may make any batch durable, and none may lack its marker.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use quorate_core::SortedMap;
 use quorate_engine::{AnyEngine, Batch, BatchNumber, Engine, EngineError, Import, View};
 use quorate_multiraft::model::{Digest, Stop};
 use sha2::{Digest as _, Sha256};
@@ -23,7 +23,7 @@ type Pass<'a> = Box<dyn Iterator<Item = Result<(Bytes, Option<Bytes>), EngineErr
 pub(crate) struct Table {
     pub(crate) engine: AnyEngine,
     marker: Bytes,
-    pending: BTreeMap<Bytes, Option<Bytes>>,
+    pending: SortedMap<Bytes, Option<Bytes>>,
     pending_bytes: u64,
     /// What the engine had not flushed at the last poll, and what it was given since.
     unflushed_bytes: u64,
@@ -36,7 +36,7 @@ impl Table {
         Table {
             engine,
             marker: Bytes::new(),
-            pending: BTreeMap::new(),
+            pending: SortedMap::new(),
             pending_bytes: 0,
             unflushed_bytes: 0,
             written: BatchNumber(0),
@@ -58,7 +58,7 @@ impl Table {
 
     /// Drops the pending changes, and reads the marker.
     pub(crate) fn load(&mut self) -> Result<(), Stop> {
-        (self.marker, self.pending, self.pending_bytes) = (Bytes::new(), BTreeMap::new(), 0);
+        (self.marker, self.pending, self.pending_bytes) = (Bytes::new(), SortedMap::new(), 0);
         match self.engine.get(MARKER_KEY)? {
             Some(record) if record.first() == Some(&FORMAT) => self.marker = record.slice(1..),
             Some(_) => return Err(Stop::Unknown(newer_format())),
@@ -76,12 +76,13 @@ impl Table {
     }
 
     /// All records whose keys begin with a prefix. Its first byte must be below 255.
-    pub(crate) fn scan(&self, prefix: &[u8]) -> Result<BTreeMap<Bytes, Bytes>, EngineError> {
+    pub(crate) fn scan(&self, prefix: &[u8]) -> Result<SortedMap<Bytes, Bytes>, EngineError> {
         let mut end = prefix.to_vec();
         while end.pop_if(|byte| *byte == u8::MAX).is_some() {}
         end.last_mut().into_iter().for_each(|byte| *byte += 1);
         let range = Bytes::copy_from_slice(prefix)..Bytes::from(end);
-        let mut records = self.engine.scan(range.clone()).collect::<Result<BTreeMap<_, _>, _>>()?;
+        let mut records =
+            self.engine.scan(range.clone()).collect::<Result<SortedMap<_, _>, _>>()?;
         for (key, value) in self.pending.range(range) {
             match value {
                 Some(value) => records.insert(key.clone(), value.clone()),

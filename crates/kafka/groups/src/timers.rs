@@ -3,8 +3,9 @@
 //! Times are the shard's: that of its state at the beginning of the term, plus the ticks since. Ticks are never early, so
 //! neither is a timeout.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
+
+use quorate_core::SortedMap;
 
 use crate::entry::{Revocation, Timeout};
 use crate::group::Group;
@@ -21,7 +22,7 @@ const SWEEP_GROUP_BYTES: u64 = 8 << 10;
 
 pub(crate) struct Timers {
     /// The groups that have members or reserved ids.
-    groups: BTreeMap<String, Watch>,
+    groups: SortedMap<String, Watch>,
     next_sweep_ms: u64,
     /// Where the search for expired offsets goes on, while there is one.
     sweep: Option<Bound<String>>,
@@ -31,10 +32,10 @@ pub(crate) struct Timers {
 
 #[derive(Default)]
 struct Watch {
-    sessions: BTreeMap<String, Session>,
+    sessions: SortedMap<String, Session>,
     wait: Option<Wait>,
     /// When the members that must give partitions up are removed, by their ids and the versions of their records.
-    revocations: BTreeMap<(String, u64), u64>,
+    revocations: SortedMap<(String, u64), u64>,
 }
 
 struct Session {
@@ -54,7 +55,7 @@ impl Timers {
         let now_ms = store.now_ms;
         let next_sweep_ms = now_ms.saturating_add(options.sweep_interval_ms());
         let mut timers =
-            Timers { groups: BTreeMap::new(), next_sweep_ms, sweep: None, grace_ms: 0 };
+            Timers { groups: SortedMap::new(), next_sweep_ms, sweep: None, grace_ms: 0 };
         if !store.mutants.has("new_coordinator_starts_no_timers") {
             store.groups.iter().for_each(|(id, group)| timers.follow(id, group, now_ms, options));
         }

@@ -2,11 +2,11 @@
 //!
 //! An operation is permitted if an ACL allows it and none denies it. An ACL counts if its principal, host and resource all match.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use quorate_core::SortedMap;
 use quorate_kv::auth::acl::{
     Acl, Acls, AclsByName, Effect, Operation, Pattern, PrincipalAcls, ResourceType, WILDCARD,
 };
@@ -62,7 +62,7 @@ impl ClientAcls {
     /// Whether the client may do an operation with any resource of a type, whether that exists or not.
     pub fn permit_any(&self, resource_type: ResourceType, operation: Operation) -> bool {
         let permit = |name: &str| self.operations(resource_type, name).has(operation);
-        let names = |pattern| self.by_name(resource_type, pattern).flat_map(BTreeMap::keys);
+        let names = |pattern| self.by_name(resource_type, pattern).flat_map(SortedMap::keys);
         // A prefix with a zero after it stands for the names that no narrower ACL matches.
         permit("\0")
             || names(Pattern::Literal).any(|name| name != WILDCARD && permit(name))
@@ -101,7 +101,7 @@ impl ClientAcls {
 
 /// The values whose keys are prefixes of a name. Each step finds one, or shortens the name to what it shares with a key.
 fn with_prefixes_of<'a, T>(
-    map: &'a BTreeMap<String, T>,
+    map: &'a SortedMap<String, T>,
     mut name: &'a str,
 ) -> impl Iterator<Item = &'a T> {
     std::iter::from_fn(move || {

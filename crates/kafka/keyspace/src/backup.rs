@@ -7,7 +7,6 @@
 //! No transaction commits meanwhile. One that was decided before has all its records in the views, and the restored coordinator
 //! sends its markers again. No other has a commit marker in any view, and the restored cluster aborts it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::try_join3;
@@ -16,6 +15,7 @@ use quorate_backup::{
     Assessment, BackupPart, BackupService, BackupSession, BackupStep, Concern, CutPart,
     LeaseRenewal, Manifest, MemberView, directory_of, text,
 };
+use quorate_core::SortedMap;
 use quorate_kafka_catalog::TopicDirectory;
 use quorate_multiraft::backup::StateInfo;
 use quorate_multiraft::directory::{Directory, Kind};
@@ -59,7 +59,7 @@ enum CommitHold {
 
 /// The newest term of each shard.
 #[derive(Default)]
-struct NewestTerms(BTreeMap<u32, u64>);
+struct NewestTerms(SortedMap<u32, u64>);
 
 impl KafkaBackup {
     /// The warnings for a backup whose views were taken in no order.
@@ -178,13 +178,13 @@ impl NewestTerms {
         kind: Kind,
     ) -> Result<Self, String> {
         let reports = service.member.vitals.ask_members().await.ok_or("the node is stopping")?;
-        let mut reported = BTreeMap::new();
+        let mut reported = SortedMap::new();
         for (node, report) in &reports {
             if let NodeReport::Replicas(replicas) = report {
                 reported.extend(replicas.iter().map(|it| ((it.group, *node), it.term)));
             }
         }
-        let (mut newest, mut silent) = (BTreeMap::new(), None);
+        let (mut newest, mut silent) = (SortedMap::new(), None);
         for keyspace in directory
             .keyspaces()
             .filter(|it| it.kind == kind && !service.left_out.contains(kind, it.name))

@@ -1,8 +1,6 @@
 //! The calls to partitions and coordinators. Each goes to the event loop that has its shards.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{GroupId, UnixMillis};
+use quorate_core::{GroupId, SortedMap, UnixMillis};
 use quorate_duties::calls;
 use quorate_multiraft::host::Leader;
 
@@ -20,7 +18,7 @@ calls! {
     /// Executes a request in a coordinator, on the node that leads it.
     AskCoordinator(groups::Request) -> Result<groups::Reply, Failure>;
     /// Asks for the leaders of some shards, as far as this node knows them.
-    GetLeaders(Vec<GroupId>) -> BTreeMap<GroupId, Leader>;
+    GetLeaders(Vec<GroupId>) -> SortedMap<GroupId, Leader>;
     /// Asks which transactions need help. Every loop needs this call several times a second.
     GetUnfinished {
         /// Whether participants are asked too. That visits all partitions.

@@ -15,10 +15,9 @@ mod feeds;
 mod placement;
 mod settings;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_duties::{Call, LocalNode};
 use quorate_multiraft::{EventLoop, Failure};
 use quorate_root::error::Certainty;
@@ -92,8 +91,8 @@ impl KafkaClient {
     pub async fn leaders<'a>(
         &self,
         shards: impl IntoIterator<Item = &'a KafkaShard>,
-    ) -> BTreeMap<GroupId, KafkaLeader> {
-        let (mut by_loop, mut bases) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    ) -> SortedMap<GroupId, KafkaLeader> {
+        let (mut by_loop, mut bases) = (SortedMap::<_, Vec<_>>::new(), SortedMap::new());
         for shard in shards {
             by_loop.entry(shard.event_loop).or_default().push(shard.group);
             // A journal's epoch is always 0, because a coordinator's terms begin again after a recovery.
@@ -101,7 +100,7 @@ impl KafkaClient {
                 bases.insert(shard.group, shard.epoch_base);
             }
         }
-        let mut leaders = BTreeMap::new();
+        let mut leaders = SortedMap::new();
         for (event_loop, groups) in by_loop {
             let Ok(known) = self.call_loop(event_loop, GetLeaders(groups)).await else { continue };
             for (group, leader) in known {

@@ -3,9 +3,8 @@
 //! The `id` of a [`TransactionPart`] is a producer id. A participant's open part has a `decider`, which is the number of a
 //! coordinator, and its names are consumer groups. The coordinator's own part has the transactional id as its name.
 
-use std::collections::BTreeMap;
-
 use quorate_backup::{AssessedShard, Assessment, Concern};
+use quorate_core::SortedMap;
 use quorate_kafka_catalog::TopicDirectory;
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::evidence::TransactionPart;
@@ -17,7 +16,7 @@ pub(crate) fn find(assessment: &Assessment, report: &mut dyn FnMut(Concern)) {
     let text =
         "Kafka groups and transactional ids of these coordinators may lack their last changes";
     let mut coordinators = Concern::new("kafka_coordinators", text.into());
-    let mut producers: BTreeMap<u64, Vec<ShardPart<'_>>> = BTreeMap::new();
+    let mut producers: SortedMap<u64, Vec<ShardPart<'_>>> = SortedMap::new();
     for shard in assessment.shards.values() {
         match shard.kind {
             Kind::TOPIC if shard.is_recovered => report(reused_offsets(shard)),
@@ -88,7 +87,7 @@ fn unfinished(assessment: &Assessment, id: u64, parts: &[ShardPart<'_>]) -> Opti
 /// The recovered shards that know a producer, but not its newest transaction. A coordinator forgets the participants of a
 /// complete transaction, so no survivor knows whether these shards were among them.
 fn missed(id: u64, parts: &[ShardPart<'_>]) -> Option<Concern> {
-    let mut newest_by_group: BTreeMap<u32, u64> = BTreeMap::new();
+    let mut newest_by_group: SortedMap<u32, u64> = SortedMap::new();
     for (shard, part) in parts {
         let known = newest_by_group.entry(shard.group).or_default();
         *known = part.number.max(*known);

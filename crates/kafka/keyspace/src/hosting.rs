@@ -1,8 +1,6 @@
 //! Partitions and coordinators in an event loop.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{GroupId, RequestId};
+use quorate_core::{GroupId, RequestId, SortedMap};
 use quorate_duties::Call;
 use quorate_duties::call::Dispatch;
 use quorate_duties::service::NodeResponse;
@@ -91,7 +89,7 @@ fn with_participants(
     doubts: impl Iterator<Item = (GroupId, Ticket)>,
     directory: &Directory,
 ) -> Vec<(Ticket, Participant)> {
-    let mut participants = BTreeMap::new();
+    let mut participants = SortedMap::new();
     let named = doubts.filter_map(|(group, ticket)| {
         let participant = participants.entry(group).or_insert_with(|| {
             let (keyspace, index) = directory.partition_of(group)?;

@@ -1,10 +1,9 @@
 //! Reads how far replicas and consumer groups are, for tools and metrics. It takes no read index, so it wakes no shard.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_duties::call::Dispatch;
 use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_duties::service::Member;
@@ -91,9 +90,9 @@ pub fn serve(node: &LocalNode, services: &mut PeerServices) {
 pub fn extents(
     node: &LocalNode,
     groups: Vec<u32>,
-) -> BoxFuture<'_, Result<BTreeMap<u32, ReplicaExtent>, Error>> {
+) -> BoxFuture<'_, Result<SortedMap<u32, ReplicaExtent>, Error>> {
     Box::pin(async move {
-        let mut extents = BTreeMap::new();
+        let mut extents = SortedMap::new();
         for groups in groups.chunks(PARTITIONS_PER_CALL) {
             let found = node.call_loops(GetExtents(groups.to_vec())).await?;
             extents.extend(found.into_iter().flatten().map(|it| (it.group, it)));
@@ -106,11 +105,11 @@ pub fn extents(
 pub fn of_members(
     node: &LocalNode,
     asked: Vec<(Member, Vec<u32>)>,
-) -> BoxFuture<'_, BTreeMap<NodeId, MemberProgress>> {
+) -> BoxFuture<'_, SortedMap<NodeId, MemberProgress>> {
     let ask = |(member, groups)| node.timeout(ANSWER_WITHIN, of_member(node, member, groups));
     let asking = join_all(Vec::from_iter(asked.into_iter().map(ask)));
     Box::pin(async move {
-        let (answers, mut by_node) = (asking.await, BTreeMap::new());
+        let (answers, mut by_node) = (asking.await, SortedMap::new());
         by_node.extend(answers.into_iter().flatten().flatten());
         by_node
     })

@@ -3,12 +3,11 @@
 //! The node that takes a client's EndTxn calls [`KafkaClient::finish_transaction`]. [The duty](start) finishes the other
 //! transactions: after a timeout, a crash or a restore. Their shards may be in several event loops, so no loop can do that.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap, SortedSet};
 use quorate_duties::event_loops::ClusterView;
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_kafka_catalog::TopicDirectory;
@@ -66,7 +65,7 @@ async fn run(client: KafkaClient) -> Result<(), Error> {
         client.next_round(CHECK_FOR_COORDINATORS_EVERY).await;
     }
     let (counts, mut doubt_at) = (client.state::<TransactionCounts>(), Duration::ZERO);
-    let (mut in_flight, (done, mut ended)) = (BTreeSet::new(), mpsc::unbounded_channel());
+    let (mut in_flight, (done, mut ended)) = (SortedSet::new(), mpsc::unbounded_channel());
     loop {
         let with_doubts = doubt_at <= client.uptime();
         let unfinished = client.unfinished(with_doubts).await?;
@@ -83,7 +82,7 @@ async fn run(client: KafkaClient) -> Result<(), Error> {
         for ending in unfinished.endings {
             begin(Job::Finish(ending.verdict.ticket), finish(client.clone(), ending).boxed());
         }
-        let mut by_coordinator = BTreeMap::<_, Vec<_>>::new();
+        let mut by_coordinator = SortedMap::<_, Vec<_>>::new();
         for doubt in unfinished.doubts {
             by_coordinator.entry(doubt.0.coordinator).or_default().push(doubt);
         }

@@ -2,10 +2,9 @@
 //!
 //! Only the partitions' growth counts. So a trim makes room for the next part of a backlog, however long the backlog is.
 
-use std::collections::BTreeMap;
 use std::task::Poll;
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap};
 use quorate_engine::DiskSpace;
 use quorate_multiraft::model::Storage;
 use quorate_multiraft::{Replica, Shards};
@@ -19,7 +18,7 @@ const GROWTH_BYTES_MIN: u64 = 16 << 20;
 /// The growth of the full partitions of one event loop.
 #[derive(Default)]
 pub(crate) struct Overdraft {
-    accounts: BTreeMap<GroupId, Account>,
+    accounts: SortedMap<GroupId, Account>,
     /// The last measurement of this node's disk, and the next one. A disk that hangs must not stop the event loop.
     disk: Option<DiskSpace>,
     measuring: Option<Job<Option<DiskSpace>>>,

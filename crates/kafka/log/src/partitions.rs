@@ -1,11 +1,11 @@
 //! The partitions of one event loop: requests, long polls, and the entries that leaders propose by themselves.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, RequestId, UnixMillis};
+use quorate_core::{GroupId, RequestId, SortedMap, SortedSet, UnixMillis};
 use quorate_kafka_catalog::{
     ClusterSettings, FeedDirectory, SettingValues, SettingsDirectory, TopicDirectory,
 };
@@ -44,16 +44,16 @@ pub struct Partitions {
     /// The replicas.
     pub shards: Shards<Partition>,
     /// The clients' ids of the requests that replicas have accepted.
-    clients: BTreeMap<RequestId, RequestId>,
+    clients: SortedMap<RequestId, RequestId>,
     answers: VecDeque<(RequestId, Answer)>,
     waits: Waits,
     replica_waits: ReplicaWaits,
     /// The partitions that had an open transaction lately.
-    transacting: BTreeSet<GroupId>,
+    transacting: SortedSet<GroupId>,
     /// The trims and compactions in flight.
-    maintenance: BTreeMap<GroupId, RequestId>,
+    maintenance: SortedMap<GroupId, RequestId>,
     /// The settings of all partitions, and the directory that they are from.
-    settings: (BTreeMap<GroupId, Arc<Settings>>, Arc<Directory>),
+    settings: (SortedMap<GroupId, Arc<Settings>>, Arc<Directory>),
     /// The settings for the cluster that this node was started with.
     own_settings: SettingValues,
     /// The first producer id that this directory has not given out.
@@ -69,12 +69,12 @@ impl Partitions {
         let mutants = config.mutants();
         Partitions {
             shards: Shards::new(config, mutants, volumes),
-            clients: BTreeMap::new(),
+            clients: SortedMap::new(),
             answers: VecDeque::new(),
             waits: Waits::default(),
             replica_waits: ReplicaWaits::default(),
-            transacting: BTreeSet::new(),
-            maintenance: BTreeMap::new(),
+            transacting: SortedSet::new(),
+            maintenance: SortedMap::new(),
             settings: Default::default(),
             own_settings,
             next_producer: 0,

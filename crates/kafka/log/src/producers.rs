@@ -1,8 +1,6 @@
 //! Idempotent producers: a partition keeps each one's epoch and last batches, to refuse gaps and recognize retries.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{CollectMap, Mutants};
+use quorate_core::{Mutants, SortedMap, SortedSet};
 use quorate_kafka_groups::transactions::{self, Ticket, Verdict};
 use quorate_multiraft::evidence::TransactionPart;
 
@@ -58,8 +56,8 @@ pub(crate) struct Appended {
 
 #[derive(Clone, Default)]
 pub(crate) struct Producers {
-    by_id: BTreeMap<i64, Producer>,
-    by_time: BTreeSet<(u64, i64)>,
+    by_id: SortedMap<i64, Producer>,
+    by_time: SortedSet<(u64, i64)>,
     /// An unknown producer with a lower id may have expired, so it may go on with any sequence number.
     pub(crate) first_new_id: i64,
 }
@@ -73,7 +71,7 @@ impl Claim {
 
 impl Producers {
     pub(crate) fn new(all: Vec<Producer>, first_new_id: i64) -> Self {
-        let by_id = all.into_iter().map(|it| (it.id, it)).collect_map();
+        let by_id = all.into_iter().map(|it| (it.id, it)).collect::<SortedMap<_, _>>();
         let by_time = by_id.values().map(|it| (it.last_time_ms, it.id)).collect();
         Producers { by_id, by_time, first_new_id }
     }
@@ -181,7 +179,7 @@ impl Producers {
     /// An id from `next_id` on was made up by its client, and must not excuse the producers that get lower ones later.
     ///
     /// The producers in `open` have an open transaction. They stay, or a retry would be appended twice.
-    pub(crate) fn expire<T>(&mut self, now_ms: u64, next_id: i64, open: &BTreeMap<i64, T>) {
+    pub(crate) fn expire<T>(&mut self, now_ms: u64, next_id: i64, open: &SortedMap<i64, T>) {
         let mut spared = Vec::new();
         while let Some(&(time_ms, id)) = self.by_time.first()
             && (now_ms.saturating_sub(time_ms) > EXPIRES_AFTER_MS
@@ -207,7 +205,7 @@ impl Producers {
 mod tests {
     use super::*;
 
-    const NONE_OPEN: BTreeMap<i64, ()> = BTreeMap::new();
+    const NONE_OPEN: SortedMap<i64, ()> = SortedMap::new();
     const OUT_OF_ORDER: Result<bool, Refusal> = Err(Refusal::OutOfOrderSequenceNumber);
 
     /// Sends a batch of two records. Returns whether it is new.
@@ -256,7 +254,7 @@ mod tests {
     fn a_producer_with_an_open_transaction_does_not_expire() {
         let all = &mut Producers::default();
         assert_eq!([send(all, 6, 0, 0), send(all, 7, 0, 0)], [Ok(true); 2]);
-        all.expire(EXPIRES_AFTER_MS + 1, 8, &BTreeMap::from([(6, ())]));
+        all.expire(EXPIRES_AFTER_MS + 1, 8, &SortedMap::from([(6, ())]));
         assert_eq!([send(all, 6, 0, 0), send(all, 7, 0, 0)], [Ok(false), Ok(true)]);
     }
 

@@ -1,9 +1,9 @@
 //! Waits for more replicas than a majority, which a high `min.insync.replicas` asks for. They are only in the leader's memory.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap};
 use quorate_multiraft::{Failure, Shards};
 use quorate_raft::{Index, Raft};
 
@@ -14,7 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The waits of each partition that has any. The API's backpressure bounds their number.
 #[derive(Default)]
-pub(crate) struct ReplicaWaits(BTreeMap<GroupId, Vec<ReplicaWait>>);
+pub(crate) struct ReplicaWaits(SortedMap<GroupId, Vec<ReplicaWait>>);
 
 struct ReplicaWait {
     client: RequestId,

@@ -17,7 +17,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::{CollectMap, Mutants};
+use quorate_core::{Mutants, SortedMap};
 use quorate_engine::{BatchNumber, EngineError, Scrub, Size};
 use quorate_multiraft::model::{Digest, Stop, Storage};
 use quorate_raft::Index;
@@ -211,7 +211,8 @@ impl Volume {
             loaded => Ok(loaded?),
         };
         let segments = loaded.iter().flat_map(|state| &state.log.segments);
-        let mut files = segments.map(|it| (it.files.number, it.files.clone())).collect_map();
+        let mut files =
+            segments.map(|it| (it.files.number, it.files.clone())).collect::<SortedMap<_, _>>();
         if has(received::NAME) {
             self.received.load(&self.folder, &mut files)?;
         }

@@ -1,10 +1,9 @@
 //! A partition as a participant of transactions: which are open, and the markers that end them.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, Mutants};
+use quorate_core::{GroupId, Mutants, SortedMap, SortedSet};
 use quorate_kafka_groups::transactions::{DOUBT_AFTER_MS, Producer, Ticket, Verdict};
 use quorate_kafka_wire::batch::{BatchHeader, Marker};
 use quorate_multiraft::evidence::{Evidence, PARTS_MAX};
@@ -32,8 +31,8 @@ pub(crate) struct Open {
 
 #[derive(Clone, Default)]
 pub(crate) struct Transactions {
-    pub(crate) by_producer: BTreeMap<i64, Open>,
-    first_offsets: BTreeSet<i64>,
+    pub(crate) by_producer: SortedMap<i64, Open>,
+    first_offsets: SortedSet<i64>,
 }
 
 impl Transactions {

@@ -1,8 +1,6 @@
 //! Long polls. They are only in the leader's memory and cause no messages, so a partition with waiting consumers can sleep.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{GroupId, RequestId};
+use quorate_core::{GroupId, RequestId, SortedMap};
 
 /// How many partitions all long polls of an event loop watch together.
 const WATCHES_MAX: usize = 1 << 20;
@@ -12,9 +10,9 @@ type Key = (u64, RequestId);
 
 #[derive(Default)]
 pub(crate) struct Waits {
-    all: BTreeMap<Key, Vec<GroupId>>,
+    all: SortedMap<Key, Vec<GroupId>>,
     /// The end offset that a long poll knows of a partition.
-    by_group: BTreeMap<(GroupId, Key), i64>,
+    by_group: SortedMap<(GroupId, Key), i64>,
     watches: usize,
 }
 

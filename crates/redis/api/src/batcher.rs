@@ -20,13 +20,14 @@
 
 mod relays;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
 use futures_util::future::join_all;
+use quorate_core::SortedMap;
 use quorate_frontend::memory::MemoryPool;
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::{Command, Refusal, Reply, Slot};
@@ -222,7 +223,7 @@ impl Batcher {
         let commands: usize = waiting.iter().map(|it| it.commands().len()).sum();
         let expected =
             (2 * commands).div_ceil(topology.shards().len().max(1)).min(COMMANDS_MAX + 1);
-        let (mut batches, mut open) = (Vec::new(), BTreeMap::new());
+        let (mut batches, mut open) = (Vec::new(), SortedMap::new());
         for next in waiting {
             let slot = match &next {
                 Waiting::Request(command, _) => command.slot(),

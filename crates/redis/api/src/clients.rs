@@ -2,7 +2,6 @@
 
 pub(crate) mod filter;
 
-use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
@@ -10,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use quorate_core::SortedMap;
 use quorate_redis::database::Database;
 use quorate_tls::Stream;
 use tokio::sync::oneshot;
@@ -119,7 +119,7 @@ pub(crate) struct Clients {
 
 struct Table {
     last: u64,
-    clients: BTreeMap<u64, Arc<Client>>,
+    clients: SortedMap<u64, Arc<Client>>,
 }
 
 impl Endpoints {
@@ -149,7 +149,7 @@ impl Clients {
         // An id can reach another node, as in `CLIENT TRACKING ON REDIRECT id` behind a load balancer, where it must name nobody.
         // So each process counts from a number of its own, below 2^53, which JavaScript reads exactly.
         let last = RandomState::new().hash_one(0) >> 12;
-        Clients { counters, table: Mutex::new(Table { last, clients: BTreeMap::new() }) }
+        Clients { counters, table: Mutex::new(Table { last, clients: SortedMap::new() }) }
     }
 
     /// To be called on the thread that serves the client.

@@ -1,9 +1,10 @@
 //! What this crate asks of the database: shards that carry out commands, where they are, and who may log in.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+
+use quorate_core::{SortedSet, StableSort};
 
 pub use quorate_access::users::{AccessFuture, Credential, LoggingIn, UserSource, VerifiedLogin};
 use quorate_redis::command::UnixMillis;
@@ -96,9 +97,9 @@ pub struct Shard {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardHealth {
     /// Those without a leader that serves.
-    pub unavailable: BTreeSet<u64>,
+    pub unavailable: SortedSet<u64>,
     /// The others with too few working replicas.
-    pub under_replicated: BTreeSet<u64>,
+    pub under_replicated: SortedSet<u64>,
 }
 
 /// Where everything is.
@@ -120,7 +121,7 @@ impl Topology {
         for (place, shard) in shards.iter().enumerate() {
             ranges.extend(shard.slots.iter().map(|range| (*range, place)));
         }
-        ranges.sort();
+        ranges.stable_sort();
         Topology {
             me,
             members,
@@ -226,7 +227,7 @@ impl Topology {
     pub fn led_by(&self, id: MemberId) -> Vec<SlotRange> {
         let led = self.shards.iter().filter(|shard| shard.leader == Some(id));
         let mut slots: Vec<SlotRange> = led.flat_map(|shard| shard.slots.clone()).collect();
-        slots.sort();
+        slots.stable_sort();
         slots
     }
 }

@@ -1,5 +1,6 @@
 //! Commands on the keys of all shards. Each shard answers a part, and says where to go on.
 
+use quorate_core::SortedMap;
 use quorate_redis::all_keys::AllKeys;
 use quorate_redis::command::{Kind, Scan};
 use quorate_redis::database::{DATABASES, DATABASES_MAX, Database};
@@ -7,7 +8,6 @@ use quorate_redis::script::Scope;
 use quorate_redis::slot::{Position, SLOTS};
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
 use quorate_redis_transaction::ScriptSite;
-use std::collections::BTreeMap;
 
 use crate::answer::{self, CROSS_SLOT, Form, Teller};
 use crate::keyspace::{Keyspace, Unavailable};
@@ -127,7 +127,7 @@ pub(crate) async fn has_match(
 pub(crate) async fn database_sizes(
     keyspace: &dyn Keyspace,
     slots: &[SlotRange],
-) -> Result<BTreeMap<Database, u64>, Unavailable> {
+) -> Result<SortedMap<Database, u64>, Unavailable> {
     Walker { keyspace, slots, database: Database::FIRST }.sizes().await
 }
 
@@ -299,8 +299,8 @@ impl Walker<'_> {
     }
 
     /// Counts all databases with one request to each shard. Before level 9 only the walker's own is counted.
-    async fn sizes(&self) -> Result<BTreeMap<Database, u64>, Unavailable> {
-        let (mut sizes, mut from) = (BTreeMap::new(), Some(Position::START));
+    async fn sizes(&self) -> Result<SortedMap<Database, u64>, Unavailable> {
+        let (mut sizes, mut from) = (SortedMap::new(), Some(Position::START));
         let mut databases = DATABASES_MAX;
         let unwrapped = Walker { database: Database::FIRST, ..*self };
         while let Some((place, upto)) = from.take().and_then(|from| self.enter(from)) {

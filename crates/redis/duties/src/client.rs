@@ -1,6 +1,6 @@
 //! Calls to the shards of the Redis keyspace, in the event loop of their slots.
 
-use quorate_core::{GroupId, UnixMillis};
+use quorate_core::{GroupId, StableSort, UnixMillis};
 use quorate_duties::event_loops::EventLoop;
 use quorate_duties::service::NodeResponse;
 use quorate_duties::{LocalNode, calls};
@@ -91,7 +91,7 @@ impl SlotsClient<'_> {
             all.retain(|shard| !is_own(shard));
             all.extend(shards.into_iter().filter(is_own));
         }
-        all.sort_by_key(|shard| shard.slots.first);
+        all.stable_sort_by_key(|shard| shard.slots.first);
         Ok(all)
     }
 

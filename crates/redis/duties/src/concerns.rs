@@ -1,8 +1,7 @@
 //! Finds the Redis transactions that a recovery may tear, by comparing their parts in all shards.
 
-use std::collections::BTreeMap;
-
 use quorate_backup::{AssessedShard, Assessment, Concern};
+use quorate_core::SortedMap;
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::evidence::TransactionPart;
 
@@ -10,7 +9,7 @@ type ShardPart<'a> = (&'a AssessedShard, &'a TransactionPart);
 
 /// Reports the slots of each recovered shard, and then the transactions.
 pub(crate) fn find(assessment: &Assessment, report: &mut dyn FnMut(Concern)) {
-    let mut transactions: BTreeMap<u64, Vec<ShardPart<'_>>> = BTreeMap::new();
+    let mut transactions: SortedMap<u64, Vec<ShardPart<'_>>> = SortedMap::new();
     for shard in assessment.shards.values().filter(|it| it.kind == Kind::SLOTS) {
         for part in shard.parts() {
             transactions.entry(part.id).or_default().push((shard, part));

@@ -1,10 +1,10 @@
 //! Finishes the Redis transactions whose coordinators have gone. The shards of a transaction may be in several event loops, so
 //! no loop does that by itself.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use quorate_core::{SortedMap, SortedSet};
 use quorate_duties::{LocalNode, calls};
 use quorate_redis::cross_shard::Orphan;
 use quorate_redis_transaction::recover;
@@ -26,7 +26,7 @@ pub fn start(node: &LocalNode) {
 }
 
 async fn run(node: LocalNode) {
-    let (mut in_flight, mut logged_at) = (BTreeSet::new(), BTreeMap::new());
+    let (mut in_flight, mut logged_at) = (SortedSet::new(), SortedMap::new());
     let (finish, finished) = mpsc::channel();
     while let Ok(orphans) = node.call_loops(GetOrphans).await {
         logged_at.retain(|_, at| node.uptime() < *at + LOG_EVERY);

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use quorate_catalog::eventual::{EventualCatalog, EventualPrefix, PrefixState};
 use quorate_catalog::feeds::FeedEntry;
 use quorate_catalog::topics::TOPIC_PREFIX;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, StableSort};
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::member::{MemberInfo, holders};
 use quorate_raft::{Member, Membership, Standing};
@@ -137,7 +137,7 @@ impl PrefixDirectory for Directory {
                 since: keys.version,
                 ..new.clone()
             });
-            keys.prefixes.sort_by(|one, other| one.prefix.cmp(&other.prefix));
+            keys.prefixes.stable_sort_by(|one, other| one.prefix.cmp(&other.prefix));
         })))
     }
 

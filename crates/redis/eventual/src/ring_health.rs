@@ -1,8 +1,6 @@
 //! The health of eventual keys. They have no shards, so their ring counts as one, with a replica on each of its members.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_multiraft::health::{
     Health, KeyspaceHealth, NodeReport, ReplicaReport, ShardHealth, by_group,
 };
@@ -45,11 +43,11 @@ pub struct RingGaps {
 #[derive(Clone, Debug, Default)]
 pub struct RingMemory {
     /// The members that were on the ring since this node last had all its keys, except those that were emptied.
-    holders: BTreeSet<NodeId>,
+    holders: SortedSet<NodeId>,
     /// The members off the ring that have handed all their keys over.
-    emptied: BTreeSet<NodeId>,
+    emptied: SortedSet<NodeId>,
     /// The members whose disks were being filled when a member was last seen complete.
-    refilling: BTreeSet<NodeId>,
+    refilling: SortedSet<NodeId>,
 }
 
 impl RingMemory {
@@ -102,7 +100,7 @@ pub trait RingHealth {
         node: NodeId,
         may_lose_keys: bool,
         root: &Membership,
-        reports: &BTreeMap<NodeId, NodeReport>,
+        reports: &SortedMap<NodeId, NodeReport>,
         memory: &RingMemory,
     ) -> Result<(), &'static str>;
 }
@@ -117,7 +115,7 @@ impl RingHealth for EventualCatalog {
         node: NodeId,
         may_lose_keys: bool,
         root: &Membership,
-        reports: &BTreeMap<NodeId, NodeReport>,
+        reports: &SortedMap<NodeId, NodeReport>,
         memory: &RingMemory,
     ) -> Result<(), &'static str> {
         let Some(n) = self.active().map(|it| it.n as usize).min() else { return Ok(()) };
@@ -172,7 +170,7 @@ impl RingHealth for EventualCatalog {
 /// The health of the ring, which follows that of the shards in a [`Health`]. None while no prefix is active.
 pub(crate) fn assess_ring(
     directory: &Directory,
-    nodes: &BTreeMap<NodeId, NodeReport>,
+    nodes: &SortedMap<NodeId, NodeReport>,
 ) -> Option<KeyspaceHealth> {
     let keys = directory.eventual()?;
     let needed = keys.active().map(|it| it.r.max(it.w)).max()?;

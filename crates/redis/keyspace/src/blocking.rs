@@ -6,10 +6,9 @@
 mod fences;
 mod waiters;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
-use quorate_core::{GroupId, RequestId, UnixMillis};
+use quorate_core::{GroupId, RequestId, SortedMap, SortedSet, UnixMillis};
 use quorate_multiraft::router::{Access, Origin};
 use quorate_multiraft::{Context, Failure};
 use quorate_redis::blocking::{Block, fed_by, question};
@@ -38,9 +37,9 @@ pub(crate) struct Blocking {
     /// The requests that wait for a fence, the oldest first.
     parked: Vec<Parked>,
     /// The unanswered writes that may feed waiters, with those keys.
-    feeders: BTreeMap<RequestId, Vec<Position>>,
+    feeders: SortedMap<RequestId, Vec<Position>>,
     /// The unanswered attempts. Waiters may feed each other, so these replies are never withheld.
-    attempts: BTreeSet<RequestId>,
+    attempts: SortedSet<RequestId>,
     withheld: Vec<Withheld>,
     /// The locks that were refused for the sake of waiters, with their ages in ticks. Their keys get no new fence.
     refused: Vec<(Footprint, u32)>,

@@ -5,9 +5,7 @@
 //!
 //! A write for which its leader has no credit is *deferred* until a census has ended.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{GroupId, RequestId};
+use quorate_core::{GroupId, RequestId, SortedSet};
 use quorate_multiraft::router::{Access, Origin};
 use quorate_multiraft::{Context, Failure, Host, SURVEY_TICKS};
 use quorate_raft::Term;
@@ -38,13 +36,13 @@ pub(crate) struct Censuses {
     /// The tick at which the present census began.
     began: Option<u64>,
     /// The shards that were asked and have yet to answer.
-    asked: BTreeSet<Slot>,
-    silent: BTreeSet<Slot>,
+    asked: SortedSet<Slot>,
+    silent: SortedSet<Slot>,
     /// The writes that wait for the present census, and those that wait for the next.
     covered: Vec<Deferred>,
     deferred: Vec<Deferred>,
     /// The shards of all those writes.
-    queued: BTreeSet<GroupId>,
+    queued: SortedSet<GroupId>,
 }
 
 struct Deferred {
@@ -73,7 +71,7 @@ impl Slots {
         let poll = self.census.poll.take()?;
         let listed =
             cx.host.directory().shards().iter().filter_map(|it| Slot::new(*it.slots().start()));
-        let mut slots: BTreeSet<Slot> = listed.chain(self.census.latest.first_slots()).collect();
+        let mut slots: SortedSet<Slot> = listed.chain(self.census.latest.first_slots()).collect();
         let mut is_beyond = false;
         for group in self.sharing_leaders(cx.host) {
             let Some((evictor, store)) = self.evictor(group, cx.host) else { continue };

@@ -2,9 +2,7 @@
 //!
 //! The journal has only unfinished transactions. The others are known for as long as the log has their entries.
 
-use std::collections::BTreeMap;
-
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap};
 use quorate_multiraft::evidence::{Evidence, PARTS_MAX, TransactionPart};
 use quorate_raft::Index;
 use quorate_redis::Slot;
@@ -18,7 +16,7 @@ const ENTRIES_MAX: usize = 100_000;
 const RECORD_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Default)]
-struct KnownParts(BTreeMap<u64, TransactionPart>);
+struct KnownParts(SortedMap<u64, TransactionPart>);
 
 impl Slots {
     /// The evidence of a replica in this loop. `with_tail` adds the entries that the replica has not applied.

@@ -16,9 +16,8 @@
 //! Only answers to clients are held. The next round of scripts, and the writes behind it, do not wait for a listener.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
-use quorate_core::{CollectMap, GroupId, Mutants, NodeId, RequestId};
+use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap};
 use quorate_multiraft::Context;
 use quorate_multiraft::host::Peers;
 use quorate_raft::Index;
@@ -38,9 +37,9 @@ const LEASE_TICKS: u32 = 30;
 /// What a leader has for its listeners, beside the feed in its store.
 #[derive(Default)]
 pub(crate) struct Feeds {
-    listeners: BTreeMap<u64, Listener>,
+    listeners: SortedMap<u64, Listener>,
     /// Who has got events of the commands that were applied and are not answered yet.
-    receipts: BTreeMap<RequestId, Vec<Receipt>>,
+    receipts: SortedMap<RequestId, Vec<Receipt>>,
     /// The same of the last round of scripts, until its clients are answered.
     pub(crate) of_round: Vec<Receipt>,
     /// The answers that wait for listeners.
@@ -174,7 +173,8 @@ impl Slots {
             replica.state.store.feed_mut().retain_transactions(&prepared);
         }
         let receipts = std::mem::take(&mut replica.state.feeds.receipts);
-        let senders = receipts.keys().map(|id| (*id, self.sender_of(*id))).collect_map();
+        let senders =
+            receipts.keys().map(|id| (*id, self.sender_of(*id))).collect::<SortedMap<_, _>>();
         let Some(replica) = self.shards.get_mut(group) else { return };
         let (applied, answers) = (replica.applied(), &mut replica.answers);
         let (store, Feeds { listeners, held, .. }) =

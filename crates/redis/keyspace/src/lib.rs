@@ -31,11 +31,10 @@ mod time;
 mod transfer;
 mod waits;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{GroupId, RequestId, UnixMillis};
+use quorate_core::{GroupId, RequestId, SortedSet, UnixMillis};
 use quorate_engine::AnyEngine;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::model::Storage;
@@ -167,9 +166,9 @@ pub struct Slots {
     now: UnixMillis,
     pace: Pace,
     /// The replicas that wait for a job.
-    working: BTreeSet<GroupId>,
+    working: SortedSet<GroupId>,
     /// The replicas that were split, while their upper slots are being copied.
-    parents: BTreeSet<GroupId>,
+    parents: SortedSet<GroupId>,
     /// The shards that were split off in another loop, and begin in this one.
     adopted: Vec<split::Child>,
     census: Censuses,
@@ -191,8 +190,8 @@ impl Slots {
             has_time: !options.has_clock_readings,
             now: UnixMillis(0),
             pace: Pace::default(),
-            working: BTreeSet::new(),
-            parents: BTreeSet::new(),
+            working: SortedSet::new(),
+            parents: SortedSet::new(),
             adopted: Vec::new(),
             census: Censuses::default(),
             polls: 0,

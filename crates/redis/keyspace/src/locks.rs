@@ -9,9 +9,9 @@
 
 mod claims;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
-use quorate_core::{RequestId, UnixMillis};
+use quorate_core::{RequestId, SortedMap, SortedSet, UnixMillis};
 use quorate_redis::Command;
 use quorate_redis::cross_shard::TransactionId;
 use quorate_redis::footprint::Footprint;
@@ -34,10 +34,10 @@ const USED_MAX: usize = 1 << 16;
 
 #[derive(Default)]
 pub(crate) struct Locks {
-    locks: BTreeMap<TransactionId, Lock>,
+    locks: SortedMap<TransactionId, Lock>,
     /// Each lock is in one of these two.
     queue: VecDeque<TransactionId>,
-    holders: BTreeSet<TransactionId>,
+    holders: SortedSet<TransactionId>,
     /// The holders that wait for an unavailable shard, as of the last tick.
     stuck: Vec<TransactionId>,
     /// The locks that were released, for the participant to take.
@@ -55,7 +55,7 @@ pub(crate) struct Locks {
     closed_ticks: u32,
     open_locks: usize,
     /// The [number](Lock::number) of the newest lock when each key was last used, and when all were.
-    used: BTreeMap<Position, u64>,
+    used: SortedMap<Position, u64>,
     all_used: u64,
     last_number: u64,
 }

@@ -1,12 +1,11 @@
 //! The data model of a Redis keyspace: a replica whose state is a Redis store. Each entry of its log is a command with the time
 //! at which the leader took it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
-use quorate_core::{GroupId, Mutants, RequestId, UnixMillis};
+use quorate_core::{GroupId, Mutants, RequestId, SortedMap, UnixMillis};
 use quorate_engine::{AnyEngine, BatchNumber, Effort, EngineError, Reclaim, Scrub, Size};
 use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
@@ -92,7 +91,7 @@ pub struct SlotState {
     /// The last of its own proposals that it has applied. No earlier one can follow.
     pub(crate) applied_write: Option<RequestId>,
     /// What some requests are answered instead of the store's reply; none if the answer comes later.
-    pub(crate) replacements: BTreeMap<RequestId, Option<Answer>>,
+    pub(crate) replacements: SortedMap<RequestId, Option<Answer>>,
 }
 
 /// The entry for a command that the leader took at a time.
@@ -390,7 +389,7 @@ impl Model for SlotState {
             long_reads: LongReads::default(),
             expiry: Expiry::default(),
             applied_write: None,
-            replacements: BTreeMap::new(),
+            replacements: SortedMap::new(),
         };
         Opened { state, stop: failed.map(Stop::Storage) }
     }

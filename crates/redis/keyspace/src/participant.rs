@@ -7,9 +7,7 @@ mod copies;
 mod runs;
 mod steps;
 
-use std::collections::BTreeMap;
-
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap};
 use quorate_multiraft::router::{Access, Origin};
 use quorate_multiraft::{Context, Failure};
 use quorate_raft::Term;
@@ -42,10 +40,10 @@ const LOCK_LOST: Answer = Ok(Reply::Refused(Refusal::LockLost));
 pub(crate) struct Participant {
     /// The term in which this replica leads, once its lock table has the locks of the log.
     term: Option<Term>,
-    workspaces: BTreeMap<TransactionId, Workspace>,
+    workspaces: SortedMap<TransactionId, Workspace>,
     /// The requests that wait for a lock, a job or an entry.
-    polls: BTreeMap<TransactionId, HeldStep>,
-    decision_ticks: BTreeMap<TransactionId, u32>,
+    polls: SortedMap<TransactionId, HeldStep>,
+    decision_ticks: SortedMap<TransactionId, u32>,
     /// The decisions that the next tick drops, all in one entry.
     to_forget: Vec<(TransactionId, bool)>,
 }

@@ -9,9 +9,7 @@
 //!
 //! Each step has a time limit. No guarantee depends on them: a listener that is late is told of its gap, as after a crash.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedSet};
 use quorate_multiraft::{Context, Notice};
 
 use crate::Slots;
@@ -28,7 +26,7 @@ pub(crate) struct Transfer {
 enum Step {
     Flushing { to: NodeId },
     Transferring { to: NodeId },
-    Awaiting { listeners: BTreeSet<u64> },
+    Awaiting { listeners: SortedSet<u64> },
 }
 
 impl Transfer {

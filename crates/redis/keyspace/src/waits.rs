@@ -7,10 +7,8 @@
 //!
 //! Reading a stream takes nothing away, so an entry answers all plain readers, and one consumer of each group.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
-use quorate_core::{GroupId, RequestId};
+use quorate_core::{GroupId, RequestId, SortedMap, SortedSet};
 use quorate_multiraft::Context;
 use quorate_redis::collection::Collection;
 use quorate_redis::command::UnixMillis;
@@ -27,9 +25,9 @@ const TICKS_MAX: u32 = 1;
 #[derive(Default)]
 pub(crate) struct Waits {
     /// By the time since which the client waits.
-    open: BTreeMap<(u64, RequestId), Wait>,
+    open: SortedMap<(u64, RequestId), Wait>,
     /// Keys that commands have written since the last answers.
-    written: BTreeSet<Bytes>,
+    written: SortedSet<Bytes>,
 }
 
 struct Wait {
@@ -126,7 +124,7 @@ impl Slots {
             return;
         };
         let written = std::mem::take(&mut replica.state.waits.written);
-        let mut given = BTreeMap::<(Database, Bytes, Option<&Bytes>), i64>::new();
+        let mut given = SortedMap::<(Database, Bytes, Option<&Bytes>), i64>::new();
         let mut answered = Vec::new();
         for (place, wait) in &replica.state.waits.open {
             let mut is_due = false;

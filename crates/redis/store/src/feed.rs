@@ -9,8 +9,10 @@
 //!
 //! A listener that leaves too much unreceived is dropped. It finds that out in the same way.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
+
+use quorate_core::SortedMap;
 
 use crate::command::VALUE_BYTES_MAX;
 use crate::cross_shard::TransactionId;
@@ -29,7 +31,7 @@ const DELIVERY_BYTES: usize = 4 << 20;
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Feed {
-    listeners: BTreeMap<u64, Listener>,
+    listeners: SortedMap<u64, Listener>,
     /// The last registration.
     registration: Registration,
     /// The entry of the log that was last applied.
@@ -54,7 +56,7 @@ struct Listener {
     /// That of its newest request.
     number: u64,
     /// How many of its clients subscribe to each.
-    topics: Arc<BTreeMap<Topic, u64>>,
+    topics: Arc<SortedMap<Topic, u64>>,
     topics_bytes: usize,
     received: u64,
     /// The events that follow those that it has received.

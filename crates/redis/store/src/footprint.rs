@@ -1,6 +1,6 @@
 //! The keys that a request reads or writes, as locks name them.
 
-use std::collections::BTreeSet;
+use quorate_core::SortedSet;
 
 use crate::capture::Capture;
 use crate::command::Command;
@@ -16,7 +16,7 @@ use crate::statistics::Statistics;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
     /// The keys.
-    pub keys: BTreeSet<Position>,
+    pub keys: SortedSet<Position>,
     /// Whether any other key is included too.
     pub is_whole: bool,
     /// Whether the keys may be written.

@@ -1,9 +1,8 @@
 //! Commands on channels and notifications, and what a shard tells the nodes that listen to it. See [`feed`](crate::feed) for how
 //! a shard keeps that.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_core::SortedMap;
 
 use crate::extended::{Extended, Family};
 use crate::notification::Setting;
@@ -213,7 +212,7 @@ impl Publication {
     /// The entries of a table whose topics get this message: that of its channel, and those of the patterns that match.
     pub fn receivers<'a, T>(
         &'a self,
-        table: &'a BTreeMap<Topic, T>,
+        table: &'a SortedMap<Topic, T>,
     ) -> impl Iterator<Item = (&'a Topic, &'a T)> {
         let kind = if self.is_sharded { TopicKind::ShardChannel } else { TopicKind::Channel };
         let patterns = table

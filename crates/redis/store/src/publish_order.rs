@@ -8,7 +8,7 @@
 //! that was overtaken is not passed on, and its subscribers are told of a gap. The rule depends neither on time nor on who
 //! answers.
 
-use std::collections::BTreeMap;
+use quorate_core::SortedMap;
 
 use crate::Command;
 use crate::extended::Extended;
@@ -33,10 +33,10 @@ pub struct Stamp {
 #[derive(Debug, Default)]
 pub struct PublishOrder {
     /// Two generations of publishers, by node and connection. When the recent one is full, the older one is forgotten.
-    recent: BTreeMap<(u64, u64), u64>,
-    older: BTreeMap<(u64, u64), u64>,
+    recent: SortedMap<(u64, u64), u64>,
+    older: SortedMap<(u64, u64), u64>,
     /// The highest number of each node's forgotten publishers. So forgetting may cause a gap, but no wrong order.
-    floors: BTreeMap<u64, u64>,
+    floors: SortedMap<u64, u64>,
 }
 
 impl PublishOrder {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use quorate_core::StableSort;
 
 use crate::command::Command;
 
@@ -18,7 +19,7 @@ impl Prefixes {
     pub fn new<'a>(prefixes: impl IntoIterator<Item = &'a Bytes>) -> Self {
         let mut prefixes: Vec<Bytes> =
             prefixes.into_iter().map(|it| Bytes::copy_from_slice(it)).collect();
-        prefixes.sort();
+        prefixes.stable_sort();
         Prefixes(prefixes.into())
     }
 

@@ -1,11 +1,10 @@
 //! One attempt at a transaction: lock, evaluate, prepare, decide.
 
-use std::collections::BTreeMap;
 use std::mem::take;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::UnixMillis;
+use quorate_core::{SortedMap, UnixMillis};
 use quorate_redis::blocking::Demand;
 use quorate_redis::cross_shard::{AfterRun, Grant, Granted, Run, Step, TransactionId, Verdict};
 use quorate_redis::footprint::Footprint;
@@ -71,9 +70,9 @@ pub(crate) struct Attempt<'a, C> {
     pub(crate) at: UnixMillis,
     pub(crate) has_listeners: bool,
     /// The locked keys that have blocked clients. Once evaluation begins, only those that may be fed.
-    pub(crate) awaited: BTreeMap<Position, Demand>,
+    pub(crate) awaited: SortedMap<Position, Demand>,
     /// See [`Granted::shares`].
-    pub(crate) shares: BTreeMap<Bytes, u64>,
+    pub(crate) shares: SortedMap<Bytes, u64>,
     pub(crate) feeds_several: bool,
     participants: Vec<Participant>,
     knows_all_slots: bool,
@@ -87,12 +86,12 @@ pub(crate) struct Attempt<'a, C> {
     /// The participant that publishes. One shard keeps the messages in order.
     publisher: Option<usize>,
     last_ticket: Ticket,
-    replies: BTreeMap<Ticket, Reply>,
+    replies: SortedMap<Ticket, Reply>,
     pub(crate) predictor: Predictor,
     /// For how many more queued commands the predictor is asked.
     pub(crate) predictions_left: u32,
     /// The predictions that no leader has answered yet.
-    predicted: BTreeMap<Ticket, Reply>,
+    predicted: SortedMap<Ticket, Reply>,
     /// Whether a prediction was wrong. Then the attempt must not commit.
     pub(crate) is_mispredicted: bool,
 }
@@ -136,8 +135,8 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             id: TransactionId(cluster.random()),
             at: UnixMillis(0),
             has_listeners: false,
-            awaited: BTreeMap::new(),
-            shares: BTreeMap::new(),
+            awaited: SortedMap::new(),
+            shares: SortedMap::new(),
             feeds_several: false,
             participants: shards.iter().filter_map(participant).collect(),
             knows_all_slots: end == Some(None),
@@ -147,10 +146,10 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             held_bytes: 0,
             publisher: None,
             last_ticket: Ticket::default(),
-            replies: BTreeMap::new(),
+            replies: SortedMap::new(),
             predictor,
             predictions_left: 0,
-            predicted: BTreeMap::new(),
+            predicted: SortedMap::new(),
             is_mispredicted: false,
         }
     }

@@ -1,9 +1,9 @@
 //! Makes attempts at a transaction until one ends it. Each failed attempt makes the next one more careful.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_redis::blocking::Block;
 use quorate_redis::cross_shard::{Step, TransactionId};
 use quorate_redis::footprint::Footprint;
@@ -54,7 +54,7 @@ pub(crate) struct Plan {
     pub(crate) locking: Locking,
     pub(crate) site: ScriptSite,
     /// The places of the scripts that have turned out to need several shards.
-    pub(crate) spanning: BTreeSet<usize>,
+    pub(crate) spanning: SortedSet<usize>,
     pub(crate) has_script: bool,
     pub(crate) has_offer: bool,
     /// A batch with a script is not, since the script would see the refusal.
@@ -69,7 +69,7 @@ pub(crate) struct Plan {
     shard_misses: u32,
     mispredictions: u32,
     /// The replies to the aborted scripts of a batch, which go without effect.
-    aborted: BTreeMap<usize, Reply>,
+    aborted: SortedMap<usize, Reply>,
 }
 
 /// Executes a command, a transaction or a batch atomically, in whichever shards its keys are.
@@ -167,7 +167,7 @@ impl Plan {
             footprint: Footprint::of(request),
             locking: Locking::Together,
             site,
-            spanning: BTreeSet::new(),
+            spanning: SortedSet::new(),
             has_script: request.has_call(),
             has_offer: request.as_block().is_some(),
             is_divisible: request.parts().iter().filter(|it| !it.is_signature()).count() > 1
@@ -180,7 +180,7 @@ impl Plan {
             key_misses: 0,
             shard_misses: 0,
             mispredictions: 0,
-            aborted: BTreeMap::new(),
+            aborted: SortedMap::new(),
         }
     }
 

@@ -4,11 +4,11 @@
 //! reply to a similar command. After a wrong guess the script still runs to its end, so that it fetches in batches the replies
 //! that the next attempt needs.
 
-use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::mem::discriminant;
 
 use bytes::Bytes;
+use quorate_core::SortedMap;
 use quorate_redis::collection::Collection;
 use quorate_redis::{Command, Reply, wire};
 
@@ -20,9 +20,9 @@ pub(crate) struct Guesses {
     /// Whether the present script has shown itself to be long.
     pub(crate) is_active: bool,
     /// The commands so far, by their encoding.
-    commands: BTreeMap<Bytes, Known>,
+    commands: SortedMap<Bytes, Known>,
     /// The last reply for each [`shape`].
-    latest: BTreeMap<u64, Reply>,
+    latest: SortedMap<u64, Reply>,
     bytes: usize,
 }
 

@@ -3,10 +3,8 @@
 //! The coordinator copies the sources into an empty store of its own, executes the command there, and installs the result in the
 //! destination's shard. So the store's code decides every reply.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
-use quorate_core::UnixMillis;
+use quorate_core::{SortedSet, UnixMillis};
 use quorate_redis::bitmap::Bitmap;
 use quorate_redis::cardinality::Cardinality;
 use quorate_redis::collection::{
@@ -299,13 +297,13 @@ impl<C: Cluster> Attempt<'_, C> {
         &mut self,
         database: Database,
         sorting: &Sorting,
-    ) -> Result<BTreeSet<Bytes>, Stop> {
+    ) -> Result<SortedSet<Bytes>, Stop> {
         let mut elements = Sorting { get: vec![Lookup::Element], to: None, ..sorting.clone() };
         if let Some(Lookup::Key { .. }) = sorting.by {
             (elements.by, elements.offset, elements.limit) = (None, 0, u64::MAX);
         }
         let read = Command::from(Extended::Sort(Sort::Elements(elements))).in_database(database);
-        let (mut keys, mut bytes) = (BTreeSet::new(), 0);
+        let (mut keys, mut bytes) = (SortedSet::new(), 0);
         let [Reply::List(elements)] = self.fetch([read]).await? else { return Ok(keys) };
         for lookup in sorting.by.iter().chain(&sorting.get) {
             let Lookup::Key { prefix, suffix, .. } = lookup else { continue };
@@ -322,7 +320,7 @@ impl<C: Cluster> Attempt<'_, C> {
     async fn export(
         &mut self,
         database: Database,
-        keys: BTreeSet<Bytes>,
+        keys: SortedSet<Bytes>,
         at_once: usize,
     ) -> Result<Vec<Export>, Stop> {
         let (mut values, mut bytes) = (Vec::from_iter(keys.into_iter().map(Export::of)), 0);

@@ -1,10 +1,9 @@
 //! What a node starts from: its log and its engines.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_kafka_log::Volume;
 pub use quorate_kafka_log::blobs_in;
@@ -17,23 +16,23 @@ pub struct Durable {
     /// What the log says.
     pub logs: Logs,
     /// What each group's store is kept in, opened.
-    pub engines: BTreeMap<GroupId, AnyEngine>,
+    pub engines: SortedMap<GroupId, AnyEngine>,
     /// Makes engines for replicas that begin while the node runs.
     pub factory: Box<dyn VolumeFactory<AnyEngine>>,
     /// What each replica of a Kafka partition is kept in, opened.
-    pub partitions: BTreeMap<GroupId, Volume>,
+    pub partitions: SortedMap<GroupId, Volume>,
     /// Makes those for new replicas.
     pub partition_factory: Box<dyn VolumeFactory<Volume>>,
 }
 
 impl Durable {
     /// Nothing but engines, for a log to be folded onto.
-    pub fn new(engines: BTreeMap<GroupId, AnyEngine>) -> Self {
+    pub fn new(engines: SortedMap<GroupId, AnyEngine>) -> Self {
         Durable {
             logs: Logs::default(),
             engines,
             factory: Box::new(NoVolumes),
-            partitions: BTreeMap::new(),
+            partitions: SortedMap::new(),
             partition_factory: Box::new(NoVolumes),
         }
     }
@@ -47,7 +46,7 @@ impl Durable {
     pub fn with_partitions(
         self,
         factory: impl VolumeFactory<Volume> + 'static,
-        partitions: BTreeMap<GroupId, Volume>,
+        partitions: SortedMap<GroupId, Volume>,
     ) -> Self {
         Durable { partitions, partition_factory: Box::new(factory), ..self }
     }

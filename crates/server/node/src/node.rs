@@ -7,10 +7,11 @@
 //! Answers leave early ([`Out::reply_early`]): each is about committed entries, which a majority holds durably, or says that
 //! nothing was done. Neither depends on this node's own disk. So a node whose disk is full still answers.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId, UnixMillis};
+use quorate_core::{
+    GroupId, Input, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet, UnixMillis,
+};
 use quorate_duties::Call;
 use quorate_duties::busy_loops::AwaitBusyMembers;
 use quorate_duties::event_loops::{AwaitHandovers, AwaitRoot, Care, GetRoot, RootState};
@@ -78,7 +79,7 @@ pub(crate) struct Models {
     /// The host's one machine that is no Raft group.
     pub(crate) guest: EventualHost,
     /// The calls of [`Care`] that wait for a step of garbage collection in a Redis shard.
-    pub(crate) collections: BTreeSet<RequestId>,
+    pub(crate) collections: SortedSet<RequestId>,
     /// The call of [`AwaitRoot`] that waits, with the state that it knows.
     pub(crate) root_poll: Option<(RequestId, RootState)>,
     /// The answers of this step.
@@ -199,7 +200,7 @@ impl Node {
     }
 
     /// The engines and the partitions of a node that has stopped, to be flushed.
-    pub fn into_volumes(self) -> (BTreeMap<GroupId, AnyEngine>, BTreeMap<GroupId, Volume>) {
+    pub fn into_volumes(self) -> (SortedMap<GroupId, AnyEngine>, SortedMap<GroupId, Volume>) {
         let Models { roots, slots, ranges, partitions, coordinators, guest, .. } = self.models;
         let roots = roots.0.into_iter().map(|(group, root)| (group, root.into_engine()));
         let engines = roots.chain(slots.shards.into_volumes()).chain(ranges.shards.into_volumes());
@@ -216,7 +217,7 @@ impl Node {
     }
 
     /// The members, and where their peers reach them.
-    pub fn peer_urls(&self) -> BTreeMap<NodeId, Vec<String>> {
+    pub fn peer_urls(&self) -> SortedMap<NodeId, Vec<String>> {
         let newest = self.shards().next().map(|(_, root)| root.raft().membership());
         member::peer_urls(newest.unwrap_or(&self.host.root().members))
     }
@@ -443,7 +444,7 @@ impl Protocol for Node {
             partitions,
             coordinators,
             guest,
-            collections: BTreeSet::new(),
+            collections: SortedSet::new(),
             root_poll: None,
             answers: Vec::new(),
         };

@@ -8,10 +8,9 @@
 //! A node that is behind, or has just joined, may get a connection from a member that it does not know yet, or that has
 //! moved since. It then asks the members that it knows. If none of them answers, it refuses the connection.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedSet};
 use quorate_duties::LocalNode;
 use quorate_members::calls::ListMembers;
 use quorate_members::known_members;
@@ -84,7 +83,7 @@ impl Callers {
     async fn ask_others(&self, members: &[Member]) -> Option<Vec<Member>> {
         let others = members.iter().filter(|member| member.node != self.node.me());
         let known = others.flat_map(|member| self.node.peer_addresses(member));
-        let addresses: BTreeSet<String> = known.chain(self.addresses.iter().cloned()).collect();
+        let addresses: SortedSet<String> = known.chain(self.addresses.iter().cloned()).collect();
         let mut asked = JoinSet::new();
         for address in addresses {
             let node = self.node.clone();

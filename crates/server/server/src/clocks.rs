@@ -1,9 +1,8 @@
 //! Gives the event loops their [clock readings](quorate_node::clock), and logs wrong clocks.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedSet};
 use quorate_duties::{LocalNode, START_GRACE};
 use quorate_frontend::clock;
 use quorate_frontend::vitals::Vitals;
@@ -19,7 +18,7 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// Logs changes in the state of the clocks.
 struct ClockLog {
-    wrong: BTreeSet<NodeId>,
+    wrong: SortedSet<NodeId>,
     /// When a majority last agreed, or the node started; none after the warning.
     agreed_at: Option<Instant>,
     has_agreed: bool,
@@ -30,7 +29,7 @@ struct ClockLog {
 pub(crate) async fn run(node: LocalNode, vitals: Vitals) {
     assert!(!node.mutants().has(CLOCK_PANICS), "the mutant {CLOCK_PANICS} is on");
     let mut log = ClockLog {
-        wrong: BTreeSet::new(),
+        wrong: SortedSet::new(),
         agreed_at: Some(Instant::now()),
         has_agreed: false,
         is_shard_ahead: false,

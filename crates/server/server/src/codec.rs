@@ -1,10 +1,9 @@
 //! The database's encodings and its peers, for the runtime.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::{CollectMap, NodeId};
+use quorate_core::{NodeId, SortedMap};
 use quorate_frontend::clock;
 use quorate_node::event_loops::HandOver;
 use quorate_node::handover::Handover;
@@ -134,14 +133,14 @@ impl Roster<Node> for NodeCodec {
         state.peers_version()
     }
 
-    fn peers(state: &Node) -> BTreeMap<NodeId, Vec<String>> {
+    fn peers(state: &Node) -> SortedMap<NodeId, Vec<String>> {
         let urls = state.peer_urls().into_iter();
         urls.map(|(node, urls)| {
             // Other members have agreed on a URL that this version cannot use, but theirs can.
             let usable = urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok());
             (node, usable.map(|url| url.address()).collect())
         })
-        .collect_map()
+        .collect::<SortedMap<_, _>>()
     }
 }
 

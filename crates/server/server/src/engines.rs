@@ -3,8 +3,6 @@
 //! The data of an engine can be recovered from the log or from other replicas. So a damaged engine is moved aside, never
 //! deleted, and replaced by an empty one. The node then fetches the data.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Write as _};
 use std::num::NonZero;
@@ -13,7 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 use std::thread::{self, JoinHandle};
 
-use quorate_core::GroupId;
+use quorate_core::sorted::Entry;
+use quorate_core::{GroupId, SortedMap, SortedSet};
 use quorate_engine::{
     AnyEngine, Engine, EngineError, EngineOptions, FlushObserver, Limits, LsmEngine, Resources,
 };
@@ -134,15 +133,15 @@ pub(crate) fn open(
     data_dir: &Path,
     groups: &[GroupId],
     resources: &EngineResources,
-) -> Result<BTreeMap<GroupId, AnyEngine>, EnginesError> {
-    let groups: BTreeSet<GroupId> = groups.iter().copied().chain(found_in(data_dir)?).collect();
+) -> Result<SortedMap<GroupId, AnyEngine>, EnginesError> {
+    let groups: SortedSet<GroupId> = groups.iter().copied().chain(found_in(data_dir)?).collect();
     groups.into_iter().map(|group| Ok((group, open_one(data_dir, group, resources)?))).collect()
 }
 
 /// Opens the partitions in a data directory, and the place for new ones.
 pub(crate) fn open_partitions(
     data_dir: &Path,
-) -> Result<(Folders, BTreeMap<GroupId, Volume>), EngineError> {
+) -> Result<(Folders, SortedMap<GroupId, Volume>), EngineError> {
     Folders::open_on_disk(&data_dir.join(PARTITIONS), run_in_background)
 }
 
@@ -181,9 +180,9 @@ pub(crate) struct NewEngines {
     data_dir: PathBuf,
     resources: EngineResources,
     /// The engines that are being made, or have not been asked for since.
-    births: BTreeMap<GroupId, JoinHandle<Result<AnyEngine, EngineError>>>,
+    births: SortedMap<GroupId, JoinHandle<Result<AnyEngine, EngineError>>>,
     /// The threads that delete the files of removed engines.
-    removals: BTreeMap<GroupId, JoinHandle<()>>,
+    removals: SortedMap<GroupId, JoinHandle<()>>,
     log_throttle: LogThrottle,
     /// The version of the directory in [`FOLLOWED`].
     followed: u64,
@@ -204,8 +203,8 @@ impl NewEngines {
         Ok(NewEngines {
             data_dir: data_dir.to_owned(),
             resources: resources.clone(),
-            births: BTreeMap::new(),
-            removals: BTreeMap::new(),
+            births: SortedMap::new(),
+            removals: SortedMap::new(),
             log_throttle: LogThrottle::default(),
             followed,
         })

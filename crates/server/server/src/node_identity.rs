@@ -8,11 +8,10 @@
 //! A member whose directory was lost may join again under its id: Raft notices that it has forgotten what it had promised,
 //! and adds it again.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::{CollectMap, NodeId};
+use quorate_core::{NodeId, SortedMap};
 use quorate_duties::peers::{ANSWER_WITHIN, PeerError};
 use quorate_members::calls::read_member_list;
 use quorate_node::members::MemberInfo;
@@ -118,7 +117,7 @@ pub(crate) struct NodeIdentity {
     /// the founders.
     pub(crate) bootstrap: Arc<raft::Membership>,
     /// Where others may be found until the log says so.
-    pub(crate) addresses: BTreeMap<NodeId, Vec<String>>,
+    pub(crate) addresses: SortedMap<NodeId, Vec<String>>,
 }
 
 impl NodeIdentity {
@@ -139,7 +138,7 @@ impl NodeIdentity {
 
     /// The identity that a data directory has.
     fn kept(identity: data_dir::Identity) -> Self {
-        NodeIdentity { identity, bootstrap: Arc::default(), addresses: BTreeMap::new() }
+        NodeIdentity { identity, bootstrap: Arc::default(), addresses: SortedMap::new() }
     }
 
     /// The address at which peers are to call this node back; empty if it has no usable one.
@@ -203,7 +202,7 @@ fn membership_of(members: &[Member]) -> raft::Membership {
         let context = info.encode_to_bytes();
         (member.id, raft::Member { standing, incarnation: 0, context })
     });
-    raft::Membership { members: members.collect_map(), outgoing: BTreeMap::new() }
+    raft::Membership { members: members.collect::<SortedMap<_, _>>(), outgoing: SortedMap::new() }
 }
 
 /// Finds a node's identity: in its directory, in the configuration, or by asking the members.

@@ -3,11 +3,10 @@
 //! A duty is a conditional write, so two nodes that both believe that they lead do no harm. A leader of an earlier version
 //! runs no duties, so each other node with a view runs those that stay undone.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedSet};
 use quorate_frontend::node_client::Ranged;
 use quorate_frontend::tasks;
 use quorate_kv::request::{Command, RangeRequest, Revision};
@@ -122,7 +121,7 @@ async fn compact(agent: &Agent, revision: Revision) -> Result<bool, Error> {
 /// Never returns. A duty that fails is due again in the next round.
 async fn run_duties(agent: &Arc<Agent>, leads: bool) {
     let pause_min = if leads { DUTIES_EVERY } else { DUTIES_EVERY_MAX };
-    let mut due_before = BTreeSet::new();
+    let mut due_before = SortedSet::new();
     let (mut duties, began) = (Duties::new(TOMBSTONES_MAX), Instant::now());
     loop {
         let search_began = Instant::now();

@@ -1,14 +1,14 @@
 //! The queries that wait for a change, by their topics.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use quorate_core::SortedMap;
 use quorate_registry::topic::{Changed, Topic};
 use tokio::sync::watch;
 
 /// A topic is here while it has a waiter. The number counts them.
 #[derive(Debug, Default)]
-pub(crate) struct Waiters(Mutex<BTreeMap<Topic, (watch::Sender<()>, usize)>>);
+pub(crate) struct Waiters(Mutex<SortedMap<Topic, (watch::Sender<()>, usize)>>);
 
 /// Waits for the changes of one topic.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl Waiters {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Topic, (watch::Sender<()>, usize)>> {
+    fn lock(&self) -> MutexGuard<'_, SortedMap<Topic, (watch::Sender<()>, usize)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,8 +3,7 @@
 //! Nothing here is durable: each duty follows from the view. A new leader starts all timers again, so a change of leader can make
 //! a wait longer, but never shorter.
 
-use std::collections::BTreeMap;
-
+use quorate_core::{SortedMap, StableSort};
 use quorate_kv::request::Revision;
 
 use crate::layout::Section;
@@ -28,7 +27,7 @@ pub struct Duties {
 
 /// For each name, the revision at which its wait began, and the time at which this leader first saw that.
 #[derive(Debug, Default)]
-struct Timers(BTreeMap<Name, (Revision, u64)>);
+struct Timers(SortedMap<Name, (Revision, u64)>);
 
 impl Duties {
     /// Keeps so many tombstones: see [`TOMBSTONES_MAX`].
@@ -75,7 +74,7 @@ impl Duties {
             view.stamps(section).iter().map(move |(name, it)| (section, name.clone(), it.modified))
         };
         let mut add = |mut all: Vec<(Section, Name, Revision)>| {
-            all.sort_by_key(|(_, _, modified)| *modified);
+            all.stable_sort_by_key(|(_, _, modified)| *modified);
             all.truncate(all.len().saturating_sub(self.tombstones_max / 2));
             due.extend(all.chunks(PRUNED_TOGETHER).map(|some| Duty::Prune(some.to_vec())));
         };

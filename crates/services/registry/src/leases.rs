@@ -5,8 +5,7 @@
 //!
 //! A lease is named by the revision at which it [began](View::lease_of), so a late expiry cannot end the host's next lease.
 
-use std::collections::BTreeMap;
-
+use quorate_core::SortedMap;
 use quorate_kv::request::Revision;
 
 use crate::view::View;
@@ -24,12 +23,12 @@ pub const MUTANTS: &[&str] = &["new_leader_grants_no_time", "pause_counts_agains
 
 /// The time of each lease's last heartbeat at one member. Times are milliseconds of a monotonic clock.
 #[derive(Debug, Default)]
-pub struct Heartbeats(BTreeMap<Revision, u64>);
+pub struct Heartbeats(SortedMap<Revision, u64>);
 
 /// The leases as one leader sees them in one term.
 #[derive(Debug, Default)]
 pub struct HostLeases {
-    silent_ms: BTreeMap<Revision, u64>,
+    silent_ms: SortedMap<Revision, u64>,
     last_round_ms: u64,
 }
 

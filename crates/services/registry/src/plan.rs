@@ -6,9 +6,8 @@ mod keys;
 mod queries;
 mod sessions;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_core::{SortedMap, StableSort};
 use quorate_kv::request::{
     Command, Compare, CompareTarget, DeleteRangeRequest, KeyRange, LeaseGrantRequest, LeaseId,
     Operation, PutRequest, RangeEnd, Relation, Revision, TxnRequest, after,
@@ -44,7 +43,7 @@ struct Draft<'a> {
     leases: &'a mut Leases,
     conditions: Vec<Compare>,
     /// None deletes the key.
-    changes: BTreeMap<Bytes, Option<PutRequest>>,
+    changes: SortedMap<Bytes, Option<PutRequest>>,
     deleted_trees: Vec<KeyRange>,
     before: Vec<Command>,
     revoked: Vec<LeaseId>,
@@ -121,7 +120,7 @@ impl<'a> Draft<'a> {
             view,
             leases,
             conditions: Vec::new(),
-            changes: BTreeMap::new(),
+            changes: SortedMap::new(),
             deleted_trees: Vec::new(),
             before: Vec::new(),
             revoked: Vec::new(),
@@ -245,7 +244,7 @@ impl<'a> Draft<'a> {
             let outcome = commands.is_empty().then_some(outcome);
             return Plan { commands, outcome };
         }
-        self.conditions.sort();
+        self.conditions.stable_sort();
         self.conditions.dedup();
         let compare = self.conditions;
         commands.push(Command::Txn(TxnRequest { compare, success, failure: Vec::new() }));

@@ -11,11 +11,10 @@ mod keys;
 mod schedule;
 mod streak;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_kv::request::{LeaseId, Revision, TxnRequest};
 
 use crate::records::{Check, Status};
@@ -62,7 +61,7 @@ pub struct Prober {
     role: Option<Role>,
     alone_since_ms: Option<u64>,
     has_checks: bool,
-    entries: BTreeMap<Name, Entry>,
+    entries: SortedMap<Name, Entry>,
     entries_made: u64,
     schedule: Schedule,
 }
@@ -105,7 +104,7 @@ impl Prober {
             role: None,
             alone_since_ms: None,
             has_checks: false,
-            entries: BTreeMap::new(),
+            entries: SortedMap::new(),
             entries_made: 0,
             schedule: Schedule::new(in_flight_max),
         }

@@ -1,8 +1,6 @@
 //! What a query depends on. Each topic has an [index](crate::view::View::index), and a change names the topics that it moves.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap, SortedSet};
 
 /// A part of the registry. Names of services are in lower case: see [`fold`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,7 +35,7 @@ pub enum Topic {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changed {
     /// A key stands for its prefixes too, and the health of the empty name for that of all services.
-    pub(crate) topics: BTreeSet<Topic>,
+    pub(crate) topics: SortedSet<Topic>,
     /// Whether any topic may have changed.
     pub(crate) is_everything: bool,
     pub(crate) mutants: Mutants,
@@ -45,11 +43,11 @@ pub struct Changed {
 
 impl Changed {
     /// Those of the `waiting` topics that have changed. The time that this takes does not depend on the others.
-    pub fn among<'a, T>(&self, waiting: &'a BTreeMap<Topic, T>) -> BTreeMap<&'a Topic, &'a T> {
+    pub fn among<'a, T>(&self, waiting: &'a SortedMap<Topic, T>) -> SortedMap<&'a Topic, &'a T> {
         if self.is_everything {
             return waiting.iter().collect();
         }
-        let mut found = BTreeMap::new();
+        let mut found = SortedMap::new();
         for topic in &self.topics {
             found.extend(waiting.get_key_value(topic));
             match topic {
@@ -74,9 +72,9 @@ pub fn fold(service: &str) -> String {
 
 /// Walks backwards from the key. No prefix of it lies between another text and the beginning that the two have in common.
 fn add_prefixes<'a, T>(
-    waiting: &'a BTreeMap<Topic, T>,
+    waiting: &'a SortedMap<Topic, T>,
     mut key: &str,
-    found: &mut BTreeMap<&'a Topic, &'a T>,
+    found: &mut SortedMap<&'a Topic, &'a T>,
 ) {
     while let Some((topic @ Topic::Prefix(prefix), waiter)) =
         waiting.range(..=Topic::Prefix(key.into())).next_back()

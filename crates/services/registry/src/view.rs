@@ -8,13 +8,12 @@ mod apply;
 mod gaps;
 mod hosts;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::{Bound, Deref};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap, SortedSet};
 use quorate_kv::request::{LeaseId, Revision};
 
 use crate::layout::Section;
@@ -78,12 +77,12 @@ pub struct Stamp {
 /// Exists while the service has an instance or a tombstone. That of the empty name is for the shared node's checks.
 #[derive(Clone, Debug, Default)]
 struct Service {
-    instances: BTreeSet<Name>,
+    instances: SortedSet<Name>,
     catalog_index: Revision,
     health_index: Revision,
 }
 
-type Records<T> = BTreeMap<Name, Arc<Stored<T>>>;
+type Records<T> = SortedMap<Name, Arc<Stored<T>>>;
 
 /// See the module.
 #[derive(Clone, Debug, Default)]
@@ -95,35 +94,35 @@ pub struct View {
     pub(crate) changed_at: Revision,
     bytes: usize,
     replaced_bytes: u64,
-    stamps: [BTreeMap<Name, Stamp>; Section::COUNT],
+    stamps: [SortedMap<Name, Stamp>; Section::COUNT],
     nodes: Records<Node>,
     /// The instances of [`MEMBERS_SERVICE`], which are not stored.
     members: Vec<Arc<Stored<Instance>>>,
     /// The nodes and instances by their IP addresses.
-    addresses: BTreeSet<(IpAddr, Section, Name)>,
+    addresses: SortedSet<(IpAddr, Section, Name)>,
     instances: Records<Instance>,
     checks: Records<Check>,
     values: Records<Value>,
     sessions: Records<Session>,
     pub(crate) queries: Records<PreparedQuery>,
     /// The folded name and the id of each query that has a name.
-    pub(crate) query_names: BTreeSet<(String, Name)>,
+    pub(crate) query_names: SortedSet<(String, Name)>,
     probe_keys: Records<Bytes>,
-    pub(crate) locks: BTreeMap<Name, Arc<Lock>>,
+    pub(crate) locks: SortedMap<Name, Arc<Lock>>,
     /// The length of each lock delay in milliseconds.
-    pub(crate) delays: BTreeMap<Name, u64>,
-    services: BTreeMap<String, Service>,
+    pub(crate) delays: SortedMap<Name, u64>,
+    services: SortedMap<String, Service>,
     /// The ids of each instance's checks, in order.
-    checks_by_instance: BTreeMap<Name, Vec<Name>>,
-    pub(crate) keys_by_holder: BTreeMap<Name, BTreeSet<Name>>,
+    checks_by_instance: SortedMap<Name, Vec<Name>>,
+    pub(crate) keys_by_holder: SortedMap<Name, SortedSet<Name>>,
     /// The TTL checks that have lost their lease, and are not critical yet.
-    pub(crate) expired_checks: BTreeSet<Name>,
+    pub(crate) expired_checks: SortedSet<Name>,
     /// The stored records of expired checks that `checks` shows as critical, because a full store cannot record that.
     pub(crate) masked_checks: Records<Check>,
     /// The critical checks that will deregister their instance.
-    pub(crate) fatal_checks: BTreeSet<Name>,
+    pub(crate) fatal_checks: SortedSet<Name>,
     /// The services that have only tombstones.
-    pub(crate) vacant_services: BTreeSet<String>,
+    pub(crate) vacant_services: SortedSet<String>,
     nodes_index: Revision,
     instances_index: Revision,
     checks_index: Revision,
@@ -164,7 +163,7 @@ impl View {
 
     /// Whether the registry has no keys.
     pub fn is_empty(&self) -> bool {
-        self.stamps.iter().all(BTreeMap::is_empty)
+        self.stamps.iter().all(SortedMap::is_empty)
     }
 
     /// About the size of all versions that writes and deletions have replaced, in bytes. It only rises.
@@ -333,7 +332,7 @@ impl View {
         self.stamp(section, name).map(|it| it.modified).unwrap_or_default()
     }
 
-    pub(crate) fn stamps(&self, section: Section) -> &BTreeMap<Name, Stamp> {
+    pub(crate) fn stamps(&self, section: Section) -> &SortedMap<Name, Stamp> {
         &self.stamps[section as usize]
     }
 
@@ -359,7 +358,7 @@ impl View {
 
 /// The pairs whose names have a prefix.
 pub(crate) fn under<'a, T>(
-    map: &'a BTreeMap<Name, T>,
+    map: &'a SortedMap<Name, T>,
     prefix: &'a str,
 ) -> impl Iterator<Item = (&'a Name, &'a T)> {
     let from = map.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));

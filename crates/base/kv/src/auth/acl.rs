@@ -3,11 +3,11 @@
 //! The stored numbers and names come from Kafka's protocol. The API that owns a resource decides what the ACLs permit there. The
 //! store decides only who may change access, because every replica must check that when it applies the change.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use prost::{Enumeration, Message, Oneof};
+use quorate_core::{SortedMap, SortedSet};
 
 use super::quota::QuotaChange;
 use super::scram::{Mechanism, Verifier};
@@ -104,14 +104,14 @@ pub struct Acl {
 /// All ACLs, by principal. A copy shares the ACLs of the principals that do not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acls {
-    by_principal: BTreeMap<String, Arc<PrincipalAcls>>,
+    by_principal: SortedMap<String, Arc<PrincipalAcls>>,
     count: usize,
 }
 
 /// The ACLs of one principal, by resource type and pattern.
-pub type PrincipalAcls = BTreeMap<(i32, i32), AclsByName>;
+pub type PrincipalAcls = SortedMap<(i32, i32), AclsByName>;
 /// ACLs by their resource names.
-pub type AclsByName = BTreeMap<String, BTreeSet<Acl>>;
+pub type AclsByName = SortedMap<String, SortedSet<Acl>>;
 
 /// A change of ACLs, verifiers or quotas. It needs the role `root`, or an ACL on the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
@@ -213,7 +213,7 @@ impl Acls {
     /// All ACLs, in the order of their principals.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         let by_name = self.by_principal.values().flat_map(|rules| rules.values());
-        by_name.flat_map(BTreeMap::values).flatten()
+        by_name.flat_map(SortedMap::values).flatten()
     }
 
     /// The ACLs that name a user, and the ACLs for all users.

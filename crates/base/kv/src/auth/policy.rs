@@ -3,12 +3,12 @@
 //! The store only keeps these records. The registry's API parses and evaluates the rules, sets indexes and times, and checks who
 //! may make a change. The records need [`grants::LEVEL`](super::grants::LEVEL).
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::{Enumeration, Message};
+use quorate_core::SortedMap;
 
 use super::grants::ENTRY_BYTES;
 
@@ -149,12 +149,12 @@ pub struct Token {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policies {
     /// The policies by id.
-    pub policies: BTreeMap<String, Arc<Policy>>,
+    pub policies: SortedMap<String, Arc<Policy>>,
     /// The tokens by accessor.
-    pub tokens: BTreeMap<String, Arc<Token>>,
+    pub tokens: SortedMap<String, Arc<Token>>,
     /// The index of the bootstrap; 0 before it.
     pub bootstrap_index: u64,
-    by_secret: BTreeMap<Bytes, Arc<Token>>,
+    by_secret: SortedMap<Bytes, Arc<Token>>,
 }
 
 /// A change of policies and tokens. The registry's API has checked that its client may make it.

@@ -1,8 +1,7 @@
 //! The quotas of users and clients, as the store keeps them. Each node enforces them by itself, in `quorate-access`.
 
-use std::collections::BTreeMap;
-
 use prost::{Enumeration, Message};
+use quorate_core::SortedMap;
 
 use crate::request::Level;
 
@@ -66,7 +65,7 @@ pub struct QuotaChange {
 }
 
 /// The rates of all quotas. No rate is 0.
-pub type QuotaRates = BTreeMap<QuotaKey, u64>;
+pub type QuotaRates = SortedMap<QuotaKey, u64>;
 
 impl QuotaKind {
     /// The name in commands and in the audit log.

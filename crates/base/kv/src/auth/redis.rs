@@ -3,12 +3,12 @@
 //! They are kept apart from the users that have roles, so no name or password of theirs opens another API. The
 //! store does not read their rules.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_core::SortedMap;
 
 use crate::request::Level;
 
@@ -49,7 +49,7 @@ pub struct RedisUser {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RedisUsers {
     /// By their names.
-    pub users: BTreeMap<String, Arc<RedisUser>>,
+    pub users: SortedMap<String, Arc<RedisUser>>,
     /// Whether the rules keep a client without a password from changing them.
     pub is_guarded: bool,
     /// Whether authentication was enabled while they did. Any etcd client could have done that, and made itself `root`. So

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_core::StableSort;
 
 use super::Span;
 
@@ -57,7 +58,7 @@ impl Cover {
 /// The same keys as spans that are in order and do not meet.
 pub(crate) fn merged(spans: impl IntoIterator<Item = Span>) -> Vec<Span> {
     let mut spans: Vec<Span> = spans.into_iter().filter(|span| !span.is_empty()).collect();
-    spans.sort_by(|a, b| a.start.cmp(&b.start));
+    spans.stable_sort_by(|a, b| a.start.cmp(&b.start));
     spans.dedup_by(|next, kept| {
         let meets = kept.holds(&next.start);
         if meets && !next.is_single {

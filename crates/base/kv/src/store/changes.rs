@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use quorate_core::StableSort;
 use quorate_engine::{AnyView, Engine, EngineError};
 
 use super::layout::{Place, at_or_before, damaged, history_prefix, index_bounds, place_of_index};
@@ -146,7 +147,7 @@ impl Gaps {
 impl Ordered {
     fn finish(mut self) -> Vec<Event> {
         if self.events.iter().any(|(gaps, _)| *gaps > 0) {
-            self.events.sort_by(|(gaps, event), (other_gaps, other)| {
+            self.events.stable_sort_by(|(gaps, event), (other_gaps, other)| {
                 let place = (event.kv.mod_revision, gaps);
                 let by_key =
                     if *gaps > 0 { event.kv.key.cmp(&other.kv.key) } else { Ordering::Equal };

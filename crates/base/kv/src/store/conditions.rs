@@ -6,9 +6,8 @@
 //! - A version is never negative, so a comparison with a negative one comes out the same for all keys.
 //! - `version > 0` holds for every key that is there, so the first key decides it.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use quorate_core::SortedSet;
 
 use super::answer::State;
 use super::layout::{Place, index_bounds, place_of_index};
@@ -103,7 +102,7 @@ impl State<'_> {
         self,
         compare: &Compare,
         earlier: &Found,
-        written: &BTreeSet<Bytes>,
+        written: &SortedSet<Bytes>,
         allowance: &mut Allowance,
     ) -> Result<Option<Found>, Error> {
         let named = match earlier {
@@ -136,12 +135,12 @@ impl State<'_> {
         self,
         since: Revision,
         allowance: &mut Allowance,
-    ) -> Result<Option<BTreeSet<Bytes>>, Error> {
+    ) -> Result<Option<SortedSet<Bytes>>, Error> {
         let first = since.next();
         if first < self.compacted {
             return Ok(None);
         }
-        let mut keys = BTreeSet::new();
+        let mut keys = SortedSet::new();
         let bounds = index_bounds(Place::first(first), Place::last(Revision::LAST));
         for pair in self.map.scan(bounds).chain(self.map.noted().map(Ok)) {
             let (raw, record) = pair?;

@@ -8,10 +8,10 @@
 //! | `d` | its version in 8 bytes, and the head | |
 //! | `d/` key | a record | |
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::{Buf, Bytes};
+use quorate_core::SortedMap;
 use quorate_engine::EngineError;
 
 use super::Store;
@@ -28,7 +28,7 @@ const RECORDS_END: &[u8] = b"d0";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Directory {
     version: u64,
-    records: BTreeMap<Bytes, Bytes>,
+    records: SortedMap<Bytes, Bytes>,
     head: Bytes,
 }
 
@@ -49,7 +49,7 @@ pub(super) fn read(map: Map<'_>) -> Result<Directory, EngineError> {
     let Some(mut record) = map.get(KEY)? else { return Ok(Directory::default()) };
     let version =
         record.try_get_u64().map_err(|_| damaged("the directory of shards", "it is cut short"))?;
-    let mut records = BTreeMap::new();
+    let mut records = SortedMap::new();
     for pair in map.scan((Bound::Included(RECORDS.into()), Bound::Excluded(RECORDS_END.into()))) {
         let (raw, value) = pair?;
         // It is kept for long, and must not keep what it was read from.
@@ -86,7 +86,7 @@ impl Store {
     pub fn directory_delta(
         &self,
         prefixes: &[Bytes],
-        wanted: &BTreeMap<Bytes, Bytes>,
+        wanted: &SortedMap<Bytes, Bytes>,
     ) -> Vec<DirectoryRecord> {
         let held = &self.directory.records;
         let removed = self

@@ -5,10 +5,12 @@
 //!
 //! It is not part of the store's state: all answers are the same without it.
 
-use std::collections::{BTreeSet, VecDeque, btree_set};
+use std::collections::VecDeque;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use quorate_core::SortedSet;
+use quorate_core::sorted;
 
 use crate::request::{KeyRange, RangeEnd};
 
@@ -37,7 +39,7 @@ pub(super) struct Emptied {
 #[derive(Debug)]
 struct Written {
     range: KeyRange,
-    keys: BTreeSet<Bytes>,
+    keys: SortedSet<Bytes>,
     bytes: usize,
 }
 
@@ -49,7 +51,7 @@ impl Emptied {
         if self.ranges.len() == RANGES_MAX {
             self.ranges.pop_front();
         }
-        self.ranges.push_back(Written { range: range.clone(), keys: BTreeSet::new(), bytes: 0 });
+        self.ranges.push_back(Written { range: range.clone(), keys: SortedSet::new(), bytes: 0 });
     }
 
     /// A key was written.
@@ -91,7 +93,7 @@ impl Emptied {
 /// The rest of a range that was deleted.
 pub(super) struct Leap<'a> {
     /// The only keys that can be there, in order.
-    pub(super) keys: btree_set::Range<'a, Bytes>,
+    pub(super) keys: sorted::KeyRange<'a, Bytes>,
     /// The first key behind the range; none if it has no end.
     pub(super) end: Option<Bytes>,
 }

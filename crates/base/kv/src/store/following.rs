@@ -4,9 +4,8 @@
 //! and each step copies some of these records as they are now. When none is left, the copy has exactly the records that a new
 //! part would have. It becomes a state only with its marker, which is written last.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use quorate_core::SortedSet;
 use quorate_engine::{AnyEngine, Batch, BatchNumber, Engine, EngineError, View};
 
 use super::Store;
@@ -27,7 +26,7 @@ const KEY_OVERHEAD_BYTES: usize = 64;
 /// The keys of the records that were written since they were copied.
 #[derive(Debug, Default)]
 pub(super) struct Touched {
-    keys: BTreeSet<Bytes>,
+    keys: SortedSet<Bytes>,
     bytes: usize,
 }
 

@@ -20,9 +20,8 @@
 //! others keep writing to the range, the guards keep failing. Then conditions that are not very long are judged in the log
 //! after all ([`Findings::give_up_guards`]).
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use quorate_core::SortedSet;
 
 use super::Store;
 use super::answer::{FrozenState, State};
@@ -240,7 +239,7 @@ pub fn answer_of_narrowed(mut answer: TxnResponse) -> Response {
 /// A transaction that does what this one does as long as the findings are true, and else nothing.
 fn guarded(txn: &TxnRequest, Findings { at, found, .. }: Findings) -> Result<TxnRequest, Error> {
     let (mut inner, mut found) = (txn.clone(), found.into_iter());
-    let (mut guards, mut known) = (Vec::new(), BTreeSet::new());
+    let (mut guards, mut known) = (Vec::new(), SortedSet::new());
     change_ranges(&mut inner, &mut |compare| {
         let Some(found) = found.next().flatten() else { return };
         let holds = found.holds(compare);

@@ -24,10 +24,10 @@
 //!
 //! The leases themselves are in memory too; the keys bound to them are not.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes};
+use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
 
 use super::Store;
@@ -69,13 +69,13 @@ struct Lease {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Leases {
     clock_ms: u64,
-    by_id: BTreeMap<LeaseId, Lease>,
-    by_deadline: BTreeSet<(u64, LeaseId)>,
+    by_id: SortedMap<LeaseId, Lease>,
+    by_deadline: SortedSet<(u64, LeaseId)>,
 }
 
 /// The leases of a store at one moment, each with the revision of its grant if that is known.
 #[derive(Clone, Debug)]
-pub struct LeaseGrants(BTreeMap<LeaseId, Option<Revision>>);
+pub struct LeaseGrants(SortedMap<LeaseId, Option<Revision>>);
 
 impl LeaseGrants {
     /// What [`Store::has_lease_ended`] said then.

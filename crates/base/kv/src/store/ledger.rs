@@ -21,12 +21,12 @@ mod footprints;
 mod recent;
 mod reservations;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
-use quorate_core::CollectMap;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
 
 use super::Store;
@@ -74,12 +74,12 @@ struct Head {
 pub struct Ledger {
     since: Revision,
     floor: Revision,
-    last: BTreeMap<u32, Revision>,
-    live: BTreeSet<u32>,
+    last: SortedMap<u32, Revision>,
+    live: SortedSet<u32>,
     keeps_keys: bool,
-    commits: BTreeMap<Revision, Commit>,
+    commits: SortedMap<Revision, Commit>,
     /// The revisions of each shard's commits, in order.
-    by_shard: BTreeMap<u32, VecDeque<Revision>>,
+    by_shard: SortedMap<u32, VecDeque<Revision>>,
     recent: Recent,
     examined: u64,
     reservations: Reservations,
@@ -111,7 +111,7 @@ impl Ledger {
 
     /// Whether a route would change nothing in this ledger.
     pub fn has_route(&self, route: &Route) -> bool {
-        let all: BTreeSet<&u32> = route.live.iter().chain(&route.retired).collect();
+        let all: SortedSet<&u32> = route.live.iter().chain(&route.retired).collect();
         self.keeps_keys == route.keeps_keys
             && self.live == route.live.iter().copied().collect()
             && self.last.keys().eq(all)
@@ -364,8 +364,8 @@ impl Store {
         let held = if is_heeded { ledger.reservations.floor() } else { floor };
         ledger.floor = ledger.floor.max(floor.min(held));
         ledger.recent.forget(ledger.floor);
-        let applied: BTreeMap<u32, i64> =
-            forget.applied.iter().map(|it| (it.shard, it.revision)).collect_map();
+        let applied: SortedMap<u32, i64> =
+            forget.applied.iter().map(|it| (it.shard, it.revision)).collect::<SortedMap<_, _>>();
         let is_careless = self.mutants.has("forgets_unapplied_commits");
         let Ledger { commits, by_shard, last, floor, .. } = ledger;
         let is_applied = |revision: &Revision, commit: &mut Commit| {

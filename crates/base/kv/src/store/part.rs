@@ -3,6 +3,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use quorate_core::StableSort;
 use quorate_engine::{AnyEngine, AnyImport, AnyView, Engine, EngineError, Import, View};
 
 use super::Store;
@@ -126,7 +127,7 @@ fn copy_changes(
 ) -> Result<(), EngineError> {
     if let Some(first) = changes.iter().position(|change| change.gaps > 0) {
         let mut order: Vec<usize> = (first..changes.len()).collect();
-        order.sort_by_key(|at| (changes[*at].gaps, &changes[*at].key));
+        order.stable_sort_by_key(|at| (changes[*at].gaps, &changes[*at].key));
         for (at, number) in order.into_iter().zip(first as u32..) {
             changes[at].record = Change::numbered(&changes[at].record, number);
         }

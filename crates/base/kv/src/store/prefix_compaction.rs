@@ -6,8 +6,7 @@
 //!
 //! Readers ask [`Map::keeps`], so no answer depends on how far the walk has come.
 
-use std::collections::BTreeMap;
-
+use quorate_core::SortedMap;
 use quorate_engine::EngineError;
 
 use super::Store;
@@ -126,7 +125,7 @@ impl Store {
 /// Finds the revisions that have also changed users' keys. Their changes all stay in the index, because a gap between the places
 /// of a revision changes the order of its events.
 #[derive(Default)]
-struct MixedRevisions(BTreeMap<Revision, bool>);
+struct MixedRevisions(SortedMap<Revision, bool>);
 
 impl MixedRevisions {
     fn has(&mut self, map: Map<'_>, revision: Revision) -> Result<bool, EngineError> {

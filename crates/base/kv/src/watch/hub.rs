@@ -4,10 +4,9 @@ mod silence;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap, SortedSet};
 use quorate_engine::EngineError;
 
 use super::history::{History, Known};
@@ -66,17 +65,17 @@ pub struct Hub {
     newer: Option<History>,
     /// All level watches have been told of all up to here.
     position: Revision,
-    streams: BTreeMap<StreamId, Stream>,
-    watches: BTreeMap<WatchKey, Watching>,
+    streams: SortedMap<StreamId, Stream>,
+    watches: SortedMap<WatchKey, Watching>,
     next_key: WatchKey,
     /// How many watches want to know what was there before.
     prev_kv_wanted: usize,
     /// The level watches.
     level: Index,
     /// Those that are behind and whose stream has room, by the first revision that each was not told of.
-    behind: BTreeSet<(Revision, WatchKey)>,
+    behind: SortedSet<(Revision, WatchKey)>,
     /// Streams that asked for progress and were not told yet.
-    inquiring: BTreeSet<StreamId>,
+    inquiring: SortedSet<StreamId>,
     notices: Vec<(StreamId, Notice)>,
     silence: Silence,
     /// See [`Hub::limit_notices`].
@@ -87,13 +86,13 @@ pub struct Hub {
 
 #[derive(Debug, Default)]
 struct Stream {
-    watches: BTreeMap<i64, WatchKey>,
+    watches: SortedMap<i64, WatchKey>,
     /// The next id that the hub chooses.
     next_id: i64,
     /// What is under way to the client.
     queued_bytes: usize,
     /// The watches that are behind.
-    behind: BTreeSet<WatchKey>,
+    behind: SortedSet<WatchKey>,
     /// Progress was asked for when this node had applied so much.
     asked_at: Revision,
 }
@@ -120,13 +119,13 @@ impl Hub {
             position: history.now,
             history,
             newer: None,
-            streams: BTreeMap::new(),
-            watches: BTreeMap::new(),
+            streams: SortedMap::new(),
+            watches: SortedMap::new(),
             next_key: 0,
             prev_kv_wanted: 0,
             level: Index::default(),
-            behind: BTreeSet::new(),
-            inquiring: BTreeSet::new(),
+            behind: SortedSet::new(),
+            inquiring: SortedSet::new(),
             notices: Vec::new(),
             silence: Silence::default(),
             notice_bytes_max: None,
@@ -425,7 +424,7 @@ impl Hub {
         let wants_prev_kv = self.prev_kv_wanted > 0;
         let changes = self.read(&self.level, (from, self.history.now), wants_prev_kv)?;
         self.position = changes.upto;
-        let mut told: BTreeMap<WatchKey, Vec<Arc<Event>>> = BTreeMap::new();
+        let mut told: SortedMap<WatchKey, Vec<Arc<Event>>> = SortedMap::new();
         for event in changes.events.into_iter().map(Arc::new) {
             let watches = &self.watches;
             self.level.each(&event.kv.key, |key| {
@@ -479,7 +478,7 @@ impl Hub {
                 .take_while(|it| it.kv.mod_revision <= self.history.compacted);
             compacted.for_each(|event| event.prev_kv = None);
         }
-        let mut told: BTreeMap<WatchKey, Vec<Arc<Event>>> = BTreeMap::new();
+        let mut told: SortedMap<WatchKey, Vec<Arc<Event>>> = SortedMap::new();
         for event in changes.events.into_iter().map(Arc::new) {
             index.each(&event.kv.key, |key| {
                 let watching = &self.watches[&key];

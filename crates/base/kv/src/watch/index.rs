@@ -6,9 +6,8 @@
 //! ranges wait in a small list beside the tree, and gone ones are passed over, until there are so many that the tree is
 //! rebuilt.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 
 use crate::request::{KeyRange, RangeEnd, after};
 
@@ -21,14 +20,14 @@ pub type WatchKey = u64;
 /// All watches by what they watch.
 #[derive(Debug, Default)]
 pub struct Index {
-    keys: BTreeSet<(Bytes, WatchKey)>,
+    keys: SortedSet<(Bytes, WatchKey)>,
     tree: Vec<Node>,
     /// Ranges that are not in the tree yet.
-    waiting: BTreeMap<WatchKey, Span>,
+    waiting: SortedMap<WatchKey, Span>,
     /// How many in the tree are gone.
     gone: usize,
     /// The watches in the tree that are not gone, and where each begins.
-    starts: BTreeMap<WatchKey, Bytes>,
+    starts: SortedMap<WatchKey, Bytes>,
 }
 
 /// A range that has an end, or has none.

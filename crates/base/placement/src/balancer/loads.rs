@@ -1,14 +1,12 @@
 //! Running sums over shards, so that a new shard is placed without reading the others.
 
-use std::collections::BTreeMap;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 
 use super::Shard;
 
 /// What some shards assign to each node.
 #[derive(Clone, Debug, Default)]
-pub struct NodeLoads(BTreeMap<NodeId, NodeLoad>);
+pub struct NodeLoads(SortedMap<NodeId, NodeLoad>);
 
 /// What some shards assign to one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, StableSort};
 
 use super::zones::{Capacities, Zones};
 use super::{Health, Member, Rules, Shard, Step};
@@ -39,7 +39,7 @@ pub(super) struct Round<'a> {
 impl<'a> Round<'a> {
     pub(super) fn new(members: &[Member], shards: &'a [Shard], rules: &'a Rules) -> Self {
         let mut members = members.to_vec();
-        members.sort_by_key(|member| member.node);
+        members.stable_sort_by_key(|member| member.node);
         members.dedup_by_key(|member| member.node);
         let equal = |member: &Member| consistent_hashing::Member { node: member.node, weight: 1 };
         let on_ring: Vec<_> = members.iter().map(equal).collect();

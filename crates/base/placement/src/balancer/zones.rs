@@ -1,6 +1,6 @@
 //! The zone rule: no zone has more replicas of a shard than the sizes of the zones make necessary.
 
-use std::collections::BTreeSet;
+use quorate_core::SortedSet;
 
 use super::{Health, Member, Zone};
 
@@ -67,7 +67,7 @@ impl Zones {
 }
 
 /// The zones without any one of which a group has no majority. `voters` has the zone of each voter.
-pub fn critical_zones<Z: Ord + Copy>(voters: &[Option<Z>]) -> BTreeSet<Z> {
+pub fn critical_zones<Z: Ord + Copy>(voters: &[Option<Z>]) -> SortedSet<Z> {
     let size = |zone: &Z| voters.iter().flatten().filter(|other| *other == zone).count();
     voters.iter().flatten().copied().filter(|zone| 2 * size(zone) >= voters.len()).collect()
 }

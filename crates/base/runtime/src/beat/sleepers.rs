@@ -4,11 +4,12 @@
 //! That would almost double the wake-ups for beats.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
+
+use quorate_core::SortedMap;
 
 use crate::alarm::Alarm;
 use crate::tasks;
@@ -23,7 +24,7 @@ type SleeperId = (Instant, u64);
 
 #[derive(Default)]
 struct Sleepers {
-    wakers: BTreeMap<SleeperId, Waker>,
+    wakers: SortedMap<SleeperId, Waker>,
     /// The task that owns the alarm, and the time that the alarm is set for.
     alarm_task: Option<Waker>,
     alarm_at: Option<Instant>,

@@ -7,13 +7,12 @@
 //! A node asks to be called back only if its protocol names the peer. Otherwise two nodes that are no longer peers would call
 //! each other back without end.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_tls::LogThrottle;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
@@ -66,12 +65,12 @@ pub(crate) struct Connections<M> {
     events: Sender<PeerEvent<M>>,
     metrics: Arc<Metrics>,
     /// Where the protocol says that peers are.
-    named: BTreeMap<NodeId, Vec<String>>,
+    named: SortedMap<NodeId, Vec<String>>,
     /// Former peers, and when their connections are closed.
-    parting: BTreeMap<NodeId, Instant>,
+    parting: SortedMap<NodeId, Instant>,
     hang_up_after: Duration,
-    callers: BTreeMap<NodeId, Caller>,
-    connections: BTreeMap<NodeId, Connection>,
+    callers: SortedMap<NodeId, Caller>,
+    connections: SortedMap<NodeId, Connection>,
     opened: u64,
 }
 
@@ -88,17 +87,17 @@ impl<M: Send + 'static> Connections<M> {
             routes: port.routes.clone(),
             events,
             metrics,
-            named: BTreeMap::new(),
-            parting: BTreeMap::new(),
+            named: SortedMap::new(),
+            parting: SortedMap::new(),
             hang_up_after: port.hang_up_after,
-            callers: BTreeMap::new(),
-            connections: BTreeMap::new(),
+            callers: SortedMap::new(),
+            connections: SortedMap::new(),
             opened: 0,
         }
     }
 
     /// The protocol says that the peers are these, and no others.
-    pub(crate) fn name(&mut self, peers: BTreeMap<NodeId, Vec<String>>) {
+    pub(crate) fn name(&mut self, peers: SortedMap<NodeId, Vec<String>>) {
         if self.event_loop == 0 {
             self.routes.set_members(peers.clone());
         }

@@ -3,11 +3,11 @@
 //! Each loop dials its peers itself, and names its number in its greeting. The first loop accepts all connections, and hands each
 //! one to the thread of the loop that it names. If this node has no such loop, another loop reads the connection.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use quorate_core::SortedMap;
 use tokio::runtime;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::{Semaphore, SetOnce, watch};
@@ -29,7 +29,7 @@ pub struct PeerPort<M> {
     /// A permit for each connection of a peer.
     pub(crate) calls: Arc<Semaphore>,
     /// By the number of the loop.
-    inboxes: watch::Sender<BTreeMap<u32, Inbox<M>>>,
+    inboxes: watch::Sender<SortedMap<u32, Inbox<M>>>,
     /// How many loops this node has, also if they do not run yet.
     loops: Arc<SetOnce<u32>>,
     /// The most loops of this node or of a peer. `calls` has permits for so many.
@@ -45,7 +45,7 @@ pub(crate) struct Inbox<M> {
 impl<M> PeerPort<M> {
     pub(crate) fn new(identity: Identity, hang_up_after: Duration, routes: Routes) -> Self {
         let calls = Arc::new(Semaphore::new(0));
-        let inboxes = watch::Sender::new(BTreeMap::new());
+        let inboxes = watch::Sender::new(SortedMap::new());
         PeerPort {
             identity: Arc::new(identity),
             hang_up_after,

@@ -15,12 +15,11 @@
 //! A node also calls back strangers, at the addresses that they announce. It relays only between members, and only to an address
 //! that its protocol names.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::BytesMut;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_tls::{Dialer, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy_buf};
 use tokio::net::TcpStream;
@@ -46,9 +45,9 @@ const RELAYED_MAX: usize = (16 << 20) / (2 * BUFFER_BYTES);
 pub struct Routes {
     dialer: Option<Dialer>,
     /// The present routes of the first event loop.
-    in_use: Arc<Mutex<BTreeMap<NodeId, Arc<Route>>>>,
+    in_use: Arc<Mutex<SortedMap<NodeId, Arc<Route>>>>,
     /// The members and their addresses, as the protocol of the first event loop names them.
-    members: Arc<Mutex<BTreeMap<NodeId, Vec<String>>>>,
+    members: Arc<Mutex<SortedMap<NodeId, Vec<String>>>>,
     /// A permit for each connection that this node relays.
     relayed: Arc<Semaphore>,
     /// The memory for the queues of all connections.
@@ -99,7 +98,7 @@ impl Routes {
         Routes { queues: memory.peer_queues.clone(), ..self }
     }
 
-    pub(crate) fn set_members(&self, members: BTreeMap<NodeId, Vec<String>>) {
+    pub(crate) fn set_members(&self, members: SortedMap<NodeId, Vec<String>>) {
         *self.members() = members;
     }
 
@@ -193,11 +192,11 @@ impl Routes {
         route.is_proven() && self.members().get(&peer).is_some_and(|it| it.contains(&route.address))
     }
 
-    fn members(&self) -> MutexGuard<'_, BTreeMap<NodeId, Vec<String>>> {
+    fn members(&self) -> MutexGuard<'_, SortedMap<NodeId, Vec<String>>> {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Route>>> {
+    fn lock(&self) -> MutexGuard<'_, SortedMap<NodeId, Arc<Route>>> {
         self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

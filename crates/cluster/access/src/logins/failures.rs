@@ -3,12 +3,12 @@
 //! The delay begins after the check, and holds no lock or place in a queue. So it never refuses or delays a right password.
 //! It doubles with each new guess for a name. A client that repeats an outdated password does not raise it.
 
-use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use quorate_core::SortedMap;
 use quorate_duties::BoxFuture;
 
 const DELAY_MIN: Duration = Duration::from_millis(10);
@@ -21,7 +21,7 @@ const RECORDS_MAX: u64 = 1024;
 #[derive(Default)]
 pub struct FailedLogins {
     hasher: RandomState,
-    records: Mutex<BTreeMap<u64, LastGuess>>,
+    records: Mutex<SortedMap<u64, LastGuess>>,
     count: AtomicU64,
 }
 

@@ -3,12 +3,11 @@
 //! One task reads the keys. A token that no key verifies waits for the next read, because the provider may have a new key.
 //! All such tokens share that read, and reads have a pause between them. So clients cannot flood the provider through a node.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_core::UnixMillis;
+use quorate_core::{SortedMap, UnixMillis};
 use quorate_frontend::clock;
 use quorate_root::error::Error;
 use quorate_tls::LogThrottle;
@@ -46,7 +45,7 @@ struct KeyRead {
 struct KeySet {
     keys: Vec<PublicKey>,
     /// The tokens by their SHA-256. They are dropped with the keys, so the tokens of a withdrawn key stop working.
-    verified: Mutex<BTreeMap<Vec<u8>, Identity>>,
+    verified: Mutex<SortedMap<Vec<u8>, Identity>>,
 }
 
 #[derive(PartialEq)]
@@ -165,7 +164,7 @@ impl OpenIdProvider {
 }
 
 impl KeySet {
-    fn verified(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, Identity>> {
+    fn verified(&self) -> MutexGuard<'_, SortedMap<Vec<u8>, Identity>> {
         self.verified.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

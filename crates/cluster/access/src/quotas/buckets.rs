@@ -1,10 +1,10 @@
 //! Token buckets, and the rule that says which bucket counts a client.
 
-use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_core::SortedMap;
 use quorate_kv::auth::quota::{QuotaKey, QuotaKind, QuotaRates};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -36,7 +36,7 @@ pub(super) struct QuotaBucket {
 pub(super) struct QuotaBuckets {
     pub(super) rates: Arc<QuotaRates>,
     /// The key is a hash, because a client may choose a long id.
-    pub(super) by_hash: BTreeMap<u64, Arc<QuotaBucket>>,
+    pub(super) by_hash: SortedMap<u64, Arc<QuotaBucket>>,
     swept_at: Option<Instant>,
 }
 

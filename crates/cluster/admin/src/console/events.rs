@@ -4,11 +4,11 @@
 //! change, so the page can merge them. An event names the members that have caused it, so the page can list the troubles of
 //! shards below the loss of a member.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet, StableSort};
 use quorate_duties::service::{Alarm, Member};
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::health::Health;
@@ -72,7 +72,7 @@ struct Event {
 
 #[derive(Debug)]
 struct Log {
-    events: BTreeMap<Topic, VecDeque<Event>>,
+    events: SortedMap<Topic, VecDeque<Event>>,
     last_number: u64,
     /// The time of the events that are added.
     now: Instant,
@@ -86,17 +86,17 @@ pub(super) struct Observer {
     /// The commit index when the node first had a leader. Changes up to it are old ones, which the node replays.
     replays_upto: Option<u64>,
     /// The bytes that each peer had sent when it was last heard, and that time.
-    heard: BTreeMap<NodeId, (u64, Instant)>,
+    heard: SortedMap<NodeId, (u64, Instant)>,
     leads_since: Option<Instant>,
-    silent: BTreeSet<NodeId>,
+    silent: SortedSet<NodeId>,
     log: Log,
 }
 
 /// The shards of one change, by keyspace.
-type Affected<'a> = BTreeMap<&'a str, Vec<u32>>;
+type Affected<'a> = SortedMap<&'a str, Vec<u32>>;
 
 /// The members without a working replica, by shard.
-type Missing<'a> = BTreeMap<u32, &'a [u64]>;
+type Missing<'a> = SortedMap<u32, &'a [u64]>;
 
 impl Look {
     pub(super) async fn at(endpoints: &Endpoints) -> Result<Self, Error> {
@@ -136,10 +136,10 @@ impl Observer {
             me,
             previous: Look::default(),
             replays_upto: None,
-            heard: BTreeMap::new(),
+            heard: SortedMap::new(),
             leads_since: None,
-            silent: BTreeSet::new(),
-            log: Log { events: BTreeMap::new(), last_number: 0, now },
+            silent: SortedSet::new(),
+            log: Log { events: SortedMap::new(), last_number: 0, now },
         }
     }
 
@@ -169,7 +169,7 @@ impl Observer {
         let all =
             self.log.events.iter().flat_map(|(topic, it)| it.iter().map(move |it| (topic, it)));
         let mut new: Vec<_> = all.filter(|(_, event)| event.number > after).collect();
-        new.sort_by_key(|(_, event)| event.number);
+        new.stable_sort_by_key(|(_, event)| event.number);
         let to_json = |(topic, event): (&Topic, &Event)| {
             let keyspace = event.keyspace.as_deref();
             let private =
@@ -302,7 +302,7 @@ impl Log {
                 let change = if member.is_learner { "lost" } else { "got" };
                 self.add(Topic::Member, Severity::Info, format!("{name} {change} its vote"));
             }
-            let [had, has] = [old, member].map(|it| BTreeSet::from_iter(it.info.alarms()));
+            let [had, has] = [old, member].map(|it| SortedSet::from_iter(it.info.alarms()));
             for alarm in has.difference(&had) {
                 let text = format!("Alarm on {name}: {}", alarm_text(*alarm));
                 self.add(Topic::Alarm, Severity::Bad, text);
@@ -322,7 +322,7 @@ impl Log {
             placement(&before.directory, &now.directory),
             placement(&now.directory, &before.directory),
         );
-        let mut moves = BTreeMap::<_, Affected<'_>>::new();
+        let mut moves = SortedMap::<_, Affected<'_>>::new();
         for (shard, (keyspace, nodes)) in &new {
             if old.get(shard).is_some_and(|(_, before)| before != nodes) {
                 moves.entry(nodes).or_default().entry(keyspace).or_default().push(*shard);
@@ -331,7 +331,7 @@ impl Log {
         self.add_shards(Severity::Info, "removed", only_in(&old, &new), &Missing::new());
         self.add_shards(Severity::Info, "created", only_in(&new, &old), &Missing::new());
         for (nodes, affected) in moves {
-            let names = BTreeSet::from_iter(nodes.iter().map(|node| now.name(*node)));
+            let names = SortedSet::from_iter(nodes.iter().map(|node| now.name(*node)));
             let change = format!("assigned to {}", Vec::from_iter(names).join(", "));
             self.add_shards(Severity::Info, &change, affected, &Missing::new());
         }
@@ -388,8 +388,8 @@ pub(crate) fn alarm_text(alarm: Alarm) -> &'static str {
 fn placement<'a>(
     directory: &'a Directory,
     other: &Directory,
-) -> BTreeMap<u32, (&'a str, BTreeSet<NodeId>)> {
-    let mut shards = BTreeMap::new();
+) -> SortedMap<u32, (&'a str, SortedSet<NodeId>)> {
+    let mut shards = SortedMap::new();
     for keyspace in directory.keyspaces_unlike(other) {
         for shard in keyspace.shards {
             shards.insert(shard.group().0, (keyspace.name, shard.nodes().collect()));
@@ -399,8 +399,8 @@ fn placement<'a>(
 }
 
 /// The keyspace of each unhealthy shard, and whether it is unavailable.
-fn troubles(health: &Health) -> BTreeMap<u32, (&str, bool)> {
-    let mut shards = BTreeMap::new();
+fn troubles(health: &Health) -> SortedMap<u32, (&str, bool)> {
+    let mut shards = SortedMap::new();
     for keyspace in &health.keyspaces {
         let name = keyspace.name.as_str();
         shards.extend(keyspace.unavailable.iter().map(|it| (it.group, (name, true))));
@@ -420,8 +420,8 @@ fn missing_in(health: &Health) -> Missing<'_> {
 }
 
 fn only_in<'a, T>(
-    these: &BTreeMap<u32, (&'a str, T)>,
-    others: &BTreeMap<u32, (&str, T)>,
+    these: &SortedMap<u32, (&'a str, T)>,
+    others: &SortedMap<u32, (&str, T)>,
 ) -> Affected<'a> {
     let mut affected = Affected::new();
     for (shard, (keyspace, _)) in these.iter().filter(|(shard, _)| !others.contains_key(*shard)) {

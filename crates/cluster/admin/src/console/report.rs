@@ -2,10 +2,9 @@
 //!
 //! Ids are decimal strings, because JavaScript's numbers have too few bits. A figure that the node does not have is null.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, StableSort};
 use quorate_duties::service::{Member, Status};
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
@@ -142,10 +141,10 @@ fn keyspace(endpoints: &Endpoints, keyspace: &KeyspaceHealth) -> Value {
 
 /// The sets of members that hold a shard together. They decide how many members may fail.
 fn replica_sets(directory: &Directory) -> Vec<Value> {
-    let mut sets = BTreeMap::<(Vec<NodeId>, Vec<NodeId>), u32>::new();
+    let mut sets = SortedMap::<(Vec<NodeId>, Vec<NodeId>), u32>::new();
     for shard in directory.keyspaces().flat_map(|keyspace| keyspace.shards) {
         let mut nodes: Vec<NodeId> = shard.nodes().collect();
-        nodes.sort();
+        nodes.stable_sort();
         *sets.entry((nodes, shard.leaving().collect())).or_default() += 1;
     }
     let ids = |nodes: Vec<NodeId>| Vec::from_iter(nodes.into_iter().map(id));

@@ -1,6 +1,5 @@
 //! The standard metrics of a gRPC server, for any table of methods.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -9,6 +8,7 @@ use std::time::Instant;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
+use quorate_core::SortedMap;
 use quorate_frontend::request_stats::BUCKETS;
 use quorate_frontend::spans::{Attribute, OpenSpan};
 use quorate_runtime::metrics::Durations;
@@ -214,7 +214,7 @@ impl ApiMetrics for GrpcMetrics {
     }
 
     fn traffic(&self) -> Vec<Traffic> {
-        let mut all = BTreeMap::new();
+        let mut all = SortedMap::new();
         for calls in &self.methods {
             let Some(name) = calls.series else { continue };
             let sum = all.entry(name).or_insert_with(|| Traffic::none(name));

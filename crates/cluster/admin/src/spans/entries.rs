@@ -2,11 +2,10 @@
 //!
 //! An entry is known by its origin, which it has in every message and record anyway. So no entry holds a trace.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_frontend::spans::Attribute::{Node, Number};
 use quorate_frontend::spans::{OpenSpan, SpanContext, Spans, Subject};
 use quorate_multiraft::{Envelope, Record, Traced, TracedPart};
@@ -31,7 +30,7 @@ struct Entry {
     index: Option<Index>,
     is_applied: bool,
     /// The followers that it was sent to.
-    sent_to: BTreeSet<NodeId>,
+    sent_to: SortedSet<NodeId>,
     /// How many it is to be sent to; none until it is durable here.
     followers: Option<usize>,
     since: Instant,
@@ -47,12 +46,12 @@ struct Replication {
 pub(super) struct Entries {
     spans: Arc<Spans>,
     me: NodeId,
-    open: BTreeMap<Key, Entry>,
-    unapplied: BTreeMap<(GroupId, Index), Origin>,
-    unacknowledged: BTreeMap<(GroupId, NodeId, Index), Replication>,
-    unsynced: BTreeSet<Key>,
+    open: SortedMap<Key, Entry>,
+    unapplied: SortedMap<(GroupId, Index), Origin>,
+    unacknowledged: SortedMap<(GroupId, NodeId, Index), Replication>,
+    unsynced: SortedSet<Key>,
     /// The entries in the sync that has begun. Later ones may be recorded before it ends.
-    syncing: BTreeSet<Key>,
+    syncing: SortedSet<Key>,
     sync_began: Option<Instant>,
     /// When the replica began to apply entries, and behind which index.
     apply_began: Option<(Instant, Index)>,
@@ -90,7 +89,7 @@ impl Entries {
             forwards: Vec::new(),
             index: None,
             is_applied: false,
-            sent_to: BTreeSet::new(),
+            sent_to: SortedSet::new(),
             followers: None,
             since: Instant::now(),
         });

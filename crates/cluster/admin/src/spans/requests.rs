@@ -3,11 +3,10 @@
 //! A request has several names on its way: its id, a task, the attempts of a router, a read. Each is a [`Key`] here. The request
 //! *owns* them, and they end with it at the latest.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap};
 use quorate_frontend::spans::{Attribute, OpenSpan, SpanContext, Spans, Subject};
 use quorate_multiraft::router::{Outcome, Relay};
 use quorate_multiraft::{Envelope, TracedPart};
@@ -45,7 +44,7 @@ struct Work {
 pub(super) struct Requests {
     spans: Arc<Spans>,
     me: NodeId,
-    open: BTreeMap<Key, Work>,
+    open: SortedMap<Key, Work>,
     /// The sampled request that the node takes in this step.
     request: Option<Key>,
     /// The task that makes a call, sampled or not.
@@ -53,7 +52,7 @@ pub(super) struct Requests {
     /// The attempts that the next proposal or read is for, sampled or not.
     served: Vec<Key>,
     /// The reads of this turn. The next question of their replica for a read index covers them.
-    unasked: BTreeMap<GroupId, Vec<SpanContext>>,
+    unasked: SortedMap<GroupId, Vec<SpanContext>>,
 }
 
 impl Requests {

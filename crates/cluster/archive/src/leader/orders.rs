@@ -1,9 +1,9 @@
 //! Chooses the replicas that upload, and takes their results. All replicas have the same committed entries, so any will do.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_multiraft::directory::Directory;
 
 use super::{ArchiveLeader, POLL_EVERY};
@@ -19,7 +19,7 @@ const WAIT_MIN: Duration = Duration::from_millis(20);
 const WAIT_MAX: Duration = Duration::from_millis(320);
 
 /// The spans for each member.
-pub(super) type Orders = BTreeMap<u64, Vec<EntrySpan>>;
+pub(super) type Orders = SortedMap<u64, Vec<EntrySpan>>;
 
 /// An upload that a member has accepted.
 pub(super) struct OrderedUpload {
@@ -120,7 +120,7 @@ impl ArchiveLeader<'_> {
     /// Also returns whether the orders cover all reported entries. A member or a chain with changes in flight gets no order.
     fn plan_changes(&self) -> (Orders, bool) {
         let (reports, mut orders, mut is_complete) = (self.roster.reports(), Orders::new(), true);
-        let (mut busy_nodes, mut busy_chains) = (Vec::new(), BTreeSet::new());
+        let (mut busy_nodes, mut busy_chains) = (Vec::new(), SortedSet::new());
         for upload in self.uploads.iter().filter(|it| !it.is_base) {
             busy_nodes.push(upload.node);
             busy_chains.extend(upload.spans.iter().map(|it| chain_id(it.group, upload.node)));
@@ -143,10 +143,10 @@ impl ArchiveLeader<'_> {
     }
 
     /// Also returns the term of each member's own chain.
-    fn plan_bases(&mut self, directory: &Directory) -> (Orders, BTreeMap<u64, u64>) {
+    fn plan_bases(&mut self, directory: &Directory) -> (Orders, SortedMap<u64, u64>) {
         let now = self.node.uptime();
         self.unreadable.retain(|_, until| now < *until);
-        let (reports, mut wanted) = (self.roster.reports(), BTreeSet::new());
+        let (reports, mut wanted) = (self.roster.reports(), SortedSet::new());
         wanted.extend(reports.wanted(directory, &self.settings.left_out).iter().map(|it| it.id));
         self.tracks.open.retain(|id, track| {
             // A replica that lags may still get the entries, but it may as well get a snapshot.
@@ -165,7 +165,7 @@ impl ArchiveLeader<'_> {
                 && has_source
                 && (wanted.contains(id) || self.cuts.iter().any(|it| it.positions.contains_key(id)))
         });
-        let (mut orders, mut terms) = (Orders::new(), BTreeMap::new());
+        let (mut orders, mut terms) = (Orders::new(), SortedMap::new());
         // The results of an upload come together, so a missing base must not share one with renewals.
         let has_bases_in_flight = self.uploads.iter().any(|it| it.is_base && !it.spans.is_empty());
         for is_renewal in [false, true] {
@@ -246,7 +246,7 @@ impl ArchiveLeader<'_> {
 
     /// Takes the result of an upload, which has none if its member has stopped. Returns whether it has succeeded.
     fn finish(&mut self, upload: &OrderedUpload, state: Option<UploadState>) -> bool {
-        let (now, mut stored) = (self.node.uptime(), BTreeMap::new());
+        let (now, mut stored) = (self.node.uptime(), SortedMap::new());
         let has_succeeded = state.as_ref().is_some_and(|it| it.error.is_none());
         if let Some(state) = state {
             if let Some(why) = &state.error {

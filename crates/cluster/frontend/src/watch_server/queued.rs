@@ -2,9 +2,9 @@
 //!
 //! These bytes have a limit of their own. If they were reserved, the calls would wait for memory that only they can release.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use quorate_core::SortedMap;
 use quorate_kv::request::Event;
 use quorate_kv::watch::Notice;
 
@@ -14,7 +14,7 @@ pub const UNCOUNTED_NOTICE_BYTES: usize = 4 << 10;
 #[derive(Default)]
 pub(super) struct QueuedEvents {
     /// The first event and the size of each notice, by that event's address.
-    notices: BTreeMap<usize, (Weak<Event>, usize)>,
+    notices: SortedMap<usize, (Weak<Event>, usize)>,
     bytes: usize,
 }
 

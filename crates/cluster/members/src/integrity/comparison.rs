@@ -8,11 +8,10 @@
 //! A node gives up only its own replica, and only after its own comparison has shown a majority with another digest. So a leader
 //! merely asks an outvoted node to compare, and no message can destroy data.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_core::{CollectMap, GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_duties::peers::{PeerError, PeerServices};
 use quorate_duties::replicas::LocalReplica;
 use quorate_duties::service::{Alarm, MemberChange};
@@ -37,7 +36,7 @@ const ATTEMPTS: u64 = 4;
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(10);
 const NAME: &str = "replica comparison";
 
-type Fingerprints = BTreeMap<NodeId, Fingerprint>;
+type Fingerprints = SortedMap<NodeId, Fingerprint>;
 type DigestAnswer = (NodeId, Result<DigestState, PeerError>);
 
 /// What the digests of a group show.
@@ -122,7 +121,7 @@ impl LocalMember {
 
     async fn compare_shards(
         &self,
-        named: &BTreeSet<GroupId>,
+        named: &SortedSet<GroupId>,
         includes_led: bool,
     ) -> Result<(), Error> {
         for replica in self.node.replicas().await?.iter().filter(|it| it.info.kind.is_some()) {
@@ -226,7 +225,7 @@ fn computed(answers: &[DigestAnswer]) -> Fingerprints {
         Ok(DigestState::Computed(fingerprint)) => Some((*node, *fingerprint)),
         _ => None,
     };
-    answers.iter().filter_map(fingerprint).collect_map()
+    answers.iter().filter_map(fingerprint).collect::<SortedMap<_, _>>()
 }
 
 /// The members that get root's alarm.
@@ -253,19 +252,21 @@ fn are_comparable(one: &Fingerprint, other: &Fingerprint) -> bool {
 
 /// A replica of an earlier version gives no second digest, and has no say about it.
 fn verdict_on_both(hashes: &Fingerprints, voters: usize) -> Agreement {
-    let firsts = hashes.iter().map(|(node, it)| (*node, it.hash)).collect_map();
-    let seconds =
-        hashes.iter().filter_map(|(node, it)| Some((*node, it.second_hash?))).collect_map();
+    let firsts = hashes.iter().map(|(node, it)| (*node, it.hash)).collect::<SortedMap<_, _>>();
+    let seconds = hashes
+        .iter()
+        .filter_map(|(node, it)| Some((*node, it.second_hash?)))
+        .collect::<SortedMap<_, _>>();
     match (verdict(&firsts, voters), verdict(&seconds, voters)) {
         (Agreement::Unanimous, second) => second,
         (Agreement::Outvoted(some), Agreement::Outvoted(others)) => Agreement::Outvoted(
-            BTreeSet::from_iter(some.into_iter().chain(others)).into_iter().collect(),
+            SortedSet::from_iter(some.into_iter().chain(others)).into_iter().collect(),
         ),
         (first, _) => first,
     }
 }
 
-fn verdict(hashes: &BTreeMap<NodeId, u64>, voters: usize) -> Agreement {
+fn verdict(hashes: &SortedMap<NodeId, u64>, voters: usize) -> Agreement {
     let holders = |hash: &u64| hashes.values().filter(|other| *other == hash).count();
     if hashes.values().all(|hash| holders(hash) == hashes.len()) {
         return Agreement::Unanimous;
@@ -392,7 +393,7 @@ mod tests {
             hash,
             second_hash: None,
         };
-        let found = BTreeMap::from([(NodeId(2), one(7)), (NodeId(3), one(8))]);
+        let found = SortedMap::from([(NodeId(2), one(7)), (NodeId(3), one(8))]);
         assert_eq!(accused(LEADER, &found), []);
     }
 }

@@ -3,13 +3,12 @@
 //! A digest reads a whole replica, which may take minutes. So one is computed at a time, and the caller asks again
 //! until it is there.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{ok, ready};
 use prost::Message;
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_duties::LocalNode;
 use quorate_duties::peers::{PeerCall, PeerError, PeerServices};
 use quorate_duties::service::Member;
@@ -69,10 +68,10 @@ type DigestOutcome = Result<DigestState, Error>;
 #[derive(Default)]
 struct Digests {
     /// Each outcome has the time of its last change.
-    wanted: Mutex<BTreeMap<DigestPoint, (DigestOutcome, Duration)>>,
+    wanted: Mutex<SortedMap<DigestPoint, (DigestOutcome, Duration)>>,
     /// Held while a shard is read. Root does not wait for it, because its digest races with compactions.
     computing: tokio::sync::Mutex<()>,
-    suspects: Mutex<BTreeSet<GroupId>>,
+    suspects: Mutex<SortedSet<GroupId>>,
     has_suspects: Notify,
 }
 
@@ -203,7 +202,7 @@ pub(super) async fn suspect(node: &LocalNode, member: NodeId, GroupId(group): Gr
 }
 
 /// Waits until other nodes suspect replicas on this node, and returns their shards.
-pub(super) async fn await_suspects(node: &LocalNode) -> BTreeSet<GroupId> {
+pub(super) async fn await_suspects(node: &LocalNode) -> SortedSet<GroupId> {
     let digests = node.state::<Digests>();
     digests.has_suspects.notified().await;
     std::mem::take(&mut lock(&digests.suspects))

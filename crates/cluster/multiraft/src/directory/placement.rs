@@ -3,9 +3,7 @@
 //! All of it belongs to feature level 3. A directory has no [`Placement`] before that level,
 //! and without one, none of the other fields of that level are set.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet, StableSort};
 use quorate_placement::balancer::{self, Health, Step};
 use quorate_raft::Membership;
 
@@ -83,7 +81,7 @@ impl Directory {
     pub fn adopt(&self) -> Directory {
         let bootstraps = || self.shards.iter().filter_map(|shard| shard.bootstrap.as_ref());
         let founders = bootstraps().flat_map(|bootstrap| &bootstrap.members);
-        let founders: BTreeSet<u64> = founders.map(|founder| founder.node).collect();
+        let founders: SortedSet<u64> = founders.map(|founder| founder.node).collect();
         let count = self.shards.iter().map(|shard| shard.nodes.len()).max().unwrap_or_default();
         let replicas = if count < founders.len() { count } else { count.max(REPLICAS as usize) };
         let mut next = self.clone().with_placement(replicas as u32);
@@ -198,7 +196,7 @@ impl Directory {
         if starts_on_voters && placed.iter().all(|nodes| nodes.len() == members.len()) {
             return placed;
         }
-        members.sort_by_key(|it| (is_unavailable(it), !root.is_voter(it.node)));
+        members.stable_sort_by_key(|it| (is_unavailable(it), !root.is_voter(it.node)));
         let available = members.partition_point(|it| !is_unavailable(it));
         let is_full =
             |nodes: &Vec<Vec<NodeId>>| nodes.first().map(Vec::len) == placed.first().map(Vec::len);
@@ -233,7 +231,7 @@ impl Directory {
     }
 
     /// The next directory, with new sizes of some shards.
-    pub(crate) fn with_sizes(&self, sizes: &BTreeMap<GroupId, u64>) -> Directory {
+    pub(crate) fn with_sizes(&self, sizes: &SortedMap<GroupId, u64>) -> Directory {
         let mut next = self.clone();
         for (group, bytes) in sizes {
             next.change_shard(*group, &mut |shard| shard.bytes = *bytes);

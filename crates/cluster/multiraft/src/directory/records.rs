@@ -11,11 +11,11 @@
 //! | `s` first slot | a shard of the slot keyspace |
 //! | `t` group | a retired range |
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use bytes::Bytes;
 use prost::encoding::message;
+use quorate_core::{SortedMap, SortedSet, StableSort};
 
 use super::{Directory, Keyspace, table};
 use crate::wire::WireError;
@@ -28,14 +28,14 @@ pub struct DirectoryRecords {
     /// The prefixes, in order.
     pub prefixes: Vec<Bytes>,
     /// The records, by their keys.
-    pub records: BTreeMap<Bytes, Bytes>,
+    pub records: SortedMap<Bytes, Bytes>,
 }
 
 impl Directory {
     /// The records that may differ from those of an earlier directory.
     pub fn records_since(&self, earlier: &Directory) -> DirectoryRecords {
         let (mut head, empty) = (Directory { keyspaces: None, ..self.clone() }, Directory::default);
-        let (mut records, mut keys) = (BTreeMap::new(), BTreeSet::new());
+        let (mut records, mut keys) = (SortedMap::new(), SortedSet::new());
         keys.extend(earlier.partitioned_unlike(self).into_iter().map(Keyspace::key));
         for keyspace in self.partitioned_unlike(earlier) {
             let (key, mut keyspace) = (keyspace.key(), keyspace.clone());
@@ -71,7 +71,7 @@ impl Directory {
         changed: &mut dyn Iterator<Item = &Bytes>,
         read: &dyn Fn(&[Bytes]) -> Bytes,
     ) -> Result<Directory, WireError> {
-        let mut keys = BTreeSet::new();
+        let mut keys = SortedSet::new();
         keys.extend(
             changed
                 .filter_map(|it| Some(u32::from_be_bytes(*it.strip_prefix(b"k")?.first_chunk()?))),
@@ -87,7 +87,7 @@ impl Directory {
 
     /// Puts decoded records in their places.
     pub(super) fn join_records(&mut self) {
-        self.ranges.sort_by(|one, other| one.start.cmp(&other.start));
+        self.ranges.stable_sort_by(|one, other| one.start.cmp(&other.start));
         let Some(table) = &mut self.keyspaces else { return };
         let mut parts = take(&mut table.parts).into_iter().peekable();
         while let Some(mut keyspace) = parts.next() {
@@ -111,7 +111,7 @@ fn record_of(part: &Keyspace) -> Bytes {
 }
 
 /// The prefixes of the records of some keyspaces of partitions, and of all other shards.
-fn prefixes(keys: &BTreeSet<u32>) -> Vec<Bytes> {
+fn prefixes(keys: &SortedSet<u32>) -> Vec<Bytes> {
     let others = b"rst".iter().map(|family| record_key(*family, &[]));
     keys.iter().map(|key| record_key(b'k', &[*key])).chain(others).collect()
 }

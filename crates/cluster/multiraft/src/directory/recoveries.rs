@@ -1,9 +1,8 @@
 //! What the directory says about [shards that are being recovered](crate::recovery). All of it belongs to feature level 9.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedSet};
 use quorate_raft::{Index, Snapshot, Term};
 
 use super::{Directory, InitialMember, Kind, RANGE_GROUPS, ShardEntry, membership_of};
@@ -119,7 +118,7 @@ impl Directory {
         let kind = self.partition_of(old).map_or(unnamed, |(it, _)| it.kind());
         self.note_recovery(old, kind);
         let shard = self.placed_shard(old)?;
-        let kept: BTreeSet<u32> = shard.ancestry().chain(source).map(|it| it.0).collect();
+        let kept: SortedSet<u32> = shard.ancestry().chain(source).map(|it| it.0).collect();
         let (kept, copied) = (kept.into_iter().collect(), source.map(|it| it.0));
         let new = ShardEntry {
             group,
@@ -139,7 +138,7 @@ impl Directory {
     }
 
     /// The next directory, in which these shards are recovered. Their former groups are dropped.
-    pub(crate) fn complete_recoveries(&self, groups: &BTreeSet<GroupId>) -> Directory {
+    pub(crate) fn complete_recoveries(&self, groups: &SortedSet<GroupId>) -> Directory {
         let mut next = self.clone();
         for group in groups {
             next.change_shard(*group, &mut |shard| {

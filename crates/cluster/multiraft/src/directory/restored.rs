@@ -5,10 +5,9 @@
 //!
 //! Ranges have no states: a backup has their keys in one piece. They keep the boundaries that the directory has.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use quorate_core::{CollectMap, GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_raft::{Membership, Standing};
 
 use super::{
@@ -130,9 +129,9 @@ impl Directory {
     }
 
     /// The places of the states that a restore takes slots from, and whether it takes only a part of one.
-    pub fn used_for_slots(&self, states: &[StateInfo]) -> (BTreeSet<usize>, bool) {
+    pub fn used_for_slots(&self, states: &[StateInfo]) -> (SortedSet<usize>, bool) {
         let pieces = self.pieces(states);
-        let used: BTreeSet<usize> = pieces.iter().filter_map(|(_, state)| *state).collect();
+        let used: SortedSet<usize> = pieces.iter().filter_map(|(_, state)| *state).collect();
         let is_overridden = |at: &usize| {
             let owned = states[*at].description.first_slot..=states[*at].description.last_slot;
             pieces.iter().any(|(slots, state)| owned.contains(slots.start()) && *state != Some(*at))
@@ -174,7 +173,7 @@ impl Directory {
             of_slots.map(|(at, it)| (it.description.first_slot, it.description.last_slot, at));
         // A transaction names its decider by the first slot, so each shard that may have existed must begin one again.
         let planned = self.shards.iter().filter_map(|shard| Some(shard.plan?.at));
-        let starts: BTreeSet<u32> = (self.shards.iter().map(|shard| shard.first_slot))
+        let starts: SortedSet<u32> = (self.shards.iter().map(|shard| shard.first_slot))
             .chain(planned)
             .chain(owned.clone().flat_map(|(first, last, _)| [first, last.saturating_add(1)]))
             .filter(|slot| *slot < u32::from(SLOTS))
@@ -196,8 +195,13 @@ fn in_words(slots: &RangeInclusive<u32>) -> String {
 }
 
 /// The place of each group's first state.
-fn places_by_group(states: &[StateInfo]) -> BTreeMap<u32, usize> {
-    states.iter().enumerate().rev().map(|(place, state)| (state.group, place)).collect_map()
+fn places_by_group(states: &[StateInfo]) -> SortedMap<u32, usize> {
+    states
+        .iter()
+        .enumerate()
+        .rev()
+        .map(|(place, state)| (state.group, place))
+        .collect::<SortedMap<_, _>>()
 }
 
 #[cfg(test)]

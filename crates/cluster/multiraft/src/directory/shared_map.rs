@@ -118,13 +118,13 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use quorate_core::SortedMap;
 
     use super::*;
 
     #[test]
     fn it_behaves_as_an_ordered_map_and_a_change_copies_at_most_two_chunks() {
-        let (mut map, mut model) = (SharedMap::<u32, u32>::default(), BTreeMap::new());
+        let (mut map, mut model) = (SharedMap::<u32, u32>::default(), SortedMap::new());
         for step in 0..6_000_u32 {
             let (earlier, key) = (map.clone(), step * 7_919 % 2_000);
             let new = (step < 3_000).then_some(step);

@@ -1,6 +1,5 @@
 //! The keyspaces of partitions, with their indexes and sums. Versions of the directory share their unchanged keyspaces.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
@@ -8,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{DecodeContext, WireType, message};
 use prost::{DecodeError, Message as _};
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap};
 use quorate_placement::balancer::NodeLoads;
 
 use super::{Directory, Keyspace, Kind, ShardEntry, SharedMap};
@@ -31,7 +30,7 @@ pub(super) struct KeyspaceTable {
     by_kept_group: SharedMap<u32, Place>,
     /// The first partitions of the keyspaces that have a source.
     with_source: SharedMap<u32, Place>,
-    counts: BTreeMap<Kind, usize>,
+    counts: SortedMap<Kind, usize>,
     loads: NodeLoads,
     encoded_bytes: usize,
     /// The decoded records that are no whole keyspaces, until they are [joined](Directory::join_records).

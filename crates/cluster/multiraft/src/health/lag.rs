@@ -3,10 +3,9 @@
 //! A busy follower always lacks the newest entries, so lag is measured in time: how long the follower takes to reach an index
 //! that was committed at an earlier survey. Nothing is reported or kept for a follower that has all committed entries.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_raft::Raft;
 
 use super::NodeReport;
@@ -28,7 +27,7 @@ pub(super) struct FollowerProgress {
 
 /// The followers that were behind at the last survey.
 #[derive(Debug, Default)]
-pub(super) struct FollowerLags(BTreeMap<(GroupId, NodeId), CatchUp>);
+pub(super) struct FollowerLags(SortedMap<(GroupId, NodeId), CatchUp>);
 
 /// The index that a follower has yet to reach, and since when.
 #[derive(Clone, Copy, Debug)]
@@ -50,8 +49,8 @@ impl FollowerLags {
     /// A follower that was `broken` at the last survey, for whatever reason, lags until it has caught up.
     pub(super) fn update(
         &mut self,
-        nodes: &BTreeMap<NodeId, NodeReport>,
-        broken: &BTreeSet<(GroupId, NodeId)>,
+        nodes: &SortedMap<NodeId, NodeReport>,
+        broken: &SortedSet<(GroupId, NodeId)>,
         now: Duration,
     ) {
         let before = self.0.clone();

@@ -2,9 +2,7 @@
 //!
 //! Larger backlogs have priority. So if the groups cannot all catch up together, the one that has come furthest finishes.
 
-use std::collections::BTreeMap;
-
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap};
 use quorate_raft::Raft;
 
 use super::Host;
@@ -14,13 +12,13 @@ use crate::memory::{Part, ReplicaMemory};
 #[derive(Debug)]
 pub(super) struct Backlogs {
     /// The size of each backlog at its group's last tick, in bytes.
-    sizes: BTreeMap<GroupId, usize>,
+    sizes: SortedMap<GroupId, usize>,
     sum: Part,
 }
 
 impl Backlogs {
     pub(super) fn new(memory: &ReplicaMemory) -> Self {
-        Backlogs { sizes: BTreeMap::new(), sum: memory.backlog_part() }
+        Backlogs { sizes: SortedMap::new(), sum: memory.backlog_part() }
     }
 
     /// This loop's share of a limit: what the other loops leave, and at least an equal part.

@@ -13,10 +13,9 @@
 //! These rules only fire timers late, and Raft's safety depends on none of those timers. A node that is dead, paused or cut
 //! off sends no notice, and neither does a node whose loop waits for its disk.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{GroupId, Input, NodeId, RequestId};
+use quorate_core::{GroupId, Input, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_raft::{self as raft, Message, Raft};
 
 use super::{Context, Host, Timer};
@@ -32,14 +31,14 @@ const NOTICES_OF_LONG_TURN: u32 = 2 * NOTICES_PER_TIMEOUT;
 /// The nodes that have a busy loop. This node may be among them. All times are those of [`Peers`](super::Peers).
 #[derive(Debug, Default)]
 pub(super) struct BusyNodes {
-    excuses: BTreeMap<NodeId, Excuse>,
+    excuses: SortedMap<NodeId, Excuse>,
     /// When the patience of each group ends that has postponed a timer.
-    patient_until: BTreeMap<GroupId, Duration>,
+    patient_until: SortedMap<GroupId, Duration>,
     /// The nodes that the other loops have yet to excuse, and the call that carries them there.
-    news: BTreeSet<NodeId>,
+    news: SortedSet<NodeId>,
     carrier: Option<RequestId>,
     /// The peers whose Raft messages a sibling has handed over since their connections last broke.
-    pub(super) behind_siblings: BTreeSet<NodeId>,
+    pub(super) behind_siblings: SortedSet<NodeId>,
 }
 
 #[derive(Debug, Default)]

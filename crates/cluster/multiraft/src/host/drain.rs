@@ -8,10 +8,9 @@
 //!
 //! The process repeats [`Context::drain`] until nothing remains or its time is up.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_raft::{Raft, Term};
 
 use super::dispatch::owner_of;
@@ -47,8 +46,8 @@ pub(crate) struct Drain {
     /// When the stop began, or the node last had a leadership to transfer.
     led_at: Duration,
     /// The last reply of each peer: whether it is finished.
-    replies: BTreeMap<NodeId, bool>,
-    transfers: BTreeMap<GroupId, Transfer>,
+    replies: SortedMap<NodeId, bool>,
+    transfers: SortedMap<GroupId, Transfer>,
 }
 
 /// The last attempt to transfer a leadership.

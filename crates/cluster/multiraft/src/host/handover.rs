@@ -14,9 +14,8 @@
 //! The process carries a batch at a time to each sibling, in order. A full queue loses messages, as a connection may.
 
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap, SortedSet};
 
 use super::{Context, Host, Owners};
 use crate::directory::RANGE_GROUPS;
@@ -71,7 +70,7 @@ pub struct StopRound {
 #[derive(Default)]
 pub(super) struct Siblings {
     /// A sibling has a queue once it runs.
-    queues: BTreeMap<EventLoop, Queue>,
+    queues: SortedMap<EventLoop, Queue>,
     /// The share of each queue. A queue below its share takes one more envelope of any size.
     share_bytes: usize,
     /// Whether some queue may have both inputs and a poll.
@@ -87,11 +86,11 @@ struct Queue {
     /// The short inputs that have come since the queue is full.
     short_bytes: usize,
     /// The peers that the sibling hears through this loop.
-    peers: BTreeSet<NodeId>,
+    peers: SortedSet<NodeId>,
 }
 
 /// The parts of one envelope for each sibling, and whether they are strays.
-type Parts = BTreeMap<(EventLoop, bool), Envelope>;
+type Parts = SortedMap<(EventLoop, bool), Envelope>;
 
 impl Siblings {
     fn push(&mut self, to: EventLoop, input: Handover) {

@@ -5,9 +5,7 @@
 //!
 //! All this is a hint. To forget a leader is always safe: the next request asks the replicas before it is sent.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_raft::Index;
 
 use crate::directory::Directory;
@@ -23,10 +21,10 @@ pub struct Leader {
 
 #[derive(Default)]
 pub(crate) struct Leaders {
-    told: BTreeMap<GroupId, Leader>,
-    commits: BTreeMap<GroupId, Index>,
+    told: SortedMap<GroupId, Leader>,
+    commits: SortedMap<GroupId, Index>,
     /// The groups with news that was not compared with a directory yet.
-    unchecked: BTreeSet<GroupId>,
+    unchecked: SortedSet<GroupId>,
     /// How often the leaderships of a peer were forgotten.
     pub(crate) losses: u64,
 }

@@ -1,9 +1,8 @@
 //! What a node knows of its peers' processes.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 
 use crate::Config;
 
@@ -16,9 +15,9 @@ pub struct Peers {
     /// The sum of this node's tick intervals. It stands still while the node is paused, so a pause is not blamed on a peer.
     now: Duration,
     /// When each connected peer was last heard.
-    heard: BTreeMap<NodeId, Duration>,
+    heard: SortedMap<NodeId, Duration>,
     /// With the run that ends.
-    stopping_until: BTreeMap<NodeId, (Duration, Option<u64>)>,
+    stopping_until: SortedMap<NodeId, (Duration, Option<u64>)>,
 }
 
 impl Peers {

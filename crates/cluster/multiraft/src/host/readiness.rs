@@ -7,9 +7,7 @@
 //! Root comes first, because its directory says which shards the node should have. Replicas that are assigned to the node after
 //! that are not waited for.
 
-use std::collections::BTreeSet;
-
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedSet};
 use quorate_raft::{self as raft, Standing};
 
 use super::dispatch::owner_of;
@@ -69,7 +67,7 @@ impl Context<'_> {
         if !has_root || lacks_layout || directory_version < version_min {
             return Votes { missing: vec![ROOT], directory_version, needs_loops, has_slots };
         }
-        let (mut here, mut elsewhere) = (BTreeSet::new(), BTreeSet::new());
+        let (mut here, mut elsewhere) = (SortedSet::new(), SortedSet::new());
         for keyspace in directory.keyspaces() {
             for shard in keyspace.shards.iter().filter(|it| self.host.is_home_of(keyspace.kind, it))
             {

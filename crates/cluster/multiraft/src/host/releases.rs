@@ -10,10 +10,10 @@
 //!
 //! [`Raft::write_again`]: quorate_raft::Raft::write_again
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, Protocol};
+use quorate_core::{GroupId, Protocol, SortedMap, SortedSet};
 use quorate_raft::{self as raft, Raft};
 
 use super::dispatch::owner_of;
@@ -33,7 +33,7 @@ const PRECISION: u64 = 128;
 #[derive(Default)]
 pub struct Logs {
     /// The durable state of each group's Raft member.
-    pub groups: BTreeMap<GroupId, raft::Durable>,
+    pub groups: SortedMap<GroupId, raft::Durable>,
     /// The records of the guest machine, with their numbers.
     pub guest: Vec<(u64, Bytes)>,
     length: LogLength,
@@ -92,9 +92,9 @@ impl LogLength {
 #[derive(Debug, Default)]
 pub(crate) struct Releases {
     /// All groups that have a volume here; 0 for those that need the whole log.
-    needed: BTreeMap<GroupId, u64>,
+    needed: SortedMap<GroupId, u64>,
     /// The same pairs, in the order of the records.
-    oldest: BTreeSet<(u64, GroupId)>,
+    oldest: SortedSet<(u64, GroupId)>,
     released: u64,
     length: LogLength,
 }

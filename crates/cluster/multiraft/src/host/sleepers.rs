@@ -9,10 +9,9 @@
 //! take the member for absent until its next nap, and would not transfer leadership to it. That is done once, since the node may
 //! have no replica that could answer.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_core::{Gate, GroupId, Input, NodeId};
+use quorate_core::{Gate, GroupId, Input, NodeId, SortedMap, SortedSet};
 use quorate_raft::{self as raft, Membership, Raft};
 
 use super::{Context, Owners, Timer};
@@ -21,9 +20,9 @@ use crate::Envelope;
 /// The groups that sleep on a node.
 #[derive(Debug, Default)]
 pub(crate) struct Sleepers {
-    groups: BTreeMap<GroupId, Sleeper>,
+    groups: SortedMap<GroupId, Sleeper>,
     /// Who takes part in them, or did.
-    peers: BTreeMap<NodeId, Peer>,
+    peers: SortedMap<NodeId, Peer>,
 }
 
 #[derive(Debug)]
@@ -41,11 +40,11 @@ struct Peer {
     /// The heartbeats that this node has sent since it heard of the peer.
     unanswered: u32,
     /// The groups that are led from here, and that fell asleep while the peer did not answer.
-    absent_from: BTreeSet<GroupId>,
+    absent_from: SortedSet<GroupId>,
     /// Whether it was heard since the last of those fell asleep.
     is_back: bool,
     /// The groups that were woken for it, and in which it has not answered since.
-    woken: BTreeSet<GroupId>,
+    woken: SortedSet<GroupId>,
 }
 
 impl Sleeper {
@@ -97,10 +96,10 @@ impl Sleepers {
     }
 
     /// Another heartbeat is sent. Returns the timers that are to fire, because peers have gone silent or have come back.
-    fn missed(&mut self, config: &raft::Config) -> BTreeSet<(GroupId, raft::Timer)> {
+    fn missed(&mut self, config: &raft::Config) -> SortedSet<(GroupId, raft::Timer)> {
         let interval = config.heartbeat_interval.as_nanos().max(1);
         let heartbeats_max = config.election_timeout.as_nanos().div_ceil(interval) as u32;
-        let mut missed = BTreeSet::new();
+        let mut missed = SortedSet::new();
         for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.groups > 0) {
             if peer.is_back {
                 missed.extend(peer.absent_from.iter().map(|group| (*group, raft::Timer::Quorum)));

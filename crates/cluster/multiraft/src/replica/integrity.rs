@@ -3,8 +3,7 @@
 //! Replicas are compared without an entry in the log. Each is asked for its digest at the same index, before it passes it.
 //! It takes a view of its state right after that entry.
 
-use std::collections::BTreeMap;
-
+use quorate_core::SortedMap;
 use quorate_engine::EngineError;
 use quorate_raft::Index;
 
@@ -18,7 +17,7 @@ use crate::wire::encode_snapshot;
 pub(super) struct Integrity {
     damage: Option<Damage>,
     /// The digests that were asked for; none until the entry is applied.
-    digests: BTreeMap<Index, Option<(Digest, Option<Digest>)>>,
+    digests: SortedMap<Index, Option<(Digest, Option<Digest>)>>,
 }
 
 impl<S: StateMachine> Replica<S> {

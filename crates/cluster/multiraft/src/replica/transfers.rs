@@ -8,11 +8,11 @@
 //! that out. The follower answers once it has written the chunks of the last transfer. So a transfer that begins again, for any
 //! reason and with any leader, is a further round of the same work. An answer that is out of date costs one refused round.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::task::Poll;
 
 use bytes::Bytes;
-use quorate_core::{CollectMap, NodeId};
+use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_engine::EngineError;
 use quorate_raft::{Chunk, ChunkWanted, Incoming, Snapshot};
 
@@ -33,10 +33,10 @@ const INQUIRIES_IGNORED: u32 = 2;
 
 /// The transfers that a replica takes part in.
 pub(crate) struct Transfers<S: StateMachine> {
-    outgoing: BTreeMap<NodeId, Sending<S>>,
+    outgoing: SortedMap<NodeId, Sending<S>>,
     incoming: Option<Box<Receiving<S>>>,
     /// The followers that were asked what they hold, until the transfer to them begins.
-    inquiries: BTreeMap<NodeId, Inquiry>,
+    inquiries: SortedMap<NodeId, Inquiry>,
     /// The leader that waits to hear what this replica holds.
     inquirer: Option<NodeId>,
     inquiries_to_ignore: u32,
@@ -51,9 +51,9 @@ struct Inquiry {
 impl<S: StateMachine> Default for Transfers<S> {
     fn default() -> Self {
         Transfers {
-            outgoing: BTreeMap::new(),
+            outgoing: SortedMap::new(),
             incoming: None,
-            inquiries: BTreeMap::new(),
+            inquiries: SortedMap::new(),
             inquirer: None,
             inquiries_to_ignore: 0,
         }
@@ -115,7 +115,7 @@ impl<S: StateMachine> Replica<S> {
     /// Gives Raft the pieces of states that it wants, and takes those that it brings.
     pub(crate) fn transfer(&mut self, cx: &mut Context<'_>) {
         // The followers for which there is no chunk now. The others do not wait for them.
-        let mut waiting = BTreeSet::new();
+        let mut waiting = SortedSet::new();
         loop {
             let mut wanted = self.raft().chunks_wanted(&self.config.raft);
             let next = wanted.find(|wanted| !waiting.contains(&wanted.peer));
@@ -133,8 +133,11 @@ impl<S: StateMachine> Replica<S> {
         }
         self.answer_inquiry(cx);
         if !self.transfers.outgoing.is_empty() {
-            let wanted: BTreeMap<NodeId, Snapshot> =
-                self.raft().transfers().map(|(peer, of)| (peer, of.clone())).collect_map();
+            let wanted: SortedMap<NodeId, Snapshot> = self
+                .raft()
+                .transfers()
+                .map(|(peer, of)| (peer, of.clone()))
+                .collect::<SortedMap<_, _>>();
             self.transfers.outgoing.retain(|peer, going| wanted.get(peer) == Some(&going.snapshot));
         }
     }

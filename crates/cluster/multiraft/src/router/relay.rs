@@ -6,10 +6,9 @@
 //! has not taken it: not if it has restarted since that term.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_raft::Index;
 
 use crate::EventLoop;
@@ -166,7 +165,7 @@ impl Relay {
 
 /// The writes of other nodes that a leader has taken.
 #[derive(Default)]
-pub(super) struct Taken(BTreeMap<(GroupId, NodeId), OfOne>);
+pub(super) struct Taken(SortedMap<(GroupId, NodeId), OfOne>);
 
 /// Those of one node for one shard. In each run, one event loop of that node sends them all.
 #[derive(Default)]
@@ -174,7 +173,7 @@ struct OfOne {
     term: u64,
     run: u64,
     settled_below: u64,
-    ids: BTreeSet<u64>,
+    ids: SortedSet<u64>,
 }
 
 /// What a leader, or a former one, knows of a write that has arrived.

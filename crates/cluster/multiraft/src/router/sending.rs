@@ -1,9 +1,8 @@
 //! The router on the node that a client asked.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedSet};
 use quorate_engine::EngineError;
 use quorate_raft::Index;
 
@@ -337,7 +336,7 @@ impl<M: Model> Shards<M> {
 
     /// Tries again the requests that wait, follows up on those without an answer, and gives up those whose time is up.
     pub(crate) fn tick_requests(&mut self, cx: &mut Context<'_>) {
-        let mut late_shards = BTreeSet::new();
+        let mut late_shards = SortedSet::new();
         for id in self.router.ids(|_| true) {
             let Some(open) = self.router.open.get_mut(&id) else { continue };
             let is_over = open.ticks_left == 0;

@@ -12,13 +12,12 @@
 //! replica knows nothing of the entries before its last restart's state or its last snapshot. Another replica then answers.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_raft::{Index, Snapshot, Term};
 
 use super::Sender;
@@ -69,7 +68,7 @@ pub(crate) struct Sessions<R> {
     encode: fn(&R) -> Bytes,
     /// The last entry that this process did not apply itself.
     skipped: (Index, Term),
-    by_node: BTreeMap<NodeId, Session>,
+    by_node: SortedMap<NodeId, Session>,
     bytes: KeptBytes,
     /// The limit of `bytes`. Of further writes, a replica keeps only that they happened.
     bytes_max: usize,
@@ -83,7 +82,7 @@ pub(crate) type KeptBytes = Rc<Cell<usize>>;
 struct Session {
     run: u64,
     forgotten_below: u64,
-    replies: BTreeMap<u64, Option<Bytes>>,
+    replies: SortedMap<u64, Option<Bytes>>,
     idle_for: Duration,
 }
 
@@ -191,7 +190,7 @@ impl<R> Sessions<R> {
         Sessions {
             encode,
             skipped: (state.index, state.term),
-            by_node: BTreeMap::new(),
+            by_node: SortedMap::new(),
             bytes,
             bytes_max,
         }

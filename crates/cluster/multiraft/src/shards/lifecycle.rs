@@ -13,12 +13,11 @@
 //! *Old directories.* After a restart, the node's replica of root may be behind, and show a directory from before a replica came
 //! here. So the node keeps the version of the newest directory that it has followed, and creates or removes by no older one.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedSet};
 use quorate_engine::EngineError;
 use quorate_raft::{self as raft, Index, Log, Membership, Snapshot, Term};
 
@@ -106,7 +105,7 @@ impl<M: Model> Shards<M> {
         }
         let here =
             host.directory().shards_of(M::KIND).filter(|shard| shard.is_at(self.config.raft.me));
-        let wanted: BTreeSet<GroupId> = here.flat_map(ShardEntry::all_groups).collect();
+        let wanted: SortedSet<GroupId> = here.flat_map(ShardEntry::all_groups).collect();
         for group in &self.unstarted - &wanted {
             let volume = self.volumes.inventory().factory.create(group, Box::new(Ok));
             if let Poll::Ready(Ok(volume)) = volume {
@@ -291,7 +290,7 @@ impl<M: Model> Shards<M> {
     fn remove_former(
         &mut self,
         directory: &Directory,
-        groups: &BTreeSet<GroupId>,
+        groups: &SortedSet<GroupId>,
         cx: &mut Context<'_>,
     ) {
         let origins = self.needed_origins(directory);

@@ -10,11 +10,10 @@
 //! version of the directory that it follows, in the members' contexts, and no older one counts for a replica that has the note.
 //! A move is complete only by a version that is noted, and a learner gets its vote only once it has the note.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedSet};
 use quorate_raft::{self as raft, Change, Index, Membership, Raft, Standing};
 
 use crate::directory::{Directory, ShardEntry};
@@ -44,7 +43,7 @@ impl<M: Model> Shards<M> {
             .map(|(_, shard)| shard)
             .filter(|shard| shard.is_moving())
             .filter(is_done);
-        let done: BTreeSet<GroupId> = done.map(ShardEntry::group).collect();
+        let done: SortedSet<GroupId> = done.map(ShardEntry::group).collect();
         if done.is_empty() {
             self.due_recoveries(directory).or_else(|| self.due_sizes(directory))
         } else {

@@ -7,11 +7,10 @@
 //! A node that is cut off from root may still send requests to the old group, until its [lease](crate::recovery::lease) ends. The
 //! new replica waits for that, so the two groups never both take new requests.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::Poll;
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedSet};
 use quorate_engine::{BatchNumber, EngineError};
 use quorate_raft::{self as raft, Index, Raft};
 
@@ -83,7 +82,7 @@ impl<M: Model> Shards<M> {
 
     /// The origins of the ranges that this node should have, and has no state of. A replica of one may be the last copy of their
     /// keys. A model that shares the volumes of the ranges finds all origins, and so leaves them alone.
-    pub(super) fn needed_origins(&self, directory: &Directory) -> BTreeSet<GroupId> {
+    pub(super) fn needed_origins(&self, directory: &Directory) -> SortedSet<GroupId> {
         let wanted = directory.ranges().iter().filter(|it| it.is_at(self.config.raft.me));
         let lacking = wanted.filter(|it| !self.get(it.group()).is_some_and(Replica::is_survivor));
         lacking.flat_map(ShardEntry::origins).collect()
@@ -99,7 +98,7 @@ impl<M: Model> Shards<M> {
             .filter(|it| it.0 == M::KIND)
             .map(|it| it.1)
             .filter(|it| it.recovery().is_some());
-        let done: BTreeSet<GroupId> = recovering.map(ShardEntry::group).filter(leads).collect();
+        let done: SortedSet<GroupId> = recovering.map(ShardEntry::group).filter(leads).collect();
         (!done.is_empty()).then(|| directory.complete_recoveries(&done))
     }
 

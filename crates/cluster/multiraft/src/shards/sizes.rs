@@ -3,9 +3,10 @@
 //! Each report is an entry of root's log, and the size of a store swings with its flushes and merges. So only a large change
 //! that lasts is reported.
 
+use quorate_core::{GroupId, SortedMap};
+
 use crate::directory::{Directory, ShardEntry};
 use crate::{Host, Model, Shards};
-use quorate_core::{CollectMap, GroupId};
 
 /// A change is large if it is at least this, and a quarter of the reported size.
 const STEP_BYTES_MIN: u64 = 32 << 20;
@@ -25,7 +26,7 @@ impl<M: Model> Shards<M> {
         let due = self.resized.iter().filter(|(_, surveys)| **surveys >= SURVEYS_MIN);
         let sizes = due
             .filter_map(|(group, _)| Some((*group, self.new_size(directory.shard(*group)?)?)))
-            .collect_map();
+            .collect::<SortedMap<_, _>>();
         (!sizes.is_empty()).then(|| directory.with_sizes(&sizes))
     }
 

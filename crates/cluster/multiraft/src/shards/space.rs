@@ -7,9 +7,7 @@
 //!   voters is full, its leader refuses too. That stops the clients of other nodes, and writes that only the leader can tell
 //!   from deletions.
 
-use std::collections::BTreeSet;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedSet};
 use quorate_raft::Raft;
 
 use crate::member::{self, Alarm};
@@ -20,7 +18,7 @@ use crate::{Host, Model, Shards};
 pub(super) struct Space {
     members_version: u64,
     is_over_quota: bool,
-    full_disks: BTreeSet<NodeId>,
+    full_disks: SortedSet<NodeId>,
 }
 
 impl Space {
@@ -29,7 +27,7 @@ impl Space {
     }
 
     pub(super) fn is_used_up(&self, raft: &Raft) -> bool {
-        let is_full = |voters: &BTreeSet<NodeId>| {
+        let is_full = |voters: &SortedSet<NodeId>| {
             self.full_disks.intersection(voters).count() * 2 > voters.len()
         };
         self.is_over_quota || (!self.full_disks.is_empty() && is_full(&raft.membership().voters()))

@@ -3,9 +3,7 @@
 //! A survey visits the shards that are busy, have changed or lack a leader, and some other partitions in turn.
 //! It visits all shards after an event that may concern them all.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedSet};
 
 use crate::directory::{Directory, Kind, ShardEntry};
 use crate::{Host, Model, Shards};
@@ -18,7 +16,7 @@ const IDLE_VISITS_MAX: usize = 1_024;
 #[derive(Default)]
 pub(super) struct ShardSurvey {
     /// The groups that the next survey visits out of turn.
-    pub(super) due: BTreeSet<GroupId>,
+    pub(super) due: SortedSet<GroupId>,
     /// How often all shards have had their turn.
     pub(super) rounds: u64,
     /// The group whose turn is next.
@@ -87,6 +85,6 @@ mod tests {
         let turns = [false, false, false, false, true]
             .map(|all| survey.take_turn(&directory, Kind(1), all));
         assert_eq!(turns.each_ref().map(Vec::len), [751, 750, 750, 750, 3_000]);
-        assert_eq!(BTreeSet::from_iter(turns[..4].concat()).len(), 3_000);
+        assert_eq!(SortedSet::from_iter(turns[..4].concat()).len(), 3_000);
     }
 }

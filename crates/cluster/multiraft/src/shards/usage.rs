@@ -1,8 +1,6 @@
 //! Keeps the sum of the replicas' sizes. The process asks for it many times a second, so replicas at rest are not measured again.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap, SortedSet};
 
 use crate::care::DiskUsage;
 use crate::{Model, Shards};
@@ -10,9 +8,9 @@ use crate::{Model, Shards};
 #[derive(Default)]
 pub(super) struct Measurements {
     /// The groups that are to be measured again, beside the busy ones.
-    pub(super) stale: BTreeSet<GroupId>,
+    pub(super) stale: SortedSet<GroupId>,
     /// The sizes of the replicas that have nothing else to report, and their sum.
-    resting: BTreeMap<GroupId, u64>,
+    resting: SortedMap<GroupId, u64>,
     resting_bytes: u64,
 }
 

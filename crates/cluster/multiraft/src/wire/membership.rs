@@ -29,7 +29,7 @@ struct WireMember {
 
 impl From<&Membership> for WireMembership {
     fn from(membership: &Membership) -> Self {
-        let all = |members: &std::collections::BTreeMap<NodeId, Member>| {
+        let all = |members: &quorate_core::SortedMap<NodeId, Member>| {
             members
                 .iter()
                 .map(|(node, member)| WireMember {

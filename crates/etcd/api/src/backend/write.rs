@@ -5,7 +5,7 @@
 
 use prost::Message;
 use quorate_bolt::{Extent, Writer};
-use quorate_core::NodeId;
+use quorate_core::{NodeId, StableSort};
 use quorate_engine::EngineError;
 use quorate_kv::auth::PasswordHash;
 use quorate_kv::auth::acl;
@@ -124,7 +124,7 @@ impl BackendWriter {
         });
         let mut leases: Bucket = leases.collect();
         // As bytes, ids below zero come last.
-        leases.sort();
+        leases.stable_sort();
         let roles = roles.into_iter().map(|(name, permissions)| {
             let permissions = permissions.into_iter().map(permission_to_wire).collect();
             let role = Role { name: name.clone().into(), permissions };
@@ -157,7 +157,7 @@ impl BackendWriter {
             auth.push((POLICIES.to_vec(), policies.encode_to_vec()));
         }
         // A bucket is a search tree, so the writer needs its keys in order.
-        auth.sort();
+        auth.stable_sort();
         let mut buckets: Vec<(&[u8], Bucket)> = vec![
             (AUTH, auth),
             (AUTH_ROLES, roles.collect()),

@@ -1,9 +1,8 @@
 //! Puts etcd's keyspace into shards if `--shards` asks for that, and logs how they change, and which have no leader.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap, SortedSet};
 use quorate_duties::log_start_wait;
 use quorate_duties::service::Role;
 use quorate_etcd_keyspace::RangeStatus;
@@ -27,9 +26,9 @@ const REPEAT_AFTER: u32 = 4000;
 pub(crate) async fn maintain(client: NodeClient, wanted: u32, event_loops: u32, has_zone: bool) {
     // A shard stays in the event loop in which it begins.
     let level = if event_loops > 1 { RESERVATIONS } else { RANGES };
-    let (mut known, throttle) = (BTreeMap::new(), LogThrottle::default());
+    let (mut known, throttle) = (SortedMap::new(), LogThrottle::default());
     for checks in 1.. {
-        let shards = match RangesClient(&client).list(BTreeSet::new()).await {
+        let shards = match RangesClient(&client).list(SortedSet::new()).await {
             Err(Error::Stopped) => return,
             Err(_) => None,
             Ok(shards) => Some(shards),
@@ -71,7 +70,7 @@ async fn begin(client: &NodeClient, shards: u32, level: Level, is_late: bool) {
 }
 
 fn log_changes(
-    known: &mut BTreeMap<GroupId, RangeStatus>,
+    known: &mut SortedMap<GroupId, RangeStatus>,
     shards: Vec<RangeStatus>,
     throttle: &LogThrottle,
 ) {

@@ -1,7 +1,6 @@
 //! DescribeAcls, CreateAcls and DeleteAcls. A change is answered once every node goes by it.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use quorate_core::{SortedMap, SortedSet, StableSort};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AclCreation, AclCreationResult, AclDescription, CreateAclsRequest, CreateAclsResponse,
@@ -56,7 +55,7 @@ pub(crate) async fn describe(
     let (error_code, error_message) = cx.report(found.as_ref().err().cloned());
     let found = found.unwrap_or_default();
     reserve(cx, &mut 0, &found)?;
-    let mut by_resource = BTreeMap::<_, Vec<_>>::new();
+    let mut by_resource = SortedMap::<_, Vec<_>>::new();
     for acl in found {
         let resource = (acl.resource_type as i8, &acl.name, acl.pattern as i8);
         by_resource.entry(resource).or_default().push(AclDescription {
@@ -104,7 +103,7 @@ pub(crate) async fn delete(
         found.push(acls);
         yield_now().await;
     }
-    let acls: BTreeSet<_> = found.iter().flatten().flatten().copied().collect();
+    let acls: SortedSet<_> = found.iter().flatten().flatten().copied().collect();
     // Another attempt may have deleted them, and timed out before all nodes knew.
     let repeated =
         if acls.is_empty() && table.is_ok() { cx.await_all_nodes().await } else { Ok(()) };
@@ -136,12 +135,14 @@ impl Change {
     }
 
     /// Creates or deletes ACLs, and returns those for which that failed. It ends at the first batch that fails.
-    async fn make<'a>(self, cx: &Context, acls: BTreeSet<&'a Acl>) -> BTreeMap<&'a Acl, Refused> {
+    async fn make<'a>(self, cx: &Context, acls: SortedSet<&'a Acl>) -> SortedMap<&'a Acl, Refused> {
         let mut acls = Vec::from_iter(acls);
         // So no client has more access between two batches than before the request or after it.
-        acls.sort_by_key(|acl| (acl.effect() == Effect::Allow) == matches!(self, Change::Create));
+        acls.stable_sort_by_key(|acl| {
+            (acl.effect() == Effect::Allow) == matches!(self, Change::Create)
+        });
         let (node, deadline) = (cx.node_of_user(), deadline(TIMEOUT_MS));
-        let (mut failures, mut outcome) = (BTreeMap::new(), Ok(0));
+        let (mut failures, mut outcome) = (SortedMap::new(), Ok(0));
         for batch in acls.chunks(BATCH_MAX) {
             let entries: Vec<Entry> = batch.iter().map(|acl| self.audit(cx, acl)).collect();
             let list = AclList { acls: batch.iter().copied().cloned().collect() };

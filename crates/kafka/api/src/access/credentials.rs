@@ -2,10 +2,9 @@
 //!
 //! The client salts a password, so nothing here is slow.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use quorate_access::scram::{Mechanism, ScramKeys};
 use quorate_access::users::VerifiedLogin;
+use quorate_core::{SortedMap, SortedSet, StableSort};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
@@ -41,7 +40,7 @@ pub(crate) async fn describe(
     };
     let (error_code, error_message) = cx.report(table.as_ref().err().cloned());
     let named = request.users.iter().flatten().map(|user| &user.name);
-    let (repeated, mut names) = (repeated(named.clone()), BTreeSet::from_iter(named));
+    let (repeated, mut names) = (repeated(named.clone()), SortedSet::from_iter(named));
     if let (true, Ok(table)) = (names.is_empty(), &table) {
         names.extend(table.user_names().filter(|name| credentials(table, name).is_ok()));
     }
@@ -76,7 +75,7 @@ pub(crate) async fn alter(
     cx: &Context,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
-    let mut users = BTreeMap::<&String, Wanted<'_>>::new();
+    let mut users = SortedMap::<&String, Wanted<'_>>::new();
     for deletion in &request.deletions {
         users.entry(&deletion.name).or_default().deleted.push(deletion.mechanism);
     }
@@ -144,7 +143,7 @@ impl Wanted<'_> {
             }
             change.set.push(verifier);
         }
-        change.set.sort_by_key(|verifier| verifier.mechanism);
+        change.set.stable_sort_by_key(|verifier| verifier.mechanism);
         Ok(change)
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! A node reports the partitions and coordinators that it leads, so the values of all nodes add up.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -11,6 +10,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use quorate_core::SortedMap;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_groups::{GroupProgress, Offset};
@@ -56,7 +56,7 @@ const OMITTED: Family =
     ("quorate_kafka_names_omitted", "Topics or groups without series; see --kafka-metrics-names");
 
 #[derive(Debug, Default)]
-struct TopicMetrics(BTreeMap<Family, Vec<(Labels, i64)>>);
+struct TopicMetrics(SortedMap<Family, Vec<(Labels, i64)>>);
 
 /// Reads the metrics of at most so many topics and groups.
 pub(super) async fn collect(node: &NodeClient, names_max: Option<usize>) -> Box<dyn Collector> {
@@ -179,9 +179,9 @@ async fn led_groups(
 }
 
 /// The end offsets that the leaders of some partitions give, by their groups.
-async fn end_offsets(client: &KafkaClient, shards: Vec<&KafkaShard>) -> BTreeMap<u32, i64> {
+async fn end_offsets(client: &KafkaClient, shards: Vec<&KafkaShard>) -> SortedMap<u32, i64> {
     let (leaders, mut asked, mut ends) =
-        (client.leaders(shards).await, Vec::new(), BTreeMap::new());
+        (client.leaders(shards).await, Vec::new(), SortedMap::new());
     for member in client.members(false).await.map(|it| it.members).unwrap_or_default() {
         let led = Vec::from_iter(
             leaders.iter().filter(|it| it.1.node == member.node).map(|(group, _)| group.0),

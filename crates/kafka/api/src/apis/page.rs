@@ -3,6 +3,8 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use quorate_core::StableSort;
+
 use super::{APIS, Api};
 use crate::configs::table::SPECS;
 use crate::groups::unsupported;
@@ -40,7 +42,7 @@ fn page() -> String {
     );
     let is_served = |api: &&Api| !api.key.is_private() && !unsupported::APIS.contains(&api.key);
     let mut apis = Vec::from_iter(APIS.iter().filter(is_served));
-    apis.sort_by_key(|api| api.key);
+    apis.stable_sort_by_key(|api| api.key);
     for api in &apis {
         let (first, last) = (api.versions.start(), api.versions.end());
         let versions = if first == last { first.to_string() } else { format!("{first} to {last}") };

@@ -1,7 +1,8 @@
 //! The configs of a topic, with the names, types and ranges of Kafka 4.4.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use quorate_core::SortedSet;
 use quorate_kafka_wire::ErrorCode;
 
 use crate::closed;
@@ -218,7 +219,7 @@ pub(crate) fn invalid(message: String) -> Refused {
 
 /// A list without spaces and repetitions; none if an item is not valid.
 fn list(value: &str, is_valid: &dyn Fn(&str) -> bool) -> Option<String> {
-    let (mut items, mut seen) = (Vec::new(), BTreeSet::new());
+    let (mut items, mut seen) = (Vec::new(), SortedSet::new());
     let are_valid = value.split(',').map(str::trim).all(|item| {
         items.extend(seen.insert(item).then_some(item));
         is_valid(item)

@@ -9,10 +9,10 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use quorate_core::SortedMap;
 use quorate_frontend::memory::{MemoryPool, Reservation};
 use quorate_kafka_wire::messages::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use quorate_kafka_wire::{ErrorCode, Uuid};
@@ -48,7 +48,7 @@ pub(super) struct FetchSession {
     /// The epoch of the last request.
     epoch: i32,
     owner: SessionOwner,
-    partitions: BTreeMap<PartitionKey, SessionPartition>,
+    partitions: SortedMap<PartitionKey, SessionPartition>,
     last_turn: u64,
     memory: Reservation,
 }
@@ -126,7 +126,7 @@ impl FetchSession {
 
     fn new(owner: SessionOwner, pool: &Arc<MemoryPool>) -> Self {
         let id = 1 + (OPENED.fetch_add(1, Ordering::Relaxed) % i32::MAX as u32) as i32;
-        let (partitions, memory) = (BTreeMap::new(), pool.reservation());
+        let (partitions, memory) = (SortedMap::new(), pool.reservation());
         FetchSession { id, epoch: OPENING_EPOCH, owner, partitions, last_turn: 0, memory }
     }
 

@@ -1,9 +1,8 @@
 //! Sends a consumer to a replica in its zone, and back (KIP-392). `quorate-kafka-log` decides whether a follower may serve.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_frontend::memory::Reservation;
 use quorate_kafka_keyspace::{CatalogBroker, KafkaShard, TopicCatalog};
 use quorate_kafka_log::{Reply, Request};
@@ -32,7 +31,7 @@ pub(super) struct ConsumerZone<'a> {
 /// A follower may look well to its leader, and yet refuse the consumer or be out of its reach. Without this record, the consumer
 /// would go back and forth between the two, and get no records.
 pub(super) struct Referrals {
-    all: BTreeMap<GroupId, Referral>,
+    all: SortedMap<GroupId, Referral>,
     memory: Reservation,
 }
 
@@ -58,7 +57,7 @@ impl<'a> ConsumerZone<'a> {
     /// Names a follower in the zone for each partition that this node, in another zone, has answered as the leader.
     pub(super) async fn refer(self, wanted: &[Wanted<'_>], found: &mut [Result<Found, ErrorCode>]) {
         let cx = self.cx;
-        let (now, mut by_loop) = (Instant::now(), BTreeMap::<_, (Vec<_>, Vec<_>)>::new());
+        let (now, mut by_loop) = (Instant::now(), SortedMap::<_, (Vec<_>, Vec<_>)>::new());
         cx.session.fetches().referrals.expire(now);
         for (wanted, found) in wanted.iter().zip(found) {
             let (Ok(shard), Ok(found)) = (wanted.shard, found) else { continue };
@@ -113,7 +112,7 @@ impl<'a> ConsumerZone<'a> {
 
 impl Referrals {
     pub(super) fn new(memory: Reservation) -> Self {
-        Referrals { all: BTreeMap::new(), memory }
+        Referrals { all: SortedMap::new(), memory }
     }
 
     /// Notes a fetch at the leader, and returns whether its consumer may be sent to a follower.

@@ -1,9 +1,9 @@
 //! DescribeGroups, ListGroups and DeleteGroups.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use quorate_core::SortedMap;
 use quorate_kafka_groups::{Command, Description, Reply, Request, Summary};
 use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_wire::ErrorCode;
@@ -99,7 +99,7 @@ async fn list(cx: &Context, request: &ListGroupsRequest) -> Result<Vec<ListedGro
     };
     let sees_all = cx.may(Operation::Describe, Resource::Cluster);
     // A filter may be long, so each is searched only a few times.
-    let mut verdicts = BTreeMap::new();
+    let mut verdicts = SortedMap::new();
     let (mut groups, mut bytes) = (Vec::new(), 0);
     for shard in 0..catalog.coordinators.len() as u32 {
         let Reply::Listing(listing) = send(cx, Request::list(shard)).await? else {

@@ -1,9 +1,8 @@
 //! ConsumerGroupHeartbeat and ConsumerGroupDescribe: the consumer protocol (KIP-848).
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-use quorate_core::CollectMap;
+use quorate_core::SortedMap;
 use quorate_kafka_groups::consumers::{
     Assignor, Beat, JOINING, Names, PAUSED, PartitionId, PartitionIds, Standing, TopicId,
 };
@@ -238,7 +237,7 @@ async fn describe_one(
 
 fn described(cx: &Context, description: Description) -> Result<DescribedConsumerGroup, ErrorCode> {
     let Description { summary, generation, protocol, members, topics } = description;
-    let names = topics.into_iter().map(|it| (it.id, it.name)).collect_map();
+    let names = topics.into_iter().map(|it| (it.id, it.name)).collect::<SortedMap<_, _>>();
     let mut consumers = Vec::new();
     for member in members {
         let consumer = *member.consumer.unwrap_or_default();
@@ -271,7 +270,7 @@ fn described(cx: &Context, description: Description) -> Result<DescribedConsumer
 fn named(
     cx: &Context,
     all: &[PartitionId],
-    names: &BTreeMap<TopicId, String>,
+    names: &SortedMap<TopicId, String>,
 ) -> Result<DescribedAssignment, ErrorCode> {
     let mut topic_partitions = Vec::new();
     for OwnedPartitions { topic_id, partitions } in by_topic(all) {

@@ -6,10 +6,10 @@
 //! A commit names no id, so a late one may be meant for a deleted topic of the same name. Its leader epoch shows that here, and
 //! the age of its member's assignment at the coordinator. Neither counts against a topic whose name is new.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_kafka_catalog::TopicDirectory;
 use quorate_kafka_groups::limits::{NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
 use quorate_kafka_groups::transactions::Stage;
@@ -38,7 +38,7 @@ use crate::transactions::ticket_for_offsets;
 const OFFSET_BYTES: usize = 64;
 
 /// A group's offsets, by topic and partition. None stands for one that an open transaction may replace.
-type Committed = BTreeMap<String, BTreeMap<i32, Option<Offset>>>;
+type Committed = SortedMap<String, SortedMap<i32, Option<Offset>>>;
 
 pub(crate) async fn offset_commit(
     cx: &Context,
@@ -84,7 +84,7 @@ async fn commit(
     let catalog = newest_catalog(cx).await;
     let has_level = catalog.as_ref().is_ok_and(|it| it.has_extensions());
     let (mut unique_since, mut had_foreign_epoch) = (0, false);
-    let (mut offsets, mut topics, mut newest_topic) = (BTreeMap::new(), Vec::new(), 0);
+    let (mut offsets, mut topics, mut newest_topic) = (SortedMap::new(), Vec::new(), 0);
     let permission = (transaction
         .map_or(Ok(()), |it| cx.check_producer(Some(&it.transactional_id))))
     .and_then(|()| cx.check(Operation::Read, Resource::Group(&request.group_id)));
@@ -252,14 +252,14 @@ async fn fetch_group(
     };
     let all = || {
         let partitions_of =
-            |(name, offsets): (&String, &BTreeMap<i32, _>)| OffsetFetchRequestTopics {
+            |(name, offsets): (&String, &SortedMap<i32, _>)| OffsetFetchRequestTopics {
                 name: name.clone(),
                 partition_indexes: offsets.keys().copied().collect(),
             };
         committed.iter().map(partitions_of).collect()
     };
     // A long note is not sent again for each repetition of its partition.
-    let (mut topics, mut answered) = (Vec::new(), BTreeSet::new());
+    let (mut topics, mut answered) = (Vec::new(), SortedSet::new());
     for OffsetFetchRequestTopics { name, partition_indexes } in wanted.unwrap_or_else(all) {
         let denial = cx.check(Operation::Describe, Resource::Topic(&name)).err();
         let error_code = denial.filter(|_| !error_code.is_error()).unwrap_or(error_code);

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use quorate_core::CollectMap;
+use quorate_core::SortedMap;
 use quorate_kafka_groups::consumers::{Beat, JOINING, Matches, Topic};
 use quorate_kafka_groups::limits::PARTITIONS_MAX;
 use quorate_kafka_groups::{Command, Reply};
@@ -60,7 +60,7 @@ pub(super) async fn add_topics(cx: &Context, group: &str, beat: &mut Beat) -> Re
 fn differences(catalog: &TopicCatalog, known: &[Topic], beat: &Beat) -> Vec<Topic> {
     let named = beat.names.iter().flat_map(|it| &it.all);
     let new = named.chain(beat.matches.iter().flat_map(|it| &it.names)).map(|name| (name, None));
-    let all = new.chain(known.iter().map(|it| (&it.name, Some(it)))).collect_map();
+    let all = new.chain(known.iter().map(|it| (&it.name, Some(it)))).collect::<SortedMap<_, _>>();
     let changed = all.into_iter().filter_map(|(name, known)| {
         let (id, partitions) =
             catalog.topic(name).map(|it| (it.id, it.partitions.len() as u32)).unwrap_or_default();

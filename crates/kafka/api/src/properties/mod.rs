@@ -7,9 +7,9 @@ mod file;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
+use quorate_core::SortedMap;
 use thiserror::Error;
 
 /// How the names of variables begin that are for Kafka's scripts or for clients, or that Kubernetes sets for a service.
@@ -41,7 +41,7 @@ pub(crate) struct Property {
 
 /// The settings that no part of the node has taken yet, by their [keys](key).
 #[derive(Default)]
-pub(crate) struct Properties(BTreeMap<String, Property>);
+pub(crate) struct Properties(SortedMap<String, Property>);
 
 impl Property {
     /// The value of a flag that stands for a setting.
@@ -106,7 +106,7 @@ impl Properties {
 
     /// The warnings about the settings that were not taken.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+        let mut by_reason = SortedMap::<&str, Vec<String>>::new();
         for (key, property) in &self.0 {
             let name = format!("{:.100}", property.written).escape_debug().to_string();
             by_reason.entry(why_ignored(key)).or_default().push(name);

@@ -1,7 +1,6 @@
 //! DescribeLogDirs and AlterReplicaLogDirs. A node has one log directory.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use quorate_core::{SortedMap, SortedSet};
 use quorate_kafka_keyspace::{TopicCatalog, progress};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
@@ -32,7 +31,7 @@ pub(crate) async fn describe(
     let extents =
         progress::extents(cx.node(), groups.iter().copied().collect()).await.unwrap_or_else(|_| {
             result.error_code = ErrorCode::KAFKA_STORAGE_ERROR;
-            BTreeMap::new()
+            SortedMap::new()
         });
     for topic in catalog.topics.values().filter(|_| !result.error_code.is_error()) {
         let here = (0..).zip(&topic.partitions);
@@ -89,8 +88,8 @@ pub(crate) async fn alter(
     response
 }
 
-fn named_groups(catalog: &TopicCatalog, request: &DescribeLogDirsRequest) -> BTreeSet<u32> {
-    let mut groups = BTreeSet::new();
+fn named_groups(catalog: &TopicCatalog, request: &DescribeLogDirsRequest) -> SortedSet<u32> {
+    let mut groups = SortedSet::new();
     if request.topics.is_none() {
         groups.extend(catalog.topics.values().flat_map(|it| &it.partitions).map(|it| it.group.0));
     }

@@ -1,7 +1,6 @@
 //! DescribeTopicPartitions: the answer of Metadata, in pages that follow the order of the topics' names.
 
-use std::collections::BTreeSet;
-
+use quorate_core::SortedSet;
 use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
@@ -19,7 +18,7 @@ pub(crate) async fn describe(
     cx: &Context,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
-    let (mut response, mut names) = (DescribeTopicPartitionsResponse::default(), BTreeSet::new());
+    let (mut response, mut names) = (DescribeTopicPartitionsResponse::default(), SortedSet::new());
     names.extend(request.topics.into_iter().map(|it| it.name));
     if let Some(cursor) = &request.cursor
         && (cursor.partition_index < 0 || !(names.is_empty() || names.contains(&cursor.topic_name)))
@@ -78,7 +77,7 @@ pub(crate) async fn describe(
 fn candidates(
     cx: &Context,
     catalog: &TopicCatalog,
-    mut names: BTreeSet<String>,
+    mut names: SortedSet<String>,
     start: &PageCursor,
     room: usize,
 ) -> (Vec<MetadataRequestTopic>, Option<PageCursor>) {

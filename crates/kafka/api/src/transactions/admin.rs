@@ -1,7 +1,6 @@
 //! DescribeProducers, DescribeTransactions and ListTransactions.
 
-use std::collections::BTreeSet;
-
+use quorate_core::SortedSet;
 use quorate_frontend::clock;
 use quorate_kafka_groups::transactions::{Participant, State, Transaction};
 use quorate_kafka_groups::{Command, Reply, Request};
@@ -145,8 +144,8 @@ async fn list(
     if !is_lister(cx, &catalog)? {
         return Ok(listed);
     }
-    let states = BTreeSet::from_iter(&request.state_filters);
-    let producers = BTreeSet::from_iter(&request.producer_id_filters);
+    let states = SortedSet::from_iter(&request.state_filters);
+    let producers = SortedSet::from_iter(&request.producer_id_filters);
     let passes = |it: &Transaction| {
         let age_ms = now_ms.saturating_sub(it.start_time_ms.unwrap_or(0));
         (states.is_empty() || states.contains(&name(it.state())))

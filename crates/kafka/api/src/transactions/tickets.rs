@@ -2,9 +2,7 @@
 //!
 //! With KIP-890, a request adds its participants to the transaction. Older clients have done that before, and it is only checked.
 
-use std::collections::BTreeMap;
-
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap};
 use quorate_kafka_groups::transactions::{Participant, Producer, Ticket};
 use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_log::{Reply, Request};
@@ -24,7 +22,7 @@ const OFFSETS_ADD: i16 = 5;
 
 /// The tickets for the batches of one Produce request.
 #[derive(Default)]
-pub(crate) struct Tickets(BTreeMap<(GroupId, Producer), Result<Ticket, Refused>>);
+pub(crate) struct Tickets(SortedMap<(GroupId, Producer), Result<Ticket, Refused>>);
 
 impl Tickets {
     /// Only the first batch of a transaction in each partition needs the coordinator. The partition has the ticket from then on.
@@ -34,7 +32,7 @@ impl Tickets {
         id: &str,
         topics: &[TopicProduceData],
     ) -> Self {
-        let (mut by_loop, mut first) = (BTreeMap::<_, Vec<_>>::new(), None);
+        let (mut by_loop, mut first) = (SortedMap::<_, Vec<_>>::new(), None);
         for (name, data) in
             topics.iter().flat_map(|it| it.partition_data.iter().map(move |data| (&it.name, data)))
         {

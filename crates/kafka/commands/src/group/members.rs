@@ -1,9 +1,8 @@
 //! Reads a group's members and their partitions. The classic and the consumer protocol each have a request for that.
 
-use std::collections::BTreeMap;
-
 use bytes::Buf;
 use quorate_command::error::CliError;
+use quorate_core::SortedMap;
 use quorate_kafka_wire::messages::{
     ApiVersionsRequest, ConsumerGroupDescribeRequest, DescribeGroupsRequest,
     DescribedConsumerGroup, DescribedGroup,
@@ -19,7 +18,7 @@ pub(super) struct Group {
     pub(super) summary: Value,
     pub(super) members: Vec<Value>,
     /// The id of the member that reads each partition.
-    pub(super) owners: BTreeMap<Partition, String>,
+    pub(super) owners: SortedMap<Partition, String>,
 }
 
 pub(super) async fn describe(brokers: &mut Brokers, name: &str) -> Result<Group, CliError> {
@@ -54,7 +53,7 @@ fn unless_missing(code: ErrorCode) -> ErrorCode {
 }
 
 fn of_classic(group: DescribedGroup) -> Group {
-    let (mut members, mut owners) = (Vec::new(), BTreeMap::new());
+    let (mut members, mut owners) = (Vec::new(), SortedMap::new());
     for member in &group.members {
         let partitions =
             partitions_in(&member.member_assignment).filter(|_| group.protocol_type == "consumer");
@@ -73,7 +72,7 @@ fn of_classic(group: DescribedGroup) -> Group {
 }
 
 fn of_consumers(group: DescribedConsumerGroup) -> Group {
-    let (mut members, mut owners) = (Vec::new(), BTreeMap::new());
+    let (mut members, mut owners) = (Vec::new(), SortedMap::new());
     for member in &group.members {
         for topic in &member.assignment.topic_partitions {
             for index in &topic.partitions {

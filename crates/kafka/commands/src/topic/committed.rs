@@ -1,8 +1,8 @@
 //! Picks the committed batches from a fetch with `read_committed`. The broker sends aborted ones too, and lists their producers.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
+use quorate_core::{SortedSet, StableSort};
 use quorate_kafka_wire::batch::{self, BatchError, BatchHeader, Marker};
 use quorate_kafka_wire::messages::PartitionData;
 
@@ -21,8 +21,8 @@ pub(crate) struct CommittedRecords<'a> {
 impl<'a> CommittedRecords<'a> {
     pub(crate) fn of(data: &'a PartitionData) -> Result<Self, BatchError> {
         let mut aborted = Vec::from_iter(data.aborted_transactions.iter().flatten());
-        aborted.sort_by_key(|it| it.first_offset);
-        let (mut aborted, mut aborting) = (aborted.into_iter().peekable(), BTreeSet::new());
+        aborted.stable_sort_by_key(|it| it.first_offset);
+        let (mut aborted, mut aborting) = (aborted.into_iter().peekable(), SortedSet::new());
         let mut committed = CommittedRecords::default();
         for batch in batch::split(data.records.as_deref().unwrap_or_default()) {
             let (header, bytes) = match batch {

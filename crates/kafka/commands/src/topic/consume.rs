@@ -1,12 +1,12 @@
 //! `quorate topic consume`: reads committed records without a consumer group, so it moves no group's offsets.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Args, value_parser};
 use quorate_command::error::CliError;
 use quorate_command::print_bytes;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::batch::{BatchError, Record, Records};
 use quorate_kafka_wire::messages::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
@@ -64,7 +64,7 @@ pub(super) struct ConsumeArgs {
 struct Consumer {
     args: ConsumeArgs,
     /// The next offset of each partition that is not read to its end, and that end.
-    positions: BTreeMap<i32, (i64, i64)>,
+    positions: SortedMap<i32, (i64, i64)>,
     /// How many more records are wanted.
     wanted: u64,
 }
@@ -73,7 +73,7 @@ pub(super) async fn run(brokers: &mut Brokers, args: ConsumeArgs) -> Result<(), 
     let starts = brokers.offsets(&args.topic, args.partition, EARLIEST).await?;
     let ends = brokers.offsets(&args.topic, args.partition, LATEST).await?;
     let waits = args.follow || args.new;
-    let mut positions = BTreeMap::new();
+    let mut positions = SortedMap::new();
     for ((partition, start), (_, end)) in starts.into_iter().zip(ends) {
         let next = args.offset.unwrap_or(if args.new { end } else { start });
         if !(start..=end).contains(&next) {
@@ -91,7 +91,7 @@ pub(super) async fn run(brokers: &mut Brokers, args: ConsumeArgs) -> Result<(), 
     let (mut retry, mut refreshed) = (RetryPacer::begin(), Instant::now());
     while consumer.wanted > 0 && !consumer.positions.is_empty() {
         leaders.retain(|partition, _| consumer.positions.contains_key(partition));
-        let mut unanswered: BTreeSet<_> = consumer.positions.keys().copied().collect();
+        let mut unanswered: SortedSet<_> = consumer.positions.keys().copied().collect();
         let led = by_leader(&leaders);
         for (leader, partitions) in &led {
             let mut request = consumer.request(partitions, ROUND_MS / led.len() as i32);

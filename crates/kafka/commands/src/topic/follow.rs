@@ -20,12 +20,12 @@ mod switch;
 mod tombstones;
 mod topics;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
 use quorate_command::error::CliError;
 use quorate_command::{counted, print};
+use quorate_core::{SortedMap, SortedSet};
 use quorate_kafka_wire::ErrorCode;
 use quorate_quoting::printable;
 use tokio::time::sleep;
@@ -88,14 +88,14 @@ struct Follower<'a> {
     cluster: &'a mut Brokers,
     choice: Choice,
     /// The partitions of the topics that follow the source.
-    partitions: BTreeMap<Place, FollowedPartition>,
+    partitions: SortedMap<Place, FollowedPartition>,
     /// The chosen topics of the source that exist here and follow nothing.
-    open: BTreeSet<String>,
+    open: SortedSet<String>,
     /// The topics, configs and values that the cluster has refused.
-    refused: BTreeSet<[String; 3]>,
+    refused: SortedSet<[String; 3]>,
     offsets: Copies,
     /// The notes that were printed.
-    said: BTreeSet<String>,
+    said: SortedSet<String>,
     /// How many records this run has copied, and in how many rounds.
     records: u64,
     rounds: u64,
@@ -151,11 +151,11 @@ impl<'a> Follower<'a> {
             source: args.source.connect().await?,
             cluster,
             choice: args.choice,
-            partitions: BTreeMap::new(),
-            open: BTreeSet::new(),
-            refused: BTreeSet::new(),
+            partitions: SortedMap::new(),
+            open: SortedSet::new(),
+            refused: SortedSet::new(),
             offsets: Copies::new(),
-            said: BTreeSet::new(),
+            said: SortedSet::new(),
             records: 0,
             rounds: 0,
             surveys: 0,
@@ -177,7 +177,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    fn topics(&self) -> BTreeSet<String> {
+    fn topics(&self) -> SortedSet<String> {
         self.partitions.keys().map(|(topic, _)| topic.clone()).collect()
     }
 

@@ -1,6 +1,5 @@
 //! `quorate topic produce`: an idempotent producer, so a batch that is sent again is stored once.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::ffi::OsStrExt;
@@ -10,6 +9,7 @@ use bytes::Bytes;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use quorate_command::error::CliError;
+use quorate_core::SortedMap;
 use quorate_kafka_wire::batch::{Builder, Compression, partition_of_key};
 use quorate_kafka_wire::messages::{
     InitProducerIdRequest, PartitionProduceData, ProduceRequest, TopicProduceData,
@@ -49,13 +49,13 @@ pub(super) struct Producer<'a> {
     args: &'a ProduceArgs,
     id: i64,
     epoch: i16,
-    leaders: BTreeMap<i32, String>,
+    leaders: SortedMap<i32, String>,
     /// The next sequence number of each partition.
     sequences: Vec<i32>,
     /// The partition for records without a key. One for each run keeps them in order.
     keyless_partition: usize,
     /// The batch of each partition that is not sent yet, with the number of its records.
-    unsent: BTreeMap<usize, (Builder, i32)>,
+    unsent: SortedMap<usize, (Builder, i32)>,
     unsent_bytes: usize,
 }
 
@@ -122,7 +122,7 @@ impl<'a> Producer<'a> {
             leaders,
             sequences: vec![0; partitions],
             keyless_partition: identity.producer_id as usize % partitions,
-            unsent: BTreeMap::new(),
+            unsent: SortedMap::new(),
             unsent_bytes: 0,
         })
     }

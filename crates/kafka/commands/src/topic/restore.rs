@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use quorate_command::endpoints::EndpointArgs;
 use quorate_command::error::CliError;
 use quorate_command::{Progress, counted, print, waiting_runtime};
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap};
 use quorate_engine::AnyEngine;
 use quorate_kafka_catalog::{ClusterSettings, TOPIC_PREFIX, TopicDirectory};
 use quorate_kafka_groups::GroupState;
@@ -161,7 +161,7 @@ impl TopicRestore {
         partitions: &[Partition],
         origin: &str,
     ) -> Result<(), CliError> {
-        let (mut progress, mut leaders) = (Progress::begin(), BTreeMap::new());
+        let (mut progress, mut leaders) = (Progress::begin(), SortedMap::new());
         for (index, partition) in (0..).zip(partitions) {
             let (start, end) = (partition.start_offset(), partition.end_offset());
             let (mut offset, mut retry) = (start, RetryPacer::begin());
@@ -207,7 +207,7 @@ impl TopicRestore {
     async fn send(
         &self,
         brokers: &mut Brokers,
-        leaders: &mut BTreeMap<i32, String>,
+        leaders: &mut SortedMap<i32, String>,
         piece: CopiedPartition,
     ) -> Result<i64, Fault> {
         if leaders.is_empty() {

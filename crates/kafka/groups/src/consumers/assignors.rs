@@ -1,6 +1,6 @@
 //! Spreads partitions over members, which are numbered from 0. Replicas run this at apply, so a change needs a feature level.
 
-use std::collections::{BTreeMap, BTreeSet};
+use quorate_core::{SortedMap, SortedSet};
 
 use super::{PartitionId, TopicId};
 
@@ -14,7 +14,7 @@ pub(super) struct Demand {
 
 /// An assignment in the making.
 struct Spread {
-    owners: BTreeMap<PartitionId, usize>,
+    owners: SortedMap<PartitionId, usize>,
     /// How many partitions each member has.
     loads: Vec<usize>,
 }
@@ -30,7 +30,7 @@ impl Spread {
     /// Gives a topic's least loaded subscriber each partition that has no owner, or whose owner has more than `kept` partitions
     /// and at least two more than that subscriber.
     fn level(&mut self, demand: &Demand, kept: usize) {
-        let mut by_load = BTreeSet::new();
+        let mut by_load = SortedSet::new();
         by_load.extend(demand.members.iter().map(|it| (self.loads[*it], *it)));
         for partition in demand.all() {
             let Some(&(least, taker)) = by_load.first() else { return };
@@ -52,11 +52,11 @@ pub(super) fn uniform(
     mut demands: Vec<Demand>,
     previous: &[&[PartitionId]],
 ) -> Vec<Vec<PartitionId>> {
-    let mut former = BTreeMap::new();
+    let mut former = SortedMap::new();
     for (member, target) in previous.iter().enumerate() {
         former.extend(target.iter().map(|it| (*it, member)));
     }
-    let mut spread = Spread { owners: BTreeMap::new(), loads: vec![0; previous.len()] };
+    let mut spread = Spread { owners: SortedMap::new(), loads: vec![0; previous.len()] };
     for demand in &demands {
         for partition in demand.all() {
             if let Some(&owner) = former.get(&partition)

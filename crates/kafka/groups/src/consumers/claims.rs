@@ -1,8 +1,6 @@
 //! Reconciliation: a member first gives up what it must, then enters the group's epoch, and then gets what is free.
 
-use std::collections::BTreeSet;
-
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedSet};
 
 use super::{Claim, Consumer, PartitionId, TopicId};
 use crate::entry::Revocation;
@@ -85,7 +83,7 @@ impl Group {
         if consumer.epoch != epoch {
             consumer.previous_epoch = std::mem::replace(&mut consumer.epoch, epoch);
         }
-        let mut free = BTreeSet::new();
+        let mut free = SortedSet::new();
         free.extend(consumer.target.iter().copied().filter(|it| consumer.claim(*it).is_none()));
         if free.is_empty() {
             return;

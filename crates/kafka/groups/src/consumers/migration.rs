@@ -3,11 +3,10 @@
 //! Meanwhile classic members take their steps with their own requests. Heartbeat says that a step is due, JoinGroup takes it,
 //! and SyncGroup fetches the result. None of them leads, and a member's generation is its epoch.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap, SortedSet};
 
 use super::embedded::{self, ByTopic, Share, Subscription};
 use super::{Claim, Consumer, PartitionId, Topic, TopicId};
@@ -47,7 +46,7 @@ impl Member {
 impl Group {
     /// The topics that a broker must look up before [`Group::upgrade`].
     pub(super) fn classic_topics(&self) -> Vec<Topic> {
-        let mut names = BTreeSet::<&str>::new();
+        let mut names = SortedSet::<&str>::new();
         for (subscription, share) in self.members.values().filter_map(|it| it.classic_state()) {
             names.extend(subscription.owned.iter().chain(&share.partitions).map(|it| it.0));
             names.extend(subscription.names);
@@ -179,7 +178,7 @@ impl Group {
 
     /// Those of some partitions that exist, in order.
     fn resolve(&self, partitions: &ByTopic<'_>) -> Vec<PartitionId> {
-        let mut found = BTreeSet::new();
+        let mut found = SortedSet::new();
         for (name, indexes) in partitions {
             let Some(topic) = self.topic(name) else { continue };
             let exists = |index: &i32| u32::try_from(*index).is_ok_and(|it| it < topic.partitions);
@@ -200,7 +199,7 @@ fn classic_consumer(subscription: &Subscription<'_>) -> Consumer {
     Consumer { names, is_classic: true, ..Consumer::default() }
 }
 
-fn assignment_of(consumer: &Consumer, version: u16, names: &BTreeMap<TopicId, &str>) -> Bytes {
+fn assignment_of(consumer: &Consumer, version: u16, names: &SortedMap<TopicId, &str>) -> Bytes {
     let assigned = consumer.assigned();
     let topics = assigned.chunk_by(|one, other| one.topic == other.topic).filter_map(|all| {
         Some((*names.get(&all.first()?.topic)?, Vec::from_iter(all.iter().map(|it| it.index))))

@@ -3,10 +3,9 @@
 //! Applying an entry must not depend on a node's catalog. So brokers compare the copy with their catalogs, and add the
 //! differences to a heartbeat.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_core::CollectMap;
+use quorate_core::{SortedMap, SortedSet};
 
 use super::assignors::{self, Demand};
 use super::{Assignor, Consumer, Matches, PAUSED, Survey, Topic, TopicId};
@@ -27,8 +26,8 @@ impl Group {
         topics.get(topics.binary_search_by(|it| it.name.as_str().cmp(name)).ok()?)
     }
 
-    pub(super) fn names_by_id(&self) -> BTreeMap<TopicId, &str> {
-        self.head.topics.iter().map(|it| (it.id, it.name.as_str())).collect_map()
+    pub(super) fn names_by_id(&self) -> SortedMap<TopicId, &str> {
+        self.head.topics.iter().map(|it| (it.id, it.name.as_str())).collect::<SortedMap<_, _>>()
     }
 
     /// The topics that a member reads. A name may come twice.
@@ -71,7 +70,7 @@ impl Group {
                 .iter()
                 .chain(topics)
                 .map(|it| (it.name.as_str(), it))
-                .collect_map();
+                .collect::<SortedMap<_, _>>();
             let merged = all.into_values().cloned().collect();
             self.head.topics = merged;
         }
@@ -126,7 +125,7 @@ impl Group {
 
     /// The topics that have a subscriber or a claim, and the subscribers of each.
     fn demands(&self) -> (Vec<Topic>, Vec<Demand>) {
-        let (mut wanted, mut claimed) = (BTreeMap::<&str, Vec<usize>>::new(), BTreeSet::new());
+        let (mut wanted, mut claimed) = (SortedMap::<&str, Vec<usize>>::new(), SortedSet::new());
         for (member, consumer) in self.consumers().enumerate() {
             self.subscription(consumer)
                 .for_each(|name| wanted.entry(name).or_default().push(member));

@@ -1,7 +1,8 @@
 //! What a leader does about transactions without being asked. Its timers are only in its memory.
 
-use std::collections::BTreeMap;
 use std::ops::AddAssign;
+
+use quorate_core::{SortedMap, StableSort};
 
 use super::transactor::Transactor;
 use super::{Ending, State, Ticket};
@@ -40,7 +41,7 @@ pub struct Census {
 pub(crate) struct Duties {
     began_ms: u64,
     /// By transactional id: the state and the transaction that were last attended to, and when that is due again.
-    attended: BTreeMap<String, (State, Ticket, u64)>,
+    attended: SortedMap<String, (State, Ticket, u64)>,
     next_sweep_ms: u64,
 }
 
@@ -59,7 +60,7 @@ impl AddAssign for Census {
 impl Duties {
     pub(crate) fn start(now_ms: u64, options: &Options) -> Self {
         let next_sweep_ms = now_ms.saturating_add(options.sweep_interval_ms());
-        Duties { began_ms: now_ms, attended: BTreeMap::new(), next_sweep_ms }
+        Duties { began_ms: now_ms, attended: SortedMap::new(), next_sweep_ms }
     }
 
     /// The timeouts that are to be proposed, with their transactional ids.
@@ -122,12 +123,12 @@ impl Duties {
                 Some(_) => {}
             }
         }
-        first.sort_by_key(|it| it.0);
-        repeated.sort_by_key(|it| it.0);
+        first.stable_sort_by_key(|it| it.0);
+        repeated.stable_sort_by_key(|it| it.0);
         first.truncate(AT_ONCE_MAX - repeated.len().min(AT_ONCE_MAX / 2));
         let turns = first.into_iter().chain(repeated).take(AT_ONCE_MAX);
         let mut turns = Vec::from_iter(turns.map(|(_, id, it)| (id, it)));
-        turns.sort_by_key(|it| it.0);
+        turns.stable_sort_by_key(|it| it.0);
         for (id, it) in &turns {
             self.attended
                 .insert(id.to_string(), (it.state(), it.verdict.ticket, now_ms + RETRY_MS));

@@ -1,9 +1,10 @@
 //! The transactional ids of one shard. They are in the engine and also in memory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
 use prost::Message;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
 
 use super::transactor::Transactor;
@@ -25,11 +26,11 @@ pub(super) const EXPIRED_MAX: usize = 1024;
 
 #[derive(Default)]
 pub(crate) struct Ids {
-    pub(super) all: BTreeMap<String, Transactor>,
+    pub(super) all: SortedMap<String, Transactor>,
     /// The ids whose transactions are ongoing or ending, with their participants.
-    pub(super) active: BTreeMap<String, BTreeSet<Participant>>,
+    pub(super) active: SortedMap<String, SortedSet<Participant>>,
     /// By the producer id of their newest transactions.
-    by_producer: BTreeMap<i64, String>,
+    by_producer: SortedMap<i64, String>,
     pub(crate) counters: Counters,
     pub(crate) bytes: usize,
     pub(crate) participants_bytes: usize,
@@ -77,7 +78,7 @@ impl Ids {
     pub(crate) fn verify(&self, id: &str, enlist: &Enlist) -> Result<Reply, Refusal> {
         let transactor = self.known(id)?;
         transactor.admit(enlist.producer)?;
-        let has_all = |all: &BTreeSet<_>| enlist.participants.iter().all(|it| all.contains(it));
+        let has_all = |all: &SortedSet<_>| enlist.participants.iter().all(|it| all.contains(it));
         ensure(self.active.get(id).is_some_and(has_all), Refusal::TRANSACTION_ABORTABLE)?;
         Ok(Reply::Ticket(transactor.verdict.ticket))
     }
@@ -173,10 +174,10 @@ impl Store {
         transactor.admit(enlist.producer)?;
         transactor.begin(&enlist);
         let present = self.ids.active.get(id);
-        let mut new = BTreeSet::from_iter(enlist.participants);
+        let mut new = SortedSet::from_iter(enlist.participants);
         new.retain(|it| present.is_none_or(|present| !present.contains(it)));
         let bytes = self.ids.participants_bytes + new.iter().map(bytes_of).sum::<usize>();
-        let count = new.len() + present.map_or(0, BTreeSet::len);
+        let count = new.len() + present.map_or(0, SortedSet::len);
         ensure(
             count <= PARTICIPANTS_MAX && bytes <= PARTICIPANTS_BYTES_MAX,
             Refusal::POLICY_VIOLATION,

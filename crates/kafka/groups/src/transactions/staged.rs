@@ -1,9 +1,8 @@
 //! A shard as a participant of transactions: it keeps their offsets aside until the verdict.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::{BufMut, Bytes};
 use prost::Message;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
 
 use super::ids::EXPIRED_MAX;
@@ -23,9 +22,9 @@ const PRODUCER_BYTES: usize = 8;
 /// The producers that have taken part here lately.
 #[derive(Default)]
 pub(crate) struct Stakes {
-    all: BTreeMap<i64, Stake>,
+    all: SortedMap<i64, Stake>,
     /// Those with staged offsets.
-    open: BTreeSet<i64>,
+    open: SortedSet<i64>,
 }
 
 /// The record of a producer.
@@ -183,9 +182,9 @@ impl Store {
     }
 
     /// The keys and records of a group's staged offsets.
-    pub(crate) fn staged(&self, id: &str) -> Result<BTreeMap<Bytes, Bytes>, EngineError> {
+    pub(crate) fn staged(&self, id: &str) -> Result<SortedMap<Bytes, Bytes>, EngineError> {
         match self.group(id).head.staged_bytes {
-            0 => Ok(BTreeMap::new()),
+            0 => Ok(SortedMap::new()),
             _ => self.table.scan(&key(STAGED, &[id])),
         }
     }

@@ -1,8 +1,6 @@
 //! The rules of transactions in one replica, without Raft.
 
-use std::collections::BTreeSet;
-
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedSet};
 use quorate_engine::AnyEngine;
 use quorate_multiraft::Model;
 use quorate_multiraft::directory::ShardEntry;
@@ -189,12 +187,12 @@ fn each_of_many_stuck_transactions_gets_its_turn_and_a_new_one_does_not_wait() {
     // No timeout is committed, and then no verdict arrives.
     for _ in 0..2 {
         let due = times.by_ref().take(24).flat_map(|now_ms| duties.due(store, now_ms, &options));
-        assert_eq!(BTreeSet::from_iter(due.map(|it| it.0)).len(), stuck.len());
+        assert_eq!(SortedSet::from_iter(due.map(|it| it.0)).len(), stuck.len());
     }
     stuck.iter().for_each(|(id, ticket)| store.time_out_transaction(id, *ticket));
     for _ in 0..2 {
         let endings = times.by_ref().take(24).flat_map(|now_ms| duties.endings(store, now_ms));
-        assert_eq!(BTreeSet::from_iter(endings.map(|it| it.id)).len(), stuck.len());
+        assert_eq!(SortedSet::from_iter(endings.map(|it| it.id)).len(), stuck.len());
     }
     let (id, ticket) = begin(store, STUCK);
     store.time_out_transaction(&id, ticket);

@@ -9,12 +9,11 @@
 
 #![expect(clippy::disallowed_types, reason = "flushes, imports and installs take turns")]
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::{CollectMap, Mutants};
+use quorate_core::{Mutants, SortedMap};
 use quorate_engine::{BatchNumber, EngineError};
 use quorate_multiraft::model::Stop;
 
@@ -96,10 +95,10 @@ struct OnDisk {
 }
 
 /// Segments by the numbers of their files. Most partitions have one, and a map allocates for eleven values.
-type NamedSegments = BTreeMap<u64, Box<Segment>>;
+type NamedSegments = SortedMap<u64, Box<Segment>>;
 
 /// What a flush has written, by the numbers of the files: the new extent, and how many batches of the tail it holds.
-pub(super) type Flushed = BTreeMap<u64, (Extent, usize)>;
+pub(super) type Flushed = SortedMap<u64, (Extent, usize)>;
 
 impl SegmentRecord {
     pub(super) fn of(Segment { span, files, extent, .. }: &Segment) -> Self {
@@ -285,7 +284,10 @@ fn stage(folder: &Folder, mut state: Marked, mutants: Mutants) -> Result<Flushed
 }
 
 fn segments_of(log: &Log) -> NamedSegments {
-    log.segments.iter().map(|it| (it.files.number, Box::new(it.with_tail(&[])))).collect_map()
+    log.segments
+        .iter()
+        .map(|it| (it.files.number, Box::new(it.with_tail(&[]))))
+        .collect::<SortedMap<_, _>>()
 }
 
 fn trim_name(offset: i64) -> String {

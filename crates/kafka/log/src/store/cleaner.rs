@@ -6,11 +6,10 @@
 //! The goal is never beyond the last stable offset. Aborted records are removed and replace no others. A marker goes when a
 //! tombstone in its place would.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
 
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap};
 use quorate_engine::EngineError;
 use quorate_kafka_wire::batch::{self, BatchHeader, Record, Records};
 use sha2::{Digest as _, Sha256};
@@ -155,8 +154,8 @@ impl Pass {
     }
 
     /// The last offset of each key since the last pass, and up to which offset that is complete.
-    fn map_keys(&self) -> Result<(BTreeMap<KeyHash, i64>, i64), EngineError> {
-        let (mut last_offsets, first) = (BTreeMap::new(), self.cleaned.upto);
+    fn map_keys(&self) -> Result<(SortedMap<KeyHash, i64>, i64), EngineError> {
+        let (mut last_offsets, first) = (SortedMap::new(), self.cleaned.upto);
         let (mut sieve, counts_aborted) =
             (self.aborts.sieve(), self.mutants.has("aborted_record_wins"));
         for segment in self.segments.iter().filter(|it| it.span.end_offset > first) {

@@ -13,6 +13,7 @@ use std::task::Poll;
 
 use bytes::{BufMut, Bytes};
 use prost::Message as _;
+use quorate_core::StableSort;
 use quorate_engine::EngineError;
 use quorate_multiraft::model::Export;
 
@@ -70,7 +71,7 @@ impl LogExport {
         if volume.mutants.has("exports_without_open_transactions") {
             checkpoint.summary.transactions.clear();
         }
-        held.pieces.sort_by_key(|it| it.base_offset);
+        held.pieces.stable_sort_by_key(|it| it.base_offset);
         let mut segments = Vec::new();
         for (segment, record) in log.segments.iter().zip(&mut checkpoint.segments) {
             let whole = Contents::of(log, segment, segment.span.end_offset);

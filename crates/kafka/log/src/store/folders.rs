@@ -2,13 +2,12 @@
 //!
 //! A removal only renames and deletes, so it works on a full disk.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::task::Poll;
 
-use quorate_core::GroupId;
+use quorate_core::sorted::Entry;
+use quorate_core::{GroupId, SortedMap, SortedSet};
 use quorate_engine::{DiskSpace, EngineError};
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::{Fill, VolumeFactory};
@@ -34,12 +33,12 @@ pub struct Folders {
     noted: Option<u64>,
     /// Compacts one partition at a time, which bounds the memory for keys.
     cleaner: Pool,
-    creations: BTreeMap<GroupId, Job<Volume>>,
-    started: BTreeSet<GroupId>,
+    creations: SortedMap<GroupId, Job<Volume>>,
+    started: SortedSet<GroupId>,
     /// The names of each shard's tombstones.
-    tombstones: BTreeMap<GroupId, Vec<String>>,
+    tombstones: SortedMap<GroupId, Vec<String>>,
     /// The folders that have no replica, and were not renamed to tombstones.
-    unrenamed: BTreeSet<GroupId>,
+    unrenamed: SortedSet<GroupId>,
     followed: u64,
     /// Whether the last creation has failed, and was logged.
     is_failing: bool,
@@ -61,7 +60,7 @@ impl Folders {
         vfs: impl Vfs<File: Send + Sync + 'static> + Send + Sync + 'static,
         dir: &Path,
         spawn: Spawn,
-    ) -> Result<(Self, BTreeMap<GroupId, Volume>), EngineError> {
+    ) -> Result<(Self, SortedMap<GroupId, Volume>), EngineError> {
         Folders::find(vfs, |_| None, dir, spawn)
     }
 
@@ -72,7 +71,7 @@ impl Folders {
     pub fn open_on_disk(
         dir: &Path,
         spawn: Spawn,
-    ) -> Result<(Self, BTreeMap<GroupId, Volume>), EngineError> {
+    ) -> Result<(Self, SortedMap<GroupId, Volume>), EngineError> {
         Folders::find(DiskVfs, DiskSpace::at, dir, spawn)
     }
 
@@ -81,7 +80,7 @@ impl Folders {
         measure: Measure,
         dir: &Path,
         spawn: Spawn,
-    ) -> Result<(Self, BTreeMap<GroupId, Volume>), EngineError> {
+    ) -> Result<(Self, SortedMap<GroupId, Volume>), EngineError> {
         let root =
             Folder::new(Arc::new(vfs), measure, dir.to_owned(), Pool::new(spawn, WRITERS_MAX));
         let names = root.list_if_there()?;
@@ -89,10 +88,10 @@ impl Folders {
             root,
             noted: None,
             cleaner: Pool::new(spawn, 1),
-            creations: BTreeMap::new(),
-            started: BTreeSet::new(),
-            tombstones: BTreeMap::new(),
-            unrenamed: BTreeSet::new(),
+            creations: SortedMap::new(),
+            started: SortedSet::new(),
+            tombstones: SortedMap::new(),
+            unrenamed: SortedSet::new(),
             followed: 0,
             is_failing: false,
         };
@@ -100,7 +99,7 @@ impl Folders {
             // A process that was killed may have left names that are not durable.
             folders.root.sync()?;
         }
-        let mut volumes = BTreeMap::new();
+        let mut volumes = SortedMap::new();
         for name in names.into_iter().flatten() {
             if let Ok(group) = name.parse().map(GroupId) {
                 if folders.root.child(&name).list()?.iter().any(|it| it == STARTED) {

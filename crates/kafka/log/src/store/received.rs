@@ -6,11 +6,10 @@
 
 #![expect(clippy::disallowed_types, reason = "an import in the background adds to the list")]
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use prost::Message as _;
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap, StableSort};
 use quorate_engine::EngineError;
 
 use super::checkpoint::SegmentRecord;
@@ -130,7 +129,7 @@ impl Received {
     pub(super) fn load(
         &self,
         folder: &Arc<Folder>,
-        files: &mut BTreeMap<u64, Arc<Files>>,
+        files: &mut SortedMap<u64, Arc<Files>>,
     ) -> Result<(), EngineError> {
         let bytes = unless_damaged(folder.read(NAME))?.flatten();
         let record = bytes.and_then(|it| ListRecord::decode(it).ok()).unwrap_or_default();
@@ -163,7 +162,7 @@ impl Received {
         pieces.retain(|it| {
             it.segment.files.damage.get().is_none() || mutants.has("builds_on_a_damaged_state")
         });
-        pieces.sort_by_key(|it| it.contents.base_offset);
+        pieces.stable_sort_by_key(|it| it.contents.base_offset);
         pieces
     }
 

@@ -6,13 +6,14 @@
 //! | else the name `default` | `on nopass ~* &* +@all` |
 //! | else a user with the role `root` or `redis` | `on ~* &* +@all`, with that user's password |
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use quorate_access::quotas::NodeQuotas;
+use quorate_core::SortedSet;
 use quorate_kv::auth::redis::{RedisChange, RedisUser};
 use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::store::AuthTable;
@@ -209,7 +210,7 @@ impl Acl {
     }
 
     /// The names of all users, in order.
-    pub(crate) fn names(table: &AuthTable) -> BTreeSet<&str> {
+    pub(crate) fn names(table: &AuthTable) -> SortedSet<&str> {
         let with_role = table.user_names().filter(|name| role_of(table, name, None).is_some());
         table.redis().users.keys().chain(with_role).map(String::as_str).chain([DEFAULT]).collect()
     }

@@ -1,9 +1,9 @@
 //! Changes the stored users: reads them, applies rules here, and has root store the result unless another change came first.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_kv::auth::redis::{RedisChange, RedisUser};
 use quorate_kv::auth::{AuthCommand, Principal, ROOT};
 use quorate_kv::store::AuthTable;
@@ -25,7 +25,7 @@ const NO_FILE: &str = "ERR This instance is not configured to use an ACL file. I
 /// The users to store, by their names. None deletes one.
 #[derive(Default)]
 pub(super) struct Edit {
-    pub(super) users: BTreeMap<String, Option<User>>,
+    pub(super) users: SortedMap<String, Option<User>>,
     /// Whether they come from the configuration or its ACL file.
     is_configured: bool,
     /// Whether those of them that a client has created count as configured from now on.
@@ -35,7 +35,7 @@ pub(super) struct Edit {
     /// The configured users whose lines are outdated, and were not stored as they are.
     outdated: Vec<String>,
     /// The users that the configuration does not have, and that stay only for their grants.
-    unlisted: BTreeSet<String>,
+    unlisted: SortedSet<String>,
 }
 
 impl Acl {
@@ -117,7 +117,7 @@ impl Acl {
     fn configuring(
         &self,
         table: &AuthTable,
-        mut users: BTreeMap<String, User>,
+        mut users: SortedMap<String, User>,
         is_alone: bool,
     ) -> Edit {
         if let Some(password) =
@@ -160,7 +160,7 @@ impl Acl {
     fn replacing(
         &self,
         table: &AuthTable,
-        users: BTreeMap<String, User>,
+        users: SortedMap<String, User>,
         is_replaced: impl Fn(&RedisUser) -> bool,
     ) -> Edit {
         let mut edit = Edit { is_configured: true, takes_over: true, ..Edit::default() };
@@ -433,7 +433,7 @@ fn loses_access(table: &AuthTable, name: &str, command: &AuthCommand) -> bool {
     is_affected && name != DEFAULT && roles_apply(table)
 }
 
-async fn read(configured: Configured) -> Result<BTreeMap<String, User>, ChangeError> {
+async fn read(configured: Configured) -> Result<SortedMap<String, User>, ChangeError> {
     let read = spawn_blocking(move || configured.read()).await;
     read.unwrap_or_else(|error| Err(error.to_string()))
         .map_err(|why| refused(format!("ERR {why}; no user was changed")))

@@ -1,9 +1,10 @@
 //! The users that a node is started with: `requirepass`, and `user` lines or an ACL file.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+
+use quorate_core::SortedMap;
 
 use super::DEFAULT;
 use super::selector::Source;
@@ -62,8 +63,8 @@ impl Configured {
     }
 
     /// The users of the lines or of the file.
-    pub(super) fn read(&self) -> Result<BTreeMap<String, User>, String> {
-        let mut users = BTreeMap::new();
+    pub(super) fn read(&self) -> Result<SortedMap<String, User>, String> {
+        let mut users = SortedMap::new();
         for words in &self.users {
             self.add(&mut users, words)?;
         }
@@ -90,7 +91,7 @@ impl Configured {
         Ok(users)
     }
 
-    fn add_line(&self, users: &mut BTreeMap<String, User>, line: &[u8]) -> Result<(), String> {
+    fn add_line(&self, users: &mut SortedMap<String, User>, line: &[u8]) -> Result<(), String> {
         // Any line may begin with a byte order mark, since people join files with `cat`.
         let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
         let words: Vec<&[u8]> =
@@ -104,7 +105,7 @@ impl Configured {
 
     fn add(
         &self,
-        users: &mut BTreeMap<String, User>,
+        users: &mut SortedMap<String, User>,
         words: &[impl AsRef<[u8]>],
     ) -> Result<(), String> {
         let (name, rules) = words.split_first().ok_or("`user` needs a name")?;

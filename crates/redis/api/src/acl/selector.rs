@@ -1,8 +1,7 @@
 //! A selector: commands, keys, channels and databases. A request is permitted if one selector of its user permits all of it.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use quorate_core::SortedSet;
 use quorate_redis::database::{DATABASES, DATABASES_MAX, Database};
 use quorate_redis::pattern;
 
@@ -39,7 +38,7 @@ pub(crate) struct Selector {
     /// None for all channels.
     channels: Option<Vec<Bytes>>,
     /// None for all databases.
-    databases: Option<BTreeSet<Database>>,
+    databases: Option<SortedSet<Database>>,
 }
 
 /// Where a rule comes from.
@@ -103,7 +102,7 @@ impl Selector {
             (b"allchannels" | b"&*", _) => self.channels = None,
             (b"resetchannels", _) => self.channels = Some(Vec::new()),
             (b"alldbs", _) => self.databases = None,
-            (b"resetdbs", _) => self.databases = Some(BTreeSet::new()),
+            (b"resetdbs", _) => self.databases = Some(SortedSet::new()),
             (b"allcommands" | b"+@all", _) => self.reset_commands(Selector::unrestricted()),
             (b"nocommands" | b"-@all", _) => self.reset_commands(Selector::new(false)),
             ([b'd', b'b', b'=', list @ ..], _) => self.databases = Some(databases(list, source)?),
@@ -388,10 +387,10 @@ fn all_databases() -> Vec<Database> {
 }
 
 /// Reads a list such as `0,2`. A node with more databases may have stored it.
-fn databases(list: &[u8], source: Source) -> Result<BTreeSet<Database>, &'static str> {
+fn databases(list: &[u8], source: Source) -> Result<SortedSet<Database>, &'static str> {
     let count =
         if source == Source::Store { DATABASES_MAX } else { database_count().max(DATABASES) };
-    let mut all = BTreeSet::new();
+    let mut all = SortedSet::new();
     for number in list.split(|byte| *byte == b',') {
         let number: i64 =
             str::from_utf8(number).ok().and_then(|it| it.parse().ok()).ok_or(SYNTAX)?;

@@ -1,8 +1,7 @@
 //! The filters of `CLIENT LIST` and `CLIENT KILL`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_redis::database::Database;
 
 use super::{About, Client};
@@ -17,13 +16,13 @@ const FLAGS: &[u8] = b"OSMPxbtRBdcuAUreTIiEN";
 #[derive(Default)]
 pub(crate) struct Filter {
     /// By their names, and whether they are negated. As in Valkey, a repeated one replaces the earlier.
-    conditions: BTreeMap<(Vec<u8>, bool), Condition>,
+    conditions: SortedMap<(Vec<u8>, bool), Condition>,
     /// Whether `SKIPME` leaves the asking client out, if it is given.
     pub(crate) skips_me: Option<bool>,
 }
 
 enum Condition {
-    Ids(BTreeSet<u64>),
+    Ids(SortedSet<u64>),
     /// Whether the client is subscribed; none for the types of replication, which no client has.
     Type(Option<bool>),
     Address(Bytes),
@@ -35,7 +34,7 @@ enum Condition {
     LibraryVersion(Bytes),
     Database(Database),
     /// It has each of them.
-    Flags(BTreeSet<u8>),
+    Flags(SortedSet<u8>),
     TakesRedirects,
     /// At least so many seconds.
     Age(u64),
@@ -66,7 +65,7 @@ impl Filter {
                 (b"id", _) => {
                     let mut ids = match filter.conditions.remove(&key) {
                         Some(Condition::Ids(earlier)) => earlier,
-                        _ => BTreeSet::new(),
+                        _ => SortedSet::new(),
                     };
                     taken = 1;
                     for id in words[1..].iter().map_while(|word| integer(word).ok()) {

@@ -1,9 +1,9 @@
 //! Checks the table against the parsers and the docs.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use bytes::Bytes;
+use quorate_core::SortedMap;
 
 use super::spec::{Flag, Parser, Spec};
 use super::table::{SPECS, find};
@@ -73,7 +73,7 @@ fn reference() -> String {
          ## Covered\n\n| command | what it does |\n|---|---|\n",
         SPECS.len()
     );
-    let mut refused = BTreeMap::<&str, Vec<String>>::new();
+    let mut refused = SortedMap::<&str, Vec<String>>::new();
     for spec in SPECS {
         let name = spec.name.to_uppercase();
         if spec.is_covered() {

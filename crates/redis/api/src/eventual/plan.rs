@@ -1,8 +1,7 @@
 //! Turns a parsed command with eventual keys into commands on single keys, or says why it is refused.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_redis::Command;
 use quorate_redis::collection::{Collection, HashAction, Named, Part};
 use quorate_redis::command::{ExpireCondition, Expiry, Kind, Set, SetCondition};
@@ -71,7 +70,7 @@ impl Plan {
                 if pairs.iter().all(|(key, _)| prefixes.contains(key)) =>
             {
                 // Of two values for one key, the later counts.
-                let pairs: BTreeMap<_, _> = pairs.iter().cloned().collect();
+                let pairs: SortedMap<_, _> = pairs.iter().cloned().collect();
                 let parts =
                     pairs.into_iter().map(|(key, value)| (key, OnKey::Set(value))).collect();
                 Ok(Plan { parts, others: None, shape: Shape::Plain, form })
@@ -127,7 +126,7 @@ fn on_keys(command: &Command, keys: &[Bytes], prefixes: &Prefixes, form: Form) -
         Command::Exists { .. } => (OnKey::Type, Command::Exists { keys: rest }, Shape::Count),
         _ => {
             // A key that is named twice is deleted once.
-            own = BTreeSet::from_iter(own).into_iter().collect();
+            own = SortedSet::from_iter(own).into_iter().collect();
             (OnKey::Delete, Command::Delete { keys: rest }, Shape::Count)
         }
     };

@@ -2,8 +2,7 @@
 //!
 //! Each link asks its shard for a complete delivery. The clients that ask meanwhile share the link's next request.
 
-use std::collections::BTreeMap;
-
+use quorate_core::SortedMap;
 use quorate_redis::Slot;
 use tokio::sync::watch;
 
@@ -13,7 +12,7 @@ pub(crate) struct CatchUps {
     /// The number of the latest one.
     asked: watch::Sender<u64>,
     /// The latest one that each link has finished, by the link's first slot.
-    finished: watch::Sender<BTreeMap<Slot, u64>>,
+    finished: watch::Sender<SortedMap<Slot, u64>>,
 }
 
 impl CatchUps {

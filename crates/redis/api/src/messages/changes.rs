@@ -4,9 +4,9 @@
 //! on another connection without waiting for the confirmation. Here a subscription takes as long as its slowest shard, and later
 //! commands of its connection stay unread meanwhile. So a connection counts as changing until it has served those too.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quorate_core::SortedSet;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -19,7 +19,7 @@ pub(crate) struct Changes(watch::Sender<Open>);
 
 #[derive(Default)]
 struct Open {
-    numbers: BTreeSet<u64>,
+    numbers: SortedSet<u64>,
     next: u64,
 }
 

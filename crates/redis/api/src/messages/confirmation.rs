@@ -2,8 +2,7 @@
 //!
 //! A change waits only for the shards that its topics concern. So a dead shard does not delay the sharded channels of others.
 
-use std::collections::BTreeSet;
-
+use quorate_core::SortedSet;
 use quorate_redis::message::Topic;
 use quorate_redis::{Slot, SlotRange};
 
@@ -21,11 +20,11 @@ pub(super) struct Behind {
 pub(super) struct Awaited {
     version: u64,
     /// The slots of the topics that the version changes. None if a topic concerns all shards.
-    slots: Option<BTreeSet<Slot>>,
+    slots: Option<SortedSet<Slot>>,
 }
 
 impl Awaited {
-    pub(super) fn new(version: u64, topics: &BTreeSet<Topic>) -> Self {
+    pub(super) fn new(version: u64, topics: &SortedSet<Topic>) -> Self {
         Awaited { version, slots: topics.iter().map(Topic::slot).collect() }
     }
 
@@ -62,7 +61,7 @@ mod tests {
     }
 
     fn awaited(version: u64, kind: TopicKind, name: &'static str) -> Awaited {
-        Awaited::new(version, &BTreeSet::from([Topic { kind, name: name.into() }]))
+        Awaited::new(version, &SortedSet::from([Topic { kind, name: name.into() }]))
     }
 
     #[test]

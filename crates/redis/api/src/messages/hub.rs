@@ -3,12 +3,12 @@
 //! Each shard has a link, which runs while a topic needs it. A change of the subscriptions gets a *version*. It is confirmed once
 //! every shard that it concerns has taken it in; only then is the client told that it has subscribed.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_frontend::memory::{MemoryPool, NodeMemory, Reservation, SMALL_BYTES};
 use quorate_redis::message::{Event, Gap, Listen, Publication, TOPICS_BYTES_MAX, Topic, TopicKind};
 use quorate_redis::publish_order::PublishOrder;
@@ -65,7 +65,7 @@ pub(crate) struct Hub {
 struct Table {
     memory: Reservation,
     /// The clients of each topic, by their numbers.
-    topics: BTreeMap<Topic, BTreeMap<u64, Arc<Client>>>,
+    topics: SortedMap<Topic, SortedMap<u64, Arc<Client>>>,
     /// Of the topics, each counted once.
     bytes: usize,
     /// The same, each counted for each of its clients.
@@ -73,7 +73,7 @@ struct Table {
     patterns: usize,
     version: u64,
     /// By their first slots. Together they have all slots.
-    links: BTreeMap<Slot, Link>,
+    links: SortedMap<Slot, Link>,
     order: PublishOrder,
 }
 
@@ -82,7 +82,7 @@ struct Link {
     /// Tells its task of changes, while one runs.
     task: Option<Arc<Notify>>,
     /// The topics that have changed since its last request.
-    changed: BTreeSet<Topic>,
+    changed: SortedSet<Topic>,
     /// The oldest version that its shard has not confirmed.
     unconfirmed: Option<u64>,
     /// Whether the link's shard has long been unavailable.
@@ -99,7 +99,7 @@ pub(crate) struct Update {
 
 impl Link {
     fn new(slots: SlotRange) -> Self {
-        Link { slots, task: None, changed: BTreeSet::new(), unconfirmed: None, is_lost: false }
+        Link { slots, task: None, changed: SortedSet::new(), unconfirmed: None, is_lost: false }
     }
 
     /// Removes the slots after `last` from the link, and returns them.
@@ -135,12 +135,12 @@ impl Hub {
             spawn_link,
             table: Mutex::new(Table {
                 memory: budget.subscriptions.reservation(),
-                topics: BTreeMap::new(),
+                topics: SortedMap::new(),
                 bytes: 0,
                 subscriptions_bytes: 0,
                 patterns: 0,
                 version: 0,
-                links: BTreeMap::from([(Slot::FIRST, Link::new(SlotRange::ALL))]),
+                links: SortedMap::from([(Slot::FIRST, Link::new(SlotRange::ALL))]),
                 order: PublishOrder::default(),
             }),
             behind: watch::Sender::default(),
@@ -151,7 +151,7 @@ impl Hub {
     pub(crate) fn subscribe(
         self: &Arc<Self>,
         client: &Arc<Client>,
-        topics: &BTreeSet<Topic>,
+        topics: &SortedSet<Topic>,
     ) -> Result<u64, ErrorText> {
         let mut table = lock(&self.table);
         if table.links.values().any(|link| link.is_lost && topics.iter().any(|it| link.has(it))) {
@@ -191,7 +191,7 @@ impl Hub {
     }
 
     /// Ends subscriptions of a client. Returns the version that is without them.
-    pub(crate) fn unsubscribe(&self, client: &Client, topics: &BTreeSet<Topic>) -> u64 {
+    pub(crate) fn unsubscribe(&self, client: &Client, topics: &SortedSet<Topic>) -> u64 {
         if topics.is_empty() {
             return 0;
         }
@@ -219,7 +219,7 @@ impl Hub {
     pub(crate) async fn confirmation(
         &self,
         version: u64,
-        topics: &BTreeSet<Topic>,
+        topics: &SortedSet<Topic>,
     ) -> Result<(), Unavailable> {
         let (awaited, mut behind) = (Awaited::new(version, topics), self.behind.subscribe());
         let is_decided =
@@ -232,7 +232,7 @@ impl Hub {
 
     /// Waits until the shards have confirmed a version that ends subscriptions to these topics. A shard that does not answer
     /// drops the subscriptions by itself.
-    pub(crate) async fn await_end(&self, version: u64, topics: &BTreeSet<Topic>) {
+    pub(crate) async fn await_end(&self, version: u64, topics: &SortedSet<Topic>) {
         let (awaited, mut behind) = (Awaited::new(version, topics), self.behind.subscribe());
         drop(timeout(CONFIRMED_WITHIN, behind.wait_for(|it| !awaited.is_in_flight(it))).await);
     }
@@ -295,7 +295,7 @@ impl Hub {
         }
         changed.extend(catches_up.then_some(Topic::CHANGES));
         let count = |topic: Topic| {
-            let clients = topics.get(&topic).map_or(0, BTreeMap::len);
+            let clients = topics.get(&topic).map_or(0, SortedMap::len);
             (topic, clients as u64)
         };
         let topics = if registers {
@@ -416,7 +416,7 @@ impl Table {
     }
 
     /// Has the links tell their shards of topics whose clients have changed. Returns the new version.
-    fn note_changes(&mut self, topics: &BTreeSet<Topic>) -> u64 {
+    fn note_changes(&mut self, topics: &SortedSet<Topic>) -> u64 {
         self.version += 1;
         for link in self.links.values_mut() {
             for topic in topics {

@@ -3,10 +3,10 @@
 //! A client is told once of a key that it has read, and must read it again to be told again. A client that broadcasts is told of
 //! every key with one of its prefixes, and needs no memory for keys.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_redis::slot::Position;
 
 use crate::clients::Client;
@@ -22,13 +22,13 @@ const BUCKETS: usize = 1 << 14;
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Readers {
-    clients: BTreeMap<u64, Reader>,
+    clients: SortedMap<u64, Reader>,
     /// Each key with each client that has read it.
-    keys: BTreeSet<(Bytes, u64)>,
+    keys: SortedSet<(Bytes, u64)>,
     bytes: usize,
     bytes_max: usize,
     /// The prefixes of the clients that broadcast.
-    prefixes: BTreeMap<u64, Vec<Bytes>>,
+    prefixes: SortedMap<u64, Vec<Bytes>>,
     /// How many changes there have been. A flush counts as one.
     changes: u64,
     /// The number of the last change in each bucket; empty before the first.
@@ -40,7 +40,7 @@ struct Reader {
     client: Arc<Client>,
     /// The author of the changes that it is not told of.
     author: Option<u64>,
-    keys: BTreeSet<Bytes>,
+    keys: SortedSet<Bytes>,
     bytes: usize,
     /// Whether it has read anything since its cache was flushed.
     has_cache: bool,
@@ -63,7 +63,7 @@ impl Readers {
 
     /// Adds a client, or changes its options. It broadcasts if it has prefixes.
     pub(crate) fn add(&mut self, client: &Arc<Client>, author: Option<u64>, prefixes: &[Bytes]) {
-        let (keys, bytes, has_cache) = (BTreeSet::new(), 0, false);
+        let (keys, bytes, has_cache) = (SortedSet::new(), 0, false);
         let new = Reader { client: client.clone(), author, keys, bytes, has_cache };
         self.clients.entry(client.id).or_insert(new).author = author;
         if !prefixes.is_empty() {

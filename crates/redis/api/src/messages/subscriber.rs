@@ -1,9 +1,9 @@
 //! A connection's subscriptions, and how it tracks keys.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::SortedSet;
 use quorate_redis::message::{Topic, TopicKind};
 
 use super::changes::Change;
@@ -17,8 +17,8 @@ pub(crate) struct Subscriber {
     hub: Arc<Hub>,
     client: Arc<Client>,
     /// Channels and patterns. A client is told their number apart from that of its sharded channels.
-    pub(crate) topics: BTreeSet<Topic>,
-    pub(crate) sharded: BTreeSet<Topic>,
+    pub(crate) topics: SortedSet<Topic>,
+    pub(crate) sharded: SortedSet<Topic>,
     pub(crate) tracking: Option<Box<Tracking>>,
     /// Begun by the requests that are being served, if they change subscriptions.
     pub(crate) change: Option<Change>,
@@ -65,8 +65,8 @@ impl Subscriber {
         Subscriber {
             hub,
             client,
-            topics: BTreeSet::new(),
-            sharded: BTreeSet::new(),
+            topics: SortedSet::new(),
+            sharded: SortedSet::new(),
             tracking: None,
             change: None,
             last_change: None,
@@ -78,7 +78,7 @@ impl Subscriber {
         !self.topics.is_empty() || !self.sharded.is_empty() || self.tracking.is_some()
     }
 
-    pub(crate) fn of_kind(&mut self, kind: TopicKind) -> &mut BTreeSet<Topic> {
+    pub(crate) fn of_kind(&mut self, kind: TopicKind) -> &mut SortedSet<Topic> {
         if kind == TopicKind::ShardChannel { &mut self.sharded } else { &mut self.topics }
     }
 

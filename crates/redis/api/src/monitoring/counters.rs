@@ -1,10 +1,11 @@
 //! The counters of `INFO`. Each thread has its own, so that connections on different cores share no cache line.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
+
+use quorate_core::SortedMap;
 
 use super::call::{Call, Known};
 use super::histogram::{Buckets, Histogram};
@@ -81,8 +82,8 @@ impl Counters {
     }
 
     /// The commands that were called, by their names.
-    pub(crate) fn commands(&self) -> BTreeMap<&'static str, CommandTotals> {
-        let mut commands = BTreeMap::<_, CommandTotals>::new();
+    pub(crate) fn commands(&self) -> SortedMap<&'static str, CommandTotals> {
+        let mut commands = SortedMap::<_, CommandTotals>::new();
         for counters in self.threads().iter().flat_map(|thread| thread.commands()) {
             let totals = commands.entry(counters.name).or_default();
             totals.durations.add(&counters.durations);
@@ -95,8 +96,8 @@ impl Counters {
     }
 
     /// How many errors had each code.
-    pub(crate) fn errors(&self) -> BTreeMap<Box<str>, u64> {
-        let mut errors = BTreeMap::<_, u64>::new();
+    pub(crate) fn errors(&self) -> SortedMap<Box<str>, u64> {
+        let mut errors = SortedMap::<_, u64>::new();
         for (code, count) in self.threads().iter().flat_map(|thread| thread.errors()) {
             *errors.entry(code.clone()).or_default() += count.load(Relaxed);
         }

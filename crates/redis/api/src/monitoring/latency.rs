@@ -1,11 +1,12 @@
 //! `LATENCY`: the slowest command of each second that had a slow one, and the durations of all calls.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 
 use super::counters::{CommandTotals, Counters};
 use super::{integer, system_time};
@@ -21,7 +22,7 @@ const SAMPLES_MAX: usize = 160;
 pub(crate) struct Latency {
     /// `latency-monitor-threshold`. Nothing is kept if it is 0.
     pub(crate) threshold_ms: AtomicU64,
-    events: Mutex<BTreeMap<&'static str, Event>>,
+    events: Mutex<SortedMap<&'static str, Event>>,
 }
 
 #[derive(Default)]
@@ -89,7 +90,7 @@ fn latest((name, event): (&&'static str, &Event)) -> Value {
 /// The durations of some commands with their subcommands, or of all.
 fn histograms(counters: &Counters, names: &[Bytes]) -> Value {
     let named = names.iter().filter_map(|name| table::find_full(name));
-    let named: BTreeSet<&str> = named.map(|spec| spec.name).collect();
+    let named: SortedSet<&str> = named.map(|spec| spec.name).collect();
     let is_wanted = |(name, totals): &(&str, CommandTotals)| {
         let container = name.split('|').next().unwrap_or_default();
         totals.durations.count() > 0

@@ -2,12 +2,12 @@
 //!
 //! A line waits in the monitor's inbox. So a monitor that does not read slows no command, and is disconnected at the limit.
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use quorate_core::SortedMap;
 
 use super::call::Call;
 use super::shown::{Bounds, shown};
@@ -23,7 +23,7 @@ const SHOWN: Bounds = Bounds { words: 4096, word_bytes: 64 << 10, bytes: 256 << 
 /// The clients that monitor.
 #[derive(Default)]
 pub(crate) struct Monitors {
-    clients: Mutex<BTreeMap<u64, Arc<Client>>>,
+    clients: Mutex<SortedMap<u64, Arc<Client>>>,
     /// Each command looks at this, so it takes no lock.
     has_any: AtomicBool,
 }

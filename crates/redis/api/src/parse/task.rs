@@ -1,8 +1,7 @@
 //! Commands on queues of tasks.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use quorate_core::SortedSet;
 use quorate_redis::command::UnixMillis;
 use quorate_redis::task::{
     Cron, ID_BYTES_MAX, LISTED_MAX, Options, PAYLOAD_BYTES_MAX, PRIORITY_MAX, Plan,
@@ -39,7 +38,7 @@ const FIGURES: &[&str] =
 
 pub(crate) fn add(request: &Request) -> Parsed {
     let (id, payload) = (id(request)?, text(request.word(3), "payload")?);
-    let (mut start, mut plan, mut given) = (None, Plan::default(), BTreeSet::new());
+    let (mut start, mut plan, mut given) = (None, Plan::default(), SortedSet::new());
     let (mut rest, mut options) = (&request[4..], Options::default());
     while let [option, arguments @ ..] = rest {
         let option = option_named(option).ok_or_else(|| {
@@ -347,7 +346,7 @@ fn steps(names: &[Bytes]) -> Result<Vec<Bytes>, ErrorText> {
     {
         return Err("ERR syntax error: STEPS must be the last option".into());
     }
-    if names.iter().collect::<BTreeSet<_>>().len() < names.len() {
+    if names.iter().collect::<SortedSet<_>>().len() < names.len() {
         return Err("ERR two steps have the same name".into());
     }
     Ok(names.to_vec())

@@ -2,10 +2,9 @@
 //!
 //! Such a client scans one node after the other. It would miss a shard whose leadership moves to a node that it has finished.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_redis::SlotRange;
 use quorate_redis_duties::ShardStatus;
 
@@ -18,12 +17,12 @@ pub(crate) struct Leaderships {
     /// Whether the node has restarted, and has yet to see its shards. It may have led any of them.
     has_forgotten: bool,
     led: Vec<SlotRange>,
-    ended_at: BTreeMap<SlotRange, Instant>,
+    ended_at: SortedMap<SlotRange, Instant>,
 }
 
 impl Leaderships {
     pub(crate) fn new(me: NodeId, is_restart: bool) -> Self {
-        Leaderships { me, has_forgotten: is_restart, led: Vec::new(), ended_at: BTreeMap::new() }
+        Leaderships { me, has_forgotten: is_restart, led: Vec::new(), ended_at: SortedMap::new() }
     }
 
     /// Takes the slots that the node leads now, in order. Returns those whose leadership has ended lately.

@@ -1,8 +1,6 @@
 //! Log lines about the shards of the Redis keyspace: splits, and replicas that come and go.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_duties::service::Member;
 use quorate_redis_duties::ShardStatus;
 use tracing::info;
@@ -13,7 +11,7 @@ const LINES_MAX: usize = 16;
 /// Remembers the shards from one look to the next.
 #[derive(Debug, Default)]
 pub(crate) struct ShardLog {
-    known: BTreeMap<GroupId, ShardStatus>,
+    known: SortedMap<GroupId, ShardStatus>,
 }
 
 impl ShardLog {

@@ -4,11 +4,10 @@
 //! was redirected. They are only hints: a shard itself knows which slots it owns. If there is no Redis keyspace yet, it is
 //! created then.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedSet};
 use quorate_duties::service::Alarm;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
@@ -184,7 +183,8 @@ impl NodeKeyspace {
             is_moving: status.is_moving,
         };
         let shown = shards.iter().map(shard).collect();
-        let numbers = |groups: BTreeSet<GroupId>| groups.iter().map(|it| u64::from(it.0)).collect();
+        let numbers =
+            |groups: SortedSet<GroupId>| groups.iter().map(|it| u64::from(it.0)).collect();
         let health = ShardHealth {
             unavailable: numbers(troubled.unavailable()),
             under_replicated: numbers(troubled.under_replicated()),

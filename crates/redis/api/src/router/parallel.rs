@@ -3,10 +3,9 @@
 //!
 //! Replies that cannot be sent yet are limited: while they are long, only the shards that the client waits for are asked.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use futures_util::future::join_all;
+use quorate_core::SortedMap;
 use quorate_redis::{Command, Refusal, Reply, Slot};
 
 use super::{Outcome, Part, Pipeline, ask_short, batch, batch_length, can_keep_short};
@@ -35,7 +34,7 @@ impl Pipeline {
                     Some(Outcome::Reply(Reply::Refused(Refusal::OtherShard)));
             }
         }
-        let mut by_shard = BTreeMap::<usize, (Slot, Vec<Part>)>::new();
+        let mut by_shard = SortedMap::<usize, (Slot, Vec<Part>)>::new();
         let mut moved = None;
         let mut assign = |part: Part| {
             let slot = part.command.slot().unwrap_or(Slot::FIRST);
@@ -90,7 +89,7 @@ impl Pipeline {
 
 /// The parts of a command, one for each shard that has keys of it.
 fn split(part: Part, topology: &Topology) -> Vec<Part> {
-    let mut shards = BTreeMap::<Option<usize>, Vec<usize>>::new();
+    let mut shards = SortedMap::<Option<usize>, Vec<usize>>::new();
     let mut place = 0;
     part.command.for_each_key(&mut |key| {
         shards.entry(topology.place_of(Slot::of(key))).or_default().push(place);

@@ -3,10 +3,10 @@
 //! The registry keeps the catalog as one record with a version. A change reads it, and replaces it if it still has that version.
 //! A call first asks whether the version has changed, so it never runs a function that was replaced before it was sent.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::SortedSet;
 use quorate_rdb::{Error, read, write};
 use quorate_redis::script::Script;
 use quorate_redis::{Reply, pattern, wire};
@@ -136,7 +136,7 @@ async fn restore(registry: &Registry, payload: &[u8], policy: &[u8]) -> Result<V
         Error::TooLong(_) => CATALOG_TOO_LONG.into(),
         error => ErrorText::from(format!("ERR the payload can't be read: {error}")),
     })?;
-    let (mut restored, mut names) = (Vec::new(), BTreeSet::new());
+    let (mut restored, mut names) = (Vec::new(), SortedSet::new());
     for source in sources {
         let library = compile(registry, &source).await?;
         if !names.insert(library.name.clone()) {
@@ -170,10 +170,10 @@ async fn compile(registry: &Registry, source: &Bytes) -> Result<Library, ErrorTe
 
 /// Adds libraries in place of those with the same names. No two functions may have one name.
 fn add(libraries: &mut Vec<Library>, new: &[Library]) -> Result<(), ErrorText> {
-    let replaced: BTreeSet<&Bytes> = new.iter().map(|library| &library.name).collect();
+    let replaced: SortedSet<&Bytes> = new.iter().map(|library| &library.name).collect();
     libraries.retain(|library| !replaced.contains(&library.name));
     libraries.extend_from_slice(new);
-    let mut names = BTreeSet::new();
+    let mut names = SortedSet::new();
     let mut functions = libraries.iter().flat_map(|library| &library.functions);
     match functions.find(|function| !names.insert(function.name.to_ascii_lowercase())) {
         Some(Declared { name, .. }) => {

@@ -2,9 +2,8 @@
 //!
 //! They stand before the script's reply: `|`, their number, and each as a bulk string. No reply begins with that byte.
 
-use std::collections::BTreeSet;
-
 use bytes::{BufMut, Bytes, BytesMut};
+use quorate_core::SortedSet;
 
 use crate::resp::encoded::Token;
 use crate::resp::value::{Resp, Value};
@@ -17,7 +16,7 @@ const KEY_OVERHEAD_BYTES: usize = 16;
 /// What a running script has read so far.
 #[derive(Default)]
 pub(super) struct Reads {
-    keys: BTreeSet<Bytes>,
+    keys: SortedSet<Bytes>,
     bytes: usize,
 }
 

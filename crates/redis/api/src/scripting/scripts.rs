@@ -1,8 +1,7 @@
 //! `SCRIPT`, and finding a script by its digest.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_core::SortedMap;
 use quorate_redis::script::Script;
 
 use super::cache::DIGEST_BYTES;
@@ -20,7 +19,7 @@ const DIGESTS_MAX: usize = 1024;
 
 /// The texts of a transaction's queued `SCRIPT LOAD` commands, by digest.
 #[derive(Default)]
-pub(crate) struct QueuedScripts(BTreeMap<Bytes, Bytes>);
+pub(crate) struct QueuedScripts(SortedMap<Bytes, Bytes>);
 
 impl QueuedScripts {
     /// Records a `SCRIPT` request, if it loads a text.

@@ -1,9 +1,9 @@
 //! `CONFIG`. It tells only values that are true here, and accepts only changes that take effect.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use quorate_core::SortedSet;
 use quorate_redis::eviction::Eviction;
 use quorate_redis::pattern;
 
@@ -218,7 +218,7 @@ fn parse_changes(
     pairs: &[Bytes],
 ) -> Result<(Vec<Setting>, Option<Bytes>), ErrorText> {
     let (pairs, []) = pairs.as_chunks::<2>() else { return Err(SYNTAX) };
-    let (mut settings, mut password, mut seen) = (Vec::new(), None, BTreeSet::new());
+    let (mut settings, mut password, mut seen) = (Vec::new(), None, SortedSet::new());
     for [written, value] in pairs {
         let (written, name) = (shown(written), shown(written).to_ascii_lowercase());
         let failed = |name: &str, why: &str| -> ErrorText {

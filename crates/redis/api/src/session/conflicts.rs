@@ -3,9 +3,8 @@
 //! Commands on the connection or the node run after the transaction's log entry. Where a client could tell that from running
 //! them at their place, the later command is refused, and the transaction has no effect.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_core::SortedMap;
 
 use crate::commands::spec::{Category, Spec};
 use crate::info_text;
@@ -14,7 +13,7 @@ use crate::resp::value::ErrorText;
 
 /// The classes of commands that may not follow, each with the name of the queued command that excludes it.
 #[derive(Default)]
-pub(super) struct Conflicts(BTreeMap<Class, &'static str>);
+pub(super) struct Conflicts(SortedMap<Class, &'static str>);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Class {

@@ -1,11 +1,11 @@
 //! `INFO`. A figure that was not measured is left out.
 
-use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use quorate_core::SortedSet;
 use quorate_frontend::memory_size;
 use quorate_frontend::process_stats::ProcessStats;
 use quorate_redis::database::Database;
@@ -84,7 +84,7 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
 
 /// The lines that count and name the shards that need attention.
 pub(super) fn health_lines(topology: &Topology) -> String {
-    let lines = |state: &str, shards: &BTreeSet<u64>| {
+    let lines = |state: &str, shards: &SortedSet<u64>| {
         let ids: Vec<_> = shards.iter().take(SHARDS_NAMED_MAX).map(u64::to_string).collect();
         match shards.len() {
             0 => format!("shards_{state}:0\r\n"),

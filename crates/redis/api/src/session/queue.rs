@@ -1,8 +1,7 @@
 //! What a connection collects for its next `EXEC`.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_core::SortedMap;
 use quorate_frontend::memory::Reservation;
 use quorate_redis::database::Database;
 
@@ -22,7 +21,7 @@ pub(super) struct Transaction {
     /// None outside `MULTI`.
     pub(super) queue: Option<Vec<Queued>>,
     /// The keys that must not change, with their versions.
-    pub(super) watched: BTreeMap<(Database, Bytes), Option<Bytes>>,
+    pub(super) watched: SortedMap<(Database, Bytes), Option<Bytes>>,
     /// The result of the last queued `SELECT`. The connection gets it only if `EXEC` succeeds.
     pub(super) selection: Option<Selection>,
     /// Whether a queued command or a `WATCH` was refused. The transaction must not happen without it.
@@ -49,7 +48,7 @@ impl Transaction {
     pub(super) fn new(reservation: Reservation) -> Self {
         Transaction {
             queue: None,
-            watched: BTreeMap::new(),
+            watched: SortedMap::new(),
             selection: None,
             is_aborted: false,
             has_lost_rights: false,

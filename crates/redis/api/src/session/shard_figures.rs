@@ -1,9 +1,9 @@
 //! Asks the shards for their part of `INFO`. All are asked at the same time, and a silent one is left out.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use quorate_core::SortedMap;
 use quorate_redis::database::Database;
 use quorate_redis::eviction::Usage;
 use quorate_redis::statistics::{Figures, KeyCounts, Statistics};
@@ -32,7 +32,7 @@ pub(super) struct Wanted {
 /// What some shards have told.
 #[derive(Default)]
 pub(super) struct ShardFigures {
-    pub(super) databases: BTreeMap<Database, KeyCounts>,
+    pub(super) databases: SortedMap<Database, KeyCounts>,
     pub(super) expired_keys: u64,
     /// Whether the cluster is below the level at which shards count expiry.
     pub(super) lacks_expiry: bool,

@@ -1,9 +1,9 @@
 //! `SUBSCRIBE` and the like, and pushing messages to the client.
 
-use std::collections::BTreeSet;
 use std::io;
 
 use bytes::{Bytes, BytesMut};
+use quorate_core::SortedSet;
 use quorate_redis::Command;
 use quorate_redis::command::KEY_BYTES_MAX;
 use quorate_redis::message::{Topic, TopicKind};
@@ -109,7 +109,7 @@ impl Session {
         let hub = self.service.hub.clone();
         let own = self.subscriber.of_kind(command.kind);
         let mut count = own.len();
-        let mut new: BTreeSet<Topic> =
+        let mut new: SortedSet<Topic> =
             topics.iter().filter(|it| !own.contains(it)).cloned().collect();
         let version = match hub.subscribe(&self.client, &new) {
             Ok(version) => version,
@@ -139,9 +139,11 @@ impl Session {
         if topics.is_empty() {
             return vec![command.confirmation(None, own.len())];
         }
-        let (mut ended, mut replies) = (BTreeSet::new(), Vec::new());
+        let (mut ended, mut replies) = (SortedSet::new(), Vec::new());
         for topic in topics {
-            ended.extend(own.take(&topic));
+            if own.remove(&topic) {
+                ended.insert(topic.clone());
+            }
             replies.push(command.confirmation(Some(topic.name), own.len()));
         }
         let version = self.service.hub.unsubscribe(&self.client, &ended);

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::StableSort;
 use quorate_redis::command::KEY_BYTES_MAX;
 use quorate_redis::message::Topic;
 
@@ -256,7 +257,7 @@ impl Options {
             self.prefixes.push(Bytes::new());
         }
         self.prefixes.extend_from_slice(known);
-        self.prefixes.sort();
+        self.prefixes.stable_sort();
         self.prefixes.dedup();
         if self.prefixes.len() > PREFIXES_MAX { Err(TOO_MANY_PREFIXES.into()) } else { Ok(()) }
     }

@@ -3,11 +3,11 @@
 //! They belong to the process, because the parsers also serve scripts, whose interpreters belong to threads. They only decide
 //! which commands are accepted, so no entry of a log depends on them.
 
-use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use quorate_core::SortedMap;
 use quorate_redis::database::{DATABASES, Database};
 
 use crate::acl::command_set::is_foreign;
@@ -18,7 +18,7 @@ static RENAMES: OnceLock<Renames> = OnceLock::new();
 
 /// The names whose meaning has changed, in lower case. Each has the command that it now calls, if any.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Renames(BTreeMap<Vec<u8>, Option<&'static str>>);
+pub struct Renames(SortedMap<Vec<u8>, Option<&'static str>>);
 
 impl Renames {
     /// Gives a command a new name. An empty name disables the command.

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::StableSort;
 use quorate_quoting as quoting;
 use quorate_redis::pattern;
 
@@ -195,6 +196,6 @@ fn expand(dir: &Path, path: &Path) -> Result<Vec<PathBuf>, String> {
         found = matching;
     }
     found.retain(|path| !is_pattern || path.is_file());
-    found.sort();
+    found.stable_sort();
     Ok(found)
 }

@@ -1,9 +1,9 @@
 //! `timeout`: closes the connections of idle clients.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use quorate_core::SortedMap;
 use quorate_runtime::beat;
 
 use crate::clients::{Client, Gauge, Wait};
@@ -15,7 +15,7 @@ impl Service {
     /// Closes the connections on which no byte has moved for longer than `timeout`. It never ends.
     pub async fn close_idle_clients(&self) {
         // Each idle client's traffic, and since when it has stood still. So commands pay nothing for this.
-        let mut known: BTreeMap<u64, (u64, Instant)> = BTreeMap::new();
+        let mut known: SortedMap<u64, (u64, Instant)> = SortedMap::new();
         loop {
             beat::next_round(CHECK_EVERY).await;
             let timeout = Duration::from_secs(self.settings.idle_timeout_s.load(Ordering::Relaxed));

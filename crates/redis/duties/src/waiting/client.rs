@@ -1,6 +1,5 @@
 //! The wait of one blocking command, up to an offer.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -8,6 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_duties::{boxed, until};
 use quorate_redis::blocking::{Block, Offer, Status, question};
 use quorate_redis::{Command, Reply, SlotRange};
@@ -28,7 +28,7 @@ pub struct BlockedClient {
     /// Since when it waits, in milliseconds since 1970. Below feature level 9 that is its only rank.
     since: u64,
     /// Its tickets, by the slots of their shards.
-    tickets: Mutex<BTreeMap<SlotRange, u64>>,
+    tickets: Mutex<SortedMap<SlotRange, u64>>,
     crowd: Option<Arc<Crowd>>,
     check: Arc<Check>,
 }
@@ -154,10 +154,10 @@ impl BlockedClient {
             let known = tickets.iter().find(|(known, _)| known.contains(slots.first));
             registration.poll(slots, turn, known.map(|(_, ticket)| *ticket), attempt, Block::Poll)
         };
-        let mut silent: BTreeSet<_> = registration.shards.keys().copied().collect();
+        let mut silent: SortedSet<_> = registration.shards.keys().copied().collect();
         let mut polls: FuturesUnordered<_> =
             silent.iter().map(|slots| poll(*slots, Turn::Now)).collect();
-        let (mut offers, mut choice) = (BTreeSet::new(), self.waiting.host.sleep(CHOOSE_WITHIN));
+        let (mut offers, mut choice) = (SortedSet::new(), self.waiting.host.sleep(CHOOSE_WITHIN));
         loop {
             let next = match offers.is_empty() {
                 true => polls.next().await,

@@ -6,7 +6,6 @@
 //! The proxy only keeps the order. A hidden client may answer "nothing" because of a linearizable read, the *check*, which begins
 //! after its command and finds none of its keys. One check stands for the first attempts of all clients that have come before it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -15,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_duties::until;
 use quorate_redis::blocking::{Block, Status, crowd_attempt, existence, ticket_after};
 use quorate_redis::{Command, Reply, wire};
@@ -36,7 +36,7 @@ const REVEALED_MAX: usize = 64;
 const REVIEW_EVERY: Duration = Duration::from_secs(2);
 
 /// The crowds of a node, by their encoded attempts.
-pub(super) type Crowds = BTreeMap<Bytes, Weak<Crowd>>;
+pub(super) type Crowds = SortedMap<Bytes, Weak<Crowd>>;
 
 /// A revealed client drops this when its shards know it.
 pub(super) type Registering = oneshot::Sender<()>;
@@ -56,7 +56,7 @@ struct State {
     proxy: Proxy,
     last_ticket: u64,
     /// The hidden clients by their tickets.
-    hidden: BTreeMap<u64, oneshot::Sender<Registering>>,
+    hidden: SortedMap<u64, oneshot::Sender<Registering>>,
     /// The clients of the next check.
     unchecked: Vec<Arc<Check>>,
 }
@@ -193,7 +193,7 @@ impl Crowd {
         let poll = |slots, turn, ticket| {
             registration.poll(slots, turn, Some(ticket), &self.attempt, Block::Proxy)
         };
-        let mut silent: BTreeSet<_> = registration.shards.keys().copied().collect();
+        let mut silent: SortedSet<_> = registration.shards.keys().copied().collect();
         let mut polls: FuturesUnordered<_> =
             silent.iter().map(|slots| poll(*slots, Turn::Now, ticket)).collect();
         let (mut count, mut burst_until) = (1, None);

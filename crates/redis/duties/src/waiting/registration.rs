@@ -1,9 +1,9 @@
 //! A waiter's place in the queues of its shards.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::SortedMap;
 use quorate_redis::blocking::{Block, Poll, WaiterId};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_transaction::Unavailable;
@@ -15,7 +15,7 @@ pub(super) struct Registration {
     waiting: Arc<Waiting>,
     pub(super) id: WaiterId,
     /// The shards that may know the waiter, each with the slot of one of its keys.
-    pub(super) shards: BTreeMap<SlotRange, Slot>,
+    pub(super) shards: SortedMap<SlotRange, Slot>,
 }
 
 /// When a waiter sends its own poll.
@@ -29,7 +29,7 @@ pub(super) enum Turn {
 
 impl Waiting {
     /// The shards with the keys of a command, each with the slot of one such key. Empty while a slot has no known shard.
-    pub(super) fn shards_of(&self, command: &Command) -> BTreeMap<SlotRange, Slot> {
+    pub(super) fn shards_of(&self, command: &Command) -> SortedMap<SlotRange, Slot> {
         let mut slots = Vec::new();
         command.for_each_slot(&mut |slot| slots.push(slot));
         let shards = slots.into_iter().map(|slot| Some((self.host.shard_of(slot)?, slot)));

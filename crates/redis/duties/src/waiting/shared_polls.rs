@@ -3,10 +3,10 @@
 //! A new waiter does not wait for the request in flight, but begins another. A leader answers all of them at the same tick, so
 //! they merge when they are sent again.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::SortedMap;
 use quorate_redis::Slot;
 use quorate_redis::blocking::{Block, News, Status, WaiterId};
 use tokio::sync::oneshot;
@@ -21,7 +21,7 @@ const WAITERS_MAX: usize = 512;
 type Batch = Vec<(WaiterId, oneshot::Sender<Status>)>;
 
 /// The waiters of the next requests, by the first slot of their shard.
-pub(super) type Unsent = BTreeMap<Slot, Batch>;
+pub(super) type Unsent = SortedMap<Slot, Batch>;
 
 impl Waiting {
     /// Waits until the shard of a slot makes an offer to a registered waiter. None if the waiter must send its own poll.

@@ -2,11 +2,11 @@
 
 mod shared_polls;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::mem::take;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, RequestId, UnixMillis};
+use quorate_core::{NodeId, RequestId, SortedMap, SortedSet, UnixMillis};
 use quorate_redis::blocking::{
     Demand, Offer, Poll, Status, WaiterId, elements_max, questions, ticket_after,
 };
@@ -30,12 +30,12 @@ pub(crate) type Ask<'a> = &'a dyn Fn(&Command) -> Option<Reply>;
 
 #[derive(Default)]
 pub(crate) struct Waiters {
-    by_id: BTreeMap<WaiterId, Waiter>,
-    pub(super) queues: BTreeMap<Position, Queue>,
+    by_id: SortedMap<WaiterId, Waiter>,
+    pub(super) queues: SortedMap<Position, Queue>,
     /// The keys whose waiters are being served, in the order in which they were fed.
     ready: Vec<Position>,
     /// The waiters that have left lately, with their ages in ticks. A late poll must not bring one back.
-    departed: BTreeMap<WaiterId, u32>,
+    departed: SortedMap<WaiterId, u32>,
     last_ticket: u64,
     shared: SharedPolls,
     /// How many waiters claim tasks.
@@ -78,9 +78,9 @@ enum Request {
 #[derive(Default)]
 pub(super) struct Queue {
     /// By their encoded question.
-    lines: BTreeMap<Bytes, Line>,
+    lines: SortedMap<Bytes, Line>,
     /// How many waiters have each demand.
-    demands: BTreeMap<Demand, usize>,
+    demands: SortedMap<Demand, usize>,
     /// The waiters whose offers are unused, in order, and those whose attempts are in flight.
     offered: VecDeque<WaiterId>,
     taking: Vec<WaiterId>,
@@ -100,7 +100,7 @@ pub(super) struct Queue {
 struct Line {
     question: Command,
     /// Each with its ticket before it, and the key's place in its attempt.
-    waiters: BTreeSet<(u64, WaiterId, usize)>,
+    waiters: SortedSet<(u64, WaiterId, usize)>,
 }
 
 impl Queue {
@@ -199,7 +199,7 @@ impl Waiters {
             let line = queue
                 .lines
                 .entry(name.clone())
-                .or_insert(Line { question, waiters: BTreeSet::new() });
+                .or_insert(Line { question, waiters: SortedSet::new() });
             // A key that is named twice counts once.
             if line.waiters.range((ticket, poll.id, 0)..(ticket, poll.id, place)).next().is_some() {
                 continue;
@@ -478,7 +478,7 @@ impl Waiters {
 }
 
 /// Makes offers to the first waiters of each line, as far as the elements go. None if a question has no answer.
-fn offer(queue: &mut Queue, waiters: &mut BTreeMap<WaiterId, Waiter>, ask: Ask<'_>) -> Option<()> {
+fn offer(queue: &mut Queue, waiters: &mut SortedMap<WaiterId, Waiter>, ask: Ask<'_>) -> Option<()> {
     for line in queue.lines.values() {
         // None if the reply is for all: an entry that is only read, or an error.
         let mut left = match ask(&line.question)? {

@@ -1,13 +1,12 @@
 //! A multiset of footprints, indexed by key.
 
-use std::collections::BTreeMap;
-
+use quorate_core::SortedMap;
 use quorate_redis::footprint::Footprint;
 use quorate_redis::slot::Position;
 
 #[derive(Default)]
 pub(super) struct Claims {
-    by_key: BTreeMap<Position, Count>,
+    by_key: SortedMap<Position, Count>,
     /// The footprints with all keys, and those with any.
     whole: Count,
     any: Count,

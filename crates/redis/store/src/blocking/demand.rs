@@ -1,6 +1,6 @@
 //! Which writes may feed a blocked client, and which commands can follow them before that client is served.
 
-use std::collections::BTreeMap;
+use quorate_core::SortedMap;
 
 use super::{claimed_queue, elements_max, questions};
 use crate::collection::{Collection, End, ListAction, SortedAction};
@@ -151,7 +151,7 @@ pub fn uninterrupted_length(
 ) -> usize {
     let is_bulk = commands.len() > EXACT_COMMANDS_MAX;
     // Each fed key, and whether it was only appended to.
-    let (mut fed, mut fed_demand) = (BTreeMap::new(), Demand::default());
+    let (mut fed, mut fed_demand) = (SortedMap::new(), Demand::default());
     for (place, command) in commands.iter().enumerate() {
         let used = Footprint::of(command);
         let awaited: Vec<_> =
@@ -193,7 +193,7 @@ pub fn correct_lengths(
         Reply::List(replies) => &replies[..],
         reply => std::slice::from_ref(reply),
     };
-    let (mut corrected, mut owed_by_key) = (None, BTreeMap::new());
+    let (mut corrected, mut owed_by_key) = (None, SortedMap::new());
     for (place, (command, reply)) in request.commands().iter().zip(replies).enumerate() {
         let (database, Command::Collection(Collection::List { key, action })) = command.unwrapped()
         else {

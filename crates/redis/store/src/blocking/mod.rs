@@ -4,9 +4,8 @@
 
 mod demand;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_core::SortedMap;
 
 use crate::collection::Collection;
 use crate::command::{Command, Kind, UnixMillis};
@@ -72,7 +71,7 @@ pub struct Status {
 
 /// The reply to [`Block::SharedPoll`]: the waiters that have an offer, and without a status those that the leader does not know.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct News(pub BTreeMap<WaiterId, Option<Status>>);
+pub struct News(pub SortedMap<WaiterId, Option<Status>>);
 
 /// Says where a waiter finds an element. Of two offers, the lower one is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -140,7 +139,7 @@ impl News {
     /// Reads such a reply.
     pub fn from_reply(reply: &Reply) -> Option<Self> {
         let Reply::List(items) = reply else { return None };
-        let mut news = BTreeMap::new();
+        let mut news = SortedMap::new();
         for pair in items.chunks(2) {
             let [Reply::Integer(id), status] = pair else { return None };
             news.insert(WaiterId(id.cast_unsigned()), Status::from_reply(status));

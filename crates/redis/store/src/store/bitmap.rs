@@ -1,9 +1,9 @@
 //! Carries out commands on strings as arrays of bits. Each reads and writes only the pages that it concerns (`pages.rs`).
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use quorate_core::SortedMap;
 
 use super::Store;
 use super::elements::Outcome;
@@ -162,8 +162,8 @@ impl Store {
         operator: Operator,
         strings: &[StoredString],
         length: usize,
-    ) -> Outcome<BTreeMap<usize, Bytes>> {
-        let mut result = if operator == Operator::Not { ones(length)? } else { BTreeMap::new() };
+    ) -> Outcome<SortedMap<usize, Bytes>> {
+        let mut result = if operator == Operator::Not { ones(length)? } else { SortedMap::new() };
         for (place, string) in strings.iter().enumerate() {
             // An intersection keeps only the pages that this string has too.
             let mut intersected =
@@ -188,12 +188,12 @@ impl Store {
         &self,
         operator: Operator,
         strings: &[StoredString],
-    ) -> Outcome<BTreeMap<usize, Bytes>> {
+    ) -> Outcome<SortedMap<usize, Bytes>> {
         let combined = |operator: Operator, one: &Bytes, other: &Bytes| -> Outcome<Bytes> {
             let page = operator.combine(one.clone(), other.clone())?;
             Ok(page_record::encode(&page, self.rules()).unwrap_or_default())
         };
-        let mut halves = BTreeMap::<usize, (Bytes, Bytes)>::new();
+        let mut halves = SortedMap::<usize, (Bytes, Bytes)>::new();
         for (place, string) in strings.iter().enumerate() {
             for source in self.source_records(string)? {
                 let (offset, record) = source?;
@@ -206,7 +206,7 @@ impl Store {
                 *half = combined(Operator::Or, half, &record)?;
             }
         }
-        let mut result = BTreeMap::new();
+        let mut result = SortedMap::new();
         for (offset, (first, second)) in halves {
             let record = combined(operator, &first, &second)?;
             result.extend((!record.is_empty()).then_some((offset, record)));
@@ -321,7 +321,7 @@ fn count_ones(bytes: &[u8]) -> i64 {
 }
 
 /// The page records of a string in which all bits are set, by their offsets.
-fn ones(length: usize) -> Result<BTreeMap<usize, Bytes>, Refusal> {
+fn ones(length: usize) -> Result<SortedMap<usize, Bytes>, Refusal> {
     if length as u64 > WRITTEN_BYTES_MAX {
         return Err(Refusal::OverBudget);
     }

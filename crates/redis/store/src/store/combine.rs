@@ -1,9 +1,9 @@
 //! Intersections, unions and differences of sets and sorted sets.
 
-use std::collections::BTreeMap;
 use std::iter::Peekable;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, StableSort};
 
 use super::budget::cost;
 use super::elements::{COPIED_BYTES_MAX, Elements, NAMES, Outcome};
@@ -148,7 +148,7 @@ impl Store {
             }
             How::Intersection => {
                 // The smallest is read, and the others are asked for its members.
-                sources.sort_by_key(|source| source.set.length);
+                sources.stable_sort_by_key(|source| source.set.length);
                 check_work(sources[0].set.length, sources.len())?;
                 let mut probes = self.probes(&sources[0].set, &sources[1..]);
                 let mut members = Vec::new();
@@ -230,7 +230,7 @@ impl Store {
             return Err(Refusal::TooManyElements.into());
         }
         // Large sets are read in the order of this map, and few comparisons get as far as the names.
-        let (mut members, mut bytes) = (BTreeMap::<(u32, Bytes), Score>::new(), 0);
+        let (mut members, mut bytes) = (SortedMap::<(u32, Bytes), Score>::new(), 0);
         for source in sources {
             for (name, record) in self.all_named(&source.set)? {
                 let score = source.score(&record)?;

@@ -4,8 +4,7 @@
 //! Both numbers are those of the implicit database id. Each other id follows with three numbers: itself, its keys and its bytes.
 //! If the byte says that keys expire, the numbers of each id are followed by its [`Expiring`].
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
 
 use super::databases::{DatabaseId, Partition};
@@ -32,13 +31,13 @@ const EXPIRING_BYTES: usize = 24;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Counts {
     /// No entry is empty.
-    databases: BTreeMap<DatabaseId, Tally>,
+    databases: SortedMap<DatabaseId, Tally>,
     /// The slots that have records.
-    slots: BTreeSet<Slot>,
+    slots: SortedSet<Slot>,
     /// The slots that keep their record without any key.
-    pinned: BTreeSet<Slot>,
+    pinned: SortedSet<Slot>,
     /// The slots whose record is not as it is here.
-    stale: BTreeSet<Slot>,
+    stale: SortedSet<Slot>,
     /// What the present command has changed, to be taken back if it fails.
     changed: Vec<(Partition, Change)>,
 }
@@ -60,11 +59,11 @@ pub(super) struct Expiring {
 /// The counts of one database. No map holds a 0.
 #[derive(Clone, Debug, Default)]
 struct Tally {
-    keys: BTreeMap<Slot, u64>,
+    keys: SortedMap<Slot, u64>,
     /// The bytes of the slots that are owned, while there is a memory limit, and their sum.
-    bytes: BTreeMap<Slot, u64>,
+    bytes: SortedMap<Slot, u64>,
     all_bytes: u64,
-    expiring: BTreeMap<Slot, Expiring>,
+    expiring: SortedMap<Slot, Expiring>,
 }
 
 impl Expiring {
@@ -267,7 +266,7 @@ impl Counts {
     }
 
     /// Has the bytes of slots that were given up stop counting.
-    pub(super) fn give_up_bytes(&mut self, slots: &BTreeSet<Slot>) {
+    pub(super) fn give_up_bytes(&mut self, slots: &SortedSet<Slot>) {
         self.change_all(|tally| slots.iter().for_each(|slot| tally.set_bytes(*slot, 0)));
     }
 

@@ -3,10 +3,10 @@
 //! A swap exchanges two ids, and a flush gives a database a new one. So neither touches a key. The keys of an id that no database
 //! has are out of reach, and are removed in steps (`removal.rs`). Elements are stored by the id of their value alone.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use quorate_core::SortedMap;
 
 use super::Store;
 use crate::database::{DATABASES, DATABASES_MAX, Database};
@@ -33,7 +33,7 @@ pub(super) struct Databases {
     /// How often all further databases were flushed together.
     generation: u64,
     /// The further databases that were flushed or swapped since.
-    exceptions: Option<Arc<BTreeMap<Database, DatabaseId>>>,
+    exceptions: Option<Arc<SortedMap<Database, DatabaseId>>>,
     /// A swap has dropped the watches that were last renewed at this number or before (`watches.rs`).
     pub(super) watches_dropped_upto: u64,
 }

@@ -7,10 +7,10 @@
 //! A note may also name a range of the records of a value that stays, such as the trimmed part of a stream. It then has an id of
 //! its own, and holds the first and the last key of the range.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use quorate_core::SortedMap;
 use quorate_engine::{EngineError, View};
 
 use super::budget::STEP_BYTES;
@@ -28,7 +28,7 @@ const REMOVED_AT_ONCE: u64 = 64;
 #[derive(Debug, Default)]
 pub(super) struct Garbage {
     /// With the record from which on there are some; none for the first.
-    values: BTreeMap<(Slot, u64), Option<Bytes>>,
+    values: SortedMap<(Slot, u64), Option<Bytes>>,
     /// Those that the present command has added.
     added: Vec<(Slot, u64)>,
 }

@@ -163,8 +163,8 @@ fn merge<'a>(
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
-    use std::collections::BTreeSet;
 
+    use quorate_core::SortedSet;
     use quorate_engine::{Batch, Engine};
 
     use super::*;
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn scans_agree_with_a_model_through_removals_insertions_commits_and_rollbacks() {
         let (mut engine, mut pending) = (AnyEngine::in_memory(), Pending::default());
-        let (mut live, mut committed) = (BTreeSet::new(), BTreeSet::new());
+        let (mut live, mut committed) = (SortedSet::new(), SortedSet::new());
         let random = &mut Random::new(1);
         for _ in 0..5_000 {
             let first = random.below(200);

@@ -1,8 +1,7 @@
 //! Carries out commands on channels and notifications, and turns the changes of keys into events for the [`Feed`].
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use quorate_core::SortedSet;
 
 use super::Store;
 use super::elements::Outcome;
@@ -83,7 +82,7 @@ impl Store {
             topic.slot().is_none_or(|slot| (from..=last).contains(&slot))
                 && pattern.is_none_or(|pattern| pattern::matches(pattern, &topic.name))
         });
-        let names: BTreeSet<Bytes> = topics.map(|topic| topic.name.clone()).collect();
+        let names: SortedSet<Bytes> = topics.map(|topic| topic.name.clone()).collect();
         if names.iter().map(Bytes::len).sum::<usize>() > ANSWER_BYTES_MAX {
             return Err(Refusal::AnswerTooLong.into());
         }

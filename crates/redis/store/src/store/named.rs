@@ -3,9 +3,8 @@
 //! Their records are in the order of a hash of the name, so that a page can go on from a number however many came and went.
 //! A pack is always one page, so no cursor points into it when it is unpacked.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use quorate_core::SortedSet;
 use quorate_engine::EngineError;
 
 use super::Store;
@@ -228,7 +227,7 @@ impl Store {
             return Ok(all);
         }
         let mut chosen = Vec::with_capacity(wanted as usize);
-        let (mut names, mut bytes) = (BTreeSet::new(), 0);
+        let (mut names, mut bytes) = (SortedSet::new(), 0);
         for _ in 0..wanted * TRIES {
             if chosen.len() as u64 == wanted {
                 return Ok(chosen);

@@ -11,10 +11,10 @@
 //!
 //! Code that needs the bytes of a string calls [`Store::string_bytes`], and never reads [`Value::data`].
 
-use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
 use bytes::Bytes;
+use quorate_core::SortedMap;
 use quorate_engine::EngineError;
 
 use super::elements::{Elements, Outcome};
@@ -51,7 +51,7 @@ pub(super) struct OpenString {
     length: usize,
     length_max: usize,
     /// The pages that have changed, by their numbers, each of full length.
-    changed: BTreeMap<usize, Vec<u8>>,
+    changed: SortedMap<usize, Vec<u8>>,
 }
 
 impl Default for StoredString {
@@ -223,7 +223,7 @@ impl Store {
             before,
             length,
             length_max,
-            changed: BTreeMap::new(),
+            changed: SortedMap::new(),
         })
     }
 
@@ -316,7 +316,7 @@ impl Store {
         &mut self,
         key: &Bytes,
         length: usize,
-        records: BTreeMap<usize, Bytes>,
+        records: SortedMap<usize, Bytes>,
     ) -> Result<(), EngineError> {
         let stored = self.load_value(key)?;
         if length <= WHOLE_BYTES_MAX {

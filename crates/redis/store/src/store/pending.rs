@@ -3,11 +3,11 @@
 //! A shard applies many entries in a turn and writes them as one batch. A command that the engine's failure has
 //! interrupted is taken back alone.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::RangeBounds;
 
 use bytes::Bytes;
+use quorate_core::SortedMap;
+use quorate_core::sorted::Entry;
 use quorate_engine::Batch;
 
 use super::budget::{Budget, cost};
@@ -32,7 +32,7 @@ struct Written {
 /// The changes of the commands since the last batch.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    changes: BTreeMap<Bytes, Written>,
+    changes: SortedMap<Bytes, Written>,
     /// What the present command has written over, oldest first: none where nothing was pending.
     overwritten: Vec<(Bytes, Option<Change>)>,
     mark: u64,
@@ -65,8 +65,8 @@ impl Pending {
     }
 
     /// The records that the present command has changed, each with what was pending for it before the command.
-    pub(super) fn written(&self) -> BTreeMap<&Bytes, &Option<Change>> {
-        let mut written = BTreeMap::new();
+    pub(super) fn written(&self) -> SortedMap<&Bytes, &Option<Change>> {
+        let mut written = SortedMap::new();
         for (key, before) in &self.overwritten {
             written.entry(key).or_insert(before);
         }

@@ -242,7 +242,7 @@ pub(super) fn score_of(place: &[u8]) -> Result<Score, EngineError> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use quorate_core::SortedMap;
 
     use super::*;
     use crate::collection::{AddCondition, Collection, Named, Range, SortedAction, Span};
@@ -271,7 +271,7 @@ mod tests {
     fn check_ranks(level: StoreLevel) {
         let mut store = Store::in_memory();
         store.meta.level = level;
-        let mut model = BTreeMap::<Bytes, Score>::new();
+        let mut model = SortedMap::<Bytes, Score>::new();
         let random = &mut Random::new(1);
         for step in 0..3000 {
             let member = Bytes::from(format!("member {}", random.below(300)));

@@ -1,10 +1,10 @@
 //! Removes what is out of reach: expired keys and fields, slots that were given up, flushed databases, and garbage.
 //! It is done in steps.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet, StableSort};
 use quorate_engine::EngineError;
 
 use super::budget::STEP_BYTES;
@@ -31,14 +31,14 @@ const TRAFFIC_MAX: u64 = 4 * STEP_BYTES;
 /// For each partition a time before which none of its keys expires. It may be too early, and never too late.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    of_partitions: BTreeMap<Partition, UnixMillis>,
-    in_order: BTreeSet<(UnixMillis, Partition)>,
+    of_partitions: SortedMap<Partition, UnixMillis>,
+    in_order: SortedSet<(UnixMillis, Partition)>,
     /// Slots that are no longer owned, and have records left.
-    given_up: BTreeSet<Slot>,
+    given_up: SortedSet<Slot>,
     /// The last record that was removed from one of them. The next step need not scan the tombstones before it.
     removed_upto: Option<(Slot, Bytes)>,
     /// Where the removal of each flushed database goes on, for the same reason.
-    flushed_upto: BTreeMap<DatabaseId, Position>,
+    flushed_upto: SortedMap<DatabaseId, Position>,
 }
 
 impl Deadlines {
@@ -312,7 +312,7 @@ impl Store {
 /// The same slots in order, with none next to another or twice.
 pub(super) fn in_order(slots: &[SlotRange]) -> Vec<SlotRange> {
     let mut slots = slots.to_vec();
-    slots.sort();
+    slots.stable_sort();
     let mut merged: Vec<SlotRange> = Vec::with_capacity(slots.len());
     for range in slots {
         match merged.last_mut() {

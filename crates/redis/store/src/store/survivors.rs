@@ -11,11 +11,12 @@
     reason = "long reads find the hints on forks, and no reply depends on a hint"
 )]
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use quorate_core::SortedSet;
 use quorate_engine::EngineError;
 
 use super::elements::{Elements, NAMES};
@@ -36,7 +37,7 @@ const REMEMBERED_MAX: usize = 1 << 18;
 static HINTS: Mutex<VecDeque<Hint>> = Mutex::new(VecDeque::new());
 
 /// The checksums of the survivors' names, by which their records are ordered. Other fields may have the same checksums.
-pub(super) type NameChecksums = BTreeSet<u32>;
+pub(super) type NameChecksums = SortedSet<u32>;
 
 /// Identifies a store and its forks as the owner of hints.
 #[derive(Clone, Debug, Default)]

@@ -4,17 +4,17 @@
 //! changes no result.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included};
 
 use bytes::Bytes;
+use quorate_core::SortedMap;
 
 /// A shorter run is walked faster than a scan is opened again.
 pub(super) const RUN_MIN: usize = 16;
 
 /// The last key of each run, by its first. Runs do not overlap.
 #[derive(Debug, Default)]
-pub(super) struct TombstoneRuns(RefCell<BTreeMap<Bytes, Bytes>>);
+pub(super) struct TombstoneRuns(RefCell<SortedMap<Bytes, Bytes>>);
 
 impl TombstoneRuns {
     /// The first and the last key of the run that covers a key.
@@ -32,7 +32,7 @@ impl TombstoneRuns {
     }
 
     /// Splits the run in which a live record appears. The keys of `changes` within a run are its tombstones.
-    pub(super) fn split<T>(&mut self, key: &Bytes, changes: &BTreeMap<Bytes, T>) {
+    pub(super) fn split<T>(&mut self, key: &Bytes, changes: &SortedMap<Bytes, T>) {
         let Some((first, last)) = self.covering(key) else { return };
         let before = changes.range::<Bytes, _>(&first..key).next_back();
         let after = changes.range::<Bytes, _>((Excluded(key), Included(&last))).next();

@@ -9,9 +9,8 @@
 //!
 //! A flush ends no registration: the version says whether the key exists, and only a write or a swap can bring it back.
 
-use std::collections::BTreeMap;
-
 use bytes::{Buf, Bytes};
+use quorate_core::SortedMap;
 use quorate_engine::{EngineError, View};
 
 use super::budget::STEP_BYTES;
@@ -40,8 +39,8 @@ struct Watch {
 /// All registrations in memory, so that a write needs no read to find one.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    by_key: BTreeMap<Watched, Watch>,
-    by_age: BTreeMap<u64, Watched>,
+    by_key: SortedMap<Watched, Watch>,
+    by_age: SortedMap<u64, Watched>,
     /// What the present entry has replaced, oldest first.
     replaced: Vec<(Watched, Option<Watch>)>,
 }

@@ -3,9 +3,8 @@
 //! A *log* is a Redis stream whose entries are events. Each event belongs to a named *stream* of the log, such as one order, and
 //! has a version in it. Versions begin at 1 and have no gaps. The id of its entry is the event's *position*.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use quorate_core::SortedSet;
 
 use super::StreamRefusal;
 
@@ -44,7 +43,7 @@ pub fn check_events(stream: &[u8], events: &[Event]) -> Result<(), StreamRefusal
     if events.iter().any(|event| event.data.len() > EVENT_DATA_BYTES_MAX) {
         return Err(StreamRefusal::EventTooLong);
     }
-    let mut ids = BTreeSet::new();
+    let mut ids = SortedSet::new();
     match events.iter().all(|event| ids.insert(&event.id)) {
         true => Ok(()),
         false => Err(StreamRefusal::IdRepeated),

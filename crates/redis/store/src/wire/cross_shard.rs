@@ -1,8 +1,7 @@
 //! The bytes of the messages and log records of transactions across shards.
 
-use std::collections::BTreeSet;
-
 use bytes::{BufMut, BytesMut};
+use quorate_core::SortedSet;
 
 use super::collection::{Field, fields, variants};
 use super::token::{Reader, put_number};
@@ -84,14 +83,14 @@ impl Field for UnixMillis {
     }
 }
 
-impl Field for BTreeSet<Position> {
+impl Field for SortedSet<Position> {
     fn put(&self, into: &mut BytesMut) {
         put_number(into, self.len() as u64);
         self.iter().for_each(|position| put_number(into, position.number()));
     }
 
     fn take(reader: &mut Reader) -> Result<Self, WireError> {
-        reader.list("keys", Reader::position).map(BTreeSet::from_iter)
+        reader.list("keys", Reader::position).map(SortedSet::from_iter)
     }
 }
 

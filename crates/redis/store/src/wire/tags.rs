@@ -1,8 +1,7 @@
 //! Compares the tags that the decoder accepts with the list in `tags.txt`.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use quorate_core::SortedSet;
 
 use super::collection::Field;
 use super::token::Reader;
@@ -112,8 +111,8 @@ fn level_of(start: &[u8]) -> u8 {
 }
 
 /// Each recorded tag with its level and its enum.
-fn recorded() -> BTreeSet<(u8, &'static str, u8)> {
-    let mut all = BTreeSet::new();
+fn recorded() -> SortedSet<(u8, &'static str, u8)> {
+    let mut all = SortedSet::new();
     let lines = include_str!("tags.txt").lines();
     for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -126,7 +125,7 @@ fn recorded() -> BTreeSet<(u8, &'static str, u8)> {
 
 #[test]
 fn every_tag_is_recorded_with_its_level() {
-    let (recorded, mut found) = (recorded(), BTreeSet::new());
+    let (recorded, mut found) = (recorded(), SortedSet::new());
     for tag in 0..=u8::MAX {
         for (name, prefix) in COMMANDS {
             let start = [prefix, &[tag]].concat();

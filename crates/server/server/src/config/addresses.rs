@@ -1,7 +1,8 @@
 //! The addresses at which a node listens, and those that it advertises.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
+
+use quorate_core::SortedSet;
 
 use super::{ConfigError, HttpUrl, Listener, UrlFault};
 
@@ -115,6 +116,6 @@ pub(super) fn client_urls(
 }
 
 /// Parses `--initial-advertise-peer-urls`. A repeated URL counts once.
-pub(super) fn peer_urls(urls: &[String]) -> Result<BTreeSet<HttpUrl>, ConfigError> {
+pub(super) fn peer_urls(urls: &[String]) -> Result<SortedSet<HttpUrl>, ConfigError> {
     urls.iter().map(|value| parse_url("initial-advertise-peer-urls", value)).collect()
 }

@@ -1,6 +1,6 @@
 //! The ids of members and clusters, which every node computes by itself.
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, StableSort};
 
 use super::{ClusterId, Config, ConfigError, HttpUrl, Member};
 
@@ -33,7 +33,7 @@ impl Beginning {
         for member in &mut config.members {
             member.id = NodeId(self.id(b"quorate restored member", member.id.0));
         }
-        config.members.sort_by_key(|member| member.id);
+        config.members.stable_sort_by_key(|member| member.id);
         if let Some([first, second]) =
             config.members.array_windows().find(|[first, second]| first.id == second.id)
         {

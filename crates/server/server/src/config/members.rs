@@ -3,9 +3,7 @@
 //! Only a node without data needs them. For a node with data, the flag has no effect, as in etcd
 //! ([`Config::for_start`](super::Config::for_start)).
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet, StableSort};
 
 use super::addresses::{self, parse_url};
 use super::{ConfigError, HttpUrl, Member, Settings, UrlFault, join, member_id};
@@ -20,7 +18,7 @@ pub(super) struct Founders {
 
 impl Member {
     /// The member with these peer URLs, in the cluster with this token; none without a URL.
-    fn new(token: &str, name: &str, urls: BTreeSet<HttpUrl>) -> Option<Member> {
+    fn new(token: &str, name: &str, urls: SortedSet<HttpUrl>) -> Option<Member> {
         let mut urls = urls.into_iter();
         let peer_url = urls.next()?;
         Some(Member {
@@ -33,13 +31,13 @@ impl Member {
 
     /// The members of a list with an entry for each peer URL, in the order of their ids.
     pub(crate) fn all(token: &str, entries: &[(&str, HttpUrl)]) -> Vec<Member> {
-        let mut by_name: BTreeMap<&str, BTreeSet<HttpUrl>> = BTreeMap::new();
+        let mut by_name: SortedMap<&str, SortedSet<HttpUrl>> = SortedMap::new();
         for (name, url) in entries {
             by_name.entry(name).or_default().insert(url.clone());
         }
         let members = by_name.into_iter().filter_map(|(name, urls)| Member::new(token, name, urls));
         let mut members: Vec<Member> = members.collect();
-        members.sort_by_key(|member| member.id);
+        members.stable_sort_by_key(|member| member.id);
         members
     }
 
@@ -118,7 +116,7 @@ fn parse_members(settings: &Settings) -> Result<Vec<Member>, ConfigError> {
 fn own_member<'a>(
     members: &'a [Member],
     settings: &Settings,
-    advertised: &BTreeSet<HttpUrl>,
+    advertised: &SortedSet<HttpUrl>,
 ) -> Result<&'a Member, ConfigError> {
     let name = &settings.name;
     // DNS has no names of members.

@@ -7,13 +7,13 @@
 //!
 //! Each member is called `TARGET:PORT` until it has introduced itself, so all nodes begin with the same list.
 
-use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
+use quorate_core::SortedSet;
 
 use super::{ConfigError, HttpUrl, Settings, addresses, join};
 
@@ -140,7 +140,7 @@ pub(super) fn discover(settings: &mut Settings, resolver: &Resolver) -> Result<(
         name => format!("-{name}"),
     };
     let names = SERVICES.map(|(service, _)| format!("{service}{suffix}._tcp.{domain}"));
-    let mut urls = BTreeSet::new();
+    let mut urls = SortedSet::new();
     for (name, (_, scheme)) in names.iter().zip(SERVICES) {
         // A failed lookup is an error even if the other one succeeds: a part of the members would begin another cluster.
         for target in resolver.lookup(name).map_err(wrong)? {

@@ -3,10 +3,9 @@
 //! The directory may be old, because a log does not know that its last entries are committed. That is safe: a layout gives a
 //! group the same loop in each later directory.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap, SortedSet};
 use quorate_node::directory::{Directory, Kind, ShardEntry};
 use quorate_node::event_loops::{EVENT_LOOPS_MAX, LoopLayout};
 use quorate_node::{DEFAULT_GROUP, GUEST, slots_in};
@@ -16,7 +15,7 @@ use super::{Postponed, loop_dir};
 use crate::engines::{self, EngineResources};
 
 /// The new loop of each group that has a volume, of root, and of the guest machine.
-pub(super) type Homes = BTreeMap<GroupId, u32>;
+pub(super) type Homes = SortedMap<GroupId, u32>;
 
 /// Whether an even division of the Redis replicas would clearly relieve the busiest loop.
 pub(super) fn is_unbalanced(inventory: &DiskInventory, data_loops: u32) -> bool {
@@ -44,7 +43,7 @@ pub(super) fn homes(
         }
     }
     homes.extend([(DEFAULT_GROUP, 0), (GUEST, layout.of_guest().0)]);
-    let mut found = BTreeSet::new();
+    let mut found = SortedSet::new();
     for volume in &inventory.volumes {
         let FoundVolume { group, event_loop, .. } = *volume;
         if event_loop >= old_loops || !found.insert(group) {

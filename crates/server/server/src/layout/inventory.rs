@@ -1,10 +1,9 @@
 //! Lists the volumes and tombstones of all event loops, without opening them.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedSet};
 use quorate_node::DEFAULT_GROUP;
 use quorate_node::directory::{Kind, RANGE_GROUPS};
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
@@ -18,7 +17,7 @@ pub(super) struct DiskInventory {
     /// In the order of their loops.
     pub(super) volumes: Vec<FoundVolume>,
     /// The group of each tombstone, and its path within a loop's directory.
-    pub(super) tombstones: BTreeSet<(GroupId, PathBuf)>,
+    pub(super) tombstones: SortedSet<(GroupId, PathBuf)>,
 }
 
 pub(super) struct FoundVolume {

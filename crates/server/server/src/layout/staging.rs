@@ -1,12 +1,11 @@
 //! Writes all that a new layout needs beside the old one, and plans the renames. No write here harms the old layout.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_core::CollectMap;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_node::{GUEST, Record, RecordBody, VolumeFactory, wire};
 use quorate_raft::Record::{Booted, Compacted, Reborn};
 use quorate_storage::data_dir::{DataDir, LOG_NAME, PlannedMove};
@@ -114,8 +113,9 @@ fn copy_records(
         let (dir, options) = (target.log_dir().join(STAGED), log_options(target.log_id(), number));
         logs.push(Log::open(DiskVfs, dir, options, |_, _| ())?.0);
     }
-    let old_homes = inventory.volumes.iter().map(|it| (it.group, it.event_loop)).collect_map();
-    let mut booted = BTreeSet::new();
+    let old_homes =
+        inventory.volumes.iter().map(|it| (it.group, it.event_loop)).collect::<SortedMap<_, _>>();
+    let mut booted = SortedSet::new();
     for (source, number) in sources.iter().zip(0..) {
         let mut copy = |bytes: Bytes| -> Result<(), Postponed> {
             let Record { group, record } = wire::decode_record(bytes.clone())?;

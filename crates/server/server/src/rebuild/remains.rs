@@ -1,10 +1,10 @@
 //! Chooses the newest sound replica of each group among some stopped members.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use quorate_backup::{Assessment, Concern, Manifest};
+use quorate_core::{SortedMap, StableSort};
 use quorate_engine::EngineError;
 use quorate_node::backup::Backup;
 use quorate_node::exports::{BACKUP_PARTS, BackupSummary, Exported, StateInfo};
@@ -48,7 +48,7 @@ impl Survivors {
                 "this node's log was damaged: it lacks all writes since its last flush".into(),
             );
         }
-        let (mut sources, mut range_bytes) = (Vec::new(), BTreeMap::new());
+        let (mut sources, mut range_bytes) = (Vec::new(), SortedMap::new());
         for source in nodes.iter_mut().flat_map(Replayed::sources) {
             if is_sound(source.group.0, source.check(), &mut notes)? {
                 range_bytes.insert(source.group, source.bytes);
@@ -60,8 +60,8 @@ impl Survivors {
             let id = node.id();
             exported.extend(node.export().into_iter().map(|view| (id, view)));
         }
-        exported.sort_by_key(|(_, view)| Reverse(view.info.recency()));
-        let (mut by_group, mut chosen) = (BTreeMap::new(), BTreeMap::new());
+        exported.stable_sort_by_key(|(_, view)| Reverse(view.info.recency()));
+        let (mut by_group, mut chosen) = (SortedMap::new(), SortedMap::new());
         for (node, view) in exported {
             let (group, check) =
                 (view.info.group, || view.chunks().try_for_each(|chunk| chunk.map(drop)));
@@ -108,7 +108,7 @@ fn concerns(
     committed: &[StateInfo],
 ) -> Vec<Concern> {
     // The lost majority may have given the offsets of uncommitted entries to other records.
-    let mut ends = BTreeMap::new();
+    let mut ends = SortedMap::new();
     ends.extend(committed.iter().map(|it| (it.group, it.description.end_offset)));
     for shard in assessment.shards.values_mut() {
         shard.description.end_offset = ends.get(&shard.group).copied().unwrap_or(0);

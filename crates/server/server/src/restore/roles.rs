@@ -1,7 +1,6 @@
 //! The data nodes and the zones of a restored cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use quorate_core::{SortedMap, SortedSet};
 use quorate_frontend::flags::{BadValue, bad};
 use quorate_node::members::{DATA_NODES_MAX, MemberInfo};
 use quorate_raft::{Membership, Standing};
@@ -14,8 +13,8 @@ const NO_MEMBER: &str = "name only members of --initial-cluster";
 /// Which members are data nodes, and the zones of the members, by their names.
 #[derive(Clone, Debug, Default)]
 pub struct MemberRoles {
-    data_nodes: BTreeSet<String>,
-    zones: BTreeMap<String, String>,
+    data_nodes: SortedSet<String>,
+    zones: SortedMap<String, String>,
 }
 
 impl MemberRoles {

@@ -1,8 +1,7 @@
 //! The writes of nodes. An argument `node` is a node's [key](crate::nodes).
 
-use std::collections::BTreeSet;
-
 use prost::Message;
+use quorate_core::SortedSet;
 use quorate_kv::request::{Relation, Revision};
 
 use super::Draft;
@@ -140,7 +139,7 @@ impl Draft<'_> {
         let (view, prefix) = (self.view, nodes::id(node, ""));
         self.read(Section::Node, node);
         self.delete(Section::Node, node);
-        let mut tombstones = BTreeSet::new();
+        let mut tombstones = SortedSet::new();
         tombstones.insert((Section::GoneNode, String::new()));
         tombstones
             .extend(view.instances_on(node).map(|it| (Section::GoneInstance, fold(&it.service))));

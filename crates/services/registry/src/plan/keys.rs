@@ -1,9 +1,9 @@
 //! The operations on configuration keys. Each operation of a transaction sees those before it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, StableSort};
 use quorate_kv::request::{KeyRange, Relation, Revision};
 
 use super::{Draft, PENDING};
@@ -19,7 +19,7 @@ const ENTRY_BYTES: usize = 128;
 /// The view's keys with the changes of the operations so far.
 struct Overlay<'a, 'b> {
     draft: &'a mut Draft<'b>,
-    changed: BTreeMap<Name, Option<Entry>>,
+    changed: SortedMap<Name, Option<Entry>>,
     deleted_prefixes: Vec<String>,
     results: Vec<Entry>,
     read_bytes: usize,
@@ -91,7 +91,7 @@ impl<'a, 'b> Overlay<'a, 'b> {
     fn new(draft: &'a mut Draft<'b>) -> Self {
         Overlay {
             draft,
-            changed: BTreeMap::new(),
+            changed: SortedMap::new(),
             deleted_prefixes: Vec::new(),
             results: Vec::new(),
             read_bytes: 0,
@@ -172,7 +172,7 @@ impl<'a, 'b> Overlay<'a, 'b> {
         self.draft.read_tree(prefix);
         let most = READ_BYTES_MAX.saturating_sub(self.read_bytes) / ENTRY_BYTES + 1;
         let mut entries: Vec<_> = self.tree(prefix).take(most).collect();
-        entries.sort_by(|one, other| one.value.id.cmp(&other.value.id));
+        entries.stable_sort_by(|one, other| one.value.id.cmp(&other.value.id));
         self.give(entries)
     }
 

@@ -6,7 +6,7 @@
 //! | `suspicions/CHECK` | the check's [`fingerprint`] | the first prober's |
 
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, StableSort};
 use quorate_kv::request::{
     Compare, CompareTarget, DeleteRangeRequest, KeyRange, LeaseId, Operation, PutRequest, Relation,
     Revision, TxnRequest,
@@ -54,7 +54,7 @@ impl Role {
         if members.iter().any(|member| !member.is_empty()) {
             members.retain(|member| !member.is_empty());
         }
-        members.sort_by_key(|member| member.modified);
+        members.stable_sort_by_key(|member| member.modified);
         let place = members.iter().take(2).position(|member| member.modified == own.modified)?;
         Some(Role {
             is_first: place == 0,

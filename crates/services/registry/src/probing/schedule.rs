@@ -1,6 +1,6 @@
 //! The order of probes, and the limit on those in flight.
 
-use std::collections::BTreeSet;
+use quorate_core::SortedSet;
 
 use crate::records::Check;
 use crate::view::Name;
@@ -17,7 +17,7 @@ pub(super) enum Lane {
 pub(super) struct Schedule {
     in_flight_max: usize,
     /// For each lane, the checks by the time at which they are due.
-    waiting: [BTreeSet<(u64, Name)>; 2],
+    waiting: [SortedSet<(u64, Name)>; 2],
     in_flight: [usize; 2],
 }
 

@@ -1,10 +1,9 @@
 //! Brings a view up to date. Any etcd client may write under the prefix, so no key or value is trusted.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::CollectMap;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_kv::request::{Event, KeyValue, Revision};
 
 use super::{Name, Records, Stamp, Stored, View, ip_of};
@@ -40,7 +39,7 @@ struct Change<'a> {
 /// What is collected while some changes are applied.
 #[derive(Default)]
 pub(super) struct Batch {
-    topics: BTreeSet<Topic>,
+    topics: SortedSet<Topic>,
     is_everything: bool,
     has_changes: bool,
     /// For each deletion, the key that should stand for it, and its revision.
@@ -80,7 +79,10 @@ impl View {
         if revision <= self.revision {
             return self.finish(batch, revision);
         }
-        let found = kvs.iter().filter_map(|kv| Some((Section::of(&kv.key)?, kv))).collect_map();
+        let found = kvs
+            .iter()
+            .filter_map(|kv| Some((Section::of(&kv.key)?, kv)))
+            .collect::<SortedMap<_, _>>();
         for section in Section::all() {
             let names = self.stamps(section).keys();
             let gone = names.filter(|name| !found.contains_key(&(section, &***name)));

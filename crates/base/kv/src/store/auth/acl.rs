@@ -1,9 +1,8 @@
 //! Applies the changes of ACLs, and of the verifiers of users.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedSet, StableSort};
 
 use super::records;
 use super::table::AuthTable;
@@ -63,8 +62,8 @@ impl Store {
     }
 
     /// The ACLs that do not exist yet, if the store has room for them.
-    pub(super) fn new_acls<'a>(&self, acls: &'a [Acl]) -> Result<BTreeSet<&'a Acl>, Error> {
-        let new: BTreeSet<&Acl> = acls.iter().filter(|it| !self.auth.acls.contains(it)).collect();
+    pub(super) fn new_acls<'a>(&self, acls: &'a [Acl]) -> Result<SortedSet<&'a Acl>, Error> {
+        let new: SortedSet<&Acl> = acls.iter().filter(|it| !self.auth.acls.contains(it)).collect();
         if self.auth.acls.count() + new.len() > ACLS_MAX {
             return Err(Error::Unsupported("more than 16,384 ACLs; use prefixes"));
         }
@@ -122,7 +121,7 @@ impl Store {
         }
         user.verifiers.retain(|it| !changed.contains(&it.mechanism));
         user.verifiers.extend_from_slice(set);
-        user.verifiers.sort_by_key(|it| it.mechanism);
+        user.verifiers.stable_sort_by_key(|it| it.mechanism);
         // A user that is nothing but its verifiers ends with the last one.
         let is_left = !user.verifiers.is_empty()
             || user.password != unset

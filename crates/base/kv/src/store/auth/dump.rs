@@ -1,7 +1,8 @@
 //! Copies users and roles from one store to another.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use quorate_core::SortedSet;
 
 use super::records;
 use super::table::AuthTable;
@@ -128,7 +129,7 @@ impl Store {
         for UserDump { name, password, verifiers, roles, grants } in users {
             grants.iter().try_for_each(|grants| self.auth.check_grants(&name, grants))?;
             let grants = grants.map(Arc::new);
-            let roles = roles.into_iter().collect::<BTreeSet<_>>();
+            let roles = roles.into_iter().collect::<SortedSet<_>>();
             self.set_user(&name, Some(User { password, verifiers, since, roles, grants }));
         }
         Ok(())

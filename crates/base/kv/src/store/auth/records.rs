@@ -1,11 +1,11 @@
 //! Users and roles as records of the engine. The keys are in the [module's doc](super).
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_core::SortedMap;
 use quorate_engine::EngineError;
 
 use super::table::{AuthTable, Role, Settings};
@@ -202,8 +202,8 @@ fn family<R: Message + Default, T>(
     map: Map<'_>,
     family: u8,
     make: impl Fn(R) -> T,
-) -> Result<BTreeMap<String, T>, EngineError> {
-    let mut found = BTreeMap::new();
+) -> Result<SortedMap<String, T>, EngineError> {
+    let mut found = SortedMap::new();
     for pair in map.scan(bounds(family)) {
         let (raw, record) = pair?;
         let what = format!("the record {raw:?} of a user or a role");

@@ -1,7 +1,8 @@
 //! Applies the changes of Redis users.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use quorate_core::SortedSet;
 
 use super::records;
 use crate::auth::redis::{BYTES_MAX, REVOKED_MAX, RedisChange, RedisUser, USERS_MAX};
@@ -30,7 +31,7 @@ impl Store {
         }
         redis.is_guarded = change.is_guarded;
         redis.ignores_roles &= change.is_guarded;
-        let mut restored = BTreeSet::<u64>::new();
+        let mut restored = SortedSet::<u64>::new();
         restored.extend(&change.restored);
         redis.revoked.retain(|login| !restored.contains(login));
         redis.revoked.extend(&change.revoked);

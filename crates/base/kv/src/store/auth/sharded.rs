@@ -3,10 +3,10 @@
 //! The coordinator judges a write when it evaluates it, and root commits it later. If users or roles have changed in between,
 //! root judges the commit's [`Needs`] by the present permissions. A commit without them is refused then.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::SortedSet;
 
 use super::demands::{self, Demand};
 use super::spans::Reach;
@@ -46,7 +46,7 @@ impl Store {
             return Ok(Needs::everything());
         }
         let rights = self.auth.rights(principal, self.mutants)?;
-        let (mut needs, mut leases) = (Needs::default(), BTreeSet::new());
+        let (mut needs, mut leases) = (Needs::default(), SortedSet::new());
         demands::of_command(command, self.mutants, &mut |demand| {
             match demand {
                 Demand::Read(range) => needs.readable.push(Span::of(range)),

@@ -2,7 +2,7 @@
 //! single permission or role does ([`cover`]).
 
 use bytes::Bytes;
-use quorate_core::Mutants;
+use quorate_core::{Mutants, StableSort};
 
 use crate::request::{KeyRange, RangeEnd};
 
@@ -17,7 +17,7 @@ impl Spans {
     /// The keys of all these ranges.
     pub(super) fn of<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> Self {
         let mut sorted: Vec<_> = ranges.filter(|range| !range.is_empty()).map(bounds).collect();
-        sorted.sort();
+        sorted.stable_sort();
         let mut spans: Vec<(Bytes, Option<Bytes>)> = Vec::new();
         for (start, end) in sorted {
             match spans.last_mut() {

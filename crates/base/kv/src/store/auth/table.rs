@@ -1,10 +1,9 @@
 //! All users and roles, and what each user may do.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap};
 
 use super::spans::{Reach, Spans, cover, reach};
 use crate::auth::acl::Acls;
@@ -20,16 +19,16 @@ use crate::request::{KeyRange, RangeEnd};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthTable {
     pub(super) settings: Settings,
-    pub(super) users: BTreeMap<String, User>,
-    pub(super) roles: BTreeMap<String, Arc<Role>>,
+    pub(super) users: SortedMap<String, User>,
+    pub(super) roles: SortedMap<String, Arc<Role>>,
     pub(super) acls: Acls,
     pub(super) redis: RedisUsers,
     pub(super) quotas: Arc<QuotaRates>,
     pub(super) policies: Arc<Policies>,
     /// Each user's direct grants on keys, in the form of a role.
-    pub(super) direct_roles: BTreeMap<String, Arc<Role>>,
+    pub(super) direct_roles: SortedMap<String, Arc<Role>>,
     /// The user of each login name.
-    pub(super) login_names: Arc<BTreeMap<LoginName, String>>,
+    pub(super) login_names: Arc<SortedMap<LoginName, String>>,
 }
 
 /// What a role permits. Its users look it up here: a copy for each of thousands would take the memory of all nodes.
@@ -120,13 +119,13 @@ impl Default for AuthTable {
     fn default() -> Self {
         AuthTable {
             settings: Settings { revision: 1, enabled: None },
-            users: BTreeMap::new(),
-            roles: BTreeMap::new(),
+            users: SortedMap::new(),
+            roles: SortedMap::new(),
             acls: Acls::default(),
             redis: RedisUsers::default(),
             quotas: Arc::default(),
             policies: Arc::default(),
-            direct_roles: BTreeMap::new(),
+            direct_roles: SortedMap::new(),
             login_names: Arc::default(),
         }
     }

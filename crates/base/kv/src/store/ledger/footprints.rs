@@ -6,9 +6,8 @@
 //!
 //! The recovery of a shard may bring back bindings that had ended before a survey. So no footprint is known after it.
 
-use std::collections::BTreeMap;
-
 use prost::Message;
+use quorate_core::SortedMap;
 use quorate_engine::EngineError;
 
 use super::{stored, table_key, table_records};
@@ -34,7 +33,7 @@ struct Footprint {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Footprints {
-    by_lease: BTreeMap<LeaseId, Footprint>,
+    by_lease: SortedMap<LeaseId, Footprint>,
     /// The revision of the last recovery since level 12.
     pub(super) recovered_at: Revision,
 }
@@ -54,7 +53,7 @@ impl Footprints {
 
     /// Adds the keys that a commit binds.
     pub(super) fn note(&mut self, commit: &Commit, pending: &mut Pending) {
-        let mut new: BTreeMap<LeaseId, Vec<Span>> = BTreeMap::new();
+        let mut new: SortedMap<LeaseId, Vec<Span>> = SortedMap::new();
         for write in &commit.writes {
             if let Some(lease) = write.lease.filter(|lease| *lease != 0).map(LeaseId)
                 && !self.by_lease.get(&lease).is_some_and(|it| it.keys.meets(&write.span))

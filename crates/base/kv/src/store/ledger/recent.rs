@@ -1,10 +1,10 @@
 //! An index of the ledger's writes, by key and by lease. With it, the cost of a commit does not grow with the number of other
 //! writes since its evaluation.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 
 use crate::ledger::{Commit, Span};
 use crate::request::Revision;
@@ -13,13 +13,13 @@ use crate::request::Revision;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recent {
     /// The writes of single keys.
-    keys: BTreeMap<Bytes, Marks>,
+    keys: SortedMap<Bytes, Marks>,
     /// The ranges that requests have deleted.
     removed: Ranges,
     /// The ranges in which the ends of leases have deleted keys.
     ended: Ranges,
     /// The commits that bind a key to a lease, or end it.
-    by_lease: BTreeSet<(i64, Revision)>,
+    by_lease: SortedSet<(i64, Revision)>,
 }
 
 /// The last revision of each kind of write to one key.
@@ -37,7 +37,7 @@ struct Marks {
 
 /// A revision for every key: that of the last entry at or before the key.
 #[derive(Clone, Debug, Default)]
-struct Ranges(BTreeMap<Bytes, Revision>);
+struct Ranges(SortedMap<Bytes, Revision>);
 
 impl Recent {
     /// Commits are added in the order of their revisions.

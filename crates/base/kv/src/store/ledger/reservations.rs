@@ -8,10 +8,8 @@
 //! Safety does not depend on any of this: the commit of a holder is checked for conflicts like any other. So a reservation may
 //! be ended at any time.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use quorate_core::CollectMap;
+use quorate_core::SortedMap;
 use quorate_engine::EngineError;
 
 use super::{Ledger, stored, table_key, table_records};
@@ -24,19 +22,19 @@ const TABLE: u8 = b'q';
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reservations {
-    queue: BTreeMap<u64, Reservation>,
-    places: BTreeMap<Holder, u64>,
+    queue: SortedMap<u64, Reservation>,
+    places: SortedMap<Holder, u64>,
     /// How often each node has asked for or renewed reservations. It is not stored, and no verdict depends on it.
-    renewals: BTreeMap<u64, u64>,
+    renewals: SortedMap<u64, u64>,
 }
 
 impl Reservations {
     pub(super) fn read(map: Map<'_>) -> Result<Self, EngineError> {
         let records = table_records::<Reservation>(map, TABLE)?.into_iter();
-        let queue: BTreeMap<u64, Reservation> =
-            records.map(|(place, it)| (u64::from_be_bytes(place), it)).collect_map();
+        let queue: SortedMap<u64, Reservation> =
+            records.map(|(place, it)| (u64::from_be_bytes(place), it)).collect::<SortedMap<_, _>>();
         let places = queue.iter().map(|(place, it)| (it.holder, *place)).collect();
-        Ok(Reservations { queue, places, renewals: BTreeMap::new() })
+        Ok(Reservations { queue, places, renewals: SortedMap::new() })
     }
 
     pub(super) fn add(&mut self, wanted: &Reservation, now: Revision, pending: &mut Pending) {

@@ -3,9 +3,8 @@
 //! A watch is *held* while it has keys in a silent shard, and lacks a revision up to that shard's last commit. It is behind, so
 //! it is told no progress, but it is not served. No other watch needs those changes of the shard, so the hub reads around them.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use quorate_core::SortedSet;
 use quorate_engine::EngineError;
 
 use super::Hub;
@@ -26,7 +25,7 @@ pub struct SilentShard {
 #[derive(Debug, Default)]
 pub(super) struct Silence {
     shards: Vec<SilentShard>,
-    pub(super) held: BTreeSet<WatchKey>,
+    pub(super) held: SortedSet<WatchKey>,
     /// Whether a read has failed that no silent shard explains. It may have needed more time.
     pub(super) is_patient: bool,
 }

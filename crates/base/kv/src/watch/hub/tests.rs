@@ -1,10 +1,9 @@
 //! A hub whose history has a shard that does not answer, or whose node is short of memory.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap};
 use quorate_engine::EngineError;
 
 use super::{Hub, Limits, SilentShard};
@@ -43,9 +42,9 @@ fn history(store: &mut Store, is_dead: &Arc<AtomicBool>) -> History {
 }
 
 /// The revisions that each watch is told of. Progress counts as told to the watch 0.
-fn told(hub: &mut Hub) -> BTreeMap<i64, Vec<i64>> {
+fn told(hub: &mut Hub) -> SortedMap<i64, Vec<i64>> {
     while hub.work().unwrap() {}
-    let mut told = BTreeMap::<i64, Vec<i64>>::new();
+    let mut told = SortedMap::<i64, Vec<i64>>::new();
     for (_, notice) in hub.take_notices() {
         match notice {
             Notice::Events { watch, events, .. } => {

@@ -1,6 +1,8 @@
 //! Compares a copy with its source. The copy does not grow before that, so a later run or `switch` meets the same fault again.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
+
+use quorate_core::SortedSet;
 
 use super::reader::{HashedRecord, PartitionReader, PartitionSide, fetch};
 use super::{Fault, Follower, Place, defer, describe};
@@ -110,11 +112,12 @@ impl Follower<'_> {
             "the source has compacted {}, so its keys are compared with the copy's",
             describe(place)
         ))?;
-        let mut before = BTreeSet::new();
+        let mut before = SortedSet::new();
         // A compaction during a pass can make a key look different, but not in the same way twice.
         loop {
             let found = self.differences(place).await?;
-            let (what, offset) = match found.intersection(&before).next() {
+            let repeated = found.intersection(&before).next();
+            let (what, offset) = match repeated {
                 None if found.is_empty() => return Ok(()),
                 None => {
                     before = found;
@@ -167,7 +170,7 @@ impl Follower<'_> {
     }
 
     /// Some of the keys that differ; none only if no key does.
-    async fn differences(&mut self, place: &Place) -> Result<BTreeSet<Last>, Fault> {
+    async fn differences(&mut self, place: &Place) -> Result<SortedSet<Last>, Fault> {
         // A pass takes the hashes from `low` to `low + width`.
         let (mut low, mut width) = (0, u64::MAX);
         loop {

@@ -2,8 +2,7 @@
 //!
 //! A copy only advances an offset, so a late one cannot undo the switch's. It takes one back only when the source has done so.
 
-use std::collections::BTreeMap;
-
+use quorate_core::SortedMap;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     DescribeGroupsRequest, ListGroupsRequest, ListedGroup, OffsetCommitRequest,
@@ -15,9 +14,9 @@ use super::{Fault, Follower, Place, defer, describe, is_among};
 use crate::brokers::address;
 
 /// A group's offsets, each with its metadata.
-pub(super) type OffsetsByPartition = BTreeMap<Place, (i64, Option<String>)>;
+pub(super) type OffsetsByPartition = SortedMap<Place, (i64, Option<String>)>;
 /// For each group, the source's offsets when they were last copied, and what they became here.
-pub(super) type Copies = BTreeMap<String, (OffsetsByPartition, OffsetsByPartition)>;
+pub(super) type Copies = SortedMap<String, (OffsetsByPartition, OffsetsByPartition)>;
 
 /// A group at the source.
 #[derive(PartialEq)]
@@ -29,7 +28,7 @@ pub(super) struct SourceGroup {
 impl Follower<'_> {
     /// Copies the offsets that have changed. None is put beyond the end of the copy, where a consumer would lose its place.
     pub(super) async fn copy_offsets(&mut self) -> Result<(), Fault> {
-        let mut groups = BTreeMap::new();
+        let mut groups = SortedMap::new();
         let mut deferred = self.read_groups(false, &mut groups).await;
         if deferred.is_ok() {
             self.offsets.retain(|name, _| groups.contains_key(name));
@@ -102,7 +101,7 @@ impl Follower<'_> {
     pub(super) async fn read_groups(
         &mut self,
         require_stable: bool,
-        groups: &mut BTreeMap<String, SourceGroup>,
+        groups: &mut SortedMap<String, SourceGroup>,
     ) -> Result<(), Fault> {
         let mut deferred = Ok(());
         // The broker that lists a group is its coordinator.
@@ -189,7 +188,7 @@ impl Follower<'_> {
         if offsets.is_empty() {
             return Ok(true);
         }
-        let mut topics = BTreeMap::<&String, Vec<_>>::new();
+        let mut topics = SortedMap::<&String, Vec<_>>::new();
         for ((topic, index), (offset, metadata)) in offsets {
             topics.entry(topic).or_default().push(OffsetCommitRequestPartition {
                 partition_index: *index,

@@ -1,11 +1,11 @@
 //! Reads the committed records of one partition of either cluster, to compare them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use quorate_core::CollectMap;
+use quorate_core::SortedMap;
 use quorate_kafka_wire::batch::{BatchError, Record, Records};
 use quorate_kafka_wire::messages::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use quorate_kafka_wire::{ErrorCode, Uuid};
@@ -119,7 +119,7 @@ impl PartitionReader {
     async fn accept(&mut self, brokers: &mut Brokers, data: &PartitionData) -> Result<(), Fault> {
         if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
             let PartitionSide { place: (topic, index), leader, .. } = &self.side;
-            let leaders = BTreeMap::from([(*index, leader.clone())]);
+            let leaders = SortedMap::from([(*index, leader.clone())]);
             let start = brokers.offsets_at(topic, &leaders, EARLIEST).await.remove(index);
             let missing =
                 || Fault::Passing(format!("{} has no offset {}", self.name(), self.position));
@@ -152,7 +152,7 @@ pub(super) async fn fetch(
     brokers: &mut Brokers,
     readers: &mut [&mut PartitionReader],
 ) -> Vec<Result<(), Fault>> {
-    let mut requests = BTreeMap::<String, FetchRequest>::new();
+    let mut requests = SortedMap::<String, FetchRequest>::new();
     for PartitionReader { side, position, fetch_bytes, .. } in readers.iter().map(|it| &**it) {
         let (topic, index) = &side.place;
         let wanted = FetchPartition {
@@ -178,7 +178,8 @@ pub(super) async fn fetch(
         let answer = answer?;
         Fault::check(answer.error_code, None, "a fetch").map(|()| answer.responses)
     });
-    let (answers, mut outcomes) = (requests.into_keys().zip(answers).collect_map(), Vec::new());
+    let (answers, mut outcomes) =
+        (requests.into_keys().zip(answers).collect::<SortedMap<_, _>>(), Vec::new());
     for reader in readers {
         let PartitionSide { place: (name, index), topic_id, leader, .. } = reader.side.clone();
         let answer = answers.get(&leader);

@@ -1,8 +1,6 @@
 //! Copies records in rounds: one fetch from each broker of the source, and then one request to each broker here.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::CollectMap;
+use quorate_core::{SortedMap, SortedSet, StableSort};
 use quorate_kafka_wire::batch::BatchHeader;
 use quorate_kafka_wire::messages::{
     CopiedPartition, CopiedPartitionResult, CopyRecordsRequest, FetchPartition, FetchRequest,
@@ -172,7 +170,7 @@ impl Follower<'_> {
         }
         let has_ids = self.partitions.values().all(|it| it.source_id != Uuid::ZERO);
         let ids = self.partitions.iter().map(|((name, _), it)| (it.source_id, name.clone()));
-        let names = ids.collect_map();
+        let names = ids.collect::<SortedMap<_, _>>();
         let (fetches, asked, mut fetched) = (self.fetches(), Moment::now(), Vec::new());
         let answers = self.source.at_each(BY_NAME_VERSION + i16::from(has_ids), &fetches).await;
         for (leader, answer) in fetches.keys().zip(answers) {
@@ -213,12 +211,12 @@ impl Follower<'_> {
     }
 
     /// The request for each broker of the source.
-    fn fetches(&self) -> BTreeMap<String, FetchRequest> {
+    fn fetches(&self) -> SortedMap<String, FetchRequest> {
         let mut partitions =
             Vec::from_iter(self.partitions.iter().filter(|it| it.1.leader.is_some()));
-        partitions.sort_by_key(|(_, it)| it.served);
+        partitions.stable_sort_by_key(|(_, it)| it.served);
         let max_wait_ms = if partitions.iter().any(|it| it.1.has_more()) { 0 } else { WAIT_MS };
-        let mut fetches = BTreeMap::<String, FetchRequest>::new();
+        let mut fetches = SortedMap::<String, FetchRequest>::new();
         for ((topic, index), partition) in partitions {
             let Some((leader, fetch_offset)) =
                 partition.source_leader.clone().zip(partition.position())
@@ -281,7 +279,7 @@ impl Follower<'_> {
         piece.copied.end_offset = committed.next_offset(base);
         partition.compaction.observe(base, data.last_stable_offset, asked);
         if let Some(holes_end) = holes_end(data, base).filter(|_| !partition.is_empty()) {
-            let mut tombstones = BTreeSet::new();
+            let mut tombstones = SortedSet::new();
             for batch in &committed.batches {
                 let records = entries(batch, base).map_err(unreadable)?;
                 tombstones.extend(records.iter().filter(|it| it.is_tombstone).map(|it| it.offset));
@@ -316,8 +314,12 @@ impl Follower<'_> {
     async fn find_start(&mut self, place: &Place) -> Result<(), Fault> {
         let (topic, index) = place;
         let Some(partition) = self.partitions.get_mut(place) else { return Ok(()) };
-        let leader =
-            partition.source_leader.clone().map(|it| (*index, it)).into_iter().collect_map();
+        let leader = partition
+            .source_leader
+            .clone()
+            .map(|it| (*index, it))
+            .into_iter()
+            .collect::<SortedMap<_, _>>();
         let start = self.source.offsets_at(topic, &leader, EARLIEST).await.remove(index);
         let end = self.source.offsets_at(topic, &leader, LATEST).await.remove(index);
         let (position, copied) = (partition.position().unwrap_or(0), partition.end.unwrap_or(0));
@@ -345,7 +347,7 @@ impl Follower<'_> {
         let place_of = |piece: &Piece| (piece.copied.topic.clone(), piece.copied.index);
         pieces
             .sort_by_cached_key(|piece| self.partitions.get(&place_of(piece)).map(|it| it.served));
-        let mut by_leader = BTreeMap::<String, (usize, Vec<Piece>)>::new();
+        let mut by_leader = SortedMap::<String, (usize, Vec<Piece>)>::new();
         for piece in pieces {
             let leader = self.partitions.get(&place_of(&piece)).and_then(|it| it.leader.clone());
             let Some(leader) = leader else { continue };

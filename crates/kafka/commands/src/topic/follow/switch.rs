@@ -1,10 +1,10 @@
 //! Ends the following. Nothing here can stop the source's clients, so the command checks that they have stopped.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_command::error::CliError;
 use quorate_command::{Progress, counted, print};
+use quorate_core::SortedMap;
 use quorate_quoting::printable;
 use tokio::time::{Instant, sleep_until};
 
@@ -19,8 +19,8 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The followed part of the source at one time.
 struct Source {
-    ends: BTreeMap<Place, i64>,
-    groups: BTreeMap<String, SourceGroup>,
+    ends: SortedMap<Place, i64>,
+    groups: SortedMap<String, SourceGroup>,
 }
 
 /// `quorate topic switch`
@@ -102,7 +102,7 @@ impl Follower<'_> {
 
     async fn survey(&mut self) -> Result<Source, Fault> {
         self.refresh().await?;
-        let (ends, mut groups) = (self.source_ends().await?, BTreeMap::new());
+        let (ends, mut groups) = (self.source_ends().await?, SortedMap::new());
         self.check_coordinators().await?;
         self.read_groups(true, &mut groups).await?;
         match groups.iter().find(|(_, group)| group.has_members) {
@@ -140,8 +140,8 @@ impl Follower<'_> {
         }
     }
 
-    async fn source_ends(&mut self) -> Result<BTreeMap<Place, i64>, Fault> {
-        let mut ends = BTreeMap::new();
+    async fn source_ends(&mut self) -> Result<SortedMap<Place, i64>, Fault> {
+        let mut ends = SortedMap::new();
         for topic in self.topics() {
             let found = self.source.offsets(&topic, None, LATEST).await?;
             ends.extend(found.into_iter().map(|(index, end)| ((topic.clone(), index), end)));
@@ -150,7 +150,7 @@ impl Follower<'_> {
     }
 
     /// Copies until each partition ends where the source does. It gives up after some time without progress.
-    async fn copy_up_to(&mut self, ends: &BTreeMap<Place, i64>) -> Result<(), CliError> {
+    async fn copy_up_to(&mut self, ends: &SortedMap<Place, i64>) -> Result<(), CliError> {
         let (mut retry, mut left_before) = (RetryPacer::begin(), i128::MAX);
         let mut progress = Progress::begin();
         loop {

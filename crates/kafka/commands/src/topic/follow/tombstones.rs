@@ -2,9 +2,10 @@
 //!
 //! A fetch without holes needs nothing. Otherwise the keys are compared first, unless an [`Assurance`] covers the holes.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant, SystemTime};
+
+use quorate_core::SortedSet;
 
 use super::reader::PartitionReader;
 use super::{Fault, Follower, Place};
@@ -27,7 +28,7 @@ pub(super) struct SourceCompaction {
 struct Assurance {
     /// A hole below it is harmless, unless it had one of these tombstones.
     horizon: i64,
-    tombstones: BTreeSet<i64>,
+    tombstones: SortedSet<i64>,
     /// When nothing from the horizon on had been compacted. The tombstones there stay for the retention from then on.
     since: Option<Moment>,
 }
@@ -54,7 +55,8 @@ impl SourceCompaction {
 
     /// Notes the last stable offset in the answer to a fetch from `base`. Compaction stops before it.
     pub(super) fn observe(&mut self, base: i64, stable: i64, asked: Moment) {
-        let new = || Assurance { horizon: stable, tombstones: BTreeSet::new(), since: Some(asked) };
+        let new =
+            || Assurance { horizon: stable, tombstones: SortedSet::new(), since: Some(asked) };
         if self.next.get_or_insert_with(new).horizon <= base {
             self.assurance = self.next.replace(new());
         }
@@ -70,7 +72,7 @@ impl SourceCompaction {
         &self,
         offsets: Range<i64>,
         holes_end: i64,
-        tombstones: &BTreeSet<i64>,
+        tombstones: &SortedSet<i64>,
     ) -> bool {
         self.assurance.as_ref().is_some_and(|it| {
             it.tombstones.range(offsets).all(|offset| tombstones.contains(offset))
@@ -97,7 +99,7 @@ impl Follower<'_> {
         let Some((end, [_, source])) = partition.and_then(|it| it.end.zip(it.sides(place))) else {
             return Ok(());
         };
-        let (mut reader, mut tombstones) = (PartitionReader::new(&source, end), BTreeSet::new());
+        let (mut reader, mut tombstones) = (PartitionReader::new(&source, end), SortedSet::new());
         let began = Moment::now();
         let (horizon, since) = loop {
             match reader.peek(&mut self.source, None).await? {
@@ -122,7 +124,7 @@ impl Follower<'_> {
 mod tests {
     use super::*;
 
-    const NONE: BTreeSet<i64> = BTreeSet::new();
+    const NONE: SortedSet<i64> = SortedSet::new();
 
     #[test]
     fn holes_are_harmless_for_a_while_after_the_copy_was_up_to_date() {
@@ -140,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_survey_covers_neither_its_tombstones_nor_later_offsets_nor_another_replica() {
-        let tombstones = BTreeSet::from([7]);
+        let tombstones = SortedSet::from([7]);
         let survey =
             Assurance { horizon: 10, tombstones: tombstones.clone(), since: Some(Moment::now()) };
         let mut compaction =

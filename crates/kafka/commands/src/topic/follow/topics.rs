@@ -1,11 +1,10 @@
 //! Creates the followed topics, and keeps their partitions and configs like the source's.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quorate_core::CollectMap;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AlterConfigsResourceResponse, CreatableTopic, CreatableTopicConfig, CreatePartitionsRequest,
@@ -32,8 +31,8 @@ const VITAL: [&str; 5] = [
 ];
 
 /// The configs of a topic, by name.
-type Configs = BTreeMap<String, DescribeConfigsResourceResult>;
-type Topics<'a> = BTreeMap<&'a str, &'a MetadataResponseTopic>;
+type Configs = SortedMap<String, DescribeConfigsResourceResult>;
+type Topics<'a> = SortedMap<&'a str, &'a MetadataResponseTopic>;
 
 impl Follower<'_> {
     /// Fails if a name matches no topic of the source.
@@ -73,7 +72,7 @@ impl Follower<'_> {
             .chosen(&cluster)
             .into_iter()
             .map(|(name, it)| (name.to_owned(), it.partitions.len()))
-            .collect_map();
+            .collect::<SortedMap<_, _>>();
         let missing =
             Vec::from_iter(theirs.iter().filter(|(name, _)| !counts.contains_key(**name)));
         for (name, topic) in &missing {
@@ -100,7 +99,7 @@ impl Follower<'_> {
                     .partitions
                     .iter()
                     .map(|it| (it.partition_index, it.leader_epoch))
-                    .collect_map()
+                    .collect::<SortedMap<_, _>>()
             });
             let value = |config| their_configs.get(name)?.get(config)?.value.as_deref();
             let is_compacted = value("cleanup.policy").is_some_and(|it| it.contains("compact"));
@@ -138,9 +137,9 @@ impl Follower<'_> {
     fn sort<'a>(
         &mut self,
         source: &MetadataResponse,
-        ours: &'a BTreeMap<String, Configs>,
+        ours: &'a SortedMap<String, Configs>,
     ) -> Result<Vec<&'a str>, Fault> {
-        let (theirs, mut followed, mut open) = (self.chosen(source), Vec::new(), BTreeSet::new());
+        let (theirs, mut followed, mut open) = (self.chosen(source), Vec::new(), SortedSet::new());
         let cluster_id = format!("{}/", source.cluster_id.as_deref().unwrap_or_default());
         for (name, configs) in ours {
             let follows = configs.get(FOLLOWS_CONFIG).and_then(|it| it.value.as_deref());
@@ -306,8 +305,8 @@ async fn configs(
     brokers: &mut Brokers,
     topics: &[&str],
     whose: &str,
-) -> Result<BTreeMap<String, Configs>, Fault> {
-    let mut all = BTreeMap::new();
+) -> Result<SortedMap<String, Configs>, Fault> {
+    let mut all = SortedMap::new();
     for names in topics.chunks(TOPICS_AT_ONCE) {
         let resources = names.iter().map(|name| DescribeConfigsResource {
             resource_type: TOPIC_RESOURCE,

@@ -3,12 +3,11 @@
 //! The marker of such a transaction says where it has begun. A segment lists its markers in `N.aborted`, so the list of a
 //! partition is not in memory, and is trimmed, compacted and copied with the segments.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use bytes::{Buf, BufMut, Bytes};
-use quorate_core::CollectMap;
+use quorate_core::SortedMap;
 use quorate_engine::EngineError;
 
 use super::{Appender, Cursor, File, Files, Segment};
@@ -29,7 +28,7 @@ pub(crate) struct Sieve<'a> {
     aborts: &'a Aborts,
     window_end: i64,
     /// The offsets of markers, by producer and first offset.
-    markers: BTreeMap<(i64, i64), i64>,
+    markers: SortedMap<(i64, i64), i64>,
 }
 
 /// Gathers the transactions with records in a range, from markers in rising order.
@@ -72,7 +71,7 @@ impl Aborts {
     }
 
     pub(crate) fn sieve(&self) -> Sieve<'_> {
-        Sieve { aborts: self, window_end: i64::MIN, markers: BTreeMap::new() }
+        Sieve { aborts: self, window_end: i64::MIN, markers: SortedMap::new() }
     }
 }
 
@@ -84,8 +83,9 @@ impl Sieve<'_> {
         if offset >= self.window_end {
             self.window_end = offset.saturating_add(WINDOW_OFFSETS);
             let found = self.aborts.within(offset..self.window_end)?.into_iter();
-            self.markers =
-                found.map(|it| ((it.producer_id, it.first_offset), it.marker_offset)).collect_map();
+            self.markers = found
+                .map(|it| ((it.producer_id, it.first_offset), it.marker_offset))
+                .collect::<SortedMap<_, _>>();
         }
         let last = self.markers.range((producer, i64::MIN)..=(producer, offset)).next_back();
         Ok(last.is_some_and(|(_, marker)| offset < *marker))

@@ -1,10 +1,9 @@
 //! The held requests that each stand for the polls of many waiters of one node.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::time::Duration;
 
-use quorate_core::RequestId;
+use quorate_core::{RequestId, SortedMap, SortedSet};
 use quorate_raft::Index;
 use quorate_redis::Reply;
 use quorate_redis::blocking::{News, Status, WaiterId};
@@ -18,9 +17,9 @@ pub(crate) const SHARED_POLL_HELD: Duration = Duration::from_millis(1_100);
 
 #[derive(Default)]
 pub(super) struct SharedPolls {
-    pub(super) held: BTreeMap<RequestId, Vec<WaiterId>>,
+    pub(super) held: SortedMap<RequestId, Vec<WaiterId>>,
     /// The held polls that are to be answered.
-    pub(super) due: BTreeSet<RequestId>,
+    pub(super) due: SortedSet<RequestId>,
     /// The applied index at which all questions were last asked.
     pub(super) asked_at: Option<Index>,
 }
@@ -48,7 +47,7 @@ impl Waiters {
     pub(crate) fn answer_shared_polls(&mut self) {
         for request in take(&mut self.shared.due) {
             let Some(ids) = self.shared.held.remove(&request) else { continue };
-            let mut news = BTreeMap::new();
+            let mut news = SortedMap::new();
             for id in ids {
                 let status = self.by_id.get_mut(&id).map(|waiter| {
                     waiter.shared_poll.take_if(|it| *it == request);

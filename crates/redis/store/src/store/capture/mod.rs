@@ -17,9 +17,8 @@ mod expiry;
 mod outbox;
 mod parts;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_core::SortedMap;
 use quorate_engine::EngineError;
 
 use super::Store;
@@ -40,7 +39,7 @@ pub(super) struct Capturing {
     /// Set in a fork. Its writes are tentative, but a long read of an outbox may run there.
     pub(super) is_off: bool,
     /// The keys of feeds that the present command has written.
-    touched: BTreeMap<(DatabaseId, Bytes), Touched>,
+    touched: SortedMap<(DatabaseId, Bytes), Touched>,
     /// The changes of the list whose record is written next.
     pub(super) splices: Option<Vec<Splice>>,
     /// The transaction across shards whose writes are being applied.

@@ -2,11 +2,10 @@
 //!
 //! It shows what is stored, expired fields included. Their removal is a later change.
 
-use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_core::CollectMap;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
 use quorate_rdb::Element;
 
@@ -157,9 +156,9 @@ impl Store {
         after: &Elements,
         written: &[Bytes],
     ) -> Result<Vec<Part>, EngineError> {
-        let [old, new] =
-            [before, after].map(|it| it.pack.as_ref().map(|pack| pack.entries().collect_map()));
-        let mut names = BTreeSet::new();
+        let [old, new] = [before, after]
+            .map(|it| it.pack.as_ref().map(|pack| pack.entries().collect::<SortedMap<_, _>>()));
+        let mut names = SortedSet::new();
         for (one, other) in [(&old, &new), (&new, &old)] {
             for (name, value) in one.iter().flatten() {
                 if other.as_ref().is_none_or(|other| other.get(name) != Some(value)) {

@@ -10,9 +10,8 @@
 //! | `D` | transaction | its [`Record::Decide`], without writes |
 //! | `F` | | the latest time of a decision that was dropped without an acknowledgement |
 
-use std::collections::BTreeMap;
-
 use bytes::{Buf, Bytes};
+use quorate_core::SortedMap;
 use quorate_engine::{EngineError, View};
 
 use crate::command::UnixMillis;
@@ -38,9 +37,9 @@ const STEP_ELEMENTS: u64 = 2_000;
 /// A copy of those records in memory.
 #[derive(Debug, Default)]
 pub struct Journal {
-    prepared: BTreeMap<TransactionId, Prepared>,
+    prepared: SortedMap<TransactionId, Prepared>,
     /// The time and the other participants of each committed transaction.
-    decisions: BTreeMap<TransactionId, (UnixMillis, Vec<Slot>)>,
+    decisions: SortedMap<TransactionId, (UnixMillis, Vec<Slot>)>,
     forgotten_upto: Option<UnixMillis>,
 }
 

@@ -1,8 +1,7 @@
 //! From payloads to values. A payload is read and checked whole before anything is written.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use quorate_core::SortedSet;
 use quorate_rdb::read::Payload;
 use quorate_rdb::{self as rdb, Element};
 
@@ -237,7 +236,7 @@ fn check_limits(element: &Element, bytes_max: usize) -> Result<(), Refusal> {
 
 /// Refuses a name that is there twice. The consumers of different groups may have one name.
 fn check_unique(elements: &[Element]) -> Result<(), Refusal> {
-    let (mut names, mut consumers) = (BTreeSet::new(), BTreeSet::new());
+    let (mut names, mut consumers) = (SortedSet::new(), SortedSet::new());
     let is_unique = elements.iter().all(|element| match element {
         Element::Consumer { name, .. } => consumers.insert(name),
         _ => {

@@ -4,7 +4,8 @@
 //! only to pay a *debt*: a part of the excess that a census has found. The shards with the coldest keys get the debts.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+
+use quorate_core::{SortedMap, StableSort};
 
 use crate::reply::Reply;
 use crate::slot::{Slot, SlotRange};
@@ -31,7 +32,7 @@ pub struct Report {
 #[derive(Debug, Default)]
 pub struct Census {
     /// By first slot. No two overlap.
-    reports: BTreeMap<Slot, Report>,
+    reports: SortedMap<Slot, Report>,
 }
 
 /// How the keyspace stands to its limit.
@@ -153,7 +154,7 @@ impl Census {
     fn debt(&self, first: Slot, excess: u64, coldness_min: u64, part_min: u64) -> u64 {
         let mut debtors: Vec<_> =
             self.reports.values().filter(|it| it.coldness >= coldness_min).collect();
-        debtors.sort_by_key(|it| Reverse(it.kept_bytes()));
+        debtors.stable_sort_by_key(|it| Reverse(it.kept_bytes()));
         let all = u128::from(sum(debtors.iter().map(|it| it.kept_bytes())).max(1));
         let mut left = excess;
         for debtor in debtors {

@@ -10,8 +10,7 @@
 //!
 //! A shard that [shares the limit](Evictor::share_limit) follows the same rules by its grant (`census.rs`).
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
 
 use super::accesses::Accesses;
@@ -39,12 +38,12 @@ pub struct Evictor {
     accesses: Accesses,
     sampler: Sampler,
     /// The steps that are under way, by the caller's numbers.
-    open: BTreeMap<u64, Effect>,
+    open: SortedMap<u64, Effect>,
     /// What they bring and free together.
     added_bytes: u64,
     freed_bytes: u64,
     /// The keys that they evict.
-    chosen: BTreeSet<Key>,
+    chosen: SortedSet<Key>,
     /// The number of the tick that is under way.
     tick: Option<u64>,
     /// None while the shard has a fixed share.
@@ -79,10 +78,10 @@ impl Evictor {
         Evictor {
             accesses: Accesses::new(now),
             sampler: Sampler::new(Policy::default(), now.0),
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             added_bytes: 0,
             freed_bytes: 0,
-            chosen: BTreeSet::new(),
+            chosen: SortedSet::new(),
             tick: None,
             account: None,
         }

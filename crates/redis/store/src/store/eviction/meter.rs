@@ -10,10 +10,10 @@
 //! What was stored before the limit was set is counted in steps, in the order of the map. A record counts once that scan has
 //! passed it. Size records come before elements, so the scan first resets those that are left from an earlier limit.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::{EngineError, View};
 
 use crate::slot::Slot;
@@ -33,11 +33,11 @@ const FIRST_ID: u64 = 1;
 #[derive(Default)]
 struct Growth {
     /// Without the elements.
-    partitions: BTreeMap<Partition, i64>,
+    partitions: SortedMap<Partition, i64>,
     /// By slot and id.
-    values: BTreeMap<(Slot, u64), i64>,
+    values: SortedMap<(Slot, u64), i64>,
     /// The databases of those values whose own records were seen.
-    owners: BTreeMap<(Slot, u64), DatabaseId>,
+    owners: SortedMap<(Slot, u64), DatabaseId>,
 }
 
 impl Growth {
@@ -65,7 +65,7 @@ impl Store {
             return Ok(());
         }
         let mut growth = Growth::default();
-        let mut dropped = BTreeSet::new();
+        let mut dropped = SortedSet::new();
         for (key, pending_before) in self.pending.written() {
             if !self.is_counted(key) {
                 continue;

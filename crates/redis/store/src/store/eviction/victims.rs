@@ -10,10 +10,10 @@
 //! Each draw searches all runs of the engine. So in a *dense* shard, whose slots have several keys each, LRU and LFU over all
 //! keys take several samples from one draw.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
 
 use super::accesses::Accesses;
@@ -64,9 +64,9 @@ pub(super) struct Sampler {
     /// The samples that were taken for the next victim already.
     samples_taken: usize,
     /// The record of each partition that was sampled last.
-    hands: BTreeMap<Partition, Bytes>,
+    hands: SortedMap<Partition, Bytes>,
     hands_bytes: usize,
-    pool: BTreeSet<(Rank, Key)>,
+    pool: SortedSet<(Rank, Key)>,
     paused_until: UnixMillis,
     random: Random,
 }
@@ -76,7 +76,7 @@ pub(super) struct Sampler {
 pub(super) struct Victims {
     pub(super) keys: Vec<Key>,
     /// The same by database, with their versions.
-    pub(super) versions: BTreeMap<Database, Vec<(Bytes, Option<Bytes>)>>,
+    pub(super) versions: SortedMap<Database, Vec<(Bytes, Option<Bytes>)>>,
     /// What they count together.
     pub(super) bytes: u64,
     /// Whether no other key was found that may be evicted.
@@ -91,10 +91,10 @@ pub(super) struct Search<'a> {
     sampler: &'a mut Sampler,
     accesses: &'a Accesses,
     /// Keys that are being evicted. The search adds its own.
-    chosen: &'a mut BTreeSet<Key>,
+    chosen: &'a mut SortedSet<Key>,
     now: UnixMillis,
     /// Partitions in which no other key may be evicted.
-    spent: BTreeSet<Partition>,
+    spent: SortedSet<Partition>,
     passed_bytes: usize,
     misses: usize,
 }
@@ -106,9 +106,9 @@ impl Sampler {
             deck: Vec::new(),
             samples_per_draw: 1,
             samples_taken: 0,
-            hands: BTreeMap::new(),
+            hands: SortedMap::new(),
             hands_bytes: 0,
-            pool: BTreeSet::new(),
+            pool: SortedSet::new(),
             paused_until: UnixMillis(0),
             random: Random::new(seed),
         }
@@ -180,7 +180,7 @@ impl<'a> Search<'a> {
         store: &'a mut Store,
         sampler: &'a mut Sampler,
         accesses: &'a Accesses,
-        chosen: &'a mut BTreeSet<Key>,
+        chosen: &'a mut SortedSet<Key>,
         now: UnixMillis,
     ) -> Self {
         let policy = store.meta.limit.settings.policy;
@@ -202,7 +202,7 @@ impl<'a> Search<'a> {
             accesses,
             chosen,
             now,
-            spent: BTreeSet::new(),
+            spent: SortedSet::new(),
             passed_bytes: 0,
             misses: 0,
         }

@@ -1,8 +1,7 @@
 //! Keeps the groups of a stream, their consumers, and the entries that are pending at each.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_core::SortedMap;
 use quorate_engine::EngineError;
 
 use super::records::{ConsumerRecord, GroupRecord, PendingRecord, State};
@@ -21,12 +20,12 @@ pub(super) struct OpenGroup {
     pub(super) name: Bytes,
     pub(super) record: GroupRecord,
     /// The consumers that have changed. Each is written once, with the group.
-    consumers: BTreeMap<Bytes, ConsumerRecord>,
+    consumers: SortedMap<Bytes, ConsumerRecord>,
 }
 
 impl OpenGroup {
     pub(super) fn new(name: Bytes, record: GroupRecord) -> Self {
-        OpenGroup { name, record, consumers: BTreeMap::new() }
+        OpenGroup { name, record, consumers: SortedMap::new() }
     }
 
     /// A group that the stream does not have yet.

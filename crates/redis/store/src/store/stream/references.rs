@@ -1,6 +1,7 @@
 //! Removes entries with regard to the consumer groups that still refer to them. See [`References`].
 
 use bytes::Bytes;
+use quorate_core::StableSort;
 use quorate_engine::EngineError;
 
 use super::Budget;
@@ -60,7 +61,7 @@ impl Store {
                 groups.extend((record.pending > 0).then(|| OpenGroup::new(name, record)));
             }
         }
-        groups.sort_by_key(|group| group.record.pending_from);
+        groups.stable_sort_by_key(|group| group.record.pending_from);
         let counted = |group: OpenGroup| {
             let pending = group.record.pending;
             (group, pending)

@@ -1,7 +1,7 @@
 //! Exports and imports whole streams. A copy is made in this way too: the records of a stream include garbage, and replicas
 //! may have removed different parts of it.
 
-use std::collections::BTreeSet;
+use quorate_core::SortedSet;
 
 use super::Budget;
 use super::events::LOG_MARK;
@@ -135,6 +135,6 @@ fn check(contents: &Contents) -> Result<(), Refusal> {
 }
 
 fn are_distinct<T: Ord>(mut items: impl Iterator<Item = T>) -> bool {
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     items.all(|item| seen.insert(item))
 }

@@ -1,6 +1,7 @@
 //! Describes, counts and lists tasks as they are at the time of the read, whether a sweep has stored that or not.
 
 use bytes::Bytes;
+use quorate_core::StableSort;
 use quorate_engine::EngineError;
 
 use super::is_within_limits;
@@ -158,7 +159,7 @@ impl Store {
             let task = self.indexed_task(queue, &id)?;
             found.push((rank, id, task));
         }
-        found.sort_by_key(|(rank, ..)| *rank);
+        found.stable_sort_by_key(|(rank, ..)| *rank);
         let cursor = (found.len() > count).then(|| found[count - 1].0);
         let infos =
             found.into_iter().take(count).map(|(_, id, it)| self.task_info(now, id, it.life, None));

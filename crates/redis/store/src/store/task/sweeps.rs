@@ -10,10 +10,10 @@
 //! |---|---|---|
 //! | `q` | time, database id, key | nothing |
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
 
 use super::queue::{Queue, TIMED};
@@ -42,8 +42,8 @@ const SLOTS_MAX: usize = 256;
 /// For each slot a time before which none of its queues needs a sweep. It may be too early, and never too late.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Sweeps {
-    of_slots: BTreeMap<Slot, UnixMillis>,
-    in_order: BTreeSet<(UnixMillis, Slot)>,
+    of_slots: SortedMap<Slot, UnixMillis>,
+    in_order: SortedSet<(UnixMillis, Slot)>,
 }
 
 impl Sweeps {
