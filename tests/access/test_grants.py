@@ -135,12 +135,11 @@ def test_a_redis_grant_has_an_applications_commands_and_redis_users_are_users_to
 
 
 @pytest.mark.parametrize("count", [1, pytest.param(3, marks=pytest.mark.full)])
-def test_an_etcd_cluster_rises_for_its_first_grant_and_a_backup_keeps_it(cluster, count):
+def test_an_etcd_cluster_takes_a_grant_and_a_backup_keeps_it(cluster, count):
     node = cluster.start(count, ("--bcrypt-cost", "4"))[0]
     add_users(cluster)
     for line in "user add other:o", "user get other", "user delete other", "put a/1 x":
         do(cluster, line)
-    assert node.metric("quorate_feature_level ") < node.metric("quorate_feature_level_known")
     cluster.until("the grant is made", lambda: node.command("grant", "shop", "--etcd=a/", "--subject=42", "--read-only", ROOT))
     assert "belongs to the user shop" in do(cluster, "grant root --subject 42", code=1)
     backup = cluster.directory / "backup"

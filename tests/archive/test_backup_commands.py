@@ -63,7 +63,7 @@ def test_an_archive_is_set_watched_listed_verified_and_pruned(cluster, tmp_path)
 
 def test_bad_settings_name_their_cause_and_change_nothing(cluster, tmp_path):
     (node,) = cluster.start(1, ["--audit"])
-    level, new, taken = node.metric("quorate_feature_level "), tmp_path / "new", tmp_path / "taken"
+    new, taken = tmp_path / "new", tmp_path / "taken"
     taken.mkdir()
     (taken / "owner").write_text("quorate-archive 1 0000000000000001\n")
     for words, code, cause in (
@@ -83,7 +83,6 @@ def test_bad_settings_name_their_cause_and_change_nothing(cluster, tmp_path):
     flags = [f"{flag}={value}" for flag, value in node.flags.items()]
     assert "backup flags" in run(cluster, "serve", *flags, f"--backup-url={new}", "--backup-interval=0", code=2).stderr
     assert not new.exists() and not backup(cluster, "status")["is_on"]
-    assert node.metric("quorate_feature_level ") == level
 
 
 def test_only_root_changes_the_archive_and_sees_its_names(cluster):

@@ -2,7 +2,7 @@
 
 import json
 
-from restoring import at, run
+from restoring import at, restore, run
 
 HOLD = "--hold-feature-level"
 
@@ -12,10 +12,17 @@ def status(cluster, node):
 
 
 def test_one_member_holds_the_level_until_the_upgrade_is_finalized(cluster):
-    first, _, held = cluster.start(3, [])
+    # A restored cluster without shards begins at level 0.
+    backup = cluster.directory / "backup"
+    run(cluster, "snapshot", "save", backup, *at(cluster.start(1, [])[0]))
+    first, second, held = restore(cluster, backup, 3, [HOLD])
+    for node in first, second:
+        assert node.stop() == 0
+        node.arguments = []
+        node.start()
+        cluster.await_ready(node)
     assert held.stop() == 0
     assert "does not answer" in run(cluster, "upgrade", "finalize", *at(first), code=1).stderr
-    held.arguments.append(HOLD)
     held.start()
     cluster.await_ready(held)
 

@@ -71,15 +71,15 @@ class Up:
         command = [*launcher, self.cluster.binary, "shards", "placement", "--balancer=off", f"--endpoints=127.0.0.1:{port}"]
         self.cluster.until("the balancer is off", lambda: subprocess.run(command, check=False).returncode == 0)
 
-    def await_level(self) -> None:
-        """Waits for the highest feature level. After a slow start, the nodes are ready at the registry's lower level."""
+    def check_level(self) -> None:
+        """A cluster with shards has the highest feature level when it is ready, also after a slow start."""
 
         def has_level(member: dict) -> bool:
             with urllib.request.urlopen(f"http://127.0.0.1:{member['client_port']}/metrics", timeout=WITHIN_S) as answer:
                 levels = re.findall(rb"^quorate_feature_level(?:_known)? (\d+)", answer.read(), re.MULTILINE)
             return len(levels) == 2 and levels[0] == levels[1]
 
-        self.cluster.until("the feature level has risen", lambda: all(map(has_level, self.layout()["members"])))
+        assert all(map(has_level, self.layout()["members"]))
 
     def redis(self, command: str) -> str:
         return shell(self.printed(r"redis-cli -p \d+ ") + command)
@@ -118,7 +118,7 @@ def test_a_first_page_shows_what_its_commands_print(cluster, name, nodes, has_la
     # An election could fail a command. A single node holds none, and a long timeout would delay its start.
     variables = {"QUORATE_ELECTION_TIMEOUT": "5000"} if nodes > 1 else {}
     up.start("--kafka", "--kafka-port-offset=6", "--redis-port-offset=2", **variables)
-    up.await_level()
+    up.check_level()
     if nodes > 1:
         up.stop_balancer()
     offsets = {"2379": 0, "6379": 2, "6390": 13, "9092": 6}

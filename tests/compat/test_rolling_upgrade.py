@@ -15,7 +15,7 @@ from tracked_orders import Orders, placing
 from tracked_topic import Topic
 
 EARLIER = os.environ.get("EARLIER_QUORATE")
-REDIS_LEVEL = 20
+REDIS_LEVEL = 21
 EVENTUAL_LEVEL = 12
 TASKS_LEVEL = 10
 
@@ -79,7 +79,7 @@ def test_no_acknowledged_write_is_lost_or_repeated(cluster, replicas):
 
 @pytest.mark.full
 def test_kafka_is_served_once_the_last_member_has_it(cluster):
-    """Without an earlier release, members that run without `--kafka` hold the level back in the same way."""
+    """Without an earlier release, members that run without `--kafka` keep the API from starting in the same way."""
     newer, cluster.binary = cluster.binary, EARLIER or cluster.binary
     # With shards, the members would need Kafka's level for those.
     nodes = cluster.start(3, [])
@@ -97,7 +97,6 @@ def test_kafka_is_served_once_the_last_member_has_it(cluster):
     cluster.until("the log says why", lambda: "not all members run with --kafka yet" in nodes[1].log.read_text())
     for node in nodes:
         cluster.until("the other API goes on", lambda node=node: increment_in_etcd(node, "key"))
-        assert node.metric("quorate_feature_level ") < 9
         assert "kafka" not in http(node, "/v3/shards/health", b"{}")[1]
     upgrade(nodes[2])
     cluster.until("all are brokers", lambda: all(broker_count(node) == 3 for node in nodes))

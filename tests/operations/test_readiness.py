@@ -8,7 +8,7 @@ from nodes import PatientConnection
 
 
 def test_disks_are_replaced_one_by_one_in_a_cluster_without_shards(cluster):
-    """Such a cluster stays at feature level 0. The clusters of `tests/guarantees` do not."""
+    """The clusters of `tests/guarantees` all have shards."""
     nodes = cluster.start(3, [])
     cluster.until("a key is written", lambda: nodes[0].command("put", "key", "value"))
     for node in nodes:

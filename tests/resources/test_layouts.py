@@ -150,12 +150,12 @@ def test_a_replica_that_has_missed_a_split_restarts_with_more_loops(cluster):
     check_keys(lagging)
 
 
-def test_one_member_with_the_registry_and_redis_raises_the_level(cluster):
+def test_one_member_with_the_registry_and_redis_creates_the_keyspace(cluster):
     nodes = cluster.start(3, [])
     assert nodes[0].stop() == 0
     nodes[0].arguments = [*nodes[0].arguments, "--redis", "--consul"]
     nodes[0].start()
-    cluster.until("the level has risen", lambda: all(it.metric("quorate_feature_level ") >= 17 for it in nodes[1:]))
+    cluster.until("the keyspace exists", lambda: all(it.shards() for it in nodes[1:]))
 
 
 def test_another_number_does_not_hide_a_missing_loop(cluster):

@@ -150,9 +150,9 @@ fn show(flags: &CallArgs, members: &[MemberVersion]) -> Result<(), CliError> {
         Some(at) if is_held => {
             format!("Feature level {at} is held, so members can go back to their earlier version.")
         }
-        Some(at) => format!(
-            "Feature level {at} is not held. It rises when all members know and need a higher one."
-        ),
+        Some(at) => {
+            format!("Feature level {at} is not held. It rises when all members know a higher one.")
+        }
     };
     let advice = match &obstacle {
         Some(why) => format!("Member {why}.\n"),

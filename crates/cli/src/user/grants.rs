@@ -35,10 +35,8 @@ const RESOURCES: &str = "resources";
 
 /// Give a user rights on all APIs, in one step
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Each flag may be repeated. The first grant makes all members ask for feature level 18.\n\n\
-Example:\n  quorate grant shop --redis 'shop:*' --topic orders --group 'shop-*' --service web --etcd /shop/"
-)]
+#[command(after_help = "Each flag may be repeated. Grants need feature level 18.\n\n\
+Example:\n  quorate grant shop --redis 'shop:*' --topic orders --group 'shop-*' --service web --etcd /shop/")]
 pub(crate) struct GrantArgs {
     #[command(flatten)]
     grants: GrantFlags,

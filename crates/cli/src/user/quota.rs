@@ -15,8 +15,8 @@ use crate::table::{self, Align};
 pub(super) enum QuotaCommand {
     /// Replace the quota of a user; for a rate that is left out, the default quota applies
     ///
-    /// The first quota makes all members ask for feature level 18, even if the command then fails. Once the cluster has that
-    /// level, its members cannot go back to an earlier version.
+    /// During an upgrade, the first quota makes all members ask for feature level 18, even if the command then fails. Once the
+    /// cluster has that level, its members cannot go back to a version that does not know it.
     #[command(group = ArgGroup::new("rates").required(true).multiple(true))]
     #[command(after_help = "Example:\n  quorate user quota set shop --requests 1000 --bytes 10MiB")]
     Set {

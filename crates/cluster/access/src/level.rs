@@ -1,4 +1,4 @@
-//! Raises the feature level on demand. A cluster without shards stays at its level until its first quota, grant or policy.
+//! Raises the feature level on demand. Beside earlier versions, a cluster without shards rises only for a feature that is used.
 
 use std::time::Duration;
 
@@ -19,8 +19,7 @@ pub fn demand(node: &LocalNode) -> MemberChange {
 
 /// The change that makes all members ask for a level. Root's leader must make it.
 pub fn demand_level(node: &LocalNode, level: Level) -> MemberChange {
-    // This number has the bit `MemberInfo::DEMANDS_LEVEL`, and names no run. Each member then announces its own run.
-    MemberChange::Announce { node: node.me(), level, run: u64::MAX }
+    MemberChange::demand(node.me(), level)
 }
 
 /// Waits a few seconds for a feature level that the cluster may be about to reach. Returns whether it has the level.

@@ -90,7 +90,7 @@ async fn newest_users(node: &NodeClient) -> Result<Arc<AuthTable>, Error> {
     Ok(node.history(None).await?.auth)
 }
 
-/// A cluster that has only etcd's keys stays at its feature level until it gets its first quota.
+/// Beside earlier versions, a cluster that has only etcd's keys stays at its feature level until it gets its first quota.
 async fn raise_level(node: &NodeClient, leader: &NodeClient) -> Result<(), CommandError> {
     if node.status().await?.level < LEVEL {
         leader.change_members(demand(node)).await?;

@@ -14,6 +14,7 @@
 //! | [`peers`] | typed calls to the processes of other members |
 //! | [`tickets`] | the proof that such a call comes from a member |
 //! | [`caches`] | the call that clears a cache at the other members |
+//! | [`levels`] | the call that asks the members about feature levels, and the consent to a cluster's first shards |
 //! | [`replicas`] | this node's replicas, for duties that look after their disk |
 //!
 //! What must never live here: a call of one keyspace, or reading a clock, a socket, a file or randomness.
@@ -25,6 +26,7 @@ pub mod caches;
 pub mod call;
 pub mod disk_pressure;
 pub mod event_loops;
+pub mod levels;
 mod local_node;
 pub mod peers;
 mod process;

@@ -7,6 +7,7 @@
 //! | `survey` | finds out the health of all shards |
 //! | [`integrity`] | compares replicas, scrubs files, and reports damage |
 //! | [`maintenance`] | introduces the node, promotes learners, compacts the history, and notices the node's removal |
+//! | [`levels`] | brings the cluster to this version's feature level |
 //! | [`quotas`] | raises the alarms of quotas, and frees space under pressure |
 //! | [`readiness`], [`drain`] | follow the node's start and its planned stop |
 //! | [`zones`] | logs the zones that the cluster cannot afford to lose |
@@ -24,6 +25,7 @@ pub mod drain;
 mod founding;
 pub mod integrity;
 mod leader_log;
+pub mod levels;
 pub mod maintenance;
 mod own_alarm;
 pub mod quotas;

@@ -18,7 +18,7 @@ pub async fn log_risks(node: LocalNode, has_zone: bool) {
             log_at = node.uptime() + START_GRACE;
             log_start_wait!(
                 node.uptime(),
-                "--zone has no effect yet; all members must answer, and run this version with --zone, --redis or --shards"
+                "--zone has no effect yet; all members must answer, run this version, and not hold the feature level"
             );
         }
         node.sleep(CHECK_EVERY).await;

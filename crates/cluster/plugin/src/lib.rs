@@ -57,7 +57,7 @@ pub trait KeyspacePlugin {
 /// A keyspace's demands on a node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PluginNeeds {
-    /// The feature level that the node asks the cluster for.
+    /// The feature level that the keyspace needs. The cluster's first shards wait until all members need theirs.
     pub level: Option<Level>,
     /// The quota of the keyspace's replicas.
     pub quota: Option<KeyspaceQuota>,

@@ -11,6 +11,9 @@
 //! [`Store::level`](quorate_kv::store::Store::level) is to be asked wherever something of a level is proposed, written or
 //! evaluated.
 //!
+//! *Every cluster rises to [`LEVEL`].* Once all members say that they know it, the leader [demands](MemberChange::demand) it.
+//! A lower level is raised only [beside an earlier version](Root::note_earlier_member), by what the members' flags need.
+//!
 //! *Until then an upgrade can be undone.* So an announcement holds for the run of the node that made it, and no longer: a
 //! node that went back to an earlier version announces nothing, and the level is not raised. The leader must have heard each
 //! member lately, too. A proposal can reach the log late, through another leader, when other members have come: so the entry
@@ -63,8 +66,11 @@ use crate::{Config, Root};
 /// | 21 | the choice between the behaviours of earlier releases and those of this one |
 pub const LEVEL: Level = Level(21);
 
-/// The level that a cluster with shards of any kind rises to.
+/// The level that a member asks for if it has, or wants, shards of any kind.
 pub const WITH_SHARDS: Level = Level(21);
+
+/// The first level that all clusters rise to. From there on, the level says nothing about the flags of the members.
+pub const ALL_CLUSTERS: Level = Level(21);
 
 /// The level from which on a node's logs and partitions may have blobs.
 pub const BLOBS: Level = Level(20);
@@ -148,7 +154,7 @@ const REGISTRY_FIRST_AFTER: Duration = Duration::from_secs(3);
 /// Whether a node keeps its cluster's level from rising until the upgrade is finalized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LevelHold {
-    /// The level rises when all members need it.
+    /// The level rises when all members know it.
     Off,
     /// The node announces no level.
     On,
@@ -158,6 +164,12 @@ pub enum LevelHold {
 }
 
 impl Root {
+    /// Lets this node, as the leader, raise the cluster to a lower level than its own while it has these members. A member that
+    /// is upgraded changes the membership with its next announcement, so an upgraded cluster does not stop at such a level.
+    pub fn note_earlier_member(&mut self, members: Arc<raft::Membership>) {
+        self.mixed_members = Some(members);
+    }
+
     pub(crate) fn count_wait_for_registry(&mut self) {
         if !self.config.serves_registry || self.store().level() >= REGISTRY {
             self.awaited_registry = Duration::ZERO;
@@ -171,11 +183,13 @@ impl Root {
         let of_shards = if self.store().directory_version() == 0 { Level(0) } else { WITH_SHARDS };
         let needed = self.config.level_needed.max(of_shards);
         let has = needed.max(self.store().level());
-        // A member that runs without any flag for shards keeps the others from creating them, which cannot be undone.
+        // Beside earlier versions, a member without any flag for shards keeps the others from creating them by its level.
         let follows = |it: &Level| (RESERVATIONS..*it).contains(&has) && self.is_announced(*it);
         let wanted = if self.awaited_registry >= REGISTRY_FIRST_AFTER {
             REGISTRY
-        } else if let Some(level) = [WITH_SHARDS, ARCHIVE, OWN_LOOPS].into_iter().find(follows) {
+        } else if let Some(level) =
+            [WITH_SHARDS, BLOBS, ARCHIVE, OWN_LOOPS].into_iter().find(follows)
+        {
             level
         } else if has < REGISTRY && self.is_announced(REGISTRY) {
             REGISTRY
@@ -229,7 +243,7 @@ impl Root {
     }
 
     /// Whether this node knows a higher level than the cluster has, and keeps the cluster from rising.
-    pub(crate) fn holds_level(&self) -> bool {
+    pub fn holds_level(&self) -> bool {
         let is_on = match self.config.level_hold {
             LevelHold::Off => false,
             LevelHold::On => true,
@@ -257,6 +271,10 @@ impl Root {
             false => known.min(),
         };
         let level = level.unwrap_or(highest).min(highest);
+        let is_mixed = self.mixed_members.as_ref() == Some(members);
+        if self.config.skips_lower_levels && level < self.config.level && !is_mixed {
+            return None;
+        }
         let raise = RaiseLevelRequest { level, term: raft.term().0 };
         (level > self.store().level()).then_some(raise)
     }

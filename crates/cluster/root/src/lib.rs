@@ -57,6 +57,7 @@ pub struct Config {
     pub level_needed: Level,
     pub level_hold: levels::LevelHold,
     pub serves_registry: bool,
+    pub skips_lower_levels: bool,
     pub deleted_at_once: usize,
     pub collected_at_once: usize,
     pub placement: PlacementConfig,

@@ -34,7 +34,7 @@ pub const TOO_MANY_DATA_NODES: Error =
 
 /// The refusal of a data node below the level [`KEYSPACES`](crate::levels::KEYSPACES).
 pub const DATA_NODE_TOO_EARLY: Error = Error::Unsupported(
-    "a data node before all members are up and run this version with --redis or --shards, which takes some seconds to be known",
+    "a data node before all members are up and run this version, which takes some seconds to be known",
 );
 
 /// How much may be known of a member, in bytes. All of it is in every snapshot of a store, and in every answer about the
@@ -106,6 +106,14 @@ pub enum MemberChange {
         /// Whether it is raised.
         is_raised: bool,
     },
+}
+
+impl MemberChange {
+    /// The change by which a member makes all members ask for a level.
+    pub fn demand(node: NodeId, level: Level) -> Self {
+        // This number has the bit `MemberInfo::DEMANDS_LEVEL`, and names no run. Each member then announces its own run.
+        MemberChange::Announce { node, level, run: u64::MAX }
+    }
 }
 
 /// A member as it is seen from outside.

@@ -36,6 +36,8 @@ pub struct Root {
     had_written_deletions: bool,
     /// For how long this node has known a leader, but has lacked the level that its registry needs.
     pub(crate) awaited_registry: Duration,
+    /// The last membership in which a member was found to run an earlier version.
+    pub(crate) mixed_members: Option<Arc<raft::Membership>>,
     names: Names,
     pub(crate) lease_time: LeaseTime,
     pub(crate) balancing: Balancing,
@@ -66,6 +68,7 @@ impl Root {
             has_stepped: false,
             had_written_deletions: false,
             awaited_registry: Duration::ZERO,
+            mixed_members: None,
             names: Names::default(),
             lease_time: LeaseTime::default(),
             balancing: Balancing::default(),
@@ -143,6 +146,11 @@ impl Root {
     /// Whether an alarm says that the members' data differ, so that nothing may change.
     pub fn is_corrupt(&self) -> bool {
         self.membership_requests.alarms().is_corrupt()
+    }
+
+    /// The settings of root.
+    pub fn config(&self) -> &Config {
+        &self.config
     }
 
     /// Counts the memberships that have come into force; 0 while there never was one.

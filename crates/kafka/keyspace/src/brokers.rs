@@ -10,6 +10,7 @@ use quorate_duties::service::Role;
 use quorate_duties::{LocalNode, log_start_wait};
 use quorate_kafka_catalog::{BrokerListener, SettingValues};
 use quorate_root::error::Error;
+use quorate_root::levels::KAFKA;
 use tracing::{info, warn};
 
 use crate::{KafkaClient, TopicError};
@@ -103,6 +104,9 @@ async fn attempt(
 ) -> Result<(), TopicError> {
     if client.catalog(false).await?.coordinators.is_empty() {
         if !is_late && client.status().await?.role != Role::Leader {
+            return Err(TopicError::NotReady);
+        }
+        if !client.flags_allow(KAFKA).await? {
             return Err(TopicError::NotReady);
         }
         if settings.has_zone {

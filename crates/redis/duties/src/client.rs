@@ -10,6 +10,9 @@ use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_keyspace::{QueueStatus, ShardStatus};
 use quorate_redis_transaction::Transport;
 use quorate_root::error::Error;
+use quorate_root::levels::HASH_KEYSPACE;
+
+use crate::creation::TOO_EARLY;
 
 calls! {
     /// Executes a command in the shard that owns a slot. The reply is [`Reply::Moved`] if a key belongs to another shard.
@@ -110,8 +113,11 @@ impl SlotsClient<'_> {
         self.0.call_loop(self.loop_of(slot), CopyReplica { slot, at }).await.ok()??.take()
     }
 
-    /// Sends [`CreateSlots`].
+    /// Sends [`CreateSlots`], if the flags of the members allow shards.
     pub async fn create(self, shards: u32, replicas: u32) -> Result<(), Error> {
+        if !self.0.flags_allow(HASH_KEYSPACE).await? {
+            return Err(Error::Unsupported(TOO_EARLY));
+        }
         self.0.request_change(CreateSlots { shards, replicas }.into()).await
     }
 

@@ -7,12 +7,15 @@ use quorate_root::{Admitted, Root};
 
 use crate::CreateSlots;
 
+pub(crate) const TOO_EARLY: &str =
+    "a Redis keyspace before all members run with --redis, which takes some seconds to be known";
+
 impl CreateSlots {
     /// Proposes a directory with the first shards of the Redis keyspace, or refuses the call.
     pub fn admit(self, root: &Root) -> Admitted {
         let needed = if root.event_loops() > 1 { PLACEMENT } else { HASH_KEYSPACE };
         let refusal = if root.store().level() < needed {
-            "a Redis keyspace before all members run with --redis, which takes some seconds to be known"
+            TOO_EARLY
         } else if !(1..=SHARDS_MAX).contains(&self.shards) {
             "so many shards; a keyspace begins with 1 to 1,024"
         } else if !root.directory().is_empty() {

@@ -76,13 +76,14 @@ pub struct Config {
     pub learners_max: usize,
     /// The highest feature level that the node knows.
     pub level: Level,
-    /// The highest feature level that the node needs. The cluster's level does not rise above what all members need, so that an
-    /// upgrade can be undone as long as possible.
+    /// The highest feature level that the node needs. It asks for a higher one only if another member demands that.
     pub level_needed: Level,
     /// Whether the node keeps the cluster's level from rising.
     pub level_hold: levels::LevelHold,
     /// Whether the node makes all members ask for the level of the service registry.
     pub serves_registry: bool,
+    /// Whether the node raises a lower level than its own only after [`Root::note_earlier_member`](quorate_root::Root::note_earlier_member).
+    pub skips_lower_levels: bool,
     /// How many keys the deletions of one turn write at once. More are written later, in steps.
     pub deleted_at_once: usize,
     /// How many changes a step of removing what compactions have put out of reach looks at. A step of writing deletions does
@@ -143,6 +144,7 @@ impl Config {
             level_needed: Level(u32::MAX),
             level_hold: levels::LevelHold::Off,
             serves_registry: false,
+            skips_lower_levels: false,
             deleted_at_once: DELETED_AT_ONCE,
             collected_at_once: 500,
             placement: PlacementConfig::default(),
@@ -223,6 +225,7 @@ impl Config {
             level_needed: self.level_needed,
             level_hold: self.level_hold,
             serves_registry: self.serves_registry,
+            skips_lower_levels: self.skips_lower_levels,
             deleted_at_once: self.deleted_at_once,
             collected_at_once: self.collected_at_once,
             placement: self.placement,

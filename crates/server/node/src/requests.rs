@@ -5,6 +5,7 @@ use quorate_core::{GroupId, RequestId};
 use quorate_duties::busy_loops::{AnnounceBusy, AnnounceStall, AwaitBusyMembers, ExcuseMembers};
 use quorate_duties::call::{CallPayload, Dispatch};
 use quorate_duties::disk_pressure::SetDiskPressure;
+use quorate_duties::levels::{GetLevels, MemberLevels, NoteEarlierMember};
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
 use quorate_kafka_keyspace::AskCoordinator;
 use quorate_kafka_keyspace::hosting as kafka;
@@ -145,6 +146,7 @@ impl Models {
         self.call_ranges(id, &mut call, cx);
         self.call_between_loops(id, &mut call, cx);
         self.call_loop(id, &mut call, cx);
+        self.call_for_levels(&mut call);
         call_host(id, &mut call, cx.host);
         self.call_for_backup(&mut call, cx.host);
         self.call_for_archive(&mut call, cx);
@@ -265,6 +267,15 @@ impl Models {
         });
         call.on(|Care(request)| self.care(id, request, cx));
         call.on(|Drain| Some(cx.drain(&mut self.owners())));
+    }
+
+    fn call_for_levels(&mut self, call: &mut Dispatch) {
+        let Some(root) = self.roots.0.get_mut(&ROOT) else { return };
+        call.on(|GetLevels| Some(MemberLevels::of(root)));
+        call.on(|NoteEarlierMember(members)| {
+            root.note_earlier_member(members);
+            Some(())
+        });
     }
 
     /// Leaves a call to root, which answers it later.

@@ -16,7 +16,7 @@ use crate::request::Level;
 /// The feature level from which on a store may have verifiers and ACLs.
 pub const LEVEL: Level = Level(9);
 /// The feature that a cluster below [`LEVEL`] names in its refusal.
-pub const BEFORE_LEVEL: &str = "ACLs and SCRAM before all members run with --kafka";
+pub const BEFORE_LEVEL: &str = "ACLs and SCRAM before all members are upgraded to feature level 9";
 /// A backup in etcd's format has each ACL in the bucket `auth`, under this prefix and a number.
 pub const BACKUP_PREFIX: &[u8] = b"kafkaAcl";
 /// The most ACLs of a cluster. Every node has all of them in memory.

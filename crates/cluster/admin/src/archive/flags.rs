@@ -132,7 +132,7 @@ async fn apply(
                 .then_some("archiving was stopped; run `quorate backup set URL`"));
         }
     }
-    if status.level < ARCHIVE {
+    if !node.flags_allow(ARCHIVE).await? {
         return Ok(Some(
             "all members need them, and feature level 19; see `quorate upgrade status`",
         ));

@@ -55,7 +55,7 @@ pub(crate) async fn maintain(client: NodeClient, wanted: u32, event_loops: u32, 
 /// Only the leader begins, since that takes a pass over all keys.
 async fn begin(client: &NodeClient, shards: u32, level: Level, is_late: bool) {
     let Ok(status) = client.status().await else { return };
-    if status.level < level {
+    if client.flags_allow(level).await != Ok(true) {
         if is_late {
             log_start_wait!(
                 client.uptime(),

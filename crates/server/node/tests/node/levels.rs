@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorate_core::{Host, Mutants, NodeId, RequestId};
+use quorate_duties::levels::NoteEarlierMember;
 use quorate_engine::memory::MemoryDisk;
 use quorate_engine::{AnyEngine, MemoryEngine, View};
 use quorate_kv::request::{Command, Level, RaiseLevelRequest};
@@ -22,17 +23,16 @@ const NEXT: Level = Level(1);
 
 /// The first of three nodes, which knows a level.
 fn start(level: Level, disk: &MemoryDisk, mutants: Mutants) -> Driven {
-    start_with(LevelHold::Off, level, disk, mutants)
+    start_with(disk, |config| (config.level, config.raft.mutants) = (level, mutants))
 }
 
-fn start_with(hold: LevelHold, level: Level, disk: &MemoryDisk, mutants: Mutants) -> Driven {
+fn start_with(disk: &MemoryDisk, adjust: impl FnOnce(&mut Config)) -> Driven {
     let mut durable = Durable::in_memory(&GROUPS);
     durable.engines.insert(GROUPS[0], MemoryEngine::open(disk.clone()).into());
     let members = (1..=3).map(NodeId).collect();
     let mut config = Config::new(GROUPS.to_vec(), raft::Config::new(NodeId(1), members));
-    (config.level, config.flush_entries) = (level, 1);
-    config.raft.mutants = mutants;
-    config.level_hold = hold;
+    (config.level, config.flush_entries) = (NEXT, 1);
+    adjust(&mut config);
     let mut deeds = Deeds::default();
     let host = Host::boot(&config, durable, 0, &mut deeds);
     Driven { config, host, deeds }
@@ -146,6 +146,30 @@ fn a_new_leader_raises_no_level_while_a_member_is_down() {
 }
 
 #[test]
+fn a_lower_level_is_raised_only_beside_a_member_that_was_just_found_to_be_earlier() {
+    let mut node = start_with(&MemoryDisk::new(), |config| {
+        (config.level, config.skips_lower_levels) = (Level(NEXT.0 + 1), true);
+    });
+    node.lead_all();
+    acknowledge(&mut node, NodeId(2), 1);
+    acknowledge(&mut node, NodeId(3), 1);
+    let note = |node: &mut Driven, id| {
+        let root = node.host.state().shard(GROUPS[0]).expect("the shard is here");
+        let call = NoteEarlierMember(root.raft().committed_membership().clone());
+        node.ask(id, NodeRequest::new(GROUPS[0], call.into()));
+    };
+    for member in 1..=3 {
+        announce(&mut node, member, NodeId(member), 1);
+    }
+    assert!(!raises(&mut node, 4), "all members may know more");
+    note(&mut node, 5);
+    announce(&mut node, 6, NodeId(3), 2);
+    assert!(!raises(&mut node, 7), "the earlier member may have been upgraded");
+    note(&mut node, 8);
+    assert!(raises(&mut node, 9));
+}
+
+#[test]
 fn a_member_with_replicas_of_shards_is_not_removed() {
     let mut node = leader(Mutants::NONE);
     let remove = || RequestBody::ChangeMembers(MemberChange::Remove { node: NodeId(3) });
@@ -201,7 +225,7 @@ fn a_repeated_demand_keeps_the_announcement_of_its_member() {
 
 #[test]
 fn a_holding_node_follows_no_demand_but_the_end_of_the_hold() {
-    let mut node = start_with(LevelHold::On, NEXT, &MemoryDisk::new(), Mutants::NONE);
+    let mut node = start_with(&MemoryDisk::new(), |config| config.level_hold = LevelHold::On);
     node.lead_all();
     acknowledge(&mut node, NodeId(2), 1);
     acknowledge(&mut node, NodeId(3), 1);

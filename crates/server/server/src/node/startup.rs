@@ -220,6 +220,7 @@ fn node_config(
     let of_zone = (!config.zone.is_empty()).then_some(levels::KEYSPACES);
     let of_lease = config.reads_by_lease.then_some(levels::LEASE_READS);
     node.serves_registry = needs.iter().any(|it| it.level == Some(levels::REGISTRY));
+    node.skips_lower_levels = true;
     node.level_needed = needs
         .iter()
         .filter_map(|it| it.level)

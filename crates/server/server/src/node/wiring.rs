@@ -18,7 +18,7 @@ use quorate_frontend::port_tls::TlsConfig;
 use quorate_http::{HttpConfig, HttpPort};
 use quorate_members::maintenance::MemberMaintenance;
 use quorate_members::vitals::Vitals;
-use quorate_members::{LocalMember, integrity, quotas, readiness, zones};
+use quorate_members::{LocalMember, integrity, levels, quotas, readiness, zones};
 use quorate_plugin::{AdmitsAlone, NodeParts, PluginHost, answer_each};
 use quorate_runtime::{GET_MEMBERS, Metrics, tasks};
 use tokio::sync::watch;
@@ -60,6 +60,7 @@ pub(super) fn start(
     tasks::spawn("clock", clocks::run(client.local(), member.vitals.clone()));
     quorate_duties::tickets::serve(client, &mut parts.peer_services);
     member.start(config.corrupt_check_time, &mut parts.peer_services);
+    levels::start(member, &mut parts.peer_services);
     tasks::spawn("peer admission", callers(config, identity, client).serve(started.callers));
     tasks::spawn(
         "disk reserve",

@@ -1,0 +1,129 @@
+//! Asks the members which feature level they know, and which level their flags need.
+//!
+//! Neither is in root's log: the first is needed while earlier versions read that log, and the second changes with a restart.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_kv::request::Level;
+use quorate_raft::Membership;
+use quorate_root::Root;
+use quorate_root::error::Error;
+use quorate_root::levels::ALL_CLUSTERS;
+
+use crate::peers::{PeerCall, PeerServices};
+use crate::service::Member;
+use crate::{BoxFuture, LocalNode, calls};
+
+const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+/// For how long the members' flags are remembered. The keyspaces ask much more often while they wait.
+const FLAGS_KEPT_FOR: Duration = Duration::from_millis(500);
+
+/// What a member says about feature levels.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct MemberLevels {
+    /// The highest level that it knows. It is 0 from a version that does not know the call.
+    #[prost(uint32, tag = "230")]
+    pub known: u32,
+    /// The level that its flags need.
+    #[prost(uint32, tag = "231")]
+    pub needed: u32,
+    /// Whether it serves the registry. All members follow that level, and then the higher levels of other flags too.
+    #[prost(bool, tag = "232")]
+    pub serves_registry: bool,
+    /// Whether it keeps the cluster's level from rising.
+    #[prost(bool, tag = "233")]
+    pub holds_level: bool,
+}
+
+#[derive(prost::Message)]
+struct AskLevels {
+    #[prost(bool, tag = "230")]
+    is_asked: bool,
+}
+
+/// The level that the flags of all members need, and the uptime at which they said so.
+#[derive(Default)]
+struct KnownFlags(Mutex<Option<(Level, Duration)>>);
+
+calls! {
+    /// Asks the first loop what this member says about feature levels.
+    GetLevels -> MemberLevels;
+    /// Tells the first loop that one of these members runs an earlier version.
+    NoteEarlierMember(Arc<Membership>) -> ();
+}
+
+impl PeerCall for AskLevels {
+    const FIELD: u32 = 230;
+    type Reply = MemberLevels;
+}
+
+impl MemberLevels {
+    /// The answer of the member with this replica of root.
+    pub fn of(root: &Root) -> Self {
+        let config = root.config();
+        MemberLevels {
+            known: config.level.0,
+            needed: config.level_needed.0,
+            serves_registry: config.serves_registry,
+            holds_level: root.holds_level(),
+        }
+    }
+}
+
+impl LocalNode {
+    /// Each member with its answer; none if it does not answer in time.
+    pub fn ask_levels(&self) -> BoxFuture<'_, Result<Vec<(Member, Option<MemberLevels>)>, Error>> {
+        Box::pin(async move {
+            let members = self.members(false).await?.members;
+            let answers = join_all(members.iter().map(|it| self.levels_of(it))).await;
+            Ok(members.into_iter().zip(answers).collect())
+        })
+    }
+
+    /// Whether a flag of this node may take effect that needs this level and changes the directory.
+    ///
+    /// The first shards of a cluster cannot be undone, so the first change waits until the flags of all members need the level.
+    /// Below [`ALL_CLUSTERS`], the cluster's level shows that. From there on, the members are asked.
+    pub fn flags_allow(&self, needed: Level) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            let cluster = self.cluster(false).await?;
+            if cluster.level < ALL_CLUSTERS.0 || cluster.directory.version > 0 {
+                return Ok(cluster.level >= needed.0);
+            }
+            Ok(self.level_of_flags().await? >= needed)
+        })
+    }
+
+    async fn levels_of(&self, member: &Member) -> Option<MemberLevels> {
+        if member.node == self.me() {
+            return self.call(GetLevels).await.ok();
+        }
+        let call = AskLevels { is_asked: true };
+        self.timeout(ANSWERS_WITHIN, self.call_member(member, &call)).await?.ok()
+    }
+
+    /// The level that the cluster would reach by the flags of its members alone.
+    async fn level_of_flags(&self) -> Result<Level, Error> {
+        let flags = self.state::<KnownFlags>();
+        let known = *flags.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((level, _)) = known.filter(|(_, at)| self.uptime() < *at + FLAGS_KEPT_FOR) {
+            return Ok(level);
+        }
+        let answers = self.ask_levels().await?;
+        let answers = answers.iter().map(|(_, answer)| answer.unwrap_or_default());
+        let level = match answers.clone().any(|it| it.serves_registry) {
+            true => ALL_CLUSTERS,
+            false => Level(answers.map(|it| it.needed).min().unwrap_or(0)),
+        };
+        *flags.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((level, self.uptime()));
+        Ok(level)
+    }
+}
+
+/// Answers the other members from now on.
+pub fn serve(node: &LocalNode, services: &mut PeerServices) {
+    let node = node.clone();
+    services.add(move |_: AskLevels| node.call(GetLevels));
+}
