@@ -37,6 +37,9 @@ pub struct MemberLevels {
     pub holds_level: bool,
 }
 
+/// A member with its answer; none if it does not answer in time.
+pub type LevelsAnswer = (Member, Option<MemberLevels>);
+
 #[derive(prost::Message)]
 struct AskLevels {
     #[prost(bool, tag = "230")]
@@ -73,8 +76,8 @@ impl MemberLevels {
 }
 
 impl LocalNode {
-    /// Each member with its answer; none if it does not answer in time.
-    pub fn ask_levels(&self) -> BoxFuture<'_, Result<Vec<(Member, Option<MemberLevels>)>, Error>> {
+    /// Asks all members, this one too.
+    pub fn ask_levels(&self) -> BoxFuture<'_, Result<Vec<LevelsAnswer>, Error>> {
         Box::pin(async move {
             let members = self.members(false).await?.members;
             let answers = join_all(members.iter().map(|it| self.levels_of(it))).await;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_duties::event_loops::ClusterView;
-use quorate_duties::levels::{MemberLevels, NoteEarlierMember};
+use quorate_duties::levels::{LevelsAnswer, NoteEarlierMember};
 use quorate_duties::peers::PeerServices;
-use quorate_duties::service::{Member, MemberChange};
+use quorate_duties::service::MemberChange;
 use quorate_root::error::Error;
 use quorate_root::levels::LEVEL;
 
@@ -60,6 +60,6 @@ async fn ask_members(member: &LocalMember, cluster: ClusterView) -> Result<(), E
     Ok(())
 }
 
-fn asks_for_less((member, answer): &(Member, Option<MemberLevels>)) -> bool {
+fn asks_for_less((member, answer): &LevelsAnswer) -> bool {
     answer.is_some_and(|it| it.needed < LEVEL.0) || (1..LEVEL.0).contains(&member.info.level)
 }
