@@ -15,6 +15,8 @@ from local_cluster import TARGET, release_ports
 from s3_server import S3Server
 from standalone import run_script
 
+pytest_plugins = ["release_fixtures"]
+
 
 def pytest_configure() -> None:
     # SIGTERM unwinds a test as Ctrl-C does, so that its servers are stopped.
@@ -58,22 +60,6 @@ def s3(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[S3Server]:
         yield server
     finally:
         server.stop()
-
-
-@pytest.fixture
-def release_below(tmp_path_factory: pytest.TempPathFactory) -> Callable[[int], str]:
-    """`release_below(level)` is the binary `EARLIER_QUORATE`. It skips the test if there is none, or if that knows this feature level."""
-
-    def release(level: int) -> str:
-        earlier = os.environ.get("EARLIER_QUORATE") or pytest.skip("EARLIER_QUORATE is not set")
-        # Not every release tells its level in `--version`.
-        with closing(Cluster(earlier, tmp_path_factory.mktemp("earlier"))) as probe:
-            known = probe.start(1, [])[0].metric("quorate_feature_level_known")
-        if known >= level:
-            pytest.skip(f"EARLIER_QUORATE knows feature level {known:.0f}, and the test needs a release below {level}")
-        return earlier
-
-    return release
 
 
 @pytest.fixture

@@ -1,8 +1,7 @@
-"""A rolling upgrade under load, and those that bring an API. `EARLIER_QUORATE` names the binary of an earlier release."""
+"""A rolling upgrade under load, and those that bring an API."""
 
 import base64
 import json
-import os
 from collections import Counter
 from urllib.request import Request, urlopen
 
@@ -14,8 +13,7 @@ from steady_load import TAGS, load
 from tracked_orders import Orders, placing
 from tracked_topic import Topic
 
-EARLIER = os.environ.get("EARLIER_QUORATE")
-REDIS_LEVEL = 20
+REDIS_LEVEL = 21
 EVENTUAL_LEVEL = 12
 TASKS_LEVEL = 10
 
@@ -31,10 +29,10 @@ def increment_in_etcd(node, key):
     return int(json.loads(body).get("prev_kv", {}).get("version", 0)) + 1 if status == 200 else None
 
 
-@pytest.mark.skipif(not EARLIER, reason="EARLIER_QUORATE is not set")
-@pytest.mark.parametrize("replicas", [3, 5])
-def test_no_acknowledged_write_is_lost_or_repeated(cluster, replicas):
-    newer, cluster.binary = cluster.binary, EARLIER
+@pytest.mark.full
+@pytest.mark.parametrize(("replicas", "has_tasks"), [(3, True), (5, True), (3, False)])
+def test_no_acknowledged_write_is_lost_or_repeated(cluster, last_release, release_below, replicas, has_tasks):
+    newer, cluster.binary = cluster.binary, last_release if has_tasks else release_below(TASKS_LEVEL)
     nodes = cluster.start(5, ["--redis", "--redis-shards", "4", "--shards", "2"])
     cluster.until("the replicas are set", lambda: nodes[0].command("shards", "placement", "--replicas", str(replicas)) is not None)
     serving, acknowledged, failed = list(nodes), Counter(), Counter()
@@ -78,9 +76,10 @@ def test_no_acknowledged_write_is_lost_or_repeated(cluster, replicas):
 
 
 @pytest.mark.full
-def test_kafka_is_served_once_the_last_member_has_it(cluster):
-    """Without an earlier release, members that run without `--kafka` hold the level back in the same way."""
-    newer, cluster.binary = cluster.binary, EARLIER or cluster.binary
+@pytest.mark.parametrize("knows_kafka", [True, False])
+def test_kafka_is_served_once_the_last_member_has_it(cluster, release_below, knows_kafka):
+    """A member without `--kafka` keeps the API from starting, as a release without Kafka does."""
+    newer, cluster.binary = cluster.binary, cluster.binary if knows_kafka else release_below(9)
     # With shards, the members would need Kafka's level for those.
     nodes = cluster.start(3, [])
     cluster.binary = newer
@@ -97,7 +96,7 @@ def test_kafka_is_served_once_the_last_member_has_it(cluster):
     cluster.until("the log says why", lambda: "not all members run with --kafka yet" in nodes[1].log.read_text())
     for node in nodes:
         cluster.until("the other API goes on", lambda node=node: increment_in_etcd(node, "key"))
-        assert node.metric("quorate_feature_level ") < 9
+        assert knows_kafka or node.metric("quorate_feature_level ") < 9
         assert "kafka" not in http(node, "/v3/shards/health", b"{}")[1]
     upgrade(nodes[2])
     cluster.until("all are brokers", lambda: all(broker_count(node) == 3 for node in nodes))
@@ -106,9 +105,9 @@ def test_kafka_is_served_once_the_last_member_has_it(cluster):
     topic.check()
 
 
-@pytest.mark.skipif(not EARLIER, reason="EARLIER_QUORATE is not set")
-def test_a_check_expires_while_an_earlier_release_leads(cluster):
-    newer, cluster.binary = cluster.binary, EARLIER
+@pytest.mark.parametrize("compacts_registry", [True, pytest.param(False, marks=pytest.mark.full)])
+def test_a_check_expires_while_an_earlier_release_leads(cluster, last_release, release_below, compacts_registry):
+    newer, cluster.binary = cluster.binary, last_release if compacts_registry else release_below(16)
     node, *_ = cluster.start(3)
     node.kill()
     node.program = newer

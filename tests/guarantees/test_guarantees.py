@@ -320,9 +320,9 @@ def backup(table):
     table.lasting_findings = ["feed-stopped"]
 
 
-def upgrade(table):
+def upgrade(table, earlier):
     """Mixed versions agree, and the way back is open until the feature level rises."""
-    cluster, earlier = table.cluster, os.environ.get("EARLIER_QUORATE") or pytest.skip("EARLIER_QUORATE is not set")
+    cluster = table.cluster
     newer, cluster.binary = cluster.binary, earlier
     first, second, third = nodes = table.start()
     level = third.metric("quorate_feature_level ")
@@ -333,10 +333,15 @@ def upgrade(table):
         start_again(table, [node])
         give_it_work(table, node)
         table.serves(nodes)
+        check_all_messages_were_read(nodes, newer)
 
     for node, program in ((first, newer), (second, newer), (first, earlier), (first, newer)):
         switch(node, program)
         assert node.metric("quorate_feature_level ") == level
+    # The only new member has led above. The only earlier member needs the other version's votes and acknowledgements too.
+    give_it_work(table, third)
+    table.serves(nodes)
+    check_all_messages_were_read(nodes, newer)
     table.doctor_finds(first, {"mixed-versions": []})
     switch(third, newer)
     known = third.metric("quorate_feature_level_known")
@@ -344,9 +349,9 @@ def upgrade(table):
     table.add_columns(len(nodes))
 
 
-def held_upgrade(table):
+def held_upgrade(table, earlier):
     """While the feature level is held, all members are upgraded and go back under load."""
-    cluster, earlier = table.cluster, os.environ.get("EARLIER_QUORATE") or pytest.skip("EARLIER_QUORATE is not set")
+    cluster = table.cluster
     newer, cluster.binary = cluster.binary, earlier
     nodes = table.start(3, NO_ELECTIONS)
     level, arguments = nodes[0].metric("quorate_feature_level "), nodes[0].arguments
@@ -356,15 +361,19 @@ def held_upgrade(table):
             assert node.stop() == 0
             node.program, node.arguments = program, arguments if program == earlier else [*arguments, "--hold-feature-level"]
             start_again(table, [node])
+            check_all_messages_were_read(nodes, newer)
         assert all(it.metric("quorate_feature_level ") == level for it in nodes)
 
     with table.load(nodes[0]) as (await_progress, _):
-        # Without the hold, the second start of a node would move its replicas into other event loops.
-        switch([*nodes, nodes[1]], newer)
-        await_progress()
+        # A second start with the new version must not change the data directory either.
+        for node in (*nodes, nodes[1]):
+            switch([node], newer)
+            await_progress()
         assert all(it.metric("quorate_upgrade_held") for it in nodes)
         table.doctor_finds(nodes[0], {"upgrade-held": nodes})
-        switch(nodes, earlier)
+        for node in nodes:
+            switch([node], earlier)
+            await_progress()
     table.write(nodes)
     table.check(nodes)
     switch(nodes[:1], newer)
@@ -391,8 +400,8 @@ ROWS = {
     "access": (access, None),
     "neighbours": (neighbours, None),
     "backup": (backup, None),
-    "upgrade": (upgrade, None),
-    "held-upgrade": (held_upgrade, None),
+    "upgrade": (upgrade, "shards"),
+    "held-upgrade": (held_upgrade, "root"),
 }
 CASES = [
     pytest.param(row, layout, id=f"{name}-{layout}", marks=() if layout == first_tier else pytest.mark.full)
@@ -402,8 +411,10 @@ CASES = [
 
 
 @pytest.mark.parametrize(("row", "layout"), CASES)
-def test_the_guarantee_holds_for_all_columns(cluster, row, layout):
+def test_the_guarantee_holds_for_all_columns(cluster, row, layout, request):
     table = Table(cluster, layout)
+    if row in (upgrade, held_upgrade):
+        row = partial(row, earlier=request.getfixturevalue("last_release"))
     row(table)
     table.serves(cluster.nodes)
     table.doctor_finds(cluster.nodes[0], {}, table.lasting_findings)
@@ -419,6 +430,13 @@ def give_it_work(table, node):
     """Has a node lead root, and waits until it leads a partition. The balancer need not give it a Redis shard."""
     table[Topics].topic.await_leaders(table.cluster.nodes)
     table.lead_root(node)
+
+
+def check_all_messages_were_read(nodes, newer):
+    """Raft survives the loss of some kinds of messages. An earlier version may skip a new kind, but the new one must read all."""
+    skipped = {it.name: it.metric("quorate_peer_messages_unread_total") for it in nodes if it.program == newer}
+    assert not any(skipped.values()), f"the new version could not read messages of its peers: {skipped}"
+    assert not [it.name for it in nodes if "not well formed" in it.log.read_text()], "these members got a malformed message"
 
 
 def start_again(table, nodes):

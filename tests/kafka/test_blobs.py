@@ -12,6 +12,7 @@ from restoring import at, restore, run
 from tracked_topic import Topic, await_health
 
 LONG_BYTES = 900_000
+BLOBS_LEVEL = 20
 
 
 @pytest.fixture(autouse=True)
@@ -66,8 +67,9 @@ def test_long_batches_take_their_space_once_and_survive_a_kill_a_new_layout_and_
     topic.check()
 
 
-def test_an_earlier_release_reads_the_long_batches_of_a_held_upgrade(cluster):
-    earlier = os.environ.get("EARLIER_QUORATE") or pytest.skip("EARLIER_QUORATE is not set")
+@pytest.mark.full
+def test_an_earlier_release_reads_the_long_batches_of_a_held_upgrade(cluster, release_below):
+    earlier = release_below(BLOBS_LEVEL)
     newer, cluster.binary = cluster.binary, earlier
     (node,) = cluster.start_kafka()
     topic, arguments = Topic(cluster, "long"), node.arguments

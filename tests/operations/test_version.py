@@ -1,7 +1,6 @@
 """A node names its version wherever an operator looks. Clients of etcd and Redis read the versions of those."""
 
 import json
-import os
 import re
 import subprocess
 import tomllib
@@ -12,7 +11,6 @@ from clusters import http
 
 ROOT = Path(__file__).resolve().parents[2]
 NUMBER = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-EARLIER = os.environ.get("EARLIER_QUORATE")
 ETCD = "3.7.4"
 
 
@@ -79,16 +77,16 @@ def test_programs_for_etcd_and_redis_read_the_versions_of_those(cluster, tmp_pat
     assert re.fullmatch(rf"Redis server v=[\d.]+ quorate={re.escape(NUMBER)} bits=\d+\n", redis)
 
 
-@pytest.mark.skipif(not EARLIER, reason="EARLIER_QUORATE is not set")
-def test_status_tells_the_members_apart_during_an_upgrade(cluster):
-    newer, cluster.binary = cluster.binary, EARLIER
+@pytest.mark.parametrize("is_numbered", [True, pytest.param(False, marks=pytest.mark.full)])
+def test_status_tells_the_members_apart_during_an_upgrade(cluster, last_release, release_below, is_numbered):
+    older = last_release if is_numbered else release_below(15)
+    newer, cluster.binary = cluster.binary, older
     node, *_ = cluster.start(3, [])
     assert node.stop() == 0
     node.program = newer
     node.start()
     cluster.await_ready(node)
-    is_unnumbered = output(EARLIER, "--version") == "quorate 0.1.0\n"
-    earlier = f"before 0.4.0, or etcd {ETCD}" if is_unnumbered else cell(version_of(EARLIER))
+    earlier = cell(version_of(older)) if is_numbered else f"before 0.4.0, or etcd {ETCD}"
     cells = [row.rsplit("  ", 1)[1] for row in status(cluster, newer).splitlines()[1:4]]
     assert cells == [cell(version_of(newer)), earlier, earlier]
-    assert [row["version"] for row in json.loads(status(cluster, EARLIER, "--json"))] == [ETCD] * 3
+    assert [row["version"] for row in json.loads(status(cluster, older, "--json"))] == [ETCD] * 3

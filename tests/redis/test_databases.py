@@ -5,6 +5,7 @@ import subprocess
 from contextlib import closing
 from random import Random
 
+import pytest
 from nodes import WITHIN_S, ask, await_leaders
 from wire import Connection, Error, Push, Status, encode
 
@@ -172,6 +173,7 @@ def test_follow_export_and_import_keep_each_database(cluster):
     assert contents(here) == contents(source)
 
 
+@pytest.mark.full
 def test_other_databases_wait_for_the_end_of_an_upgrade(cluster, release_below):
     newer, cluster.binary = cluster.binary, release_below(level=9)
     first, *others = start(cluster, 1, nodes=3)

@@ -3,6 +3,7 @@
 import subprocess
 from contextlib import closing
 
+import pytest
 from clusters import FOUR_SHARDS
 from nodes import WITHIN_S, ask
 from restoring import restore
@@ -62,6 +63,7 @@ def test_a_log_is_copied_exported_imported_and_restored(cluster):
     assert_is_the_log(cluster.connect(node), "a", first)
 
 
+@pytest.mark.full
 def test_events_wait_for_the_end_of_an_upgrade(cluster, release_below):
     newer, cluster.binary = cluster.binary, release_below(level=10)
     first, *others = cluster.start(3, FOUR_SHARDS)

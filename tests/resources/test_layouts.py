@@ -188,6 +188,7 @@ def test_a_single_node_keeps_the_damaged_log_of_a_data_loop(cluster, loops):
     assert not list(data_of(node).rglob("corrupt-*"))
 
 
+@pytest.mark.full
 def test_an_earlier_release_refuses_the_directory(cluster, release_below):
     earlier, node = release_below(17), start_with_keys(cluster, 1)
     assert node.stop() == 0

@@ -252,6 +252,7 @@ def test_the_balancer_learns_the_size_of_a_shard(cluster):
     cluster.until("the size is recorded", lambda: listing(node, "shards", "topology")["nodes"][0]["bytes"] >= 32 << 20)
 
 
+@pytest.mark.full
 def test_zones_and_data_nodes_wait_for_the_end_of_an_upgrade(cluster, release_below):
     newer, cluster.binary = cluster.binary, release_below(level=8)
     nodes = cluster.start(3, BOTH_APIS)
