@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Installs what the lints and the system tests need. A script would install its own part, but then two could run apt-get at the
 # same time, and take processor time from the servers of other lanes.
 
@@ -50,6 +51,7 @@ install_for_main_cases() {
 }
 
 install_for_other_cases() {
+  local clients=${target:?}/redis-clients
   call tests/harness/patroni_members.py 'postgres_binaries()' &&
     call tests/harness/kubernetes_api.py 'helm_program(); apiserver_program()' &&
     call tests/harness/kubernetes_pods.py 'buildah_program()' &&
@@ -61,7 +63,7 @@ install_for_other_cases() {
     call tests/services/consul_programs.py 'go_clients(); spring_application(); nomad_program(); case_clients()' &&
     call tests/redis/failover_clients.py 'java_class_path(); go_program()' &&
     call tests/redis/servers.py 'exporter_program()' &&
-    dependencies restore tests/redis/rust-client "$target/redis-clients" &&
+    dependencies restore tests/redis/rust-client "$clients" &&
     call tests/redis/other_clients.py 'install_phpredis(); build_rust_client((TARGET / "redis-clients").resolve())' &&
-    dependencies save tests/redis/rust-client "$target/redis-clients"
+    dependencies save tests/redis/rust-client "$clients"
 }

@@ -1,6 +1,7 @@
+# shellcheck shell=bash
 # How .ci/run runs its steps: each with a log of its own, in lanes that run side by side.
 
-logs=$target/ci
+logs=${target:?}/ci
 rm -rf "$logs/claims"
 mkdir -p "$logs/claims"
 failures=$logs/failures.txt

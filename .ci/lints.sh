@@ -1,0 +1,81 @@
+# shellcheck shell=bash
+# The lints of .ci/run, apart from the workspace's clippy. Each finds its files by itself, also those that git does not track yet.
+
+# sources PATHSPEC...: prints the files that exist and that git does not ignore.
+sources() {
+  local file
+  git ls-files --cached --others --exclude-standard -- "$@" | while read -r file; do
+    [ ! -f "$file" ] || echo "$file"
+  done
+}
+
+# own_workspaces PATHSPEC...: prints those of these manifests that have a Cargo workspace of their own.
+own_workspaces() {
+  sources "$@" | xargs -r grep -l '^\[workspace\]'
+}
+
+rust_format() {
+  local manifest
+  cargo fmt --all --check || return 1
+  for manifest in $(own_workspaces '*/Cargo.toml'); do
+    cargo fmt --manifest-path "$manifest" --check || return 1
+  done
+}
+
+# differs_from_last_release FOLDER: a lock file does not count, because it follows the workspace's dependencies.
+differs_from_last_release() {
+  local commit files=("$1" ":!$1/Cargo.lock" ":!*.md")
+  commit=$(call tools/releases.py 'print(LAST.commit)')
+  ! git diff --quiet "$commit" -- "${files[@]}" || [ -n "$(git ls-files --others --exclude-standard -- "${files[@]}")" ]
+}
+
+# These workspaces check their dependencies again, which takes minutes. So only `full` lints those that the last release had as they are.
+lints_of_own_workspaces() {
+  local manifest
+  for manifest in $(own_workspaces fuzz/Cargo.toml 'benches/*/Cargo.toml'); do
+    if [ "${tier:?}" = full ] || differs_from_last_release "${manifest%/*}"; then
+      cargo clippy --manifest-path "$manifest" --target-dir "${target:?}/own-workspaces" --all-targets -- -D warnings || return 1
+    else
+      echo "${manifest%/*} is as in the last release"
+    fi
+  done
+}
+
+# script_lints ruff|mypy|shellcheck
+script_lints() {
+  PYTHONPATH=tools python3 .ci/script_lints.py "$1"
+}
+
+# go vet compiles all dependencies for their types, and needs no good code for that.
+go_lints() {
+  local module
+  for module in $(sources go.mod '*/go.mod'); do
+    (cd "$(dirname "$module")" && gofmt -e -d . && [ -z "$(gofmt -l .)" ] &&
+      CGO_ENABLED=0 go vet -gcflags='all=-N -l -dwarf=false' ./...) || return 1
+  done
+}
+
+# The configuration is copied, because its imports are looked for beside it.
+javascript_lints() {
+  local modules
+  modules=$(installed node_modules_with eslint eslint@10.17.0 @eslint/js@10.0.1 globals@17.15.0) &&
+    cp tests/page/eslint.config.mjs "$modules/.." &&
+    "$modules/.bin/eslint" -c "$modules/../eslint.config.mjs" benches/*.cjs crates tests
+}
+
+# Lanes
+
+quick_lints() {
+  run "format" rust_format
+  run "lints of Python" script_lints ruff
+  run "types of Python" script_lints mypy
+  run "lints of shell scripts" script_lints shellcheck
+  run "lints of JavaScript" javascript_lints
+  run "licences and bans" cargo_deny --workspace --locked check licenses bans sources
+}
+
+# These compile much if their caches are empty, so they belong in a lane with a low priority.
+slow_lints() {
+  run "lints of Go" go_lints
+  run "lints of fuzz and benches" lints_of_own_workspaces
+}
