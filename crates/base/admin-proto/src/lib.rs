@@ -2,7 +2,7 @@
 //!
 //! What must never live here: a dependency on the server. `quorate-client` exports these messages as `proto::shards`.
 //!
-//! Open first: `proto/shards.proto`.
+//! Open first: `proto/shards.proto`. `quorate-codegen` writes `src/generated`.
 
 /// The commands on shards, members and change feeds.
 #[allow(
@@ -13,7 +13,7 @@
     reason = "generated code answers to its generator's style"
 )]
 pub mod shards {
-    tonic::include_proto!("quorate.shards");
+    include!("generated/quorate.shards.rs");
 }
 
 mod finding;

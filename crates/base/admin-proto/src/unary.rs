@@ -1,5 +1,5 @@
 //! Unary calls whose messages are encoded outside tonic. tonic's call is generic over the messages, so each method of a generated
-//! client would compile it again. `build.rs` makes those methods use [`call`], and they then share one copy.
+//! client would compile it again. `quorate-codegen` makes those methods use [`call`], and they then share one copy.
 
 use prost::Message;
 use prost::bytes::{Buf, BufMut, Bytes};

@@ -4,13 +4,16 @@
 //! converts the answer into JSON. So there is only one implementation of each method, and a new method needs only a line in
 //! [`PATHS`].
 //!
-//! The form of the JSON follows from the messages' descriptors, which the build keeps ([`schema`]). A stream is a sequence
+//! The form of the JSON follows from a generated [`table`] of the messages ([`schema`]). A stream is a sequence
 //! of objects, with each answer on a line of its own: `{"result": …}`, and at the end perhaps `{"error": …}`.
 //!
 //! Departures: a body that is not JSON gives an invalid-argument error for streams too, where etcd gives an unknown error.
 
+mod from_json;
 mod long_range;
 mod schema;
+mod table;
+mod to_json;
 mod values;
 
 use std::sync::Arc;

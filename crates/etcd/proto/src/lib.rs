@@ -4,10 +4,10 @@
 //!
 //! What must never live here: a dependency on the server. `quorate-client` exports this crate as `proto`.
 //!
-//! Open first: `proto/etcdserverpb.proto`, `build.rs`.
+//! Open first: `proto/etcdserverpb.proto`. `quorate-codegen` writes `src/generated`.
 
 /// The encoded descriptors of all messages and services, for reflection.
-pub const FILE_DESCRIPTOR_SET: &[u8] = tonic::include_file_descriptor_set!("descriptors");
+pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptors.bin");
 
 /// What keys hold.
 #[allow(
@@ -18,7 +18,7 @@ pub const FILE_DESCRIPTOR_SET: &[u8] = tonic::include_file_descriptor_set!("desc
     reason = "generated code answers to its generator's style"
 )]
 pub mod mvccpb {
-    tonic::include_proto!("mvccpb");
+    include!("generated/mvccpb.rs");
 }
 
 /// Permissions.
@@ -30,7 +30,7 @@ pub mod mvccpb {
     reason = "generated code answers to its generator's style"
 )]
 pub mod authpb {
-    tonic::include_proto!("authpb");
+    include!("generated/authpb.rs");
 }
 
 /// The requests, the answers, and the clients of each service.
@@ -42,7 +42,7 @@ pub mod authpb {
     reason = "generated code answers to its generator's style"
 )]
 pub mod etcdserverpb {
-    tonic::include_proto!("etcdserverpb");
+    include!("generated/etcdserverpb.rs");
 }
 
 /// Whether a server serves.
@@ -54,7 +54,7 @@ pub mod etcdserverpb {
     reason = "generated code answers to its generator's style"
 )]
 pub mod health {
-    tonic::include_proto!("grpc.health.v1");
+    include!("generated/grpc.health.v1.rs");
 }
 
 /// Locks.
@@ -66,7 +66,7 @@ pub mod health {
     reason = "generated code answers to its generator's style"
 )]
 pub mod v3lockpb {
-    tonic::include_proto!("v3lockpb");
+    include!("generated/v3lockpb.rs");
 }
 
 /// Elections.
@@ -78,7 +78,7 @@ pub mod v3lockpb {
     reason = "generated code answers to its generator's style"
 )]
 pub mod v3electionpb {
-    tonic::include_proto!("v3electionpb");
+    include!("generated/v3electionpb.rs");
 }
 
 pub use quorate_admin_proto::shards;
@@ -92,5 +92,5 @@ pub use quorate_admin_proto::shards;
     reason = "generated code answers to its generator's style"
 )]
 pub mod backup {
-    tonic::include_proto!("quorate");
+    include!("generated/quorate.rs");
 }

@@ -1,72 +1,52 @@
-//! Converts between JSON and messages, by the messages' descriptors.
+//! Converts between JSON and messages, by the generated [`table`].
 //!
 //! Fields are printed under their original names, and left out if they are empty. 64-bit integers are printed as strings,
 //! and bytes in base64. Input may have any form that proto3's JSON mapping allows. Unknown fields and unknown names of
 //! enum values are ignored. Both are as in etcd 3.6's gateway. Base64 may be broken into lines, as `base64` prints it.
 
-use std::sync::LazyLock;
-
 use bytes::Bytes;
-use prost_reflect::{
-    DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions,
-};
 use quorate_admin::command::Command;
-use serde_json::Value;
 use tonic::Status;
 
+use super::{from_json, table, to_json};
 use crate::error::Error;
-use crate::grpc;
+use crate::grpc::{self, PREFIX_BYTES};
 use crate::method::Method;
 
-static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    DescriptorPool::decode(crate::proto::FILE_DESCRIPTOR_SET).expect("the build has written it")
-});
-
 /// What a method takes and gives.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Schema {
-    input: MessageDescriptor,
-    output: MessageDescriptor,
+    input: &'static table::Message,
+    output: &'static table::Message,
 }
 
 impl Schema {
     pub(super) fn of(method: Method) -> Self {
-        let service = DESCRIPTORS.get_service_by_name(method.service());
-        let service = service.expect("the face has no method but those of its descriptors");
-        let found = service.methods().find(|found| found.name() == method.name());
-        let found = found.expect("the face has no method but those of its descriptors");
-        // This reply has more fields than the message that the service declares.
-        let longer = match method {
-            Method::Admin(Command::ShardRecover) => {
-                DESCRIPTORS.get_message_by_name("quorate.shards.RecoveryReport")
-            }
-            _ => None,
+        let (service, name) = (method.service(), method.name());
+        let found = table::METHODS.iter().find(|it| it.name == name && it.service == service);
+        let found = found.expect("a .proto file declares each method");
+        let output = match method {
+            // This reply has more fields than the message that the service declares.
+            Method::Admin(Command::ShardRecover) => &table::QUORATE_SHARDS__RECOVERY_REPORT,
+            _ => found.output,
         };
-        Schema { input: found.input(), output: longer.unwrap_or_else(|| found.output()) }
+        Schema { input: found.input, output }
     }
 
     /// A request with what stands before it.
     pub(super) fn request(&self, json: &[u8]) -> Result<Bytes, Status> {
-        let message = self.read(json).map_err(|error| Error::Json(error.to_string()))?;
-        Ok(grpc::frame(&message)?)
-    }
-
-    fn read(&self, json: &[u8]) -> Result<DynamicMessage, serde_json::Error> {
-        let kind = self.input.clone();
-        let options = DeserializeOptions::new().deny_unknown_fields(false);
-        if may_have_lines(json) {
-            let mut value = serde_json::from_slice(json)?;
-            join_lines(&self.input, &mut value);
-            return DynamicMessage::deserialize_with_options(kind, value, &options);
-        }
-        let mut json = serde_json::Deserializer::from_slice(json);
-        DynamicMessage::deserialize_with_options(kind, &mut json, &options)
+        let mut framed = vec![0; PREFIX_BYTES];
+        from_json::append(self.input, json, &mut framed)
+            .map_err(|error| Error::Json(error.to_string()))?;
+        grpc::put_prefix(framed.len() - PREFIX_BYTES, &mut &mut framed[..PREFIX_BYTES])?;
+        // Keys and values stay slices of this buffer, so they would keep its spare capacity.
+        Ok(framed.into_boxed_slice().into())
     }
 
     /// An answer in JSON.
     pub(super) fn answer(&self, message: Bytes) -> Result<Bytes, Status> {
         let mut json = Vec::with_capacity(json_bytes(&message));
-        self.write(message, &mut json)?;
+        self.write(&message, &mut json)?;
         Ok(json.into())
     }
 
@@ -74,51 +54,20 @@ impl Schema {
     pub(super) fn result(&self, message: Bytes) -> Result<Bytes, Status> {
         let mut line = Vec::with_capacity(json_bytes(&message));
         line.extend_from_slice(b"{\"result\":");
-        self.write(message, &mut line)?;
+        self.write(&message, &mut line)?;
         line.extend_from_slice(b"}\n");
         Ok(line.into())
     }
 
-    fn write(&self, message: Bytes, json: &mut Vec<u8>) -> Result<(), Status> {
-        let message = DynamicMessage::decode(self.output.clone(), message).map_err(Error::from)?;
-        let options = SerializeOptions::new()
-            .stringify_64_bit_integers(true)
-            .use_proto_field_name(true)
-            .skip_default_fields(true);
-        message
-            .serialize_with_options(&mut serde_json::Serializer::new(json), &options)
-            .map_err(|error| Status::internal(error.to_string()))
+    fn write(&self, message: &[u8], json: &mut Vec<u8>) -> Result<(), Status> {
+        to_json::append(self.output, message, json)
+            .map_err(|error| Status::internal(format!("grpc: the message does not parse: {error}")))
     }
 }
 
 /// The usual length of a message in JSON. Base64 makes four bytes of three.
 fn json_bytes(message: &[u8]) -> usize {
     message.len() / 8 * 11 + 256
-}
-
-/// Whether a JSON text may have a line break within a string. JSON always escapes those.
-fn may_have_lines(json: &[u8]) -> bool {
-    json.windows(2).any(|pair| matches!(pair, br"\n" | br"\r" | br"\u"))
-}
-
-/// Removes line breaks from all base64 strings.
-fn join_lines(kind: &MessageDescriptor, message: &mut Value) {
-    let Value::Object(fields) = message else { return };
-    for (name, value) in fields {
-        let field = kind.get_field_by_json_name(name).or_else(|| kind.get_field_by_name(name));
-        let Some(field) = field else { continue };
-        let values = match value {
-            Value::Array(values) => values.as_mut_slice(),
-            value => std::slice::from_mut(value),
-        };
-        for value in values {
-            match (field.kind(), value) {
-                (Kind::Bytes, Value::String(text)) => text.retain(|c| !matches!(c, '\r' | '\n')),
-                (Kind::Message(kind), value) => join_lines(&kind, value),
-                _ => {}
-            }
-        }
-    }
 }
 
 #[cfg(test)]
@@ -189,7 +138,7 @@ mod tests {
     #[test]
     fn the_answer_to_a_recovery_has_its_concerns() {
         let schema = Schema::of(Method::Admin(Command::ShardRecover));
-        assert!(schema.output.get_field_by_name("concerns").is_some());
+        assert!(schema.output.field("concerns").is_some());
     }
 
     #[test]
@@ -199,5 +148,115 @@ mod tests {
             let refusal = refusal.expect_err(json);
             assert_eq!(refusal.code(), tonic::Code::InvalidArgument, "{json}");
         }
+    }
+
+    #[test]
+    fn unusual_json_means_the_same_as_its_plain_form() {
+        for (method, unusual, plain) in [
+            (Method::Put, r#"{"value":"YQ==","key":"Yg=="}"#, r#"{"key":"Yg==","value":"YQ=="}"#),
+            (
+                Method::Put,
+                r#"{"key":"YQ==","lease":1,"key":"Yg==","lease":0}"#,
+                r#"{"key":"Yg=="}"#,
+            ),
+            (Method::Put, r#"{"key":"YQ==","key":null,"lease":null}"#, r#"{"key":"YQ=="}"#),
+            (Method::Put, r#"{"key":"","lease":"0","prev_kv":false}"#, "{}"),
+            (
+                Method::Put,
+                r#"{"key":"YWJj-_8","value":"YR"}"#,
+                r#"{"key":"YWJj+/8=","value":"YQ=="}"#,
+            ),
+            (Method::Put, r#"{"lease":-1e3}"#, r#"{"lease":"-1000"}"#),
+            (Method::Put, r#"{"lease":9223372036854775808.0}"#, r#"{"lease":9223372036854775807}"#),
+            (
+                Method::Range,
+                r#"{"sort_order":1,"sortOrder":"LATER"}"#,
+                r#"{"sort_order":"ASCEND"}"#,
+            ),
+            (
+                Method::Txn,
+                r#"{"compare":[{"value":null,"lease":1}],"success":[]}"#,
+                r#"{"compare":[{"lease":1}]}"#,
+            ),
+        ] {
+            assert_eq!(framed(method, unusual), framed(method, plain), "{unusual}");
+        }
+    }
+
+    #[test]
+    fn a_request_keeps_zeros_in_oneofs_and_lists() {
+        let target_union = Some(wire::compare::TargetUnion::Version(0));
+        let compare = vec![wire::Compare { result: -1, target_union, ..Default::default() }];
+        let txn = wire::TxnRequest { compare, success: vec![Default::default()], failure: vec![] };
+        let json = r#"{"compare":[{"version":0,"result":-1}],"success":[{}]}"#;
+        assert_eq!(framed(Method::Txn, json), grpc::frame(&txn).expect("it is short"));
+
+        let create = wire::WatchCreateRequest { filters: vec![0, 1, 7], ..Default::default() };
+        let request_union = Some(wire::watch_request::RequestUnion::CreateRequest(create));
+        let expected = grpc::frame(&wire::WatchRequest { request_union }).expect("it is short");
+        let json = r#"{"create_request":{"filters":["NOPUT","LATER",1,7]}}"#;
+        assert_eq!(framed(Method::Watch, json), expected);
+    }
+
+    #[test]
+    fn a_refusal_says_what_is_wrong_and_where() {
+        for (compare, text) in [
+            (r#"{"key":5}"#, "invalid type: integer `5`, expected a base64-encoded string"),
+            (r#"{"key":"YQ%="}"#, "invalid base64: Invalid symbol 37, offset 2."),
+            (r#"{"lease":1.5}"#, "expected integer value"),
+            (r#"{"lease":1e19}"#, "float value out of range"),
+            (r#"{"lease":"1.0"}"#, "invalid digit found in string"),
+            (
+                r#"{"result":1.0}"#,
+                "invalid type: floating point `1.0`, expected a string or integer",
+            ),
+            (r#"{"lease":0,"version":0}"#, "multiple fields provided for oneof 'target_union'"),
+            ("null", "invalid type: null, expected a map"),
+        ] {
+            let json = format!(r#"{{"compare":[{compare}]}}"#);
+            let refusal = Schema::of(Method::Txn).request(json.as_bytes()).expect_err(compare);
+            let place = refusal.message().strip_prefix(text);
+            assert!(place.is_some_and(|it| it.starts_with(" at line 1 column ")), "{refusal}");
+        }
+        for json in [r#"{"limit":9223372036854775808}"#, r#"{"sort_order":2147483648}"#] {
+            Schema::of(Method::Range).request(json.as_bytes()).expect_err(json);
+        }
+    }
+
+    #[test]
+    fn the_depth_of_requests_and_answers_is_limited() {
+        let schema = Schema::of(Method::Txn);
+        for (depth, is_accepted) in [(42, true), (43, false), (100_000, false)] {
+            let json = r#"{"success":[{"request_txn":"#.repeat(depth) + "{}" + &"}]}".repeat(depth);
+            assert_eq!(schema.request(json.as_bytes()).is_ok(), is_accepted, "{depth}");
+        }
+        let mut answer = wire::TxnResponse::default();
+        for depth in 1..=51 {
+            let response = Some(wire::response_op::Response::ResponseTxn(answer));
+            let responses = vec![wire::ResponseOp { response }];
+            answer = wire::TxnResponse { responses, ..Default::default() };
+            assert_eq!(schema.answer(answer.encode_to_vec().into()).is_ok(), depth <= 50);
+        }
+    }
+
+    #[test]
+    fn the_parts_of_an_answer_are_merged() {
+        let part = |header, key: &'static str, count| {
+            let kv = crate::proto::mvccpb::KeyValue { key: key.into(), ..Default::default() };
+            wire::RangeResponse { header: Some(header), kvs: vec![kv], count, more: false }
+                .encode_to_vec()
+        };
+        let unknown_field = vec![0xf8, 0x01, 0x05];
+        let parts = [
+            part(wire::ResponseHeader { revision: -7, ..Default::default() }, "a", 1),
+            unknown_field,
+            part(wire::ResponseHeader { member_id: 3, ..Default::default() }, "", 2),
+        ];
+        let (schema, whole) = (Schema::of(Method::Range), Bytes::from(parts.concat()));
+        let expected =
+            r#"{"header":{"member_id":"3","revision":"-7"},"kvs":[{"key":"YQ=="},{}],"count":"2"}"#;
+        assert_eq!(schema.answer(whole.clone()).expect("it is an answer"), expected);
+        let refusal = schema.answer(whole.slice(..whole.len() - 1)).expect_err("it is cut short");
+        assert_eq!(refusal.code(), tonic::Code::Internal);
     }
 }

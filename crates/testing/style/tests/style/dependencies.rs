@@ -43,6 +43,18 @@ fn the_database_depends_on_nothing_of_the_lab_or_the_test_tools() {
 }
 
 #[test]
+fn the_binary_compiles_no_generator_of_protobuf_code() {
+    let names = ["protox ", "prost-build ", "prost-reflect ", "prost-types ", "tonic-build "];
+    let generators = |selection| {
+        let mut found = packages(selection, "--edges=normal,build");
+        found.retain(|line| names.iter().any(|name| line.starts_with(name)));
+        found
+    };
+    assert_eq!(generators("--package quorate-codegen").len(), names.len());
+    assert_eq!(generators(WITH_LAB), BTreeSet::new());
+}
+
+#[test]
 fn administration_depends_on_no_client_api() {
     let apis = |selection| {
         Vec::from_iter(folders(selection).into_iter().filter(|folder| folder.ends_with("/api")))

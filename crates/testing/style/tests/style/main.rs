@@ -18,7 +18,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }
 
-/// The files below a folder with one of those endings, by their paths from the root; none that a build has made.
+/// The files below a folder with one of those endings, by their paths from the root; none that a build or a generator has made.
 fn files(folder: &Path, endings: &[&str], found: &mut Vec<String>) {
     for entry in fs::read_dir(folder).expect("the folder can be read") {
         let path = entry.expect("the folder can be read").path();
@@ -28,7 +28,7 @@ fn files(folder: &Path, endings: &[&str], found: &mut Vec<String>) {
             continue;
         }
         if path.is_dir() {
-            if !name.starts_with('.') && !matches!(name, "target" | "node_modules") {
+            if !name.starts_with('.') && !matches!(name, "target" | "node_modules" | "generated") {
                 files(&path, endings, found);
             }
         } else if endings.iter().any(|ending| name.ends_with(ending)) {
