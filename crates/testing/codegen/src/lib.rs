@@ -1,4 +1,5 @@
-//! Tests that the checked-in code of the `.proto` files is current. `QUORATE_RECORD=1 cargo test -p quorate-codegen` writes it again.
+//! Tests that the checked-in code of the `.proto` files is current.
+//! `QUORATE_RECORD=1 cargo test -p quorate-codegen` writes it again.
 //!
 //! The code is checked in so that a build of the server compiles no generator. This crate's build script generates the code, and
 //! the test compares it. As a build script, the generator shares its libraries with the build script of the tests' etcd client.
