@@ -6,7 +6,7 @@ use quorate_frontend::version::BuildVersion;
 
 static COMMIT: OnceLock<&'static str> = OnceLock::new();
 
-/// `main` calls this first. The commit is passed at run time, so that no other code depends on it.
+/// `run` calls this first. The commit is passed at run time, so that no other code depends on it.
 pub(crate) fn set_commit(commit: &'static str) {
     COMMIT.get_or_init(|| commit);
 }

@@ -137,6 +137,10 @@ pub fn switched_off_tests(manifest: &str, file: &str, text: &str) -> Vec<String>
     let mut languages = docs.filter_map(|line| line.trim().strip_prefix("```")).step_by(2);
     let has_example = languages.any(|language| !matches!(language, "text" | "sh"));
     let switches = [("test = false", has_test), ("doctest = false", has_example)];
-    let wrong = switches.iter().filter(|(off, has)| *has && manifest.lines().any(|it| it == *off));
+    // Beside a library, the table of a binary concerns only the folder `bin`.
+    let is_in_library = manifest.contains("[lib]") && !file.contains("/bin/");
+    let tables = manifest.split("\n[").filter(|it| !(is_in_library && it.starts_with("[bin]]")));
+    let settings = Vec::from_iter(tables.flat_map(str::lines));
+    let wrong = switches.iter().filter(|(off, has)| *has && settings.contains(off));
     wrong.map(|(off, _)| format!("{file}: remove `{off}` from its Cargo.toml")).collect()
 }

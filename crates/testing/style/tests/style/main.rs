@@ -95,6 +95,9 @@ fn no_test_is_switched_off() {
     assert_eq!(switched_off_tests(off, "a.rs", &format!("{example}    #[test]\n")).len(), 2);
     assert_eq!(switched_off_tests(off, "a.rs", "//! ```text\n//! ```\n").len(), 0);
     assert_eq!(switched_off_tests("test = false\n", "a.rs", example).len(), 0);
+    let both = "[lib]\n\n[[bin]]\ntest = false\n";
+    assert_eq!(switched_off_tests(both, "a.rs", "#[test]\n").len(), 0);
+    assert_eq!(switched_off_tests(both, "src/bin/a.rs", "#[test]\n").len(), 1);
 }
 
 /// `Cargo.toml` turns debug assertions off for our crates, so no test would evaluate one.

@@ -1,4 +1,4 @@
-//! The binary `quorate`: one node, a local cluster, everyday use, benchmarks, the trial in simulation.
+//! The program `quorate`: one node, a local cluster, everyday use, benchmarks, the trial in simulation.
 //!
 //! Each subcommand is a module with its flags and what it does; a module that grew is a directory. The commands of
 //! an API with a port of its own are in that API's folder. [`quorate_command`] has what the commands share.
@@ -8,7 +8,9 @@
 //! Exit codes: 0 for success, 1 for a failure, 2 for a wrong command line. `lock`, `elect` and `barrier` return that of the
 //! command that they run. `torture` and `check history` return 3 for "undecided".
 //!
-//! Open first: [`serve`], [`up`], [`kv_commands`].
+//! It is a library so that `cargo smoke` can link the code that `cargo up` has compiled. Other programs cannot rely on it.
+//!
+//! Open first: `serve.rs`, `up.rs`, `kv_commands.rs`.
 
 mod agent;
 mod arguments;
@@ -183,8 +185,9 @@ enum Command {
     Version,
 }
 
-fn main() -> ExitCode {
-    version::set_commit(quorate_version::COMMIT);
+/// Runs the command in this process's arguments, and returns its exit code. The version names `commit`.
+pub fn run(commit: &'static str) -> ExitCode {
+    version::set_commit(commit);
     let args = process_title::hide_secrets();
     let outcome = match serve::redis_server::called_as() {
         Some(name) => serve::redis_server::run(name, args.into_iter().skip(1).collect()),
