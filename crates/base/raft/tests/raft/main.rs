@@ -9,6 +9,7 @@ mod dice;
 mod first_state;
 mod lease;
 mod member;
+mod mutants;
 mod nonsense;
 mod own_disk;
 mod render;
@@ -20,3 +21,5 @@ mod storm;
 mod thrift;
 mod timed;
 mod weather;
+
+const GOLDEN_FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/raft/golden");

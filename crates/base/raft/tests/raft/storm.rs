@@ -21,8 +21,8 @@ use quorate_raft::{
 
 use crate::dice::Dice;
 use crate::member::{Deeds, Member};
+use crate::mutants::MUTANTS_TOLD;
 use crate::replica::{Replica, State};
-use crate::scenarios::MUTANTS_TOLD;
 use crate::weather::Weather;
 use crate::{catch_up, lease, own_disk, slow_links};
 

@@ -6,7 +6,8 @@ use quorate_raft::thrift::LATE_AFTER;
 use quorate_raft::{Append, Entry, Index, Message, Outcome, Request, Timer};
 
 use crate::member::Deeds;
-use crate::scenarios::{MUTANTS_TOLD, read};
+use crate::mutants::MUTANTS_TOLD;
+use crate::scenarios::read;
 use crate::script;
 use crate::timed::{Cluster, MEMBERS, Millis};
 

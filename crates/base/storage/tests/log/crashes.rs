@@ -6,7 +6,7 @@
 //! - every acknowledged record that was not released is there, in order, byte for byte;
 //! - what is there is a prefix of what was appended.
 //!
-//! The mutants at the end show that these properties can fail.
+//! `crash_mutants` shows that these properties can fail. `cargo smoke` compiles this file too, without mutants.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -14,9 +14,7 @@ use std::path::Path;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseResult, TestRunner};
 use quorate_storage::log::Result as LogResult;
-use quorate_storage::{
-    Log, LogId, LogOptions, MemoryVfs, Mutant, Recovered, Sequence, Vfs, VfsFile,
-};
+use quorate_storage::{Log, LogId, LogOptions, MemoryVfs, Recovered, Sequence, Vfs, VfsFile};
 
 const DIR: &str = "data/log";
 const PAGE_BYTES: u64 = 4096;
@@ -76,10 +74,9 @@ fn payload(sequence: Sequence, bytes: usize, attempt: u64) -> Vec<u8> {
     (0..bytes).map(|_| next(256) as u8).collect()
 }
 
-fn options(segment_pages: u64, mutant: Option<Mutant>) -> LogOptions {
+fn options(segment_pages: u64) -> LogOptions {
     let mut options = LogOptions::new(LogId(0xfeed));
     options.segment_bytes = segment_pages * PAGE_BYTES;
-    options.mutant = mutant;
     options
 }
 
@@ -95,7 +92,7 @@ fn open(vfs: &MemoryVfs, options: &LogOptions) -> LogResult<(Log<MemoryVfs>, Rec
 
 /// How often a run met what it is for; a search that never did would prove nothing.
 #[derive(Clone, Copy, Debug, Default)]
-struct Reached {
+pub(crate) struct Reached {
     unacknowledged_survived: u64,
     unacknowledged_lost: u64,
     remains_zeroed: u64,
@@ -256,11 +253,11 @@ fn interrupt_recovery(vfs: &MemoryVfs, options: &LogOptions, choose: &mut dyn Fn
 }
 
 /// Runs random schedules until one breaks a property.
-fn search(mutant: Option<Mutant>, cases: u32) -> Result<Reached, String> {
-    search_with(mutant, cases, false)
-}
-
-fn search_with(mutant: Option<Mutant>, cases: u32, has_blobs: bool) -> Result<Reached, String> {
+pub(crate) fn search(
+    cases: u32,
+    has_blobs: bool,
+    configure: &dyn Fn(&mut LogOptions),
+) -> Result<Reached, String> {
     let reached = Cell::new(Reached::default());
     let config = Config { cases, failure_persistence: None, ..Config::default() };
     let schedules = (1_u64..5, prop::collection::vec(action(), 1..60));
@@ -272,7 +269,9 @@ fn search_with(mutant: Option<Mutant>, cases: u32, has_blobs: bool) -> Result<Re
     .run(&schedules, |(segment_pages, actions)| {
         let mut model = Model { reached: reached.get(), has_blobs, ..Model::default() };
         let segment_pages = if has_blobs { 6 * segment_pages } else { segment_pages };
-        let outcome = run(&actions, &options(segment_pages, mutant), &mut model);
+        let mut options = options(segment_pages);
+        configure(&mut options);
+        let outcome = run(&actions, &options, &mut model);
         reached.set(model.reached);
         outcome
     });
@@ -286,7 +285,7 @@ fn count_files(vfs: &MemoryVfs, suffix: &str) -> usize {
 
 #[test]
 fn what_was_acknowledged_survives_and_what_survives_is_a_prefix() {
-    let reached = search(None, 4000).unwrap_or_else(|error| panic!("{error}"));
+    let reached = search(4000, false, &|_| {}).unwrap_or_else(|error| panic!("{error}"));
     assert!(
         reached.unacknowledged_survived > 100
             && reached.unacknowledged_lost > 100
@@ -302,7 +301,7 @@ fn a_log_whose_segments_grow_survives_the_same_faults() {
     let config = Config { cases: 1000, failure_persistence: None, ..Config::default() };
     let rng =
         prop::test_runner::TestRng::deterministic_rng(prop::test_runner::RngAlgorithm::ChaCha);
-    let mut options = options(2, None);
+    let mut options = options(2);
     options.first_segment_bytes = Some(1024);
     TestRunner::new_with_rng(config, rng)
         .run(&prop::collection::vec(action(), 1..60), |actions| {
@@ -313,39 +312,8 @@ fn a_log_whose_segments_grow_survives_the_same_faults() {
 
 #[test]
 fn a_log_with_blobs_survives_the_same_faults() {
-    let reached = search_with(None, 1000, true).unwrap_or_else(|error| panic!("{error}"));
+    let reached = search(1000, true, &|_| {}).unwrap_or_else(|error| panic!("{error}"));
     assert!(reached.blobs_recovered > 100 && reached.segments_recycled > 20, "{reached:?}");
-}
-
-#[test]
-fn a_blob_that_is_not_durable_or_outlives_its_record_is_caught() {
-    for mutant in [
-        Mutant::SkipsBlobSync,
-        Mutant::ForgetsBlobNames,
-        Mutant::KeepsTornBlobs,
-        Mutant::SkipsInlinedSync,
-    ] {
-        let error = search_with(Some(mutant), 1000, true).expect_err("it was not caught");
-        assert!(error.contains("was acknowledged") || error.contains("did not open"), "{error}");
-    }
-}
-
-#[test]
-fn a_recovery_that_loses_a_record_behind_a_torn_tail_is_caught() {
-    let error = search(Some(Mutant::LosesTail), 4000).expect_err("the mutant was not caught");
-    assert!(error.contains("was acknowledged and the log ends at"), "{error}");
-}
-
-#[test]
-fn a_sync_that_does_not_sync_is_caught() {
-    let error = search(Some(Mutant::SkipsSync), 4000).expect_err("the mutant was not caught");
-    assert!(error.contains("was acknowledged") || error.contains("did not open"), "{error}");
-}
-
-#[test]
-fn a_segment_whose_name_is_not_durable_is_caught() {
-    let error = search(Some(Mutant::ForgetsDirectory), 4000).expect_err("it was not caught");
-    assert!(error.contains("was acknowledged") || error.contains("did not open"), "{error}");
 }
 
 /// The search above all but never gets here: what is written after the cut has to end exactly where
@@ -353,7 +321,7 @@ fn a_segment_whose_name_is_not_durable_is_caught() {
 #[test]
 fn what_a_torn_batch_has_left_behind_never_comes_back() {
     let vfs = MemoryVfs::new();
-    let options = options(4, None);
+    let options = options(4);
     let (mut log, ..) = open(&vfs, &options).expect("an empty disk takes a log");
     log.append(&[1; 64]).expect("the record fits");
     log.sync().expect("the disk is healthy");
@@ -381,7 +349,7 @@ fn what_a_torn_batch_has_left_behind_never_comes_back() {
 fn the_same_schedule_leaves_the_same_bytes() {
     let disk = || {
         let vfs = MemoryVfs::new();
-        let (mut log, ..) = open(&vfs, &options(1, None)).expect("an empty disk takes a log");
+        let (mut log, ..) = open(&vfs, &options(1)).expect("an empty disk takes a log");
         for bytes in 0..40 {
             log.append(&payload(log.next(), bytes * 30, 0)).expect("the record fits");
             if bytes % 7 == 0 {
@@ -391,7 +359,7 @@ fn the_same_schedule_leaves_the_same_bytes() {
         vfs.stop_after(3);
         let _ = log.sync();
         vfs.crash(&mut chooser(5));
-        open(&vfs, &options(1, None)).expect("a crashed log opens");
+        open(&vfs, &options(1)).expect("a crashed log opens");
         contents(&vfs)
     };
     assert_eq!(disk(), disk());

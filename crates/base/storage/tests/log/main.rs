@@ -2,6 +2,7 @@
 
 mod blobs;
 mod corruption;
+mod crash_mutants;
 mod crashes;
 mod full_disk;
 mod memory_disk;

@@ -160,7 +160,7 @@ fn the_table_names_every_mutant_and_the_check_that_catches_it() {
     assert_eq!(named, all, "the table and the lists of mutants differ");
     let suspects: Vec<String> = suspects().into_iter().map(|(name, _)| name).collect();
     let scenarios: String =
-        read("crates/base/raft/tests/raft/scenarios.rs").split_whitespace().collect();
+        read("crates/base/raft/tests/raft/mutants.rs").split_whitespace().collect();
     for Row { mutant, is_tried, elsewhere } in rows {
         let is_suspect = suspects.iter().any(|name| name.trim_start_matches("log: ") == mutant);
         assert_eq!(is_suspect, is_tried, "whether the trial tries {mutant}");

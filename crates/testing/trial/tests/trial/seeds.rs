@@ -1,4 +1,6 @@
 //! Many seeds of the healthy database: none may break a rule, and a seed is the same run every time.
+//!
+//! `cargo smoke` compiles this file too, without mutants.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
