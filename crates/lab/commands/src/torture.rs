@@ -161,9 +161,11 @@ impl TortureArgs {
             return Err(CommandError::Misuse("--shards is only for Quorate".into()));
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let program = self.program().map_err(CommandError::Misuse)?;
         let mut options = Options {
             system: self.system,
-            program: self.program().map_err(CommandError::Misuse)?,
+            is_same_version: std::env::current_exe().is_ok_and(|own| own == program),
+            program,
             apis: self.apis(),
             workload: self.workload,
             faults: Vec::new(),

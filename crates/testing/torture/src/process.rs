@@ -93,7 +93,7 @@ impl Process {
 }
 
 /// The end of a log. A process that never ran has none.
-pub(crate) fn last_lines(log: &Path) -> String {
+pub fn last_lines(log: &Path) -> String {
     let bytes = std::fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
     if text.trim().is_empty() {

@@ -8,6 +8,7 @@
 //! | `options` | what a run is, and which combinations exist |
 //! | `fleet`, `systems/` | the processes with their ports and folders; how each system is started and asked |
 //! | `nemesis` | the faults |
+//! | `crashes` | a fixed sequence of crashes instead of the nemesis, for `cargo smoke` |
 //! | `api_load` | the clients of one API |
 //! | `workload`, `clients/` | what clients ask; how that is said in each API |
 //! | `recorder`, `outage` | the histories; the longest outage |
@@ -15,6 +16,7 @@
 mod api_load;
 mod callers;
 mod clients;
+mod crashes;
 mod fleet;
 mod nemesis;
 mod options;
@@ -31,6 +33,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::TortureError;
 use api_load::ApiLoad;
+pub use crashes::run_crashes;
 use fleet::Fleet;
 use nemesis::Nemesis;
 pub use options::{Api, Fault, Options, System, Workload};
@@ -100,7 +103,7 @@ pub async fn run(
     let mut apis = Vec::new();
     for load in &loads {
         let (api, history) = (load.history.api, load.history.path.clone());
-        let trouble = if ended.is_ok() { load.read_the_rest().await.err() } else { None };
+        let trouble = if ended.is_ok() { load.read_all(true).await.err() } else { None };
         apis.push(ApiRecording { api, history, outage: load.longest_outage(), trouble });
     }
     let trouble = fleet.check_processes().and(ended).err();

@@ -73,6 +73,20 @@ fn a_build_with_the_lab_reuses_the_libraries_of_a_build_without_it() {
 }
 
 #[test]
+fn cargo_smoke_reuses_all_libraries_of_cargo_up() {
+    let name_and_version = |line: &String| String::from_iter(line.split_inclusive(' ').take(2));
+    // The first edges leave out the copies for build scripts and macros, which would hide a change.
+    for edges in ["--edges=normal,no-proc-macro", "--edges=normal,build"] {
+        let up = packages(WITHOUT_LAB, edges);
+        let built = BTreeSet::from_iter(up.iter().map(name_and_version));
+        let mut smoke = packages("--package quorate-smoke", &format!("{edges},dev"));
+        smoke.retain(|line| built.contains(&name_and_version(line)));
+        let changed = &up ^ &smoke;
+        assert!(changed.is_empty(), "the two commands differ in the features of {changed:#?}");
+    }
+}
+
+#[test]
 fn multiraft_depends_on_no_store_and_the_keyspaces_not_on_each_other() {
     let found = Vec::from_iter(folders("--package quorate-multiraft --all-features"));
     assert_eq!(

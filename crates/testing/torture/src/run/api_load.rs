@@ -20,7 +20,8 @@ pub(super) struct ApiLoad<'a> {
     pub(super) history: &'a History,
     endpoints: Endpoints,
     shared: Shared,
-    has_written: Cell<bool>,
+    acknowledged_writes: Cell<u64>,
+    is_stopping: Cell<bool>,
     meter: Cell<OutageMeter>,
     /// When the clients stopped sending, in the history's time.
     stopped: Cell<Option<Duration>>,
@@ -35,30 +36,50 @@ impl<'a> ApiLoad<'a> {
     ) -> Result<Self, TortureError> {
         let shared = Shared::new(options, history.api);
         for request in shared.first_requests() {
-            insist(&mut Client::new(&endpoints, NodeIndex(0), history), &request, options).await?;
+            insist(&mut Client::new(&endpoints, NodeIndex(0), history), &request, options, false)
+                .await?;
         }
-        let (has_written, stopped) = Default::default();
+        let (acknowledged_writes, is_stopping, stopped) = Default::default();
         let meter = Cell::new(OutageMeter::new(history.now()));
-        Ok(ApiLoad { options, history, endpoints, shared, has_written, meter, stopped })
+        Ok(ApiLoad {
+            options,
+            history,
+            endpoints,
+            shared,
+            acknowledged_writes,
+            is_stopping,
+            meter,
+            stopped,
+        })
     }
 
-    /// Runs all clients until `end`.
+    /// Runs all clients until `end`, or until [`Self::stop`].
     pub(super) async fn run(&self, end: Instant) {
+        self.is_stopping.set(false);
         // Preparing the other APIs was no outage.
         let start = self.history.now();
         self.meter.set(OutageMeter::new(start));
         join_all((0..self.options.clients).map(|number| self.work(number, end))).await;
-        self.stopped.set(Some(start + self.options.duration));
+        self.stopped.set(Some(self.history.now().min(start + self.options.duration)));
+    }
+
+    /// Lets each client end after its request in flight.
+    pub(super) fn stop(&self) {
+        self.is_stopping.set(true);
+    }
+
+    pub(super) fn acknowledged_writes(&self) -> u64 {
+        self.acknowledged_writes.get()
     }
 
     pub(super) fn longest_outage(&self) -> Outage {
         self.meter.get().longest_until(self.stopped.get().unwrap_or_else(|| self.history.now()))
     }
 
-    /// Reads all that was written, which shows a lost write.
-    pub(super) async fn read_the_rest(&self) -> Result<(), TortureError> {
+    /// Reads all that was written, which shows a lost write. The reads are final if no write follows them.
+    pub(super) async fn read_all(&self, is_final: bool) -> Result<(), TortureError> {
         // Reads of an empty store would pass every check.
-        if !self.has_written.get() {
+        if self.acknowledged_writes() == 0 {
             return Err(TortureError::NotSeen {
                 what: "an acknowledged write".into(),
                 within: self.options.duration,
@@ -68,7 +89,7 @@ impl<'a> ApiLoad<'a> {
         let mut client = Client::new(&self.endpoints, NodeIndex(0), self.history);
         for mut request in self.shared.last_requests() {
             loop {
-                let answer = insist(&mut client, &request, self.options).await?;
+                let answer = insist(&mut client, &request, self.options, is_final).await?;
                 match request.continued(&answer) {
                     Some(next) => request = next,
                     None => break,
@@ -86,7 +107,7 @@ impl<'a> ApiLoad<'a> {
             Script::new(&self.shared, Rng::for_purpose(seed, (1 + earlier + number) as u64));
         let mut client = Client::new(&self.endpoints, NodeIndex(number % nodes), self.history);
         let interval = Duration::from_secs_f64((clients * apis.len()) as f64 / f64::from(rate));
-        while Instant::now() < end {
+        while Instant::now() < end && !self.is_stopping.get() {
             let next = Instant::now() + script.pause(interval);
             if client.connect().await.is_ok() {
                 let request = script.draw();
@@ -94,7 +115,7 @@ impl<'a> ApiLoad<'a> {
                 let has_result =
                     matches!(outcome, Ok(_) | Err(Failure { ending: Ending::Unmatched, .. }));
                 if has_result && !request.is_read() {
-                    self.has_written.update(|before| before || outcome.is_ok());
+                    self.acknowledged_writes.update(|count| count + u64::from(outcome.is_ok()));
                     self.meter.update(|meter| meter.with_result(self.history.now()));
                 }
                 script.learn(&request, outcome.as_ref());
@@ -114,12 +135,13 @@ async fn insist(
     client: &mut Client<'_>,
     request: &Request,
     options: &Options,
+    is_final: bool,
 ) -> Result<Value, TortureError> {
     let deadline = Instant::now() + PATIENCE;
     loop {
         // Reading all that a run has written may take as long as the run.
         let outcome = match client.connect().await {
-            Ok(()) => client.ask(request, PATIENCE / 4 + options.duration, true).await,
+            Ok(()) => client.ask(request, PATIENCE / 4 + options.duration, is_final).await,
             Err(failure) => Err(failure),
         };
         match outcome {

@@ -115,6 +115,8 @@ pub struct Options {
     pub system: System,
     /// Its server, as an absolute path or a name in `PATH`. For Kafka, the folder of its jars.
     pub program: PathBuf,
+    /// Whether the server is built from the same source as this program, and so knows all of today's flags.
+    pub is_same_version: bool,
     /// The APIs that are tested at the same time. Each has its own clients and its own history.
     pub apis: Vec<Api>,
     /// What clients do. Without it, each API has [its default](Self::workload_of).

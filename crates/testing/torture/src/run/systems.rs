@@ -182,7 +182,7 @@ fn quorate(fleet: &Fleet<'_>, node: NodeIndex) -> Command {
         command.arg("--consul");
     }
     // `quorate up` passes this flag too. Another version may not know it.
-    if std::env::current_exe().is_ok_and(|own| own == options.program) {
+    if options.is_same_version {
         command.args(["--nodes-on-host", &options.nodes.to_string()]);
     }
     command.args(options.mutant.iter().flat_map(|name| ["--mutant", name]));
