@@ -27,7 +27,8 @@ fn unoptimised() -> Vec<String> {
 #[test]
 fn no_optimised_crate_reuses_unoptimised_code() {
     let inverted = String::from_iter(unoptimised().iter().map(|name| format!(" --invert {name}")));
-    let users = packages(&format!("--package quorate{inverted}"), "--edges=normal,no-proc-macro");
+    let selection = format!("--package quorate --package quorate-smoke{inverted}");
+    let users = packages(&selection, "--edges=normal,no-proc-macro");
     let levels = levels("release");
     for user in users.iter().filter_map(|line| line.split_whitespace().next()) {
         assert!(matches!(levels.get(user), Some('0' | '2' | '3')), "{user} needs level 0, 2 or 3");
