@@ -1,23 +1,17 @@
-//! One connection to a Redis port: TLS, login, and `CLIENT TRACKING` for a cache. The crate `redis` encodes and decodes; it
-//! neither reconnects nor repeats.
+//! One connection to a Redis port: TLS, login, and `CLIENT TRACKING` for a cache. It neither reconnects nor repeats.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_resp_client::{Resp3Value as Value, RespMultiplexer, RespNotice};
 use quorate_tls::{Dialer, Stream};
-use redis::aio::MultiplexedConnection;
-use redis::{
-    AsyncConnectionConfig, Cmd, Pipeline, ProtocolVersion, PushInfo, PushKind, RedisConnectionInfo,
-    Value,
-};
 use tokio::net::TcpStream;
-use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::Code;
 
+use super::command::{Cmd, Pipeline};
 use super::request::{Commit, Request};
 use crate::cache::{Cache, Source};
 use crate::error::ClientError;
@@ -34,9 +28,7 @@ pub(super) struct Setup {
 /// It is closed when it is dropped.
 pub(super) struct Connection {
     endpoint: String,
-    wire: MultiplexedConnection,
-    /// The task that reads and writes the socket.
-    driver: AbortHandle,
+    wire: RespMultiplexer,
     /// Whether new requests need another connection. Those in flight may still get their replies.
     is_retired: AtomicBool,
     has_user: bool,
@@ -62,8 +54,10 @@ impl Connection {
             (greeted, _) => greeted?,
         };
         let Some(cache) = &setup.cache else { return Ok(Arc::new(connection)) };
-        match connection.send(redis::cmd("CLIENT").arg("TRACKING").arg("ON")).await {
-            Ok(Value::ServerError(error)) => Err(refusal(endpoint, error.code(), error.details())),
+        let notified = cache.clone();
+        connection.wire.listen(Box::new(move |notice| on_notice(&notified, notice)));
+        match connection.send(Cmd::new("CLIENT").arg("TRACKING").arg("ON")).await {
+            Ok(Value::Error(error)) => Err(refusal(endpoint, &error.code(), &error.details())),
             sent => sent,
         }
         .map_err(ClientError::of_a_question)?;
@@ -82,28 +76,22 @@ impl Connection {
         let unreachable = |reason| ClientError::Unreachable { endpoint: endpoint.into(), reason };
         let stream =
             dial(endpoint, dialer).await.map_err(|error| unreachable(error.to_string()))?;
-        let mut info = RedisConnectionInfo::default()
-            .set_protocol(ProtocolVersion::RESP3)
-            .set_skip_set_lib_name();
-        if let Some(user) = user {
-            info = info.set_username(&user.name).set_password(&user.password);
+        let wire = RespMultiplexer::new(stream);
+        let login = user.map(|user| ("AUTH", (&user.name, &user.password)));
+        let mut hello = Pipeline::default();
+        hello.add(Cmd::new("HELLO").arg("3").arg(login));
+        let greeted = wire.exchange(hello.bytes, hello.count).await;
+        if let [Value::Error(error)] = &greeted.map_err(|error| unreachable(error.to_string()))?[..]
+        {
+            // This is the error of Redis 5 and earlier.
+            if error.details().starts_with("unknown command `HELLO`") {
+                return Err(unreachable("it does not speak RESP3".into()));
+            }
+            return Err(refusal(endpoint, &error.code(), &error.details()).of_a_question());
         }
-        let mut config = AsyncConnectionConfig::new().set_response_timeout(None);
-        if let Some(cache) = setup.cache.clone() {
-            config = config.set_push_sender(move |push: PushInfo| {
-                on_push(&cache, &push);
-                Ok::<(), Infallible>(())
-            });
-        }
-        let greeted = MultiplexedConnection::new_with_config(&info, stream, config).await;
-        let (wire, driver) = greeted.map_err(|error| match error.code() {
-            Some(code) => refusal(endpoint, code, error.detail()).of_a_question(),
-            None => unreachable(error.to_string()),
-        })?;
         Ok(Connection {
             endpoint: endpoint.into(),
             wire,
-            driver: tokio::spawn(driver).abort_handle(),
             is_retired: AtomicBool::new(false),
             has_user: setup.user.is_some(),
             tracking: None,
@@ -112,17 +100,17 @@ impl Connection {
 
     /// Whether the node serves this connection without a login. If not, a certificate has logged a user in.
     async fn is_anonymous(&self) -> Result<bool, ClientError> {
-        let reply = self.send(redis::cmd("ACL").arg("WHOAMI")).await;
+        let reply = self.send(Cmd::new("ACL").arg("WHOAMI")).await;
         Ok(match reply.map_err(ClientError::of_a_question)? {
-            Value::BulkString(name) => name[..] == b"default"[..],
+            Value::Bulk(name) => name[..] == b"default"[..],
             // The node does not know the command.
-            Value::ServerError(error) => error.code() == "ERR",
+            Value::Error(error) => error.code() == "ERR",
             _ => false,
         })
     }
 
     pub(super) fn is_usable(&self) -> bool {
-        !self.is_retired.load(Ordering::Relaxed) && !self.driver.is_finished()
+        !self.is_retired.load(Ordering::Relaxed) && !self.wire.is_closed()
     }
 
     /// What the cache calls this connection.
@@ -145,37 +133,38 @@ impl Connection {
         };
         match reply.inspect_err(|_| self.retire())? {
             // Authentication was enabled after this connection was made. The next one logs in.
-            Value::ServerError(error) if error.code() == "NOAUTH" && self.has_user => {
+            Value::Error(error) if error.code() == "NOAUTH" && self.has_user => {
                 self.retire();
                 let message = "the connection has not logged in".into();
                 Err(ClientError::NotServing { endpoint: self.endpoint.clone(), message })
             }
-            Value::ServerError(error) if error.code() != "MOVED" => {
-                Err(refusal(&self.endpoint, error.code(), error.details()))
+            Value::Error(error) if error.code() != "MOVED" => {
+                Err(refusal(&self.endpoint, &error.code(), &error.details()))
             }
             reply => Ok(reply),
         }
     }
 
     async fn send(&self, command: &Cmd) -> Result<Value, ClientError> {
-        let reply = self.wire.clone().send_packed_command(command).await;
-        reply.map_err(|error| self.uncertain(error.to_string()))
+        let mut pipeline = Pipeline::default();
+        pipeline.add(command);
+        Ok(self.send_all(pipeline).await?.swap_remove(0))
     }
 
     /// Returns the reply of `EXEC`, or nil if a key has changed, or the first error before that.
     async fn commit(&self, commit: &Commit, within: Duration) -> Result<Value, ClientError> {
         if !commit.reads.is_empty() {
-            let watched = self.in_time(within, self.send_all(&commit.watch())).await;
+            let watched = self.in_time(within, self.send_all(commit.watch())).await;
             let mut watched = watched.map_err(ClientError::of_a_question)?.into_iter();
             let error = watched.as_slice().iter().find(|it| is_error(it)).cloned();
             watched.next();
             if error.is_some() || !commit.is_current(watched) {
                 // The keys are still watched, which would abort the next transaction.
                 self.retire();
-                return Ok(error.unwrap_or(Value::Nil));
+                return Ok(error.unwrap_or(Value::Null));
             }
         }
-        let mut replies = self.in_time(within, self.send_all(&commit.transaction())).await?;
+        let mut replies = self.in_time(within, self.send_all(commit.transaction())).await?;
         let Some(place) = replies.iter().position(is_error) else {
             let reply = match replies.pop() {
                 Some(Value::Array(mut replies)) if commit.is_one_command => replies.pop(),
@@ -189,8 +178,8 @@ impl Connection {
         Ok(replies.swap_remove(place))
     }
 
-    async fn send_all(&self, pipeline: &Pipeline) -> Result<Vec<Value>, ClientError> {
-        let replies = self.wire.clone().send_packed_commands(pipeline, 0, pipeline.len()).await;
+    async fn send_all(&self, pipeline: Pipeline) -> Result<Vec<Value>, ClientError> {
+        let replies = self.wire.exchange(pipeline.bytes, pipeline.count).await;
         replies.map_err(|error| self.uncertain(error.to_string()))
     }
 
@@ -218,12 +207,11 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.retire();
-        self.driver.abort();
     }
 }
 
 fn is_error(reply: &Value) -> bool {
-    matches!(reply, Value::ServerError(_))
+    matches!(reply, Value::Error(_))
 }
 
 async fn dial(endpoint: &str, dialer: Option<&Dialer>) -> std::io::Result<Stream> {
@@ -244,27 +232,32 @@ async fn probe(connection: std::sync::Weak<Connection>, silence_max: Duration) {
         let Some(connection) = connection.upgrade() else { return };
         let Some((cache, source)) = &connection.tracking else { return };
         asked = Instant::now();
-        match timeout_at(asked + silence_max * 2 / 3, connection.send(&redis::cmd("PING"))).await {
-            Ok(Ok(Value::SimpleString(_))) => cache.confirm(*source, asked.into_std()),
+        match timeout_at(asked + silence_max * 2 / 3, connection.send(&Cmd::new("PING"))).await {
+            Ok(Ok(Value::Simple(_))) => cache.confirm(*source, asked.into_std()),
             _ => return connection.retire(),
         }
     }
 }
 
-fn on_push(cache: &RedisCache, push: &PushInfo) {
-    match (&push.kind, &push.data[..]) {
-        (PushKind::Invalidate, [Value::Array(keys)]) => keys.iter().for_each(|key| match key {
-            Value::BulkString(key) => cache.invalidate(key),
-            _ => cache.invalidate_all(),
-        }),
-        (PushKind::Invalidate | PushKind::Disconnection, _) => cache.invalidate_all(),
-        _ => {}
+fn on_notice(cache: &RedisCache, notice: RespNotice<'_>) {
+    match notice {
+        RespNotice::Push([Value::Bulk(kind) | Value::Simple(kind), data @ ..])
+            if kind == "invalidate" =>
+        {
+            let [Value::Array(keys)] = data else { return cache.invalidate_all() };
+            keys.iter().for_each(|key| match key {
+                Value::Bulk(key) => cache.invalidate(key),
+                _ => cache.invalidate_all(),
+            });
+        }
+        RespNotice::Push(_) => {}
+        RespNotice::Closed => cache.invalidate_all(),
     }
 }
 
 /// What an error reply says about its command. A code that is not known here leaves the outcome open.
-fn refusal(endpoint: &str, code: &str, details: Option<&str>) -> ClientError {
-    let (endpoint, message) = (endpoint.into(), format!("{code} {}", details.unwrap_or_default()));
+fn refusal(endpoint: &str, code: &str, details: &str) -> ClientError {
+    let (endpoint, message) = (endpoint.into(), format!("{code} {details}"));
     if let Some(message) = message.strip_suffix("; the command may have happened") {
         return ClientError::Uncertain { endpoint, message: message.into() };
     }
@@ -298,7 +291,7 @@ mod tests {
             ("ERR", "timed out; the command may have happened", MayHaveHappened, true),
             ("NEWS", "from a later version", MayHaveHappened, true),
         ] {
-            let error = refusal("n1:1", code, Some(details));
+            let error = refusal("n1:1", code, details);
             assert_eq!((error.outcome(), error.is_transient()), (outcome, is_transient), "{error}");
         }
     }

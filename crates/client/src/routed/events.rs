@@ -7,8 +7,9 @@ use std::num::ParseIntError;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use redis::{Cmd, Value};
+use quorate_resp_client::Resp3Value as Value;
 
+use super::command::Cmd;
 use super::replies::{Fields, bytes, list, number, optional, pairs, parsed, tuple};
 use super::request::{BLOCK_MAX, Request};
 use super::{RedisClient, ServiceError, Transaction, invalid};
@@ -164,7 +165,7 @@ impl EventLog {
 
     /// The version of a stream; 0 if it has no events.
     pub async fn version(&self, stream: &[u8]) -> Result<u64, ServiceError> {
-        let mut command = redis::cmd("EVENT.VERSION");
+        let mut command = Cmd::new("EVENT.VERSION");
         command.arg(&self.key[..]).arg(stream);
         self.client.ask(&self.key, Request::Shared(command), Repeat::Harmless, number).await
     }
@@ -175,7 +176,7 @@ impl EventLog {
         after: &[u8],
         count: u32,
     ) -> Result<Vec<(Bytes, u64)>, ServiceError> {
-        let mut command = redis::cmd("EVENT.STREAMS");
+        let mut command = Cmd::new("EVENT.STREAMS");
         command.arg(&self.key[..]).arg("AFTER").arg(after).arg("COUNT").arg(count);
         let stream = |reply| {
             let [name, version] = tuple(reply)?;
@@ -188,7 +189,7 @@ impl EventLog {
 
     /// Erases up to `count` of a stream's newest events, and returns how many events are left.
     pub async fn delete_newest(&self, stream: &[u8], count: u32) -> Result<u64, ServiceError> {
-        let mut command = redis::cmd("EVENT.DELETE");
+        let mut command = Cmd::new("EVENT.DELETE");
         command.arg(&self.key[..]).arg(stream).arg("COUNT").arg(count);
         let left = |reply| {
             let [_, left] = tuple(reply)?;
@@ -204,7 +205,7 @@ impl EventLog {
     /// # Errors
     /// A refusal if it has more than 10,000 events or 64 MiB. Then repeat [`EventLog::delete_newest`] until none is left.
     pub async fn delete(&self, stream: &[u8]) -> Result<u64, ServiceError> {
-        let mut command = redis::cmd("EVENT.DELETE");
+        let mut command = Cmd::new("EVENT.DELETE");
         command.arg(&self.key[..]).arg(stream);
         self.client
             .ask(&self.key, Request::Shared(command), Repeat::OnlyIfItDidNotHappen, number)
@@ -250,7 +251,7 @@ impl EventLog {
         place: Place,
         state: &[u8],
     ) -> Result<(), ServiceError> {
-        let mut command = redis::cmd("HSET");
+        let mut command = Cmd::new("HSET");
         command.arg(key).arg("version").arg(place.version);
         command.arg("position").arg(place.position.to_string()).arg("state").arg(state);
         // A late repeat may replace a newer snapshot. The older one is as correct.
@@ -259,7 +260,7 @@ impl EventLog {
 
     /// The snapshot under `key`, and the later events of its stream. A snapshot of a stream that was deleted since is ignored.
     pub async fn load(&self, stream: &[u8], key: &[u8]) -> Result<Loaded, ServiceError> {
-        let mut command = redis::cmd("HGETALL");
+        let mut command = Cmd::new("HGETALL");
         command.arg(key);
         let read = |reply| Fields::of(reply).map(snapshot);
         let saved = self.client.ask(key, Request::Shared(command), Repeat::Harmless, read).await?;
@@ -286,7 +287,7 @@ impl EventLog {
     }
 
     fn append_command(&self, stream: &[u8], expected: Expected, events: &[Event]) -> Cmd {
-        let mut command = redis::cmd("EVENT.APPEND");
+        let mut command = Cmd::new("EVENT.APPEND");
         command.arg(&self.key[..]).arg(stream);
         match expected {
             Expected::Any => command.arg("ANY"),
@@ -305,7 +306,7 @@ impl EventLog {
         count: usize,
         is_reversed: bool,
     ) -> Result<Vec<Recorded>, ServiceError> {
-        let mut command = redis::cmd("EVENT.READ");
+        let mut command = Cmd::new("EVENT.READ");
         command.arg(&self.key[..]).arg(stream).arg(from).arg("COUNT").arg(count);
         command.arg(is_reversed.then_some("REV"));
         let stream = Bytes::copy_from_slice(stream);
@@ -321,7 +322,7 @@ impl EventLog {
 
     /// Some events behind a position; none if there is none for a while.
     async fn wait_after(&self, position: Position) -> Result<Vec<Recorded>, ServiceError> {
-        let mut command = redis::cmd("XREAD");
+        let mut command = Cmd::new("XREAD");
         command.arg("COUNT").arg(PAGE_EVENTS).arg("BLOCK").arg(BLOCK_MAX.as_millis() as u64);
         command.arg("STREAMS").arg(&self.key[..]).arg(position.to_string());
         let read = |reply| optional(reply, |logs| list(pairs(logs)?.pop()?.1, entry));

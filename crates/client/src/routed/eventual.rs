@@ -1,9 +1,10 @@
 //! Declares, changes and lists the prefixes of eventual keys. The keys themselves are read and written like any others.
 
 use bytes::Bytes;
-use redis::Value;
+use quorate_resp_client::Resp3Value as Value;
 
-use super::replies::{Fields, bytes, list, number, parsed};
+use super::command::Cmd;
+use super::replies::{Fields, bytes, list, number, ok, parsed};
 use super::request::Request;
 use super::{RedisClient, ServiceError};
 use crate::client::{BoxFuture, Client, Repeat};
@@ -70,7 +71,7 @@ impl RedisClient {
     /// # Errors
     /// If the prefix is not declared, or the cluster has no majority or is below feature level 19.
     pub async fn allow_eventual_expiry(&self, prefix: &[u8]) -> Result<(), ServiceError> {
-        let mut command = redis::cmd("EVENTUAL.ALTER");
+        let mut command = Cmd::new("EVENTUAL.ALTER");
         command.arg(prefix).arg("EXPIRY");
         self.change_prefix(command).await
     }
@@ -80,14 +81,13 @@ impl RedisClient {
     /// # Errors
     /// If the prefix has keys, a member is down, or the cluster is below feature level 19.
     pub async fn undeclare_eventual(&self, prefix: &[u8]) -> Result<(), ServiceError> {
-        let mut command = redis::cmd("EVENTUAL.UNDECLARE");
+        let mut command = Cmd::new("EVENTUAL.UNDECLARE");
         command.arg(prefix);
         self.change_prefix(command).await
     }
 
-    async fn change_prefix(&self, command: redis::Cmd) -> Result<(), ServiceError> {
-        let is_done = |reply| (reply == Value::Okay).then_some(());
-        self.ask(&[], Request::Shared(command), Repeat::Idempotent, is_done).await
+    async fn change_prefix(&self, command: Cmd) -> Result<(), ServiceError> {
+        self.ask(&[], Request::Shared(command), Repeat::Idempotent, ok).await
     }
 
     /// The prefixes that one node knows. That needs no majority.
@@ -95,7 +95,7 @@ impl RedisClient {
     /// # Errors
     /// If no node answers, or the user may not ask.
     pub async fn eventual_prefixes(&self) -> Result<Vec<Prefix>, ServiceError> {
-        let request = Request::Shared(redis::cmd("EVENTUAL.LIST"));
+        let request = Request::Shared(Cmd::new("EVENTUAL.LIST"));
         self.ask(&[], request, Repeat::Harmless, |reply| list(reply, prefix)).await
     }
 }
@@ -112,8 +112,8 @@ impl Client {
     }
 }
 
-fn declaration(prefix: &[u8], Quorums { n, r, w }: Quorums) -> redis::Cmd {
-    let mut command = redis::cmd("EVENTUAL.DECLARE");
+fn declaration(prefix: &[u8], Quorums { n, r, w }: Quorums) -> Cmd {
+    let mut command = Cmd::new("EVENTUAL.DECLARE");
     command.arg(prefix).arg("N").arg(n).arg("R").arg(r).arg("W").arg(w);
     command
 }

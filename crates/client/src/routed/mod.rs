@@ -2,6 +2,7 @@
 //!
 //! `slots.rs` has the map, `router.rs` the retry rule, `request.rs` what one attempt sends, and `connection.rs` the wire.
 
+mod command;
 mod connection;
 pub mod events;
 pub mod eventual;
@@ -16,7 +17,7 @@ mod transaction;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redis::{Arg, Cmd, Value};
+use quorate_resp_client::Resp3Value as Value;
 
 use crate::cache::{Cache, CacheOptions, CacheStats, Fetched};
 use crate::client::{BoxFuture, Options, Repeat};
@@ -24,6 +25,7 @@ use crate::endpoint::Endpoint;
 use crate::error::ClientError;
 use crate::login::Credentials;
 use crate::resilience::Policy;
+use command::Cmd;
 use connection::{RedisCache, Setup};
 use request::Request;
 use router::{Reply, Router};
@@ -110,7 +112,7 @@ impl RedisClient {
             let mut command = command("SET", key)?;
             command.arg(value);
             match self.write(key, command).await? {
-                Reply { value: Value::Okay, .. } => Ok(()),
+                reply if reply.value.is_ok() => Ok(()),
                 reply => Err(unexpected(reply.endpoint)),
             }
         })
@@ -120,7 +122,7 @@ impl RedisClient {
     pub fn delete<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<bool, ClientError>> {
         Box::pin(async move {
             match self.write(key, command("DEL", key)?).await? {
-                Reply { value: Value::Int(deleted), .. } => Ok(deleted > 0),
+                Reply { value: Value::Integer(deleted), .. } => Ok(deleted > 0),
                 reply => Err(unexpected(reply.endpoint)),
             }
         })
@@ -139,8 +141,8 @@ impl RedisClient {
         let reply = self.0.call(key, Request::Shared(command("GET", key)?), Repeat::Harmless).await;
         let Reply { value, source, endpoint } = reply.map_err(ClientError::of_a_question)?;
         let value = match value {
-            Value::BulkString(value) => Some(Bytes::from(value)),
-            Value::Nil => None,
+            Value::Bulk(value) => Some(value),
+            Value::Null => None,
             _ => return Err(unexpected(endpoint).of_a_question()),
         };
         Ok(Fetched { bytes: value.as_ref().map_or(0, Bytes::len), value, source })
@@ -186,15 +188,13 @@ impl Drop for Writing<'_> {
 
 fn command(name: &str, key: &[u8]) -> Result<Cmd, ClientError> {
     check_length("key", key, KEY_BYTES_MAX)?;
-    let mut command = redis::cmd(name);
+    let mut command = Cmd::new(name);
     command.arg(key);
     Ok(command)
 }
 
 fn words(command: &Cmd) -> impl Iterator<Item = &[u8]> {
-    command
-        .args_iter()
-        .filter_map(|word| if let Arg::Simple(word) = word { Some(word) } else { None })
+    command.words().iter().map(Vec::as_slice)
 }
 
 fn bytes_of(command: &Cmd) -> usize {

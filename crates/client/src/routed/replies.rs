@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use bytes::Bytes;
-use redis::Value;
+use quorate_resp_client::Resp3Value as Value;
 
 /// A map whose names are known.
 pub(super) struct Fields(Vec<(Bytes, Value)>);
@@ -16,14 +16,17 @@ impl Fields {
     /// The value of a name; nil if there is none.
     pub(super) fn take(&mut self, name: &str) -> Value {
         let field = self.0.iter_mut().find(|(known, _)| known == name);
-        field.map_or(Value::Nil, |(_, value)| std::mem::take(value))
+        field.map_or(Value::Null, |(_, value)| std::mem::take(value))
     }
+}
+
+pub(super) fn ok(reply: Value) -> Option<()> {
+    reply.is_ok().then_some(())
 }
 
 pub(super) fn bytes(reply: Value) -> Option<Bytes> {
     match reply {
-        Value::BulkString(bytes) => Some(bytes.into()),
-        Value::SimpleString(text) => Some(text.into()),
+        Value::Bulk(bytes) | Value::Simple(bytes) => Some(bytes),
         _ => None,
     }
 }
@@ -36,7 +39,7 @@ pub(super) fn optional<T>(
     reply: Value,
     read: impl FnOnce(Value) -> Option<T>,
 ) -> Option<Option<T>> {
-    if reply == Value::Nil { Some(None) } else { read(reply).map(Some) }
+    if reply == Value::Null { Some(None) } else { read(reply).map(Some) }
 }
 
 pub(super) fn parsed<T: FromStr>(reply: Value) -> Option<T> {
@@ -45,7 +48,7 @@ pub(super) fn parsed<T: FromStr>(reply: Value) -> Option<T> {
 
 pub(super) fn number(reply: Value) -> Option<u64> {
     match reply {
-        Value::Int(number) => number.try_into().ok(),
+        Value::Integer(number) => number.try_into().ok(),
         reply => parsed(reply),
     }
 }

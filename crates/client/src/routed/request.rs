@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use redis::{Cmd, Pipeline, Value};
+use quorate_resp_client::Resp3Value as Value;
 
+use super::command::{Cmd, Pipeline};
 use super::replies::optional_bytes;
 use super::slots::slot_of;
 
@@ -65,10 +66,10 @@ impl Commit {
     /// `WATCH`, and a read of each watched key.
     pub(super) fn watch(&self) -> Pipeline {
         let keys = Vec::from_iter(self.reads.iter().map(|(key, _)| &key[..]));
-        let mut pipeline = redis::pipe();
-        pipeline.cmd("WATCH").arg(&keys);
+        let mut pipeline = Pipeline::default();
+        pipeline.add(Cmd::new("WATCH").arg(&keys));
         for key in keys {
-            pipeline.cmd("GET").arg(key);
+            pipeline.add(Cmd::new("GET").arg(key));
         }
         pipeline
     }
@@ -79,12 +80,12 @@ impl Commit {
     }
 
     pub(super) fn transaction(&self) -> Pipeline {
-        let mut pipeline = redis::pipe();
-        pipeline.cmd("MULTI");
+        let mut pipeline = Pipeline::default();
+        pipeline.add(&Cmd::new("MULTI"));
         for command in &self.commands {
-            pipeline.add_command(command.clone());
+            pipeline.add(command);
         }
-        pipeline.cmd("EXEC");
+        pipeline.add(&Cmd::new("EXEC"));
         pipeline
     }
 }
@@ -96,8 +97,8 @@ mod tests {
     #[test]
     fn a_large_value_gets_its_own_connection_and_more_time() {
         for (bytes, is_shared, seconds) in [(1, true, 1), (LARGE_BYTES + 1, false, 2)] {
-            let mut command = redis::cmd("SET");
-            command.arg("key").arg(vec![0_u8; bytes]);
+            let mut command = Cmd::new("SET");
+            command.arg("key").arg(&vec![0_u8; bytes][..]);
             assert!(crate::routed::check_command(&command).is_ok());
             let request = Request::Shared(command);
             assert_eq!(request.is_shared(), is_shared);

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use quorate_resp_client::Resp3Value as Value;
 use quorate_tls::Dialer;
-use redis::Value;
 
+use super::command::Cmd;
 use super::connection::{Connection, Setup};
 use super::request::Request;
 use super::service_error::denies_earlier_attempts;
@@ -130,7 +131,7 @@ impl Router {
         let mut failures = Vec::new();
         for seed in &self.seeds {
             match self.send(seed, request).await {
-                Ok(Reply { value: Value::ServerError(_), .. }) => {}
+                Ok(Reply { value: Value::Error(_), .. }) => {}
                 Err(ClientError::Refused { message, .. }) if message.starts_with("CROSSSLOT") => {}
                 Err(error) if error.is_transient() && error.outcome() == Outcome::DidNotHappen => {
                     failures.push(error);
@@ -174,8 +175,8 @@ impl Router {
                 }
                 reply => reply?,
             };
-            let Value::ServerError(moved) = &reply.value else { return Ok(reply) };
-            let Some(next) = moved.details().and_then(|it| moved_to(it, &endpoint)) else { break };
+            let Value::Error(moved) = &reply.value else { return Ok(reply) };
+            let Some(next) = moved_to(&moved.details(), &endpoint) else { break };
             // A leader has changed or a shard has split, so other slots have moved too. This node knows which.
             self.learn_slots(&endpoint).await;
             endpoint = next;
@@ -204,7 +205,7 @@ impl Router {
     ) -> Result<Reply, ClientError> {
         for seed in self.seeds.iter().filter(|seed| *seed != leader) {
             match self.send(seed, request).await {
-                Ok(Reply { value: Value::ServerError(_), .. }) => {}
+                Ok(Reply { value: Value::Error(_), .. }) => {}
                 Err(error) if error.is_transient() && error.outcome() == Outcome::DidNotHappen => {}
                 answer => {
                     // The leader may be dead, and replaced. Its breaker limits how often this is asked.
@@ -263,7 +264,7 @@ impl Router {
     }
 
     async fn ask_slots(&self, endpoint: &str) -> Result<SlotMap, ClientError> {
-        let mut command = redis::cmd("CLUSTER");
+        let mut command = Cmd::new("CLUSTER");
         command.arg("SLOTS");
         let reply = self.send(endpoint, &Arc::new(Request::Shared(command))).await;
         let reply = reply.map_err(ClientError::of_a_question)?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use redis::Value;
+use quorate_resp_client::Resp3Value as Value;
 
 const SLOTS: u16 = 16_384;
 
@@ -18,17 +18,16 @@ impl SlotMap {
     pub(super) fn parse(reply: &Value, asked: &str) -> Option<Self> {
         let slot = |number: &i64| u16::try_from(*number).ok().filter(|slot| *slot < SLOTS);
         let range = |row: &Value| {
-            let [Value::Int(first), Value::Int(last), leader, ..] = row.as_sequence()? else {
+            let [Value::Integer(first), Value::Integer(last), leader, ..] = items(row)? else {
                 return None;
             };
-            let [Value::BulkString(host), Value::Int(port), ..] = leader.as_sequence()? else {
+            let [Value::Bulk(host), Value::Integer(port), ..] = items(leader)? else {
                 return None;
             };
             let leader = address(str::from_utf8(host).ok()?, u16::try_from(*port).ok()?, asked);
             Some((slot(first)?, (slot(last)?, leader)))
         };
-        let Value::Array(rows) = reply else { return None };
-        Some(SlotMap { ranges: rows.iter().map(range).collect::<Option<_>>()? })
+        Some(SlotMap { ranges: items(reply)?.iter().map(range).collect::<Option<_>>()? })
     }
 
     pub(super) fn leader(&self, slot: u16) -> Option<&str> {
@@ -40,6 +39,10 @@ impl SlotMap {
     pub(super) fn leaders(&self) -> impl Iterator<Item = &str> {
         self.ranges.values().map(|(_, leader)| leader.as_str())
     }
+}
+
+fn items(reply: &Value) -> Option<&[Value]> {
+    if let Value::Array(items) = reply { Some(items) } else { None }
 }
 
 /// Where `MOVED` sends a client. `details` is `SLOT HOST:PORT`.
@@ -83,8 +86,8 @@ mod tests {
     #[test]
     fn a_map_has_gaps_and_a_malformed_one_is_refused() {
         let map = |first, last, port| {
-            let leader = Value::Array(vec![Value::BulkString(b"n1".into()), Value::Int(port)]);
-            let row = Value::Array(vec![Value::Int(first), Value::Int(last), leader]);
+            let leader = Value::Array(vec![Value::Bulk("n1".into()), Value::Integer(port)]);
+            let row = Value::Array(vec![Value::Integer(first), Value::Integer(last), leader]);
             SlotMap::parse(&Value::Array(vec![row]), "n0:1")
         };
         let good = map(5, 9, 7).unwrap();
@@ -93,7 +96,7 @@ mod tests {
             [None, Some("n1:7"), Some("n1:7"), None]
         );
         assert!(map(-1, 9, 7).or(map(5, 16_384, 7)).or(map(5, 9, 65_536)).is_none());
-        assert!(SlotMap::parse(&Value::Okay, "n0:1").is_none());
+        assert!(SlotMap::parse(&Value::Simple("OK".into()), "n0:1").is_none());
     }
 
     #[test]

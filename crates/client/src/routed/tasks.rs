@@ -10,9 +10,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use redis::{Cmd, Value};
+use quorate_resp_client::Resp3Value as Value;
 
-use super::replies::{Fields, bytes, list, number, optional, optional_bytes, pairs, parsed, tuple};
+use super::command::Cmd;
+use super::replies::{
+    Fields, bytes, list, number, ok, optional, optional_bytes, pairs, parsed, tuple,
+};
 use super::request::{BLOCK_MAX, Request};
 use super::{RedisClient, ServiceError, Transaction};
 use crate::client::Repeat;
@@ -373,7 +376,7 @@ impl Queue {
     pub async fn extend(&self, claim: &Claim, lease: Duration) -> Result<(), ServiceError> {
         let mut command = self.fenced("TASK.EXTEND", claim);
         command.arg(millis(lease));
-        self.ask(command, Repeat::Idempotent, |reply| (reply == Value::Okay).then_some(())).await
+        self.ask(command, Repeat::Idempotent, ok).await
     }
 
     /// Records the result of a try, and returns the task's new state. It is repeated after an unknown outcome, and a repeat
@@ -473,7 +476,7 @@ impl Queue {
     }
 
     fn command(&self, name: &str) -> Cmd {
-        let mut command = redis::cmd(name);
+        let mut command = Cmd::new(name);
         command.arg(&self.key[..]);
         command
     }

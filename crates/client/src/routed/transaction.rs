@@ -1,8 +1,9 @@
 //! Writes that happen together: alone, or behind a task or an event.
 
 use bytes::Bytes;
-use redis::{Cmd, Value};
+use quorate_resp_client::Resp3Value as Value;
 
+use super::command::Cmd;
 use super::replies::{bytes, list, number, optional, tuple};
 use super::request::{Commit, Request};
 use super::{RedisClient, ServiceError, Writing, invalid, words};
@@ -83,8 +84,8 @@ impl Transaction {
 
     /// Any Redis command whose first argument is its only key, such as `HSET` or `ZADD`.
     pub fn command(&mut self, name: &str, key: &[u8], arguments: &[&[u8]]) -> &mut Self {
-        let mut command = redis::cmd(name);
-        command.arg(key).arg(arguments);
+        let mut command = Cmd::new(name);
+        command.arg(key).arg(arguments.to_vec());
         self.commit.commands.push(command);
         self.commit.keys.push(Bytes::copy_from_slice(key));
         self
@@ -97,9 +98,7 @@ impl Transaction {
     pub async fn commit(self) -> Result<(), ServiceError> {
         let replies = self.execute(Repeat::OnlyIfItDidNotHappen, |reply| list(reply, Some)).await?;
         let refused = replies.iter().enumerate().find_map(|(place, reply)| match reply {
-            Value::ServerError(error) => {
-                Some((place, format!("{} {}", error.code(), error.details().unwrap_or_default())))
-            }
+            Value::Error(error) => Some((place, format!("{} {}", error.code(), error.details()))),
             _ => None,
         });
         refused
@@ -117,7 +116,7 @@ impl Transaction {
     ) -> Result<T, ServiceError> {
         let Commit { reads, commands, keys, .. } = &mut self.commit;
         keys.insert(0, key.clone());
-        let mut script = redis::cmd("EVAL");
+        let mut script = Cmd::new("EVAL");
         script.arg(GUARDED).arg(keys.len()).arg(Vec::from_iter(keys.iter().map(|key| &key[..])));
         for command in [&first].into_iter().chain(&*commands) {
             let words = Vec::from_iter(words(command));

@@ -74,6 +74,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "dns", seeds: dns::queries, run: dns::query, rounds: 5_000 },
     Target { name: "eventual", seeds: eventual::samples, run: eventual::decode, rounds: 5_000 },
     Target { name: "token", seeds: openid::tokens, run: openid::token, rounds: 2_000 },
+    Target { name: "resp_value", seeds: redis::values, run: redis::value, rounds: 20_000 },
 ];
 
 /// The target of this name.

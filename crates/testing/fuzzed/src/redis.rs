@@ -1,4 +1,4 @@
-//! What the Redis API and its shards read: from clients, from the log, and from other nodes.
+//! What the Redis API and its shards read: from clients, from the log, and from other nodes. Also the replies that our clients read.
 
 use std::io::{Read, Write};
 use std::net::Shutdown;
@@ -15,6 +15,7 @@ use quorate_frontend::listener::ClientListener;
 use quorate_redis::command::{Expiry, Set, SetCondition, UnixMillis};
 use quorate_redis::wire::{decode_command, decode_reply, encode_command, encode_reply};
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, Store};
+use quorate_resp_client::RespDecoder;
 use tempfile::TempDir;
 
 use crate::tasks;
@@ -54,6 +55,29 @@ pub(crate) fn replies() -> Vec<Vec<u8>> {
 pub(crate) fn reply(bytes: &[u8]) {
     // An error, or another one.
     let _ = decode_reply(Bytes::copy_from_slice(bytes));
+}
+
+pub(crate) fn values() -> Vec<Vec<u8>> {
+    let values: [&[u8]; 3] = [
+        b"+OK\r\n-MOVED 1 node:6379\r\n*3\r\n:-1\r\n$5\r\nvalue\r\n$-1\r\n",
+        b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\na\r\n%1\r\n+name\r\n~2\r\n#t\r\n,1.5\r\n",
+        b"|1\r\n+ttl\r\n(1\r\n=5\r\ntxt:a\r\n!3\r\nERR\r\n_\r\n",
+    ];
+    values.map(<[u8]>::to_vec).into()
+}
+
+/// What a server sends to our clients. How the network splits the bytes must make no difference.
+pub(crate) fn value(bytes: &[u8]) {
+    let decode = |piece_bytes| {
+        let (mut decoder, mut values) = (RespDecoder::new(8), Vec::new());
+        for mut piece in bytes.chunks(piece_bytes) {
+            while let Some(value) = decoder.decode(&mut piece).ok()? {
+                values.push(value);
+            }
+        }
+        Some(values)
+    };
+    assert_eq!(decode(usize::MAX), decode(3));
 }
 
 pub(crate) fn snapshots() -> Vec<Vec<u8>> {

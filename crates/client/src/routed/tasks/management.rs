@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use redis::{Cmd, Value};
+use quorate_resp_client::Resp3Value as Value;
 
 use super::{Queue, State, counts, millis};
 use crate::client::Repeat;
-use crate::routed::replies::{Fields, bytes, list, number};
+use crate::routed::command::Cmd;
+use crate::routed::replies::{Fields, bytes, list, number, ok};
 use crate::routed::request::Request;
 use crate::routed::{RedisClient, ServiceError};
 
@@ -42,7 +43,7 @@ pub struct QueueStats {
 impl RedisClient {
     /// The keys of all queues of tasks, in order. The cluster walks all its keys for this.
     pub async fn queues(&self) -> Result<Vec<Bytes>, ServiceError> {
-        let request = Request::Shared(redis::cmd("TASK.QUEUES"));
+        let request = Request::Shared(Cmd::new("TASK.QUEUES"));
         let mut keys = self.ask(b"", request, Repeat::Harmless, |reply| list(reply, bytes)).await?;
         keys.sort_unstable();
         Ok(keys)
@@ -91,7 +92,7 @@ impl Queue {
     ) -> Result<(), ServiceError> {
         let mut command = self.command("TASK.LIMIT");
         command.arg(concurrency.map(|leases| ("CONCURRENCY", leases)));
-        command.arg(rate.map(|rate| ("RATE", rate.claims, millis(rate.window))));
+        command.arg(rate.map(|rate| ("RATE", (rate.claims, millis(rate.window)))));
         self.configure(command).await
     }
 
@@ -101,10 +102,7 @@ impl Queue {
     }
 
     async fn configure(&self, command: Cmd) -> Result<(), ServiceError> {
-        self.ask(command, Repeat::OnlyIfItDidNotHappen, |reply| {
-            (reply == Value::Okay).then_some(())
-        })
-        .await
+        self.ask(command, Repeat::OnlyIfItDidNotHappen, ok).await
     }
 }
 

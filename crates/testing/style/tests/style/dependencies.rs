@@ -43,6 +43,15 @@ fn the_database_depends_on_nothing_of_the_lab_or_the_test_tools() {
 }
 
 #[test]
+fn only_the_lab_and_s3_compile_the_crates_redis_and_object_store() {
+    let [with, without] = [WITH_LAB, WITHOUT_LAB].map(|it| packages(it, "--edges=normal,build"));
+    for name in ["redis ", "object_store "] {
+        let has = |lines: &BTreeSet<String>| lines.iter().any(|line| line.starts_with(name));
+        assert!(has(&with) && !has(&without), "{name}");
+    }
+}
+
+#[test]
 fn administration_depends_on_no_client_api() {
     let apis = |selection| {
         Vec::from_iter(folders(selection).into_iter().filter(|folder| folder.ends_with("/api")))
@@ -55,7 +64,17 @@ fn administration_depends_on_no_client_api() {
 #[test]
 fn the_client_depends_on_nothing_of_the_server() {
     let found = Vec::from_iter(folders("--package quorate-client --all-features"));
-    assert_eq!(found, ["base/admin-proto", "base/tls", "client", "etcd/proto"]);
+    assert_eq!(
+        found,
+        [
+            "base/admin-proto",
+            "base/quoting",
+            "base/resp-client",
+            "base/tls",
+            "client",
+            "etcd/proto"
+        ]
+    );
 }
 
 #[test]
@@ -64,7 +83,7 @@ fn a_build_with_the_lab_reuses_the_libraries_of_a_build_without_it() {
     let linked = |selection| packages(selection, "--edges=normal,no-proc-macro");
     let mut changed = &linked(WITHOUT_LAB) - &linked(WITH_LAB);
     // The default build also has S3, which changes only crates that no other library uses.
-    let rebuilt = ["quorate ", "quorate-bucket ", "object_store ", "chrono "];
+    let rebuilt = ["quorate ", "quorate-bucket "];
     changed.retain(|line| !rebuilt.iter().any(|it| line.starts_with(it)));
     assert!(
         changed.is_empty(),

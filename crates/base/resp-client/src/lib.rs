@@ -1,13 +1,19 @@
-//! A blocking connection to a server that speaks RESP2, plain or in TLS, and the framing beneath it.
+//! The client side of RESP, plain or in TLS.
 //!
-//! A migration counts the bytes of a replication stream, and the load generator reads replies without allocating. The crate
-//! `redis`, which the other clients use, allows neither.
+//! | file | what it holds | for |
+//! |---|---|---|
+//! | `framing.rs` | lines and commands | the load generator, which reads replies without allocating |
+//! | `decoder.rs` | whole values, from bytes that arrive in pieces | both connections |
+//! | this one | [`RespConnection`], which blocks and speaks RESP2 | migrations, which count the bytes of a replication stream |
+//! | `multiplexer.rs` | [`RespMultiplexer`], which many tasks share | the Rust client |
 //!
 //! What must never live here: a retry, or the meaning of a command.
 //!
-//! Open first: `framing.rs`, [`RespConnection`].
+//! Open first: `framing.rs`, `decoder.rs`, `multiplexer.rs`.
 
+mod decoder;
 mod framing;
+mod multiplexer;
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::fd::OwnedFd;
@@ -20,22 +26,22 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Runtime;
 
+pub use decoder::{ErrorReply, Resp3Value, RespDecoder};
 use framing::decimal;
 pub use framing::{RespLine, put_command};
+pub use multiplexer::{RespMultiplexer, RespNotice};
 
 /// What the address of a Unix socket begins with.
 pub const UNIX_SCHEME: &str = "unix://";
 const BUFFER_BYTES: usize = 64 << 10;
 const LINE_BYTES_MAX: u64 = 64 << 10;
-/// The longest string that Redis takes by default.
-const STRING_BYTES_MAX: usize = 512 << 20;
 /// How deep arrays lie in each other in the replies that are asked for.
 const DEPTH_MAX: usize = 4;
 
 /// The words of a command.
 pub type Words = Vec<Bytes>;
 
-/// A reply, or a command that a primary sends to its replica.
+/// A reply in RESP2, or a command that a primary sends to its replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RespValue {
     /// A simple string or a bulk string.
@@ -178,29 +184,33 @@ pub fn read_line(input: &mut dyn BufRead) -> io::Result<Vec<u8>> {
 
 /// Reads one value, and consumes no byte beyond it.
 pub fn read_frame(input: &mut dyn BufRead) -> io::Result<RespValue> {
-    read_nested(input, DEPTH_MAX)
+    let mut decoder = RespDecoder::new(DEPTH_MAX);
+    loop {
+        let mut rest = match input.fill_buf() {
+            Ok([]) => return Err(closed()),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            filled => filled?,
+        };
+        let available = rest.len();
+        let value = decoder.decode(&mut rest)?;
+        let used = available - rest.len();
+        input.consume(used);
+        if let Some(value) = value {
+            return in_resp2(value).ok_or_else(no_resp);
+        }
+    }
 }
 
-fn read_nested(input: &mut dyn BufRead, depth_left: usize) -> io::Result<RespValue> {
-    let line = read_line(input)?;
-    Ok(match RespLine::parse(&line).ok_or_else(no_resp)? {
-        RespLine::Simple(text) => RespValue::Text(Bytes::copy_from_slice(text)),
-        RespLine::Error(text) => RespValue::Error(quoting::bytes(text)),
-        RespLine::Integer(number) => RespValue::Integer(number),
-        RespLine::Null => RespValue::Null,
-        RespLine::Bulk(length @ 0..=STRING_BYTES_MAX) => {
-            let mut text = Vec::new();
-            if input.take(length as u64 + 2).read_to_end(&mut text)? < length + 2 {
-                return Err(closed());
-            }
-            text.truncate(length);
-            RespValue::Text(text.into())
+fn in_resp2(value: Resp3Value) -> Option<RespValue> {
+    Some(match value {
+        Resp3Value::Simple(text) | Resp3Value::Bulk(text) => RespValue::Text(text),
+        Resp3Value::Error(error) => RespValue::Error(quoting::bytes(&error.0)),
+        Resp3Value::Integer(number) => RespValue::Integer(number),
+        Resp3Value::Null => RespValue::Null,
+        Resp3Value::Array(items) => {
+            RespValue::Array(items.into_iter().map(in_resp2).collect::<Option<_>>()?)
         }
-        RespLine::Array(count) if depth_left > 0 => {
-            let frames = (0..count).map(|_| read_nested(input, depth_left - 1));
-            RespValue::Array(frames.collect::<io::Result<_>>()?)
-        }
-        _ => return Err(no_resp()),
+        Resp3Value::Map(_) | Resp3Value::Push(_) | Resp3Value::Other => return None,
     })
 }
 
