@@ -1,37 +1,33 @@
 //! A store in a folder, which several nodes may share.
 //!
-//! `object_store` writes an object to `NAME#NUMBER`, syncs that file, and then links or renames it. It syncs no deletion, and no
-//! folder that a concurrent writer has just created. So this module syncs an object's folders after each change.
+//! An object is a file whose path is the object's name, without any encoding. A writer fills the temporary file `NAME#NUMBER`,
+//! syncs it, and then links or renames it. After each change it syncs all of the object's folders, because a concurrent writer may
+//! have created one and not synced it yet.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::StreamExt;
-use object_store::local::LocalFileSystem;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode};
-use quorate_archive::{Page, StoreError};
+use quorate_archive::{Page, StoreError, StoreFuture};
 
-use crate::store::{Backend, KeyPrefix, ListQuery};
-use crate::{cause, invalid, unavailable};
+use crate::store::{Backend, KeyPrefix, ListQuery, PutMode, is_valid_part};
+use crate::{invalid, unavailable};
 
 /// A temporary file of this age belongs to a writer that has crashed.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// How often a write creates its folder. A concurrent deletion removes that folder while it is empty.
+const FOLDER_ATTEMPTS_MAX: usize = 100;
 
 pub(crate) struct Folder {
-    files: LocalFileSystem,
     root: PathBuf,
     prefix: KeyPrefix,
     /// The folder of the last deletion. A series of deletions searches it for abandoned files only once.
     swept: Mutex<PathBuf>,
 }
-
-type FileWork = Box<dyn FnOnce(&Path) -> io::Result<()> + Send>;
 
 impl Folder {
     pub(crate) fn open(path: &str) -> Result<Self, StoreError> {
@@ -40,81 +36,157 @@ impl Folder {
         }
         let root = PathBuf::from_iter(Path::new(path).components());
         let prefix = KeyPrefix::new(&root.to_string_lossy())?;
-        Ok(Self {
-            files: LocalFileSystem::new().with_fsync(true),
-            root,
-            prefix,
-            swept: Mutex::default(),
-        })
+        Ok(Self { root, prefix, swept: Mutex::default() })
     }
 
-    fn folder_of(&self, name: &str) -> PathBuf {
-        self.root.join(name.rsplit_once('/').map_or("", |(folder, _)| folder))
-    }
-
-    /// Calls `work` with the root, on a thread that may block.
-    async fn with_root(&self, work: FileWork) -> Result<(), StoreError> {
-        let root = self.root.clone();
-        let outcome =
-            tokio::task::spawn_blocking(move || work(&root)).await.map_err(unavailable)?;
-        outcome.map_err(|error| of_kind(error.kind(), format!("{}: {error}", self.root.display())))
+    fn path_of(&self, name: &str) -> Result<PathBuf, StoreError> {
+        let path = Path::new("/").join(self.prefix.key(name)?);
+        if path == self.root || is_temporary(&path) {
+            return Err(invalid(format!("an object cannot have the name {name:?}")));
+        }
+        Ok(path)
     }
 }
 
-#[async_trait]
 impl Backend for Folder {
-    async fn put(&self, name: &str, bytes: Bytes, mode: PutMode) -> Result<(), StoreError> {
-        let (key, folder) = (self.prefix.key(name)?, self.folder_of(name));
-        self.with_root(Box::new(create_durably)).await?;
-        let outcome = self.files.put_opts(&key, bytes.into(), mode.into()).await;
-        let outcome = outcome.map(drop).map_err(|error| explain(&error, name));
-        // An existing object counts as written if it has the same bytes, and its writer may have crashed before the sync.
-        if matches!(outcome, Ok(()) | Err(StoreError::AlreadyExists(_))) {
-            self.with_root(Box::new(move |root: &Path| up_to(root, &folder).try_for_each(sync)))
-                .await?;
-        }
-        outcome
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes, mode: PutMode) -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            let (root, path) = (self.root.clone(), self.path_of(name)?);
+            let is_written = blocking(path, move |path| write(&root, path, &bytes, mode)).await?;
+            if is_written { Ok(()) } else { Err(StoreError::AlreadyExists(name.into())) }
+        })
     }
 
-    async fn get(&self, name: &str) -> Result<Bytes, StoreError> {
-        let key = self.prefix.key(name)?;
-        let found = self.files.get(&key).await.map_err(|error| explain(&error, name))?;
-        found.bytes().await.map_err(|error| explain(&error, name))
+    fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes> {
+        Box::pin(async move {
+            let read = |path: &Path| match fs::read(path) {
+                Err(error) if error.kind() == ErrorKind::IsADirectory => Ok(None),
+                outcome => if_present(outcome),
+            };
+            let found = blocking(self.path_of(name)?, read).await?;
+            found.map(Bytes::from).ok_or_else(|| StoreError::NotFound(name.into()))
+        })
     }
 
     /// A folder has no order, so a further page would read all of it again. The first page therefore has all objects.
-    async fn list(&self, query: &ListQuery) -> Result<Page, StoreError> {
-        let key = self.prefix.key(&query.folder)?;
-        let mut listing = match self.prefix.key(&query.after) {
-            Ok(offset) => self.files.list_with_offset(Some(&key), &offset),
-            Err(_) => self.files.list(Some(&key)),
-        };
-        let mut page = Page::default();
-        while let Some(listed) = listing.next().await {
-            let listed = listed.map_err(|error| explain(&error, &query.folder))?;
-            page.objects.extend(self.prefix.entry(query, &listed));
-        }
-        Ok(page)
+    fn list<'a>(&'a self, query: &'a ListQuery) -> StoreFuture<'a, Page> {
+        Box::pin(async move {
+            let folder = Path::new("/").join(self.prefix.key(&query.folder)?);
+            let after = format!("/{}{}", self.prefix.0, query.after);
+            let find = move |folder: &Path| {
+                let mut files = Vec::new();
+                if if_present(folder.metadata())?.is_some_and(|it| it.is_dir()) {
+                    find_files(folder, &after, &mut files)?;
+                }
+                Ok(files)
+            };
+            let files = blocking(folder, find).await?;
+            let entry =
+                |(path, bytes): &(String, u64)| self.prefix.entry(query, &path[1..], *bytes);
+            Ok(Page { objects: files.iter().filter_map(entry).collect(), has_more: false })
+        })
     }
 
-    async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        let (key, folder) = (self.prefix.key(name)?, self.folder_of(name));
-        match self.files.delete(&key).await {
-            Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
-            Err(error) => return Err(explain(&error, name)),
-        }
-        let swept = std::mem::replace(
-            &mut *self.swept.lock().unwrap_or_else(PoisonError::into_inner),
-            folder.clone(),
-        );
-        self.with_root(Box::new(move |root: &Path| {
-            if swept != folder {
-                remove_abandoned_files(&folder);
-            }
-            finish_deletion(root, &folder)
-        }))
-        .await
+    fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            let (root, path) = (self.root.clone(), self.path_of(name)?);
+            let swept = std::mem::replace(
+                &mut *self.swept.lock().unwrap_or_else(PoisonError::into_inner),
+                folder_of(&path).into(),
+            );
+            let delete = move |path: &Path| {
+                if_present(fs::remove_file(path))?;
+                if swept != folder_of(path) {
+                    remove_abandoned_files(folder_of(path));
+                }
+                finish_deletion(&root, folder_of(path))
+            };
+            blocking(path, delete).await
+        })
     }
+}
+
+/// Calls `work` with a path, on a thread that may block.
+async fn blocking<T: Send + 'static>(
+    path: PathBuf,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Result<T, StoreError> {
+    let work: Box<dyn FnOnce() -> Result<T, StoreError> + Send> =
+        Box::new(move || work(&path).map_err(|error| explain(&error, &path)));
+    tokio::task::spawn_blocking(work).await.map_err(unavailable)?
+}
+
+/// Writes an object durably. Returns false if the mode leaves an existing object in place.
+fn write(root: &Path, path: &Path, bytes: &[u8], mode: PutMode) -> io::Result<bool> {
+    let (file, temporary) = create_temporary(root, path)?;
+    let outcome = fill(file, bytes).and_then(|()| match mode {
+        PutMode::Overwrite => fs::rename(&temporary, path).map(|()| true),
+        PutMode::Create => match fs::hard_link(&temporary, path) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
+            linked => linked.map(|()| true),
+        },
+    });
+    // After a rename, the temporary name may belong to another writer.
+    if mode == PutMode::Create || outcome.is_err() {
+        // A file that stays only takes space.
+        let _ = fs::remove_file(&temporary);
+    }
+    let is_written = outcome?;
+    // An existing object counts as written if it has the same bytes, and its writer may have crashed before the sync.
+    up_to(root, folder_of(path)).try_for_each(sync)?;
+    Ok(is_written)
+}
+
+/// Creates the first `PATH#NUMBER` that is free, and its folders.
+fn create_temporary(root: &Path, path: &Path) -> io::Result<(File, PathBuf)> {
+    let (mut number, mut attempts) = (1_u64, 0);
+    loop {
+        let temporary = PathBuf::from(format!("{}#{number}", path.display()));
+        match File::create_new(&temporary) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
+            Err(error) if error.kind() == ErrorKind::NotFound && attempts < FOLDER_ATTEMPTS_MAX => {
+                attempts += 1;
+                create_durably(root)?;
+                if let Err(error) = fs::create_dir_all(folder_of(path)) {
+                    let is_race =
+                        matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists);
+                    if !is_race || attempts == FOLDER_ATTEMPTS_MAX {
+                        return Err(error);
+                    }
+                }
+            }
+            created => return Ok((created?, temporary)),
+        }
+    }
+}
+
+fn fill(mut file: File, bytes: &[u8]) -> io::Result<()> {
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    // Some network file systems upload a file only when it is closed.
+    Ok(nix::unistd::close(file)?)
+}
+
+/// Adds the paths and sizes of the objects below a folder whose paths are greater than `after`.
+///
+/// It follows symbolic links, and the system ends a loop of links with an error. It skips files that are deleted meanwhile.
+fn find_files(folder: &Path, after: &str, files: &mut Vec<(String, u64)>) -> io::Result<()> {
+    for entry in if_present(fs::read_dir(folder))?.into_iter().flatten() {
+        let Some(entry) = if_present(entry)? else { continue };
+        let path = entry.path();
+        let has_valid_name = entry.file_name().to_str().is_some_and(is_valid_part);
+        let Some(text) = path.to_str().filter(|_| has_valid_name) else { continue };
+        let is_wanted = text > after && !is_temporary(&path);
+        if !is_wanted && entry.file_type().is_ok_and(|kind| kind.is_file()) {
+            continue;
+        }
+        match if_present(path.metadata())? {
+            Some(found) if found.is_dir() => find_files(&path, after, files)?,
+            Some(found) if found.is_file() && is_wanted => files.push((text.into(), found.len())),
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// Creates a folder that only its owner can read: an archive holds all values, and the hashes of passwords.
@@ -141,17 +213,22 @@ fn finish_deletion(root: &Path, folder: &Path) -> io::Result<()> {
 /// Listings hide temporary files, so pruning would never remove them.
 fn remove_abandoned_files(folder: &Path) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-        let is_temporary = entry
-            .file_name()
-            .to_string_lossy()
-            .split_once('#')
-            .is_some_and(|(_, number)| number.parse::<u32>().is_ok());
         let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
-        if is_temporary && age() > Some(ABANDONED_AFTER) {
+        if is_temporary(&entry.path()) && age() > Some(ABANDONED_AFTER) {
             // A file that stays only takes space.
             let _ = fs::remove_file(entry.path());
         }
     }
+}
+
+fn is_temporary(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let number = name.split_once('#').map_or("", |(_, number)| number);
+    !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(path)
 }
 
 /// A folder and its ancestors, with `root` as the last.
@@ -163,18 +240,16 @@ fn sync(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-fn explain(error: &object_store::Error, name: &str) -> StoreError {
-    let kind = cause::<io::Error>(error).map_or(ErrorKind::Other, io::Error::kind);
-    match error {
-        object_store::Error::NotFound { .. } => StoreError::NotFound(name.into()),
-        object_store::Error::AlreadyExists { .. } => StoreError::AlreadyExists(name.into()),
-        object_store::Error::Generic { source, .. } => of_kind(kind, source.to_string()),
-        _ => of_kind(kind, error.to_string()),
+fn if_present<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
+    match outcome {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        outcome => outcome.map(Some),
     }
 }
 
-fn of_kind(kind: ErrorKind, message: String) -> StoreError {
-    match kind {
+fn explain(error: &io::Error, path: &Path) -> StoreError {
+    let message = format!("{}: {error}", path.display());
+    match error.kind() {
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => StoreError::Denied(message),
         ErrorKind::NotADirectory | ErrorKind::AlreadyExists => StoreError::Invalid(message),
         _ => StoreError::Unavailable(message),
@@ -183,12 +258,23 @@ fn of_kind(kind: ErrorKind, message: String) -> StoreError {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::File;
-    use std::os::unix::fs::PermissionsExt;
+    use std::fs::{self, File};
+    use std::os::unix::fs::{PermissionsExt, symlink};
+    use std::path::Path;
+    use std::sync::Arc;
 
-    use quorate_archive::{StoreError, StoreOpener};
+    use quorate_archive::{ObjectStore, StoreError, StoreOpener};
+    use tokio::task::JoinSet;
 
     use crate::Opener;
+
+    fn open(root: &Path) -> Arc<dyn ObjectStore> {
+        Opener.open(root.to_str().unwrap()).unwrap()
+    }
+
+    async fn names(store: &dyn ObjectStore, folder: &str, after: Option<&str>) -> Vec<String> {
+        store.list_all(folder, after).await.unwrap().into_iter().map(|it| it.name).collect()
+    }
 
     #[tokio::test]
     async fn a_folder_keeps_the_promises_of_a_store() {
@@ -223,9 +309,85 @@ mod tests {
         assert_eq!(root.read_dir().unwrap().count(), 0);
     }
 
+    #[tokio::test]
+    async fn an_object_is_the_file_of_its_name_and_other_files_are_hidden() {
+        let parent = tempfile::tempdir().unwrap();
+        let root = parent.path().join("100%20 é?*\\#1");
+        let store = open(&root);
+        store.put("1/x", "new".into()).await.unwrap();
+        assert_eq!(fs::read(root.join("1/x")).unwrap(), b"new");
+
+        for name in ["1.x", "10", "2#1", "3#x", "line\nbreak", "../outside"] {
+            fs::write(root.join(name), "old").unwrap();
+        }
+        for (target, name) in [("1", "folder"), ("../outside", "file"), ("missing", "dangling")] {
+            symlink(target, root.join(name)).unwrap();
+        }
+        assert_eq!(names(&*store, "", None).await, ["1.x", "1/x", "10", "3#x", "file", "folder/x"]);
+        assert_eq!(names(&*store, "", Some("file")).await, ["folder/x"]);
+        assert!(names(&*store, "10", None).await.is_empty());
+        assert_eq!(store.get("file").await.unwrap(), "old");
+        assert_eq!(store.get("1").await, Err(StoreError::NotFound("1".into())));
+
+        store.put_if_absent("2", "new".into()).await.unwrap();
+        assert_eq!(fs::read(root.join("2#1")).unwrap(), b"old", "another writer has this file");
+        assert!(!root.join("2#2").exists());
+
+        symlink(".", root.join("loop")).unwrap();
+        assert!(matches!(store.list_all("", None).await, Err(StoreError::Unavailable(_))));
+    }
+
+    #[tokio::test]
+    async fn a_refused_write_leaves_no_file() {
+        let root = tempfile::tempdir().unwrap();
+        let store = open(root.path());
+        store.put("a/b", "old".into()).await.unwrap();
+        for name in ["", "/c", "a//c", "a/./c", "../c", "c\n", "c#1", "a/b/c"] {
+            let outcome = store.put(name, "new".into()).await;
+            assert!(matches!(outcome, Err(StoreError::Invalid(_))), "{name}: {outcome:?}");
+        }
+        assert!(matches!(store.put("a", "new".into()).await, Err(StoreError::Unavailable(_))));
+        assert!(store.put_if_absent("a/b", "new".into()).await.is_err());
+        for folder in ["", "a"] {
+            assert_eq!(root.path().join(folder).read_dir().unwrap().count(), 1);
+        }
+    }
+
+    #[tokio::test]
+    async fn one_of_many_writers_creates_an_object() {
+        let root = tempfile::tempdir().unwrap();
+        let mut writers = JoinSet::new();
+        for writer in 0..16_u8 {
+            let store = open(root.path());
+            let bytes = vec![writer; 100_000].into();
+            writers.spawn(async move { (writer, store.put_if_absent("a/b/c", bytes).await) });
+        }
+        let mut outcomes = writers.join_all().await;
+        outcomes.retain(|(_, outcome)| *outcome != Err(StoreError::AlreadyExists("a/b/c".into())));
+        let [(winner, Ok(()))] = outcomes[..] else { panic!("{outcomes:?}") };
+        assert!(open(root.path()).get("a/b/c").await.unwrap() == vec![winner; 100_000]);
+    }
+
+    #[tokio::test]
+    async fn a_write_succeeds_while_deletions_remove_its_folders() {
+        let root = tempfile::tempdir().unwrap();
+        let mut writers = JoinSet::new();
+        for name in ["a/b/1", "a/b/2", "a/3"] {
+            let store = open(root.path());
+            writers.spawn(async move {
+                for _ in 0..20 {
+                    store.put(name, "new".into()).await.unwrap();
+                    assert!(names(&*store, "a", None).await.contains(&name.into()));
+                    store.delete(name).await.unwrap();
+                }
+            });
+        }
+        writers.join_all().await;
+    }
+
     #[test]
     fn a_relative_path_and_an_unknown_scheme_are_refused() {
-        for url in ["", "archive", "file://host/archive", "ftp://host/archive"] {
+        for url in ["", "archive", "file://host/archive", "ftp://host/archive", "/a/../b"] {
             assert!(matches!(Opener.open(url), Err(StoreError::Invalid(_))), "{url}");
         }
     }

@@ -1,10 +1,10 @@
-//! The real stores of an archive, on the crate `object_store`.
+//! The real stores of an archive.
 //!
 //! | file | what it holds |
 //! |---|---|
 //! | `store.rs` | what all stores share: valid names, repeated conditional writes, and the thread for requests |
 //! | `folder.rs` | a folder |
-//! | `s3.rs` | a bucket in S3, with the feature `s3` |
+//! | `s3.rs` | a bucket in S3, with the feature `s3` and the crate `object_store` |
 //!
 //! The archive's format must never live here. Only the binary depends on this crate, so the feature recompiles little.
 
@@ -56,14 +56,4 @@ fn invalid(why: impl ToString) -> StoreError {
 
 fn unavailable(why: impl ToString) -> StoreError {
     StoreError::Unavailable(why.to_string())
-}
-
-/// The first error of type `T` in a chain of causes.
-fn cause<'a, T: std::error::Error + 'static>(
-    mut error: &'a (dyn std::error::Error + 'static),
-) -> Option<&'a T> {
-    while !error.is::<T>() {
-        error = error.source()?;
-    }
-    error.downcast_ref()
 }

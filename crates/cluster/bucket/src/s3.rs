@@ -11,16 +11,16 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::client::HttpError;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
-use object_store::{ObjectStore, ObjectStoreExt, PutMode, RetryConfig, RetryError};
-use quorate_archive::{Page, StoreError};
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt, RetryConfig, RetryError};
+use quorate_archive::{Page, StoreError, StoreFuture};
 
-use crate::store::{Backend, KeyPrefix, ListQuery};
-use crate::{cause, invalid, unavailable};
+use crate::store::{Backend, KeyPrefix, ListQuery, PutMode};
+use crate::{invalid, unavailable};
 use profile::Profile;
 use transport::Transport;
 
@@ -146,8 +146,16 @@ impl Bucket {
         Ok(&self.client)
     }
 
+    fn key(&self, name: &str) -> Result<Path, StoreError> {
+        Path::parse(self.prefix.key(name)?).map_err(invalid)
+    }
+
     async fn write(&self, name: &str, bytes: Bytes, mode: PutMode) -> Result<(), StoreError> {
-        let (key, client) = (self.prefix.key(name)?, self.client().await?);
+        let (key, client) = (self.key(name)?, self.client().await?);
+        let mode = match mode {
+            PutMode::Overwrite => object_store::PutMode::Overwrite,
+            PutMode::Create => object_store::PutMode::Create,
+        };
         client
             .put_opts(&key, bytes.into(), mode.into())
             .await
@@ -173,27 +181,10 @@ impl Bucket {
             )),
         }
     }
-}
-
-#[async_trait]
-impl Backend for Bucket {
-    async fn put(&self, name: &str, bytes: Bytes, mode: PutMode) -> Result<(), StoreError> {
-        if matches!(mode, PutMode::Create) && !self.obeys_conditions.load(Ordering::Relaxed) {
-            self.check_conditions().await?;
-            self.obeys_conditions.store(true, Ordering::Relaxed);
-        }
-        self.write(name, bytes, mode).await
-    }
-
-    async fn get(&self, name: &str) -> Result<Bytes, StoreError> {
-        let (key, client) = (self.prefix.key(name)?, self.client().await?);
-        let found = client.get(&key).await.map_err(|error| explain(&error, name))?;
-        found.bytes().await.map_err(|error| explain(&error, name))
-    }
 
     /// S3 sorts whole keys, but SeaweedFS sorts each folder, and so lists `1/x` before `1.x`. A page therefore ends only if its
     /// greatest name is in no subfolder. All later keys are then greater in both orders.
-    async fn list(&self, query: &ListQuery) -> Result<Page, StoreError> {
+    async fn list_page(&self, query: &ListQuery) -> Result<Page, StoreError> {
         let prefix = format!("{}{}", self.prefix.0, query.folder);
         let offset = safe_offset(query).map(|offset| format!("{prefix}{offset}"));
         let mut options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
@@ -203,8 +194,10 @@ impl Backend for Bucket {
             let answer = client.list_paginated(Some(prefix.as_str()), options).await;
             let answer = answer.map_err(|error| explain(&error, &query.folder))?;
             for listed in &answer.result.objects {
-                if let Some(entry) =
-                    self.prefix.entry(query, listed).filter(|it| !it.name.starts_with(PROBE))
+                if let Some(entry) = self
+                    .prefix
+                    .entry(query, listed.location.as_ref(), listed.size)
+                    .filter(|it| !it.name.starts_with(PROBE))
                 {
                     greatest = greatest.max(entry.name.clone());
                     page.objects.push(entry);
@@ -223,10 +216,36 @@ impl Backend for Bucket {
             options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
         }
     }
+}
 
-    async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        let (key, client) = (self.prefix.key(name)?, self.client().await?);
-        client.delete(&key).await.map_err(|error| explain(&error, name))
+impl Backend for Bucket {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes, mode: PutMode) -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            if matches!(mode, PutMode::Create) && !self.obeys_conditions.load(Ordering::Relaxed) {
+                self.check_conditions().await?;
+                self.obeys_conditions.store(true, Ordering::Relaxed);
+            }
+            self.write(name, bytes, mode).await
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes> {
+        Box::pin(async move {
+            let (key, client) = (self.key(name)?, self.client().await?);
+            let found = client.get(&key).await.map_err(|error| explain(&error, name))?;
+            found.bytes().await.map_err(|error| explain(&error, name))
+        })
+    }
+
+    fn list<'a>(&'a self, query: &'a ListQuery) -> StoreFuture<'a, Page> {
+        Box::pin(self.list_page(query))
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            let (key, client) = (self.key(name)?, self.client().await?);
+            client.delete(&key).await.map_err(|error| explain(&error, name))
+        })
     }
 }
 
@@ -306,4 +325,14 @@ fn describe(error: &object_store::Error) -> String {
 fn element<'a>(body: Option<&'a str>, name: &str) -> &'a str {
     let rest = body.unwrap_or_default().split_once(format!("<{name}>").as_str());
     rest.and_then(|(_, rest)| rest.split_once('<')).map_or("", |(text, _)| text)
+}
+
+/// The first error of type `T` in a chain of causes.
+fn cause<'a, T: std::error::Error + 'static>(
+    mut error: &'a (dyn std::error::Error + 'static),
+) -> Option<&'a T> {
+    while !error.is::<T>() {
+        error = error.source()?;
+    }
+    error.downcast_ref()
 }

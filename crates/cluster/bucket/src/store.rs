@@ -2,10 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use async_trait::async_trait;
 use bytes::Bytes;
-use object_store::path::Path;
-use object_store::{ObjectMeta, PutMode};
 use quorate_archive::{ObjectInfo, ObjectStore, Page, StoreError, StoreFuture};
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
@@ -13,13 +10,18 @@ use tokio::task::JoinSet;
 use crate::{invalid, unavailable};
 
 /// A folder or a bucket.
-#[async_trait]
 pub(crate) trait Backend: Send + Sync {
-    /// With [`PutMode::Create`], any existing object is an error.
-    async fn put(&self, name: &str, bytes: Bytes, mode: PutMode) -> Result<(), StoreError>;
-    async fn get(&self, name: &str) -> Result<Bytes, StoreError>;
-    async fn list(&self, query: &ListQuery) -> Result<Page, StoreError>;
-    async fn delete(&self, name: &str) -> Result<(), StoreError>;
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes, mode: PutMode) -> StoreFuture<'a, ()>;
+    fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes>;
+    fn list<'a>(&'a self, query: &'a ListQuery) -> StoreFuture<'a, Page>;
+    fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()>;
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum PutMode {
+    Overwrite,
+    /// Any existing object is an error.
+    Create,
 }
 
 pub(crate) struct ListQuery {
@@ -39,20 +41,19 @@ pub(crate) struct Store {
 
 impl KeyPrefix {
     pub(crate) fn new(path: &str) -> Result<Self, StoreError> {
-        Ok(Self(with_slash(Path::parse(path).map_err(invalid)?.as_ref())))
+        Ok(Self(with_slash(checked(path)?)))
     }
 
     /// The key of an object or a folder. A name with the part `..` is refused, so no manifest leads out of its store.
-    pub(crate) fn key(&self, name: &str) -> Result<Path, StoreError> {
-        Path::parse(format!("{}{name}", self.0)).map_err(invalid)
+    pub(crate) fn key(&self, name: &str) -> Result<String, StoreError> {
+        checked(&format!("{}{name}", self.0)).map(String::from)
     }
 
     /// The entry for a listed key, if the query asks for that key.
-    pub(crate) fn entry(&self, query: &ListQuery, listed: &ObjectMeta) -> Option<ObjectInfo> {
-        let key: &str = listed.location.as_ref();
+    pub(crate) fn entry(&self, query: &ListQuery, key: &str, bytes: u64) -> Option<ObjectInfo> {
         let name = key.strip_prefix(self.0.as_str())?;
         let is_wanted = name.starts_with(query.folder.as_str()) && name > query.after.as_str();
-        is_wanted.then(|| ObjectInfo { name: name.to_owned(), bytes: listed.size })
+        is_wanted.then(|| ObjectInfo { name: name.to_owned(), bytes })
     }
 }
 
@@ -136,6 +137,22 @@ fn runtime() -> std::io::Result<Handle> {
     let serve = move || runtime.block_on(std::future::pending::<()>());
     std::thread::Builder::new().name("bucket".into()).spawn(serve)?;
     Ok(started.insert(handle).clone())
+}
+
+/// A path without one `/` at each end, if all its parts are valid.
+fn checked(path: &str) -> Result<&str, StoreError> {
+    let rest = path.strip_prefix('/').unwrap_or(path);
+    let inner = rest.strip_suffix('/').unwrap_or(rest);
+    if rest.is_empty() || inner.split('/').all(is_valid_part) {
+        return Ok(inner);
+    }
+    Err(invalid(format!(
+        "the path {path:?} has a part that is empty, is `.` or `..`, or holds a control character"
+    )))
+}
+
+pub(crate) fn is_valid_part(part: &str) -> bool {
+    !matches!(part, "" | "." | "..") && !part.bytes().any(|byte| byte.is_ascii_control())
 }
 
 fn with_slash(folder: &str) -> String {
