@@ -1,16 +1,19 @@
 """The effects of topic configs. `oracle_configs.py` compares their names, defaults and ranges with Apache Kafka's."""
 
 from contextlib import closing
+from functools import partial
+from itertools import product
 
 import pytest
 from kafka_connection import EARLIEST, LATEST, Connection
-from kafka_protocol import TIME, batch
+from kafka_protocol import TIME, batch, batches
 from oracle_configs import DAY_MS, change, codecs, described, outcome
 from restoring import at, run
 from running_programs import addresses, committed_records
 from tracked_topic import Topic
 
 TIMED_OUT, TOO_LARGE, NOT_ENOUGH_REPLICAS, INVALID_TIMESTAMP, INVALID_CONFIG, INVALID_RECORD = 7, 10, 19, 32, 40, 87
+OUT_OF_RANGE = 1
 CODECS = ("uncompressed", "gzip", "snappy", "lz4", "zstd")
 
 
@@ -71,6 +74,47 @@ def test_a_stored_record_with_a_timestamp_in_microseconds_expires(cluster, broke
         assert broker.produce("orders", batch(b"a", times=[time]))["ErrorCode"] == 0
     assert change(broker, "orders", "retention.ms", "100") == 0
     cluster.until("the records are deleted", lambda: broker.offset("orders", EARLIEST)["Offset"] == 2)
+
+
+@pytest.mark.full
+def test_a_timestamp_in_microseconds_keeps_its_records_until_an_upgrade_is_final(cluster, release_below):
+    newer, cluster.binary = cluster.binary, release_below(15)
+    nodes = cluster.start_kafka(3)
+    cluster.await_balance()
+    # Each batch fills a segment. All have the same key, and all but the third are a day old.
+    old, far = (batch(bytes(600_000), times=[time]) for time in (-DAY_MS, TIME * 1000))
+    keeps_all = {"segment.bytes": str(1 << 20), "retention.ms": "-1", "min.compaction.lag.ms": "1", "min.cleanable.dirty.ratio": "0"}
+    deleted, compacted = (Topic(cluster, name, 6, configs=keeps_all) for name in ("deleted", "compacted"))
+    for topic, partition, records in product((deleted, compacted), range(6), (old, old, far, old, old)):
+        topic.at_leader(partition, partial(Connection.produce, topic=topic.name, records=records, partition=partition))
+
+    def upgrade(node):
+        node.stop()
+        node.program, node.arguments = newer, [*node.arguments, "--hold-feature-level"]
+        node.start()
+        cluster.await_ready(node)
+
+    def first_offsets(topic):
+        def first(partition):
+            start = topic.at_leader(partition, lambda it: it.offset(topic.name, EARLIEST, partition=partition))["Offset"]
+            fetched = topic.at_leader(partition, lambda it: it.fetch(topic.name, start, Partition=partition), OUT_OF_RANGE)
+            # The count of records is the header's last field. Compaction may leave an empty batch.
+            return next((offset for offset, covered in batches(fetched["Records"] or b"") if any(covered[36:40])), start)
+
+        return {first(partition) for partition in range(6)}
+
+    upgrade(nodes[0])
+    for topic, key, value in (deleted, "retention.ms", "1"), (compacted, "cleanup.policy", "compact"):
+        topic.await_leaders(nodes)
+        topic.ask(topic.any_port, lambda it, words=(topic.name, key, value): {"ErrorCode": change(it, *words)})
+        # One entry removes all that is due, so the first change shows the leader's verdict.
+        cluster.until("the old records are gone", lambda topic=topic: 0 not in first_offsets(topic))
+    assert (first_offsets(deleted), first_offsets(compacted)) == ({2}, {1})
+    for node in nodes[1:]:
+        upgrade(node)
+        cluster.until("all replicas agree", lambda: (first_offsets(deleted), first_offsets(compacted)) == ({2}, {1}))
+    cluster.until("the upgrade is final", lambda: nodes[0].command("upgrade", "finalize") is not None)
+    cluster.until("the timestamp is ignored", lambda: (first_offsets(deleted), first_offsets(compacted)) == ({5}, {3}))
 
 
 @pytest.mark.full

@@ -115,6 +115,9 @@ pub const KAFKA_TRANSACTIONS: Level = Level(12);
 /// The level from which on the participants of Kafka transactions store their verdicts.
 pub const KAFKA_VERDICTS: Level = Level(14);
 
+/// The level from which on a timestamp in the far future keeps no Kafka segment from retention and compaction.
+pub const KAFKA_FAR_TIMESTAMPS: Level = Level(15);
+
 /// The level from which on the cluster chooses some replica counts.
 pub const REPLICA_COUNTS: Level = Level(15);
 

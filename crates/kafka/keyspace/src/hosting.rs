@@ -9,11 +9,11 @@ use quorate_duties::service::NodeResponse;
 use quorate_kafka_catalog::TopicKeyspace;
 use quorate_multiraft::Context;
 use quorate_multiraft::directory::Directory;
-use quorate_root::levels::{KAFKA_TRANSACTIONS, KAFKA_VERDICTS};
+use quorate_root::levels::{KAFKA_FAR_TIMESTAMPS, KAFKA_TRANSACTIONS, KAFKA_VERDICTS};
 
 use crate::groups::transactions::{Participant, Ticket};
 use crate::groups::{Command, Coordinators};
-use crate::log::{Partitions, Request, Routed};
+use crate::log::{FarTimestamps, Partitions, Request, Routed};
 use crate::{AskCoordinator, AskPartitions, Failure, GetLeaders, GetUnfinished, Unfinished};
 
 /// Takes a call if it is for partitions or coordinators. [`run`] gives the replies that are not known now.
@@ -67,7 +67,11 @@ pub fn call(
 /// Applies retention. That goes by cluster time, so it waits until this node's clock was compared with others.
 pub fn tick(partitions: &mut Partitions, cx: &mut Context<'_>) {
     if let Some(now) = cx.host.cluster_time() {
-        partitions.tick(now, cx);
+        let far = match cx.host.root().level >= KAFKA_FAR_TIMESTAMPS.0 {
+            true => FarTimestamps::Ignored,
+            false => FarTimestamps::Trusted,
+        };
+        partitions.tick(now, far, cx);
     }
 }
 

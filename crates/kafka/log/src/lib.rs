@@ -42,6 +42,7 @@ pub use partition::{Partition, Query};
 pub use partitions::Partitions;
 pub use reads::{Records, Search};
 pub use request::{Command, Found, KnownProducer, Refusal, Reply, Request, Target};
+pub use retention::FarTimestamps;
 pub use routed::Routed;
 pub use store::{Folders, LogExport, LogImport, Position, Spawn, Volume};
 

@@ -29,7 +29,8 @@ use crate::replica_waits::ReplicaWaits;
 use crate::settings::Settings;
 use crate::waits::Waits;
 use crate::{
-    Command, Partition, Query, Refusal, Reply, Request, Routed, Volume, followers, retention,
+    Command, FarTimestamps, Partition, Query, Refusal, Reply, Request, Routed, Volume, followers,
+    retention,
 };
 
 /// A partition with so many segments begins a new one only when the last is full. Each checkpoint lists them all.
@@ -169,7 +170,7 @@ impl Partitions {
     }
 
     /// Does the regular work, after each [`Timer::Tick`](quorate_multiraft::Timer::Tick).
-    pub fn tick(&mut self, now: UnixMillis, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, now: UnixMillis, far: FarTimestamps, cx: &mut Context<'_>) {
         self.now = Some(now);
         let overdue = self.waits.end_overdue(self.shards.ticks());
         self.answers.extend(overdue.into_iter().map(|id| (id, Ok(Reply::Waited))));
@@ -190,7 +191,7 @@ impl Partitions {
             self.maintenance.retain(|_, id| self.shards.origin(*id).is_some());
             let mut groups = self.shards.surveyed().to_vec();
             groups.retain(|group| self.shards.get(*group).is_some());
-            groups.into_iter().for_each(|group| self.survey(group, now, cx));
+            groups.into_iter().for_each(|group| self.survey(group, now, far, cx));
         }
     }
 
@@ -475,14 +476,20 @@ impl Partitions {
     }
 
     /// Wakes a replica whose readers have met damage, and proposes what is due in a partition that is led from here.
-    fn survey(&mut self, group: GroupId, now: UnixMillis, cx: &mut Context<'_>) {
+    fn survey(
+        &mut self,
+        group: GroupId,
+        now: UnixMillis,
+        far: FarTimestamps,
+        cx: &mut Context<'_>,
+    ) {
         if self.shards.get(group).is_some_and(|it| it.state.volume.damage().is_some()) {
             self.shards.wake(group);
         }
         let Some(settings) = self.settings(group, cx.host) else { return };
         let leader = self.leader(group).filter(|it| it.has_caught_up());
         let idle = leader.filter(|_| !self.maintenance.contains_key(&group));
-        match idle.and_then(|it| retention::due(it.state.volume.log(), &settings, now.0)) {
+        match idle.and_then(|it| retention::due(it.state.volume.log(), &settings, far, now.0)) {
             Some(Change::Trim(trim))
                 if self.shards.config().mutants().has("trims_without_the_log") =>
             {

@@ -2,31 +2,44 @@
 
 use crate::entry::{Change, Clean, Trim};
 use crate::log::Log;
-use crate::settings::{Compaction, Settings};
+use crate::settings::Settings;
 use crate::store::Span;
 
+/// What a timestamp in the far future means for retention and compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FarTimestamps {
+    /// The timestamp keeps its segment and all later ones, until it has aged like any other.
+    Trusted,
+    /// The time of the segment's last append counts instead.
+    Ignored,
+}
+
 /// The entry that is due, if any.
-pub(crate) fn due(log: &Log, settings: &Settings, now_ms: u64) -> Option<Change> {
-    match due_trim(log, settings, now_ms) {
+pub(crate) fn due(
+    log: &Log,
+    settings: &Settings,
+    far: FarTimestamps,
+    now_ms: u64,
+) -> Option<Change> {
+    match due_trim(log, settings, far, now_ms) {
         Some(offset) => Some(Change::Trim(Trim { offset: Some(offset) })),
-        None => {
-            due_clean(log, settings.compaction?, settings.segment_bytes, now_ms).map(Change::Clean)
-        }
+        None => due_clean(log, settings, far, now_ms).map(Change::Clean),
     }
 }
 
 /// The end of the first segments that are too old, or without which the partition is still large enough.
-fn due_trim(log: &Log, settings: &Settings, now_ms: u64) -> Option<i64> {
+fn due_trim(log: &Log, settings: &Settings, far: FarTimestamps, now_ms: u64) -> Option<i64> {
     let mut left: u64 = settings.retention_bytes.map_or(0, |_| spans(log).map(|it| it.bytes).sum());
     let is_due = |span: &&Span| {
         left = left.saturating_sub(span.bytes);
         settings.retention_bytes.is_some_and(|bytes| left >= bytes)
-            || settings.retention_ms.is_some_and(|ms| age_ms(span, now_ms, ms) > ms)
+            || settings.retention_ms.is_some_and(|ms| age_ms(span, far, now_ms, ms) > ms)
     };
     stable_spans(log).take_while(is_due).last().map(|it| it.end_offset)
 }
 
-fn due_clean(log: &Log, rules: Compaction, segment_bytes: u64, now_ms: u64) -> Option<Clean> {
+fn due_clean(log: &Log, settings: &Settings, far: FarTimestamps, now_ms: u64) -> Option<Clean> {
+    let (rules, segment_bytes) = (settings.compaction?, settings.segment_bytes);
     // Another entry would only be queued behind the one that this replica is executing.
     if log.needs_cleaning() {
         return None;
@@ -36,7 +49,7 @@ fn due_clean(log: &Log, rules: Compaction, segment_bytes: u64, now_ms: u64) -> O
     for span in closed {
         if span.base_offset < log.goal.upto {
             clean_bytes += span.bytes;
-        } else if age_ms(span, now_ms, rules.lag_ms_min) >= rules.lag_ms_min {
+        } else if age_ms(span, far, now_ms, rules.lag_ms_min) >= rules.lag_ms_min {
             (dirty_bytes, upto) = (dirty_bytes + span.bytes, span.end_offset);
             is_overdue |= now_ms.saturating_sub(span.first_time_ms) > rules.lag_ms_max;
         } else {
@@ -65,11 +78,12 @@ fn stable_spans(log: &Log) -> impl Iterator<Item = &Span> {
 
 /// The age of a segment, for a comparison with `limit_ms`: the time since its highest timestamp.
 ///
-/// A timestamp that is more than the limit ahead would hold up this segment and all later ones. The time of the last append
-/// then stands in, as for records without timestamps. A timestamp is compared with the present and not with that append, so
-/// records that were appended while the cluster's clock was behind do not expire when the clock is corrected.
-fn age_ms(span: &Span, now_ms: u64, limit_ms: u64) -> u64 {
+/// A timestamp is far if it is more than the limit ahead. If it is ignored, the time of the last append stands in, as for
+/// records without timestamps. A timestamp is compared with the present and not with that append, so records that were
+/// appended while the cluster's clock was behind do not expire when the clock is corrected.
+fn age_ms(span: &Span, far: FarTimestamps, now_ms: u64, limit_ms: u64) -> u64 {
     let timestamp = u64::try_from(span.max_timestamp).ok();
-    let credible = timestamp.filter(|it| *it <= now_ms.saturating_add(limit_ms));
+    let credible = timestamp
+        .filter(|it| far == FarTimestamps::Trusted || *it <= now_ms.saturating_add(limit_ms));
     now_ms.saturating_sub(credible.unwrap_or(span.last_time_ms))
 }

@@ -22,7 +22,7 @@ use crate::feeds::{Delivery, Source};
 use crate::log::Stamp;
 use crate::settings::Settings;
 use crate::store::Measure;
-use crate::{Folders, Partition, Reply, Search, Spawn, retention};
+use crate::{FarTimestamps, Folders, Partition, Reply, Search, Spawn, retention};
 
 const GROUP: GroupId = GroupId(7);
 const SEGMENT_BYTES: u64 = 80 << 10;
@@ -358,7 +358,7 @@ fn retention_drops_whole_segments_by_age_and_by_size() {
     let (log, mut topic) = (&log, quorate_multiraft::directory::Keyspace::default());
     let mut due = |name: &str, value: &str, now_ms: i64| {
         topic.record_mut().settings.insert(name.into(), value.into());
-        match retention::due(log, &Settings::of(&topic), now_ms as u64)? {
+        match retention::due(log, &Settings::of(&topic), FarTimestamps::Ignored, now_ms as u64)? {
             crate::entry::Change::Trim(trim) => trim.offset,
             _ => Some(-1),
         }
@@ -384,11 +384,32 @@ fn a_segment_with_a_record_from_the_future_ages_from_its_last_append() {
         topic.record_mut().settings.insert(limit.into(), "1000".into());
         let mut is_due = |timestamp: i64, now_ms: u64| {
             log.segments[0].span.max_timestamp = timestamp;
-            retention::due(&log, &Settings::of(&topic), now_ms).is_some()
+            retention::due(&log, &Settings::of(&topic), FarTimestamps::Ignored, now_ms).is_some()
         };
         assert!(!is_due(i64::MAX, 999) && is_due(i64::MAX, 1_001));
         // Here the timestamp is right, and the clock was behind at the append.
         assert!(!is_due(50_000, 49_900) && !is_due(50_000, 50_999) && is_due(50_000, 51_001));
+    }
+}
+
+#[test]
+fn a_trusted_timestamp_from_the_future_keeps_its_segment_and_the_later_ones() {
+    let replica = filled(&MemoryVfs::new());
+    let mut log = replica.state.volume.log().clone();
+    log.segments[1].span.max_timestamp = 50_000;
+    let first_end = log.segments[0].span.end_offset;
+    for (policy, limit) in [("delete", "retention.ms"), ("compact", "min.compaction.lag.ms")] {
+        let mut topic = quorate_multiraft::directory::Keyspace::default();
+        topic.record_mut().settings.insert("cleanup.policy".into(), policy.into());
+        topic.record_mut().settings.insert(limit.into(), "1000".into());
+        let end = |far, now_ms| match retention::due(&log, &Settings::of(&topic), far, now_ms)? {
+            crate::entry::Change::Trim(trim) => trim.offset,
+            crate::entry::Change::Clean(clean) => Some(clean.upto),
+            _ => None,
+        };
+        assert_eq!(end(FarTimestamps::Trusted, 10_000), Some(first_end), "{policy}");
+        assert!(end(FarTimestamps::Ignored, 10_000) > Some(first_end), "{policy}");
+        assert!(end(FarTimestamps::Trusted, 51_001) > Some(first_end), "{policy}");
     }
 }
 

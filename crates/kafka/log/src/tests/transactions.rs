@@ -145,7 +145,12 @@ fn retention_and_compaction_stop_at_an_open_transaction() {
     let due = |policy: &str| {
         let mut topic = quorate_multiraft::directory::Keyspace::default();
         topic.record_mut().settings.insert("cleanup.policy".into(), policy.into());
-        retention::due(replica.state.volume.log(), &Settings::of(&topic), u64::MAX / 2)
+        retention::due(
+            replica.state.volume.log(),
+            &Settings::of(&topic),
+            FarTimestamps::Ignored,
+            u64::MAX / 2,
+        )
     };
     assert!(matches!(due("delete"), Some(Change::Trim(it)) if it.offset == Some(4)));
     assert!(matches!(due("compact"), Some(Change::Clean(it)) if it.upto == 4));
