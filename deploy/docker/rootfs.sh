@@ -9,8 +9,8 @@ mkdir "$root"
 install -D "$binary" "$root/usr/local/bin/quorate"
 for name in etcd etcdctl etcdutl; do ln -s quorate "$root/usr/local/bin/$name"; done
 
-# Health checks and init containers need a shell, and `kubectl cp` needs tar.
-for name in sh cat df ls mkdir mv rm sleep sync tar touch; do install -D "/bin/$name" "$root/bin/$name"; done
+# Health checks and init containers need a shell, and `kubectl cp` needs tar. chown is for the volumes of earlier images.
+for name in sh cat chown df ls mkdir mv rm sleep sync tar touch; do install -D "/bin/$name" "$root/bin/$name"; done
 for library in $(ldd "$binary" "$root"/bin/* | grep -o '/[^ ]* (' | tr -d ' (' | sort -u); do install -D "$library" "$root$library"; done
 install -D -m 644 /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/ca-certificates.crt"
 

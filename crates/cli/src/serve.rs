@@ -113,6 +113,7 @@ pub(crate) fn run(args: ServeArgs) -> Result<ExitCode, CliError> {
     let runtime = event_loop(yield_to_event_loop)?;
     let (force_new_cluster, exit_with_stdin) = (args.force_new_cluster, args.exit_with_stdin);
     let outcome = run_as_task(&runtime, async move {
+        quorate_server::ownership::check(&config, &[]).map_err(CliError::not_done)?;
         if force_new_cluster {
             crate::recover::force_new_cluster(&config.data_dir)?;
         }

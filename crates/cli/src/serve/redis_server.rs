@@ -114,6 +114,9 @@ fn lock_dir() -> Result<Option<File>, CliError> {
 }
 
 fn serve(node: Node, force_new_cluster: bool, parent: Option<Parent>) -> Result<(), CliError> {
+    let dir = &node.options.dir;
+    let beside = [dir.clone(), dir.join(node::ADMIN_SOCKET), dir.join(&node.options.rdb_file)];
+    quorate_server::ownership::check(&node.config, &beside).map_err(CliError::not_done)?;
     let stop_asked = old_data::take_over(&node)?;
     let runtime = event_loop(start_thread)?;
     let outcome = run_as_task(&runtime, async move {

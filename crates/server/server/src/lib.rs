@@ -22,6 +22,7 @@ pub mod config;
 pub mod keyspaces;
 pub mod node;
 pub mod node_identity;
+pub mod ownership;
 pub mod rebuild;
 pub mod restore;
 

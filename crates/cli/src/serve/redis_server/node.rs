@@ -26,7 +26,7 @@ use crate::serve::{ServeArgs, flags};
 pub(super) const DATA_DIR: &str = "redis.quorate";
 /// The socket within `dir` for `quorate snapshot save` and the other commands. Its path stays relative, because the path of a
 /// socket has at most 107 bytes.
-const ADMIN_SOCKET: &str = "quorate.sock";
+pub(super) const ADMIN_SOCKET: &str = "quorate.sock";
 /// The memory budget is `maxmemory` plus this overhead.
 const OVERHEAD_BYTES: u64 = 192 << 20;
 /// The flags of `quorate serve` that `redis.conf` replaces.
