@@ -4,16 +4,14 @@ import json
 import os
 import re
 import shutil
-import subprocess
 import tomllib
 from base64 import b64decode
 from pathlib import Path
 
 import pytest
-from clusters import temporary_cluster
 from consul_programs import dig
-from kubernetes_api import CHART, ApiServer, helm, helm_program, run
-from kubernetes_pods import Image, StatefulSet, buildah_program
+from kubernetes_api import CHART, helm, helm_program, run
+from kubernetes_pods import StatefulSet
 from local_cluster import ROOT
 
 MANIFEST = ROOT / "deploy" / "kubernetes" / "quorate.yaml"
@@ -24,21 +22,6 @@ WRITER = """while [ ! -e /tmp/stop ]; do
   if quorate put load/$number x >/dev/null; then echo written $number; fi
   sleep 0.2
 done"""
-
-
-@pytest.fixture(scope="module")
-def api(binary):
-    with temporary_cluster(binary) as cluster:
-        yield ApiServer(cluster)
-
-
-@pytest.fixture(scope="module")
-def image(binary, tmp_path_factory):
-    if subprocess.run(["unshare", "--net", "--mount", "true"], check=False).returncode or not buildah_program():
-        pytest.skip("running pods needs root and buildah")
-    folder = tmp_path_factory.mktemp("image")
-    yield Image(binary, folder)
-    shutil.rmtree(folder)
 
 
 def members(pods):
@@ -86,6 +69,7 @@ def test_the_chart_passes_lint_and_renders_the_manifest():
         "initialMembers=1": "raise initialMembers",
         "replicas=6": "need shards",
         "dns=true": "needs consul",
+        "shortNames=true": "needs secure=false",
         "archive.url=/tmp/backups": "archive.claim",
     }.items():
         with pytest.raises(AssertionError, match=f"(?s)Error.*{refusal}"):

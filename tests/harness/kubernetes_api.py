@@ -27,6 +27,10 @@ def apiserver_program() -> str:
     return conda_program("kube-apiserver", "kube-apiserver", "1.34.3", searches_path=False, package="kubernetes-server")
 
 
+def kubectl_program() -> str:
+    return conda_program("kubectl", "kubectl", "1.34.3", searches_path=False, package="kubernetes-client")
+
+
 def run(*command: object, **options: Any) -> str:
     """The output of a command that must succeed."""
     done = subprocess.run(list(map(str, command)), capture_output=True, text=True, check=False, **options)
@@ -86,9 +90,9 @@ class ApiServer:
         except urllib.error.HTTPError as error:
             raise OSError(f"{path}: {error.read().decode()}") from None
 
-    def add_namespace(self, name: str) -> None:
-        """The namespace admits only pods that meet the strictest Pod Security Standard."""
-        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+    def add_namespace(self, name: str, standard: str = "restricted") -> None:
+        """The namespace admits only pods that meet this Pod Security Standard."""
+        labels = {"pod-security.kubernetes.io/enforce": standard}
         self.call("/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
 
     def release(self, namespace: str, values: str) -> str:

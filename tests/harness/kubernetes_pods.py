@@ -83,37 +83,39 @@ class StatefulSet:
         spec = self.spec()
         new = {ordinal: Pod(self, spec, ordinal) for ordinal in range(spec["replicas"]) if ordinal not in self.pods}
         self.pods |= new
-        self._publish()
+        self.publish()
         deadline = time.monotonic() + WITHIN_S
         while waiting := [pod.name for pod in new.values() if not pod.advance()]:
             assert time.monotonic() < deadline, f"{waiting} are not ready"
             time.sleep(0.3)
-        self._publish()
+        self.publish()
 
     def delete(self, ordinal: int) -> None:
         pod = self.pods.pop(ordinal)
-        self._publish(pod)
+        self.publish(pod)
         assert pod.process
         os.killpg(pod.process.pid, signal.SIGTERM)
         assert pod.process.wait(WITHIN_S) == 0
 
-    def _add_network(self, suffix: str) -> str:
-        name = f"quorate-{os.getpid()}-{suffix}"
-        run("ip", "netns", "add", name)
-        self.cluster.cleanup.callback(run, "ip", "netns", "delete", name)
-        return name
-
-    def _publish(self, *stopping: Pod) -> None:
+    def publish(self, *stopping: Pod) -> None:
+        """Writes the names of the pods that the Services select."""
         lines = ["127.0.0.1 localhost"]
         for service, pod in itertools.product(self.get("services")["items"], [*self.pods.values(), *stopping]):
             name, spec = service["metadata"]["name"], service["spec"]
             is_listed = spec.get("publishNotReadyAddresses") or (pod.is_ready and pod not in stopping)
             if is_listed and spec["selector"].items() <= pod.labels.items():
                 host = f"{pod.name}.{name}" if name == pod.subdomain else name
-                lines.append(f"{pod.address} {host}.{self.namespace}.svc.cluster.local")
+                # The short name stands in for the search domain of the pods' namespace.
+                lines.append(f"{pod.address} {host}.{self.namespace}.svc.cluster.local {host}")
         # The containers have mounted this file, and must never find it empty.
         with self.hosts.open("r+") as file:
             file.write("\n".join(lines).ljust(4000, "\n"))
+
+    def _add_network(self, suffix: str) -> str:
+        name = f"quorate-{os.getpid()}-{suffix}"
+        run("ip", "netns", "add", name)
+        self.cluster.cleanup.callback(run, "ip", "netns", "delete", name)
+        return name
 
 
 class Pod:
@@ -128,7 +130,7 @@ class Pod:
         template, claim = spec["template"], {"name": "data", "persistentVolumeClaim": {"claimName": f"data-{self.name}"}}
         wanted = {
             "metadata": template["metadata"] | {"name": self.name},
-            "spec": template["spec"] | {"nodeName": machine, "volumes": [*template["spec"]["volumes"], claim]},
+            "spec": template["spec"] | {"nodeName": machine, "volumes": [*template["spec"].get("volumes", []), claim]},
         }
 
         def admit() -> Any:
@@ -138,7 +140,7 @@ class Pod:
         admitted = admit()
         self.labels, self.spec = admitted["metadata"]["labels"], admitted["spec"]
         (self.main,) = self.spec["containers"]
-        self.pending = [*self.spec["initContainers"], self.main]
+        self.pending = [*self.spec.get("initContainers", []), self.main]
         self.volumes = {volume["name"]: self._fill(volume) for volume in self.spec["volumes"]}
 
     def advance(self) -> bool:
@@ -149,7 +151,7 @@ class Pod:
             container = self.pending.pop(0)
             self.process = self.spawn(self.name, self.command(container["command"], container))
         elif not self.pending and not self.is_ready:
-            self.is_ready = all(map(self._passes, ("readinessProbe", "startupProbe", "livenessProbe")))
+            self.is_ready = all(self._passes(it) for it in ("readinessProbe", "startupProbe", "livenessProbe") if it in self.main)
         return self.is_ready
 
     def exec(self, line: str) -> str:
@@ -170,7 +172,7 @@ class Pod:
 
     def command(self, words: list[str], container: Any, network: str | None = None) -> list[str]:
         """The command that runs these words with a container's files and variables."""
-        root, user = self.owner.image.root, self.spec["securityContext"]
+        root, user = self.owner.image.root, self.spec["securityContext"] | container["securityContext"]
         steps: list[list[Any]] = [["mount", "-o", "bind,ro", root, root], ["mount", "--bind", self.owner.hosts, root / "etc/hosts"]]
         mounts = [(self.volumes[it["name"]], it["mountPath"], it.get("readOnly")) for it in container["volumeMounts"]]
         for source, path, is_read_only in [*mounts, ("/dev", "/dev", True), ("/proc", "/proc", False)]:
@@ -185,7 +187,7 @@ class Pod:
         fields = {"metadata.name": self.name, "metadata.namespace": self.owner.namespace}
         fields |= {f"metadata.labels['{name}']": value for name, value in self.labels.items()}
         values: dict[str, str] = {}
-        for it in container["env"]:
+        for it in container.get("env", []):
             text = fields[it["valueFrom"]["fieldRef"]["fieldPath"]] if "valueFrom" in it else it["value"]
             values[it["name"]] = re.sub(r"\$\((\w+)\)", lambda found: values[found[1]], text)
         return [f"{name}={value}" for name, value in values.items()]
@@ -193,9 +195,11 @@ class Pod:
     def _fill(self, volume: Any) -> Path:
         name = volume.get("persistentVolumeClaim", {}).get("claimName", f"{self.network}-{volume['name']}")
         folder, files = self.owner.cluster.directory / name, {}
-        folder.mkdir(exist_ok=True)
-        os.chown(folder, 0, self.spec["securityContext"]["fsGroup"])
-        folder.chmod(0o2770)
+        # An existing volume keeps its owner, as on storage without support for `fsGroup`.
+        if not folder.exists():
+            folder.mkdir()
+            os.chown(folder, 0, self.spec["securityContext"]["fsGroup"])
+            folder.chmod(0o2770)
         if source := volume.get("secret"):
             files = {key: b64decode(text) for key, text in self.owner.get(f"secrets/{source['secretName']}")["data"].items()}
         elif source := volume.get("configMap"):

@@ -74,6 +74,10 @@ settings:
   auto-compaction-retention: 1h
 
 clusterDomain: cluster.local
+# With true, a pod's URLs lack the namespace and the domain, as in the manifest before 0.4.0. Do not change it afterwards.
+shortNames: false
+# With true, a container of root gives each volume to the pod's user before the node starts.
+chownVolumes: false
 serviceAccountAnnotations: {}
 podAnnotations: {}
 podSecurityContext:

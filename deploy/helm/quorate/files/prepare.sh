@@ -90,6 +90,14 @@ enable_authentication() {
   wait "$node"
 }
 
+# A data directory that this user cannot enter would look empty.
+for folder in /var/lib/quorate "$QUORATE_DATA_DIR"; do
+  if [ -e "$folder" ] && [ ! -w "$folder" ]; then
+    echo "this user may not write to $folder; to give it the volume, run helm upgrade with --reuse-values --set chownVolumes=true," \
+      "and then: kubectl delete pod $QUORATE_NAME --namespace $NAMESPACE" >&2
+    exit 1
+  fi
+done
 if [ ! -e "$QUORATE_DATA_DIR/IDENTITY" ]; then
   rm -f "$secured"
   until find_place; do

@@ -50,10 +50,14 @@ backup-recipient: {{ join "," . | quote }}
 {{- end }}
 {{- end }}
 
-{{/* The fields that both containers share. The last one is the list of mounts. */}}
-{{- define "quorate.container" -}}
+{{- define "quorate.image" -}}
 image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- end }}
+
+{{/* The fields that the containers `prepare` and `quorate` share. The last one is the list of mounts. */}}
+{{- define "quorate.container" -}}
+{{ include "quorate.image" . }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
@@ -67,7 +71,7 @@ envFrom:
 {{- end }}
 env:
   - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-  - {name: PEER_DOMAIN, value: "{{ include "quorate.name" . }}-peers.$(NAMESPACE).svc.{{ .Values.clusterDomain }}"}
+  - {name: PEER_DOMAIN, value: "{{ include "quorate.name" . }}-peers{{ if not .Values.shortNames }}.$(NAMESPACE).svc.{{ .Values.clusterDomain }}{{ end }}"}
   - {name: SCHEME, value: {{ ternary "https" "http" .Values.secure }}}
   - {name: INITIAL_MEMBERS, value: {{ quote .Values.initialMembers }}}
   - {name: VOTERS, value: {{ quote .Values.voters }}}

@@ -20,12 +20,21 @@
 {{- if and .Values.dns (not .Values.consul) }}
 {{- fail "dns needs consul=true" }}
 {{- end }}
+{{- if and .Values.shortNames .Values.secure }}
+{{- fail "shortNames needs secure=false, because the certificates have the pods' full names" }}
+{{- end }}
+{{- if and .Values.chownVolumes (not (and .Values.podSecurityContext.runAsUser .Values.podSecurityContext.runAsGroup)) }}
+{{- fail "chownVolumes needs podSecurityContext.runAsUser and runAsGroup" }}
+{{- end }}
 {{- with .Values.archive }}
 {{- if and .url (not (hasPrefix "s3://" .url)) (not (and .claim (hasPrefix "/archive/" .url))) }}
 {{- fail "archive.url must be s3://BUCKET/PREFIX, or /archive/FOLDER together with archive.claim" }}
 {{- end }}
 {{- end }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if not (hasKey .spec.selector.matchLabels "app.kubernetes.io/instance") }}
+{{- fail (print "the StatefulSet is from an earlier manifest; first run deploy/kubernetes/adopt.sh " $.Release.Namespace) }}
+{{- end }}
 {{- if and (lt $replicas (int .spec.replicas)) (ne $replicas (int $.Values.shrinkTo)) }}
 {{- fail (printf "the cluster has %v pods; drain and remove the last members, and then also set shrinkTo=%d" .spec.replicas $replicas) }}
 {{- end }}
@@ -33,6 +42,17 @@
 {{- range (first .spec.template.spec.containers).env }}
 {{- if and (hasKey $fixed .name) (ne .value (get $fixed .name)) }}
 {{- fail "secure and initialMembers cannot change after the installation; give their earlier values" }}
+{{- end }}
+{{- if and (eq .name "PEER_DOMAIN") (eq (contains "." .value) $.Values.shortNames) }}
+{{- fail "shortNames cannot change after the installation; give its earlier value" }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- /* The pods of an earlier manifest have no init container. */}}
+{{- range until $replicas }}
+{{- with lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name .) }}
+{{- if not (or .spec.initContainers $.Values.shortNames) }}
+{{- fail "the pods are from an earlier manifest; install with --values quorate-values.yaml, which adopt.sh has written" }}
 {{- end }}
 {{- end }}
 {{- end }}

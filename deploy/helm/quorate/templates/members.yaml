@@ -73,6 +73,22 @@ spec:
                 labelSelector:
                   matchLabels: {{ $labels }}
       initContainers:
+        {{- if .Values.chownVolumes }}
+        - name: chown
+          command: [chown, -R, "{{ int .Values.podSecurityContext.runAsUser }}:{{ int .Values.podSecurityContext.runAsGroup }}", /var/lib/quorate]
+          {{- include "quorate.image" . | nindent 10 }}
+          securityContext:
+            runAsNonRoot: false
+            runAsUser: 0
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL], add: [CHOWN, DAC_OVERRIDE]}
+          resources:
+            requests: {cpu: {{ quote .Values.cpu }}, memory: {{ .Values.memory }}}
+            limits: {memory: {{ .Values.memory }}}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/quorate}
+        {{- end }}
         - name: prepare
           command: [sh, /etc/quorate/chart/prepare.sh]
           {{- include "quorate.container" . | nindent 10 }}
