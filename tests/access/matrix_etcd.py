@@ -70,6 +70,8 @@ METHODS: dict[str, tuple[Rule, dict[str, Any]]] = {
     **{f"Shards.{it}": (USERS, {}) for it in ("List", "Placement", "Ranges", "Topology", "Openings", "Health", "Version")},
     **{f"Shards.{it}": (REDIS_OWNER, {}) for it in ("Create", "Split", "Move", "SetReplicas", "AddDataNode", "GiveUpMember")},
     "Shards.FinalizeUpgrade": (REDIS_OWNER, {}),
+    "Shards.Behaviours": (USERS, {}),
+    "Shards.AdoptBehaviours": (REDIS_OWNER, {"all": True}),
     "Shards.Version for doctor": (USERS, {"wants_checkup": True, "wants_bundle_part": True}),
     "Shards.Partitions": (USERS, {}),
     "Shards.Services": (USERS, {}),

@@ -165,6 +165,7 @@ def back_up(it):
 
 def maintain(it):
     it.do("status --json", "member list --json", "alarm list --json", "alarm disarm", "upgrade status --json", "upgrade finalize --force")
+    it.do("upgrade adopt --all")
     # These commands report on each endpoint, so a dead one rightly fails them.
     for line in "health", "endpoint health", "endpoint status", "endpoint hashkv", "defrag":
         it.do(f"{line} --member n2")

@@ -9,12 +9,13 @@ pub(crate) mod logging;
 mod page;
 pub(crate) mod redis_server;
 
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use clap::{ArgAction, Args};
 use quorate_runtime::run_as_task;
-use quorate_server::{Config, Settings};
+use quorate_server::{Config, ServerError, Settings};
 use tokio::runtime::{LocalOptions, LocalRuntime};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -117,13 +118,29 @@ pub(crate) fn run(args: ServeArgs) -> Result<ExitCode, CliError> {
             crate::recover::force_new_cluster(&config.data_dir)?;
         }
         let told_to_stop = told_to_stop(exit_with_stdin).map_err(CliError::Runtime)?;
-        quorate_server::serve(config, told_to_stop).await.map_err(CliError::not_done)
+        match quorate_server::serve(config, told_to_stop).await {
+            Err(why @ ServerError::MustStartAgain) => Err(start_again(&why)),
+            outcome => outcome.map_err(CliError::not_done),
+        }
     });
     // Whatever is still running holds nothing that must be kept: what was acknowledged is on the disk.
     runtime.shutdown_background();
     let Err(error) = outcome else { return Ok(ExitCode::SUCCESS) };
     tracing::error!("{error}");
     if is_seen { Ok(ExitCode::from(error.exit_code())) } else { Err(error) }
+}
+
+/// Replaces the process with a new start of the same command. It returns only if that fails.
+fn start_again(why: &ServerError) -> CliError {
+    tracing::info!("{why}; starting again");
+    let mut words = std::env::args_os();
+    let error = match std::env::current_exe() {
+        Ok(program) => {
+            Command::new(program).arg0(words.next().unwrap_or_default()).args(words).exec()
+        }
+        Err(error) => error,
+    };
+    CliError::NotDone(format!("{why}; start it again, because it cannot do so itself: {error}"))
 }
 
 /// One thread: what a node does for a request is less than handing it to another thread would cost.

@@ -1,9 +1,11 @@
-//! `quorate upgrade`: shows the feature level, and ends its hold.
+//! `quorate upgrade`: shows the feature level, ends its hold, and adopts new behaviours.
+
+mod behaviours;
 
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use quorate_client::proto::shards::VersionResponse;
+use quorate_client::proto::shards::{BehaviourChange, VersionResponse};
 use quorate_terminal::ProgressTimer;
 use serde_json::{Value, json};
 
@@ -31,7 +33,7 @@ pub(crate) struct UpgradeArgs {
 
 #[derive(Debug, Subcommand)]
 enum UpgradeCommand {
-    /// Show each member's version, and whether the feature level is held
+    /// Show each member's version, whether the feature level is held, and which earlier behaviours the cluster keeps
     #[command(after_help = "Example:\n  quorate upgrade status --json")]
     Status(CallArgs),
     /// Raise the feature level; afterwards no member can go back to an earlier version
@@ -44,6 +46,9 @@ enum UpgradeCommand {
         #[command(flatten)]
         flags: CallArgs,
     },
+    /// Switch a cluster that keeps the behaviours of an earlier release to the new ones, for good
+    #[command(after_help = "Example:\n  quorate upgrade adopt flush-all-shards ipv6")]
+    Adopt(behaviours::AdoptArgs),
 }
 
 struct MemberVersion {
@@ -51,6 +56,8 @@ struct MemberVersion {
     is_answering: bool,
     /// A release before 0.4.0 tells no version.
     version: Option<VersionResponse>,
+    /// Empty if the member does not tell them.
+    behaviours: Vec<BehaviourChange>,
 }
 
 pub(crate) fn run(args: &UpgradeArgs) -> Result<(), CliError> {
@@ -58,6 +65,7 @@ pub(crate) fn run(args: &UpgradeArgs) -> Result<(), CliError> {
         UpgradeCommand::Status(flags) => {
             show(flags, &flags.endpoints.inspect(async |nodes| members(nodes).await)?)
         }
+        UpgradeCommand::Adopt(args) => behaviours::adopt(args),
         UpgradeCommand::Finalize { force, flags } => {
             let level = flags.endpoints.ask(async |nodes| finalize(nodes, *force).await)?;
             let words =
@@ -75,12 +83,17 @@ async fn members(nodes: &Nodes) -> Result<Vec<MemberVersion>, CliError> {
     let mut members = Vec::new();
     for node in seen {
         let answer = versions.0.get(&node.endpoint).cloned();
+        let behaviours = match answer {
+            Some(Some(_)) => behaviours::ask(nodes, &node.endpoint).await.unwrap_or_default(),
+            _ => Vec::new(),
+        };
         let name =
             node.member.map(|it| it.name).filter(|name| !name.is_empty()).unwrap_or(node.endpoint);
         members.push(MemberVersion {
             name,
             is_answering: answer.is_some(),
             version: answer.flatten(),
+            behaviours,
         });
     }
     Ok(members)
@@ -119,7 +132,7 @@ fn obstacle(members: &[MemberVersion]) -> Option<String> {
 fn show(flags: &CallArgs, members: &[MemberVersion]) -> Result<(), CliError> {
     let (mut rows, mut listed) = (Vec::new(), Vec::<Value>::new());
     let (mut level, mut highest, mut is_held) = (None::<u32>, None::<u32>, false);
-    for MemberVersion { name, is_answering, version } in members {
+    for MemberVersion { name, is_answering, version, .. } in members {
         let version = version.as_ref();
         let (known, holds) =
             (version.map(|it| it.feature_level_known), version.is_some_and(|it| it.holds_level));
@@ -159,9 +172,10 @@ fn show(flags: &CallArgs, members: &[MemberVersion]) -> Result<(), CliError> {
         None if is_held => "`quorate upgrade finalize` ends the hold.\n".to_owned(),
         None => String::new(),
     };
-    let fields = json!({ "feature_level": level, "is_held": is_held, "can_finalize": obstacle.is_none(), "members": listed });
+    let fields = json!({ "feature_level": level, "is_held": is_held, "can_finalize": obstacle.is_none(), "members": listed, "behaviours": behaviours::as_json(members) });
+    let kept = behaviours::as_text(members);
     let header = ["member", "version", "knows level", "holds"].map(|title| (title, Align::Left));
-    flags
-        .output
-        .show(None, fields, || format!("{}\n{state}\n{advice}", table::render(&header, &rows)))
+    flags.output.show(None, fields, || {
+        format!("{}\n{state}\n{advice}{kept}", table::render(&header, &rows))
+    })
 }

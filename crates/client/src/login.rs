@@ -34,6 +34,7 @@ const GUARDED: &[&str] = &[
     "AddDataNode",
     "GiveUpMember",
     "FinalizeUpgrade",
+    "AdoptBehaviours",
     "Recover",
     "CreateFeed",
     "SetQuota",

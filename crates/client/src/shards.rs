@@ -12,12 +12,12 @@ use crate::login::Connection;
 use crate::proto::shards::configure_request::Change;
 use crate::proto::shards::shards_client::ShardsClient;
 use crate::proto::shards::{
-    AddDataNodeRequest, ConfigureRequest, CreateRequest, HealthRequest, KeyspaceHealth,
-    ListRequest, MoveRequest, Opening, OpeningsRequest, Partition, PartitionsRequest,
-    PlacementRequest, PlacementResponse, Range, RangesRequest, RecoverRequest, RecoverResponse,
-    RecoveryReport, ServicesRequest, ServicesResponse, SetReplicasRequest, Shard,
-    SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse, VersionRequest,
-    VersionResponse,
+    AddDataNodeRequest, AdoptBehavioursRequest, BehaviourChange, BehavioursRequest,
+    ConfigureRequest, CreateRequest, HealthRequest, KeyspaceHealth, ListRequest, MoveRequest,
+    Opening, OpeningsRequest, Partition, PartitionsRequest, PlacementRequest, PlacementResponse,
+    Range, RangesRequest, RecoverRequest, RecoverResponse, RecoveryReport, ServicesRequest,
+    ServicesResponse, SetReplicasRequest, Shard, SplitRangeRequest, SplitRequest, TopologyRequest,
+    TopologyResponse, VersionRequest, VersionResponse,
 };
 
 impl Client {
@@ -203,6 +203,34 @@ impl Client {
                 ShardsClient::new(connection).finalize_upgrade(VersionRequest::default()).await
             };
             self.change(call).await
+        })
+    }
+
+    /// The changes of behaviour that an upgraded cluster leaves to its operator, as the node that answers knows them. An
+    /// earlier release knows none.
+    pub fn behaviours(&self) -> BoxFuture<'_, Result<Vec<BehaviourChange>, ClientError>> {
+        Box::pin(async move {
+            let call = |connection| async move {
+                ShardsClient::new(connection).behaviours(BehavioursRequest {}).await
+            };
+            match self.ask(call).await {
+                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
+                answer => Ok(answer?.changes),
+            }
+        })
+    }
+
+    /// Adopts changes of behaviour, for good. Returns their names. The members follow within a second.
+    pub fn adopt_behaviours(
+        &self,
+        request: AdoptBehavioursRequest,
+    ) -> BoxFuture<'_, Result<Vec<String>, ClientError>> {
+        Box::pin(async move {
+            let call = |connection| {
+                let request = request.clone();
+                async move { ShardsClient::new(connection).adopt_behaviours(request).await }
+            };
+            Ok(self.change(call).await?.names)
         })
     }
 

@@ -11,6 +11,7 @@
 //! Open first: `request.rs`, `store/mod.rs`, `store/write.rs`.
 
 pub mod auth;
+pub mod behaviours;
 pub mod error;
 pub mod ledger;
 pub mod lock_queue;

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::auth::{AuthCommand, AuthQuery, AuthResponse};
+use crate::behaviours::Behaviours;
 use crate::ledger::{LedgerCommand, Verdict};
 
 /// The longest key, in bytes. Each zero byte counts twice, since the store escapes it. The engine's limit is 65,535, and the
@@ -406,6 +407,8 @@ pub struct RaiseLevelRequest {
     pub level: Level,
     /// The term in which its leader found that all members know the level. The request counts in no other.
     pub term: u64,
+    /// The earlier behaviours that the cluster keeps. Only the rise to [their level](crate::behaviours::LEVEL) stores them.
+    pub kept: Behaviours,
 }
 
 /// Changes the directory of shards.

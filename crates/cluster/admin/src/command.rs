@@ -14,7 +14,9 @@ use quorate_root::error::Error as NodeError;
 
 use crate::audit::{member, part};
 use crate::endpoints::Endpoints;
-use crate::{archive, health, quotas, recovery, security, shards, topology, users, version};
+use crate::{
+    archive, behaviours, health, quotas, recovery, security, shards, topology, users, version,
+};
 
 /// An administration command. It takes one message and returns one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +79,10 @@ pub enum Command {
     UserCheck,
     /// Lists the registry's instances and checks.
     ServiceList,
+    /// Lists the changes of behaviour that an upgrade leaves to the operator.
+    BehaviourList,
+    /// Adopts such changes.
+    BehaviourAdopt,
 }
 
 /// Why a command failed.
@@ -155,6 +161,8 @@ impl Command {
         Command::UserDescribe,
         Command::UserCheck,
         Command::ServiceList,
+        Command::BehaviourList,
+        Command::BehaviourAdopt,
     ];
 
     /// The command's name in its service.
@@ -189,6 +197,8 @@ impl Command {
             Command::UserDescribe => "DescribeUser",
             Command::UserCheck => "CheckUser",
             Command::ServiceList => "Services",
+            Command::BehaviourList => "Behaviours",
+            Command::BehaviourAdopt => "AdoptBehaviours",
         }
     }
 
@@ -224,6 +234,8 @@ impl Command {
             Command::UserDescribe => "users/describe",
             Command::UserCheck => "users/check",
             Command::ServiceList => "services/list",
+            Command::BehaviourList => "upgrade/behaviours",
+            Command::BehaviourAdopt => "upgrade/adopt",
         }
     }
 
@@ -241,6 +253,7 @@ impl Command {
                 | Command::Topology
                 | Command::Openings
                 | Command::ServiceList
+                | Command::BehaviourList
                 | Command::Version
                 | Command::QuotaList
                 | Command::ArchiveStatus
@@ -325,6 +338,9 @@ impl Command {
             Command::ArchiveSet => {
                 archive::subject(&wire::SetArchiveRequest::decode(message).ok()?)
             }
+            Command::BehaviourAdopt => {
+                behaviours::subject(&wire::AdoptBehavioursRequest::decode(message).ok()?)
+            }
             Command::UserChange => users::subject(&wire::ChangeUserRequest::decode(message).ok()?),
             Command::FeedDelete => part(&wire::DeleteFeedRequest::decode(message).ok()?.topic),
             Command::ShardList
@@ -337,6 +353,7 @@ impl Command {
             | Command::Topology
             | Command::Openings
             | Command::ServiceList
+            | Command::BehaviourList
             | Command::Version
             | Command::QuotaList
             | Command::ArchiveStatus
@@ -370,6 +387,8 @@ impl CommandCall<'_> {
             Command::UpgradeFinalize => {
                 self.run(|it| version::finalize(endpoints, node, leader, it))
             }
+            Command::BehaviourList => self.run(|it| std::future::ready(behaviours::list(node, it))),
+            Command::BehaviourAdopt => self.run(|it| behaviours::adopt(node, it)),
             Command::UserChange => self.run(|it| users::change(self, leader, barrier, it)),
             Command::UserDescribe => self.run(|it| users::describe(self, it)),
             Command::UserCheck => self.run(|it| users::check(self, it)),

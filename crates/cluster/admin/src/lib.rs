@@ -24,6 +24,7 @@
 pub mod address_check;
 pub mod archive;
 pub mod audit;
+mod behaviours;
 mod checkup;
 pub mod command;
 pub mod console;

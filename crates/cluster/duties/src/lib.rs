@@ -14,12 +14,14 @@
 //! | [`peers`] | typed calls to the processes of other members |
 //! | [`tickets`] | the proof that such a call comes from a member |
 //! | [`caches`] | the call that clears a cache at the other members |
+//! | [`behaviours`] | the behaviours of earlier releases that the node keeps |
 //! | [`replicas`] | this node's replicas, for duties that look after their disk |
 //!
 //! What must never live here: a call of one keyspace, or reading a clock, a socket, a file or randomness.
 //!
 //! Open first: `process.rs`, `call.rs`, `local_node.rs`.
 
+pub mod behaviours;
 pub mod busy_loops;
 pub mod caches;
 pub mod call;

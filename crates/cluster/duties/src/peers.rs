@@ -142,12 +142,18 @@ impl LocalNode {
         address: &str,
         call: &C,
     ) -> Result<(C::Reply, Duration), PeerError> {
-        let (cluster, mut question) = (self.cluster_id(), call.encode_to_vec());
-        question.extend(QuestionHead { cluster }.encode_to_vec());
+        let cluster = self.cluster_id();
+        let question = with_head(cluster, call.encode_to_vec());
         let (answer, took) = self.ask_peer(address, question).await?;
         check_head(Some(cluster), &answer)?;
         Ok((C::Reply::decode(answer).map_err(|_| PeerError::invalid_answer())?, took))
     }
+}
+
+/// Makes an encoded call a question to a member of `cluster`.
+pub fn with_head(cluster: u64, mut call: Vec<u8>) -> Vec<u8> {
+    call.extend(QuestionHead { cluster }.encode_to_vec());
+    call
 }
 
 /// Returns the cluster that an answer comes from.

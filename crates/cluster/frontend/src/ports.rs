@@ -38,6 +38,8 @@ pub struct NodeSockets {
     pub http: Vec<BoundPort>,
     /// The files of all Unix sockets. Dropping them removes the files.
     pub files: Vec<BoundFile>,
+    /// Whether an API's own port at `0.0.0.0` takes only IPv4, as in earlier releases.
+    pub keeps_ipv4: bool,
 }
 
 /// The TLS that the client ports of all APIs share.
@@ -79,6 +81,14 @@ pub enum PortError {
 }
 
 impl NodeSockets {
+    /// The families for one of `all` addresses of an API's own ports.
+    pub fn families(&self, address: SocketAddr, all: &[SocketAddr]) -> Families {
+        match self.keeps_ipv4 && address.is_ipv4() {
+            true => Families::Own,
+            false => Families::among(address, all),
+        }
+    }
+
     /// Binds a Unix socket, and keeps its file. `whom` and `flag` are for the error.
     pub fn listen_at(
         &mut self,

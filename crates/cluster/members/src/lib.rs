@@ -10,6 +10,7 @@
 //! | [`quotas`] | raises the alarms of quotas, and frees space under pressure |
 //! | [`readiness`], [`drain`] | follow the node's start and its planned stop |
 //! | [`zones`] | logs the zones that the cluster cannot afford to lose |
+//! | [`behaviours`] | finds out which behaviours of earlier releases the cluster keeps |
 //! | [`vitals`] | keeps the results for probes and metrics |
 //! | [`calls`] | lists the members and reads clocks on the peer port |
 //!
@@ -17,6 +18,7 @@
 //!
 //! Open first: `changes.rs`, `removal_check.rs`, `integrity/comparison.rs`.
 
+pub mod behaviours;
 pub mod calls;
 mod changes;
 mod compactor;

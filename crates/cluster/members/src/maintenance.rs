@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use quorate_core::NodeId;
+use quorate_duties::behaviours::NodeBehaviours;
 use quorate_duties::service::{Alarm, Member, MemberChange, Members, Status};
 use quorate_duties::{BoxFuture, until};
 use quorate_kv::auth::{Principal, ROOT};
@@ -124,8 +125,11 @@ impl MemberMaintenance {
             member_log.tell(&members);
             leader_log.tell(&status, &members, &(self.received)(), node.uptime());
             if status.leader.is_some() {
-                is_introduced |= self.introduce(&status, &members).await;
-                self.announce(&status, &mut announced_at).await;
+                // The zone, and the entry that raises the level, depend on the kept behaviours.
+                if node.state::<NodeBehaviours>().kept().is_some() {
+                    is_introduced |= self.introduce(&status, &members).await;
+                    self.announce(&status, &mut announced_at).await;
+                }
                 if !std::mem::replace(&mut was_holding, status.holds_level) && status.holds_level {
                     info!(
                         "this node holds the feature level; newer features wait for `quorate upgrade finalize`"

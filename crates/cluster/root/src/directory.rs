@@ -200,7 +200,7 @@ mod tests {
         assert!(apply(store, |it| it.plan_split(first, None)) > 30_000);
         assert!(!store.has_directory_records(), "earlier versions know no records");
 
-        let raise = RaiseLevelRequest { level: KEYSPACES, term: 1 };
+        let raise = RaiseLevelRequest { level: KEYSPACES, term: 1, kept: Default::default() };
         store.apply(&Command::RaiseLevel(raise)).expect("it applies");
         // The first change rewrites the directory as records.
         apply(store, |it| it.create_keyspace(("long", Kind(1)), 300, 3, root));

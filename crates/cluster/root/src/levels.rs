@@ -32,6 +32,7 @@ use quorate_kv::request::{Level, RaiseLevelRequest};
 use quorate_multiraft::model::Committed;
 use quorate_raft as raft;
 
+use crate::behaviours::{self, BehaviourChange, Behaviours};
 use crate::members::{MemberChange, MemberInfo};
 use crate::{Config, Root};
 
@@ -138,6 +139,34 @@ pub const FURTHER_DATABASES: Level = Level(19);
 
 /// The level from which on eventual keys may expire and are counted by their trees, and their prefixes may be undeclared.
 pub const EVENTUAL_LIFETIMES: Level = Level(19);
+
+/// The [changes](crate::behaviours) that a cluster from level 14 or below leaves to its operator.
+pub const BEHAVIOUR_CHANGES: [BehaviourChange; 4] = [
+    BehaviourChange {
+        name: "kafka-variables",
+        summary: "Nodes read KAFKA_LISTENERS, KAFKA_BROKER_RACK and all other KAFKA_ variables.",
+        ends: behaviours::IGNORES_VARIABLES,
+        needs_restart: true,
+    },
+    BehaviourChange {
+        name: "certificate-logins",
+        summary: "A client certificate logs Redis and Kafka clients in.",
+        ends: behaviours::IGNORES_CERTIFICATES,
+        needs_restart: false,
+    },
+    BehaviourChange {
+        name: "flush-all-shards",
+        summary: "FLUSHALL and FLUSHDB at the Redis cluster port empty all shards.",
+        ends: behaviours::FLUSHES_OWN_SHARDS,
+        needs_restart: false,
+    },
+    BehaviourChange {
+        name: "ipv6",
+        summary: "Redis and Kafka ports at 0.0.0.0 take IPv6 too.",
+        ends: behaviours::ONLY_IPV4,
+        needs_restart: true,
+    },
+];
 
 /// The level from which on there may be Redis users, and passwords of more than 72 bytes.
 pub const REDIS_USERS: Level = quorate_kv::auth::redis::LEVEL;
@@ -257,7 +286,9 @@ impl Root {
             false => known.min(),
         };
         let level = level.unwrap_or(highest).min(highest);
-        let raise = RaiseLevelRequest { level, term: raft.term().0 };
+        let kept =
+            if level >= behaviours::LEVEL { self.config.kept_behaviours } else { Behaviours::NONE };
+        let raise = RaiseLevelRequest { level, term: raft.term().0, kept };
         (level > self.store().level()).then_some(raise)
     }
 

@@ -9,6 +9,7 @@
 mod alarms;
 pub mod backup;
 mod balancing;
+pub mod behaviours;
 mod directory;
 pub mod error;
 mod expiries;
@@ -59,6 +60,7 @@ pub struct Config {
     pub serves_registry: bool,
     pub deleted_at_once: usize,
     pub collected_at_once: usize,
+    pub kept_behaviours: behaviours::Behaviours,
     pub placement: PlacementConfig,
     pub event_loops: u32,
     /// Whether the node serves an API whose shards need data loops.

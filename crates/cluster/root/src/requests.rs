@@ -184,6 +184,12 @@ impl Root {
         {
             return Err(Error::Unsupported(quota::BEFORE_LEVEL));
         }
+        if let Command::Auth(AuthCommand::Access(access)) = command
+            && matches!(access.change, Some(acl::AccessChange::Adopt(_)))
+            && self.store().level() < crate::behaviours::LEVEL
+        {
+            return Err(Error::Unsupported("a choice of behaviours below feature level 21"));
+        }
         if matches!(
             command,
             Command::Auth(AuthCommand::SetPassword { .. } | AuthCommand::Access(_))

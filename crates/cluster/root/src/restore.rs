@@ -130,8 +130,8 @@ pub fn set_directory(
     directory: &Directory,
     level: Level,
 ) -> Result<(), RestoreError> {
-    let level = level.max(KEYSPACES);
-    store.apply(&Command::RaiseLevel(RaiseLevelRequest { level, term: 1 }))?;
+    let (level, kept) = (level.max(KEYSPACES), store.auth().kept_behaviours());
+    store.apply(&Command::RaiseLevel(RaiseLevelRequest { level, term: 1, kept }))?;
     if !directory.is_unused() {
         store.apply(&change_to(directory, &DecodedDirectory::of(store), store)?)?;
     }

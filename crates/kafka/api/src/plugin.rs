@@ -91,11 +91,11 @@ impl KafkaPlugin {
 }
 
 impl KeyspacePlugin for KafkaPlugin {
-    fn listen(&mut self, _: &mut NodeSockets) -> Result<(), PortError> {
+    fn listen(&mut self, sockets: &mut NodeSockets) -> Result<(), PortError> {
         let listeners = self.config.api.iter().flat_map(|api| &api.listeners);
         let all = Vec::from_iter(listeners.clone().flat_map(|it| &it.listen).map(|at| at.address));
         for listener in listeners {
-            self.listeners.push(BoundListener::bind(listener, &all)?);
+            self.listeners.push(BoundListener::bind(listener, &all, sockets)?);
         }
         Ok(())
     }

@@ -3,7 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
+use quorate_duties::behaviours::NodeBehaviours;
 use quorate_frontend::listener::ClientListener;
+use quorate_root::behaviours::IGNORES_CERTIFICATES;
 use tokio::runtime;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -49,7 +51,11 @@ pub(crate) async fn serve(
                 stream.move_to_this_thread();
             }
             let session = Arc::new(Session::new(service.clone(), rules, caller.address));
-            if let Some(names) = caller.certified_user().filter(|_| !session.listener.demands_sasl)
+            // The releases that ignored certificates had no listeners with names.
+            let is_ignored = session.listener.name.is_empty()
+                && service.node.state::<NodeBehaviours>().keeps(IGNORES_CERTIFICATES);
+            if let Some(names) =
+                caller.certified_user().filter(|_| !session.listener.demands_sasl && !is_ignored)
             {
                 session.admission.show_certificate(names).await;
             }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use quorate_core::NodeId;
+use quorate_duties::behaviours::NodeBehaviours;
 use quorate_duties::service::Role;
 use quorate_duties::{LocalNode, log_start_wait};
 use quorate_kafka_catalog::{BrokerListener, SettingValues};
@@ -47,7 +48,10 @@ pub fn start(node: &LocalNode, settings: Option<BrokerSettings>) -> impl Fn() ->
     if let Some(settings) = settings {
         let is_pending = is_pending.clone();
         node.spawn("Kafka catalog", keep_catalog(client.clone()));
+        let behaviours = node.state::<NodeBehaviours>();
         node.spawn("broker registration", async move {
+            // The settings may come from variables that the cluster ignores.
+            behaviours.known().await;
             register(&client, &settings).await;
             is_pending.store(false, SeqCst);
             register_listeners(&client, &settings).await;

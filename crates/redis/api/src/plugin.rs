@@ -102,6 +102,7 @@ impl RedisPlugin {
             .with_event_loops(node.client.event_loops().clone())
             .with_spans(node.client.spans().cloned())
             .with_eventual(eventual)
+            .with_behaviours(node.client.state())
             .with_startup(start::startup(node, api, self.standalone.as_deref()))
             .with_audit(node.audit.then_some(audit::log));
         service.scripts.share_flushes(&node.client, &mut parts.peer_services);
@@ -228,7 +229,7 @@ fn bind_ports(
     for &RedisListener { port, at, is_optional } in &config.listen {
         // In Redis, each address of `bind` has one family.
         let families =
-            if is_standalone { Families::Own } else { Families::among(at.address, &all) };
+            if is_standalone { Families::Own } else { sockets.families(at.address, &all) };
         match families.bind_tcp(at.address) {
             Ok(listener) => listeners.push((port, (listener.into(), at.is_tls))),
             Err(error) if is_optional && is_missing_address(&error) => {

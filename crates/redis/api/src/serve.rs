@@ -96,6 +96,10 @@ async fn accept_all(
         let served = async move {
             let _permit = permit;
             let Some((mut stream, caller)) = accepted.open(NOT_TLS).await else { return };
+            // The cluster may keep the behaviours that would treat this client otherwise.
+            if caller.address.is_ipv6() || caller.certified_user().is_some() {
+                service.behaviours.known().await;
+            }
             if service.is_protected_from(caller.address.ip()) {
                 return deny(stream, caller.address, &service).await;
             }

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use quorate_duties::behaviours::NodeBehaviours;
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::memory::{MemoryPool, NodeMemory};
@@ -79,6 +80,7 @@ pub struct Service {
     pub(crate) batchers: Batchers,
     pub(crate) users: Option<Arc<dyn UserSource>>,
     pub(crate) acl: Option<Arc<Acl>>,
+    pub(crate) behaviours: Arc<NodeBehaviours>,
     pub(crate) config: Config,
     pub(crate) clients: Clients,
     pub(crate) monitoring: Monitoring,
@@ -132,6 +134,7 @@ impl Service {
             coordinated,
             users,
             acl: None,
+            behaviours: Arc::default(),
             eventual: None,
             clients: Clients::new(monitoring.counters.clone()),
             monitoring,
@@ -189,6 +192,11 @@ impl Service {
     /// Whether a prefix is eventual, so that this node serves clients also without a majority.
     pub fn has_eventual_keys(&self) -> bool {
         self.eventual.as_ref().is_some_and(|it| it.active_count() > 0)
+    }
+
+    /// The same, for a node whose cluster may keep the behaviours of an earlier release.
+    pub(crate) fn with_behaviours(self, behaviours: Arc<NodeBehaviours>) -> Self {
+        Service { behaviours, ..self }
     }
 
     /// The same, with an audit log or without.

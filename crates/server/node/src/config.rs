@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use quorate_core::GroupId;
+use quorate_kv::behaviours::Behaviours;
 use quorate_kv::request::{Level, TXN_OPERATIONS_MAX};
 use quorate_kv::store::DELETED_AT_ONCE;
 use quorate_multiraft::repair_rate::RepairRate;
@@ -90,6 +91,8 @@ pub struct Config {
     pub collected_at_once: usize,
     /// How patient the placement of shards is.
     pub placement: PlacementConfig,
+    /// The earlier behaviours that the cluster stores if this node raises it to their level.
+    pub kept_behaviours: Behaviours,
     /// The limit for repairs, which all event loops of the process share.
     pub repair_rate: Arc<RepairRate>,
     /// How often a replica of a shard has entered a new term. All event loops of the process share the counter.
@@ -145,6 +148,7 @@ impl Config {
             serves_registry: false,
             deleted_at_once: DELETED_AT_ONCE,
             collected_at_once: 500,
+            kept_behaviours: Behaviours::NONE,
             placement: PlacementConfig::default(),
             repair_rate: Arc::default(),
             shard_elections: Arc::default(),
@@ -225,6 +229,7 @@ impl Config {
             serves_registry: self.serves_registry,
             deleted_at_once: self.deleted_at_once,
             collected_at_once: self.collected_at_once,
+            kept_behaviours: self.kept_behaviours,
             placement: self.placement,
             event_loops: self.event_loops,
             has_data_clients: self.has_data_clients,

@@ -33,8 +33,8 @@ pub use quorate_redis_keyspace::{
     PLACEMENT_MUTANTS, SlotShard, TASK_MUTANTS, TIME_MUTANTS, TRANSACTION_MUTANTS, WAIT_MUTANTS,
 };
 pub use quorate_root::{
-    ENDED_PER_TICK as LEASES_ENDED_PER_TICK, PlacementConfig, Root as Shard, backup, error, levels,
-    long_read, members, restore, stats, takes_room, topology,
+    ENDED_PER_TICK as LEASES_ENDED_PER_TICK, PlacementConfig, Root as Shard, backup, behaviours,
+    error, levels, long_read, members, restore, stats, takes_room, topology,
 };
 
 pub use config::Config;

@@ -22,6 +22,8 @@ use quorate_frontend::flags::{check_range, count, duration};
 use quorate_frontend::memory_size;
 use quorate_frontend::port_tls::{TlsConfig, TlsSide};
 use quorate_frontend::version::BuildVersion;
+use quorate_members::behaviours::Certainty;
+use quorate_node::behaviours::{Behaviours, EARLIER};
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
 use quorate_storage::data_dir;
 use quorate_storage::vfs::DiskVfs;
@@ -38,6 +40,7 @@ mod srv;
 #[cfg(test)]
 mod tests;
 
+pub use crate::behaviours::StartBehaviours;
 pub use error::ConfigError;
 pub use identity::{Beginning, cluster_id, member_id};
 pub(crate) use limits::check_zone;
@@ -112,6 +115,8 @@ pub struct Config {
     pub founds_with_majority: bool,
     /// Whether it keeps the cluster's feature level from rising until the upgrade is finalized.
     pub holds_level: bool,
+    /// The behaviours of earlier releases that it starts with.
+    pub behaviours: StartBehaviours,
     /// Whether it trusts clocks to save reads a round of messages.
     pub reads_by_lease: bool,
     /// A deliberate bug, which only a build for tests can have.
@@ -195,6 +200,8 @@ pub struct Config {
 impl Config {
     /// As [`Config::from_settings`], for a node that is about to start. If its data directory says which member it is, the
     /// settings for founding a cluster have no effect, and errors in them are only warnings. This is as in etcd.
+    ///
+    /// It also finds the behaviours that the node's cluster keeps. For that it may read the node's data, or ask other members.
     pub fn for_start(mut settings: Settings) -> Result<Self, ConfigError> {
         // If the directory can't be read, the errors of the settings are reported.
         let identity = data_dir::identity_at(&DiskVfs, &settings.data_dir()).ok().flatten();
@@ -216,15 +223,39 @@ impl Config {
                 outcome => outcome?,
             }
         }
-        let error = match Self::from_settings(settings.clone()) {
+        let keeping = |kept| Self::for_start_keeping(&settings, has_data, kept);
+        let (new, earlier) = (keeping(Behaviours::NONE), keeping(EARLIER));
+        let (either, is_alike) = match (new, earlier) {
+            (Err(error), Err(_)) if !has_data => return Err(error),
+            (Err(_), earlier) => (earlier?, false),
+            (Ok(new), earlier) => {
+                let is_alike = earlier.is_ok_and(|it| it.keyspaces == new.keyspaces);
+                (new, is_alike)
+            }
+        };
+        let mut behaviours = StartBehaviours::on_disk(&either);
+        // A running node corrects a wrong guess. But with the wrong listeners it may not come to run.
+        if behaviours.certainty != Certainty::Known && !is_alike {
+            behaviours = behaviours.after_asking(&either);
+        }
+        Ok(Config { behaviours, ..keeping(behaviours.kept)? })
+    }
+
+    fn for_start_keeping(
+        settings: &Settings,
+        has_data: bool,
+        kept: Behaviours,
+    ) -> Result<Self, ConfigError> {
+        let error = match Self::keeping(settings.clone(), kept) {
             Err(error) if has_data && error.is_about_founding() => error,
             outcome => return outcome,
         };
-        let mut config = Self::from_settings(Settings {
+        let settings = Settings {
             initial_cluster: Vec::new(),
             initial_advertise_peer_urls: Vec::new(),
-            ..settings
-        })?;
+            ..settings.clone()
+        };
+        let mut config = Self::keeping(settings, kept)?;
         config.warnings.push(format!(
             "{error}. This node starts all the same: its data directory says which member it is"
         ));
@@ -233,6 +264,11 @@ impl Config {
 
     /// Checks every rule, and computes the ids. The first rule that does not hold is the error.
     pub fn from_settings(settings: Settings) -> Result<Self, ConfigError> {
+        Self::keeping(settings, Behaviours::NONE)
+    }
+
+    /// As [`Config::from_settings`], for a cluster that keeps these earlier behaviours.
+    fn keeping(settings: Settings, kept: Behaviours) -> Result<Self, ConfigError> {
         check_name(&settings.name)?;
         let cluster_state = cluster_state(&settings)?;
         check_timing(&settings)?;
@@ -264,7 +300,7 @@ impl Config {
         let client_tls = client_side(&settings)?.plan(&settings.tls, &data_dir, &mut warnings)?;
         let (urls, tls) = (&advertise_client_urls, client_tls.as_ref());
         let keyspaces =
-            KeyspaceConfigs::check(&settings, &listen_client, urls, tls, &mut warnings)?;
+            KeyspaceConfigs::check(&settings, &listen_client, urls, tls, kept, &mut warnings)?;
         listen_client.extend(http);
         let peer_urls = ports_of("listen-peer-urls", &settings.listen_peer_urls)?;
         let peer_side = TlsSide::peers(&settings.tls, peer_urls.clone());
@@ -287,6 +323,7 @@ impl Config {
             cluster_state,
             founds_with_majority: settings.found_with_majority,
             holds_level: settings.hold_feature_level,
+            behaviours: StartBehaviours::known(kept),
             reads_by_lease: settings.lease_reads,
             mutants: Default::default(),
             version: BuildVersion::default(),

@@ -9,6 +9,7 @@ use quorate_api_kafka::plugin::{ClientPorts, KafkaFlags, KafkaKeyspaceConfig, Ka
 use quorate_api_redis::plugin::{RedisFlags, RedisKeyspaceConfig, RedisPlugin, Standalone};
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_frontend::socket_file::SocketFile;
+use quorate_node::behaviours::Behaviours;
 use quorate_plugin::{KeyspacePlugin, PluginNeeds};
 
 use crate::config::{ConfigError, Listener, Settings};
@@ -81,13 +82,14 @@ impl KeyspaceConfigs {
         clients: &[Listener],
         client_urls: &[String],
         tls: Option<&TlsConfig>,
+        kept: Behaviours,
         warnings: &mut Vec<String>,
     ) -> Result<Self, ConfigError> {
         let KeyspaceFlags { redis, etcd, kafka, registry } = &settings.keyspaces;
         let ports = ClientPorts { listen: clients, urls: client_urls, tls };
         Ok(KeyspaceConfigs {
             redis: redis.check(clients).map_err(refused)?,
-            kafka: kafka.check(ports, warnings).map_err(refused)?,
+            kafka: kafka.check(ports, kept, warnings).map_err(refused)?,
             registry: registry.check(settings.max_txn_ops).map_err(refused)?,
             etcd: etcd.check()?,
         })

@@ -5,7 +5,7 @@
 //!
 //! A node's life:
 //!
-//! 1. Check the configuration.
+//! 1. Check the configuration, under the behaviours that the cluster keeps (`behaviours.rs`).
 //! 2. Bind the ports. So a second start fails before it touches any data.
 //! 3. Find the node's identity ([`node_identity`]). A node that joins a cluster asks the members.
 //! 4. Lock the data directory, and compare it with that identity.
@@ -26,6 +26,7 @@ pub mod rebuild;
 pub mod restore;
 
 mod backup;
+mod behaviours;
 mod callers;
 mod clocks;
 mod codec;

@@ -105,7 +105,7 @@ async fn run(
     )?;
     let (local, loop_failed) =
         (started.client.local(), threads.run(started.client.clone(), &mut data_dir));
-    let NodeTasks { mut listeners, stop, maintenance, manager } =
+    let NodeTasks { mut listeners, stop, maintenance, wrong_guess, manager } =
         wiring::start(&config, keyspaces, &node_identity, started, &mut ports);
     let removed = maintenance.run();
 
@@ -114,11 +114,13 @@ async fn run(
         tokio::select! {
             () = &mut shutdown => {}
             () = removed => end = End::Removed,
+            () = wrong_guess => end = End::WrongGuess,
             error = loop_failed => end = End::LoopFailed(error),
             // A listener ends before it is told to only if its port is lost.
             Some(ended) = listeners.join_next() => end = End::Lost(ended),
         }
-        if let Some(manager) = manager {
+        // A service manager would end a process that goes on after this message.
+        if let Some(manager) = manager.filter(|_| !matches!(end, End::WrongGuess)) {
             manager.tell("STOPPING=1");
         }
         drop(stop);
@@ -147,6 +149,8 @@ enum End {
     Asked,
     /// It is no member any more.
     Removed,
+    /// It has not started with the behaviours that its cluster keeps.
+    WrongGuess,
     /// A listener ended before it was told to.
     Lost(Result<io::Result<()>, TaskError>),
     /// Another event loop cannot go on.
@@ -158,6 +162,7 @@ enum End {
 fn why_it_ended(config: &Config, end: End) -> Result<(), ServerError> {
     match end {
         End::Asked => Ok(()),
+        End::WrongGuess => Err(ServerError::MustStartAgain),
         End::LoopFailed(error) => Err(error),
         End::Removed => Err(ServerError::Removed {
             name: config.name.clone(),

@@ -5,6 +5,7 @@ use quorate_frontend::ports::{
     BoundPort, ClientTls, NodeSockets, PortError, acceptor, listen_and_note,
 };
 use quorate_frontend::socket_file::SocketFile;
+use quorate_node::behaviours::ONLY_IPV4;
 use quorate_runtime::PeerListener;
 use quorate_tls::{Dialer, PortOrSocket};
 use tracing::info;
@@ -26,7 +27,8 @@ pub(crate) struct Ports {
 impl Ports {
     /// Binds all ports, then loads the certificates. Where `config` has port 0, it gets the port that the system has chosen.
     pub(crate) fn open(config: &mut Config, keyspaces: &mut Keyspaces) -> Result<Self, PortError> {
-        let mut sockets = NodeSockets::default();
+        let keeps_ipv4 = config.behaviours.kept.has(ONLY_IPV4);
+        let mut sockets = NodeSockets { keeps_ipv4, ..NodeSockets::default() };
         let asked = config.listen_client.clone();
         for (listener, is_tls) in
             listen_and_note("clients", "listen-client-urls", &mut config.listen_client)?

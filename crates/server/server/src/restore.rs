@@ -42,7 +42,7 @@ use quorate_storage::data_dir::{DataDir, DataDirError, Identity, Origin, Restori
 use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;
 
-use crate::config::{Beginning, Config, ConfigError};
+use crate::config::{Beginning, Config, ConfigError, StartBehaviours};
 use crate::layout::{self, loop_dir};
 use crate::recovery::draw_log_id;
 use crate::{engines, member_dir, node_identity, private_dir};
@@ -374,7 +374,11 @@ fn found(
     let mut load = Load::begin(engines.open(DEFAULT_GROUP)?, compacted)?;
     let Some(shards) = shards.filter(|it| !it.manifest.directory.is_unused()) else {
         read(&mut load)?;
-        let root = found_cluster(load.into_store(), founders, beginning.raised_by)?;
+        let store = load.into_store();
+        // A file without shards has no feature level, and its cluster has served no API that the behaviours concern.
+        let behaviours = StartBehaviours::known(store.auth().kept_behaviours());
+        behaviours.write(&config.data_dir).map_err(not_written)?;
+        let root = found_cluster(store, founders, beginning.raised_by)?;
         return Ok(Filled { root, layout: None });
     };
     let manifest = shards.manifest;
@@ -504,6 +508,10 @@ fn refused(event: &Event, error: StoreError) -> RestoreError {
 fn clear_data(data_dir: &Path) -> Result<(), RestoreError> {
     for name in [engines::DIRECTORY, engines::PARTITIONS, SCRATCH] {
         clear(&data_dir.join(name))?;
+    }
+    let path = data_dir.join(crate::behaviours::NAME);
+    if path.exists() {
+        fs::remove_file(&path).map_err(|source| RestoreError::Remove { path, source })?;
     }
     (1..=EVENT_LOOPS_MAX).try_for_each(|number| clear(&loop_dir(data_dir, number)))
 }

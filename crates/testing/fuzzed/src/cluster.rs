@@ -103,7 +103,11 @@ pub(crate) fn commands() -> Vec<Vec<u8>> {
     let commands = [
         Command::Compact(CompactRequest { revision: Revision(70_000), physical: true }),
         Command::LeaseGrant(LeaseGrantRequest { id: LeaseId(-1), ttl_seconds: 60 }),
-        Command::RaiseLevel(RaiseLevelRequest { level: Level(1), term: 2 }),
+        Command::RaiseLevel(RaiseLevelRequest {
+            level: Level(1),
+            term: 2,
+            kept: Default::default(),
+        }),
     ];
     commands.iter().map(|command| wire::encode(command).to_vec()).collect()
 }

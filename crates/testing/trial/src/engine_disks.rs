@@ -51,7 +51,7 @@ impl Disks {
         let root = MemoryDisk::new();
         let engine = AnyEngine::from(MemoryEngine::open(root.clone()));
         let mut store = Store::open(engine, Mutants::NONE).expect("an empty engine is a store");
-        let raise = RaiseLevelRequest { level, term: 0 };
+        let raise = RaiseLevelRequest { level, term: 0, kept: Default::default() };
         store.apply(&Command::RaiseLevel(raise)).expect("a level can be raised");
         store.commit();
         let mut engine = store.into_engine();

@@ -113,14 +113,14 @@ pub type PrincipalAcls = BTreeMap<(i32, i32), AclsByName>;
 /// ACLs by their resource names.
 pub type AclsByName = BTreeMap<String, BTreeSet<Acl>>;
 
-/// A change of ACLs, verifiers or quotas. It needs the role `root`, or an ACL on the cluster.
+/// A change of ACLs, verifiers, quotas or kept behaviours. It needs the role `root`, or an ACL on the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct AccessCommand {
     /// The client's IP address, for the hosts of ACLs.
     #[prost(string, tag = "1")]
     pub host: String,
     /// The change.
-    #[prost(oneof = "AccessChange", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "AccessChange", tags = "2, 3, 4, 5, 6")]
     pub change: Option<AccessChange>,
 }
 
@@ -139,6 +139,9 @@ pub enum AccessChange {
     /// Sets and removes quotas.
     #[prost(message, tag = "5")]
     Quotas(QuotaChange),
+    /// Ends these [earlier behaviours](crate::behaviours). No ACL permits it.
+    #[prost(uint32, tag = "6")]
+    Adopt(u32),
 }
 
 /// Some ACLs.

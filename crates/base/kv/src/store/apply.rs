@@ -2,6 +2,7 @@
 
 use super::write::Step;
 use super::{Allowance, Applied, Ending, Store};
+use crate::behaviours;
 use crate::error::Error;
 use crate::ledger::LedgerCommand;
 use crate::request::{Command, Response, Revision, TXN_OPERATIONS_MAX};
@@ -135,6 +136,9 @@ impl Store {
             }
             Command::Auth(command) => Response::Auth(self.change_auth(command)?),
             Command::RaiseLevel(raise) => {
+                if self.meta.level < behaviours::LEVEL && raise.level >= behaviours::LEVEL {
+                    self.keep_behaviours(raise.kept);
+                }
                 self.meta.level = self.meta.level.max(raise.level);
                 Response::Ticked
             }

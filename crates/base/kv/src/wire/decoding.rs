@@ -1,6 +1,7 @@
 //! From messages to requests. The bytes are of unknown origin: everything is checked, and nothing panics.
 
 use super::{WireError, messages};
+use crate::behaviours::Behaviours;
 use crate::request::{
     Command, CompactRequest, Compare, CompareTarget, DeleteRangeRequest, KeyRange,
     LeaseGrantRequest, LeaseId, Level, Operation, PutRequest, RaiseLevelRequest, RangeEnd,
@@ -25,8 +26,12 @@ pub(super) fn command(message: messages::Command) -> Result<Command, WireError> 
             Command::Tick(TickRequest { term, from_ms, by_ms })
         }
         messages::Request::Auth(message) => Command::Auth(super::auth::decode(message)?),
-        messages::Request::RaiseLevel(messages::RaiseLevel { level, term }) => {
-            Command::RaiseLevel(RaiseLevelRequest { level: Level(level), term })
+        messages::Request::RaiseLevel(messages::RaiseLevel { level, term, kept }) => {
+            Command::RaiseLevel(RaiseLevelRequest {
+                level: Level(level),
+                term,
+                kept: Behaviours(kept),
+            })
         }
         messages::Request::SetDirectory(messages::SetDirectory { version, directory, records }) => {
             Command::SetDirectory(SetDirectoryRequest { version, directory, records })

@@ -25,8 +25,8 @@ pub(super) fn command(command: &Command) -> messages::Command {
             messages::Request::Tick(tick)
         }
         Command::Auth(command) => messages::Request::Auth(super::auth::encode(command)),
-        Command::RaiseLevel(RaiseLevelRequest { level, term }) => {
-            let raise = messages::RaiseLevel { level: level.0, term: *term };
+        Command::RaiseLevel(RaiseLevelRequest { level, term, kept }) => {
+            let raise = messages::RaiseLevel { level: level.0, term: *term, kept: kept.0 };
             messages::Request::RaiseLevel(raise)
         }
         Command::SetDirectory(SetDirectoryRequest { version, directory, records }) => {

@@ -86,6 +86,9 @@ pub(super) struct RaiseLevel {
     pub(super) level: u32,
     #[prost(uint64, tag = "2")]
     pub(super) term: u64,
+    /// Since level 21.
+    #[prost(uint32, tag = "3")]
+    pub(super) kept: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]

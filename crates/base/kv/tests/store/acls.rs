@@ -1,4 +1,4 @@
-//! ACLs, SCRAM verifiers and quotas: who changes them, and that they are kept.
+//! ACLs, SCRAM verifiers, quotas and kept behaviours: who changes them, and that they are kept.
 
 use quorate_core::Mutants;
 use quorate_kv::auth::acl::{
@@ -8,8 +8,9 @@ use quorate_kv::auth::acl::{
 use quorate_kv::auth::quota::{self, Quota, QuotaChange, QuotaKey, QuotaKind};
 use quorate_kv::auth::scram::{Mechanism, Verifier};
 use quorate_kv::auth::{AuthCommand, PasswordHash, Principal};
+use quorate_kv::behaviours::Behaviours;
 use quorate_kv::error::Error;
-use quorate_kv::request::{Command, Revision, TXN_OPERATIONS_MAX};
+use quorate_kv::request::{Command, Level, RaiseLevelRequest, Revision, TXN_OPERATIONS_MAX};
 use quorate_kv::store::Store;
 use quorate_kv::store::load::Load;
 use quorate_kv::validate::validate;
@@ -201,4 +202,43 @@ fn quotas_are_restored_with_their_level_and_end_with_their_user() {
     assert!(copy.level() == quota::LEVEL && copy.auth().quotas() == store.auth().quotas());
     auth(&mut store, AuthCommand::DeleteUser("alice".into())).unwrap();
     assert!(store.auth().quotas().len() == 2 && store.auth_is_as_kept().unwrap());
+}
+
+fn raise(store: &mut Store, level: u32, kept: u32) {
+    let raise = RaiseLevelRequest { level: Level(level), term: 1, kept: Behaviours(kept) };
+    store.apply(&decode(encode(&Command::RaiseLevel(raise))).unwrap()).unwrap();
+}
+
+#[test]
+fn only_the_rise_to_their_level_sets_the_kept_behaviours_and_a_restore_keeps_the_choice() {
+    let mut store = guarded(Mutants::NONE);
+    let revision = store.auth().revision();
+    raise(&mut store, 20, 0b1);
+    assert_eq!(store.auth().kept_behaviours(), Behaviours::NONE);
+    raise(&mut store, 21, 0b111);
+    apply(&mut store, &command(AccessChange::Adopt(0b1010))).unwrap();
+    raise(&mut store, 21, 0b111);
+    assert_eq!(store.auth().kept_behaviours(), Behaviours(0b101));
+    assert!(store.auth().revision() == revision && store.auth_is_as_kept().unwrap());
+
+    let mut load = Load::begin(quorate_engine::AnyEngine::in_memory(), Revision(-1)).unwrap();
+    load.set_auth(store.dump().auth()).unwrap();
+    let mut copy = load.into_store();
+    assert_eq!((copy.level(), copy.auth().kept_behaviours()), (Level(21), Behaviours(0b101)));
+    assert!(copy.auth_is_as_kept().unwrap());
+}
+
+#[test]
+fn no_acl_permits_the_choice_of_behaviours() {
+    let all = Acl {
+        resource_type: ResourceType::Cluster.into(),
+        name: CLUSTER_NAME.into(),
+        ..allow(Operation::All)
+    };
+    let store = with(&[all]);
+    let may = |user: &str| {
+        let user = Principal { user: user.into(), checked_at: None };
+        store.authorize(Some(&user), &command(AccessChange::Adopt(1))).is_ok()
+    };
+    assert!(may("root") && !may("alice"));
 }

@@ -16,7 +16,9 @@ const LEASE: LeaseId = LeaseId(1);
 
 fn root(level: Level, mutants: Mutants) -> Store {
     let mut store = open(AnyEngine::in_memory(), mutants);
-    store.apply(&Command::RaiseLevel(RaiseLevelRequest { level, term: 1 })).unwrap();
+    store
+        .apply(&Command::RaiseLevel(RaiseLevelRequest { level, term: 1, kept: Default::default() }))
+        .unwrap();
     route(&mut store, false);
     store
 }
@@ -194,7 +196,12 @@ fn footprints_are_stored_from_level_twelve_on() {
         grant(&mut root, LEASE);
         let commit = LedgerCommand::Commit(Box::new(txn(&root, &[], &["a"], LEASE)));
         change(&mut root, commit).unwrap();
-        root.apply(&Command::RaiseLevel(RaiseLevelRequest { level: BATCHES, term: 1 })).unwrap();
+        root.apply(&Command::RaiseLevel(RaiseLevelRequest {
+            level: BATCHES,
+            term: 1,
+            kept: Default::default(),
+        }))
+        .unwrap();
         assert_eq!(restarted(root, Mutants::NONE).footprint(LEASE), footprint);
     }
 }

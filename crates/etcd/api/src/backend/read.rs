@@ -16,9 +16,9 @@ use sha2::{Digest, Sha256};
 use thiserror::Error;
 
 use super::records::{
-    AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION, KEY, LEASE,
-    Lease, META, POLICIES, PREFIX_COMPACTION, QUOTA, REDIS_GUARD, REDIS_REVOKED, REDIS_USER, Role,
-    SCHEDULED_COMPACTION, User, parse_revision,
+    AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION,
+    KEPT_BEHAVIOURS, KEY, LEASE, Lease, META, POLICIES, PREFIX_COMPACTION, QUOTA, REDIS_GUARD,
+    REDIS_REVOKED, REDIS_USER, Role, SCHEDULED_COMPACTION, User, parse_revision,
 };
 use crate::auth::permission;
 use crate::proto::mvccpb;
@@ -172,6 +172,10 @@ impl<R: ReadAt> Backend<R> {
                 AUTH_REVISION => {
                     let revision = value.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
                     dump.revision = revision.ok_or(damaged(AUTH, "a revision is cut short"))?;
+                }
+                KEPT_BEHAVIOURS => {
+                    let bits = value.first_chunk().map(|bytes| u32::from_be_bytes(*bytes));
+                    dump.kept.0 = bits.ok_or(damaged(AUTH, "the kept behaviours are cut short"))?;
                 }
                 POLICIES => dump.policies = decode(AUTH, value)?,
                 REDIS_REVOKED => {

@@ -29,6 +29,8 @@ pub(super) const REDIS_GUARD: &[u8] = b"redisGuard";
 pub(super) const REDIS_REVOKED: &[u8] = b"redisRevoked";
 /// The registry's policies and tokens in [`AUTH`], if there are any.
 pub(super) const POLICIES: &[u8] = b"registryPolicies";
+/// The earlier behaviours that the cluster keeps, as four bytes in [`AUTH`], if there are any.
+pub(super) const KEPT_BEHAVIOURS: &[u8] = b"keptBehaviours";
 pub(super) const CONF_STATE: &[u8] = b"confState";
 pub(super) const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 pub(super) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";

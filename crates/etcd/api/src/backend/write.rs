@@ -9,6 +9,7 @@ use quorate_core::NodeId;
 use quorate_engine::EngineError;
 use quorate_kv::auth::PasswordHash;
 use quorate_kv::auth::acl;
+use quorate_kv::behaviours::Behaviours;
 use quorate_kv::request::{Event, Revision};
 use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::dump::Dumped;
@@ -17,9 +18,9 @@ use quorate_root::backup::Contents;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, CONF_STATE, CONSISTENT_INDEX,
-    FINISHED_COMPACTION, KEY, LEASE, Lease, META, OTHERS, POLICIES, PREFIX_COMPACTION, QUOTA,
-    REDIS_GUARD, REDIS_REVOKED, REDIS_USER, REVISION_BYTES, Role, SCHEDULED_COMPACTION, TERM,
-    TOMBSTONE_BYTES, User, revision_key,
+    FINISHED_COMPACTION, KEPT_BEHAVIOURS, KEY, LEASE, Lease, META, OTHERS, POLICIES,
+    PREFIX_COMPACTION, QUOTA, REDIS_GUARD, REDIS_REVOKED, REDIS_USER, REVISION_BYTES, Role,
+    SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES, User, revision_key,
 };
 use crate::auth::permission_to_wire;
 use crate::convert;
@@ -116,7 +117,7 @@ impl BackendWriter {
 
     /// Begins the file, and writes all buckets except `key`.
     fn begin(&self, keys: Extent) -> Result<Writer, EngineError> {
-        let AuthDump { revision, enabled, users, roles, acls, redis, quotas, policies } =
+        let AuthDump { revision, enabled, users, roles, acls, redis, quotas, policies, kept } =
             self.contents.auth();
         let leases = self.contents.leases()?.into_iter().map(|(id, ttl_seconds)| {
             let lease = Lease { id: id.0, ttl_seconds };
@@ -155,6 +156,9 @@ impl BackendWriter {
         }
         if policies.encoded_len() > 0 {
             auth.push((POLICIES.to_vec(), policies.encode_to_vec()));
+        }
+        if kept != Behaviours::NONE {
+            auth.push((KEPT_BEHAVIOURS.to_vec(), kept.0.to_be_bytes().to_vec()));
         }
         // A bucket is a search tree, so the writer needs its keys in order.
         auth.sort();

@@ -6,6 +6,7 @@ use clap::{ArgAction, Args};
 use quorate_frontend::flags::{BadValue, count, units};
 use quorate_kafka_catalog::SettingValues;
 use quorate_kafka_wire::REQUEST_BYTES_MAX;
+use quorate_root::behaviours::{Behaviours, IGNORES_VARIABLES};
 use thiserror::Error;
 
 use super::listeners::{self, ClientPorts, ListenerConfig};
@@ -117,14 +118,22 @@ pub struct KafkaConfig {
 }
 
 impl KafkaFlags {
-    /// Checks the flags.
+    /// Checks the flags, for a cluster that keeps these earlier behaviours.
     pub fn check(
         &self,
         clients: ClientPorts<'_>,
+        kept: Behaviours,
         warnings: &mut Vec<String>,
     ) -> Result<KafkaKeyspaceConfig, KafkaFlagError> {
         let quota_bytes = Some(self.kafka_quota_bytes).filter(|bytes| *bytes > 0);
         let mut properties = Properties::read(self.kafka_config.as_deref().filter(|_| self.kafka))?;
+        if !kept.has(IGNORES_VARIABLES) {
+            properties = properties.with_variables();
+        } else if self.kafka && !Properties::default().with_variables().is_empty() {
+            warnings.push(
+                "the KAFKA_… variables are ignored, as they were before this cluster's upgrade; see `quorate upgrade status`".into(),
+            );
+        }
         let api = api(self, &mut properties, clients, warnings)?;
         let rack = self.kafka.then(|| properties.take("broker.rack")).flatten();
         let rack = rack.map(|it| it.value).filter(|it| !it.is_empty());
@@ -222,7 +231,7 @@ mod tests {
     fn an_address_without_the_api_gets_a_warning() {
         let settings = KafkaFlags { kafka_listen: Some("[::1]:7".into()), ..defaults() };
         let mut warnings = Vec::new();
-        settings.check(ClientPorts::default(), &mut warnings).unwrap();
+        settings.check(ClientPorts::default(), Behaviours::NONE, &mut warnings).unwrap();
         assert!(warnings.contains(&"--kafka-listen has no effect without --kafka".into()));
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin::security::OpenWhile;
-use quorate_frontend::dual_stack::Families;
-use quorate_frontend::ports::{BoundPort, ClientTls, PortError, listen};
+use quorate_duties::behaviours::NodeBehaviours;
+use quorate_frontend::ports::{BoundPort, ClientTls, NodeSockets, PortError, listen};
 use quorate_kafka_catalog::SettingValues;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_plugin::{NodeParts, PluginHost};
@@ -29,10 +29,14 @@ pub(super) struct BoundListener {
 
 impl BoundListener {
     /// `all` has the addresses of all listeners.
-    pub(super) fn bind(config: &ListenerConfig, all: &[SocketAddr]) -> Result<Self, PortError> {
+    pub(super) fn bind(
+        config: &ListenerConfig,
+        all: &[SocketAddr],
+        sockets: &NodeSockets,
+    ) -> Result<Self, PortError> {
         let mut ports = Vec::<BoundPort>::new();
         for at in &config.listen {
-            let families = Families::among(at.address, all);
+            let families = sockets.families(at.address, all);
             let listener =
                 listen("clients of the Kafka API", "kafka-listen", at.address, families)?;
             ports.push((listener.into(), at.is_tls));
@@ -74,6 +78,7 @@ impl BoundListener {
                 // Clients wait in the backlog until it is known whether they must log in, and Metadata can name this node.
                 let is_ready = async {
                     users.changed(0).await;
+                    service.node.state::<NodeBehaviours>().known().await;
                     while !is_registered(&service.topics, &rules, &settings) {
                         tokio::time::sleep(CHECK_EVERY).await;
                     }

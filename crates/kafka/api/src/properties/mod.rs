@@ -62,13 +62,22 @@ impl Property {
 }
 
 impl Properties {
-    /// Reads a file, and the variables of this process, which win over the file.
+    /// Reads a file, if there is one.
     pub(crate) fn read(path: Option<&Path>) -> Result<Self, PropertyError> {
-        let mut properties = path.map(file::read).transpose()?.unwrap_or_default();
+        Ok(path.map(file::read).transpose()?.unwrap_or_default())
+    }
+
+    /// Adds the variables of this process, which win over the file.
+    pub(crate) fn with_variables(mut self) -> Self {
         for (name, value) in std::env::vars_os() {
-            properties.add_variable(&name.to_string_lossy(), &value.to_string_lossy());
+            self.add_variable(&name.to_string_lossy(), &value.to_string_lossy());
         }
-        Ok(properties)
+        self
+    }
+
+    /// Whether there is no setting.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// Adds a variable if it is a setting. Bitnami's `KAFKA_CFG_NAME` wins over `KAFKA_NAME`, and an empty variable is not set.

@@ -194,6 +194,19 @@ impl Session {
         Ok(if flushed == Value::OK { keys.flush(&slots).await } else { flushed })
     }
 
+    /// Flushes only the slots that this node leads, with their eventual keys.
+    pub(super) async fn flush_own_shards(&self, database: Database, walk: Walk) -> Value {
+        let topology = self.access.topology();
+        let slots = topology.led_by(topology.me());
+        let keys =
+            self.eventual_keys().filter(|_| database == Database::FIRST || walk == Walk::ClearAll);
+        let flushed = walk::run(&*self.access, &slots, database, walk).await;
+        match keys {
+            Some(keys) if flushed == Value::OK => keys.flush(&slots).await,
+            _ => flushed,
+        }
+    }
+
     /// How many copies beyond the first each of the connection's writes has.
     pub(super) fn guaranteed_replicas(&self) -> usize {
         let eventual = self.eventual.w_min.map_or(usize::MAX, |w| w.saturating_sub(1) as usize);

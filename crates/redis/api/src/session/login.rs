@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_access::logins::Identity;
 use quorate_frontend::certificate_names::CertificateNames;
+use quorate_root::behaviours::IGNORES_CERTIFICATES;
 
 use super::client::is_name;
 use super::state::Session;
@@ -179,10 +180,15 @@ impl Session {
     /// Logs a new session in by its client's certificate, if certificates log users in.
     pub(crate) async fn show_certificate(&mut self, names: Option<Arc<CertificateNames>>) {
         let Some(names) = names else { return };
+        let facts = &self.service.settings.startup.facts;
+        let is_asked_for =
+            facts.iter().any(|(name, value)| *name == "tls-auth-clients-user" && value == "CN");
+        if !is_asked_for && self.service.behaviours.keeps(IGNORES_CERTIFICATES) {
+            return;
+        }
         self.certificate = Some(names.clone());
         self.access.show_certificate(names.clone()).await;
-        let facts = &self.service.settings.startup.facts;
-        if facts.iter().any(|(name, value)| *name == "tls-auth-clients-user" && value == "CN")
+        if is_asked_for
             && let (Some(acl), Some(name)) = (&self.service.acl, &names.mapped)
             && let Some(login) = acl.certified_login(name)
         {

@@ -6,6 +6,7 @@ use quorate_frontend::certificate_names::CertificateNames;
 use quorate_redis::SlotRange;
 use quorate_redis::database::Database;
 use quorate_redis_duties::waiting::{BlockedClient, Reservation};
+use quorate_root::behaviours::FLUSHES_OWN_SHARDS;
 use tokio::time::Instant;
 
 use super::attempt;
@@ -26,6 +27,8 @@ use crate::port::Port;
 use crate::resp::value::{ErrorText, Resp, Value};
 use crate::service::Service;
 use crate::walk;
+
+const NOT_JOINED: &str = "CLUSTERDOWN this node has yet to hear from its cluster";
 
 /// The state of a connection.
 pub(crate) struct Session {
@@ -207,6 +210,15 @@ impl Session {
 
     /// Executes a command on all keys of a database in those slots.
     pub(crate) async fn walk(&self, database: Database, walk: Walk) -> Value {
+        if self.port == Port::Cluster && matches!(walk, Walk::Clear | Walk::ClearAll) {
+            match self.service.behaviours.kept() {
+                None => return Value::Error(NOT_JOINED.into()),
+                Some(kept) if kept.has(FLUSHES_OWN_SHARDS) => {
+                    return Box::pin(self.flush_own_shards(database, walk)).await;
+                }
+                Some(_) => {}
+            }
+        }
         let walk = match Box::pin(self.walk_with_eventual(database, walk)).await {
             Ok(reply) => return reply,
             Err(walk) => walk,

@@ -74,7 +74,7 @@ fn raises(leader: &mut Driven, id: u64) -> bool {
 }
 
 fn raise(level: Level, term: u64) -> Command {
-    Command::RaiseLevel(RaiseLevelRequest { level, term })
+    Command::RaiseLevel(RaiseLevelRequest { level, term, kept: Default::default() })
 }
 
 /// A leader that knows the next level, whose followers are in their first runs.

@@ -109,6 +109,11 @@ pub enum ServerError {
     /// The system has refused the thread that sends spans.
     #[error("cannot start the thread that sends traces: {0}")]
     Exporter(io::Error),
+    /// The node has learned which behaviours its cluster keeps, and has not started with those.
+    #[error(
+        "this node has learned which behaviours of an earlier release its cluster keeps, and needs another start to apply them"
+    )]
+    MustStartAgain,
     /// A client port was lost.
     #[error(transparent)]
     PortLost(quorate_api_etcd::Error),

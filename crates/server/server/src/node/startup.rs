@@ -80,6 +80,7 @@ pub(super) fn open_data_dir(
         return Err(ServerError::ForeignMemberDir(config.data_dir.display().to_string()));
     }
     member_dir::create(data_dir.path(), data_dir.identity());
+    config.behaviours.keep_in(&data_dir)?;
     wal_dir::prepare(&data_dir, config.wal_dir.as_deref())?;
     Ok(data_dir)
 }
@@ -217,6 +218,7 @@ fn node_config(
     node.operations_max = config.txn_operations_max;
     node.learners_max = config.learners_max;
     node.event_loops = config.event_loops;
+    node.kept_behaviours = config.behaviours.kept;
     let of_zone = (!config.zone.is_empty()).then_some(levels::KEYSPACES);
     let of_lease = config.reads_by_lease.then_some(levels::LEASE_READS);
     node.serves_registry = needs.iter().any(|it| it.level == Some(levels::REGISTRY));

@@ -11,14 +11,15 @@ use quorate_access::quotas::NodeQuotas;
 use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::address_check;
 use quorate_admin::service_manager::{self, ServiceManager};
-use quorate_duties::busy_loops;
+use quorate_duties::behaviours::NodeBehaviours;
+use quorate_duties::{BoxFuture, busy_loops};
 use quorate_frontend::listener::BUDGET_BYTES_PER_CONNECTION;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_http::{HttpConfig, HttpPort};
 use quorate_members::maintenance::MemberMaintenance;
 use quorate_members::vitals::Vitals;
-use quorate_members::{LocalMember, integrity, quotas, readiness, zones};
+use quorate_members::{LocalMember, behaviours, integrity, quotas, readiness, zones};
 use quorate_plugin::{AdmitsAlone, NodeParts, PluginHost, answer_each};
 use quorate_runtime::{GET_MEMBERS, Metrics, tasks};
 use tokio::sync::watch;
@@ -26,7 +27,7 @@ use tokio::task::JoinSet;
 
 use super::startup::StartedNode;
 use crate::callers::Callers;
-use crate::config::{Config, HttpUrl};
+use crate::config::{Config, HttpUrl, StartBehaviours};
 use crate::keyspaces::Keyspaces;
 use crate::node_identity::NodeIdentity;
 use crate::ports::Ports;
@@ -39,6 +40,8 @@ pub(super) struct NodeTasks {
     pub(super) stop: watch::Sender<()>,
     /// The duty that ends when the node is removed. It has yet to run.
     pub(super) maintenance: MemberMaintenance,
+    /// The duty that ends if the node has started with the wrong behaviours. It has yet to run.
+    pub(super) wrong_guess: BoxFuture<'static, ()>,
     pub(super) manager: Option<Arc<ServiceManager>>,
 }
 
@@ -53,6 +56,7 @@ pub(super) fn start(
         NodeParts { security: std::mem::take(&mut ports.security), ..NodeParts::default() };
     let (node, stop) = host(config, &mut keyspaces, identity, &started, ports, &mut parts);
     let PluginHost { client, member, metrics, .. } = &node;
+    let wrong_guess = start_behaviours(config, client, &mut parts);
     quorate_duties::event_loops::start(client);
     let runtime = metrics.clone();
     let sample_busy = move || runtime.pulses.sample_busy(busy_loops::EXCUSED_MAX);
@@ -113,7 +117,19 @@ pub(super) fn start(
         listeners.spawn(router.serve_metrics(node.tls.listener(port), node.stopping()));
     }
     let maintenance = maintenance(config, node.member, node.metrics);
-    NodeTasks { listeners, stop, maintenance, manager }
+    NodeTasks { listeners, stop, maintenance, wrong_guess, manager }
+}
+
+fn start_behaviours(
+    config: &Config,
+    client: &NodeClient,
+    parts: &mut NodeParts,
+) -> BoxFuture<'static, ()> {
+    let (StartBehaviours { kept, certainty }, dir) = (config.behaviours, config.data_dir.clone());
+    let save = move |kept| StartBehaviours::known(kept).write(&dir).map_err(|it| it.to_string());
+    let state = client.state::<NodeBehaviours>();
+    parts.pending.push(Box::new(move || state.kept().is_none()));
+    behaviours::start(client, (kept, certainty), Arc::new(save), &mut parts.peer_services)
 }
 
 /// Starts the node's copy of the users. Returns the node as its plug-ins see it, and the sender that stops their listeners.

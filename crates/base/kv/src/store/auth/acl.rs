@@ -9,6 +9,7 @@ use super::records;
 use super::table::AuthTable;
 use crate::auth::acl::{ACLS_MAX, AccessChange, AccessCommand, Acl, Operation, VerifierChange};
 use crate::auth::{Denial, PasswordHash, Principal, User, grants};
+use crate::behaviours::Behaviours;
 use crate::error::Error;
 use crate::request::Level;
 use crate::store::Store;
@@ -31,6 +32,7 @@ impl AuthTable {
             Some(AccessChange::Quotas(it)) => {
                 (Operation::AlterConfigs, it.quotas.iter().any(|it| !it.key.kind().is_for_topics()))
             }
+            Some(AccessChange::Adopt(_)) => (Operation::Alter, true),
             _ => (Operation::Alter, false),
         };
         let may_alter = principal
@@ -59,6 +61,10 @@ impl Store {
             }
             AccessChange::Verifiers(change) => self.change_verifiers(change),
             AccessChange::Quotas(change) => self.change_quotas(&change.quotas),
+            AccessChange::Adopt(ended) => {
+                self.keep_behaviours(self.auth.kept.without(Behaviours(*ended)));
+                Ok(())
+            }
         }
     }
 

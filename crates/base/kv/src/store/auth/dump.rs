@@ -12,6 +12,7 @@ use crate::auth::quota::{self, Quota};
 use crate::auth::redis::{self, RedisUser, RedisUsers};
 use crate::auth::scram::Verifier;
 use crate::auth::{PasswordHash, Permission, TokenKey, User};
+use crate::behaviours::{self, Behaviours};
 use crate::error::Error;
 use crate::store::Store;
 use crate::validate::{check_acls, check_quotas, check_verifiers};
@@ -35,6 +36,8 @@ pub struct AuthDump {
     pub quotas: Vec<Quota>,
     /// The change that creates the registry's policies and tokens.
     pub policies: PolicyChange,
+    /// The earlier behaviours that the cluster keeps.
+    pub kept: Behaviours,
 }
 
 /// One user.
@@ -70,6 +73,7 @@ impl AuthTable {
             acls: self.acls.iter().cloned().collect(),
             redis: self.redis.clone(),
             policies: self.policies.dump(),
+            kept: self.kept,
             quotas: self
                 .quotas
                 .iter()
@@ -82,7 +86,8 @@ impl AuthTable {
 impl Store {
     /// Sets the users and roles of a store that has none.
     pub(in crate::store) fn load_auth(&mut self, dump: AuthDump) -> Result<(), Error> {
-        let AuthDump { revision, enabled, users, roles, acls, mut redis, quotas, policies } = dump;
+        let AuthDump { revision, enabled, users, roles, acls, mut redis, quotas, policies, kept } =
+            dump;
         check_acls(&acls)?;
         check_quotas(&quotas)?;
         users.iter().try_for_each(|user| check_verifiers(&user.verifiers))?;
@@ -107,6 +112,10 @@ impl Store {
         {
             self.meta.level = self.meta.level.max(grants::LEVEL);
         }
+        if kept != Behaviours::NONE {
+            self.meta.level = self.meta.level.max(behaviours::LEVEL);
+        }
+        self.keep_behaviours(kept);
         self.set_policies(&policies)?;
         quotas.iter().for_each(|quota| self.set_quota(quota));
         for acl in acls {

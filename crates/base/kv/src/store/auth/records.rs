@@ -16,6 +16,7 @@ use crate::auth::quota::{Quota, QuotaKey};
 use crate::auth::redis::RedisUser;
 use crate::auth::scram::Verifier;
 use crate::auth::{PasswordHash, Permission, TokenKey, User};
+use crate::behaviours::Behaviours;
 use crate::store::layout::{Bounds, damaged};
 use crate::store::map::Map;
 
@@ -49,6 +50,9 @@ struct SettingsRecord {
     /// Since level 18.
     #[prost(fixed64, repeated, tag = "7")]
     redis_revoked: Vec<u64>,
+    /// Since level 21.
+    #[prost(uint32, tag = "8")]
+    kept_behaviours: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -114,7 +118,9 @@ fn key(family: u8, name: &str) -> Bytes {
     [&[family], name.as_bytes()].concat().into()
 }
 
-pub(super) fn settings_record(AuthTable { settings, redis, policies, .. }: &AuthTable) -> Bytes {
+pub(super) fn settings_record(
+    AuthTable { settings, redis, policies, kept, .. }: &AuthTable,
+) -> Bytes {
     let (token_key, enabled_at) = match &settings.enabled {
         Some((TokenKey(key), since)) => (Some(key.clone()), *since),
         None => (None, 0),
@@ -127,6 +133,7 @@ pub(super) fn settings_record(AuthTable { settings, redis, policies, .. }: &Auth
         redis_ignores_roles: redis.ignores_roles,
         redis_revoked: redis.revoked.clone(),
         bootstrap_index: policies.bootstrap_index,
+        kept_behaviours: kept.0,
     };
     record.encode_to_vec().into()
 }
@@ -164,6 +171,7 @@ pub(super) fn read(map: Map<'_>) -> Result<AuthTable, EngineError> {
         table.redis.is_guarded = record.is_redis_guarded;
         table.redis.ignores_roles = record.redis_ignores_roles;
         table.redis.revoked = record.redis_revoked;
+        table.kept = Behaviours(record.kept_behaviours);
         policies.bootstrap_index = Some(record.bootstrap_index);
     }
     table.redis.users = family(map, REDIS_USER, Arc::<RedisUser>::new)?;

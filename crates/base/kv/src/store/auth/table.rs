@@ -14,6 +14,7 @@ use crate::auth::quota::QuotaRates;
 use crate::auth::redis::RedisUsers;
 use crate::auth::scram::Verifier;
 use crate::auth::{Access, Denial, PasswordHash, Permission, Principal, ROOT, TokenKey, User};
+use crate::behaviours::Behaviours;
 use crate::request::{KeyRange, RangeEnd};
 
 /// All users and roles as of some entry of the log.
@@ -26,6 +27,7 @@ pub struct AuthTable {
     pub(super) redis: RedisUsers,
     pub(super) quotas: Arc<QuotaRates>,
     pub(super) policies: Arc<Policies>,
+    pub(super) kept: Behaviours,
     /// Each user's direct grants on keys, in the form of a role.
     pub(super) direct_roles: BTreeMap<String, Arc<Role>>,
     /// The user of each login name.
@@ -126,6 +128,7 @@ impl Default for AuthTable {
             redis: RedisUsers::default(),
             quotas: Arc::default(),
             policies: Arc::default(),
+            kept: Behaviours::NONE,
             direct_roles: BTreeMap::new(),
             login_names: Arc::default(),
         }

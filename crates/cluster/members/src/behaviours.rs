@@ -1,0 +1,225 @@
+//! Finds out which [earlier behaviours](quorate_root::behaviours) the cluster keeps, and follows the operator's choice.
+//!
+//! A node needs them before it opens its ports, so it has a copy on its disk. With an empty disk it starts on a guess. Until the
+//! guess is confirmed, it tells the cluster neither its zone nor its level, and serves no request that depends on the guess.
+//! So a wrong guess changes nothing, and the node starts again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_duties::behaviours::NodeBehaviours;
+use quorate_duties::peers::{PeerCall, PeerServices, check_head, with_head};
+use quorate_duties::{BoxFuture, LocalNode};
+use quorate_kv::auth::AuthQuery;
+use quorate_kv::request::Query;
+use quorate_root::behaviours::{Behaviours, EARLIER, LEVEL, kept_at};
+use quorate_root::error::Error;
+use tracing::{info, warn};
+
+/// A new node checks often for so long, because its start waits for the result.
+const EAGER_FOR: Duration = Duration::from_secs(10);
+const EAGER_EVERY: Duration = Duration::from_millis(20);
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+
+/// How sure a node is of the behaviours that it starts with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Certainty {
+    /// They are its cluster's, or were at its last run.
+    Known,
+    /// It is an initial member with an empty disk. Its cluster is new, unless the node has lost its data.
+    Bootstrapping,
+    /// It has to ask its cluster.
+    Unknown,
+}
+
+/// Writes the known behaviours to the node's disk, durably. The error is for the log.
+pub type SaveBehaviours = Arc<dyn Fn(Behaviours) -> Result<(), String> + Send + Sync>;
+
+/// Asks a member for the behaviours that its cluster keeps.
+#[derive(Message)]
+struct ReadBehaviours {
+    #[prost(bool, tag = "187")]
+    mark: bool,
+}
+
+/// An earlier version sends neither field.
+#[derive(Message)]
+struct BehavioursReply {
+    #[prost(bool, tag = "187")]
+    is_understood: bool,
+    /// None if the member has yet to learn them.
+    #[prost(uint32, optional, tag = "188")]
+    kept: Option<u32>,
+}
+
+impl PeerCall for ReadBehaviours {
+    const FIELD: u32 = 187;
+    type Reply = BehavioursReply;
+}
+
+/// The question of a node that does not run yet, to a member of `cluster`.
+pub fn question(cluster: u64) -> Vec<u8> {
+    with_head(cluster, ReadBehaviours { mark: true }.encode_to_vec())
+}
+
+/// The best guess after an answer to [`question`]; none if the answer tells nothing. A member of an earlier version may have the
+/// earlier behaviours.
+pub fn guess_from(cluster: u64, answer: Bytes) -> Option<Behaviours> {
+    check_head(Some(cluster), &answer).ok()?;
+    let reply = BehavioursReply::decode(answer).ok()?;
+    if reply.is_understood { reply.kept.map(Behaviours) } else { Some(EARLIER) }
+}
+
+/// Sets the node's [`NodeBehaviours`], and answers its peers. The returned duty ends only if the node must start again, because
+/// its guess was wrong. The right behaviours are saved by then.
+pub fn start(
+    node: &LocalNode,
+    (kept, certainty): (Behaviours, Certainty),
+    save: SaveBehaviours,
+    services: &mut PeerServices,
+) -> BoxFuture<'static, ()> {
+    let state = node.state::<NodeBehaviours>();
+    state.start(kept, certainty == Certainty::Known);
+    let told = state.clone();
+    services.add(move |_: ReadBehaviours| {
+        let kept = told.kept().map(|it| it.0);
+        std::future::ready(Ok(BehavioursReply { is_understood: true, kept }))
+    });
+    let duty = Duty { node: node.clone(), state, save };
+    Box::pin(async move {
+        if certainty != Certainty::Known {
+            let learned = duty.learn(certainty).await;
+            if learned == kept {
+                duty.state.set(kept);
+            }
+            duty.save(learned).await;
+            if learned != kept {
+                return;
+            }
+        }
+        duty.follow(kept).await;
+        std::future::pending().await
+    })
+}
+
+struct Duty {
+    node: LocalNode,
+    state: Arc<NodeBehaviours>,
+    save: SaveBehaviours,
+}
+
+impl Duty {
+    async fn learn(&self, certainty: Certainty) -> Behaviours {
+        loop {
+            if let Some(kept) = self.ask(certainty).await {
+                return kept;
+            }
+            let is_eager = self.node.uptime() < EAGER_FOR;
+            self.node.sleep(if is_eager { EAGER_EVERY } else { CHECK_EVERY }).await;
+        }
+    }
+
+    async fn ask(&self, certainty: Certainty) -> Option<Behaviours> {
+        let node = &self.node;
+        let status = node.status().await.ok()?;
+        let leader = status.leader?;
+        // A member that has lost its data learns that from the first message of a leader.
+        if certainty == Certainty::Bootstrapping && status.incarnation == 0 {
+            return Some(Behaviours::NONE);
+        }
+        if leader != node.me() && status.level < LEVEL {
+            let members = node.members(false).await.ok()?.members;
+            let leader = members.iter().find(|it| it.node == leader)?;
+            let reply = node.call_member(leader, &ReadBehaviours { mark: true }).await.ok()?;
+            if reply.is_understood {
+                return reply.kept.map(Behaviours);
+            }
+        }
+        self.read_newest().await.ok()
+    }
+
+    /// The kept behaviours by the store alone, with every committed change.
+    async fn read_newest(&self) -> Result<Behaviours, Error> {
+        self.node.query(Query::Auth(AuthQuery::Status), false).await?;
+        let level = self.node.status().await?.level;
+        if level < LEVEL { Ok(kept_at(level)) } else { self.stored().await }
+    }
+
+    async fn stored(&self) -> Result<Behaviours, Error> {
+        Ok(self.node.history(None).await?.auth.kept_behaviours())
+    }
+
+    /// Follows the store from its level on, until no behaviour is left to end.
+    async fn follow(&self, mut kept: Behaviours) {
+        loop {
+            let Ok(status) = self.node.status().await else { return };
+            if status.level >= LEVEL
+                && let Ok(stored) = self.stored().await
+            {
+                if stored == kept && kept == Behaviours::NONE {
+                    return;
+                }
+                // After a restart, the store may be behind the copy on the disk.
+                if stored != kept
+                    && let Ok(newest) = self.read_newest().await
+                    && newest != kept
+                {
+                    kept = newest;
+                    self.save(kept).await;
+                    self.state.set(kept);
+                    info!(
+                        "the cluster's choice of behaviours has changed; see `quorate upgrade status`"
+                    );
+                }
+            }
+            self.node.next_round(CHECK_EVERY).await;
+        }
+    }
+
+    /// Tries until it succeeds.
+    async fn save(&self, kept: Behaviours) {
+        let mut is_logged = false;
+        loop {
+            let save = self.save.clone();
+            match self.node.run_blocking(move || save(kept)).await {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) if !std::mem::replace(&mut is_logged, true) => {
+                    warn!(
+                        error,
+                        "cannot save the cluster's behaviours; retrying until it succeeds"
+                    );
+                }
+                _ => self.node.sleep(CHECK_EVERY).await,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::calls::{ListMembers, MemberList};
+
+    fn guess(services: &PeerServices, cluster: u64) -> Option<Behaviours> {
+        guess_from(cluster, services.answer(7, question(cluster).into())?.now_or_never()?)
+    }
+
+    #[test]
+    fn a_guess_follows_a_member_that_knows_and_is_careful_beside_an_earlier_version() {
+        let mut earlier = PeerServices::default();
+        earlier.add(|_: ListMembers| std::future::ready(Ok(MemberList::default())));
+        assert_eq!(guess(&earlier, 7), Some(EARLIER));
+        for kept in [None, Some(0), Some(5)] {
+            let mut services = PeerServices::default();
+            services.add(move |_: ReadBehaviours| {
+                std::future::ready(Ok(BehavioursReply { is_understood: true, kept }))
+            });
+            assert_eq!(guess(&services, 7), kept.map(Behaviours));
+            assert_eq!(guess(&services, 8), None, "a member of another cluster");
+        }
+    }
+}

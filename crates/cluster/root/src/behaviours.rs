@@ -1,0 +1,42 @@
+//! The changes since feature level 14 that would break the users of a cluster from then, and that its operator adopts.
+//!
+//! A cluster from [`EARLIER_UPTO`] or below keeps [`EARLIER`]. From [`LEVEL`] on, root's store has the kept set. Below that level
+//! each node knows the set from its own disk, and the leader puts it into the entry that raises the level.
+//! [`BEHAVIOUR_CHANGES`](crate::levels::BEHAVIOUR_CHANGES) has the names.
+
+pub use quorate_kv::behaviours::{Behaviours, LEVEL};
+use quorate_kv::request::Level;
+
+/// A broker ignores the environment variables that other brokers read.
+pub const IGNORES_VARIABLES: Behaviours = Behaviours(1);
+/// A certificate logs in only the clients of the HTTP port.
+pub const IGNORES_CERTIFICATES: Behaviours = Behaviours(1 << 1);
+/// A flush at the Redis cluster port empties only the shards that its node leads.
+pub const FLUSHES_OWN_SHARDS: Behaviours = Behaviours(1 << 2);
+/// The keyspaces' own ports at `0.0.0.0` take only IPv4.
+pub const ONLY_IPV4: Behaviours = Behaviours(1 << 3);
+
+/// All earlier behaviours.
+pub const EARLIER: Behaviours =
+    Behaviours(IGNORES_VARIABLES.0 | IGNORES_CERTIFICATES.0 | FLUSHES_OWN_SHARDS.0 | ONLY_IPV4.0);
+
+/// The highest level of a release that has those behaviours.
+pub const EARLIER_UPTO: Level = Level(14);
+
+/// A change that an operator adopts.
+#[derive(Clone, Copy, Debug)]
+pub struct BehaviourChange {
+    /// Its name in commands.
+    pub name: &'static str,
+    /// The new behaviour, in one sentence.
+    pub summary: &'static str,
+    /// The earlier behaviour that it ends.
+    pub ends: Behaviours,
+    /// Whether a node applies it only when it starts.
+    pub needs_restart: bool,
+}
+
+/// The behaviours that a cluster keeps, if an earlier version has left it at this level.
+pub fn kept_at(level: Level) -> Behaviours {
+    if level <= EARLIER_UPTO { EARLIER } else { Behaviours::NONE }
+}
