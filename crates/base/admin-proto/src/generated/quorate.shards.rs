@@ -827,6 +827,45 @@ pub struct VersionResponse {
     pub bundle_part: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BehavioursRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BehavioursResponse {
+    /// Empty while a node with a new disk has yet to hear from its cluster.
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<BehaviourChange>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BehaviourChange {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The new behaviour, in one sentence.
+    #[prost(string, tag = "2")]
+    pub summary: ::prost::alloc::string::String,
+    /// Whether the cluster has the new behaviour.
+    #[prost(bool, tag = "3")]
+    pub is_adopted: bool,
+    /// Whether a node applies the change only when it starts.
+    #[prost(bool, tag = "4")]
+    pub needs_restart: bool,
+    /// Whether the node that answers has yet to restart for it.
+    #[prost(bool, tag = "5")]
+    pub awaits_restart: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdoptBehavioursRequest {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Adopts all changes that the node knows.
+    #[prost(bool, tag = "2")]
+    pub all: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdoptBehavioursResponse {
+    /// The changes that are adopted now, of those that the request names.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PartitionsRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PartitionsResponse {
@@ -1491,6 +1530,56 @@ pub mod shards_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.shards.Shards", "FinalizeUpgrade"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// Lists the changes of behaviour that an upgraded cluster leaves to its operator, as the node that answers knows them.
+        pub async fn behaviours(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BehavioursRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BehavioursResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.shards.Shards/Behaviours",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.shards.Shards", "Behaviours"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// Adopts such changes, for good. It needs feature level 21.
+        pub async fn adopt_behaviours(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AdoptBehavioursRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AdoptBehavioursResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.shards.Shards/AdoptBehaviours",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.shards.Shards", "AdoptBehaviours"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Changes one user on all APIs, in one step.

@@ -73,6 +73,8 @@ pub(super) static METHODS: &[Signature] = &[
     Signature { service: "quorate.shards.Shards", name: "GiveUpMember", input: &QUORATE_SHARDS__GIVE_UP_MEMBER_REQUEST, output: &QUORATE_SHARDS__GIVE_UP_MEMBER_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "Version", input: &QUORATE_SHARDS__VERSION_REQUEST, output: &QUORATE_SHARDS__VERSION_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "FinalizeUpgrade", input: &QUORATE_SHARDS__VERSION_REQUEST, output: &QUORATE_SHARDS__VERSION_RESPONSE },
+    Signature { service: "quorate.shards.Shards", name: "Behaviours", input: &QUORATE_SHARDS__BEHAVIOURS_REQUEST, output: &QUORATE_SHARDS__BEHAVIOURS_RESPONSE },
+    Signature { service: "quorate.shards.Shards", name: "AdoptBehaviours", input: &QUORATE_SHARDS__ADOPT_BEHAVIOURS_REQUEST, output: &QUORATE_SHARDS__ADOPT_BEHAVIOURS_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "ChangeUser", input: &QUORATE_SHARDS__CHANGE_USER_REQUEST, output: &QUORATE_SHARDS__CHANGE_USER_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "DescribeUser", input: &QUORATE_SHARDS__DESCRIBE_USER_REQUEST, output: &QUORATE_SHARDS__DESCRIBE_USER_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "CheckUser", input: &QUORATE_SHARDS__CHECK_USER_REQUEST, output: &QUORATE_SHARDS__CHECK_USER_RESPONSE },
@@ -574,6 +576,13 @@ pub(super) static QUORATE_SHARDS__ADD_DATA_NODE_REQUEST: Message = Message { fie
 pub(super) static QUORATE_SHARDS__ADD_DATA_NODE_RESPONSE: Message = Message { fields: &[
     Field { number: 1, name: "id", json_name: "id", kind: Kind::Integer(Integer::U64), label: Label::Single },
 ] };
+pub(super) static QUORATE_SHARDS__ADOPT_BEHAVIOURS_REQUEST: Message = Message { fields: &[
+    Field { number: 1, name: "names", json_name: "names", kind: Kind::String, label: Label::Repeated },
+    Field { number: 2, name: "all", json_name: "all", kind: Kind::Bool, label: Label::Single },
+] };
+pub(super) static QUORATE_SHARDS__ADOPT_BEHAVIOURS_RESPONSE: Message = Message { fields: &[
+    Field { number: 1, name: "names", json_name: "names", kind: Kind::String, label: Label::Repeated },
+] };
 pub(super) static QUORATE_SHARDS__API_PORT: Message = Message { fields: &[
     Field { number: 1, name: "member", json_name: "member", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 2, name: "member_name", json_name: "memberName", kind: Kind::String, label: Label::Single },
@@ -604,6 +613,18 @@ pub(super) static QUORATE_SHARDS__ARCHIVE_RESPONSE: Message = Message { fields: 
     Field { number: 17, name: "uploaded_bytes", json_name: "uploadedBytes", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 18, name: "error", json_name: "error", kind: Kind::String, label: Label::Single },
     Field { number: 19, name: "warnings", json_name: "warnings", kind: Kind::String, label: Label::Repeated },
+] };
+pub(super) static QUORATE_SHARDS__BEHAVIOURS_REQUEST: Message = Message { fields: &[
+] };
+pub(super) static QUORATE_SHARDS__BEHAVIOURS_RESPONSE: Message = Message { fields: &[
+    Field { number: 1, name: "changes", json_name: "changes", kind: Kind::Message(&QUORATE_SHARDS__BEHAVIOUR_CHANGE), label: Label::Repeated },
+] };
+pub(super) static QUORATE_SHARDS__BEHAVIOUR_CHANGE: Message = Message { fields: &[
+    Field { number: 1, name: "name", json_name: "name", kind: Kind::String, label: Label::Single },
+    Field { number: 2, name: "summary", json_name: "summary", kind: Kind::String, label: Label::Single },
+    Field { number: 3, name: "is_adopted", json_name: "isAdopted", kind: Kind::Bool, label: Label::Single },
+    Field { number: 4, name: "needs_restart", json_name: "needsRestart", kind: Kind::Bool, label: Label::Single },
+    Field { number: 5, name: "awaits_restart", json_name: "awaitsRestart", kind: Kind::Bool, label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__CATALOG_RECORD: Message = Message { fields: &[
     Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, label: Label::Single },
