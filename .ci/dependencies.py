@@ -1,4 +1,6 @@
-"""Keeps Cargo's compiled dependencies in the cache: dependencies.py restore|save WORKSPACE TARGET
+"""Keeps Cargo's compiled dependencies in the cache: dependencies.py restore|save WORKSPACE BUILD
+
+BUILD is the folder of one profile, such as target/debug.
 
 Only packages from a registry are saved. Cargo judges our own crates by the times of their files, which mean nothing in another
 clone. A cache that cannot be read or written only costs time, so it is never an error.
@@ -61,18 +63,19 @@ def save(archive: Path, build: Path, packages: set[str]) -> None:
     print(f"saved {len(hashes)} units of {build}, {archive.stat().st_size >> 20} MiB")
 
 
-def main(action: str, workspace: str, target: str) -> None:
+def main(action: str, workspace: str, folder: str) -> None:
     packages = REGISTRY_PACKAGE.findall(Path(workspace, "Cargo.lock").read_text())
     compiler = subprocess.check_output(["rustc", "-vV"])
     inputs = (compiler, os.environ.get("RUSTFLAGS"), packages, Path(workspace, "Cargo.toml").read_text())
     key = hashlib.sha256(repr(inputs).encode()).hexdigest()[:16]
-    archive = CACHE / "dependencies" / (Path(workspace).name or "workspace") / f"{key}.tar"
+    build = Path(folder)
+    archive = CACHE / "dependencies" / f"{Path(workspace).name or 'workspace'}-{build.name}" / f"{key}.tar"
     try:
         if action == "restore":
             archive = archive if archive.exists() else substitute(archive)
-            restore(archive, Path(target, "debug"))
+            restore(archive, build)
         else:
-            save(archive, Path(target, "debug"), {name for name, _ in packages})
+            save(archive, build, {name for name, _ in packages})
     except (OSError, subprocess.CalledProcessError) as error:
         print(f"going on without the cache: {error}")
         if os.access(archive, os.W_OK):

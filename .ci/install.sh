@@ -21,7 +21,7 @@ cargo_deny() {
   program=$(call tools/local_cluster.py 'print(conda_program("cargo-deny", "cargo-deny", "0.19.0"))') && "$program" "$@"
 }
 
-# dependencies restore|save WORKSPACE TARGET
+# dependencies restore|save WORKSPACE BUILD
 dependencies() {
   PYTHONPATH=tools python3 .ci/dependencies.py "$@"
 }
@@ -63,7 +63,7 @@ install_for_other_cases() {
     call tests/services/consul_programs.py 'go_clients(); spring_application(); nomad_program(); case_clients()' &&
     call tests/redis/failover_clients.py 'java_class_path(); go_program()' &&
     call tests/redis/servers.py 'exporter_program()' &&
-    dependencies restore tests/redis/rust-client "$clients" &&
+    dependencies restore tests/redis/rust-client "$clients/debug" &&
     call tests/redis/other_clients.py 'install_phpredis(); build_rust_client((TARGET / "redis-clients").resolve())' &&
-    dependencies save tests/redis/rust-client "$clients"
+    dependencies save tests/redis/rust-client "$clients/debug"
 }

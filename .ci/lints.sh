@@ -29,14 +29,24 @@ differs_from_last_release() {
   ! git diff --quiet "$commit" -- "${files[@]}" || [ -n "$(git ls-files --others --exclude-standard -- "${files[@]}")" ]
 }
 
-# These workspaces check their dependencies again, which takes minutes. So only `full` lints those that the last release had as they are.
+# lint_stamp FOLDER: prints the name of a file in the cache that says that the folder's present code has passed this clippy.
+lint_stamp() {
+  local digest
+  digest=$({ cargo clippy --version && sources "$1" ":!$1/Cargo.lock" ":!*.md" | xargs sha256sum; } | sha256sum) &&
+    echo "$(call tools/local_cluster.py 'print(CACHE)')/linted/${digest%% *}"
+}
+
+# These workspaces check their dependencies again, which takes minutes. So the first tier lints only new code, and that code once.
 lints_of_own_workspaces() {
-  local manifest
+  local manifest folder stamp
   for manifest in $(own_workspaces fuzz/Cargo.toml 'benches/*/Cargo.toml'); do
-    if [ "${tier:?}" = full ] || differs_from_last_release "${manifest%/*}"; then
-      cargo clippy --manifest-path "$manifest" --target-dir "${target:?}/own-workspaces" --all-targets -- -D warnings || return 1
+    folder=${manifest%/*}
+    stamp=$(lint_stamp "$folder") || return 1
+    if [ "${tier:?}" = full ] || { [ ! -e "$stamp" ] && differs_from_last_release "$folder"; }; then
+      cargo clippy --manifest-path "$manifest" --target-dir "${target:?}/own-workspaces" --all-targets -- -D warnings &&
+        mkdir -p "${stamp%/*}" && touch "$stamp" || return 1
     else
-      echo "${manifest%/*} is as in the last release"
+      echo "$folder has no new code"
     fi
   done
 }

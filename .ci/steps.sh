@@ -73,17 +73,27 @@ claim() {
   mkdir "$logs/claims/$1" 2>/dev/null
 }
 
-# together FUNCTION...: runs the steps of each function in a lane, which is a process group of its own, and waits for all.
-together() {
-  local name lane
-  for name in "$@"; do
-    set -m
-    "$name" &
-    set +m
-    lanes[$!]=$name
-  done
+# begin FUNCTION: runs the steps of a function in a lane, which is a process group of its own.
+begin() {
+  set -m
+  "$1" &
+  set +m
+  lanes[$!]=$1
+}
+
+# finish FUNCTION...: waits for the lanes of these functions.
+finish() {
+  local lane
   for lane in "${!lanes[@]}"; do
+    [[ " $* " == *" ${lanes[$lane]} "* ]] || continue
     wait "$lane" || { show "FAILED in the lane ${lanes[$lane]} after $SECONDS s" && exit 1; }
     unset "lanes[$lane]"
   done
+}
+
+# together FUNCTION...: runs each function in a lane, and waits for all.
+together() {
+  local name
+  for name in "$@"; do begin "$name"; done
+  finish "$@"
 }
