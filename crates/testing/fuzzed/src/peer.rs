@@ -1,13 +1,12 @@
 //! The first frame of a peer and the following ones, sent to a driver whose protocol never answers.
 
-use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::{Input, NodeId, Out, Protocol};
+use quorate_core::{Input, NodeId, Out, Protocol, SortedMap};
 use quorate_runtime::{Codec, Driver, Handle, Identity, Options, Recovered, Roster, Undecodable};
 use quorate_storage::{LogId, LogOptions, MemoryVfs};
 
@@ -66,8 +65,8 @@ impl Roster<Listens> for AsItIs {
     fn version(_: &Listens) -> u64 {
         0
     }
-    fn peers(_: &Listens) -> BTreeMap<NodeId, Vec<String>> {
-        BTreeMap::new()
+    fn peers(_: &Listens) -> SortedMap<NodeId, Vec<String>> {
+        SortedMap::new()
     }
 }
 
@@ -87,7 +86,7 @@ static NODE: LazyLock<SocketAddr> = LazyLock::new(|| {
                     address: address.to_string(),
                     level: 0,
                 },
-                addresses: BTreeMap::new(),
+                addresses: SortedMap::new(),
                 hang_up_after: Duration::ZERO,
                 loop_starts_within: Duration::ZERO,
                 // The receiver of this handle is dropped, so the connection of each enquiry is

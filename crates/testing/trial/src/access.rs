@@ -5,12 +5,12 @@
 //!
 //! Each change adds an unused role, so the rights of other parts' clients stay as they are.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_access::{AuthCache, UsersBarrier};
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_duties::LocalNode;
 use quorate_kv::auth::AuthCommand;
 use quorate_kv::request::{Command, Response};
@@ -40,7 +40,7 @@ pub(crate) struct UserLeases {
     /// For how long to cut a link to root's leader, once all voters hold their leases.
     cut: Option<Duration>,
     changes: usize,
-    holders: BTreeSet<NodeId>,
+    holders: SortedSet<NodeId>,
     lost_leases: u64,
     violation: Option<String>,
     is_done: bool,
@@ -50,9 +50,9 @@ pub(crate) struct UserLeases {
 #[derive(Default)]
 struct Shared {
     /// The copy and the barrier of each machine's newest process.
-    copies: BTreeMap<NodeId, (Arc<AuthCache>, UsersBarrier)>,
+    copies: SortedMap<NodeId, (Arc<AuthCache>, UsersBarrier)>,
     /// For each member, the newest revision of the users that has passed a barrier.
-    in_force: BTreeMap<NodeId, u64>,
+    in_force: SortedMap<NodeId, u64>,
     barriers: u64,
 }
 

@@ -14,7 +14,7 @@ pub(crate) mod archive;
 mod kafka;
 mod redis;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -22,7 +22,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join;
 use quorate_backup::{Appendix, BackupScope, BackupService, text};
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_members::LocalMember;
@@ -65,8 +65,8 @@ type FillVolume<'a, V> = &'a dyn Fn(V, &RestoredShard) -> Result<V, EngineError>
 #[derive(Default)]
 struct BackupLedger {
     /// The machines that are up, and their services.
-    nodes: BTreeMap<NodeId, LocalNode>,
-    services: BTreeMap<NodeId, BackupService>,
+    nodes: SortedMap<NodeId, LocalNode>,
+    services: SortedMap<NodeId, BackupService>,
     last_producer: i64,
     acknowledged: AcknowledgedWrites,
     /// How many cuts have passed the checks, with transactions of both keyspaces in them.
@@ -80,7 +80,7 @@ struct BackupLedger {
 struct AcknowledgedWrites {
     increments: i64,
     /// Each Kafka transaction has a producer of its own.
-    producers: BTreeSet<i64>,
+    producers: SortedSet<i64>,
 }
 
 /// The frame of a seed's plan. A member may keep the views of a failed backup for a minute.

@@ -1,9 +1,8 @@
 //! One seed, or many: what a run of the trial consists of.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{GroupId, Mutants, NodeId};
+use quorate_core::{GroupId, Mutants, NodeId, SortedMap};
 use quorate_node::{self as node, Node};
 use quorate_raft::{self as raft, Lease};
 use quorate_sim::{Bounds, Failure, Fault, FaultMix, Outcome, Plan, Report, Simulation};
@@ -125,7 +124,7 @@ fn simulation(suspect: Suspect, plan: &Plan) -> Simulation<Node, NodeDisk, Trial
     let hunt = target.map(|target| Hunt::new(seed, target, groups[0], *election_timeout));
     let word = Word::default();
     let versions = Versions::new(seed);
-    let engines: BTreeMap<NodeId, Disks> = nodes.map(|node| (node, Disks::new(groups))).collect();
+    let engines: SortedMap<NodeId, Disks> = nodes.map(|node| (node, Disks::new(groups))).collect();
     let losses = Losses::new(seed, groups.clone(), setting.heartbeat_interval(), word.clone())
         .risking_ends(hazards.memory_loss);
     let is_apart = |group: &GroupId| [WATCHED, GUARDED].contains(group);

@@ -6,10 +6,9 @@
 //!
 //! Acknowledged changes are recorded: a node that was removed, and not added again, must not be a member in the end.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_node::Node;
 use quorate_node::error::Error;
 use quorate_node::service::{MemberChange, Members, NodeRequest, RequestBody};
@@ -58,9 +57,9 @@ pub(crate) struct Churn {
     /// The change that was asked for and is not answered, of which there is one at most.
     asked: Option<Asked>,
     /// Whether each node takes part that a change was acknowledged for, unless another was asked for since.
-    agreed: BTreeMap<(GroupId, NodeId), bool>,
+    agreed: SortedMap<(GroupId, NodeId), bool>,
     /// Who took part at some time and was let go.
-    left: BTreeSet<(GroupId, NodeId)>,
+    left: SortedSet<(GroupId, NodeId)>,
     pub(crate) tally: ChurnTally,
 }
 
@@ -80,8 +79,8 @@ impl Churn {
             groups,
             wipes,
             asked: None,
-            agreed: BTreeMap::new(),
-            left: BTreeSet::new(),
+            agreed: SortedMap::new(),
+            left: SortedSet::new(),
             tally: ChurnTally::default(),
         }
     }

@@ -12,10 +12,9 @@
 //!   acknowledged. The judges see whether there is one ([`Word::has_lost_end`]).
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedSet};
 use quorate_engine::MemoryDisk;
 use quorate_node::{Node, Record};
 use quorate_sim::disk::{Damage, DiskFault, Loss, Recovery, Ruin, SimDisk, SyncEnd};
@@ -35,7 +34,7 @@ pub(crate) struct Word(Rc<RefCell<Known>>);
 #[derive(Default)]
 struct Known {
     /// The nodes that must be told that their disk has lost data.
-    to_tell: BTreeSet<NodeId>,
+    to_tell: SortedSet<NodeId>,
     /// The node whose disk was the last to lose the end of its log, if it has not been told.
     lost_end: Option<NodeId>,
 }

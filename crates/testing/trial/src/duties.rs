@@ -5,7 +5,7 @@
 
 mod process;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Wake, Waker};
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
 use quorate_duties::LocalNode;
 use quorate_duties::peers::{PeerError, PeerServices};
 use quorate_duties::service::{NodeRequest, NodeResponse, RequestBody};
@@ -43,9 +43,9 @@ pub(crate) struct Duties {
     pub(crate) peer_delays: Option<Range<Duration>>,
     mutants: Mutants,
     boot: Boot,
-    running: BTreeMap<NodeId, Running>,
-    requests: BTreeMap<RequestId, oneshot::Sender<NodeResponse>>,
-    events: BTreeMap<u64, Event>,
+    running: SortedMap<NodeId, Running>,
+    requests: SortedMap<RequestId, oneshot::Sender<NodeResponse>>,
+    events: SortedMap<u64, Event>,
     /// Numbers both wake-ups and tasks.
     last_token: u64,
 }
@@ -54,7 +54,7 @@ struct Running {
     process: Arc<SimulatedProcess>,
     node: LocalNode,
     services: PeerServices,
-    tasks: BTreeMap<u64, (BoxFuture<'static, ()>, Waker)>,
+    tasks: SortedMap<u64, (BoxFuture<'static, ()>, Waker)>,
     is_resume_due: bool,
 }
 
@@ -213,7 +213,7 @@ impl Workload<Node> for Duties {
             node.set_key_shards(&RangeReader);
             quorate_duties::tickets::serve(&node, &mut services);
             (self.boot)(&node, &mut services);
-            let tasks = BTreeMap::new();
+            let tasks = SortedMap::new();
             self.running
                 .insert(machine, Running { process, node, services, tasks, is_resume_due: false });
             self.run(clients);

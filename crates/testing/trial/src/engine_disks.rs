@@ -1,11 +1,10 @@
 //! What the replicas of a simulated node lie in. There are more of them as the node is given shards.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::task::Poll;
 
-use quorate_core::{GroupId, Mutants};
+use quorate_core::{GroupId, Mutants, SortedMap};
 use quorate_engine::{AnyEngine, Engine, EngineError, MemoryDisk, MemoryEngine};
 use quorate_kv::request::{Command, Level, RaiseLevelRequest};
 use quorate_kv::store::Store;
@@ -18,7 +17,7 @@ pub(crate) struct Disks(Rc<RefCell<Places>>);
 /// What is on them.
 #[derive(Clone, Default)]
 struct Places {
-    by_group: BTreeMap<GroupId, ReplicaDisk>,
+    by_group: SortedMap<GroupId, ReplicaDisk>,
     /// The version of the directory that was followed last.
     followed: u64,
     /// Whether the node has since said that it follows an older one.

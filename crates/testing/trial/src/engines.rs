@@ -4,11 +4,10 @@
 //! A replica whose engine can't be read still votes, and serves again once it has another replica's state. One whose engine
 //! is full refuses requests that take space, until there is some again.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_node::Node;
 use quorate_sim::{Clients, Cluster};
 
@@ -41,7 +40,7 @@ pub(crate) struct Engines {
     /// The token of its wake-ups.
     token: u64,
     groups: Vec<GroupId>,
-    disks: BTreeMap<NodeId, Disks>,
+    disks: SortedMap<NodeId, Disks>,
     ill: Option<(NodeId, GroupId, Illness)>,
     pub(crate) tally: EngineTally,
 }
@@ -55,7 +54,7 @@ enum Illness {
 }
 
 impl Engines {
-    pub(crate) fn new(token: u64, groups: Vec<GroupId>, disks: BTreeMap<NodeId, Disks>) -> Self {
+    pub(crate) fn new(token: u64, groups: Vec<GroupId>, disks: SortedMap<NodeId, Disks>) -> Self {
         Engines { token, groups, disks, ill: None, tally: EngineTally::default() }
     }
 

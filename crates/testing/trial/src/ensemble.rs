@@ -1,8 +1,8 @@
 //! Several workloads in one cluster. Each gets its own wake-ups and replies, and need not know of the others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_duties::Call;
 use quorate_node::error::Error;
 use quorate_node::service::NodeResponse;
@@ -15,7 +15,7 @@ use quorate_sim::{Clients, Cluster, Loss, Workload};
 const TOKENS_PER_PART: u64 = 1 << 32;
 
 /// How often runs saw something, by its name.
-pub type Tallies = BTreeMap<&'static str, u64>;
+pub type Tallies = SortedMap<&'static str, u64>;
 
 /// Clients with their checks, or a hazard.
 pub(crate) trait Part: Workload<Node> {

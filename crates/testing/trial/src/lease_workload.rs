@@ -3,11 +3,10 @@
 //! No lease may end before its time, which counts from the request for the last acknowledged renewal. Once there are no more
 //! renewals and no faults, all leases end.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, LeaseGrantRequest, LeaseId, PutRequest, Response};
 use quorate_node::Node;
@@ -24,11 +23,11 @@ const HOLDERS: usize = 3;
 pub(crate) struct LeaseWorkload {
     /// By how many millionths a clock may run fast. A lease lives for its time by the leader's clock.
     drift_ppm: u32,
-    leases: BTreeMap<LeaseId, HeldLease>,
+    leases: SortedMap<LeaseId, HeldLease>,
     granted: u64,
     ended: u64,
     renewed: u64,
-    open: BTreeMap<(NodeId, RequestId), Asked>,
+    open: SortedMap<(NodeId, RequestId), Asked>,
 }
 
 /// One lease, as its holder sees it.

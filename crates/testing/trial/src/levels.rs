@@ -9,10 +9,9 @@
 
 mod upgrade;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_kv::request::{Command, Level};
 use quorate_kv::wire;
 use quorate_node::Node;
@@ -58,10 +57,10 @@ pub(crate) struct Levels {
     next: Level,
     versions: Versions,
     /// What is under way.
-    asked: BTreeMap<(NodeId, RequestId), Asked>,
+    asked: SortedMap<(NodeId, RequestId), Asked>,
     /// The members of each shard whose level is known to be raised, when that was first seen. In production, the runtime
     /// refuses a node that joins later and doesn't know the level.
-    raised: BTreeMap<GroupId, BTreeSet<NodeId>>,
+    raised: SortedMap<GroupId, SortedSet<NodeId>>,
     pub(crate) tally: LevelTally,
 }
 
@@ -76,7 +75,7 @@ enum Asked {
 impl Levels {
     pub(crate) fn new(token: u64, groups: Vec<GroupId>, next: Level, versions: Versions) -> Self {
         let tally = LevelTally::default();
-        let (asked, raised) = (BTreeMap::new(), BTreeMap::new());
+        let (asked, raised) = (SortedMap::new(), SortedMap::new());
         Levels { token, groups, next, versions, asked, raised, tally }
     }
 
@@ -203,7 +202,7 @@ impl Levels {
 }
 
 /// Who took part where the level was raised. A member that came later had to know the level already.
-fn members_at_raise(raft: &Raft, level: Level) -> BTreeSet<NodeId> {
+fn members_at_raise(raft: &Raft, level: Level) -> SortedSet<NodeId> {
     let raises = |index: &Index| {
         let entry = raft.log().get(*index).filter(|entry| entry.origin.is_some());
         let command = entry.map(|entry| wire::decode(entry.payload.clone()));

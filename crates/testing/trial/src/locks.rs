@@ -6,11 +6,10 @@
 //! and is accepted only while that place exists and is the oldest. Places never come back. Once there are no faults, each
 //! contender that waits gets the lock.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::lock_queue::{self, Joined, Seen, Waiter};
 use quorate_kv::request::{
@@ -44,7 +43,7 @@ const SLEEP: std::ops::Range<Duration> = Duration::from_millis(500)..Duration::f
 pub(crate) struct Locks {
     mutants: Mutants,
     contenders: [Contender; CONTENDERS],
-    open: BTreeMap<(NodeId, RequestId), (usize, Asked)>,
+    open: SortedMap<(NodeId, RequestId), (usize, Asked)>,
     granted: i64,
     judge: Judge,
     pub(crate) tally: LockTally,
@@ -115,7 +114,7 @@ impl Locks {
         Locks {
             mutants,
             contenders: Default::default(),
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             granted: 0,
             judge: Judge::default(),
             tally: LockTally::default(),
@@ -336,7 +335,7 @@ fn guarded_write(place: &Waiter, mutants: Mutants) -> TxnRequest {
 /// Tracks the waiters in the queue, only from the changes in the store.
 #[derive(Default)]
 struct Judge {
-    places: BTreeMap<Bytes, i64>,
+    places: SortedMap<Bytes, i64>,
     last_token: i64,
 }
 

@@ -4,10 +4,10 @@
 //!
 //! With [`UNEQUAL`] layouts, each machine still has [`UNEQUAL_LOOPS`] simulated nodes. Those beyond its layout host nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
 use quorate_duties::Call;
 use quorate_node::directory::Directory;
 use quorate_node::error::Error;
@@ -52,7 +52,7 @@ pub(crate) struct InLoops<W> {
     /// None with one loop.
     duties: Option<Duties>,
     /// The workload's request behind each request that was passed on.
-    passed_on: BTreeMap<RequestId, (NodeId, RequestId)>,
+    passed_on: SortedMap<RequestId, (NodeId, RequestId)>,
 }
 
 impl<W: Workload<Node>> InLoops<W> {
@@ -67,7 +67,7 @@ impl<W: Workload<Node>> InLoops<W> {
                 |it| it.call::<DeliverParcel>().map(|_| PARCELS_PER_LOSS / 2);
         }
         let duties = (machines.loops > 1).then_some(duties);
-        InLoops { workload, machines, duties, passed_on: BTreeMap::new() }
+        InLoops { workload, machines, duties, passed_on: SortedMap::new() }
     }
 
     fn in_duties(

@@ -12,10 +12,9 @@ mod ends;
 mod shards;
 mod waits;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_node::{Envelope, Node};
 use quorate_raft::{Raft, Standing};
 use quorate_sim::{Clients, Cluster, Fault, Rng, Ruin};
@@ -37,7 +36,7 @@ pub(crate) struct Losses {
     groups: Vec<GroupId>,
     word: Word,
     /// The node that has lost its memory, and the ended incarnation of each of its replicas.
-    lost: Option<(NodeId, BTreeMap<GroupId, u64>)>,
+    lost: Option<(NodeId, SortedMap<GroupId, u64>)>,
     /// Nodes that lost their memory, were not told, and found it out with the help of others.
     pub(crate) found_out: u64,
     /// Nodes that were told because no other member could have known.
@@ -54,7 +53,7 @@ pub(crate) struct Losses {
     /// Nodes that lost the ends of their logs, and learned it from a leader.
     pub(crate) ends_found_out: u64,
     /// The nodes that have ever lost their memory.
-    ever_lost: BTreeSet<NodeId>,
+    ever_lost: SortedSet<NodeId>,
     /// The replicas that have waited for a founding member.
     waits: Waits,
     /// Who began another incarnation without such a reason.
@@ -87,7 +86,7 @@ impl Losses {
             is_excused: false,
             ends: None,
             ends_found_out: 0,
-            ever_lost: BTreeSet::new(),
+            ever_lost: SortedSet::new(),
             waits: Waits::new(heartbeat_interval),
             reborn_for_nothing: None,
             to_cut_short: 0,
@@ -109,7 +108,7 @@ impl Losses {
                 members::committed(*group, &cluster).and_then(|m| Some(m.get(node)?.incarnation));
             (*group, named.unwrap_or_default())
         });
-        let over: BTreeMap<GroupId, u64> = over.collect();
+        let over: SortedMap<GroupId, u64> = over.collect();
         self.lost = Some((node, over.clone()));
         self.to_cut_short = 0;
         self.is_excused = false;

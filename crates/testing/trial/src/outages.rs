@@ -3,11 +3,11 @@
 //! An outage begins after a few more uses of an engine, so that it also strikes in the middle of a step. It ends with the run of
 //! the node, since a node does not start while it can't read an engine.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_engine::MemoryDisk;
 use quorate_node::Node;
 use quorate_node::service::NodeResponse;
@@ -30,16 +30,16 @@ pub(crate) fn are_drawn(seed: u64) -> bool {
 /// See the module.
 pub(crate) struct Outages {
     /// The nodes whose engines may fail.
-    disks: BTreeMap<NodeId, Disks>,
+    disks: SortedMap<NodeId, Disks>,
     /// Those that fail now, and until when.
-    failing: BTreeMap<NodeId, (Vec<MemoryDisk>, Time)>,
+    failing: SortedMap<NodeId, (Vec<MemoryDisk>, Time)>,
     rng: Rng,
     begun: u64,
 }
 
 impl Outages {
-    pub(crate) fn new(seed: u64, disks: BTreeMap<NodeId, Disks>) -> Self {
-        Outages { disks, failing: BTreeMap::new(), rng: Rng::for_purpose(seed, PURPOSE), begun: 0 }
+    pub(crate) fn new(seed: u64, disks: SortedMap<NodeId, Disks>) -> Self {
+        Outages { disks, failing: SortedMap::new(), rng: Rng::for_purpose(seed, PURPOSE), begun: 0 }
     }
 
     /// One engine of the node fails, or all do.

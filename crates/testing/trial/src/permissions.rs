@@ -3,8 +3,7 @@
 //! It shares no code with the store's own, and is as simple as can be: keys are single letters, so the space of all keys
 //! falls into a few pieces that no range divides, and a range is permitted if each of its pieces is.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use quorate_core::{SortedMap, SortedSet};
 use quorate_kv::auth::{Access, AuthCommand, Permission, Principal, ROOT};
 use quorate_kv::request::{Command, KeyRange, Operation, RangeEnd, TxnRequest};
 
@@ -17,15 +16,15 @@ pub(crate) struct Permissions {
     revision: u64,
     /// The revision since which authentication is enabled.
     enabled: Option<u64>,
-    users: BTreeMap<String, User>,
-    roles: BTreeMap<String, Vec<Permission>>,
+    users: SortedMap<String, User>,
+    roles: SortedMap<String, Vec<Permission>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct User {
     /// The revision at which its password became what it is.
     since: u64,
-    roles: BTreeSet<String>,
+    roles: SortedSet<String>,
 }
 
 /// How a request is judged.
@@ -42,8 +41,8 @@ pub(crate) enum Ruling {
 /// What a request needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Needs {
-    reads: BTreeSet<u8>,
-    writes: BTreeSet<u8>,
+    reads: SortedSet<u8>,
+    writes: SortedSet<u8>,
     root: bool,
 }
 
@@ -100,7 +99,7 @@ impl Needs {
 
 impl Default for Permissions {
     fn default() -> Self {
-        let (users, roles) = (BTreeMap::new(), BTreeMap::new());
+        let (users, roles) = (SortedMap::new(), SortedMap::new());
         Permissions { revision: 1, enabled: None, users, roles }
     }
 }
@@ -130,7 +129,7 @@ impl Permissions {
         if user.roles.contains(ROOT) {
             return Ruling::Permitted;
         }
-        let may = |access| -> BTreeSet<u8> {
+        let may = |access| -> SortedSet<u8> {
             let granted = user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
             let granted = granted.filter(|permission| permission.access.includes(access));
             granted.flat_map(|permission| pieces(&permission.range)).collect()
@@ -152,7 +151,7 @@ impl Permissions {
             AuthCommand::Disable => self.enabled.take().is_some(),
             AuthCommand::AddUser { name, .. } => {
                 let is_new = !self.users.contains_key(name);
-                let user = || User { since, roles: BTreeSet::new() };
+                let user = || User { since, roles: SortedSet::new() };
                 self.users.entry(name.clone()).or_insert_with(user);
                 is_new
             }

@@ -19,10 +19,10 @@ mod requests;
 pub mod slow_copy;
 pub mod wiped_leader;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{GroupId, Mutants, NodeId, RequestId};
+use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_kv::request::{KeyRange, Level, Revision};
 use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::{DELETED_AT_ONCE, Detail, Portion};
@@ -143,13 +143,13 @@ pub(crate) struct RangeTrial {
     judge: Judge,
     requests: Requests,
     operator: Operator,
-    open: BTreeMap<(NodeId, RequestId), Purpose>,
+    open: SortedMap<(NodeId, RequestId), Purpose>,
     operations_left: u32,
     /// Up to which revision each watcher has all changes.
     watched: [Revision; 2],
     /// The nodes that have answered a read of all keys, once all was well.
-    final_reads: BTreeSet<NodeId>,
-    properties: BTreeMap<GroupId, Properties>,
+    final_reads: SortedSet<NodeId>,
+    properties: SortedMap<GroupId, Properties>,
     machines: Machines,
     /// Whether the clients ask at the same moments, and whether one of them has needed a reservation.
     is_contended: bool,
@@ -178,11 +178,11 @@ impl RangeTrial {
             judge: Judge::default(),
             requests: Requests::default(),
             operator: Operator::new([1, 2, 4][(plan.replay.seed / 23 % 3) as usize], replicas),
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             operations_left: plan.bounds.operations,
             watched: [Revision(1); 2],
-            final_reads: BTreeSet::new(),
-            properties: BTreeMap::new(),
+            final_reads: SortedSet::new(),
+            properties: SortedMap::new(),
             machines: Machines::alike(plan.bounds.nodes, 1),
             is_contended: false,
             has_reserved: false,
@@ -277,7 +277,7 @@ impl RangeTrial {
 
     /// Replicas of a shard that have applied the same hold the same.
     fn check_replicas(cluster: &Cluster<'_, Node>) -> Result<(), String> {
-        let mut states = BTreeMap::new();
+        let mut states = SortedMap::new();
         for (id, node) in cluster.live() {
             if let Some(why) = node.why_halted() {
                 return Err(format!("{id} must stop: {why}"));

@@ -18,14 +18,14 @@ mod timed;
 pub mod transactions;
 mod workers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_check::history::{ClientId, History, OpId};
 use quorate_check::register::PerKey;
 use quorate_check::{Verdict, check_within};
-use quorate_core::{GroupId, Mutants, NodeId, Protocol, RequestId};
+use quorate_core::{GroupId, Mutants, NodeId, Protocol, RequestId, SortedMap, SortedSet};
 use quorate_node::directory::ShardEntry;
 use quorate_node::error::Error;
 use quorate_node::levels::LEVEL;
@@ -198,12 +198,12 @@ type Texts = History<(&'static str, TextInput), TextOutput>;
 pub(crate) struct SlotTrial {
     machines: Machines,
     history: Texts,
-    open: BTreeMap<(NodeId, RequestId), Purpose>,
+    open: SortedMap<(NodeId, RequestId), Purpose>,
     operations_left: u32,
     written: u32,
-    properties: BTreeMap<GroupId, Properties>,
+    properties: SortedMap<GroupId, Properties>,
     /// The reads that every node has answered for every key, once all was well.
-    final_reads: BTreeSet<(NodeId, &'static str)>,
+    final_reads: SortedSet<(NodeId, &'static str)>,
     is_made: bool,
     /// The operator of the members, if they come and go.
     growth: Option<Growth>,
@@ -212,7 +212,7 @@ pub(crate) struct SlotTrial {
     replicas: u32,
     is_over: bool,
     /// Where the replicas of each shard were last.
-    places: BTreeMap<GroupId, Vec<NodeId>>,
+    places: SortedMap<GroupId, Vec<NodeId>>,
     /// What the run came to.
     tally: SlotTally,
 }
@@ -259,17 +259,17 @@ impl SlotTrial {
         SlotTrial {
             machines,
             history: History::new(),
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             operations_left: operations,
             written: 0,
-            properties: BTreeMap::new(),
-            final_reads: BTreeSet::new(),
+            properties: SortedMap::new(),
+            final_reads: SortedSet::new(),
             is_made: false,
             changes_left: growth.as_ref().map_or(8, |it| if it.has_small_shards { 0 } else { 3 }),
             replicas: growth.as_ref().map_or(replicas, |growth| growth.replicas),
             growth,
             is_over: false,
-            places: BTreeMap::new(),
+            places: SortedMap::new(),
             tally: SlotTally::default(),
         }
     }
@@ -438,8 +438,8 @@ impl SlotTrial {
 
     /// Every slot has one shard, and the replicas of a shard that have applied the same hold the same.
     fn check_shards(&self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
-        let mut owners: BTreeMap<u16, GroupId> = BTreeMap::new();
-        let (mut states, mut counts) = (BTreeMap::new(), BTreeMap::new());
+        let mut owners: SortedMap<u16, GroupId> = SortedMap::new();
+        let (mut states, mut counts) = (SortedMap::new(), SortedMap::new());
         for (id, node) in cluster.live() {
             for (group, shard) in node.slot_shards() {
                 let store = &shard.state.store;

@@ -1,8 +1,6 @@
 //! A simulated cluster that can have shards: its machines, disks and versions.
 
-use std::collections::BTreeMap;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_kv::request::Level;
 use quorate_node::event_loops::EventLoop;
 use quorate_node::{Config, DEFAULT_GROUP, Node};
@@ -32,9 +30,9 @@ pub(crate) struct Testbed {
     pub(crate) loses_parcels: bool,
     pub(crate) word: Word,
     pub(crate) versions: Versions,
-    disks: BTreeMap<NodeId, Disks>,
+    disks: SortedMap<NodeId, Disks>,
     /// Empty in a cluster without Kafka.
-    partition_disks: BTreeMap<NodeId, MemoryVfs>,
+    partition_disks: SortedMap<NodeId, MemoryVfs>,
 }
 
 impl Testbed {
@@ -55,7 +53,7 @@ impl Testbed {
             word: Word::default(),
             versions: Versions::new(plan.replay.seed),
             disks: (1..=plan.bounds.nodes as u64).map(NodeId).map(disks).collect(),
-            partition_disks: BTreeMap::new(),
+            partition_disks: SortedMap::new(),
         }
     }
 
@@ -65,7 +63,7 @@ impl Testbed {
     }
 
     /// Handles on the engines of each node.
-    pub(crate) fn engines(&self) -> BTreeMap<NodeId, Disks> {
+    pub(crate) fn engines(&self) -> SortedMap<NodeId, Disks> {
         self.disks.clone()
     }
 
@@ -75,12 +73,12 @@ impl Testbed {
     }
 
     /// Handles on the engines of each node.
-    pub(crate) fn engine_disks(&self) -> BTreeMap<NodeId, Disks> {
+    pub(crate) fn engine_disks(&self) -> SortedMap<NodeId, Disks> {
         self.disks.clone()
     }
 
     /// Gives each node a disk for Kafka's partitions, and returns handles on them.
-    pub(crate) fn add_partition_disks(&mut self) -> BTreeMap<NodeId, MemoryVfs> {
+    pub(crate) fn add_partition_disks(&mut self) -> SortedMap<NodeId, MemoryVfs> {
         self.partition_disks = self.disks.keys().map(|node| (*node, MemoryVfs::new())).collect();
         self.partition_disks.clone()
     }

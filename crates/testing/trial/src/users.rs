@@ -9,11 +9,11 @@
 //! Where the keys are in shards, a write has no place in root's log. It is then judged like a query, and the workload of the
 //! shards checks its effect.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, Mutants, NodeId, RequestId};
+use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap};
 use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Query, Response, Revision};
@@ -61,10 +61,10 @@ pub(crate) struct Users {
     mutants: Mutants,
     administrator: Administrator,
     /// At which revision each has shown its password.
-    sessions: BTreeMap<&'static str, u64>,
-    open: BTreeMap<(NodeId, RequestId), Asked>,
-    hubs: BTreeMap<NodeId, NodeHub>,
-    watches: BTreeMap<StreamId, Watch>,
+    sessions: SortedMap<&'static str, u64>,
+    open: SortedMap<(NodeId, RequestId), Asked>,
+    hubs: SortedMap<NodeId, NodeHub>,
+    watches: SortedMap<StreamId, Watch>,
     asked: u64,
     judge: Judge,
     tally: UserTally,
@@ -100,10 +100,10 @@ impl Users {
             sent: None,
             mutants,
             administrator: Administrator::default(),
-            sessions: BTreeMap::new(),
-            open: BTreeMap::new(),
-            hubs: BTreeMap::new(),
-            watches: BTreeMap::new(),
+            sessions: SortedMap::new(),
+            open: SortedMap::new(),
+            hubs: SortedMap::new(),
+            watches: SortedMap::new(),
             asked: 0,
             judge: Judge::default(),
             tally: UserTally::default(),
@@ -401,11 +401,11 @@ struct Judge {
     committed: VecDeque<Option<Bytes>>,
     /// The users and roles from that entry on.
     versions: Vec<(Index, Permissions)>,
-    orders: BTreeMap<u64, Order>,
+    orders: SortedMap<u64, Order>,
     /// Those of which more is known since the last step.
     fresh: Vec<u64>,
     /// The entries that made revisions.
-    revisions: BTreeMap<Revision, Index>,
+    revisions: SortedMap<Revision, Index>,
     known: Revision,
     queries: Vec<Queried>,
     /// What watches were told of.
@@ -434,9 +434,9 @@ impl Default for Judge {
             applied: Index(0),
             committed: VecDeque::new(),
             versions: vec![(Index(0), Permissions::default())],
-            orders: BTreeMap::new(),
+            orders: SortedMap::new(),
             fresh: Vec::new(),
-            revisions: BTreeMap::new(),
+            revisions: SortedMap::new(),
             known: Revision(1),
             queries: Vec::new(),
             told: Vec::new(),

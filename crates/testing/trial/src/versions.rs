@@ -10,11 +10,10 @@
 //! message at all.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_node::wire::newer::{Habits, Newer};
 use quorate_node::{Envelope, Node, Record, wire};
 use quorate_sim::{Encoded, RecordCodec, Rng, Version, Wire};
@@ -42,8 +41,8 @@ struct State {
     newer: Newer<Box<dyn FnMut(u64) -> u64>>,
     tally: VersionTally,
     /// The version that each node has run last, and those that have ever run the next one.
-    runs: BTreeMap<NodeId, Version>,
-    upgraded: BTreeSet<NodeId>,
+    runs: SortedMap<NodeId, Version>,
+    upgraded: SortedSet<NodeId>,
 }
 
 impl Versions {
@@ -58,8 +57,8 @@ impl Versions {
         Versions(Rc::new(RefCell::new(State {
             newer,
             tally: VersionTally::default(),
-            runs: BTreeMap::new(),
-            upgraded: BTreeSet::new(),
+            runs: SortedMap::new(),
+            upgraded: SortedSet::new(),
         })))
     }
 

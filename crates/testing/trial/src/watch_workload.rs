@@ -5,13 +5,12 @@
 //! changes that it gets from all nodes together must meet the guarantees of one watch ([`quorate_check::watch`]). The
 //! expected changes are read from the first node that reaches a revision.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_check::kv_model::Revision as CheckedRevision;
 use quorate_check::watch::{self, Asked, Change, Past, Told};
-use quorate_core::{GroupId, Mutants, NodeId, RequestId};
+use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_kv::request::{
     Command, CompactRequest, DeleteRangeRequest, Event, KeyRange, LeaseId, Operation, PutRequest,
     RangeEnd, Revision, TxnRequest,
@@ -64,15 +63,15 @@ pub struct WatchTally {
 pub(crate) struct WatchWorkload {
     token: u64,
     mutants: Mutants,
-    hubs: BTreeMap<NodeId, NodeHub>,
+    hubs: SortedMap<NodeId, NodeHub>,
     watchers: Vec<Watcher>,
     over: Vec<Watcher>,
-    open: BTreeMap<(NodeId, RequestId), Purpose>,
+    open: SortedMap<(NodeId, RequestId), Purpose>,
     past: Past,
     /// The last revision in the past.
     known: Revision,
     /// The existing keys that are attached to a lease.
-    bound: BTreeSet<Bytes>,
+    bound: SortedSet<Bytes>,
     writes: u64,
     leases: LeaseWorkload,
     locks: Locks,
@@ -82,7 +81,7 @@ pub(crate) struct WatchWorkload {
 /// A node's hub, and what is under way to each watcher there.
 struct NodeHub {
     hub: Hub,
-    queued: BTreeMap<StreamId, usize>,
+    queued: SortedMap<StreamId, usize>,
     is_awaiting: bool,
 }
 
@@ -114,13 +113,13 @@ impl WatchWorkload {
         WatchWorkload {
             token,
             mutants,
-            hubs: BTreeMap::new(),
+            hubs: SortedMap::new(),
             watchers: Vec::new(),
             over: Vec::new(),
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             past: Past::default(),
             known: Revision(1),
-            bound: BTreeSet::new(),
+            bound: SortedSet::new(),
             writes: 0,
             leases: LeaseWorkload::new(drift),
             locks: Locks::new(mutants),
@@ -396,7 +395,7 @@ impl WatchWorkload {
         let mutants = self.mutants;
         let seat = self.hubs.entry(node).or_insert_with(|| {
             let hub = Hub::new(history.clone(), LIMITS, mutants);
-            NodeHub { hub, queued: BTreeMap::new(), is_awaiting: false }
+            NodeHub { hub, queued: SortedMap::new(), is_awaiting: false }
         });
         seat.hub.open(watcher.stream);
         seat.queued.insert(watcher.stream, 0);

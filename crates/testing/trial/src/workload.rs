@@ -1,12 +1,12 @@
 //! The clients of the database, and the checks of their history.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_check::history::{ClientId, History, OpId};
 use quorate_check::kv_model::{self, Contents, KeyValue, KvHistory, KvInput, Span};
 use quorate_check::{Verdict, revisions};
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap};
 use quorate_kv::request::{Command, CompactRequest, Response, Revision};
 use quorate_node::error::Error;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
@@ -37,13 +37,13 @@ const CHECK_STEPS_MAX: u64 = 500_000;
 
 /// The workload of one run.
 pub struct Trial {
-    shards: BTreeMap<GroupId, ShardTrial>,
+    shards: SortedMap<GroupId, ShardTrial>,
     /// What is under way, by node and request.
-    open: BTreeMap<(NodeId, RequestId), Open>,
+    open: SortedMap<(NodeId, RequestId), Open>,
     operations_left: u32,
     values_written: u64,
     /// What each node answered to a read of everything, once all was well and all operations had ended.
-    final_reads: BTreeMap<(NodeId, GroupId), Contents>,
+    final_reads: SortedMap<(NodeId, GroupId), Contents>,
     is_over: bool,
     undecided: u32,
     hunt: Option<Hunt>,
@@ -166,10 +166,10 @@ impl Trial {
         };
         Trial {
             shards: groups.iter().map(|group| (*group, shard())).collect(),
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             operations_left: operations,
             values_written: 0,
-            final_reads: BTreeMap::new(),
+            final_reads: SortedMap::new(),
             is_over: false,
             undecided: 0,
             hunt: None,
@@ -400,7 +400,7 @@ impl Trial {
 
     fn replicas_are_equal(&self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
         for &group in self.shards.keys() {
-            let mut by_applied = BTreeMap::new();
+            let mut by_applied = SortedMap::new();
             for (id, node) in cluster.live() {
                 let Some(shard) = node.shard(group) else { continue };
                 let digest = match shard.store().digest() {

@@ -1,8 +1,6 @@
 //! Data nodes and zones in a simulated cluster. The nodes are dealt to three zones in turn.
 
-use std::collections::BTreeMap;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_kv::request::Level;
 use quorate_node::members::MemberInfo;
 use quorate_node::service::MemberChange;
@@ -24,7 +22,7 @@ pub(crate) fn next_change(node: NodeId, root: &Membership) -> Option<MemberChang
 }
 
 /// The voters and the data nodes, each with its zone. That is empty if it has none.
-pub(crate) fn holders(root: &Membership) -> BTreeMap<NodeId, String> {
+pub(crate) fn holders(root: &Membership) -> SortedMap<NodeId, String> {
     let members =
         root.members.iter().map(|(node, it)| (*node, MemberInfo::decode_or_default(&it.context)));
     members

@@ -1,11 +1,10 @@
 //! When the event loop reads its clock: after the inputs of a turn were taken, before its timers fire.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::{Input, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, NodeId, Out, Protocol, RequestId, SortedMap};
 use quorate_runtime::{
     Codec, Driver, Handle, Identity, Metrics, Options, Recovered, Roster, Undecodable,
 };
@@ -91,8 +90,8 @@ impl Roster<Dawdler> for Nothing {
     fn version(_: &Dawdler) -> u64 {
         0
     }
-    fn peers(_: &Dawdler) -> BTreeMap<NodeId, Vec<String>> {
-        BTreeMap::new()
+    fn peers(_: &Dawdler) -> SortedMap<NodeId, Vec<String>> {
+        SortedMap::new()
     }
 }
 
@@ -103,7 +102,7 @@ async fn a_deadline_that_passes_while_inputs_are_taken_fires_before_the_end_of_t
     log.segment_bytes = 64 << 10;
     let options = Options {
         identity: Identity { cluster: 1, me, address: "localhost:1".into(), level: 0 },
-        addresses: BTreeMap::new(),
+        addresses: SortedMap::new(),
         hang_up_after: Duration::ZERO,
         loop_starts_within: Duration::ZERO,
         enquiries: Handle::channel().0,

@@ -1,12 +1,11 @@
 //! The event loop with a protocol that only stores values: its answers, their times, and the end of
 //! the loop.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_core::{Input, NodeId, Out, Protocol};
+use quorate_core::{Input, NodeId, Out, Protocol, SortedMap};
 use quorate_runtime::{
     Codec, Driver, DriverError, Handle, Identity, Load, Metrics, Options, Recovered, Roster,
     Routes, RpcError, Stopped, Undecodable, Writer, enquire,
@@ -22,7 +21,7 @@ struct Sum {
     total: u64,
     heard: u64,
     /// Whom it tells, and how often that has changed.
-    peers: BTreeMap<NodeId, Vec<String>>,
+    peers: SortedMap<NodeId, Vec<String>>,
     peers_version: u64,
     load: Load,
 }
@@ -33,7 +32,7 @@ enum Request {
     /// Answers with what the others have said.
     Heard,
     /// From here on the peers are these.
-    Meet(BTreeMap<NodeId, Vec<String>>),
+    Meet(SortedMap<NodeId, Vec<String>>),
     /// Says a number to one node.
     Tell(NodeId, u64),
     /// From here on the load is this.
@@ -58,7 +57,7 @@ impl Protocol for Sum {
             me: *me,
             total: durable,
             heard: 0,
-            peers: BTreeMap::new(),
+            peers: SortedMap::new(),
             peers_version: 0,
             load: Load::default(),
         }
@@ -119,7 +118,7 @@ impl Roster<Sum> for Numbers {
     fn version(state: &Sum) -> u64 {
         state.peers_version
     }
-    fn peers(state: &Sum) -> BTreeMap<NodeId, Vec<String>> {
+    fn peers(state: &Sum) -> SortedMap<NodeId, Vec<String>> {
         state.peers.clone()
     }
     fn load(state: &Sum, _: u64) -> Load {
@@ -164,7 +163,7 @@ async fn listen() -> (tokio::net::TcpListener, String) {
 fn start(
     me: NodeId,
     listener: tokio::net::TcpListener,
-    addresses: &BTreeMap<NodeId, String>,
+    addresses: &SortedMap<NodeId, String>,
     vfs: MemoryVfs,
 ) -> Running {
     let members: Vec<NodeId> = addresses.keys().copied().collect();
@@ -208,7 +207,7 @@ fn echo() -> Handle<Bytes, Bytes> {
 
 async fn start_alone(vfs: MemoryVfs) -> Running {
     let (listener, address) = listen().await;
-    start(NodeId(1), listener, &BTreeMap::from([(NodeId(1), address)]), vfs)
+    start(NodeId(1), listener, &SortedMap::from([(NodeId(1), address)]), vfs)
 }
 
 #[tokio::test]
@@ -336,7 +335,7 @@ async fn a_disk_without_room_to_overwrite_anything_counts_as_full() {
 async fn messages_reach_a_peer_and_reach_it_again_after_it_was_gone() {
     let (first_listener, first) = listen().await;
     let (second_listener, second) = listen().await;
-    let addresses = BTreeMap::from([(NodeId(1), first), (NodeId(2), second.clone())]);
+    let addresses = SortedMap::from([(NodeId(1), first), (NodeId(2), second.clone())]);
     let one = start(NodeId(1), first_listener, &addresses, MemoryVfs::new());
     let two = start(NodeId(2), second_listener, &addresses, MemoryVfs::new());
     tell_until_heard(&one, &two).await;
@@ -386,7 +385,7 @@ async fn tell(one: &Running, node: NodeId, two: &Running) {
 /// A node that knows of no peers.
 async fn start_without_peers(me: NodeId) -> (Running, String) {
     let (listener, address) = listen().await;
-    let alone = BTreeMap::from([(me, address.clone())]);
+    let alone = SortedMap::from([(me, address.clone())]);
     (start(me, listener, &alone, MemoryVfs::new()), address)
 }
 
@@ -395,7 +394,7 @@ async fn a_peer_that_the_protocol_comes_to_know_of_is_dialled_and_found_again_wh
     let (one, _) = start_without_peers(NodeId(1)).await;
     let (two, address) = start_without_peers(NodeId(2)).await;
     let meet =
-        |address: &str| Request::Meet(BTreeMap::from([(NodeId(2), vec![address.to_owned()])]));
+        |address: &str| Request::Meet(SortedMap::from([(NodeId(2), vec![address.to_owned()])]));
     one.handle.ask(meet(&address)).await.expect("the first node runs");
     tell(&one, NodeId(2), &two).await;
 
@@ -413,11 +412,11 @@ async fn a_peer_that_the_protocol_gives_up_is_hung_up_on() {
     let (one, _) = start_without_peers(NodeId(1)).await;
     let (two, second) = start_without_peers(NodeId(2)).await;
     let (three, third) = start_without_peers(NodeId(3)).await;
-    let both = BTreeMap::from([(NodeId(2), vec![second]), (NodeId(3), vec![third.clone()])]);
+    let both = SortedMap::from([(NodeId(2), vec![second]), (NodeId(3), vec![third.clone()])]);
     one.handle.ask(Request::Meet(both)).await.expect("the first node runs");
     tell(&one, NodeId(2), &two).await;
     one.handle
-        .ask(Request::Meet(BTreeMap::from([(NodeId(3), vec![third])])))
+        .ask(Request::Meet(SortedMap::from([(NodeId(3), vec![third])])))
         .await
         .expect("it runs");
     tell(&one, NodeId(3), &three).await;
@@ -431,7 +430,7 @@ async fn a_peer_that_the_protocol_gives_up_is_hung_up_on() {
 async fn a_node_that_knows_of_nobody_answers_whoever_calls() {
     let (newcomer, address) = start_without_peers(NodeId(9)).await;
     let (caller, _) = start_without_peers(NodeId(1)).await;
-    let meet = Request::Meet(BTreeMap::from([(NodeId(9), vec![address])]));
+    let meet = Request::Meet(SortedMap::from([(NodeId(9), vec![address])]));
     caller.handle.ask(meet).await.expect("the caller runs");
     tell(&caller, NodeId(9), &newcomer).await;
     tell(&newcomer, NodeId(1), &caller).await;
@@ -462,7 +461,7 @@ async fn a_peer_whose_link_is_down_is_reached_through_a_third_node_until_the_lin
         let (link, of_link) = listen().await;
         let (target, of_target) = {
             let (listener, address) = listen().await;
-            let named = BTreeMap::from([(NodeId(2), of_link.clone())]);
+            let named = SortedMap::from([(NodeId(2), of_link.clone())]);
             (start(NodeId(2), listener, &named, MemoryVfs::new()), address)
         };
         let (caller, of_caller) = start_without_peers(NodeId(1)).await;
@@ -509,7 +508,7 @@ async fn a_peer_whose_link_is_down_is_reached_through_a_third_node_until_the_lin
 #[tokio::test]
 async fn a_message_waits_for_the_first_attempt_to_connect() {
     let ((one, first_address), (two, second_address)) = (listen().await, listen().await);
-    let addresses = BTreeMap::from([(NodeId(1), first_address), (NodeId(2), second_address)]);
+    let addresses = SortedMap::from([(NodeId(1), first_address), (NodeId(2), second_address)]);
     let first = start(NodeId(1), one, &addresses, MemoryVfs::new());
     // No task has run yet, so the request arrives before any connection.
     first.handle.ask(Request::Tell(NodeId(2), 7)).await.unwrap();

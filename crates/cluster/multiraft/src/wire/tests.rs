@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use quorate_core::SortedMap;
 use quorate_raft::{
     Append, Entry, Handshake, InstallSnapshot, KnownIncarnation, Member, Membership, Message,
     Origin, Snapshot, Standing, Submission, VoteKind,
@@ -18,7 +19,8 @@ fn membership() -> impl Strategy<Value = Membership> {
             let standing = [Standing::Voter, Standing::Learner, Standing::Recovering][standing];
             Member { standing, incarnation, context: Bytes::copy_from_slice(&context) }
         });
-    let members = proptest::collection::btree_map(any::<u64>().prop_map(NodeId), member, 0..4);
+    let members = proptest::collection::btree_map(any::<u64>().prop_map(NodeId), member, 0..4)
+        .prop_map(SortedMap::from_iter);
     (members.clone(), members).prop_map(|(members, outgoing)| Membership { members, outgoing })
 }
 
@@ -231,7 +233,7 @@ fn record() -> impl Strategy<Value = raft::Record> {
                         incarnation,
                         born,
                         boot,
-                        known,
+                        known: known.into_iter().collect(),
                         term: Term(term),
                         vote: vote.map(NodeId),
                         commit: Index(commit),

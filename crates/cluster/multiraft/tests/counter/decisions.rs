@@ -1,9 +1,8 @@
 //! What a recovery decides from the reports of the members.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, InitialMember, Kind};
 use quorate_multiraft::health::{NodeReport, ReplicaReport};
@@ -21,7 +20,7 @@ const TOKEN: u64 = 77;
 struct Cluster {
     directory: Directory,
     members: Membership,
-    reports: BTreeMap<NodeId, NodeReport>,
+    reports: SortedMap<NodeId, NodeReport>,
     level: u32,
     allows_empty: bool,
 }
@@ -30,7 +29,7 @@ impl Cluster {
     fn new() -> Self {
         let members = Membership::of_voters((1..=5).map(NodeId));
         let directory = Directory::default().with_placement(5).create_slots(1, 5, &members);
-        Cluster { directory, members, reports: BTreeMap::new(), level: LEVEL, allows_empty: false }
+        Cluster { directory, members, reports: SortedMap::new(), level: LEVEL, allows_empty: false }
     }
 
     /// A node answers with these replicas.
@@ -55,7 +54,7 @@ impl Cluster {
 
     fn plan(&self, shards: &[GroupId]) -> Result<Plan, &'static str> {
         let Cluster { directory, members, reports, level, allows_empty } = self;
-        let shards: &BTreeSet<GroupId> = &shards.iter().copied().collect();
+        let shards: &SortedSet<GroupId> = &shards.iter().copied().collect();
         let (level, allows_empty) = (*level, *allows_empty);
         recovery::plan(directory, Request { shards, allows_empty, level, members, reports })
     }

@@ -1,12 +1,11 @@
 //! The simulated files of a node. They outlive its crashes.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::task::Poll;
 
 use bytes::Bytes;
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap, SortedSet};
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::model::EngineError;
 use quorate_multiraft::{Fill, VolumeFactory};
@@ -34,10 +33,10 @@ pub(crate) struct Disk(pub(crate) Rc<RefCell<Contents>>);
 
 #[derive(Default)]
 pub(crate) struct Contents {
-    pub(crate) files: BTreeMap<GroupId, File>,
+    pub(crate) files: SortedMap<GroupId, File>,
     pub(crate) boots: u64,
-    tombstones: BTreeSet<GroupId>,
-    kinds: BTreeMap<GroupId, Kind>,
+    tombstones: SortedSet<GroupId>,
+    kinds: SortedMap<GroupId, Kind>,
     followed: u64,
 }
 

@@ -2,11 +2,11 @@
 //!
 //! The lost nodes come back with their disks and an old directory, and run the old groups again for a while.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap, SortedSet};
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::health::NodeReport;
 use quorate_multiraft::member::holders;
@@ -56,12 +56,12 @@ pub(crate) struct Losses {
     members: Arc<Membership>,
     /// All versions, the newest last.
     directories: Vec<Directory>,
-    lost: BTreeSet<NodeId>,
+    lost: SortedSet<NodeId>,
     /// The version that has begun the recovery of each counter.
-    recovered_in: BTreeMap<usize, u64>,
+    recovered_in: SortedMap<usize, u64>,
     crashes_left: u64,
     bits: [Bits; COUNTERS],
-    open: BTreeMap<RequestId, Open>,
+    open: SortedMap<RequestId, Open>,
     wrong: Option<String>,
     is_done: bool,
     pub(crate) tally: Tally,
@@ -119,7 +119,7 @@ impl Losses {
         let reports =
             started.map(|(id, it)| (id, NodeReport::Replicas(it.counters.report_replicas())));
         let request = recovery::Request {
-            shards: &BTreeSet::new(),
+            shards: &SortedSet::new(),
             allows_empty: true,
             level: LEVEL,
             members: &self.members,
@@ -171,7 +171,7 @@ impl Losses {
     fn check_settled(&self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
         for (id, node) in cluster.live() {
             let wanted = self.directory().placed().filter(|it| it.is_at(id));
-            let wanted: BTreeSet<_> = wanted.map(|it| it.group()).collect();
+            let wanted: SortedSet<_> = wanted.map(|it| it.group()).collect();
             if !node.counters.iter().map(|(group, _)| group).eq(wanted) {
                 return Err(format!("{id} has other replicas than it should"));
             }
@@ -179,7 +179,7 @@ impl Losses {
         for (shard, bits) in self.directory().placed().zip(self.bits) {
             let group = shard.group();
             let replicas = shard.nodes().filter_map(|it| cluster.state(it)?.counters.get(group));
-            let values: BTreeSet<u64> = replicas.map(|it| it.state.value).collect();
+            let values: SortedSet<u64> = replicas.map(|it| it.state.value).collect();
             if !shard.is_idle() || shard.nodes().len() != REPLICAS || values.len() != 1 {
                 return Err(format!("{group} has not settled"));
             }

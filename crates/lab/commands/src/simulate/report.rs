@@ -199,6 +199,7 @@ pub(super) fn as_json(trials: &Trials) -> String {
         object["first"] = failure_as_json(first);
         object
     });
+    let tallies = trials.coverage.tallies.iter();
     let object = json!({
         "held": failure.is_none(),
         "seeds": { "from": trials.seeds.start, "to": trials.seeds.end },
@@ -210,7 +211,7 @@ pub(super) fn as_json(trials: &Trials) -> String {
         "histories_linearizable": trials.coverage.linearizable,
         "histories_audited": trials.coverage.undecided,
         "counters": counters,
-        "tallies": trials.coverage.tallies,
+        "tallies": Map::from_iter(tallies.map(|(name, count)| (name.to_string(), json!(count)))),
         "failure": failure,
     });
     format!("{object}\n")

@@ -63,7 +63,7 @@ fn behind_its_log(mutants: Mutants) -> Driven {
         incarnation: 0,
         born: 0,
         boot: 1,
-        known: BTreeMap::new(),
+        known: Default::default(),
         term: Term(1),
         vote: None,
         commit: Index(9),

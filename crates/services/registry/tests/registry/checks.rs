@@ -1,7 +1,6 @@
 //! The guarantees, checked at each revision of the store.
 
-use std::collections::BTreeMap;
-
+use quorate_core::SortedMap;
 use quorate_kv::request::Revision;
 use quorate_registry::layout::Section;
 use quorate_registry::nodes::{self, node_of};
@@ -37,14 +36,14 @@ pub(crate) struct Checker {
     pub(crate) now_ms: u64,
     /// One for each revision, from 1 on.
     states: Vec<State>,
-    waiting: BTreeMap<Topic, ()>,
+    waiting: SortedMap<Topic, ()>,
     /// The revision and the time at which each check last turned critical, or was created.
-    critical_at: BTreeMap<Name, (Revision, u64)>,
+    critical_at: SortedMap<Name, (Revision, u64)>,
     /// The beginning of the last acknowledged renewal of each check and session.
-    renewed_ms: BTreeMap<String, u64>,
+    renewed_ms: SortedMap<String, u64>,
     /// The lock delay of each session, also of those that have ended.
-    lock_delays_ms: BTreeMap<String, u64>,
-    delayed_until_ms: BTreeMap<&'static str, u64>,
+    lock_delays_ms: SortedMap<String, u64>,
+    delayed_until_ms: SortedMap<&'static str, u64>,
 }
 
 impl std::fmt::Debug for Violation {
@@ -82,10 +81,10 @@ impl Checker {
             now_ms: 0,
             states: vec![State::of(view, &waiting)],
             waiting,
-            critical_at: BTreeMap::new(),
-            renewed_ms: BTreeMap::new(),
-            lock_delays_ms: BTreeMap::new(),
-            delayed_until_ms: BTreeMap::new(),
+            critical_at: SortedMap::new(),
+            renewed_ms: SortedMap::new(),
+            lock_delays_ms: SortedMap::new(),
+            delayed_until_ms: SortedMap::new(),
         }
     }
 
@@ -388,7 +387,7 @@ impl Checker {
 }
 
 impl State {
-    fn of(view: View, topics: &BTreeMap<Topic, ()>) -> Self {
+    fn of(view: View, topics: &SortedMap<Topic, ()>) -> Self {
         let topics =
             topics.keys().map(|topic| (view.index(topic), records(&view, topic))).collect();
         State { view, topics }

@@ -1,11 +1,10 @@
 //! Kafka transactions with a record in each of two partitions and an offset of a group, and the check of the restored shards.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 use quorate_backup::text;
-use quorate_core::Mutants;
+use quorate_core::{Mutants, SortedMap, SortedSet};
 use quorate_duties::LocalNode;
 use quorate_kafka_catalog::TopicDirectory;
 use quorate_kafka_keyspace::groups::transactions::{
@@ -37,7 +36,7 @@ const TIMEOUT_MS: u32 = 2_500;
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The producers that have data in a participant, each with its verdict if that has arrived.
-type StoredVerdicts = BTreeMap<i64, Option<bool>>;
+type StoredVerdicts = SortedMap<i64, Option<bool>>;
 
 /// A restored partition of [`TOPIC`].
 pub(super) struct PartitionContents {
@@ -154,7 +153,7 @@ fn read(partition: &log::Partition) -> Result<PartitionContents, String> {
 pub(super) fn check(
     coordinators: &[GroupState],
     partitions: &[PartitionContents],
-    acknowledged: &BTreeSet<i64>,
+    acknowledged: &SortedSet<i64>,
 ) -> Result<(), String> {
     let fetch = |group| {
         let request = Request::new(name_in(0, group), Command::Fetch(Fetch::default()));
@@ -177,7 +176,7 @@ pub(super) fn check(
     let offsets: StoredVerdicts =
         offsets.map(|(index, verdict)| (FIRST_PRODUCER + i64::from(index), verdict)).collect();
     let participants = Vec::from_iter(partitions.iter().map(|it| &it.verdicts).chain([&offsets]));
-    let mut states = BTreeMap::new();
+    let mut states = SortedMap::new();
     for coordinator in coordinators {
         match coordinator.read(&Request::for_shard(0, Command::ListTransactions(()))) {
             Ok(Reply::Transactions(all)) => {

@@ -1,11 +1,10 @@
 //! Redis transactions that increment a counter in each shard, and the check of the restored counters.
 
-use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use quorate_backup::text;
-use quorate_core::UnixMillis;
+use quorate_core::{SortedSet, UnixMillis};
 use quorate_duties::LocalNode;
 use quorate_redis::cross_shard::Record;
 use quorate_redis::{Command, Reply, Slot, SlotRange, script};
@@ -45,7 +44,7 @@ pub(super) async fn transact(node: LocalNode, ledger: SharedLedger) -> Option<()
 /// Commits the prepared writes whose decision some shard has, as recovery would, and compares the counters.
 pub(super) fn check(shards: Vec<SlotState>, acknowledged: i64) -> Result<(), String> {
     let decisions = shards.iter().flat_map(|it| it.store.journal().decisions());
-    let decided: BTreeSet<_> = decisions.map(|(id, _)| id).collect();
+    let decided: SortedSet<_> = decisions.map(|(id, _)| id).collect();
     let mut counts = [0; COUNTERS.len()];
     for mut shard in shards {
         let (now, store) = (shard.store.now(), &mut shard.store);

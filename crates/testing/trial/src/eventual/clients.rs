@@ -1,13 +1,13 @@
 //! The clients of eventual keys, and what must hold of the replicas.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, RequestId, UnixMillis};
+use quorate_core::{NodeId, RequestId, SortedMap, SortedSet, UnixMillis};
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis_eventual::machine::{
@@ -36,7 +36,7 @@ const EARLY_LIFE: u32 = 80;
 
 /// How many disks, engines and members were lost so far, and how many copies of single keys. Clones share the counts.
 #[derive(Clone, Default)]
-pub(crate) struct Losses(Rc<RefCell<BTreeMap<Option<Bytes>, u32>>>);
+pub(crate) struct Losses(Rc<RefCell<SortedMap<Option<Bytes>, u32>>>);
 
 impl Losses {
     /// Counts losses of one key, or of all.
@@ -53,7 +53,7 @@ impl Losses {
 pub(crate) struct EventualClients {
     history: History,
     /// The key of each request in flight, and what it is for.
-    open: BTreeMap<(NodeId, RequestId), (Bytes, Purpose)>,
+    open: SortedMap<(NodeId, RequestId), (Bytes, Purpose)>,
     asked: u32,
     requests: u32,
     pause_max: Duration,
@@ -65,7 +65,7 @@ pub(crate) struct EventualClients {
     /// The machines that were in the cluster when it was last looked at.
     machines: Vec<NodeId>,
     /// The keys that have their final read.
-    checked: BTreeSet<Bytes>,
+    checked: SortedSet<Bytes>,
     /// What the run waits for.
     unsettled: Option<String>,
     violation: Option<String>,
@@ -178,7 +178,7 @@ impl EventualClients {
         let requests = plan.bounds.operations;
         EventualClients {
             history: History::default(),
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             asked: 0,
             requests,
             pause_max: plan.bounds.safety * 5 / 2 / requests.max(1) + Duration::from_millis(1),
@@ -187,7 +187,7 @@ impl EventualClients {
             actions: None,
             losses,
             machines: Vec::new(),
-            checked: BTreeSet::new(),
+            checked: SortedSet::new(),
             unsettled: Some("no prefix is declared".into()),
             violation: None,
             tallies: Tallies::new(),
@@ -321,7 +321,7 @@ impl EventualClients {
         else {
             return Some("no node has the newest topology".into());
         };
-        let mut stored = BTreeMap::new();
+        let mut stored = SortedMap::new();
         for node in any.topology().members.iter().map(|member| member.node) {
             let Some(stats) = machine(node).filter(is_current).map(Eventual::stats) else {
                 return Some(format!("{node} lacks the newest topology"));

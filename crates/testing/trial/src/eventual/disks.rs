@@ -1,9 +1,9 @@
 //! What happens to the disks of eventual keys: damage, a copy from the first epoch, and a lack of room.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_node::Node;
 use quorate_node::service::NodeResponse;
 use quorate_redis_eventual::machine::{Element, Request, Space, export};
@@ -38,7 +38,7 @@ pub(super) enum Trouble {
 pub(super) struct DiskTroubles {
     /// None once it has struck for the last time.
     trouble: Option<Trouble>,
-    disks: BTreeMap<NodeId, Disks>,
+    disks: SortedMap<NodeId, Disks>,
     /// When the first prefix was declared.
     declared_at: Option<Duration>,
     losses: Losses,
@@ -48,7 +48,7 @@ pub(super) struct DiskTroubles {
 impl DiskTroubles {
     pub(super) fn new(
         trouble: Option<Trouble>,
-        disks: BTreeMap<NodeId, Disks>,
+        disks: SortedMap<NodeId, Disks>,
         losses: Losses,
     ) -> Self {
         DiskTroubles { trouble, disks, declared_at: None, losses, tallies: Tallies::new() }

@@ -3,9 +3,8 @@
 //! Each write can be recognised in a read: values are unique, and each increment has its own digit of a number in base 4. So a
 //! doubled increment shows as the digit 2.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_core::SortedMap;
 
 /// The digits of a counter that fit 63 bits.
 pub(super) const DIGITS: u32 = 31;
@@ -50,7 +49,7 @@ pub(super) enum Outcome {
 /// The writes of each key.
 #[derive(Default)]
 pub(super) struct History {
-    pub(super) keys: BTreeMap<Bytes, Vec<Write>>,
+    pub(super) keys: SortedMap<Bytes, Vec<Write>>,
     events: u64,
 }
 

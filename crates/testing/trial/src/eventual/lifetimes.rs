@@ -1,10 +1,10 @@
 //! Keys that expire, and a prefix that is undeclared while a client writes to it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap, SortedSet};
 use quorate_node::Node;
 use quorate_node::service::NodeResponse;
 use quorate_redis_eventual::machine::{Command, Expiry, Reply};
@@ -28,10 +28,10 @@ const PAUSE: Duration = Duration::from_millis(150);
 pub(super) struct Lifetimes {
     losses: Losses,
     has_wrong_clock: bool,
-    open: BTreeMap<(NodeId, RequestId), Bytes>,
+    open: SortedMap<(NodeId, RequestId), Bytes>,
     written: u64,
     /// The acknowledged keys that have not been read in their final state yet.
-    unchecked: BTreeSet<Bytes>,
+    unchecked: SortedSet<Bytes>,
     has_raced: bool,
     is_race_acknowledged: bool,
     is_closed: bool,

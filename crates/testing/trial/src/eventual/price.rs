@@ -3,12 +3,12 @@
 //! A client writes a new key through any node. As soon as that is acknowledged, it reads the key through any node. The read is
 //! stale if it finds nothing. Times are virtual: they count messages and syncs, and no processor time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_node::levels::LEVEL;
 use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Node};
@@ -97,7 +97,7 @@ pub fn measure(
     plan.mix.network.delay = network.delay..network.delay * 11 / 10 + Duration::from_micros(100);
     plan.mix.disk.sync = SYNC;
     let prices = vec![Price::default(); choices.len()];
-    let (choices, open) = (choices.to_vec(), BTreeMap::new());
+    let (choices, open) = (choices.to_vec(), SortedMap::new());
     let workload =
         Measurement { choices, network, writes, written: 0, is_ready: false, open, prices };
     let outcome = Testbed::new(&plan, 1, LEVEL).simulate(workload, &|_| {});
@@ -110,7 +110,7 @@ struct Measurement {
     writes: u32,
     written: u32,
     is_ready: bool,
-    open: BTreeMap<RequestId, Open>,
+    open: SortedMap<RequestId, Open>,
     prices: Vec<Price>,
 }
 

@@ -1,9 +1,8 @@
 //! The checks of a run with feeds, and its stages after healing.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap, SortedSet};
 use quorate_kafka_catalog::TopicDirectory;
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_raft as raft;
@@ -29,7 +28,7 @@ pub(super) enum Stage {
     /// The feeds must deliver all, and the compaction that they have put off must be made.
     Draining,
     /// These Redis shards have yet to sleep.
-    Idle(BTreeSet<GroupId>),
+    Idle(SortedSet<GroupId>),
     /// Each key was written again, and must be in the topics by this time.
     Woken(Duration),
     Done,
@@ -163,7 +162,7 @@ impl Feeds {
 
 /// Replicas that have applied the same entries have the same outboxes, as the comparison of shards expects.
 fn check_outboxes(cluster: &Cluster<'_, Node>) -> Result<(), String> {
-    let mut digests = BTreeMap::new();
+    let mut digests = SortedMap::new();
     for (id, node) in cluster.live() {
         for (group, shard) in node.slot_shards().filter(|(_, it)| it.why_unusable().is_none()) {
             let Ok(digest) = shard.state.store.prepare_outbox_digest()() else { continue };

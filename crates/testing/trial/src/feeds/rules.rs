@@ -3,8 +3,7 @@
 //! Each write counts its key up: with `INCR` in Redis, and as the version of an etcd key. So the records of a key must count up
 //! by one, whatever became of the writes that were not answered.
 
-use std::collections::BTreeMap;
-
+use quorate_core::SortedMap;
 use quorate_kafka_keyspace::log::Partition;
 use quorate_kafka_wire::batch::{self, Records};
 use serde_json::Value;
@@ -14,7 +13,7 @@ pub(super) const COUNTERS: &str = "feed:n";
 
 /// What clients were told of the counters of one feed.
 #[derive(Default)]
-pub(super) struct Acknowledged(BTreeMap<String, Counts>);
+pub(super) struct Acknowledged(SortedMap<String, Counts>);
 
 #[derive(Default)]
 struct Counts {
@@ -38,7 +37,7 @@ impl Acknowledged {
         records: &[Value],
         has_contents: bool,
     ) -> Result<Option<&str>, String> {
-        let mut counted = BTreeMap::<&str, Vec<u64>>::new();
+        let mut counted = SortedMap::<&str, Vec<u64>>::new();
         for record in records {
             let Some(key) = record["key"].as_str().filter(|it| it.starts_with(COUNTERS)) else {
                 continue;

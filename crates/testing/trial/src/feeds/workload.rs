@@ -1,10 +1,10 @@
 //! Creates the feeds, runs their tasks, and writes to their keys.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use quorate_core::{Mutants, NodeId, RequestId, UnixMillis};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap, SortedSet, UnixMillis};
 use quorate_duties::LocalNode;
 use quorate_kafka_catalog::{FeedDirectory, FeedEntry, NewTopic, TOPIC_REPLICAS, TopicDirectory};
 use quorate_kafka_keyspace::{AskPartitions, KafkaClient};
@@ -59,11 +59,11 @@ pub(crate) struct Feeds {
     duties: Duties,
     placement: Arc<Mutex<TaskPlacement>>,
     /// The operator's tasks on each machine. A task holds the strong reference until it ends.
-    jobs: BTreeMap<(NodeId, Job), Weak<()>>,
+    jobs: SortedMap<(NodeId, Job), Weak<()>>,
     /// When etcd's keys are put into shards, if ever.
     sharded_at: Option<Duration>,
     /// The unanswered writes: their keys, and the feeds that had started before.
-    pub(super) writes: BTreeMap<RequestId, (String, Vec<bool>)>,
+    pub(super) writes: SortedMap<RequestId, (String, Vec<bool>)>,
 }
 
 /// Decides where the supervisors run their tasks. A task is named by its topic, and the duties of root's leader by none.
@@ -71,8 +71,8 @@ pub(crate) struct Feeds {
 struct TaskPlacement {
     is_healed: bool,
     /// The topics that have no relay now.
-    paused: BTreeSet<&'static str>,
-    machines: BTreeMap<Option<String>, BTreeSet<NodeId>>,
+    paused: SortedSet<&'static str>,
+    machines: SortedMap<Option<String>, SortedSet<NodeId>>,
     second_relays: u64,
 }
 
@@ -163,10 +163,10 @@ impl Feeds {
             directory: Directory::default(),
             duties: supervisors(mutants, placement.clone()),
             placement,
-            jobs: BTreeMap::new(),
+            jobs: SortedMap::new(),
             sharded_at: (rng.below(2) == 0)
                 .then(|| rng.duration(&(Duration::ZERO..faults_end / 2))),
-            writes: BTreeMap::new(),
+            writes: SortedMap::new(),
         }
     }
 
@@ -212,7 +212,7 @@ impl Feeds {
                 );
             }
             1 => {
-                let keys = BTreeSet::from([tag, *clients.rng().pick(&TAGS)]).into_iter();
+                let keys = SortedSet::from([tag, *clients.rng().pick(&TAGS)]).into_iter();
                 let keys = keys.map(|tag| format!("{COUNTERS}{{{tag}}}")).chain(["other".into()]);
                 let success = keys.map(|key| Operation::Put(put(key))).collect();
                 let txn = Command::Txn(TxnRequest { success, ..TxnRequest::default() });

@@ -1,9 +1,9 @@
 //! Runs a list of steps on a cluster without other faults. Each step is repeated until it is done.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
 use quorate_node::directory::Directory;
 use quorate_node::levels::LEVEL;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
@@ -50,7 +50,7 @@ pub(super) struct Notes {
     /// How many restore points there were when the present step began.
     pub(super) points_before: u64,
     pub(super) mutants: Mutants,
-    pub(super) engines: BTreeMap<NodeId, Disks>,
+    pub(super) engines: SortedMap<NodeId, Disks>,
 }
 
 struct Script {

@@ -4,10 +4,9 @@
 //! candidates in one term, and a voter crashes between two of their requests. So the hunt makes all members campaign at the
 //! same time, and crashes the voters.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{Host, NodeId};
+use quorate_core::{Host, NodeId, SortedMap};
 use quorate_node::Node;
 use quorate_raft::Term;
 use quorate_sim::{Cluster, Fault, Ppm};
@@ -23,7 +22,7 @@ pub(crate) struct Voters {
     /// The newest term whose leader was taken away.
     led: Term,
     /// The newest term that each member was seen in.
-    terms: BTreeMap<NodeId, Term>,
+    terms: SortedMap<NodeId, Term>,
     /// The member that has probably just voted, and is about to crash.
     voter: Option<NodeId>,
 }

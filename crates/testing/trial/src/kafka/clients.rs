@@ -1,10 +1,9 @@
 //! The producers and consumers of one partition. Producers pipeline and retry, and their old connections deliver late.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedSet};
 use quorate_kafka_keyspace::log::{Command, Found, Refusal, Reply, Request, Target};
 use quorate_node::Failure;
 use quorate_sim::Rng;
@@ -33,7 +32,7 @@ struct Producer {
     /// The ids in each batch that it has ever sent.
     batches: Vec<(Range<i64>, Sequence)>,
     /// Only batches of the present epoch.
-    unacknowledged: BTreeSet<usize>,
+    unacknowledged: SortedSet<usize>,
 }
 
 /// What a request was for.

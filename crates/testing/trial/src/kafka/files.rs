@@ -3,11 +3,11 @@
 //! A thread runs as a whole, some time after it was spawned. To crash in the middle of one, the disk stops after a few changes.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap};
 use quorate_kafka_keyspace::log::Folders;
 use quorate_node::service::NodeResponse;
 use quorate_node::{Durable, EngineError, Failure, Node};
@@ -39,7 +39,7 @@ pub(crate) enum Harm {
 /// See the module.
 pub(super) struct FileFaults {
     machines: Machines,
-    disks: BTreeMap<NodeId, MemoryVfs>,
+    disks: SortedMap<NodeId, MemoryVfs>,
     harm: Harm,
     /// A file that was left behind at the last look.
     stray: Option<String>,
@@ -72,7 +72,7 @@ fn run_thread() -> bool {
 }
 
 impl FileFaults {
-    pub(super) fn new(machines: Machines, disks: BTreeMap<NodeId, MemoryVfs>, harm: Harm) -> Self {
+    pub(super) fn new(machines: Machines, disks: SortedMap<NodeId, MemoryVfs>, harm: Harm) -> Self {
         FileFaults { machines, disks, harm, stray: None }
     }
 

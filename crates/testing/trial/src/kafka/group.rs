@@ -1,9 +1,9 @@
 //! One consumer group on the first coordinator. Its members send each request through any node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap, SortedSet};
 use quorate_kafka_catalog::TopicDirectory;
 use quorate_kafka_keyspace::AskCoordinator;
 use quorate_kafka_keyspace::groups::{
@@ -56,7 +56,7 @@ pub(super) struct Group {
     machines: Machines,
     scenario: Scenario,
     consumers: Vec<Consumer>,
-    open: BTreeMap<RequestId, Open>,
+    open: SortedMap<RequestId, Open>,
     unique: i64,
     /// Requests that an old connection may deliver again.
     late: Vec<Command>,
@@ -64,9 +64,9 @@ pub(super) struct Group {
     acknowledged: [i64; CONSUMERS],
     /// Once everything has healed, each consumer commits until it has passed this offset.
     last_offset: i64,
-    undecided: BTreeSet<i64>,
-    refused: BTreeSet<i64>,
-    seen: BTreeMap<NodeId, (Index, Seen)>,
+    undecided: SortedSet<i64>,
+    refused: SortedSet<i64>,
+    seen: SortedMap<NodeId, (Index, Seen)>,
     /// The generation in which a group without churn has settled.
     settled_in: Option<i32>,
     next_kill: Time,
@@ -81,7 +81,7 @@ struct GroupTally {
     fenced: u64,
     assignments: u64,
     /// The terms in which a settled group had a coordinator.
-    terms: BTreeSet<u64>,
+    terms: SortedSet<u64>,
 }
 
 pub(super) fn request(command: Command) -> Request {
@@ -148,14 +148,14 @@ impl Group {
             machines,
             scenario,
             consumers: (0..CONSUMERS).map(consumer).collect(),
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             unique: 0,
             late: Vec::new(),
             acknowledged: [0; CONSUMERS],
             last_offset: i64::MAX,
-            undecided: BTreeSet::new(),
-            refused: BTreeSet::new(),
-            seen: BTreeMap::new(),
+            undecided: SortedSet::new(),
+            refused: SortedSet::new(),
+            seen: SortedMap::new(),
             settled_in: None,
             next_kill: Time::ZERO,
             violation: None,

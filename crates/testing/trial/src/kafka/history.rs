@@ -2,10 +2,10 @@
 //!
 //! Each record has an id of its own, which decides its key. The id begins its value, and is the timestamp of a tombstone.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::{Buf as _, Bytes};
+use quorate_core::{SortedMap, SortedSet};
 use quorate_kafka_wire::batch::{self, Builder, Compression, Records};
 
 use super::policy::Policy;
@@ -17,9 +17,9 @@ pub(super) struct History {
     pub(super) policy: Policy,
     /// How many times larger than usual the records are.
     scale: usize,
-    ids: BTreeMap<i64, i64>,
-    offsets: BTreeMap<i64, i64>,
-    refused: BTreeSet<i64>,
+    ids: SortedMap<i64, i64>,
+    offsets: SortedMap<i64, i64>,
+    refused: SortedSet<i64>,
     /// The highest end offset that a client was told.
     pub(super) end_offset: i64,
     /// The offset and the leader epoch of the record that was fetched last.
@@ -99,7 +99,7 @@ impl History {
     pub(super) fn check_all(&mut self, start: i64, records: &[Fetched]) -> Result<usize, String> {
         check_order(records)?;
         records.iter().try_for_each(|it| self.see(it.offset, it.id))?;
-        let present: BTreeSet<i64> = records.iter().map(|it| it.offset).collect();
+        let present: SortedSet<i64> = records.iter().map(|it| it.offset).collect();
         let kept = self.ids.range(if self.policy.trims() { start } else { 0 }..);
         let missing: Vec<i64> = kept.map(|it| *it.0).filter(|it| !present.contains(it)).collect();
         if self.policy == Policy::Compacted {
@@ -111,8 +111,9 @@ impl History {
     }
 
     fn check_last_values(&self, records: &[Fetched]) -> Result<(), String> {
-        let last_written: BTreeMap<_, _> = self.ids.values().map(|id| (key_of(*id), *id)).collect();
-        let last_present: BTreeMap<_, _> =
+        let last_written: SortedMap<_, _> =
+            self.ids.values().map(|id| (key_of(*id), *id)).collect();
+        let last_present: SortedMap<_, _> =
             records.iter().map(|it| (key_of(it.id), it.id)).collect();
         for (key, id) in last_written {
             if last_present.get(&key).map_or(!self.is_tombstone(id), |it| *it != id) {

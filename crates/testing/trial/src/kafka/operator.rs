@@ -1,10 +1,10 @@
 //! Changes the directory as brokers and their operator do: creates the coordinators and the topics, registers brokers, grows and
 //! deletes topics, and moves replicas. A deleted topic is created again under its name.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_duties::event_loops::Propose;
 use quorate_kafka_catalog::{
     BrokerDirectory, COORDINATOR_KEYSPACE, COORDINATORS, TOPIC_REPLICAS, TopicDirectory,
@@ -40,12 +40,12 @@ pub(super) struct Operator {
     /// The newest that any node has had.
     directory: Directory,
     /// Where the replicas of each shard were last.
-    places: BTreeMap<GroupId, Vec<NodeId>>,
-    properties: BTreeMap<GroupId, Properties>,
+    places: SortedMap<GroupId, Vec<NodeId>>,
+    properties: SortedMap<GroupId, Properties>,
     /// The groups of recovered coordinators. [`Properties`] cannot check them, because their logs begin at a late index.
-    recovered: BTreeSet<GroupId>,
+    recovered: SortedSet<GroupId>,
     /// The nodes that have named the right leaders in their last answer.
-    informed: BTreeSet<NodeId>,
+    informed: SortedSet<NodeId>,
     /// What was yet to happen at the last look.
     unsettled: Option<String>,
     moves: u64,
@@ -85,10 +85,10 @@ impl Operator {
             has_changes,
             last_topic_id: 0,
             directory: Directory::default(),
-            places: BTreeMap::new(),
-            properties: BTreeMap::new(),
-            recovered: BTreeSet::new(),
-            informed: BTreeSet::new(),
+            places: SortedMap::new(),
+            properties: SortedMap::new(),
+            recovered: SortedSet::new(),
+            informed: SortedSet::new(),
             unsettled: None,
             moves: 0,
             grown: 0,

@@ -3,10 +3,10 @@
 //! The check goes by what the clients do, not by the coordinator's records. A client that was removed does not count: it cannot
 //! know that yet, and its commits are fenced.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_kafka_keyspace::AskCoordinator;
 use quorate_kafka_keyspace::groups::{Command, Description, GroupShard, Phase, Reply};
 use quorate_node::Node;
@@ -26,7 +26,7 @@ const CLOCK: u64 = KINDS.len() as u64;
 pub(super) struct Owners {
     machines: Machines,
     readers: [Reader; KINDS.len()],
-    open: BTreeMap<RequestId, usize>,
+    open: SortedMap<RequestId, usize>,
     unique: u64,
     seconds: u64,
     /// The group after the newest entry that any replica has applied.
@@ -41,7 +41,7 @@ impl Owners {
         Owners {
             machines,
             readers: KINDS.map(Reader::new),
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             unique: 0,
             seconds: 0,
             group: Description::default(),
@@ -79,8 +79,8 @@ impl Owners {
     }
 
     /// The member that reads each partition.
-    fn owners(&self) -> Result<BTreeMap<i32, &str>, String> {
-        let mut owners = BTreeMap::new();
+    fn owners(&self) -> Result<SortedMap<i32, &str>, String> {
+        let mut owners = SortedMap::new();
         for Reader { membership, reading, .. } in &self.readers {
             let id = membership.who.member.as_str();
             let is_member = self.group.members.iter().any(|it| it.who.member == id);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId, SortedSet};
 use quorate_duties::event_loops::Propose;
 use quorate_kafka_catalog::{BrokerDirectory, PlacementDirectory, Reassignment, TopicDirectory};
 use quorate_node::directory::{Directory, ShardEntry};
@@ -21,7 +21,7 @@ const ACT_EVERY: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct Reassigner {
     /// The partitions that did not match their assignments at the last look.
-    pending: BTreeSet<GroupId>,
+    pending: SortedSet<GroupId>,
     reached: u64,
 }
 

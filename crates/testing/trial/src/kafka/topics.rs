@@ -2,10 +2,10 @@
 //!
 //! The load goes on after healing, until each replica has caught up. Then producers only retry, and replicas must become equal.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap, UnixMillis};
 use quorate_kafka_catalog::TopicKeyspace;
 use quorate_kafka_keyspace::AskPartitions;
 use quorate_kafka_keyspace::log::{Partition, Reply, Request};
@@ -38,8 +38,8 @@ pub(super) struct Topics {
     /// The newest that any node has had.
     directory: Directory,
     /// Also those of deleted topics, whose last answers are still checked.
-    partitions: BTreeMap<GroupId, Watched>,
-    open: BTreeMap<RequestId, (GroupId, Asked)>,
+    partitions: SortedMap<GroupId, Watched>,
+    open: SortedMap<RequestId, (GroupId, Asked)>,
     violation: Option<String>,
     /// What was yet to happen at the last look.
     unsettled: Option<String>,

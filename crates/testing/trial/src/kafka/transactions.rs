@@ -16,10 +16,10 @@ mod lost_verdict;
 mod producer;
 mod world;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
 use quorate_duties::LocalNode;
 use quorate_kafka_catalog::TopicDirectory;
 use quorate_kafka_keyspace::brokers::{self, BrokerSettings};
@@ -59,7 +59,7 @@ pub(super) struct Transactions {
     tentative_aborts: u64,
     has_started: bool,
     /// The requests in flight, with their numbers in the world.
-    open: BTreeMap<RequestId, u64>,
+    open: SortedMap<RequestId, u64>,
     /// What was yet to happen at the last look.
     unsettled: Option<String>,
 }
@@ -67,7 +67,7 @@ pub(super) struct Transactions {
 impl Transactions {
     pub(super) fn new(machines: Machines) -> Self {
         let unsettled = Some("transactions cannot begin".into());
-        let (world, tasks, open) = (World::new(), Tasks::default(), BTreeMap::new());
+        let (world, tasks, open) = (World::new(), Tasks::default(), SortedMap::new());
         let mut duties = Duties::new(Mutants::NONE, |node, _| {
             node.spawn("broker", become_broker(node.clone()));
             verdicts::start(node);

@@ -4,9 +4,7 @@
 //! it, as long as each shard has one, and no node has seen a later term. Once that is over, Raft promises nothing, and the
 //! node is told.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_node::Node;
 use quorate_raft::{Index, Raft, Term};
 use quorate_sim::Cluster;
@@ -34,14 +32,14 @@ struct Seen {
 
 /// The shards of a node that may have lost the ends of their logs, and is left to its leaders.
 #[derive(Debug, Default)]
-pub(super) struct Ends(BTreeMap<GroupId, Seen>);
+pub(super) struct Ends(SortedMap<GroupId, Seen>);
 
 impl Ends {
     /// A node has booted without the end of its log. None if its leaders cannot be relied on to find that out. `over` is
     /// the incarnation that it had before, in each shard.
     pub(super) fn look(
         node: NodeId,
-        over: &BTreeMap<GroupId, u64>,
+        over: &SortedMap<GroupId, u64>,
         cluster: &Cluster<'_, Node>,
     ) -> Option<Self> {
         let is_seen_by_all = cluster.live().count() == cluster.nodes().count();

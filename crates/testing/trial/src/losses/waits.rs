@@ -4,10 +4,9 @@
 //! has no vote until it is taken in again. Raft promises no majority if another member loses its memory meanwhile, so no disk
 //! is ruined in that time, and no engine rots. A ruin or a rot that began before the wait was long still takes effect.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_node::Node;
 use quorate_raft::{ASKED_MAX, Config, Index, Raft};
 use quorate_sim::{Clients, Cluster, Time};
@@ -18,20 +17,20 @@ use crate::members;
 /// What the judges know of waits.
 pub(super) struct Waits {
     /// When each replica was first and last seen to wait.
-    spans: BTreeMap<(NodeId, GroupId), (Time, Time)>,
+    spans: SortedMap<(NodeId, GroupId), (Time, Time)>,
     /// A leader may treat a replica that has waited for so long as one that has lost its memory.
     patience: Duration,
     /// The replicas that have waited for so long, and have no vote or may yet lose it.
-    in_doubt: BTreeSet<(NodeId, GroupId)>,
+    in_doubt: SortedSet<(NodeId, GroupId)>,
 }
 
 impl Waits {
     pub(super) fn new(heartbeat_interval: Duration) -> Self {
         Waits {
-            spans: BTreeMap::new(),
+            spans: SortedMap::new(),
             // A node that waits asks once in a heartbeat interval at most. The network may deliver each question twice.
             patience: heartbeat_interval * ASKED_MAX / 2,
-            in_doubt: BTreeSet::new(),
+            in_doubt: SortedSet::new(),
         }
     }
 

@@ -1,9 +1,9 @@
 //! A scenario: a recovery cancels the split of a shard, while its only replica is still being copied.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{GroupId, Mutants, NodeId, RequestId};
+use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap};
 use quorate_duties::event_loops::Propose;
 use quorate_kv::request::Command;
 use quorate_multiraft::health::NodeReport;
@@ -40,7 +40,7 @@ pub fn run(mutants: Mutants, restarts: bool) -> Result<(), Failure> {
 }
 
 struct Scenario {
-    engines: BTreeMap<NodeId, Disks>,
+    engines: SortedMap<NodeId, Disks>,
     restarts: bool,
     ticks: u32,
     /// Those that were on the disk when the split was cancelled.

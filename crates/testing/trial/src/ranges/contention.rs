@@ -3,11 +3,11 @@
 //! A few *victims* send one kind of request, while many *rivals* write without a pause. The rivals stop only when the victims
 //! are done, so no victim gets through by waiting for a calm.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{
     Command, Compare, CompareTarget, DeleteRangeRequest, KeyRange, LeaseGrantRequest, LeaseId,
@@ -71,8 +71,8 @@ pub fn run(case: Case, mutants: Mutants, seed: u64) -> Result<(), Failure> {
     let contest = Contest {
         case,
         ticks: 0,
-        steps: BTreeMap::new(),
-        open: BTreeMap::new(),
+        steps: SortedMap::new(),
+        open: SortedMap::new(),
         has_reserved: false,
         broken: None,
         is_over: false,
@@ -85,9 +85,9 @@ struct Contest {
     case: Case,
     ticks: u32,
     /// How many requests each client has sent, until it has stopped.
-    steps: BTreeMap<u64, u64>,
+    steps: SortedMap<u64, u64>,
     /// The client of each request, and the tick at which it was sent.
-    open: BTreeMap<RequestId, (u64, u32)>,
+    open: SortedMap<RequestId, (u64, u32)>,
     has_reserved: bool,
     broken: Option<String>,
     is_over: bool,

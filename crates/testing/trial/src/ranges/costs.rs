@@ -1,10 +1,10 @@
 //! What requests cost in a calm cluster, in simulated time, messages and syncs. Clients ask the nodes in turn.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_kv::request::{
     Command, Compare, CompareTarget, KeyRange, Operation, Query, RangeRequest, Relation, TxnRequest,
 };
@@ -93,7 +93,7 @@ pub fn measure(setup: Setup) -> Cost {
         setup,
         stage: 0,
         sent: 0,
-        open: BTreeMap::new(),
+        open: SortedMap::new(),
         time: 0,
         counted: (0, 0, 0),
         cost: None,
@@ -114,7 +114,7 @@ struct Meter {
     stage: usize,
     sent: u64,
     /// When each request was sent, in nanoseconds.
-    open: BTreeMap<RequestId, u64>,
+    open: SortedMap<RequestId, u64>,
     time: u64,
     /// The messages, syncs and entries before the measurement.
     counted: (u64, u64, u64),

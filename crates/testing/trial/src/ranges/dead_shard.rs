@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedSet};
 use quorate_kv::request::{Command, KeyRange, LeaseGrantRequest, LeaseId, Response, Revision};
 use quorate_kv::store::Store;
 use quorate_node::levels::LEVEL;
@@ -163,7 +163,7 @@ impl Workload<Node> for Scenario {
 
     fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
         // The deletion takes the revision that the end of its lease does not.
-        let leases: BTreeSet<i64> = keys().map(|(_, id)| id).collect();
+        let leases: SortedSet<i64> = keys().map(|(_, id)| id).collect();
         let expected = Revision(1 + (keys().count() + leases.len()) as i64);
         match (self.read, root(cluster).map(Store::leases)) {
             (Some((0, revision)), Some(0)) if revision == expected => Ok(()),

@@ -2,10 +2,10 @@
 //!
 //! The split is the last entry of root's log, so they restart with a directory in which it is only planned.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{GroupId, Mutants, NodeId, RequestId};
+use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap};
 use quorate_engine::MemoryDisk;
 use quorate_kv::request::Command;
 use quorate_node::Node;
@@ -40,7 +40,7 @@ pub fn run(mutants: Mutants, seed: u64) -> Result<(), Failure> {
 }
 
 struct Scenario {
-    engines: BTreeMap<NodeId, Disks>,
+    engines: SortedMap<NodeId, Disks>,
     ticks: u32,
     phase: Phase,
 }

@@ -5,9 +5,8 @@
 //! revision that no answer names must be explained by a request of unknown outcome, or by the end of a lease. And a request's
 //! revision must not be below any that a client had seen before it was sent.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_core::SortedMap;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{
     Command, Event, KeyRange, LeaseGrantRequest, LeaseId, Operation, Query, RangeRequest, Response,
@@ -37,12 +36,12 @@ struct Call {
 pub(super) struct Judge {
     calls: Vec<Call>,
     /// What each watcher was told of each revision.
-    events: [BTreeMap<Revision, Vec<Event>>; 2],
+    events: [SortedMap<Revision, Vec<Event>>; 2],
     newest: Revision,
     broken: Option<String>,
     /// How many requests had been sent when the last effect of a fault ended.
     sent_under_faults: usize,
-    tally: BTreeMap<&'static str, u64>,
+    tally: SortedMap<&'static str, u64>,
 }
 
 /// The revision that an answer names, and whether the request has surely made it.
@@ -187,7 +186,7 @@ impl Judge {
             store.apply(&Command::LeaseGrant(grant)).expect("the id is free");
         }
         // At each revision, the request that has made it comes first.
-        let mut answered: BTreeMap<Revision, Vec<(bool, usize)>> = BTreeMap::new();
+        let mut answered: SortedMap<Revision, Vec<(bool, usize)>> = SortedMap::new();
         for (number, call) in self.calls.iter().enumerate() {
             let Some((revision, has_made)) = call.outcome.as_ref().ok().and_then(place_of) else {
                 continue;

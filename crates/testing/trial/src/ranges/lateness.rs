@@ -1,9 +1,9 @@
 //! A scenario: ten leases end in every second. Each has a key, and is renewed once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap, SortedSet};
 use quorate_kv::request::{Command, LeaseGrantRequest, LeaseId};
 use quorate_node::levels::LEVEL;
 use quorate_node::ranges::client::BeginRanges;
@@ -59,12 +59,12 @@ struct Scenario {
     setting: Setting,
     ticks: i64,
     /// Grants and renewals in flight, and when they were sent.
-    open: BTreeMap<(NodeId, RequestId), (LeaseId, u64)>,
-    since: BTreeMap<LeaseId, u64>,
+    open: SortedMap<(NodeId, RequestId), (LeaseId, u64)>,
+    since: SortedMap<LeaseId, u64>,
     /// The leases that each node has had at its last step.
-    present: BTreeMap<NodeId, BTreeSet<LeaseId>>,
+    present: SortedMap<NodeId, SortedSet<LeaseId>>,
     /// When each lease has first ended at a node.
-    ended: BTreeMap<LeaseId, u64>,
+    ended: SortedMap<LeaseId, u64>,
 }
 
 fn leader(cluster: &Cluster<'_, Node>) -> Option<NodeId> {
@@ -125,7 +125,7 @@ impl Workload<Node> for Scenario {
     fn stepped(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
         let (now, cluster) = (clients.now().0, clients.cluster());
         let Some(root) = cluster.state(node).and_then(|it| it.shard(DEFAULT_GROUP)) else { return };
-        let present: BTreeSet<LeaseId> = root.store().leases_from(LeaseId(0)).collect();
+        let present: SortedSet<LeaseId> = root.store().leases_from(LeaseId(0)).collect();
         for id in self.present.get(&node).into_iter().flat_map(|it| it.difference(&present)) {
             self.ended.entry(*id).or_insert(now);
         }

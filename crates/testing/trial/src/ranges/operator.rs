@@ -1,10 +1,9 @@
 //! The operator of a keyspace with shards: has the level raised and the shards begin, and then splits some, and moves
 //! replicas there and back.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_node::directory::{Directory, PlacementChange, ShardEntry};
 use quorate_node::ranges::KeyMap;
 use quorate_node::ranges::client::{BeginRanges, SplitRange};
@@ -25,7 +24,7 @@ pub(super) struct Operator {
     first: (u32, u32),
     changes_left: u32,
     /// Where the replicas of each shard were last.
-    places: BTreeMap<GroupId, Vec<NodeId>>,
+    places: SortedMap<GroupId, Vec<NodeId>>,
     moves: u64,
     /// The shard whose move is to be disturbed once it has begun.
     hold_back: Option<GroupId>,
@@ -77,7 +76,7 @@ impl Operator {
         Operator {
             first: (shards, replicas),
             changes_left: CHANGES,
-            places: BTreeMap::new(),
+            places: SortedMap::new(),
             moves: 0,
             hold_back: None,
             began_under_faults: false,

@@ -1,8 +1,7 @@
 //! What the clients ask: random requests over few keys, so that they often affect each other, and transfers between accounts.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_core::SortedMap;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{
     Command, CompactRequest, Compare, CompareTarget, DeleteRangeRequest, KeyRange, KeyValue,
@@ -68,7 +67,7 @@ pub(super) struct Requests {
     /// The leases that were asked for.
     leases: i64,
     /// The clients that have asked for the accounts, and what they were told.
-    balances: BTreeMap<u64, Option<Vec<KeyValue>>>,
+    balances: SortedMap<u64, Option<Vec<KeyValue>>>,
 }
 
 impl Requests {

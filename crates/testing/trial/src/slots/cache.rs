@@ -5,7 +5,7 @@
 //! So a read gives the last value or nothing, a key that was seen missing does not come back, and under volatile policies a key
 //! without expiry is never lost. Once all is well, replicas are equal and the keyspace is within its limit.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use quorate_check::history::{ClientId, History, OpId};
 use quorate_check::model::{Model, Transition};
 use quorate_check::register::PerKey;
 use quorate_check::{Verdict, check_within};
-use quorate_core::{GroupId, Mutants, NodeId, RequestId};
+use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_node::Node;
 use quorate_node::error::Error;
 use quorate_node::service::NodeResponse;
@@ -54,13 +54,13 @@ pub fn judge_cache(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
         policies: if plan.replay.seed % 4 < 2 { &VOLATILE } else { &ALL_KEYS },
         settings: Settings::default(),
         history: History::new(),
-        open: BTreeMap::new(),
+        open: SortedMap::new(),
         operations_left: OPERATIONS,
         unread: (0..KEYS).collect(),
         is_ending: false,
         is_settled: false,
         is_done: false,
-        tally: BTreeMap::new(),
+        tally: SortedMap::new(),
     };
     run(
         mutants,
@@ -83,10 +83,10 @@ struct Cache {
     settings: Settings,
     history: History<(u64, Input), Option<Bytes>>,
     /// With the client that has asked.
-    open: BTreeMap<(NodeId, RequestId), (u64, OpId)>,
+    open: SortedMap<(NodeId, RequestId), (u64, OpId)>,
     operations_left: u32,
     /// The keys that are yet to be read in the end.
-    unread: BTreeSet<u64>,
+    unread: SortedSet<u64>,
     /// Whether the last settings are made, and all writes are over.
     is_ending: bool,
     is_settled: bool,
@@ -227,7 +227,7 @@ impl Cache {
         let shards = cluster.live().flat_map(|(_, node)| node.slot_shards());
         let leaders = shards.filter(|(_, shard)| shard.raft().is_leader());
         let used_bytes = leaders.map(|(_, shard)| shard.state.store.usage().used_bytes).sum();
-        let mut states = BTreeMap::new();
+        let mut states = SortedMap::new();
         for (id, node) in cluster.live() {
             for (group, shard) in node.slot_shards() {
                 let state = (shard.state.store.usage(), contents(&shard.state.store)?);

@@ -4,11 +4,11 @@
 //! hour to live may vanish. In the other runs all clocks begin a day ahead, which puts the shards into the future. In the end, a
 //! key with a short time to live must expire.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
 use quorate_duties::event_loops::SetClocks;
 use quorate_node::clock::Reading;
 use quorate_node::service::{NodeRequest, NodeResponse};
@@ -45,7 +45,7 @@ pub(crate) struct WrongClocks {
     is_any_wrong: bool,
     ahead_ms: i64,
     read_every: Duration,
-    open: BTreeMap<(NodeId, RequestId), Action>,
+    open: SortedMap<(NodeId, RequestId), Action>,
     /// How many keys with an hour to live were acknowledged.
     long_keys: i64,
     is_short_key_set: bool,
@@ -78,7 +78,7 @@ impl WrongClocks {
             ahead_ms: 0,
             // Rare readings let a node lead before it has compared its clock.
             read_every: Duration::from_millis([100, 900][(seed / 4 % 2) as usize]),
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             long_keys: 0,
             is_short_key_set: false,
             has_expired: false,

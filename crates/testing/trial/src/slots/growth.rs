@@ -4,10 +4,9 @@
 //! moment when all groups can do without it, or the operator keeps asking for its removal whatever state it is in, and stops it
 //! as soon as that is granted. So a removal that is granted too early costs a shard its data.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedSet};
 use quorate_kafka_catalog::TopicDirectory;
 use quorate_node::directory::{Directory, Kind, PlacementChange, REPLICAS, ShardEntry};
 use quorate_node::service::{MemberChange, RequestBody};
@@ -351,13 +350,13 @@ pub(crate) fn unbalanced(
     let directory = directories.max_by_key(|directory| directory.version)?;
     let zone_of = zones::holders(root(cluster)?.committed_membership());
     let given = if replicas == 0 { REPLICAS } else { replicas };
-    let zones: BTreeSet<&String> = zone_of.values().collect();
+    let zones: SortedSet<&String> = zone_of.values().collect();
     for shard in directory.placed() {
         // The cluster may give Kafka's shards more replicas than they were created with.
         let keyspace = directory.keyspaces().find(|it| it.shards.contains(shard));
         let kafka = keyspace.filter(|it| [Kind::COORDINATORS, Kind::TOPIC].contains(&it.kind));
         let replicas = zone_of.len().min(kafka.map_or(given, |it| given.max(it.replicas)) as usize);
-        let nodes: BTreeSet<NodeId> = shard.nodes().collect();
+        let nodes: SortedSet<NodeId> = shard.nodes().collect();
         let holders =
             cluster.live().filter(|(_, node)| members::raft_in(node, shard.group()).is_some());
         let preferred = shard.preferred_leader();
@@ -366,7 +365,7 @@ pub(crate) fn unbalanced(
             "is still changing"
         } else if nodes.len() != replicas || !nodes.iter().all(|node| zone_of.contains_key(node)) {
             "has the wrong replicas"
-        } else if nodes.iter().map(|node| &zone_of[node]).collect::<BTreeSet<_>>().len()
+        } else if nodes.iter().map(|node| &zone_of[node]).collect::<SortedSet<_>>().len()
             < zones.len().min(replicas)
         {
             "has two replicas in one zone"

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedSet};
 use quorate_duties::event_loops::Drain;
 use quorate_duties::event_loops::GetVotes;
 use quorate_kafka_keyspace::AskCoordinator;
@@ -41,9 +41,9 @@ pub(crate) struct PlannedStops {
     /// When the present stop began.
     stopping_since: Option<Duration>,
     /// The event loops that have yet to drain, or to be ready.
-    awaited: BTreeSet<NodeId>,
+    awaited: SortedSet<NodeId>,
     sends_puts: bool,
-    puts: BTreeSet<RequestId>,
+    puts: SortedSet<RequestId>,
     violation: Option<String>,
     /// How many machines have drained and stopped.
     stops: u64,
@@ -72,7 +72,7 @@ impl PlannedStops {
             stopping_since: None,
             awaited: (1..=plan.bounds.nodes as u64).map(NodeId).collect(),
             sends_puts: true,
-            puts: BTreeSet::new(),
+            puts: SortedSet::new(),
             violation: None,
             stops: 0,
         }

@@ -5,11 +5,11 @@
 
 mod rules;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
 use bytes::Bytes;
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
 use quorate_node::Node;
 use quorate_node::error::Error;
 use quorate_node::service::NodeResponse;
@@ -45,9 +45,9 @@ pub fn judge_timed(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
 pub(crate) struct Timed {
     history: Vec<Operation>,
     /// The place of each unanswered operation in the history.
-    open: BTreeMap<(NodeId, RequestId), usize>,
+    open: SortedMap<(NodeId, RequestId), usize>,
     /// The last token of each client. It is used also when the lock has long been another's.
-    tokens: BTreeMap<u64, u64>,
+    tokens: SortedMap<u64, u64>,
     /// How many keys and fields were written. Each is written once.
     written: u32,
     operations_left: u32,
@@ -57,8 +57,8 @@ impl Timed {
     pub(crate) fn new() -> Self {
         Timed {
             history: Vec::new(),
-            open: BTreeMap::new(),
-            tokens: BTreeMap::new(),
+            open: SortedMap::new(),
+            tokens: SortedMap::new(),
             written: 0,
             operations_left: OPERATIONS,
         }
@@ -105,7 +105,7 @@ impl Timed {
     fn check_replicas(cluster: &Cluster<'_, Node>) -> Result<(), String> {
         let versions = [LOCK, HASH, BUCKET, WINDOW].map(|key| Command::Version { key: key.into() });
         let versions = Command::Batch(versions.into());
-        let mut states = BTreeMap::new();
+        let mut states = SortedMap::new();
         for (id, node) in cluster.live() {
             for (group, shard) in node.slot_shards() {
                 let state = shard.state.store.read(UnixMillis(0), &versions);

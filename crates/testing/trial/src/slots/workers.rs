@@ -3,13 +3,13 @@
 //! A command must not pass over an element that was there from its start to its end: neither by timing out, nor by taking from
 //! a later key. Once all is well, offers must reach the workers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{Mutants, NodeId, RequestId, UnixMillis};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap, UnixMillis};
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_node::Node;
 use quorate_node::service::NodeResponse;
@@ -35,7 +35,7 @@ const SERVED_WHEN_HEALED: u64 = 10;
 struct Ledger {
     events: u64,
     /// When each element was acknowledged.
-    pushed: BTreeMap<Bytes, u64>,
+    pushed: SortedMap<Bytes, u64>,
     /// Each key that a command has passed over, with the command's start and end.
     passed: Vec<(Bytes, Range<u64>)>,
     served: u64,

@@ -1,11 +1,10 @@
 //! No object changes, all objects of a point exist, and a point has what the cluster had committed at one moment.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_archive::{Archive, Piece, RestorePoint};
 use quorate_backup::text;
-use quorate_core::GroupId;
+use quorate_core::{GroupId, SortedMap, SortedSet};
 use quorate_node::Node;
 use quorate_raft::Raft;
 use quorate_sim::Time;
@@ -21,9 +20,9 @@ pub(super) struct PointJudge {
     pub(super) new_bases: u64,
     pub(super) pruned: u64,
     /// For each group, the time in nanoseconds at which some replica first had each index committed.
-    committed_at: BTreeMap<u32, Vec<u64>>,
+    committed_at: SortedMap<u32, Vec<u64>>,
     /// The data objects of each point that is not pruned, by the name of its manifest.
-    named: BTreeMap<String, BTreeSet<String>>,
+    named: SortedMap<String, SortedSet<String>>,
 }
 
 impl PointJudge {
@@ -74,7 +73,7 @@ impl PointJudge {
         let archive = immediately(Archive::open(objects.clone())).map_err(text)?;
         let point = immediately(archive.point(number))
             .map_err(|why| format!("{name} cannot be read: {why}"))?;
-        let mut data = BTreeSet::new();
+        let mut data = SortedSet::new();
         data.extend(point.pieces().map(Piece::object));
         if let Some(object) = data.iter().find(|it| !lock(&objects.by_name).contains_key(*it)) {
             return Err(format!("{name} names a missing object: {object}"));

@@ -1,12 +1,11 @@
 //! Replays restore points into memory with the code of a restore, and checks them as backups are checked.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_archive::{Archive, PointReader, PointSource, ReplayWaits, RestorePoint};
 use quorate_backup::text;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_kv::request::{KeyRange, Query, RangeRequest, Response, Revision};
 use quorate_node::directory::RestoredShard;
@@ -82,7 +81,7 @@ impl ReplayJudge {
             .map(|it| cluster.replay_range(AnyEngine::in_memory(), it));
         let ranges = ranges.collect::<Result<Vec<_>, _>>().map_err(text)?;
         let (mut written_at, revision) =
-            (BTreeMap::<Bytes, Revision>::new(), cluster.root.revision());
+            (SortedMap::<Bytes, Revision>::new(), cluster.root.revision());
         for store in ranges.iter().chain(ranges.is_empty().then_some(&cluster.root)) {
             if let Response::Range(range) =
                 store.query(&Query::Range(RangeRequest::of(KeyRange::all()))).map_err(text)?

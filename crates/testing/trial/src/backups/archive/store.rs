@@ -1,6 +1,5 @@
 //! A store of objects in virtual time. A request takes effect and is answered at separate times, also after its sender's crash.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::future::ready;
 use std::sync::{Arc, Mutex};
@@ -9,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use quorate_archive::{ObjectInfo, ObjectStore, Page, StoreError, StoreFuture, StoreOpener};
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_node::Node;
 use quorate_sim::Clients;
 use tokio::sync::oneshot;
@@ -48,14 +47,14 @@ pub(super) struct SimulatedStore {
     pub(super) failures: u64,
     /// The end of the last outage, and its machine unless it is for all.
     outage: (Duration, Option<NodeId>),
-    events: BTreeMap<u64, StoreEvent>,
+    events: SortedMap<u64, StoreEvent>,
     last_token: u64,
 }
 
 /// The contents of the store. It answers immediately.
 #[derive(Default)]
 pub(super) struct StoredObjects {
-    pub(super) by_name: Mutex<BTreeMap<String, Bytes>>,
+    pub(super) by_name: Mutex<SortedMap<String, Bytes>>,
     /// The change that has not been checked yet.
     pub(super) change: Mutex<Option<ObjectChange>>,
 }

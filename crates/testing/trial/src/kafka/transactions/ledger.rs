@@ -1,8 +1,7 @@
 //! What producers were told of their transactions, and whether consumers of committed records agree with it.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::{Buf as _, Bytes};
+use quorate_core::{SortedMap, SortedSet};
 use quorate_kafka_keyspace::groups::transactions::{Participant, Producer, Ticket};
 use quorate_kafka_keyspace::log::Partition;
 use quorate_kafka_wire::batch::{self, Builder, Compression, Marker, Records};
@@ -19,12 +18,12 @@ pub(super) struct Ledger {
     /// The transaction of each record, by the record's id.
     owners: Vec<usize>,
     /// The acknowledged records of each partition: their ids by their offsets.
-    written: [BTreeMap<i64, i64>; 2],
+    written: [SortedMap<i64, i64>; 2],
     /// The participants that have confirmed a verdict, each with the producer's id and the transaction's number.
-    settled: BTreeSet<(Participant, i64, u64)>,
+    settled: SortedSet<(Participant, i64, u64)>,
     /// The newest producer that each transactional id was given.
-    newest: BTreeMap<String, Producer>,
-    counts: BTreeMap<&'static str, u64>,
+    newest: SortedMap<String, Producer>,
+    counts: SortedMap<&'static str, u64>,
     pub(super) violation: Option<String>,
 }
 
@@ -38,7 +37,7 @@ struct Transaction {
 }
 
 /// The ids of the records that a consumer was given, by their offsets.
-pub(super) type Read = BTreeMap<i64, i64>;
+pub(super) type Read = SortedMap<i64, i64>;
 
 impl Ledger {
     pub(super) fn tally(&self) -> Vec<(&'static str, u64)> {
@@ -121,7 +120,7 @@ impl Ledger {
     }
 
     /// For each partition of the group, the newest transaction that is known to have committed an offset for it.
-    pub(super) fn committed_offsets(&self) -> BTreeMap<i32, usize> {
+    pub(super) fn committed_offsets(&self) -> SortedMap<i32, usize> {
         let committed = self.all.iter().enumerate().filter(|(_, it)| it.outcome == Some(true));
         committed.filter_map(|(name, it)| Some((it.staged?, name))).collect()
     }
@@ -142,9 +141,9 @@ impl Ledger {
             if bytes.is_empty() {
                 break;
             }
-            let mut aborted: BTreeSet<_> =
+            let mut aborted: SortedSet<_> =
                 aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect();
-            let mut aborting = BTreeSet::new();
+            let mut aborting = SortedSet::new();
             for (header, bytes) in
                 batch::split(&bytes).map(|it| it.expect("a fetch has whole batches"))
             {
@@ -181,9 +180,9 @@ impl Ledger {
                 "a transaction has a record that was not acknowledged, at offset {offset}"
             ));
         }
-        let last_written: BTreeMap<_, _> =
+        let last_written: SortedMap<_, _> =
             self.committed(place).map(|(_, id)| (id % KEYS, id)).collect();
-        let last_read: BTreeMap<_, _> = read.values().map(|id| (id % KEYS, *id)).collect();
+        let last_read: SortedMap<_, _> = read.values().map(|id| (id % KEYS, *id)).collect();
         match last_written.iter().find(|(key, id)| last_read.get(*key) != Some(*id)) {
             Some((key, _)) => Err(format!("key {key} has lost its last committed value")),
             None => Ok(()),

@@ -1,14 +1,13 @@
 //! Runs clients as tasks. They ask nodes and sleep through a shared state, which the workload connects to the simulator.
 
 use std::cell::{RefCell, RefMut};
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId, UnixMillis};
+use quorate_core::{GroupId, NodeId, SortedMap, UnixMillis};
 use quorate_duties::service::{NodeResponse, RequestBody};
 use quorate_duties::{Call, LocalNode};
 use quorate_kafka_catalog::TopicDirectory;
@@ -43,7 +42,7 @@ pub(super) struct State {
     pub(super) spawned: Vec<Task>,
     calls: Vec<(u64, Effect)>,
     last_call: u64,
-    answers: BTreeMap<u64, Option<NodeResponse>>,
+    answers: SortedMap<u64, Option<NodeResponse>>,
 }
 
 /// What a task asks of the simulator.
@@ -80,7 +79,7 @@ impl World {
             spawned: Vec::new(),
             calls: Vec::new(),
             last_call: 0,
-            answers: BTreeMap::new(),
+            answers: SortedMap::new(),
         })))
     }
 

@@ -2,10 +2,9 @@
 //!
 //! This stands in for the asynchronous tasks of the Redis API. Both leave the protocol to [`Listen::advance`].
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_node::Node;
 use quorate_redis::message::{Delivery, Event, Gap, Listen, Message, Registration, Topic};
 use quorate_redis::{Reply, Slot, SlotRange};
@@ -23,7 +22,7 @@ pub(super) struct Links {
     topics: Vec<Topic>,
     /// Rises with each subscription of a client.
     version: u64,
-    by_first_slot: BTreeMap<Slot, Link>,
+    by_first_slot: SortedMap<Slot, Link>,
 }
 
 struct Link {
@@ -48,7 +47,7 @@ pub(super) struct News {
 impl Links {
     /// One link for all slots, which finds the other shards as it would after splits.
     pub(super) fn new(node: NodeId, name: u64, topics: Vec<Topic>) -> Self {
-        let mut links = Links { node, name, topics, version: 0, by_first_slot: BTreeMap::new() };
+        let mut links = Links { node, name, topics, version: 0, by_first_slot: SortedMap::new() };
         links.add(SlotRange { first: Slot::FIRST, last: Slot::LAST }, None, 0);
         links
     }

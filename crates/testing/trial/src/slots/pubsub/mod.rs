@@ -8,11 +8,11 @@ mod links;
 mod rules;
 pub(super) mod slow_link;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap, SortedSet};
 use quorate_duties::event_loops::Drain;
 use quorate_kv::request::Level;
 use quorate_node::Node;
@@ -48,8 +48,8 @@ pub(crate) struct PubSub {
     writes_left: u32,
     history: Vec<Write>,
     /// The number of each write in flight, and the listeners' registrations for its slot when it was sent.
-    open: BTreeMap<RequestId, (usize, Registrations)>,
-    listeners: BTreeMap<NodeId, Listener>,
+    open: SortedMap<RequestId, (usize, Registrations)>,
+    listeners: SortedMap<NodeId, Listener>,
     /// The write behind each event that has arrived, with the cached value that it has invalidated.
     events: Vec<(usize, Option<i64>)>,
     violation: Option<String>,
@@ -58,7 +58,7 @@ pub(crate) struct PubSub {
     seamless_registrations: u64,
 }
 
-type Registrations = BTreeSet<(NodeId, (Slot, Registration))>;
+type Registrations = SortedSet<(NodeId, (Slot, Registration))>;
 
 /// The clients of one node, until it crashes.
 struct Listener {
@@ -133,8 +133,8 @@ impl PubSub {
             may_lack_stamps: false,
             writes_left: writes,
             history: Vec::new(),
-            open: BTreeMap::new(),
-            listeners: BTreeMap::new(),
+            open: SortedMap::new(),
+            listeners: SortedMap::new(),
             events: Vec::new(),
             violation: None,
             is_done: false,
@@ -199,7 +199,8 @@ impl PubSub {
         cluster: &Cluster<'_, Node>,
     ) -> Result<(), String> {
         let write = &self.history[number];
-        let throughout = &self.registrations(slot_of(write.tag), cluster) & before;
+        let registered = self.registrations(slot_of(write.tag), cluster);
+        let throughout = Vec::from_iter(registered.intersection(before).copied());
         for (node, _) in &throughout {
             let Listener { subscribers: [messages, _], cache, .. } = &self.listeners[node];
             if messages.lacks(number, &self.history) {

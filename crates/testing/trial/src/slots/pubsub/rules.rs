@@ -1,6 +1,6 @@
 //! What a subscriber and a tracking client may see, by `docs/redis/pubsub.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use quorate_core::{SortedMap, SortedSet};
 
 /// A command whose event clients listen for. Its place in the history is its number, which the event carries.
 #[derive(Clone, Copy, Debug)]
@@ -36,16 +36,16 @@ pub(super) struct Subscriber {
     pub(super) version: u64,
     /// The number of the first write after `SUBSCRIBE` was answered.
     pub(super) since: Option<usize>,
-    received: BTreeSet<usize>,
+    received: SortedSet<usize>,
     /// The received messages that must keep their order across shards.
-    ordered: BTreeSet<usize>,
+    ordered: SortedSet<usize>,
 }
 
 /// The cache of a tracking client, by the tags of the counters.
 #[derive(Default)]
 pub(super) struct ClientCache {
     /// None while the read is in flight.
-    pub(super) values: BTreeMap<&'static str, Option<i64>>,
+    pub(super) values: SortedMap<&'static str, Option<i64>>,
 }
 
 impl Subscriber {
@@ -54,8 +54,8 @@ impl Subscriber {
             kind,
             version,
             since: None,
-            received: BTreeSet::new(),
-            ordered: BTreeSet::new(),
+            received: SortedSet::new(),
+            ordered: SortedSet::new(),
         }
     }
 

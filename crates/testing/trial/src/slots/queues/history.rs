@@ -1,8 +1,7 @@
 //! What the clients of the queues were told, and the rules that it must keep.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_redis::Reply;
 use quorate_redis::stream::Id;
 
@@ -39,10 +38,10 @@ struct Offer {
 
 #[derive(Default)]
 pub(super) struct History {
-    offers: BTreeMap<Bytes, Offer>,
+    offers: SortedMap<Bytes, Offer>,
     /// What the group's consumers got as new entries.
     pub(super) delivered: Vec<Entry>,
-    pub(super) acknowledged: BTreeSet<Id>,
+    pub(super) acknowledged: SortedSet<Id>,
     /// How many entries may have been delivered in replies that were lost.
     pub(super) unknown_deliveries: usize,
     /// The id that `$` stood for, and what the plain reader got since.
@@ -57,7 +56,7 @@ pub(super) struct Audit {
     entries: Vec<Entry>,
     /// The group's last delivered id.
     delivered_upto: Id,
-    pending: BTreeSet<Id>,
+    pending: SortedSet<Id>,
     is_list_empty: bool,
 }
 
@@ -123,7 +122,7 @@ impl History {
 
     /// No element is there twice or after a refusal, and none is lost that was acknowledged.
     fn judge_elements(&self, audit: &Audit) -> Result<(), String> {
-        let mut found = BTreeSet::new();
+        let mut found = SortedSet::new();
         for element in audit.entries.iter().map(|(_, element)| element).chain(&self.popped) {
             if !found.insert(element) {
                 return Err(format!("the element {element:?} was added or popped twice"));
@@ -164,7 +163,7 @@ impl History {
 
     /// The group gets each entry once. An entry whose delivery was lost stays pending, and an acknowledged one does not.
     fn judge_group(&self, audit: &Audit) -> Result<(), String> {
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         for entry @ (id, _) in &self.delivered {
             if !seen.insert(id) || !audit.entries.contains(entry) {
                 return Err(format!("the entry {id} was delivered twice, or is not in the stream"));

@@ -8,11 +8,11 @@
 mod history;
 mod race;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
 use quorate_node::error::Error;
 use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Node};
@@ -47,7 +47,7 @@ pub(crate) struct Queues {
     /// What each actor does next, or is doing.
     actors: Vec<Step>,
     /// Which actor has made which request.
-    open: BTreeMap<(NodeId, RequestId), usize>,
+    open: SortedMap<(NodeId, RequestId), usize>,
     adds_left: u32,
     /// Where the plain reader is.
     read_from: Start,
@@ -105,7 +105,7 @@ impl Queues {
         let others = [Step::Produce, Step::Produce, Step::Audit(0), Step::Race];
         Queues {
             actors: takers.map(Step::Take).into_iter().chain(others).collect(),
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             adds_left: ADDS,
             read_from: Start::End,
             history: History::default(),

@@ -1,9 +1,9 @@
 //! The rules of tasks. Tokens put the claims of a task in order, and each claim must follow from the one before.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::SortedMap;
 
 use super::history::{
     Audit, Claim, History, Lease, Operation, PERIOD_MS, Progress, Queue, Report, ReportKind, Task,
@@ -272,7 +272,7 @@ fn follow(task: &Task, claims: &[&Held<'_>], end: &Progress) -> Result<usize, St
 
 pub(super) fn tally(history: &History) -> Vec<(&'static str, usize)> {
     let audited = history.final_audit().map_or(&[][..], |(_, audit)| &audit.tasks);
-    let mut ends = BTreeMap::from(
+    let mut ends = SortedMap::from(
         ["tasks done", "tasks dead", "sagas done", "sagas undone", "sagas stuck"].map(|it| (it, 0)),
     );
     for (task, (end, _)) in history.tasks.iter().zip(audited) {

@@ -2,8 +2,7 @@
 //!
 //! An operation takes effect between these two times. One without an answer may take effect at any later time, or never.
 
-use std::collections::BTreeSet;
-
+use quorate_core::SortedSet;
 use quorate_redis::Reply;
 use quorate_redis::number::parse_integer;
 
@@ -170,7 +169,7 @@ fn check_read(read: &Operation, history: &[&Operation]) -> Result<(), String> {
     }
 }
 
-fn numbers_in(replies: &[Reply]) -> BTreeSet<u32> {
+fn numbers_in(replies: &[Reply]) -> SortedSet<u32> {
     let number = |reply: &Reply| match reply {
         Reply::Value(text) => u32::try_from(parse_integer(text)?).ok(),
         _ => None,

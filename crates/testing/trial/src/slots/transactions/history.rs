@@ -1,8 +1,7 @@
 //! Records what clients were told, and checks it.
 
-use std::collections::BTreeMap;
-
 use quorate_check::{ClientId, History, OpId, Verdict, check_within};
+use quorate_core::SortedMap;
 use quorate_redis::{Refusal, Reply};
 use quorate_redis_transaction::Unavailable;
 
@@ -15,7 +14,7 @@ const CHECK_STEPS_MAX: u64 = 300_000;
 #[derive(Default)]
 pub(super) struct Recorder {
     history: History<Vec<Action>, Output>,
-    open: BTreeMap<u64, (OpId, Request)>,
+    open: SortedMap<u64, (OpId, Request)>,
     unknown: Vec<OpId>,
     /// The output of the read of all keys, which follows all other requests.
     pub(super) final_state: Option<Output>,

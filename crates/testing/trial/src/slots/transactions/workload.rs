@@ -1,11 +1,11 @@
 //! Runs coordinators and recovery as the server does: as tasks of a node's process, which die with it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_multiraft::tasks::{CallId, Polled, Tasks};
 use quorate_node::error::Error;
 use quorate_node::service::{NodeRequest, NodeResponse};
@@ -36,8 +36,8 @@ const HOT_LATENCY_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Transactions {
     pub(in crate::slots) profile: Profile,
     process: Rc<Process>,
-    hosts: BTreeMap<NodeId, Host>,
-    timers: BTreeMap<u64, Timer>,
+    hosts: SortedMap<NodeId, Host>,
+    timers: SortedMap<u64, Timer>,
     last_timer: u64,
     /// Each request has a client of its own, whose number is its token.
     last_client: u64,
@@ -52,10 +52,10 @@ pub(crate) struct Transactions {
 #[derive(Default)]
 struct Host {
     tasks: Tasks<Call, Answer, Option<Orphan>>,
-    asked: BTreeMap<RequestId, CallId>,
+    asked: SortedMap<RequestId, CallId>,
     /// Since when each client waits.
-    clients: BTreeMap<u64, Duration>,
-    recovering: BTreeSet<Orphan>,
+    clients: SortedMap<u64, Duration>,
+    recovering: SortedSet<Orphan>,
 }
 
 enum Timer {
@@ -71,8 +71,8 @@ impl Transactions {
         Transactions {
             profile,
             process: Rc::new(Process { mutants, ..Process::default() }),
-            hosts: BTreeMap::new(),
-            timers: BTreeMap::new(),
+            hosts: SortedMap::new(),
+            timers: SortedMap::new(),
             last_timer: 0,
             last_client: 0,
             schedule: Vec::new(),
