@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from clusters import node_ports
 from kafka_connection import Connection as KafkaConnection
-from nodes import KAFKA_PORT_OFFSET, WITHIN_S, PatientConnection
+from nodes import KAFKA_PORT_OFFSET, WITHIN_S, Node, PatientConnection, wait_until
 from restoring import at, restore, run
 from wire import Error, Status
 
@@ -108,7 +108,11 @@ def flushes_all_shards(cluster):
         assert redis.ask_all([("SET", key, 1) for key in KEYS]) == [OK] * len(KEYS)
         cluster.until("a flush succeeds", lambda port=port, command=command: not isinstance(port.ask(command), Error))
         is_empty.append(redis.ask("EXISTS", *KEYS) == 0)
-    cluster.until("all nodes together empty all shards", lambda: [it.ask("FLUSHALL") for it in ports] and redis.ask("EXISTS", *KEYS) == 0)
+
+    def is_flushed_by_all():
+        return [it.ask("FLUSHALL") for it in ports] == [OK] * len(ports) and redis.ask("EXISTS", *KEYS) == 0
+
+    cluster.until("all nodes together empty all shards", is_flushed_by_all)
     return all(is_empty)
 
 
@@ -222,11 +226,11 @@ def test_a_new_cluster_that_is_killed_at_level_0_stays_new(cluster):
         return {"KAFKA_LISTENERS": f"PLAINTEXT://127.0.0.1:{ports[index] + 7}"}
 
     # A cluster forms only once all its members have met, so the first node stays at level 0.
-    first = cluster._launch_node(0, ports, cluster.directory, APIS, variables(0))
-    cluster.until("it has started", lambda: "node started" in first.log.read_text())
+    first = Node(cluster.binary, 0, ports, cluster.directory, None, APIS, variables(0))
+    cluster.cleanup.callback(first.kill)
+    wait_until([first], "it has started", lambda: "node started" in first.log.read_text())
     assert is_open("127.0.0.1", first.port + 7)
     first.kill()
-    cluster.nodes = []
     for node in cluster.launch(ports, APIS, variables):
         cluster.await_ready(node)
     await_level(cluster)
