@@ -149,7 +149,7 @@ def await_level(cluster):
 def adopt_all(cluster):
     told = json.loads(upgrade(cluster, "adopt", "--all", "--json").stdout)
     restarts = {it["name"]: sorted(it["members_to_restart"]) for it in told["behaviours"] if it["members_to_restart"]}
-    assert restarts == dict.fromkeys(AT_RESTART, ["n1", "n2", "n3"])
+    assert restarts == {name: ["n1", "n2", "n3"] for name in AT_RESTART}
     assert observed(cluster) == NEW - AT_RESTART
     for node in cluster.nodes:
         restart(cluster, node)
