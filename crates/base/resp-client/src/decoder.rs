@@ -1,4 +1,4 @@
-//! Decodes values from bytes that arrive in pieces. Memory grows with the bytes that have arrived, never with an announced length.
+//! Decodes values from bytes that arrive in pieces. Memory grows with those bytes, never with an announced length.
 
 use std::borrow::Cow;
 use std::io;

@@ -1,8 +1,8 @@
 //! A store in a folder, which several nodes may share.
 //!
 //! An object is a file whose path is the object's name, without any encoding. A writer fills the temporary file `NAME#NUMBER`,
-//! syncs it, and then links or renames it. After each change it syncs all of the object's folders, because a concurrent writer may
-//! have created one and not synced it yet.
+//! syncs it, and then links or renames it. After each change it syncs all of the object's folders, because a concurrent writer
+//! may have created one and not synced it yet.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};

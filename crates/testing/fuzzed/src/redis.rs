@@ -1,4 +1,4 @@
-//! What the Redis API and its shards read: from clients, from the log, and from other nodes. Also the replies that our clients read.
+//! What the Redis API and its shards read from clients, the log and other nodes, and what our clients read from a server.
 
 use std::io::{Read, Write};
 use std::net::Shutdown;
