@@ -409,7 +409,7 @@ impl<S: StateMachine> Replica<S> {
         self.give_up_committed(index);
     }
 
-    /// Frees the memory of empty queues. An emptied map keeps a node for eleven entries.
+    /// Frees the memory of empty queues. An emptied map keeps room for some entries.
     pub(crate) fn shrink(&mut self) {
         self.committed.shrink_to_fit();
         if self.queries.is_empty() && self.readable.is_empty() && self.controls.is_empty() {

@@ -172,12 +172,14 @@ impl<K, V> SortedMap<K, V> {
 
     pub(super) fn remove_at(&mut self, at: Place) -> (K, V) {
         self.len -= 1;
+        // A short queue keeps its memory. Runs are never merged, so each of several runs must stay about half full.
+        let spare_max = if self.runs.len() == 1 { 16 } else { 2 };
         let run = &mut self.runs[at.run];
         let removed = run.remove(at.index);
         if run.is_empty() && self.len > 0 {
             self.runs.remove(at.run);
-        } else if run.capacity() > 4 * run.len() + 16 {
-            run.shrink_to(2 * run.len());
+        } else if run.capacity() > 2 * run.len() + spare_max {
+            run.shrink_to(run.len() + run.len() / 2);
         }
         removed
     }

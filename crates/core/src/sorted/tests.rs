@@ -127,7 +127,7 @@ fn a_map_returns_the_memory_of_removed_entries() {
     let capacity = |map: &SortedMap<u64, u64>| map.runs.iter().map(Vec::capacity).sum::<usize>();
     assert!(capacity(&map) < 101_000, "ascending keys fill their runs");
     map.retain(|key, _| key % 100 == 0);
-    assert!(capacity(&map) < 20_000);
+    assert!(capacity(&map) <= 4 * map.len());
 }
 
 #[test]

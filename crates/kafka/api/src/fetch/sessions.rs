@@ -22,7 +22,7 @@ const OPENING_EPOCH: i32 = 0;
 const CLOSING_EPOCH: i32 = -1;
 /// A completed request may name a topic for each partition, and must stay within the items of a request.
 const PARTITIONS_MAX: usize = 1 << 14;
-/// The memory of a partition in a half-empty node of the map, without its topic's name, and that of the map's root.
+/// The memory of a partition in a half-empty run of the map, without its topic's name, and the map's spare room.
 const PARTITION_BYTES: usize = 2 * size_of::<(PartitionKey, SessionPartition)>();
 const SESSION_BYTES: usize = 6 * PARTITION_BYTES;
 /// No topic has a longer name.

@@ -94,7 +94,7 @@ struct OnDisk {
     trim: Option<i64>,
 }
 
-/// Segments by the numbers of their files. Most partitions have one, and a map allocates for eleven values.
+/// Segments by the numbers of their files. Most partitions have one, and a map allocates for four values.
 type NamedSegments = SortedMap<u64, Box<Segment>>;
 
 /// What a flush has written, by the numbers of the files: the new extent, and how many batches of the tail it holds.
