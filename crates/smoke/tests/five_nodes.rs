@@ -48,7 +48,7 @@ impl Drop for Folder {
 async fn all_apis_keep_their_writes_when_the_leader_and_then_all_nodes_are_killed() {
     let options = Options {
         system: System::Quorate,
-        program: env!("CARGO_BIN_EXE_quorate-smoke").into(),
+        program: env!("CARGO_BIN_EXE_smoke").into(),
         is_same_version: true,
         apis: Api::ALL.into(),
         workload: None,
