@@ -116,8 +116,6 @@ def test_an_upgraded_member_without_flags_keeps_earlier_members_from_creating_sh
 @pytest.mark.full
 def test_an_upgraded_leader_raises_a_mixed_cluster_for_its_first_grant(cluster, release_below):
     first, *others = nodes = start_earlier(cluster, release_below(ALL_CLUSTERS), ["--bcrypt-cost", "4"])
-    if others[0].metric("quorate_feature_level_known") < 18:
-        pytest.skip("the earlier release has no grants")
     upgrade(cluster, [first], cluster.binary, first.arguments)
     lead(cluster, first)
     run(cluster, "user", "add", "shop:secret", *at(first))
