@@ -2,7 +2,7 @@
 
 import json
 
-from restoring import at, restore, run
+from restoring import at, end_hold, run, start_at_level_0
 
 HOLD = "--hold-feature-level"
 
@@ -12,15 +12,8 @@ def status(cluster, node):
 
 
 def test_one_member_holds_the_level_until_the_upgrade_is_finalized(cluster):
-    # A restored cluster without shards begins at level 0.
-    backup = cluster.directory / "backup"
-    run(cluster, "snapshot", "save", backup, *at(cluster.start(1, [])[0]))
-    first, second, held = restore(cluster, backup, 3, [HOLD])
-    for node in first, second:
-        assert node.stop() == 0
-        node.arguments = []
-        node.start()
-        cluster.await_ready(node)
+    first, second, held = start_at_level_0(cluster, 3)
+    end_hold(cluster, [first, second])
     assert held.stop() == 0
     assert "does not answer" in run(cluster, "upgrade", "finalize", *at(first), code=1).stderr
     held.start()

@@ -75,6 +75,22 @@ def restore(
     return cluster.nodes
 
 
+def start_at_level_0(cluster: Cluster, count: int) -> list[Node]:
+    """Starts an empty cluster whose members hold feature level 0. Only a new cluster ignores the hold, so this one is restored."""
+    backup = cluster.directory / "empty"
+    run(cluster, "snapshot", "save", backup, *at(cluster.start(1, [])[0]))
+    return restore(cluster, backup, count, ["--hold-feature-level"])
+
+
+def end_hold(cluster: Cluster, nodes: Sequence[Node]) -> None:
+    """Restarts these nodes of `start_at_level_0` without the hold."""
+    for node in nodes:
+        assert node.stop() == 0
+        node.arguments = []
+        node.start()
+        cluster.await_ready(node)
+
+
 def redis(cluster: Cluster, node: Node) -> PatientConnection:
     return cluster.cleanup.enter_context(closing(PatientConnection(node.redis_port)))
 

@@ -34,6 +34,7 @@ from restoring import (
     redis,
     restore,
     run,
+    start_at_level_0,
     transfers,
     try_etcd,
 )
@@ -254,10 +255,7 @@ def test_a_shard_without_any_replica_begins_empty_only_on_request(cluster):
 
 
 def test_the_command_needs_level_9_and_the_role_root(cluster):
-    # A restored cluster without shards begins at level 0.
-    backup = cluster.directory / "backup"
-    run(cluster, "snapshot", "save", backup, *at(cluster.start(1, [])[0]))
-    [node] = restore(cluster, backup, 1, ["--hold-feature-level"])
+    [node] = start_at_level_0(cluster, 1)
     assert "below feature level 9" in recover(cluster, node, "--all", "--yes").stderr
     for words in ("user add root:secret", "user grant-role root root", "user add reader:secret", "auth enable"):
         run(cluster, *words.split(), *at(node))

@@ -12,7 +12,7 @@ from clusters import http
 from kafka_connection import SECRET, Connection, produce_request
 from kafka_protocol import batch
 from nodes import WITHIN_S
-from restoring import at, b64, restore, run
+from restoring import at, b64, end_hold, restore, run, start_at_level_0
 
 ROOT = f"--user=root:{SECRET}"
 LARGE = "x" * 20_000
@@ -127,7 +127,8 @@ def test_an_etcd_cluster_gets_quotas_and_keeps_them(cluster):
 
 
 def test_a_refused_first_quota_says_that_the_level_will_rise(cluster):
-    first, _, third = cluster.start(3, ())
+    first, second, third = start_at_level_0(cluster, 3)
+    end_hold(cluster, [first, second])
     third.stop()
     command = [cluster.binary, "user", "quota", "set", "--each-user", "--requests=5", *at(first)]
     cluster.until("a warning", lambda: b"cannot go back" in subprocess.run(command, capture_output=True, check=False).stderr)

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from clusters import FOUR_SHARDS, http
 from nodes import WITHIN_S, PatientConnection
+from restoring import start_at_level_0
 from wire import Status
 
 BOTH_APIS = [*FOUR_SHARDS, "--shards", "3"]
@@ -230,7 +231,7 @@ def test_a_data_node_that_was_wiped_logs_a_missing_leader(cluster):
 
 
 def test_wrong_requests_are_refused_with_a_reason(cluster):
-    (node,) = cluster.start(1, [])
+    (node,) = start_at_level_0(cluster, 1)
 
     def refusal(*words):
         done = subprocess.run([node.program, *words], capture_output=True, text=True, check=False, timeout=WITHIN_S)
@@ -239,7 +240,7 @@ def test_wrong_requests_are_refused_with_a_reason(cluster):
 
     at_node = ["--endpoints", f"127.0.0.1:{node.port}"]
     peer_url = f"http://127.0.0.1:{node.port + 5}"
-    assert "--redis" in refusal("member", "add", "n2", "--data-node", "--peer-urls", peer_url, *at_node)
+    assert "a data node before all members" in refusal("member", "add", "n2", "--data-node", "--peer-urls", peer_url, *at_node)
     assert "eu-west-1a" in refusal("serve", "--zone", "a b", *(word for flag in node.flags.items() for word in flag))
 
 

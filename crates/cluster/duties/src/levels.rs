@@ -10,7 +10,7 @@ use quorate_kv::request::Level;
 use quorate_raft::Membership;
 use quorate_root::Root;
 use quorate_root::error::Error;
-use quorate_root::levels::ALL_CLUSTERS;
+use quorate_root::levels::{ALL_CLUSTERS, KEYSPACES};
 
 use crate::peers::{PeerCall, PeerServices};
 use crate::service::Member;
@@ -115,10 +115,9 @@ impl LocalNode {
             return Ok(level);
         }
         let answers = self.ask_levels().await?;
-        let answers = answers.iter().map(|(_, answer)| answer.unwrap_or_default());
-        let level = match answers.clone().any(|it| it.serves_registry) {
+        let level = match answers.iter().any(|(_, it)| it.is_some_and(|it| it.serves_registry)) {
             true => ALL_CLUSTERS,
-            false => Level(answers.map(|it| it.needed).min().unwrap_or(0)),
+            false => answers.iter().map(level_needed).min().unwrap_or(Level(0)),
         };
         *flags.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((level, self.uptime()));
         Ok(level)
@@ -129,4 +128,10 @@ impl LocalNode {
 pub fn serve(node: &LocalNode, services: &mut PeerServices) {
     let node = node.clone();
     services.add(move |_: AskLevels| node.call(GetLevels));
+}
+
+/// The level that a member's flags need. Root stores the zone, so that flag also counts while the member is down.
+fn level_needed((member, answer): &LevelsAnswer) -> Level {
+    let of_zone = if member.info.zone.is_empty() { Level(0) } else { KEYSPACES };
+    of_zone.max(Level(answer.map_or(0, |it| it.needed)))
 }
