@@ -170,22 +170,12 @@ def start_exposed(cluster):
 
 def test_a_backup_of_20f12496_keeps_its_behaviours_until_they_are_adopted(cluster):
     unpack(cluster, "backup")
-    *_, second, third = nodes = restore(cluster, cluster.directory / "backup.db", 3, (*APIS, "--audit", HOLD))
+    nodes = restore(cluster, cluster.directory / "backup.db", 3, (*APIS, "--audit", HOLD))
     for node in nodes:
         expose(cluster, node)
         restart(cluster, node)
     assert observed(cluster) == adopted(cluster) == set()
     assert "feature level 21" in upgrade(cluster, "adopt", "--all", code=1).stderr
-
-    # With an empty disk, a node asks before its start if it has variables, and otherwise starts again by itself.
-    variables = third.environment
-    second.environment["KAFKA_LISTENERS"], third.environment = "SASL_SSL://unusable", {}
-    for node in second, third:
-        node.arguments += ["--initial-cluster-state", "existing"]
-        restart(cluster, node, wipe=True)
-    assert ["starting again" in node.log.read_text() for node in (second, third)] == [False, True]
-    del second.environment["KAFKA_LISTENERS"]
-    third.environment = variables
 
     upgrade(cluster, "finalize")
     await_level(cluster)
@@ -200,6 +190,19 @@ def test_a_backup_of_20f12496_keeps_its_behaviours_until_they_are_adopted(cluste
     adopt_all(cluster)
     restore(cluster, backup, 1, APIS)
     assert adopted(cluster) == {"flush-all-shards"}
+
+
+def test_a_member_that_is_added_later_learns_the_behaviours_below_level_21(cluster, monkeypatch):
+    unpack(cluster, "backup")
+    (first,) = restore(cluster, cluster.directory / "backup.db", 1, (*APIS, HOLD))
+    monkeypatch.setenv("QUORATE_USER", ROOT[1])
+    # A node with variables asks before its start. Any other node starts again by itself.
+    for variables, starts_again in ({"KAFKA_LISTENERS": "SASL_SSL://unusable"}, False), ({}, True):
+        node = cluster.add_data_node(variables)
+        cluster.await_ready(node)
+        cluster.until("it has introduced itself", lambda node=node: f":{node.port}" in (first.command("member", "list") or ""))
+        assert ("starting again" in node.log.read_text()) == starts_again
+    assert adopted(cluster) == set()
 
 
 def test_a_directory_of_20f12496_starts_beside_variables_that_stop_a_new_node(cluster):
