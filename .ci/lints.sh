@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The lints of .ci/run, apart from the workspace's clippy. Each finds its files by itself, also those that git does not track yet.
+# The lints of .ci/run. Each finds its files by itself, also those that git does not track yet.
 
 # sources PATHSPEC...: prints the files that exist and that git does not ignore.
 sources() {
@@ -36,17 +36,41 @@ lint_stamp() {
     echo "$(call tools/local_cluster.py 'print(CACHE)')/linted/${digest%% *}"
 }
 
-# These workspaces check their dependencies again, which takes minutes. So the first tier lints only new code, and that code once.
+# workspace_clippy [FLAG...]
+workspace_clippy() {
+  cargo clippy --workspace --all-targets "$@" -- -D warnings
+}
+
+# metadata_of CRATE: reads Cargo's messages in JSON, and prints the file with a library's metadata.
+metadata_of() {
+  grep '"profile":{[^}]*"test":false' | grep -o "[^\"]*/lib$1-[0-9a-f]*\.rmeta"
+}
+
+# The fuzz targets depend on most of the server. Cargo would check all of it again, so this reuses what the workspace's clippy has left.
+fuzz_clippy() {
+  local out=${target:?}/own-workspaces fuzzed libfuzzer file
+  fuzzed=$(workspace_clippy --message-format=json | metadata_of quorate_fuzzed) || return 1
+  # Nothing is linked, and with this variable libFuzzer's C++ is not compiled.
+  libfuzzer=$(CUSTOM_LIBFUZZER_PATH=unused/libfuzzer.a cargo check --manifest-path fuzz/Cargo.toml --target-dir "$out" \
+    --package libfuzzer-sys --message-format=json-render-diagnostics | metadata_of libfuzzer_sys) || return 1
+  for file in $(sources 'fuzz/*.rs'); do
+    clippy-driver "$file" --edition 2024 --emit metadata --out-dir "$out/fuzz" -D warnings \
+      --extern "quorate_fuzzed=$fuzzed" -L "dependency=${fuzzed%/*}" \
+      --extern "libfuzzer_sys=$libfuzzer" -L "dependency=${libfuzzer%/*}" || return 1
+  done
+}
+
+# These workspaces check their dependencies again, which takes minutes. So only `full` lints those that the last release had as they are.
 lints_of_own_workspaces() {
-  local manifest folder stamp
+  local manifest folder
   for manifest in $(own_workspaces fuzz/Cargo.toml 'benches/*/Cargo.toml'); do
     folder=${manifest%/*}
-    stamp=$(lint_stamp "$folder") || return 1
-    if [ "${tier:?}" = full ] || { [ ! -e "$stamp" ] && differs_from_last_release "$folder"; }; then
-      cargo clippy --manifest-path "$manifest" --target-dir "${target:?}/own-workspaces" --all-targets -- -D warnings &&
-        mkdir -p "${stamp%/*}" && touch "$stamp" || return 1
+    if [ "${tier:?}" != full ] && ! differs_from_last_release "$folder"; then
+      echo "$folder is as in the last release"
+    elif [[ $tier != full && $folder == fuzz ]]; then
+      fuzz_clippy || return 1
     else
-      echo "$folder has no new code"
+      cargo clippy --manifest-path "$manifest" --target-dir "$target/own-workspaces" --all-targets -- -D warnings || return 1
     fi
   done
 }
