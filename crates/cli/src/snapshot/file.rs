@@ -20,7 +20,6 @@ use quorate_server::Config;
 use quorate_server::config::Beginning;
 use quorate_server::restore::{
     RestoreError, Restored, ShardStates, UnpackedPart, WantedPart, restore, restore_backend,
-    summarize_backend,
 };
 use quorate_terminal::ProgressTimer;
 use serde_json::json;
@@ -202,7 +201,7 @@ impl BackupFile {
                 restore(config, &beginning, chunks).map_err(not_restored)?
             }
             Format::Backend => {
-                let backend = Backend::<&dyn ReadAt>::open(&file, self.content_bytes)
+                let backend = Backend::open(&file, self.content_bytes)
                     .map_err(|it| not_restored(it.into()))?;
                 let Some(appendix) = &self.appendix else {
                     return restore_backend(config, &beginning, &backend, None)
@@ -227,8 +226,7 @@ impl BackupFile {
                 "the file has an early format, which only `quorate snapshot restore` reads",
             ));
         }
-        let backend = Backend::<&dyn ReadAt>::open(&self.file, self.content_bytes)
-            .map_err(CliError::not_done)?;
+        let backend = Backend::open(&self.file, self.content_bytes).map_err(CliError::not_done)?;
         let Some(appendix) = &self.appendix else {
             return wanted.unpack_file(scratch, &backend, None).map_err(not_restored);
         };
@@ -317,7 +315,7 @@ fn digests(mut file: Plaintext, content_bytes: u64) -> io::Result<([u8; 32], [u8
 
 /// Reads the summary of a file in etcd's format.
 fn summary(file: &dyn ReadAt, content_bytes: u64) -> Result<Summary, BackendError> {
-    let found = summarize_backend(&Backend::open(file, content_bytes)?)?;
+    let found = Backend::open(file, content_bytes)?.summarize()?;
     Ok(Summary {
         hash: Some(found.hash),
         revision: found.revision,

@@ -35,7 +35,7 @@ use quorate_kv::store::AuthTable;
 use quorate_members::LocalMember;
 use quorate_members::quotas::KeyspaceQuota;
 use quorate_runtime::handle::Question;
-use quorate_runtime::{Metrics, tasks};
+use quorate_runtime::{GET_MEMBERS, Metrics, tasks};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -173,6 +173,22 @@ impl PluginHost {
     pub fn stopping(&self) -> BoxFuture<'static, ()> {
         let mut stopped = self.stopped.clone();
         Box::pin(async move { _ = stopped.changed().await })
+    }
+
+    /// Answers the calls on the peer port, once all plug-ins have added their services.
+    pub fn answer_peers(
+        &self,
+        calls: UnboundedReceiver<Question<Bytes, Bytes>>,
+        services: PeerServices,
+    ) {
+        let (cluster_id, local) = (self.cluster_id, self.client.local());
+        answer_each("peer requests", calls, move |question| {
+            let answering = match question == GET_MEMBERS {
+                true => Some(quorate_admin::peer_members::response(local.clone())),
+                false => services.answer(cluster_id, question),
+            };
+            async { Some(answering?.await) }
+        });
     }
 }
 

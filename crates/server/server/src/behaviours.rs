@@ -15,21 +15,21 @@ use quorate_engine::{EngineOptions, LsmEngine};
 use quorate_kv::request::Command;
 use quorate_kv::store::Store;
 use quorate_kv::wire;
+use quorate_loops::engines;
+use quorate_loops::recovery::{draw_log_id, log_options, read_log};
 use quorate_members::behaviours::{Certainty, guess_from, question};
 use quorate_members::calls::read_member_list;
 use quorate_node::behaviours::{Behaviours, EARLIER, EARLIER_UPTO, LEVEL, kept_at};
-use quorate_node::{DEFAULT_GROUP, Durable, Node};
-use quorate_runtime::{Recovered, Routes, enquire};
+use quorate_node::{DEFAULT_GROUP, Durable};
+use quorate_runtime::{Routes, enquire};
 use quorate_storage::data_dir::{self, DataDir, DataDirError, Identity, LOG_NAME, Origin};
 use quorate_storage::vfs::DiskVfs;
 use quorate_tls::Dialer;
 use tokio::task::JoinSet;
 use tracing::warn;
 
-use crate::codec::NodeCodec;
 use crate::config::{ClusterState, Config, HttpUrl};
-use crate::recovery::{draw_log_id, log_options};
-use crate::{engines, rebuild, wal_dir};
+use crate::{rebuild, wal_dir};
 
 pub(crate) const NAME: &str = "BEHAVIOURS";
 const TEMPORARY_NAME: &str = "BEHAVIOURS.tmp";
@@ -146,8 +146,7 @@ fn in_data(config: &Config, identity: &Identity) -> Option<Behaviours> {
     if level <= EARLIER_UPTO && data_dir.log_dir().exists() {
         wal_dir::prepare(&data_dir, config.wal_dir.as_deref()).ok()?;
         let (dir, options) = (data_dir.log_dir(), log_options(data_dir.log_id(), 0));
-        let recovered =
-            Recovered::<Node, _>::open::<NodeCodec>(DiskVfs, dir, options, durable, Arc::default());
+        let recovered = read_log(dir, options, durable, Arc::default());
         durable = recovered.ok()?.durable;
         if let Some(log) = durable.logs.groups.get(&DEFAULT_GROUP).map(|group| &group.log) {
             let entries = log.slice(log.first_index()..=log.last_index());

@@ -10,16 +10,18 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use quorate_admin::spans::observer;
 use quorate_frontend::event_loops::RunningLoop;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::spans::Spans;
+use quorate_loops::driver::LoopDriver;
+use quorate_loops::engines::{self, EngineResources, EnginesError, NewEngines};
+use quorate_loops::recovery;
 use quorate_node::event_loops::{
     ClusterView, EventLoop, Follow, GetCluster, LoopLayout, RootState, SetLayout, TELL_EVERY,
 };
 use quorate_node::service::NodeRequest;
-use quorate_node::{self as node, DEFAULT_GROUP, Envelope, LAYOUT_LEVEL, Node, VolumeFactory};
-use quorate_runtime::{Driver, Metrics, PeerPort, beat, run_as_task};
+use quorate_node::{self as node, DEFAULT_GROUP, Envelope, LAYOUT_LEVEL, VolumeFactory};
+use quorate_runtime::{Metrics, PeerPort, beat, run_as_task};
 use quorate_storage::data_dir::DataDir;
 use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;
@@ -27,10 +29,8 @@ use tokio::runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::info;
 
-use crate::codec::NodeCodec;
-use crate::engines::{self, EngineResources, NewEngines};
+use crate::layout;
 use crate::node::ServerError;
-use crate::{layout, recovery};
 
 /// How often a node with the uniform layout checks the feature level.
 const CHECK_LEVEL_EVERY: Duration = Duration::from_secs(1);
@@ -282,30 +282,21 @@ fn serve(
     mut stopped: watch::Receiver<()>,
 ) -> Result<(), ServerError> {
     let Setup { config, port, metrics, resources, spans, .. } = setup;
-    let observer =
-        spans.map(|spans| observer(&spans, config.raft.me, Node::set_observer, Node::raft));
     let config =
         node::Config { groups: Vec::new(), event_loop, layout: Some(layout.clone()), ..config };
-    let is_alone = |dir: &DataDir<DiskVfs>| -> Result<bool, ServerError> {
+    let is_alone = |dir: &DataDir<DiskVfs>| -> Result<bool, EnginesError> {
         let followed = NewEngines::new(dir.path(), &resources)?.followed();
         Ok(root.has_only_copy(config.raft.me, &layout, event_loop)
             || may_hide_only_copy(&root, &config, followed))
     };
-    let recovered =
-        recovery::recover(&mut data_dir, &DiskVfs, &config, &metrics, &resources, is_alone)?;
+    let recovered = recovery::recover(&mut data_dir, &config, &metrics, &resources, &is_alone)?;
     let node = run_as_task(&runtime, async move {
-        let (driver, node) =
-            Driver::<_, NodeCodec, _>::start_beside(config, recovered, &port, event_loop.0);
+        let (driver, node) = LoopDriver::start_beside(config, recovered, &port, spans.as_ref());
         // It is taken before any request of a client.
         drop(node.post(NodeRequest::new(DEFAULT_GROUP, Follow(root).into())));
         // If the receiver is gone, the node stops already.
         let _ = started.send(RunningLoop { node, thread: runtime::Handle::current() });
-        driver
-            .with_observer(observer)
-            .run(async {
-                let _ = stopped.changed().await;
-            })
-            .await
+        driver.run(Box::pin(async { _ = stopped.changed().await })).await
     })?;
     // Its tasks may hold views of the engines.
     drop(runtime);

@@ -25,6 +25,8 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::GroupId;
 use quorate_engine::{DiskSpace, EngineError};
+use quorate_loops::engines::{EngineResources, EnginesError};
+use quorate_loops::recovery::{DATA_SEGMENT_BYTES, draw_log_id};
 use quorate_node::event_loops::{ClusterView, LoopLayout};
 use quorate_node::{self as node, LAYOUT_LEVEL, wire};
 use quorate_storage::data_dir::{self, DataDir, PlannedMove};
@@ -33,11 +35,9 @@ use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;
 use tracing::{info, warn};
 
-use crate::engines::{EngineResources, EnginesError};
 use crate::event_loops::EventLoopError;
 use crate::node::ServerError;
 use crate::rebuild::{self, RebuildError};
-use crate::recovery::{DATA_SEGMENT_BYTES, draw_log_id};
 use crate::{Config, wal_dir};
 use inventory::DiskInventory;
 pub(crate) use moves::finish_migration;

@@ -1,7 +1,8 @@
 //! One node: its configuration, its listeners, and its life from start to stop.
 //!
 //! What lives here: the wiring of database, runtime, log and client APIs. What must never live here: a decision that one of
-//! those should make.
+//! those should make, or a loop that is busy. This crate is compiled without optimisation, and so is each generic or `async`
+//! function that it calls. The event loops are in [`quorate_loops`].
 //!
 //! A node's life:
 //!
@@ -30,23 +31,19 @@ mod backup;
 mod behaviours;
 mod callers;
 mod clocks;
-mod codec;
 mod disk_reserve;
-mod engines;
 mod event_loops;
 mod founders;
 mod layout;
 mod member_dir;
-mod memory;
 mod mutant;
 mod ports;
 mod private_dir;
-mod recovery;
 mod wal_dir;
 
 pub use config::{Config, ConfigError, Settings};
-pub use engines::EnginesError;
 pub use event_loops::EventLoopError;
 pub use mutant::mutant;
 pub use node::{ServerError, Serving, serve, serve_standalone};
+pub use quorate_loops::engines::EnginesError;
 pub use quorate_members::maintenance::TICK_EVERY;

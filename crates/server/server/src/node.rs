@@ -10,6 +10,7 @@ use std::pin::Pin;
 
 use quorate_admin::spans::Exporter;
 use quorate_api_redis::plugin::Standalone;
+use quorate_loops::engines;
 use quorate_members::drain;
 use quorate_runtime::{Routes, open_files};
 use quorate_storage::vfs::DiskVfs;
@@ -18,8 +19,8 @@ use tracing::{info, warn};
 
 use crate::config::Config;
 use crate::keyspaces::Keyspaces;
+use crate::node_identity;
 use crate::ports::Ports;
-use crate::{engines, node_identity};
 pub use error::ServerError;
 use wiring::NodeTasks;
 
@@ -110,7 +111,7 @@ async fn run(
     let removed = maintenance.run();
 
     let mut end = End::Asked;
-    let run = driver.run(async {
+    let run = driver.run(Box::pin(async {
         tokio::select! {
             () = &mut shutdown => {}
             () = removed => end = End::Removed,
@@ -133,7 +134,7 @@ async fn run(
             };
             drain::run(&local, are_clients_gone).await;
         }
-    });
+    }));
     let node = run.await?;
     while listeners.join_next().await.is_some() {}
     let loops_stopped = threads.stop();

@@ -6,6 +6,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use quorate_loops::engines::{DIRECTORY, PARTITIONS};
 use quorate_quoting::shell_word;
 use quorate_storage::data_dir::{DataDirError, LOG_NAME, identity_at};
 use quorate_storage::vfs::DiskVfs;
@@ -15,7 +16,6 @@ use rustix::process::{getegid, geteuid};
 use thiserror::Error;
 
 use crate::Config;
-use crate::engines::{DIRECTORY, PARTITIONS};
 
 /// The entries of a data directory that a node opens for writing, beside the folders of its event loops.
 const WRITTEN_NAMES: [&str; 7] =

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_engine::DiskSpace;
 use quorate_kv::request::Revision;
+use quorate_loops::recovery::draw_log_id;
 use quorate_node::exports::BackupSummary;
 use quorate_node::members::MemberInfo;
 use quorate_storage::data_dir::{self, DataDirError};
@@ -21,7 +22,6 @@ use thiserror::Error;
 
 use crate::config::{Beginning, Config, ConfigError, Settings};
 use crate::node::ServerError;
-use crate::recovery::draw_log_id;
 use crate::restore::{RestoreError, Restored, ShardStates, TOKEN_MARGIN, restore_contents};
 use remains::Survivors;
 pub(crate) use replay::replay_root;

@@ -16,7 +16,7 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_api_etcd::backend::{Backend, BackendError, ReadAt, Summary};
+use quorate_api_etcd::backend::{Backend, BackendError};
 use quorate_backup::Manifest;
 use quorate_core::{GroupId, NodeId};
 use quorate_engine::{AnyEngine, EngineError, EngineOptions, Limits, LsmEngine, Resources};
@@ -25,6 +25,8 @@ use quorate_kv::request::{Event, KeyRange, Revision};
 use quorate_kv::store::dump::{Dumped, MEMORY_BYTES};
 use quorate_kv::store::load::Load;
 use quorate_kv::store::snapshot::{SnapshotError, SnapshotInfo};
+use quorate_loops::engines;
+use quorate_loops::recovery::draw_log_id;
 use quorate_node::DEFAULT_GROUP;
 use quorate_node::backup::{Backup, Contents};
 use quorate_node::directory::{Directory, Kind, RestoredShard, ShardEntry};
@@ -44,8 +46,7 @@ use thiserror::Error;
 
 use crate::config::{Beginning, Config, ConfigError, StartBehaviours};
 use crate::layout::{self, loop_dir};
-use crate::recovery::draw_log_id;
-use crate::{engines, member_dir, node_identity, private_dir};
+use crate::{member_dir, node_identity, private_dir};
 pub use part::{UnpackedPart, WantedPart};
 pub use point::PointRestore;
 pub use roles::MemberRoles;
@@ -259,15 +260,6 @@ pub fn restore(
     fill(config, beginning, |engines, config| take_in(engines, config, beginning, chunks))
 }
 
-/// Reads all of a file in etcd's format. This is not generic, so its loop is compiled here and not in the command line.
-///
-/// # Errors
-/// If the file is damaged, or cannot be read.
-#[inline(never)]
-pub fn summarize_backend(backend: &Backend<&dyn ReadAt>) -> Result<Summary, BackendError> {
-    backend.summarize()
-}
-
 /// As [`restore`], from a file in etcd's format. Quorate's own backups have that format too.
 ///
 /// # Errors
@@ -275,7 +267,7 @@ pub fn summarize_backend(backend: &Backend<&dyn ReadAt>) -> Result<Summary, Back
 pub fn restore_backend(
     config: Config,
     beginning: &Beginning,
-    backend: &Backend<&dyn ReadAt>,
+    backend: &Backend<'_>,
     shards: Option<&ShardStates<'_>>,
 ) -> Result<Restored, RestoreError> {
     fill(config, beginning, |engines, config| {
@@ -467,8 +459,9 @@ fn merge_guests(
     engines: &Engines,
 ) -> Result<Option<AnyEngine>, RestoreError> {
     let Some(keys) = directory.eventual() else { return Ok(None) };
-    let merge: MergeGuest<'_> =
-        &|engine, chunks| eventual::restore(engine, (keys, node), std::iter::once(chunks), &pause);
+    let merge: MergeGuest<'_> = &|engine, chunks| {
+        eventual::restore(engine, (keys, node), &mut std::iter::once(chunks), &pause)
+    };
     source.guests(engines.open(eventual::EVENTUAL)?, merge).map(Some)
 }
 

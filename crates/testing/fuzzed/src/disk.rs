@@ -142,7 +142,8 @@ pub(crate) fn backends() -> Vec<Vec<u8>> {
         }
         while !writer.finish().expect("it is as planned") {}
         let file = writer.take();
-        let backend = Backend::open(&file[..], file.len() as u64).expect("it is etcd's");
+        let bytes = &file[..];
+        let backend = Backend::open(&bytes, bytes.len() as u64).expect("it is etcd's");
         assert_eq!(backend.summarize().expect("it is whole").revision.0, 20);
         file
     };
@@ -152,7 +153,7 @@ pub(crate) fn backends() -> Vec<Vec<u8>> {
 /// Restores a file of etcd, as `quorate snapshot restore` does.
 pub(crate) fn backend(bytes: &[u8]) {
     let whole = || -> Result<_, BackendError> {
-        let backend = Backend::open(bytes, bytes.len() as u64)?;
+        let backend = Backend::open(&bytes, bytes.len() as u64)?;
         backend.summarize()?;
         Ok(backend)
     };

@@ -42,10 +42,9 @@ pub enum BackendError {
     },
 }
 
-/// The data file of an etcd.
-#[derive(Debug)]
-pub struct Backend<R> {
-    bolt: Bolt<R>,
+/// The data file of an etcd. It is not generic, so its loops are compiled here, with optimisation.
+pub struct Backend<'a> {
+    bolt: Bolt<&'a dyn ReadAt>,
     keys: Bucket,
     /// The last compaction that etcd finished, and the last one that it began; -1 if there is none.
     finished: Revision,
@@ -77,12 +76,12 @@ struct LiveKeys {
     old: HashSet<u64>,
 }
 
-impl<R: ReadAt> Backend<R> {
+impl<'a> Backend<'a> {
     /// Opens the file in the first `bytes` bytes of a source.
     ///
     /// # Errors
     /// If it is not etcd's, or cannot be read.
-    pub fn open(source: R, bytes: u64) -> Result<Self, BackendError> {
+    pub fn open(source: &'a dyn ReadAt, bytes: u64) -> Result<Self, BackendError> {
         let bolt = Bolt::open(source, bytes)?;
         let keys = bolt.bucket(KEY)?.ok_or(BackendError::NotEtcd)?;
         let none = Revision(-1);
@@ -115,8 +114,8 @@ impl<R: ReadAt> Backend<R> {
     }
 
     /// All changes in the order of their revisions, including those that an unfinished compaction has not removed yet.
-    pub fn changes(&self) -> impl Iterator<Item = Result<Event, BackendError>> + '_ {
-        self.bolt.entries(&self.keys).map(|entry| change(&entry?))
+    pub fn changes(&self) -> Box<dyn Iterator<Item = Result<Event, BackendError>> + '_> {
+        Box::new(self.bolt.entries(&self.keys).map(|entry| change(&entry?)))
     }
 
     /// Each lease with its time to live in seconds.
@@ -279,7 +278,7 @@ impl<R: ReadAt> Backend<R> {
     fn entries(
         &self,
         name: &[u8],
-    ) -> Result<impl Iterator<Item = Result<Entry, BoltError>> + use<'_, R>, BackendError> {
+    ) -> Result<impl Iterator<Item = Result<Entry, BoltError>> + use<'_, 'a>, BackendError> {
         let bucket = self.bolt.bucket(name)?;
         Ok(bucket.map(|bucket| self.bolt.entries(&bucket)).into_iter().flatten())
     }

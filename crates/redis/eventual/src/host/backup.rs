@@ -112,7 +112,7 @@ impl Export for Chunks {
 pub fn restore<'a>(
     mut engine: AnyEngine,
     (keys, me): (&EventualCatalog, NodeId),
-    states: impl Iterator<Item = ChunkStream<'a>>,
+    states: &mut dyn Iterator<Item = ChunkStream<'a>>,
     pause: &dyn Fn(),
 ) -> Result<AnyEngine, EngineError> {
     let topology = topology(keys);

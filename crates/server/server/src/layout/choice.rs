@@ -6,13 +6,13 @@
 use std::path::Path;
 
 use quorate_core::{GroupId, SortedMap, SortedSet};
+use quorate_loops::engines::{self, EngineResources};
 use quorate_node::directory::{Directory, Kind, ShardEntry};
 use quorate_node::event_loops::{EVENT_LOOPS_MAX, LoopLayout};
 use quorate_node::{DEFAULT_GROUP, GUEST, slots_in};
 
 use super::inventory::{DiskInventory, FoundVolume, may_be_beside_root};
 use super::{Postponed, loop_dir};
-use crate::engines::{self, EngineResources};
 
 /// The new loop of each group that has a volume, of root, and of the guest machine.
 pub(super) type Homes = SortedMap<GroupId, u32>;

@@ -4,13 +4,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_core::{GroupId, SortedSet};
+use quorate_loops::engines::{self, DIRECTORY, PARTITIONS, REMOVED};
 use quorate_node::DEFAULT_GROUP;
 use quorate_node::directory::{Kind, RANGE_GROUPS};
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
 use quorate_storage::vfs::{DiskVfs, Vfs};
 
 use super::loop_dir;
-use crate::engines::{self, DIRECTORY, PARTITIONS, REMOVED};
 
 #[derive(Default)]
 pub(super) struct DiskInventory {

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::{fs, io};
 
+use quorate_loops::recovery::draw_log_id;
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
 use quorate_storage::data_dir::{DataDir, LOG_NAME, PlannedMove};
 use quorate_storage::log::is_log_file;
@@ -13,7 +14,6 @@ use super::inventory::{DiskInventory, names_in};
 use super::{loop_dir, sync};
 use crate::event_loops::EventLoopError;
 use crate::node::ServerError;
-use crate::recovery::draw_log_id;
 
 /// The folder within a log's folder that has the new log until the commit.
 pub(super) const STAGED: &str = "staged";

@@ -6,6 +6,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use quorate_core::{SortedMap, SortedSet};
+use quorate_loops::engines::{self, DIRECTORY, EngineResources, NewEngines, PARTITIONS};
+use quorate_loops::recovery::{log_options, visit_log};
 use quorate_node::{GUEST, Record, RecordBody, VolumeFactory, wire};
 use quorate_raft::Record::{Booted, Compacted, Reborn};
 use quorate_storage::data_dir::{DataDir, LOG_NAME, PlannedMove};
@@ -16,8 +18,6 @@ use super::choice::Homes;
 use super::inventory::{DiskInventory, names_in};
 use super::moves::{REPLACED, STAGED};
 use super::{Postponed, loop_dir, sync};
-use crate::engines::{self, DIRECTORY, EngineResources, NewEngines, PARTITIONS};
-use crate::recovery::log_options;
 
 /// How many bytes a new log gathers for one sync.
 const BATCH_BYTES: usize = 1 << 20;
@@ -111,7 +111,7 @@ fn copy_records(
     let mut logs = Vec::new();
     for (target, number) in targets.iter().zip(0..) {
         let (dir, options) = (target.log_dir().join(STAGED), log_options(target.log_id(), number));
-        logs.push(Log::open(DiskVfs, dir, options, |_, _| ())?.0);
+        logs.push(visit_log(dir, options, &mut |_| ())?);
     }
     let old_homes =
         inventory.volumes.iter().map(|it| (it.group, it.event_loop)).collect::<SortedMap<_, _>>();
@@ -134,7 +134,7 @@ fn copy_records(
             Ok(())
         };
         let mut copied = Ok(());
-        Log::open(DiskVfs, source.log_dir(), log_options(source.log_id(), number), |_, bytes| {
+        visit_log(source.log_dir(), log_options(source.log_id(), number), &mut |bytes| {
             if copied.is_ok() {
                 copied = copy(bytes);
             }

@@ -4,13 +4,13 @@ use std::fs;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use quorate_loops::recovery::log_options;
 use quorate_node::{DEFAULT_GROUP, GUEST, Record, RecordBody};
 use quorate_raft as raft;
 use quorate_storage::data_dir::{Identity, Origin};
 use quorate_storage::log::{Log, LogId};
 
 use super::*;
-use crate::recovery::log_options;
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 

@@ -4,12 +4,13 @@ use std::io;
 
 use quorate_api_etcd::plugin::TokenFlagError;
 use quorate_frontend::ports::PortError;
+use quorate_loops::engines::EnginesError;
+use quorate_loops::recovery::RecoveryError;
 use quorate_quoting::shell_word;
 use quorate_runtime::DriverError;
 use quorate_storage::data_dir::DataDirError;
 use thiserror::Error;
 
-use crate::engines::EnginesError;
 use crate::event_loops::EventLoopError;
 use crate::member_dir;
 use crate::node_identity::{FindError, JoinError};
@@ -117,6 +118,16 @@ pub enum ServerError {
     /// A client port was lost.
     #[error(transparent)]
     PortLost(quorate_api_etcd::Error),
+}
+
+impl From<RecoveryError> for ServerError {
+    fn from(error: RecoveryError) -> Self {
+        match error {
+            RecoveryError::Driver(error) => error.into(),
+            RecoveryError::Engines(error) => error.into(),
+            RecoveryError::DataDir(error) => error.into(),
+        }
+    }
 }
 
 impl From<FindError> for ServerError {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_admin::address_check::Whereabouts;
-use quorate_admin::spans::observer;
 use quorate_core::NodeId;
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::node_client::{NodeClient, Peering};
@@ -13,13 +12,17 @@ use quorate_frontend::ports::addresses;
 use quorate_frontend::spans::Spans;
 use quorate_frontend::store_readers::StoreReaders;
 use quorate_kv::request::Level;
+use quorate_loops::driver::LoopDriver;
+use quorate_loops::engines::{EngineResources, EnginesError};
+use quorate_loops::memory;
+use quorate_loops::recovery::{self, draw_log_id};
 use quorate_node::members::MemberInfo;
 use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node, levels};
 use quorate_plugin::PluginNeeds;
 use quorate_raft as raft;
 use quorate_runtime::handle::Question;
 use quorate_runtime::{
-    Caller, Driver, Handle, Identity, Metrics, Options, PeerListener, Routes, open_files, tasks,
+    Caller, Handle, Identity, Metrics, Options, PeerListener, Routes, open_files, tasks,
 };
 use quorate_storage::data_dir::{DataDir, Origin};
 use quorate_storage::vfs::DiskVfs;
@@ -27,14 +30,11 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tracing::info;
 
 use super::ServerError;
-use crate::codec::NodeCodec;
 use crate::config::{Config, HttpUrl};
-use crate::engines::{EngineResources, EnginesError};
 use crate::event_loops::{Setup, Threads};
 use crate::keyspaces::Keyspaces;
 use crate::node_identity::NodeIdentity;
-use crate::recovery::{self, draw_log_id};
-use crate::{founders, layout, member_dir, memory, private_dir, wal_dir};
+use crate::{founders, layout, member_dir, private_dir, wal_dir};
 
 /// How long a removed member may still be told of its removal.
 const HANG_UP_AFTER: Duration = Duration::from_secs(5);
@@ -45,8 +45,6 @@ const LOOP_STARTS_WITHIN: Duration = Duration::from_secs(5);
 const SLEEPS_AFTER: u32 = 10;
 /// A flood in one keyspace slows the syncs of all logs on the disk. For so long, that costs no leader its place.
 const SLOW_SYNC_PATIENCE: Duration = Duration::from_secs(2);
-
-type FirstLoop = Driver<Node, NodeCodec, DiskVfs>;
 
 /// A recovered node whose event loop has yet to run.
 pub(super) struct StartedNode {
@@ -94,7 +92,7 @@ pub(super) fn start(
     (listeners, routes): (Vec<PeerListener>, Routes),
     spans: Option<Arc<Spans>>,
     files_max: usize,
-) -> Result<(FirstLoop, Threads, StartedNode), ServerError> {
+) -> Result<(LoopDriver, Threads, StartedNode), ServerError> {
     let (me, needs) = (node_identity.node(), keyspaces.needs());
     let metrics = Arc::new(Metrics::default());
     let mut node_config = node_config(config, &needs, node_identity);
@@ -113,9 +111,9 @@ pub(super) fn start(
     tasks::spawn("memory of engines", memory::pressure::measure(engines, budget.clone()));
     layout::migrate(data_dir, config, &node_config, &resources)?;
     node_config.layout = layout::stored(data_dir)?;
-    let is_alone = |data_dir: &_| recovery::is_alone(data_dir, &node_config, &resources);
-    let recovered =
-        recovery::recover(data_dir, &DiskVfs, &node_config, &metrics, &resources, is_alone)?;
+    let is_alone =
+        |data_dir: &DataDir<DiskVfs>| recovery::is_alone(data_dir, &node_config, &resources);
+    let recovered = recovery::recover(data_dir, &node_config, &metrics, &resources, &is_alone)?;
     if node_identity.identity.origin == Origin::Founded
         && node_identity.bootstrap.members.is_empty()
     {
@@ -144,9 +142,7 @@ pub(super) fn start(
         routes: routes.clone().with_memory(&budget),
     };
     let (driver, handle) =
-        Driver::<_, NodeCodec, _>::start(node_config.clone(), recovered, options);
-    let driver = driver
-        .with_observer(spans.as_ref().map(|it| observer(it, me, Node::set_observer, Node::raft)));
+        LoopDriver::start(node_config.clone(), recovered, options, spans.as_ref());
     check_state(config, driver.node())?;
     log_start(config, node_identity);
     let peers = driver.node().peer_urls().len().max(node_identity.addresses.len());
@@ -207,7 +203,7 @@ fn node_config(
     node.evaluator = Some(&quorate_api_redis::LuaEvaluator);
     node.spawn = |work| drop(tokio::task::spawn_blocking(work));
     node.has_clock_readings = true;
-    (node.tick_catch_up, node.ends_leases_on_time) = (crate::codec::TICK_CATCH_UP, true);
+    (node.tick_catch_up, node.ends_leases_on_time) = (quorate_loops::TICK_CATCH_UP, true);
     node.flush_entries = config.snapshot_count;
     node.quota_bytes = config.quota_bytes;
     node.shares_disk = config.shares_disk;

@@ -20,8 +20,8 @@ use quorate_http::{HttpConfig, HttpPort};
 use quorate_members::maintenance::MemberMaintenance;
 use quorate_members::vitals::Vitals;
 use quorate_members::{LocalMember, behaviours, integrity, levels, quotas, readiness, zones};
-use quorate_plugin::{AdmitsAlone, NodeParts, PluginHost, answer_each};
-use quorate_runtime::{GET_MEMBERS, Metrics, tasks};
+use quorate_plugin::{AdmitsAlone, NodeParts, PluginHost};
+use quorate_runtime::{Metrics, tasks};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -103,14 +103,7 @@ pub(super) fn start(
     );
     tasks::spawn("open ports", security.log(member.clone()));
     let manager = ServiceManager::start(member, keyspaces.redis.is_loading());
-    let (cluster_id, local) = (node.cluster_id, client.local());
-    answer_each("peer requests", started.peer_calls, move |question| {
-        let answering = match question == GET_MEMBERS {
-            true => Some(quorate_admin::peer_members::response(local.clone())),
-            false => peer_services.answer(cluster_id, question),
-        };
-        async { Some(answering?.await) }
-    });
+    node.answer_peers(started.peer_calls, peer_services);
     for port in ports.sockets.http.drain(..) {
         listeners.spawn(router.serve(node.tls.listener(port), node.stopping()));
     }

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use quorate_backup::{Assessment, ExamineReplica, ExportShards, ExportUnsharded};
 use quorate_core::{GroupId, Host, Input, NodeId, RequestId, Visible, World};
 use quorate_duties::Call;
+use quorate_loops::engines::{self, EngineResources, EnginesError};
+use quorate_loops::recovery::{self, RecoveryError, draw_log_id};
 use quorate_node::backup::Backup;
 use quorate_node::event_loops::{ClusterView, EventLoop, Follow, GetCluster, GetRoot, RootState};
 use quorate_node::exports::{Exported, Selection};
@@ -18,16 +20,13 @@ use quorate_node::ranges::salvage::Source;
 use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node, Record, Timer};
 use quorate_raft as raft;
-use quorate_runtime::{DriverError, Recovered};
+use quorate_runtime::DriverError;
 use quorate_storage::data_dir::{self, DataDir};
 use quorate_storage::vfs::DiskVfs;
 
 use super::{RebuildError, swap};
-use crate::codec::NodeCodec;
-use crate::engines::{self, EngineResources, EnginesError};
 use crate::layout::{self, loop_dir};
 use crate::node::ServerError;
-use crate::recovery::{self, draw_log_id};
 use crate::{founders, wal_dir};
 
 const TICK_EVERY: Duration = Duration::from_millis(10);
@@ -78,13 +77,7 @@ pub(crate) fn replay_root(
     let engine = engines::open_one(data_dir.path(), DEFAULT_GROUP, resources);
     let base = Durable::new([(DEFAULT_GROUP, engine.map_err(ServerError::from)?)].into());
     let options = recovery::log_options(data_dir.log_id(), 0);
-    let recovered = Recovered::<Node, _>::open::<NodeCodec>(
-        DiskVfs,
-        data_dir.log_dir(),
-        options,
-        base,
-        Arc::default(),
-    );
+    let recovered = recovery::read_log(data_dir.log_dir(), options, base, Arc::default());
     let config = node::Config { is_offline: true, layout: None, ..config };
     let mut first = Loop::boot(config, recovered.map_err(ServerError::from)?.durable)?;
     first.catch_up()?;
@@ -228,16 +221,16 @@ impl Loop {
         entries: Entries,
     ) -> Result<Self, RebuildError> {
         wal_dir::prepare(data_dir, None).map_err(ServerError::from)?;
-        let (metrics, keeps_log) = (Arc::default(), |_: &_| Ok(entries == Entries::Committed));
+        let keeps_log = |_: &DataDir<DiskVfs>| Ok(entries == Entries::Committed);
         let mut durable =
-            match recovery::recover(data_dir, &DiskVfs, &config, &metrics, resources, keeps_log) {
-                Err(ServerError::Driver(DriverError::Log(damage))) if damage.is_damage() => {
+            match recovery::recover(data_dir, &config, &Arc::default(), resources, &keeps_log) {
+                Err(RecoveryError::Driver(DriverError::Log(damage))) if damage.is_damage() => {
                     return Err(RebuildError::DamagedLog {
                         dir: data_dir.path().into(),
                         why: damage.to_string(),
                     });
                 }
-                recovered => recovered?.durable,
+                recovered => recovered.map_err(ServerError::from)?.durable,
             };
         if entries == Entries::All {
             for group in durable.logs.groups.values_mut() {

@@ -4,13 +4,14 @@
 
 use std::path::Path;
 
-use quorate_api_etcd::backend::{Backend, ReadAt};
+use quorate_api_etcd::backend::Backend;
 use quorate_archive::{PointReader, PointSource, ReplayWaits, RestorePoint};
 use quorate_core::NodeId;
 use quorate_engine::AnyEngine;
 use quorate_kv::request::KeyRange;
 use quorate_kv::store::Store;
 use quorate_kv::store::load::Load;
+use quorate_loops::engines::open_partitions;
 use quorate_node::DEFAULT_GROUP;
 use quorate_node::directory::{Directory, Kind, RestoredShard};
 use quorate_node::exports::Volume;
@@ -21,7 +22,6 @@ use tokio::runtime::Runtime;
 
 use super::point::ArchivedReplicas;
 use super::{Engines, ReplicaSource, RestoreError, SCRATCH, ShardStates, merge_guests, pause};
-use crate::engines::open_partitions;
 
 const ONLY_NODE: NodeId = NodeId(1);
 
@@ -58,7 +58,7 @@ impl WantedPart {
     pub fn unpack_file(
         &self,
         scratch: &Path,
-        backend: &Backend<&dyn ReadAt>,
+        backend: &Backend<'_>,
         shards: Option<&ShardStates<'_>>,
     ) -> Result<UnpackedPart, RestoreError> {
         let engines = Engines::in_dir(scratch.into());

@@ -11,6 +11,7 @@ use quorate_core::NodeId;
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_kv::store::Store;
 use quorate_kv::store::load::Load;
+use quorate_loops::engines;
 use quorate_node::directory::{Directory, Kind, RestoredShard, ShardEntry};
 use quorate_node::event_loops::{EventLoop, LoopLayout};
 use quorate_node::exports::{
@@ -27,7 +28,6 @@ use super::{
     clear, fill, not_written, pause, raised_token, write_replicas,
 };
 use crate::config::{Beginning, Config};
-use crate::engines;
 use crate::layout::loop_dir;
 
 /// The largest chain of root that the first pass replays in memory.

@@ -5,27 +5,44 @@
 //! of one node, the log stays where it is, and the node refuses to start, because there is no other copy of its data.
 
 use std::hash::{BuildHasher, RandomState};
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_node::{self as node, Durable, Node, membership_in};
 use quorate_runtime::{DriverError, Metrics, Recovered};
-use quorate_storage::data_dir::DataDir;
-use quorate_storage::log::{LogId, LogOptions};
-use quorate_storage::vfs::Vfs;
+use quorate_storage::data_dir::{DataDir, DataDirError};
+use quorate_storage::log::{Log, LogError, LogId, LogOptions};
+use quorate_storage::vfs::DiskVfs;
 use tracing::{info, warn};
 
 use crate::codec::NodeCodec;
 use crate::engines::{self, EngineResources, EnginesError, NewEngines};
-use crate::node::ServerError;
 
+/// The name under which operators find and filter these lines of the log.
+const LOG_TARGET: &str = "quorate_server::recovery";
 /// The length of a segment in the logs beside root's. A log at rest occupies two segments.
-pub(crate) const DATA_SEGMENT_BYTES: u64 = 16 << 20;
+pub const DATA_SEGMENT_BYTES: u64 = 16 << 20;
 /// The length of a log's first segment, if several nodes share the disk. With a disk of its own, a node takes full segments from
 /// the start: they let it go on for longer if another program uses up the reserve.
 const SHORT_SEGMENT_BYTES: u64 = 2 << 20;
 
+/// Why an event loop's data could not be recovered.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    /// The log cannot be read, or is damaged.
+    #[error(transparent)]
+    Driver(#[from] DriverError),
+    /// The engines could not be opened.
+    #[error(transparent)]
+    Engines(#[from] EnginesError),
+    /// A damaged log could not be set aside, or its marker file could not be removed.
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+}
+
 /// The options for the log of an event loop.
-pub(crate) fn log_options(log_id: LogId, event_loop: u32) -> LogOptions {
+pub fn log_options(log_id: LogId, event_loop: u32) -> LogOptions {
     let mut options = LogOptions::new(log_id);
     // Root's log too may get a long entry of a shard, until the node restarts with a loop for root alone.
     options.stretches_segments = true;
@@ -38,42 +55,40 @@ pub(crate) fn log_options(log_id: LogId, event_loop: u32) -> LogOptions {
 }
 
 /// Reads the log of an event loop and opens its engines. `is_alone` says whether no other node has a copy of them.
-pub(crate) fn recover<V: Vfs + Clone>(
-    data_dir: &mut DataDir<V>,
-    vfs: &V,
+pub fn recover(
+    data_dir: &mut DataDir<DiskVfs>,
     config: &node::Config,
     metrics: &Arc<Metrics>,
     resources: &EngineResources,
-    is_alone: impl FnOnce(&DataDir<V>) -> Result<bool, ServerError>,
-) -> Result<Recovered<Node, V>, ServerError> {
-    let mut recovered = match open(data_dir, vfs, config, metrics, resources) {
-        Err(ServerError::Driver(DriverError::Log(damage))) if damage.is_damage() => {
+    is_alone: &dyn Fn(&DataDir<DiskVfs>) -> Result<bool, EnginesError>,
+) -> Result<Recovered<Node, DiskVfs>, RecoveryError> {
+    let mut recovered = match open(data_dir, config, metrics, resources) {
+        Err(RecoveryError::Driver(DriverError::Log(damage))) if damage.is_damage() => {
             if is_alone(data_dir)? {
                 return Err(DriverError::Log(damage).into());
             }
-            let aside = data_dir.set_aside(vfs, draw_log_id(), &damage.to_string())?;
+            let aside = data_dir.set_aside(&DiskVfs, draw_log_id(), &damage.to_string())?;
             let kept = aside.map_or_else(String::new, |path| path.display().to_string());
-            warn!(%damage, kept, "the log is set aside; this node asks the other members to readmit it");
-            open(data_dir, vfs, config, metrics, resources)?
+            warn!(target: LOG_TARGET, %damage, kept, "the log is set aside; this node asks the other members to readmit it");
+            open(data_dir, config, metrics, resources)?
         }
         outcome => outcome?,
     };
     let groups = recovered.durable.groups();
     if data_dir.memory_lost().is_some() && !recovered.durable.lose_memory(&groups) {
         // Its log has said so in its own words since.
-        data_dir.regain_memory(vfs)?;
-        info!("the log now records the loss of durable state; removing the marker file");
+        data_dir.regain_memory(&DiskVfs)?;
+        info!(target: LOG_TARGET, "the log now records the loss of durable state; removing the marker file");
     }
     Ok(recovered)
 }
 
-fn open<V: Vfs + Clone>(
-    data_dir: &DataDir<V>,
-    vfs: &V,
+fn open(
+    data_dir: &DataDir<DiskVfs>,
     config: &node::Config,
     metrics: &Arc<Metrics>,
     resources: &EngineResources,
-) -> Result<Recovered<Node, V>, ServerError> {
+) -> Result<Recovered<Node, DiskVfs>, RecoveryError> {
     let engines = engines::open(data_dir.path(), &config.groups, resources)?;
     let mut options = log_options(data_dir.log_id(), config.event_loop.0);
     options.first_segment_bytes = config.shares_disk.then_some(SHORT_SEGMENT_BYTES);
@@ -81,22 +96,40 @@ fn open<V: Vfs + Clone>(
     let (folders, partitions) =
         engines::open_partitions(data_dir.path()).map_err(EnginesError::from)?;
     let base = base.with_partitions(folders, partitions);
-    let log_dir = data_dir.log_dir();
     let _turn = resources.await_replay();
-    Ok(Recovered::open::<NodeCodec>(vfs.clone(), log_dir, options, base, metrics.clone())?)
+    Ok(read_log(data_dir.log_dir(), options, base, metrics.clone())?)
+}
+
+/// Folds the log in `dir` onto `base`. A damaged log is an error, and stays where it is.
+pub fn read_log(
+    dir: PathBuf,
+    options: LogOptions,
+    base: Durable,
+    metrics: Arc<Metrics>,
+) -> Result<Recovered<Node, DiskVfs>, DriverError> {
+    Recovered::open::<NodeCodec>(DiskVfs, dir, options, base, metrics)
+}
+
+/// Opens the log in `dir`, and gives each of its records to `visit`.
+pub fn visit_log(
+    dir: PathBuf,
+    options: LogOptions,
+    visit: &mut dyn FnMut(Bytes),
+) -> Result<Log<DiskVfs>, LogError> {
+    Ok(Log::open(DiskVfs, dir, options, |_, bytes| visit(bytes))?.0)
 }
 
 /// Whether it is known that there is no other member, who could have what this one had.
-pub(crate) fn is_alone<V: Vfs>(
-    data_dir: &DataDir<V>,
+pub fn is_alone(
+    data_dir: &DataDir<DiskVfs>,
     config: &node::Config,
     resources: &EngineResources,
-) -> Result<bool, ServerError> {
+) -> Result<bool, EnginesError> {
     let me = config.raft.me;
     let engines = engines::open(data_dir.path(), &config.groups, resources)?;
     for engine in config.groups.iter().filter_map(|group| engines.get(group)) {
         // A store that can't be read now may know of others, or that they have left.
-        let kept = membership_in(engine).map_err(EnginesError::from)?;
+        let kept = membership_in(engine)?;
         // One that joined does not know the members it began with.
         let voters = kept.as_ref().unwrap_or(&config.raft.bootstrap).voters();
         if voters.is_empty() || voters.iter().any(|voter| *voter != me) {
@@ -107,7 +140,7 @@ pub(crate) fn is_alone<V: Vfs>(
 }
 
 /// A number that no other log has. The system's hash seeds are random.
-pub(crate) fn draw_log_id() -> LogId {
+pub fn draw_log_id() -> LogId {
     let half = || u128::from(RandomState::new().hash_one(std::process::id()));
     LogId(half() << 64 | half())
 }

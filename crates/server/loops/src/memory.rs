@@ -3,7 +3,7 @@
 //! Each limit holds for all event loops together. Root has parts of its own, so it never waits for a shard. etcd's keys are
 //! either in root or in etcd's shards, so those two have limits of the same size, which count once.
 
-pub(crate) mod pressure;
+pub mod pressure;
 
 use quorate_engine::{Limits, LongWrites, RangeLimits};
 use quorate_frontend::memory_size;
@@ -11,6 +11,8 @@ use quorate_node::{self as node, ReplicaMemory};
 use quorate_runtime::memory::{MemoryShare, NodeMemory};
 use tracing::{info, warn};
 
+/// The name under which operators find and filter these lines of the log.
+const LOG_TARGET: &str = "quorate_server::memory";
 /// Root's part of a share, in quarters.
 pub(crate) const ROOT_QUARTERS: usize = 1;
 /// The shards' part of a share, in quarters.
@@ -45,9 +47,10 @@ impl LongWrites for LongRequests {
 }
 
 /// Creates a node's budget, and logs it.
-pub(crate) fn budget(bytes: usize) -> NodeMemory {
+pub fn budget(bytes: usize) -> NodeMemory {
     let memory = NodeMemory::new(bytes);
     info!(
+        target: LOG_TARGET,
         budget_mib = bytes >> 20,
         requests_mib = memory.requests.bytes() >> 20,
         replies_mib = memory.replies.bytes() >> 20,
@@ -55,6 +58,7 @@ pub(crate) fn budget(bytes: usize) -> NodeMemory {
     );
     if let Some(limit) = memory_size::bytes().filter(|limit| *limit < bytes as u64) {
         warn!(
+            target: LOG_TARGET,
             "--memory is above the {} MiB of this container or machine; choose less",
             limit >> 20
         );
@@ -78,7 +82,7 @@ pub(crate) fn engine_limits(memory: &NodeMemory, quarters: usize) -> (Limits, Ra
 }
 
 /// Sets the limits of a node's replicas.
-pub(crate) fn limit_replicas(config: &mut node::Config, memory: &NodeMemory) {
+pub fn limit_replicas(config: &mut node::Config, memory: &NodeMemory) {
     let replication = memory.share(MemoryShare::Replication);
     let part = |quarters: usize| {
         ReplicaMemory::new(

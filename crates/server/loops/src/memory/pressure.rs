@@ -56,7 +56,7 @@ impl Pressure {
 }
 
 /// Notes the memory of the engines for the metrics, until the process ends.
-pub(crate) async fn measure(engines: [Resources; 2], memory: NodeMemory) {
+pub async fn measure(engines: [Resources; 2], memory: NodeMemory) {
     loop {
         memory.cached_bytes.store(engines.iter().map(Resources::cached_bytes).sum(), Relaxed);
         memory.buffered_bytes.store(engines.iter().map(Resources::memtables_bytes).sum(), Relaxed);
@@ -65,7 +65,7 @@ pub(crate) async fn measure(engines: [Resources; 2], memory: NodeMemory) {
 }
 
 /// Runs until the process ends.
-pub(crate) async fn relieve(resources: Resources, memory: NodeMemory) {
+pub async fn relieve(resources: Resources, memory: NodeMemory) {
     let mut withheld = [&memory.requests, &memory.replies].map(|pool| pool.reservation());
     let mut pressure = Pressure::default();
     loop {

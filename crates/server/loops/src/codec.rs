@@ -5,16 +5,15 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quorate_core::{NodeId, SortedMap};
 use quorate_frontend::clock;
+use quorate_frontend::url::HttpUrl;
 use quorate_node::event_loops::HandOver;
 use quorate_node::handover::Handover;
 use quorate_node::service::NodeRequest;
 use quorate_node::{Envelope, Node, Record, Timer, levels, wire};
 use quorate_runtime::{Codec, Load, Merge, Roster, Undecodable, Writer};
 
-use crate::config::HttpUrl;
-
 /// How late a tick may be without a loss of time. Leases and sessions count ticks, and each timer fires a little late.
-pub(crate) const TICK_CATCH_UP: Duration = Duration::from_millis(25);
+pub const TICK_CATCH_UP: Duration = Duration::from_millis(25);
 
 /// See [`wire`].
 pub(crate) struct NodeCodec;

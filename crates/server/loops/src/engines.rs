@@ -27,9 +27,12 @@ use tracing::{error, warn};
 
 use crate::memory::{LongRequests, ROOT_QUARTERS, SHARD_QUARTERS, engine_limits};
 
-pub(crate) const DIRECTORY: &str = "engine";
+/// The name under which operators find and filter these lines of the log.
+const LOG_TARGET: &str = "quorate_server::engines";
+/// The folder of the engines.
+pub const DIRECTORY: &str = "engine";
 /// The folder of Kafka's partitions, which have no engines.
-pub(crate) const PARTITIONS: &str = "partitions";
+pub const PARTITIONS: &str = "partitions";
 /// At what size the memtable of a shard of the Redis keyspace is flushed, even if the budget of all has room.
 const SHARD_MEMTABLE_BYTES: u64 = 32 << 20;
 /// How many engines an event loop has made at a time. Each has a thread meanwhile, and their syncs compete with the log's.
@@ -40,7 +43,7 @@ const PARALLEL_REPLAY_BYTES: usize = 2 << 30;
 const FLUSHES_AT_STOP_MAX: usize = 128;
 const SET_ASIDE: &str = "corrupt-engine";
 /// What the name of an engine ends with whose replica has left this node.
-pub(crate) const REMOVED: &str = ".removed";
+pub const REMOVED: &str = ".removed";
 /// The file with the version of the directory that replicas have last come and gone by.
 const FOLLOWED: &str = "directory-version";
 
@@ -69,7 +72,7 @@ pub enum EnginesError {
 
 /// What the engines of a node share, whichever event loop they belong to. A clone is a handle on the same.
 #[derive(Clone)]
-pub(crate) struct EngineResources {
+pub struct EngineResources {
     /// Etcd's keyspace has threads, a cache and a budget of its own, so that busy shards do not slow it down.
     root: EngineOptions,
     /// For the shards of etcd's keyspace.
@@ -82,7 +85,7 @@ pub(crate) struct EngineResources {
 
 impl EngineResources {
     /// `rows_bytes` is the size of the cache for keys of the Redis keyspace.
-    pub(crate) fn new(metrics: &Arc<Metrics>, memory: &NodeMemory, rows_bytes: u64) -> Self {
+    pub fn new(metrics: &Arc<Metrics>, memory: &NodeMemory, rows_bytes: u64) -> Self {
         let metrics = metrics.clone();
         let observer = FlushObserver::new(move |took| metrics.flushes.add(took));
         let (limits, ranges) = engine_limits(memory, ROOT_QUARTERS);
@@ -102,12 +105,12 @@ impl EngineResources {
     }
 
     /// The resources of root's engine. All other engines share [`EngineResources::of_slots`].
-    pub(crate) fn of_root(&self) -> Resources {
+    pub fn of_root(&self) -> Resources {
         self.root.resources.clone()
     }
 
     /// The resources that have the cache of keys.
-    pub(crate) fn of_slots(&self) -> Resources {
+    pub fn of_slots(&self) -> Resources {
         self.slots.resources.clone()
     }
 
@@ -139,7 +142,7 @@ pub(crate) fn open(
 }
 
 /// Opens the partitions in a data directory, and the place for new ones.
-pub(crate) fn open_partitions(
+pub fn open_partitions(
     data_dir: &Path,
 ) -> Result<(Folders, SortedMap<GroupId, Volume>), EngineError> {
     Folders::open_on_disk(&data_dir.join(PARTITIONS), run_in_background)
@@ -176,7 +179,7 @@ fn found_in(data_dir: &Path) -> Result<Vec<GroupId>, EnginesError> {
 }
 
 /// Makes engines for replicas that begin while the node runs, on other threads than the event loop.
-pub(crate) struct NewEngines {
+pub struct NewEngines {
     data_dir: PathBuf,
     resources: EngineResources,
     /// The engines that are being made, or have not been asked for since.
@@ -191,7 +194,7 @@ pub(crate) struct NewEngines {
 impl NewEngines {
     /// # Errors
     /// If the version that was followed last can't be read.
-    pub(crate) fn new(data_dir: &Path, resources: &EngineResources) -> Result<Self, EnginesError> {
+    pub fn new(data_dir: &Path, resources: &EngineResources) -> Result<Self, EnginesError> {
         let file = data_dir.join(DIRECTORY).join(FOLLOWED);
         let failed =
             |why: String| EngineError::Io { action: "read", what: file.display().to_string(), why };
@@ -246,7 +249,7 @@ impl VolumeFactory<AnyEngine> for NewEngines {
             if let Err(failure) = &outcome
                 && self.log_throttle.is_news("no replica")
             {
-                warn!(shard = group.0, %failure, "cannot make a replica of a shard; this node goes on trying");
+                warn!(target: LOG_TARGET, shard = group.0, %failure, "cannot make a replica of a shard; this node goes on trying");
             }
             return Poll::Ready(outcome);
         }
@@ -330,7 +333,7 @@ impl VolumeFactory<AnyEngine> for NewEngines {
         write().map_err(|error| {
             let what = file.display().to_string();
             if self.log_throttle.is_news("not followed") {
-                warn!(file = what, %error, "replicas of shards cannot be added or removed until this file can be written");
+                warn!(target: LOG_TARGET, file = what, %error, "replicas of shards cannot be added or removed until this file can be written");
             }
             EngineError::Io { action: "write", what, why: error.to_string() }
         })?;
@@ -340,7 +343,7 @@ impl VolumeFactory<AnyEngine> for NewEngines {
 }
 
 /// The kind that is noted for a group's engine.
-pub(crate) fn noted_kind(data_dir: &Path, group: GroupId) -> Option<Kind> {
+pub fn noted_kind(data_dir: &Path, group: GroupId) -> Option<Kind> {
     let text =
         fs::read_to_string(data_dir.join(DIRECTORY).join(KINDS).join(group.0.to_string())).ok()?;
     text.strip_suffix('\n')?.parse().ok().map(Kind)
@@ -361,7 +364,7 @@ fn create(
 }
 
 fn not_deleted(group: GroupId, failure: &io::Error) {
-    warn!(%group, %failure, "the data of a shard that has left this node could not be deleted");
+    warn!(target: LOG_TARGET, %group, %failure, "the data of a shard that has left this node could not be deleted");
 }
 
 fn not_created(group: GroupId, why: &dyn std::error::Error) -> EngineError {
@@ -374,7 +377,8 @@ fn sync_list(data_dir: &Path) -> io::Result<()> {
     fs::File::open(data_dir.join(DIRECTORY))?.sync_all()
 }
 
-pub(crate) fn open_one(
+/// Opens the engine of one group. A damaged engine is set aside, and replaced by an empty one.
+pub fn open_one(
     data_dir: &Path,
     group: GroupId,
     resources: &EngineResources,
@@ -384,7 +388,7 @@ pub(crate) fn open_one(
     match LsmEngine::open(&dir, options.clone()).map(AnyEngine::from) {
         Err(damage @ EngineError::Corrupt { .. }) => {
             let to = set_aside(data_dir, &dir)?;
-            warn!(%damage, kept = %to.display(), "an engine is damaged; what was in it is fetched again");
+            warn!(target: LOG_TARGET, %damage, kept = %to.display(), "an engine is damaged; what was in it is fetched again");
             Ok(LsmEngine::open(&dir, options)?.into())
         }
         outcome => Ok(outcome?),
@@ -410,7 +414,7 @@ fn set_aside(data_dir: &Path, from: &Path) -> Result<PathBuf, EnginesError> {
 }
 
 /// Flushes the engines and the partitions with the most new records, so that the next start applies fewer entries again.
-pub(crate) fn close(node: Node) {
+pub fn close(node: Node) {
     let (mut engines, mut partitions) = node.into_volumes();
     // All flushes begin before the first is waited for.
     engines.values_mut().for_each(Engine::flush);
@@ -419,13 +423,13 @@ pub(crate) fn close(node: Node) {
     sizes.sort_unstable();
     for (_, group) in sizes.into_iter().rev().take(FLUSHES_AT_STOP_MAX) {
         if let Some(Err(failure)) = partitions.remove(&group).map(Volume::close) {
-            error!(%group, %failure, "a partition could not be closed cleanly");
+            error!(target: LOG_TARGET, %group, %failure, "a partition could not be closed cleanly");
         }
     }
     for (group, engine) in engines {
         if let Err(failure) = engine.close() {
             // Nothing is lost: the log has it.
-            error!(%group, %failure, "an engine could not be closed cleanly");
+            error!(target: LOG_TARGET, %group, %failure, "an engine could not be closed cleanly");
         }
     }
 }
