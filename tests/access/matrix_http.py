@@ -121,7 +121,7 @@ def console_rows(node: GuardedNode, faults: list[str]) -> Iterator[Row]:
         return post(node.ports[port], f"/console/api/{call}", body | login if port == "client" else None, node.headers(caller))
 
     named = r'(?:(?<== ")|(?<=== Some\(")|(?<=  ")(?=\w+" =>))\w+'
-    known = found("crates/cluster/admin/src/console/calls.rs", named + '(?=")')
+    known = found("crates/cluster/admin-service/src/console/calls.rs", named + '(?=")')
     for view, body in found("crates/*/*/src/**/*.rs", r'(?s)impl DataView for .*?"(\w+)"(.*?)\n\}'):
         known += [f"{view}/{call}" for call in re.findall(named + '(?=")', body)]
     faults += differences("the console's call", known, (name.split()[0] for name in CONSOLE))

@@ -1,7 +1,7 @@
 //! `quorate doctor`: names what is wrong with a cluster, and says what to do.
 //!
 //! [`facts`] asks the members, [`checks`] turns the answers into findings, and [`bundle`] writes both into a bug report. Each
-//! node checks its own disk, clock and certificates, in `checkup.rs` of `cluster/admin`.
+//! node checks its own disk, clock and certificates, in `checkup.rs` of `cluster/admin-service`.
 
 mod bundle;
 mod checks;

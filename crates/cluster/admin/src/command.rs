@@ -1,22 +1,18 @@
-//! The commands of operators: their names, access rules and audit subjects. `shards.proto` defines the messages.
+//! The commands of operators: their names and access rules. `shards.proto` defines the messages.
 //!
-//! The gRPC service of the port serves every command of [`Command::ALL`], so a new command needs no change there.
+//! The gRPC service of the port serves every command of [`Command::ALL`], so a new command needs no change there. Its handler
+//! and its audit subject are in `quorate-admin-service`.
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_access::UsersBarrier;
-use quorate_admin_proto::shards::{self as wire, configure_request::Change};
+use quorate_admin_proto::shards as wire;
 use quorate_duties::BoxFuture;
 use quorate_frontend::access::{OpenTo, RedisNeed};
 use quorate_frontend::node_client::NodeClient;
 use quorate_multiraft::directory::SLOT_KEYSPACE;
 use quorate_root::error::Error as NodeError;
 
-use crate::audit::{member, part};
 use crate::endpoints::Endpoints;
-use crate::{
-    archive, behaviours, health, quotas, recovery, security, shards, topology, users, version,
-};
 
 /// An administration command. It takes one message and returns one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -280,128 +276,9 @@ impl Command {
             _ => Some(RedisNeed::Administration),
         }
     }
-
-    /// The subject of a request in the audit log; none if it changes nothing or does not parse.
-    pub fn subject(self, message: Bytes) -> Option<String> {
-        Some(match self {
-            Command::KeyspaceCreate => {
-                let create = wire::CreateRequest::decode(message).ok()?;
-                format!("{} shards, {} replicas", create.shards, create.replicas)
-            }
-            Command::ShardSplit => {
-                let split = wire::SplitRequest::decode(message).ok()?;
-                format!("shard {} at {}", split.id, split.at)
-            }
-            Command::RangeSplit => {
-                let split = wire::SplitRangeRequest::decode(message).ok()?;
-                format!("shard {} before {}", split.id, part(&split.key))
-            }
-            Command::ReplicasSet => {
-                let set = wire::SetReplicasRequest::decode(message).ok()?;
-                format!("replicas {} in {}", set.replicas, part(&set.keyspace))
-            }
-            Command::DataNodeAdd => {
-                let add = wire::AddDataNodeRequest::decode(message).ok()?;
-                add.peer_urls.iter().map(part).collect::<Vec<_>>().join(" ")
-            }
-            Command::UpgradeFinalize => format!("level {}", quorate_root::levels::LEVEL.0),
-            Command::MemberGiveUp => member(wire::GiveUpMemberRequest::decode(message).ok()?.id),
-            Command::ShardRecover => {
-                recovery::subject(&wire::RecoverRequest::decode(message).ok()?)
-            }
-            Command::ReplicaMove => {
-                let moved = wire::MoveRequest::decode(message).ok()?;
-                format!("shard {} from {} to {}", moved.id, member(moved.from), member(moved.to))
-            }
-            Command::PlacementChange => match wire::ConfigureRequest::decode(message).ok()?.change?
-            {
-                Change::Replicas(count) => format!("replicas {count}"),
-                Change::IsBalancing(is_on) => format!("balancing {is_on}"),
-                Change::SplitBytes(bytes) => format!("split bytes {bytes}"),
-                Change::Drain(id) => format!("drain {}", member(id)),
-                Change::Undrain(id) => format!("undrain {}", member(id)),
-                Change::Unpin(shard) => format!("unpin shard {shard}"),
-            },
-            Command::FeedCreate => {
-                let feed = wire::CreateFeedRequest::decode(message).ok()?;
-                format!("{} {} to {}", part(&feed.keyspace), part(&feed.prefix), part(&feed.topic))
-            }
-            Command::QuotaSet => {
-                let set = wire::SetQuotaRequest::decode(message).ok()?;
-                format!(
-                    "{} requests {} bytes {}",
-                    part(&set.user),
-                    set.requests_per_second,
-                    set.bytes_per_second
-                )
-            }
-            Command::ArchiveSet => {
-                archive::subject(&wire::SetArchiveRequest::decode(message).ok()?)
-            }
-            Command::BehaviourAdopt => {
-                behaviours::subject(&wire::AdoptBehavioursRequest::decode(message).ok()?)
-            }
-            Command::UserChange => users::subject(&wire::ChangeUserRequest::decode(message).ok()?),
-            Command::FeedDelete => part(&wire::DeleteFeedRequest::decode(message).ok()?.topic),
-            Command::ShardList
-            | Command::FeedList
-            | Command::UserDescribe
-            | Command::UserCheck
-            | Command::Placement
-            | Command::RangeList
-            | Command::PartitionList
-            | Command::Topology
-            | Command::Openings
-            | Command::ServiceList
-            | Command::BehaviourList
-            | Command::Version
-            | Command::QuotaList
-            | Command::ArchiveStatus
-            | Command::Health => {
-                return None;
-            }
-        })
-    }
 }
 
 impl CommandCall<'_> {
-    /// Executes the command. `leader` passes changes of members on to root's leader.
-    pub fn execute<'a>(
-        &'a self,
-        leader: &'a NodeClient,
-        barrier: Option<&'a UsersBarrier>,
-    ) -> Executing<'a> {
-        let CommandCall { endpoints, node, .. } = *self;
-        match self.command {
-            Command::ReplicaMove => self.run(|it| shards::replica_move(node, it)),
-            Command::Placement => self.run(|it| shards::placement(node, it)),
-            Command::PlacementChange => self.run(|it| shards::placement_change(node, it)),
-            Command::Topology => self.run(|it| topology::topology(endpoints, node, it)),
-            Command::Openings => self.run(|it| security::openings(endpoints, it)),
-            Command::ReplicasSet => self.run(|it| topology::set_replicas(node, it)),
-            Command::DataNodeAdd => self.run(|it| topology::add_data_node(leader, it)),
-            Command::Health => self.run(|it| health::health(endpoints, node, it)),
-            Command::ShardRecover => self.run(|it| recovery::recover(endpoints, node, it)),
-            Command::MemberGiveUp => self.run(|it| topology::give_up_member(leader, it)),
-            Command::Version => self.run(|it| version::version(endpoints, node, it)),
-            Command::UpgradeFinalize => {
-                self.run(|it| version::finalize(endpoints, node, leader, it))
-            }
-            Command::BehaviourList => self.run(|it| std::future::ready(behaviours::list(node, it))),
-            Command::BehaviourAdopt => self.run(|it| behaviours::adopt(node, it)),
-            Command::UserChange => self.run(|it| users::change(self, leader, barrier, it)),
-            Command::UserDescribe => self.run(|it| users::describe(self, it)),
-            Command::UserCheck => self.run(|it| users::check(self, it)),
-            Command::QuotaSet => self.run(|it| quotas::set(node, leader, it)),
-            Command::QuotaList => self.run(|it| quotas::list(node, it)),
-            Command::ArchiveSet => self.run(|it| archive::set(endpoints, node, leader, it)),
-            Command::ArchiveStatus => self.run(|it| archive::show(endpoints, node, it)),
-            _ => endpoints.keyspaces.iter().find_map(|it| it.execute(self)).unwrap_or_else(|| {
-                Box::pin(async { Err(NodeError::Unsupported("this command's keyspace").into()) })
-            }),
-        }
-    }
-
     /// Decodes the request, runs its handler, and encodes the response.
     pub fn run<'a, Q, A, E, F>(&self, handler: impl FnOnce(Q) -> F) -> Executing<'a>
     where
@@ -412,20 +289,5 @@ impl CommandCall<'_> {
     {
         let handling = Q::decode(self.message.clone()).map(handler);
         Box::pin(async move { Ok(handling?.await.map_err(E::into)?.encode_to_vec()) })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn changes_of_shards_have_a_subject() {
-        let split = wire::SplitRangeRequest { id: 7, key: "k\n".into() };
-        let subject = Command::RangeSplit.subject(split.encode_to_vec().into());
-        assert_eq!(subject.as_deref(), Some(r#"shard 7 before "k\n""#));
-        let drain = wire::ConfigureRequest { change: Some(Change::Drain(0xab)) };
-        let subject = Command::PlacementChange.subject(drain.encode_to_vec().into());
-        assert_eq!(subject.as_deref(), Some("drain ab"));
     }
 }

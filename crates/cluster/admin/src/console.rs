@@ -1,55 +1,30 @@
-//! The console: a page at `/` that shows the cluster and its data, and the calls that the page makes.
+//! A client API's part in the console, the page at `/` that shows the cluster and its data.
 //!
-//! | module | what it does |
-//! |---|---|
-//! | `files` | serves the page, whose files are in `page/` |
-//! | `calls` | answers the calls of the page, and identifies their users |
-//! | `report` | says what this node knows about the cluster |
-//! | `history` | keeps this node's rates and latencies of the last day |
-//! | [`samples`] | lists the requests that this node has sampled |
-//! | `events` | keeps the last changes that this node has seen |
-//!
-//! No call here asks another node, so each is answered without a majority. The page asks every member, and combines the answers.
-//! Each client API shows its own data as a [`DataView`], with its own permission checks.
+//! Each client API shows its own data as a [`DataView`], with its own permission checks. `files` serves the page, whose files
+//! are in `page/`. [`samples`] lists the requests that this node has sampled. `quorate-admin-service` answers the page's calls.
 
-mod calls;
-pub(crate) mod events;
 pub(crate) mod files;
-mod history;
-mod report;
 pub mod samples;
 
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_frontend::certificate_names::CertificateNames;
 use quorate_kv::auth::Principal;
-use quorate_root::error::Error;
-use quorate_runtime::{beat, tasks};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::time::{MissedTickBehavior, interval};
 
-use crate::endpoints::Endpoints;
-pub use calls::ConsoleLogin;
-use events::{Look, Observer};
-use history::History;
-
-/// The beginning of the paths of the console's calls.
-const PREFIX: &str = "/console/api/";
 /// How many items a page of a list has.
 pub const PAGE_ITEMS: usize = 50;
-/// How often the node's state is compared with the previous one. A state that lasts less long may give no event.
-const OBSERVE_EVERY: Duration = Duration::from_millis(500);
 
 /// What [`DataView::answer`] returns.
 pub type Answering<'a> = Pin<Box<dyn Future<Output = Result<Value, Refusal>> + Send + 'a>>;
 
-/// A read-only view of the data of one client API. Its calls are at `PREFIX/NAME/CALL`.
+/// A read-only view of the data of one client API. Its calls are at `/console/api/NAME/CALL`.
 pub trait DataView: Debug + Send + Sync {
     /// Its name in paths.
     fn name(&self) -> &'static str;
@@ -113,82 +88,6 @@ pub enum Refusal {
     Status(#[from] tonic::Status),
 }
 
-/// The console of one node.
-#[derive(Debug)]
-pub struct Console {
-    endpoints: Arc<Endpoints>,
-    login: Arc<dyn ConsoleLogin>,
-    views: Vec<Arc<dyn DataView>>,
-    started: Instant,
-    /// Tells this run of the node from earlier ones.
-    run: u128,
-    history: Mutex<History>,
-    observer: Mutex<Observer>,
-}
-
-/// Lets a command find the node's console.
-#[derive(Default)]
-struct RunningConsole(Mutex<Weak<Console>>);
-
-impl Console {
-    /// Begins to record the history and the events. That ends when the node stops.
-    pub fn start(
-        endpoints: Arc<Endpoints>,
-        login: Arc<dyn ConsoleLogin>,
-        views: Vec<Arc<dyn DataView>>,
-    ) -> Arc<Self> {
-        let started = Instant::now();
-        let console = Arc::new(Console {
-            history: Mutex::new(History::new(started, history::read(&endpoints))),
-            observer: Mutex::new(Observer::new(endpoints.member, started)),
-            run: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros(),
-            endpoints,
-            login,
-            views,
-            started,
-        });
-        *lock(&console.endpoints.node.state::<RunningConsole>().0) = Arc::downgrade(&console);
-        let recorded = console.clone();
-        tasks::spawn("console history", async move {
-            tokio::select! {
-                () = recorded.record_history() => {}
-                () = recorded.record_events() => {}
-            }
-        });
-        console
-    }
-
-    async fn record_history(&self) {
-        let mut ticks = interval(history::STEP);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The first tick comes immediately.
-        ticks.tick().await;
-        loop {
-            ticks.tick().await;
-            lock(&self.history).add(Instant::now(), history::read(&self.endpoints));
-        }
-    }
-
-    async fn record_events(&self) {
-        loop {
-            match Look::at(&self.endpoints).await {
-                Ok(look) => lock(&self.observer).observe(look, Instant::now()),
-                Err(Error::Stopped) => return,
-                // The node cannot read its state. The next look finds what has changed meanwhile.
-                Err(_) => {}
-            }
-            beat::next_round(OBSERVE_EVERY).await;
-        }
-    }
-}
-
-/// The node's recent events, without private names.
-pub(crate) fn public_events(endpoints: &Endpoints) -> Vec<Value> {
-    let console = lock(&endpoints.node.state::<RunningConsole>().0).upgrade();
-    let Some(console) = console else { return Vec::new() };
-    lock(&console.observer).events(0, &crate::private_names::of(endpoints), Instant::now())
-}
-
 /// Parses the JSON of a call.
 ///
 /// # Errors
@@ -198,10 +97,7 @@ pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
         .map_err(|error| Refusal::Invalid(format!("the request is malformed: {error}")))
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn millis(duration: Duration) -> u64 {
+/// A duration as the page reads it.
+pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

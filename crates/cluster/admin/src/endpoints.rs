@@ -36,7 +36,8 @@ use crate::probes::{self, Check, health, probe};
 use crate::security::PortSecurity;
 use crate::users::GrantLanguage;
 
-pub(crate) const JSON: &str = "application/json";
+/// The content type of JSON.
+pub const JSON: &str = "application/json";
 const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const LEADER_CHECK_EVERY: Duration = Duration::from_millis(50);

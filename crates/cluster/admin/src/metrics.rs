@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry;
+use quorate_duties::BoxFuture;
 use quorate_frontend::request_stats::BUCKETS;
 use quorate_root::error::Error;
 use quorate_runtime::metrics::Durations;
@@ -64,11 +65,13 @@ impl Traffic {
         Traffic { name, requests: buckets.iter().map(|(_, count)| count).sum(), buckets }
     }
 
-    pub(crate) fn none(name: &'static str) -> Self {
+    /// No requests.
+    pub fn none(name: &'static str) -> Self {
         Traffic::of(name, &Durations::new(&BUCKETS))
     }
 
-    pub(crate) fn add(&mut self, other: &Traffic) {
+    /// Adds the requests of another series with the same buckets.
+    pub fn add(&mut self, other: &Traffic) {
         self.requests += other.requests;
         self.buckets.iter_mut().zip(&other.buckets).for_each(|(sum, bucket)| sum.1 += bucket.1);
     }
@@ -117,7 +120,11 @@ impl Drop for Proposal<'_> {
 }
 
 /// The text of `/metrics`, in OpenMetrics.
-pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error> {
+pub fn open_metrics(endpoints: &Endpoints) -> BoxFuture<'_, Result<String, Error>> {
+    Box::pin(collect(endpoints))
+}
+
+async fn collect(endpoints: &Endpoints) -> Result<String, Error> {
     let Endpoints { node, member, vitals, .. } = endpoints;
     let status = node.status().await?;
     let mut shards = Vec::new();

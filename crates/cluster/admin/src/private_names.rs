@@ -9,7 +9,8 @@ use quorate_frontend::node_client::NodeClient;
 use crate::endpoints::Endpoints;
 use crate::keyspace::PrivateNames;
 
-pub(crate) fn of(endpoints: &Endpoints) -> Vec<PrivateNames> {
+/// The private names of all keyspaces.
+pub fn of(endpoints: &Endpoints) -> Vec<PrivateNames> {
     endpoints.keyspaces.iter().filter_map(|it| it.private_names()).collect()
 }
 

@@ -15,7 +15,6 @@ use quorate_root::error::Error;
 use quorate_tls::{Acceptor, Dialer, Expiry};
 use tracing::{info, warn};
 
-use crate::endpoints::Endpoints;
 use crate::wire;
 
 const RETRY_EVERY: Duration = Duration::from_secs(1);
@@ -136,7 +135,7 @@ impl PortSecurity {
     }
 
     /// When the certificates in use expire, by their usage.
-    pub(crate) async fn expiries(&self) -> Vec<(&'static str, Expiry)> {
+    pub async fn expiries(&self) -> Vec<(&'static str, Expiry)> {
         let mut expiries = Vec::new();
         for (usage, acceptor) in &self.acceptors {
             expiries.push((*usage, acceptor.expiry().await));
@@ -149,7 +148,7 @@ impl PortSecurity {
     }
 
     /// What is open now, with one item for each risk. A serializable answer needs no majority.
-    pub(crate) async fn openings(
+    pub async fn openings(
         &self,
         node: &LocalNode,
         is_serializable: bool,
@@ -187,13 +186,4 @@ impl fmt::Debug for PortSecurity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PortSecurity").finish_non_exhaustive()
     }
-}
-
-pub(crate) async fn openings(
-    endpoints: &Endpoints,
-    _: wire::OpeningsRequest,
-) -> Result<wire::OpeningsResponse, Error> {
-    Ok(wire::OpeningsResponse {
-        openings: endpoints.security.openings(&endpoints.node, true).await?,
-    })
 }

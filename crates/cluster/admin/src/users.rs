@@ -1,266 +1,219 @@
-//! The commands that show, change and test one user on all APIs.
-//!
-//! Each API keeps its own records of rights, and translates between them and a list of grants as a [`GrantLanguage`]. A change
-//! is planned on one version of the users, and root applies it in one entry, or refuses it if another change came first.
+//! The trait by which an API translates between its records of rights and a user's list of grants.
 
-mod language;
-mod login_names;
-
+use std::fmt;
 use std::sync::Arc;
 
-use quorate_access::UsersBarrier;
-use quorate_access::level::{await_level, demand};
-use quorate_frontend::node_client::NodeClient;
-use quorate_kv::auth::grants::{LEVEL, UserChange};
-use quorate_kv::auth::quota::label;
-use quorate_kv::auth::{AuthCommand, AuthQuery, ROOT};
-use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Command, Query};
+use quorate_kv::auth::grants::{Grants, UserChange};
+use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::store::AuthTable;
-use quorate_root::error::Error;
 
 use crate::audit::part;
-use crate::command::{CommandCall, CommandError};
-use crate::wire::{self, UserAction};
-pub use language::{
-    DIRECT, GrantEdit, GrantLanguage, ReadWrite, UserPlan, UserView, listed, verdict,
-};
-use login_names::LoginNames;
+use crate::command::CommandError;
+use crate::wire::{CheckUserRequest, CheckUserResponse, DescribeUserResponse, Grant};
 
-/// How often a change is planned again after other changes came first.
-const ATTEMPTS_MAX: usize = 32;
-/// The most grants in one request.
-const GRANTS_MAX: usize = 256;
-const NAME_BYTES_MAX: usize = 1024;
-const NO_LEVEL: &str = "the user was not changed: grants need all members to run, with feature level 18; see `quorate status`. \
-    The members keep asking for that level. Once it is reached, they cannot go back to an earlier version";
+/// The source of a grant that the user holds itself.
+pub const DIRECT: &str = "user";
 
-pub(crate) async fn describe(
-    call: &CommandCall<'_>,
-    request: wire::DescribeUserRequest,
-) -> Result<wire::DescribeUserResponse, CommandError> {
-    if request.lists_separate_users {
-        // This query refuses a client that may not list the cluster's users.
-        call.node.query(Query::Auth(AuthQuery::Users), false).await?;
-        let table = call.node.history(None).await?.auth;
-        let separate_users = languages(call).flat_map(|it| it.separate_users(&table)).collect();
-        return Ok(wire::DescribeUserResponse { separate_users, ..Default::default() });
+/// One API's language of permissions. No method changes the cluster.
+pub trait GrantLanguage: fmt::Debug + Send + Sync + 'static {
+    /// The API's kinds of resources. Each is a flag of `quorate grant`.
+    fn kinds(&self) -> &'static [&'static str];
+
+    /// Adds the user's rights on this API to a description.
+    fn describe(&self, user: UserView<'_>, found: &mut DescribeUserResponse);
+
+    /// The names of the users that only this API has.
+    fn separate_users(&self, _: &AuthTable) -> Vec<String> {
+        Vec::new()
     }
-    let table = newest_users(call.node, &request.user).await?;
-    let has_level = call.node.status().await?.level >= LEVEL;
-    Ok(wire::DescribeUserResponse {
-        has_level,
-        ..description(call, UserView { table: &table, name: &request.user })?
-    })
-}
 
-pub(crate) async fn check(
-    call: &CommandCall<'_>,
-    request: wire::CheckUserRequest,
-) -> Result<wire::CheckUserResponse, CommandError> {
-    let table = newest_users(call.node, &request.user).await?;
-    let user = UserView { table: &table, name: &request.user };
-    description(call, user)?;
-    language_of(call, &request.kind)?.check(user, &request)
-}
+    /// Adds one grant or revocation to a plan. Returns whether that changes the user's records.
+    fn edit(&self, plan: &mut UserPlan<'_>, edit: GrantEdit<'_>) -> Result<bool, CommandError>;
 
-pub(crate) async fn change(
-    call: &CommandCall<'_>,
-    leader: &NodeClient,
-    barrier: Option<&UsersBarrier>,
-    request: wire::ChangeUserRequest,
-) -> Result<wire::ChangeUserResponse, CommandError> {
-    let outcome = commit(call, leader, &request).await;
-    // A client that has timed out in the barrier repeats its revocation, and takes "no such grant" for success.
-    let is_missing = matches!(
-        outcome,
-        Err(CommandError::Missing(_) | CommandError::Node(Error::Store(StoreError::UserNotFound)))
-    );
-    if let Some(barrier) = barrier.filter(|_| outcome.is_ok() || is_missing) {
-        barrier.pass().await?;
+    /// Revokes the rights in the API's own records, and removes those records if the plan deletes the user.
+    fn revoke_all(&self, _: &mut UserPlan<'_>) {}
+
+    /// Replaces a password that the API keeps apart from the cluster's. Returns whether it does.
+    fn set_password(&self, _: &mut UserPlan<'_>, _password: &str) -> bool {
+        false
     }
-    outcome.map(|notes| wire::ChangeUserResponse { notes })
+
+    /// Evaluates a request with the code that checks the API's clients.
+    fn check(
+        &self,
+        user: UserView<'_>,
+        request: &CheckUserRequest,
+    ) -> Result<CheckUserResponse, CommandError>;
 }
 
-/// The subject of a change in the audit log. It never has the password.
-pub(crate) fn subject(request: &wire::ChangeUserRequest) -> String {
-    let mut words = vec![request.action().as_str_name().to_lowercase(), part(&request.user)];
-    for grant in request.grants.iter().take(GRANTS_MAX) {
-        words.extend(
-            [&grant.kind, &grant.name, &grant.rights]
-                .into_iter()
-                .filter(|it| !it.is_empty())
-                .map(part),
-        );
+/// One user in one version of the users.
+#[derive(Clone, Copy, Debug)]
+pub struct UserView<'a> {
+    /// All users.
+    pub table: &'a Arc<AuthTable>,
+    /// The user's name.
+    pub name: &'a str,
+}
+
+/// A change of a user while the APIs add their parts.
+#[derive(Debug)]
+pub struct UserPlan<'a> {
+    /// The user before the change.
+    pub user: UserView<'a>,
+    /// The command for root.
+    pub change: UserChange,
+    /// The notes for the operator.
+    pub notes: Vec<String>,
+}
+
+/// One grant that is given or revoked.
+#[derive(Clone, Copy, Debug)]
+pub struct GrantEdit<'a> {
+    /// One of [`GrantLanguage::kinds`].
+    pub kind: &'a str,
+    /// The resources as the operator has named them; never empty.
+    pub name: &'a str,
+    /// At least one right.
+    pub rights: ReadWrite,
+    /// Whether the rights are taken away.
+    pub revokes: bool,
+}
+
+/// The rights of a grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadWrite {
+    /// To read, consume, subscribe or discover.
+    pub reads: bool,
+    /// To write, produce, publish or register.
+    pub writes: bool,
+}
+
+impl UserView<'_> {
+    /// The user after a login that is valid now.
+    pub fn principal(self) -> Principal {
+        Principal { user: self.name.into(), checked_at: None }
     }
-    words.join(" ")
+
+    /// Whether the user has a role, also while authentication is off.
+    pub fn has_role(self, role: &str) -> bool {
+        self.table.has_role(&self.principal(), role)
+    }
+
+    /// The answer to every check, if no grant matters: without authentication, for root, and for a name that is no user.
+    pub fn general_verdict(self) -> Option<CheckUserResponse> {
+        let (is_allowed, reason) = if !self.table.is_enabled() {
+            (true, "authentication is off; `quorate auth enable` switches it on")
+        } else if !self.table.has_user(self.name) {
+            (false, "the name has no login on this API; `quorate user add` creates one")
+        } else if self.has_role(ROOT) {
+            (true, "the role root permits everything")
+        } else {
+            return None;
+        };
+        Some(CheckUserResponse { is_allowed, reason: reason.into(), grants: Vec::new() })
+    }
 }
 
-/// Has root make a change. Returns the notes for the operator.
-async fn commit(
-    call: &CommandCall<'_>,
-    leader: &NodeClient,
-    request: &wire::ChangeUserRequest,
-) -> Result<Vec<String>, CommandError> {
-    let node = call.node;
-    for _ in 0..ATTEMPTS_MAX {
-        let table = newest_users(node, &request.user).await?;
-        let UserPlan { change, notes, .. } =
-            plan(call, UserView { table: &table, name: &request.user }, request)?;
-        if node.status().await?.level < LEVEL {
-            leader.change_members(demand(node)).await?;
-            if !await_level(node, LEVEL).await? {
-                return Err(CommandError::Refused(NO_LEVEL.into()));
-            }
+impl UserPlan<'_> {
+    /// The user's direct grants after the change. It fails if the name is not one of the cluster's users.
+    pub fn grants(&mut self) -> Result<&mut Grants, CommandError> {
+        let UserView { table, name } = self.user;
+        if !table.has_user(name) {
+            return Err(CommandError::Refused(format!(
+                "{} is no user of the cluster; run `quorate user add` first",
+                part(name)
+            )));
         }
-        match node.command(Command::Auth(AuthCommand::User(Box::new(change)))).await {
-            Ok(_) => return Ok(notes),
-            Err(Error::Store(StoreError::Conflict)) => {}
-            Err(error) => return Err(error.into()),
-        }
+        Ok(self
+            .change
+            .grants
+            .get_or_insert_with(|| table.grants(name).cloned().unwrap_or_default()))
     }
-    Err(CommandError::Refused(
-        "the user was not changed, because other changes of users came first; try again".into(),
-    ))
-}
 
-/// The users with every acknowledged change, if the client is root or the user with this name.
-async fn newest_users(node: &NodeClient, name: &str) -> Result<Arc<AuthTable>, Error> {
-    match node.query(Query::Auth(AuthQuery::User(name.into())), false).await {
-        Ok(_) | Err(Error::Store(StoreError::UserNotFound)) => {}
-        Err(error) => return Err(error),
-    }
-    Ok(node.history(None).await?.auth)
-}
-
-fn plan<'a>(
-    call: &CommandCall<'_>,
-    user: UserView<'a>,
-    request: &wire::ChangeUserRequest,
-) -> Result<UserPlan<'a>, CommandError> {
-    let (action, UserView { table, name }) = (request.action(), user);
-    let takes_grants = matches!(action, UserAction::Grant | UserAction::Revoke);
-    if action == UserAction::NoAction
-        || takes_grants == request.grants.is_empty()
-        || request.grants.len() > GRANTS_MAX
-    {
-        return Err(CommandError::Invalid(
-            "a change needs an action; only GRANT and REVOKE take grants, from 1 to 256".into(),
-        ));
-    }
-    description(call, user)?;
-    let change =
-        UserChange { version: table.version(), user: name.into(), ..UserChange::default() };
-    let mut plan = UserPlan { user, change, notes: Vec::new() };
-    for (at, grant) in request.grants.iter().enumerate() {
-        if !request.grants[..at].contains(grant) {
-            edit(call, &mut plan, grant, action == UserAction::Revoke)?;
+    /// Tells the operator about an effect that may be unexpected.
+    pub fn note(&mut self, text: &str) {
+        if !self.notes.iter().any(|known| known == text) {
+            self.notes.push(text.into());
         }
     }
-    match action {
-        UserAction::RevokeAll | UserAction::Delete => {
-            plan.change.revokes_roles_and_tokens = true;
-            plan.change.deletes_user = action == UserAction::Delete;
-            if let Ok(grants) = plan.grants() {
-                (grants.keys, grants.rules) = (Vec::new(), Vec::new());
-            }
-            languages(call).for_each(|language| language.revoke_all(&mut plan));
-        }
-        UserAction::SetSeparatePassword => {
-            let is_set = languages(call).any(|it| it.set_password(&mut plan, &request.password));
-            if !is_set {
-                return Err(CommandError::Refused(
-                    "the password is empty, or the user has no separate one".into(),
-                ));
-            }
-        }
-        _ if !table.is_enabled() && table.has_user(name) => {
-            plan.note("grants have no effect until `quorate auth enable`")
-        }
-        _ if user.has_role(ROOT) => {
-            plan.note("the user has the role root, which permits everything")
-        }
-        _ => {}
-    }
-    Ok(plan)
 }
 
-fn edit(
-    call: &CommandCall<'_>,
-    plan: &mut UserPlan<'_>,
-    grant: &wire::Grant,
-    revokes: bool,
-) -> Result<(), CommandError> {
-    let wire::Grant { kind, name, rights, .. } = grant;
-    let language = language_of(call, kind)?;
-    if name.is_empty() || name.len() > NAME_BYTES_MAX {
-        return Err(CommandError::Invalid(format!("--{kind} needs a name of 1 to 1,024 bytes")));
+impl<'a> GrantEdit<'a> {
+    /// The rights after the edit.
+    pub fn applied_to(self, had: ReadWrite) -> ReadWrite {
+        let after = |had, is_named| if is_named { !self.revokes } else { had };
+        ReadWrite {
+            reads: after(had.reads, self.rights.reads),
+            writes: after(had.writes, self.rights.writes),
+        }
     }
-    let rights = if rights.is_empty() { ReadWrite::BOTH } else { ReadWrite::parse(rights)? };
-    let is_changed = language.edit(plan, GrantEdit { kind, name, rights, revokes })?;
-    if !is_changed && !revokes && rights != ReadWrite::BOTH {
-        plan.note("the user had such a grant already, and keeps all its rights; `quorate revoke` takes rights away");
-    }
-    if !is_changed && revokes {
-        let advice = "nothing was revoked. `quorate user get` lists its grants and their sources";
-        return Err(CommandError::Missing(format!(
-            "the user itself has no such grant on {kind} {}; {advice}",
-            part(name)
-        )));
-    }
-    Ok(())
-}
 
-/// All that the cluster stores about a user. It fails if no API knows the name.
-fn description(
-    call: &CommandCall<'_>,
-    user: UserView<'_>,
-) -> Result<wire::DescribeUserResponse, Error> {
-    let mut found = wire::DescribeUserResponse {
-        is_cluster_user: user.table.has_user(user.name),
-        ..Default::default()
-    };
-    if user.has_role(ROOT) {
-        found.grants.push(listed("all", "*", "all", "role root"));
+    /// The name without a final `*`, and whether it had one. A new grant may have no other `*`, which would be no wildcard.
+    pub fn name_or_prefix(self) -> Result<(&'a str, bool), CommandError> {
+        let (name, is_prefix) =
+            self.name.strip_suffix('*').map_or((self.name, false), |prefix| (prefix, true));
+        if name.contains('*') && !self.revokes {
+            return Err(self.invalid("a * may stand only at the end"));
+        }
+        Ok((name, is_prefix))
     }
-    languages(call).for_each(|language| language.describe(user, &mut found));
-    for (key, rate) in
-        user.table.quotas().iter().filter(|(key, _)| key.user.as_deref() == Some(user.name))
-    {
-        let client = key.client_id.as_deref().map(|id| format!("client id {}", label(Some(id))));
-        found.grants.push(listed(
-            "quota",
-            key.kind().name(),
-            &format!("{rate} a second"),
-            client.as_deref().unwrap_or(DIRECT),
-        ));
-    }
-    if found.is_cluster_user || found.has_other_records {
-        Ok(found)
-    } else {
-        Err(Error::Store(StoreError::UserNotFound))
-    }
-}
 
-fn languages<'a>(call: &CommandCall<'a>) -> impl Iterator<Item = &'a dyn GrantLanguage> + use<'a> {
-    let login_names: &'a dyn GrantLanguage = &LoginNames;
-    call.endpoints
-        .grant_languages
-        .iter()
-        .map(|it| -> &'a dyn GrantLanguage { &**it })
-        .chain([login_names])
-}
-
-fn language_of<'a>(
-    call: &CommandCall<'a>,
-    kind: &str,
-) -> Result<&'a dyn GrantLanguage, CommandError> {
-    languages(call).find(|it| it.kinds().contains(&kind)).ok_or_else(|| {
-        let known: Vec<&str> = languages(call).flat_map(|it| it.kinds()).copied().collect();
+    /// Refuses the edit, and with it the whole change.
+    pub fn invalid(self, why: &str) -> CommandError {
         CommandError::Invalid(format!(
-            "{} is no kind of resource; write one of {}",
-            part(kind),
-            known.join(", ")
+            "--{} {}: {why}; the user was not changed",
+            self.kind,
+            part(self.name)
         ))
-    })
+    }
+}
+
+impl ReadWrite {
+    /// No right.
+    pub const NONE: Self = ReadWrite { reads: false, writes: false };
+    /// Both rights.
+    pub const BOTH: Self = ReadWrite { reads: true, writes: true };
+
+    /// The operation and the resource's name in a check such as `read NAME`.
+    pub fn of_check(request: &CheckUserRequest) -> Result<(Self, &str), CommandError> {
+        match &request.words[..] {
+            [operation, name] => Ok((ReadWrite::parse(operation)?, name.as_str())),
+            _ => Err(CommandError::Invalid(format!(
+                "write `{0} read NAME` or `{0} write NAME`",
+                request.kind
+            ))),
+        }
+    }
+
+    /// Reads the rights of a grant. The error lists the valid words.
+    pub fn parse(word: &str) -> Result<Self, CommandError> {
+        match word {
+            "read" | "write" => Ok(ReadWrite { reads: word == "read", writes: word == "write" }),
+            _ => Err(CommandError::Invalid(format!(
+                "{} is no right; write `read` or `write`",
+                part(word)
+            ))),
+        }
+    }
+
+    /// The rights in a list of grants.
+    pub fn words(self) -> &'static str {
+        match (self.reads, self.writes) {
+            (true, true) => "read, write",
+            (true, false) => "read",
+            (false, true) => "write",
+            (false, false) => "none",
+        }
+    }
+}
+
+/// One line in a list of grants.
+pub fn listed(kind: &str, name: &str, rights: &str, source: &str) -> Grant {
+    Grant { kind: kind.into(), name: name.into(), rights: rights.into(), source: source.into() }
+}
+
+/// The answer to a check, with the grants or denials that decide it.
+pub fn verdict(is_allowed: bool, grants: Vec<Grant>) -> CheckUserResponse {
+    let reason = if !is_allowed && grants.is_empty() { "no grant permits it" } else { "" };
+    CheckUserResponse { is_allowed, reason: reason.into(), grants }
 }

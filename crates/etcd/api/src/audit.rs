@@ -106,7 +106,7 @@ pub(crate) fn described(method: Method, message: Bytes) -> Option<String> {
         Method::MemberUpdate => member(wire::MemberUpdateRequest::decode(message).ok()?.id),
         Method::MemberPromote => member(wire::MemberPromoteRequest::decode(message).ok()?.id),
         Method::MoveLeader => member(wire::MoveLeaderRequest::decode(message).ok()?.target_id),
-        Method::Admin(command) => command.subject(message)?,
+        Method::Admin(command) => quorate_admin_service::command::subject(command, message)?,
         _ => of_lock(method, message)?,
     })
 }

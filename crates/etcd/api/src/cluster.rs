@@ -3,7 +3,7 @@
 //! A member that is added with a vote is listed as a learner until it has caught up and votes; etcd counts its vote
 //! immediately.
 
-use quorate_admin::topology::draw_id;
+use quorate_admin_service::topology::draw_id;
 use quorate_core::NodeId;
 use quorate_duties::service::{Member, MemberChange, Members};
 use quorate_kv::request::Revision;

@@ -6,9 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use http::HeaderMap;
-use quorate_admin::console::{
-    self, Answering, ConsoleLogin, DataView, PAGE_ITEMS, Refusal, ViewRequest,
-};
+use quorate_admin::console::{self, Answering, DataView, PAGE_ITEMS, Refusal, ViewRequest};
+use quorate_admin_service::console::ConsoleLogin;
 use quorate_duties::BoxFuture;
 use quorate_frontend::certificate_names::CertificateNames;
 use quorate_http::{RouteRequest, RouteResponse};

@@ -18,6 +18,7 @@ use http::{HeaderValue, Response, header};
 use hyper::body::Body;
 use prost::Message;
 use quorate_admin::command::CommandCall;
+use quorate_admin_service::command::execute;
 use quorate_frontend::memory::{Reservation, SMALL_BYTES};
 use quorate_http::ResponseBodyOf;
 use quorate_http::status::trailers;
@@ -348,7 +349,7 @@ async fn carry_out_rare(
         Method::Admin(command) => {
             let (endpoints, redis_user) = (&face.admin, face.redis_user.as_deref());
             let call = CommandCall { command, message, endpoints, node: &face.node, redis_user };
-            frame_encoded(&call.execute(&face.leading_node, face.auth_barrier.as_ref()).await?)
+            frame_encoded(&execute(&call, &face.leading_node, face.auth_barrier.as_ref()).await?)
         }
     };
     Ok(Payload::unary(framed?))

@@ -8,8 +8,8 @@ mod tokens;
 use std::sync::Arc;
 
 use quorate_access::quotas::NodeQuotas;
-use quorate_admin::console::Console;
 use quorate_admin::endpoints::Mounts;
+use quorate_admin_service::console::Console;
 use quorate_etcd_keyspace::client::{RangeReader, connect_loops};
 use quorate_frontend::backups::Backups;
 use quorate_frontend::node_client::NodeClient;

@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 use clap::builder::TypedValueParser;
 use clap::{ArgAction, Args};
 use quorate_access::logins::LoginFlags;
-use quorate_admin::archive::ArchiveFlags;
 use quorate_admin::spans::TraceFlags;
+use quorate_admin_service::archive::ArchiveFlags;
 use quorate_frontend::flags::{defaults, units};
 use quorate_frontend::port_tls::TlsFlags;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_admin::address_check::Whereabouts;
+use quorate_admin_service::address_check::Whereabouts;
 use quorate_core::NodeId;
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::node_client::{NodeClient, Peering};

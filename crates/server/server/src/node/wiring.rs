@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use quorate_access::logins::NodeLogins;
 use quorate_access::quotas::NodeQuotas;
 use quorate_access::{AuthCache, UsersBarrier};
-use quorate_admin::address_check;
 use quorate_admin::service_manager::{self, ServiceManager};
+use quorate_admin_service::address_check;
 use quorate_duties::behaviours::NodeBehaviours;
 use quorate_duties::{BoxFuture, busy_loops};
 use quorate_frontend::listener::BUDGET_BYTES_PER_CONNECTION;
@@ -90,7 +90,7 @@ pub(super) fn start(
     );
     quorate_archive::start(&client.local(), config.stores.clone(), &mut parts.peer_services);
     if let Some(wanted) = &config.archive {
-        quorate_admin::archive::follow_flags(client, wanted.clone());
+        quorate_admin_service::archive::follow_flags(client, wanted.clone());
     }
     let port = http_port(config, &node);
     let router = keyspaces.etcd.router(&node, &mut parts, port, backups);

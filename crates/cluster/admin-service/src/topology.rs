@@ -2,15 +2,14 @@
 
 use std::hash::{BuildHasher, RandomState};
 
+use quorate_admin::endpoints::Endpoints;
+use quorate_admin::private_names;
 use quorate_admin_proto::shards as wire;
 use quorate_core::NodeId;
 use quorate_duties::service::MemberChange;
 use quorate_frontend::node_client::NodeClient;
 use quorate_root::error::Error;
 use quorate_root::topology::{KeyspaceSummary, MemberLoad, Topology, ZoneRisk};
-
-use crate::endpoints::Endpoints;
-use crate::private_names;
 
 /// Ids below this one are for simulated nodes, which are numbered from one.
 const RESERVED_IDS: u64 = 1 << 16;

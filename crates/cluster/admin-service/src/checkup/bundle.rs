@@ -1,10 +1,11 @@
 //! A node's part of a bug report: its metrics and recent events, without the names that clients have chosen.
 
+use quorate_admin::endpoints::Endpoints;
+use quorate_admin::metrics;
 use quorate_root::error::Error;
 use serde_json::{Map, Value, json};
 
-use crate::endpoints::Endpoints;
-use crate::{console, metrics};
+use crate::console;
 
 /// The labels whose values the server chooses. A series with another label is left out, so a new label cannot leak a name.
 const SAFE_LABELS: &str = "From Local Remote To code grpc_code grpc_method grpc_service grpc_type keyspace kind le member pool \
@@ -12,7 +13,7 @@ const SAFE_LABELS: &str = "From Local Remote To code grpc_code grpc_method grpc_
 
 /// The part as a JSON object.
 pub(crate) async fn part(endpoints: &Endpoints) -> Result<String, Error> {
-    let text = Box::pin(metrics::open_metrics(endpoints)).await?;
+    let text = metrics::open_metrics(endpoints).await?;
     let mut metrics = Map::new();
     for (series, value) in text.lines().filter_map(safe_sample) {
         metrics.insert(series.replace('"', ""), Value::from(value));

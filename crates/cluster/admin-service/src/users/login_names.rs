@@ -1,11 +1,10 @@
 //! Attaches the names in certificates and the subjects of tokens to a user.
 
+use quorate_admin::audit::part;
+use quorate_admin::command::CommandError;
+use quorate_admin::users::{DIRECT, GrantEdit, GrantLanguage, UserPlan, UserView, listed};
+use quorate_admin::wire::{CheckUserRequest, CheckUserResponse, DescribeUserResponse};
 use quorate_kv::auth::grants::{LoginKind, LoginName};
-
-use super::{DIRECT, GrantEdit, GrantLanguage, UserPlan, UserView, listed};
-use crate::audit::part;
-use crate::command::CommandError;
-use crate::wire::{CheckUserRequest, CheckUserResponse, DescribeUserResponse};
 
 const CERTIFICATE: &str = "certificate";
 const SUBJECT: &str = "subject";

@@ -1,6 +1,7 @@
 //! The handlers of the commands that tell a node's version, its checkup and the members' ports of an API, and that
 //! finalize an upgrade.
 
+use quorate_admin::endpoints::Endpoints;
 use quorate_admin_proto::shards as wire;
 use quorate_frontend::node_client::NodeClient;
 use quorate_root::error::Error;
@@ -8,7 +9,6 @@ use quorate_root::levels::LEVEL;
 use quorate_root::members::{MemberChange, MemberInfo};
 
 use crate::checkup;
-use crate::endpoints::Endpoints;
 
 pub(crate) async fn version(
     endpoints: &Endpoints,

@@ -1,12 +1,11 @@
 //! The health of shards, from the node's last survey. Nothing here waits for a shard that is known to be unavailable.
 
+use quorate_admin::endpoints::Endpoints;
+use quorate_admin::private_names;
 use quorate_admin_proto::shards as wire;
 use quorate_frontend::node_client::NodeClient;
 use quorate_multiraft::health::{KeyspaceHealth, ShardHealth};
 use quorate_root::error::Error;
-
-use crate::endpoints::Endpoints;
-use crate::private_names;
 
 pub(crate) async fn health(
     endpoints: &Endpoints,

@@ -5,14 +5,14 @@ pub(crate) mod bundle;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
 
+use quorate_admin::endpoints::Endpoints;
+use quorate_admin::wire::{Checkup, Finding};
 use quorate_duties::service::{Alarm, Member, Status};
 use quorate_frontend::process_stats::ProcessStats;
 use quorate_multiraft::clock::ClockStatus;
 use quorate_root::error::Error;
 
 use crate::console::events::{alarm_text, name};
-use crate::endpoints::Endpoints;
-use crate::wire::{Checkup, Finding};
 
 /// The use of a disk, a quota or a limit that gives a warning, as in the alerts of `deploy/prometheus`.
 const NEARLY_FULL_PERCENT: u64 = 90;

@@ -5,12 +5,11 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use quorate_admin::console::millis;
+use quorate_admin::endpoints::Endpoints;
+use quorate_admin::metrics::Traffic;
 use quorate_frontend::process_stats;
 use serde_json::{Value, json};
-
-use super::millis;
-use crate::endpoints::Endpoints;
-use crate::metrics::Traffic;
 
 /// How often the counters are read.
 pub(super) const STEP: Duration = Duration::from_secs(2);

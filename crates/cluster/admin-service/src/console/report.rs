@@ -4,6 +4,9 @@
 
 use std::time::Instant;
 
+use quorate_admin::console::millis;
+use quorate_admin::endpoints::Endpoints;
+use quorate_admin::{archive, private_names, wire};
 use quorate_core::{NodeId, SortedMap, StableSort};
 use quorate_duties::service::{Member, Status};
 use quorate_frontend::access::OpenTo;
@@ -16,9 +19,7 @@ use quorate_multiraft::health::{KeyspaceHealth, ShardHealth};
 use quorate_root::error::Error;
 use serde_json::{Value, json};
 
-use super::{Console, events, lock, millis};
-use crate::endpoints::Endpoints;
-use crate::{archive, private_names, wire};
+use super::{Console, events, lock};
 
 pub(super) async fn of(
     console: &Console,

@@ -1,5 +1,6 @@
 //! Names the keys and partitions that the recovery of some shards may leave inconsistent.
 
+use quorate_admin::endpoints::Endpoints;
 use quorate_admin_proto::shards as wire;
 use quorate_backup::{Assessment, Concern};
 use quorate_core::{GroupId, NodeId};
@@ -7,8 +8,6 @@ use quorate_members::vitals::Reports;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::health::by_group;
 use quorate_multiraft::recovery::Finding;
-
-use crate::endpoints::Endpoints;
 
 /// The concerns of a request's last plan. A repeated plan with the same survivors uses them again. Otherwise, a slow examination
 /// could let other changes of the directory overtake each attempt.

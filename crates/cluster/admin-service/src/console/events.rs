@@ -8,16 +8,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_admin::console::millis;
+use quorate_admin::endpoints::Endpoints;
+use quorate_admin::keyspace::PrivateNames;
 use quorate_core::{GroupId, NodeId, SortedMap, SortedSet, StableSort};
 use quorate_duties::service::{Alarm, Member};
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::health::Health;
 use quorate_root::error::Error;
 use serde_json::{Value, json};
-
-use super::millis;
-use crate::endpoints::Endpoints;
-use crate::keyspace::PrivateNames;
 
 /// How many events are kept of each kind. So the changes of many shards do not push out the election that has caused them.
 const EVENTS_MAX: usize = 250;

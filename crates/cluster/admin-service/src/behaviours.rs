@@ -1,5 +1,7 @@
 //! The commands that list and adopt the [changes of behaviour](quorate_root::behaviours) of an upgrade.
 
+use quorate_admin::audit::part;
+use quorate_admin::command::CommandError;
 use quorate_admin_proto::shards as wire;
 use quorate_duties::behaviours::NodeBehaviours;
 use quorate_frontend::node_client::NodeClient;
@@ -9,9 +11,6 @@ use quorate_kv::request::Command;
 use quorate_root::behaviours::{BehaviourChange, Behaviours, LEVEL};
 use quorate_root::error::Error;
 use quorate_root::levels::BEHAVIOUR_CHANGES;
-
-use crate::audit::part;
-use crate::command::CommandError;
 
 pub(crate) fn list(
     node: &NodeClient,

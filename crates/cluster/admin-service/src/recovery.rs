@@ -1,5 +1,7 @@
 //! The handler of the command that [recovers shards](quorate_multiraft::recovery).
 
+use quorate_admin::audit::member;
+use quorate_admin::endpoints::Endpoints;
 use quorate_admin_proto::shards as wire;
 use quorate_core::GroupId;
 use quorate_frontend::node_client::NodeClient;
@@ -7,10 +9,10 @@ use quorate_kv::error::Error as StoreError;
 use quorate_multiraft::recovery::{self, Finding, Plan, Refusal, Request, Successor};
 use quorate_root::error::Error;
 
-use crate::audit::member;
-use crate::endpoints::Endpoints;
 use crate::recovery_concerns::PlanConcerns;
 
+/// The name under which operators find and filter these lines of the log.
+const LOG_TARGET: &str = "quorate_admin::recovery";
 /// How often a decision is made that other changes of the directory keep overtaking.
 const TRIES: u32 = 10;
 /// How many shards a line of the audit log names.
@@ -84,6 +86,7 @@ async fn try_once(
 fn log(finding: &Finding) {
     if let Ok(Successor { group, node, remains, .. }) = &finding.outcome {
         tracing::warn!(
+            target: LOG_TARGET,
             shard = finding.group.0,
             new_shard = group.0,
             member = %member(node.0),

@@ -20,6 +20,8 @@ use quorate_runtime::Metrics;
 use quorate_tls::LogThrottle;
 use tracing::warn;
 
+/// The name under which operators find and filter these lines of the log.
+const LOG_TARGET: &str = "quorate_admin::address_check";
 /// Stands for what only the person who runs the node knows.
 const UNKNOWN: &str = "http://ADDRESS:PORT";
 const MEASURE_EVERY: Duration = Duration::from_secs(10);
@@ -132,6 +134,7 @@ impl AddressCheck {
             && self.is_news(own.node, &now)
         {
             warn!(
+                target: LOG_TARGET,
                 known = own.info.peer_urls.join(","),
                 now,
                 "this node is not at the peer URL that the cluster knows; start it there again, or change the URL while a majority \
@@ -150,6 +153,7 @@ impl AddressCheck {
         let now = moved_to.map_or(UNKNOWN.to_owned(), |url| url.to_string());
         if self.is_news(member.node, &now) {
             warn!(
+                target: LOG_TARGET,
                 member = member.info.name,
                 known = member.info.peer_urls.join(","),
                 now,

@@ -17,6 +17,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
+use quorate_admin::console::{Refusal, ViewRequest, parse, samples};
+use quorate_admin::endpoints::{Endpoints, JSON};
 use quorate_duties::BoxFuture;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::certificate_names::CertificateNames;
@@ -30,8 +32,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tonic::Status;
 
-use super::{Console, PREFIX, Refusal, ViewRequest, lock, parse, report, samples};
-use crate::endpoints::{Endpoints, JSON};
+use super::{Console, PREFIX, lock, report};
 
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// How long a read of data may take.

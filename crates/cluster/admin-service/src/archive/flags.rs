@@ -3,19 +3,21 @@
 //! Only root's leader applies its flags, so members with different flags do not compete. The settings note the flags that were
 //! applied last. So a later `quorate backup set` or `stop` lasts until the flags change.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
 use prost::Message;
+use quorate_admin::archive::FlagsTrouble;
+use quorate_admin::wire;
 use quorate_archive::{ArchiveError, ArchiveSettings, set_archive};
 use quorate_duties::LocalNode;
 use quorate_frontend::flags::duration;
 use quorate_root::levels::ARCHIVE;
 
 use super::{changed, check_store};
-use crate::wire;
 
+/// The name under which operators find and filter these lines of the log.
+const LOG_TARGET: &str = "quorate_admin::archive::flags";
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The further pause after a failure of the store.
 const RETRY_AFTER: Duration = Duration::from_secs(4);
@@ -46,10 +48,6 @@ pub struct ArchiveFlags {
     #[arg(long, value_name = "NAMES", value_delimiter = ',', env = "QUORATE_BACKUP_EXCLUDE")]
     backup_exclude: Vec<String>,
 }
-
-/// Why this node's flags are not in effect.
-#[derive(Default)]
-struct FlagsTrouble(Mutex<Option<String>>);
 
 impl ArchiveFlags {
     /// The settings that the flags ask for, if they name an archive. It does not ask the store.
@@ -86,10 +84,6 @@ pub fn follow_flags(node: &LocalNode, wanted: ArchiveSettings) {
     node.spawn("backup flags", run(node.clone(), wanted));
 }
 
-pub(super) fn trouble(node: &LocalNode) -> Option<String> {
-    node.state::<FlagsTrouble>().0.lock().unwrap_or_else(PoisonError::into_inner).clone()
-}
-
 async fn run(node: LocalNode, wanted: ArchiveSettings) {
     let (shown, mut has_failed) = (node.state::<FlagsTrouble>(), false);
     loop {
@@ -101,10 +95,10 @@ async fn run(node: LocalNode, wanted: ArchiveSettings) {
         };
         let trouble = why.map(|why| format!("the backup flags are not in effect: {why}"));
         if let Some(trouble) = trouble.as_ref().filter(|_| fails && !has_failed) {
-            tracing::warn!("{trouble}");
+            tracing::warn!(target: LOG_TARGET, "{trouble}");
         }
         has_failed = fails;
-        *shown.0.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+        shown.set(trouble);
         if fails {
             node.sleep(RETRY_AFTER).await;
         }
@@ -150,6 +144,6 @@ async fn apply(
         settings.recipients.clone_from(&present.recipients);
     }
     set_archive(node, settings).await?;
-    tracing::info!(url = wanted.url, "the archive is set by the backup flags");
+    tracing::info!(target: LOG_TARGET, url = wanted.url, "the archive is set by the backup flags");
     Ok(None)
 }

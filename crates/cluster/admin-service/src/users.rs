@@ -1,0 +1,265 @@
+//! The commands that show, change and test one user on all APIs.
+//!
+//! Each API keeps its own records of rights, and translates between them and a list of grants as a [`GrantLanguage`]. A change
+//! is planned on one version of the users, and root applies it in one entry, or refuses it if another change came first.
+
+mod login_names;
+
+use std::sync::Arc;
+
+use quorate_access::UsersBarrier;
+use quorate_access::level::{await_level, demand};
+use quorate_admin::audit::part;
+use quorate_admin::command::{CommandCall, CommandError};
+use quorate_admin::users::{
+    DIRECT, GrantEdit, GrantLanguage, ReadWrite, UserPlan, UserView, listed,
+};
+use quorate_admin::wire::{self, UserAction};
+use quorate_frontend::node_client::NodeClient;
+use quorate_kv::auth::grants::{LEVEL, UserChange};
+use quorate_kv::auth::quota::label;
+use quorate_kv::auth::{AuthCommand, AuthQuery, ROOT};
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::{Command, Query};
+use quorate_kv::store::AuthTable;
+use quorate_root::error::Error;
+
+use login_names::LoginNames;
+
+/// How often a change is planned again after other changes came first.
+const ATTEMPTS_MAX: usize = 32;
+/// The most grants in one request.
+const GRANTS_MAX: usize = 256;
+const NAME_BYTES_MAX: usize = 1024;
+const NO_LEVEL: &str = "the user was not changed: grants need all members to run, with feature level 18; see `quorate status`. \
+    The members keep asking for that level. Once it is reached, they cannot go back to an earlier version";
+
+pub(crate) async fn describe(
+    call: &CommandCall<'_>,
+    request: wire::DescribeUserRequest,
+) -> Result<wire::DescribeUserResponse, CommandError> {
+    if request.lists_separate_users {
+        // This query refuses a client that may not list the cluster's users.
+        call.node.query(Query::Auth(AuthQuery::Users), false).await?;
+        let table = call.node.history(None).await?.auth;
+        let separate_users = languages(call).flat_map(|it| it.separate_users(&table)).collect();
+        return Ok(wire::DescribeUserResponse { separate_users, ..Default::default() });
+    }
+    let table = newest_users(call.node, &request.user).await?;
+    let has_level = call.node.status().await?.level >= LEVEL;
+    Ok(wire::DescribeUserResponse {
+        has_level,
+        ..description(call, UserView { table: &table, name: &request.user })?
+    })
+}
+
+pub(crate) async fn check(
+    call: &CommandCall<'_>,
+    request: wire::CheckUserRequest,
+) -> Result<wire::CheckUserResponse, CommandError> {
+    let table = newest_users(call.node, &request.user).await?;
+    let user = UserView { table: &table, name: &request.user };
+    description(call, user)?;
+    language_of(call, &request.kind)?.check(user, &request)
+}
+
+pub(crate) async fn change(
+    call: &CommandCall<'_>,
+    leader: &NodeClient,
+    barrier: Option<&UsersBarrier>,
+    request: wire::ChangeUserRequest,
+) -> Result<wire::ChangeUserResponse, CommandError> {
+    let outcome = commit(call, leader, &request).await;
+    // A client that has timed out in the barrier repeats its revocation, and takes "no such grant" for success.
+    let is_missing = matches!(
+        outcome,
+        Err(CommandError::Missing(_) | CommandError::Node(Error::Store(StoreError::UserNotFound)))
+    );
+    if let Some(barrier) = barrier.filter(|_| outcome.is_ok() || is_missing) {
+        barrier.pass().await?;
+    }
+    outcome.map(|notes| wire::ChangeUserResponse { notes })
+}
+
+/// The subject of a change in the audit log. It never has the password.
+pub(crate) fn subject(request: &wire::ChangeUserRequest) -> String {
+    let mut words = vec![request.action().as_str_name().to_lowercase(), part(&request.user)];
+    for grant in request.grants.iter().take(GRANTS_MAX) {
+        words.extend(
+            [&grant.kind, &grant.name, &grant.rights]
+                .into_iter()
+                .filter(|it| !it.is_empty())
+                .map(part),
+        );
+    }
+    words.join(" ")
+}
+
+/// Has root make a change. Returns the notes for the operator.
+async fn commit(
+    call: &CommandCall<'_>,
+    leader: &NodeClient,
+    request: &wire::ChangeUserRequest,
+) -> Result<Vec<String>, CommandError> {
+    let node = call.node;
+    for _ in 0..ATTEMPTS_MAX {
+        let table = newest_users(node, &request.user).await?;
+        let UserPlan { change, notes, .. } =
+            plan(call, UserView { table: &table, name: &request.user }, request)?;
+        if node.status().await?.level < LEVEL {
+            leader.change_members(demand(node)).await?;
+            if !await_level(node, LEVEL).await? {
+                return Err(CommandError::Refused(NO_LEVEL.into()));
+            }
+        }
+        match node.command(Command::Auth(AuthCommand::User(Box::new(change)))).await {
+            Ok(_) => return Ok(notes),
+            Err(Error::Store(StoreError::Conflict)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(CommandError::Refused(
+        "the user was not changed, because other changes of users came first; try again".into(),
+    ))
+}
+
+/// The users with every acknowledged change, if the client is root or the user with this name.
+async fn newest_users(node: &NodeClient, name: &str) -> Result<Arc<AuthTable>, Error> {
+    match node.query(Query::Auth(AuthQuery::User(name.into())), false).await {
+        Ok(_) | Err(Error::Store(StoreError::UserNotFound)) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(node.history(None).await?.auth)
+}
+
+fn plan<'a>(
+    call: &CommandCall<'_>,
+    user: UserView<'a>,
+    request: &wire::ChangeUserRequest,
+) -> Result<UserPlan<'a>, CommandError> {
+    let (action, UserView { table, name }) = (request.action(), user);
+    let takes_grants = matches!(action, UserAction::Grant | UserAction::Revoke);
+    if action == UserAction::NoAction
+        || takes_grants == request.grants.is_empty()
+        || request.grants.len() > GRANTS_MAX
+    {
+        return Err(CommandError::Invalid(
+            "a change needs an action; only GRANT and REVOKE take grants, from 1 to 256".into(),
+        ));
+    }
+    description(call, user)?;
+    let change =
+        UserChange { version: table.version(), user: name.into(), ..UserChange::default() };
+    let mut plan = UserPlan { user, change, notes: Vec::new() };
+    for (at, grant) in request.grants.iter().enumerate() {
+        if !request.grants[..at].contains(grant) {
+            edit(call, &mut plan, grant, action == UserAction::Revoke)?;
+        }
+    }
+    match action {
+        UserAction::RevokeAll | UserAction::Delete => {
+            plan.change.revokes_roles_and_tokens = true;
+            plan.change.deletes_user = action == UserAction::Delete;
+            if let Ok(grants) = plan.grants() {
+                (grants.keys, grants.rules) = (Vec::new(), Vec::new());
+            }
+            languages(call).for_each(|language| language.revoke_all(&mut plan));
+        }
+        UserAction::SetSeparatePassword => {
+            let is_set = languages(call).any(|it| it.set_password(&mut plan, &request.password));
+            if !is_set {
+                return Err(CommandError::Refused(
+                    "the password is empty, or the user has no separate one".into(),
+                ));
+            }
+        }
+        _ if !table.is_enabled() && table.has_user(name) => {
+            plan.note("grants have no effect until `quorate auth enable`")
+        }
+        _ if user.has_role(ROOT) => {
+            plan.note("the user has the role root, which permits everything")
+        }
+        _ => {}
+    }
+    Ok(plan)
+}
+
+fn edit(
+    call: &CommandCall<'_>,
+    plan: &mut UserPlan<'_>,
+    grant: &wire::Grant,
+    revokes: bool,
+) -> Result<(), CommandError> {
+    let wire::Grant { kind, name, rights, .. } = grant;
+    let language = language_of(call, kind)?;
+    if name.is_empty() || name.len() > NAME_BYTES_MAX {
+        return Err(CommandError::Invalid(format!("--{kind} needs a name of 1 to 1,024 bytes")));
+    }
+    let rights = if rights.is_empty() { ReadWrite::BOTH } else { ReadWrite::parse(rights)? };
+    let is_changed = language.edit(plan, GrantEdit { kind, name, rights, revokes })?;
+    if !is_changed && !revokes && rights != ReadWrite::BOTH {
+        plan.note("the user had such a grant already, and keeps all its rights; `quorate revoke` takes rights away");
+    }
+    if !is_changed && revokes {
+        let advice = "nothing was revoked. `quorate user get` lists its grants and their sources";
+        return Err(CommandError::Missing(format!(
+            "the user itself has no such grant on {kind} {}; {advice}",
+            part(name)
+        )));
+    }
+    Ok(())
+}
+
+/// All that the cluster stores about a user. It fails if no API knows the name.
+fn description(
+    call: &CommandCall<'_>,
+    user: UserView<'_>,
+) -> Result<wire::DescribeUserResponse, Error> {
+    let mut found = wire::DescribeUserResponse {
+        is_cluster_user: user.table.has_user(user.name),
+        ..Default::default()
+    };
+    if user.has_role(ROOT) {
+        found.grants.push(listed("all", "*", "all", "role root"));
+    }
+    languages(call).for_each(|language| language.describe(user, &mut found));
+    for (key, rate) in
+        user.table.quotas().iter().filter(|(key, _)| key.user.as_deref() == Some(user.name))
+    {
+        let client = key.client_id.as_deref().map(|id| format!("client id {}", label(Some(id))));
+        found.grants.push(listed(
+            "quota",
+            key.kind().name(),
+            &format!("{rate} a second"),
+            client.as_deref().unwrap_or(DIRECT),
+        ));
+    }
+    if found.is_cluster_user || found.has_other_records {
+        Ok(found)
+    } else {
+        Err(Error::Store(StoreError::UserNotFound))
+    }
+}
+
+fn languages<'a>(call: &CommandCall<'a>) -> impl Iterator<Item = &'a dyn GrantLanguage> + use<'a> {
+    let login_names: &'a dyn GrantLanguage = &LoginNames;
+    call.endpoints
+        .grant_languages
+        .iter()
+        .map(|it| -> &'a dyn GrantLanguage { &**it })
+        .chain([login_names])
+}
+
+fn language_of<'a>(
+    call: &CommandCall<'a>,
+    kind: &str,
+) -> Result<&'a dyn GrantLanguage, CommandError> {
+    languages(call).find(|it| it.kinds().contains(&kind)).ok_or_else(|| {
+        let known: Vec<&str> = languages(call).flat_map(|it| it.kinds()).copied().collect();
+        CommandError::Invalid(format!(
+            "{} is no kind of resource; write one of {}",
+            part(kind),
+            known.join(", ")
+        ))
+    })
+}
