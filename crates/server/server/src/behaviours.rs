@@ -29,7 +29,7 @@ use tracing::warn;
 use crate::codec::NodeCodec;
 use crate::config::{ClusterState, Config, HttpUrl};
 use crate::recovery::{draw_log_id, log_options};
-use crate::{engines, rebuild, wal_dir};
+use crate::{engines, ownership, rebuild, wal_dir};
 
 pub(crate) const NAME: &str = "BEHAVIOURS";
 const TEMPORARY_NAME: &str = "BEHAVIOURS.tmp";
@@ -128,7 +128,11 @@ fn read(dir: &Path) -> Option<StartBehaviours> {
 fn in_data(config: &Config, identity: &Identity) -> Option<Behaviours> {
     let path = &config.data_dir;
     let engine_dir = path.join(engines::DIRECTORY).join(DEFAULT_GROUP.0.to_string());
-    if rebuild::is_unfinished(path) || rebuild::is_superseded(path) {
+    // Opening the data may write to it, and the start refuses these directories unchanged.
+    if rebuild::is_unfinished(path)
+        || rebuild::is_superseded(path)
+        || ownership::check(config, &[]).is_err()
+    {
         return None;
     }
     let data_dir = DataDir::open(&DiskVfs, path, identity, draw_log_id()).ok()?;
