@@ -294,3 +294,22 @@ def test_a_cluster_from_after_level_14_has_the_new_behaviours(cluster, release_b
         assert observed(cluster) == NEW
     await_level(cluster)
     assert observed(cluster) == adopted(cluster) == NEW
+
+
+@pytest.mark.full
+def test_a_node_that_went_back_and_passed_level_14_has_the_new_behaviours(cluster, release_below):
+    newer, earlier = cluster.binary, release_below(LEVEL)
+    cluster.binary = earlier
+    (node,) = cluster.start(1, ())
+    cluster.binary, node.arguments = newer, [HOLD]
+    restart(cluster, node, newer)
+    assert adopted(cluster) == set()
+    node.arguments = list(APIS)
+    node.environment["KAFKA_LISTENERS"] = f"PLAINTEXT://127.0.0.1:{node.port + 7}"
+    restart(cluster, node, earlier)
+    cluster.until("the level has passed 14", lambda: node.metric("quorate_feature_level ") > 14)
+    restart(cluster, node, newer)
+    cluster.until("the variable is read", lambda: is_open("127.0.0.1", node.port + 7))
+    cluster.await_ready(node)
+    await_level(cluster)
+    assert adopted(cluster) == NEW

@@ -125,3 +125,4 @@ def test_an_upgraded_leader_raises_a_mixed_cluster_for_its_first_grant(cluster, 
     assert levels([first]) == {18}
     upgrade(cluster, others, cluster.binary, first.arguments)
     await_newest(cluster, nodes)
+    assert "upgrade adopt" not in run(cluster, "upgrade", "status", *at(first)).stdout, "it has had a level above 14"

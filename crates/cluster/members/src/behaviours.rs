@@ -14,7 +14,7 @@ use quorate_duties::peers::{PeerCall, PeerServices, check_head, with_head};
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::Query;
-use quorate_root::behaviours::{Behaviours, EARLIER, LEVEL, kept_at};
+use quorate_root::behaviours::{Behaviours, EARLIER, LEVEL, are_ended_by, kept_at};
 use quorate_root::error::Error;
 use tracing::{info, warn};
 
@@ -73,7 +73,7 @@ pub fn guess_from(cluster: u64, answer: Bytes) -> Option<Behaviours> {
 }
 
 /// Sets the node's [`NodeBehaviours`], and answers its peers. The returned duty ends only if the node must start again, because
-/// its guess was wrong. The right behaviours are saved by then.
+/// its guess or its copy was wrong. The right behaviours are saved by then.
 pub fn start(
     node: &LocalNode,
     (kept, certainty): (Behaviours, Certainty),
@@ -98,6 +98,10 @@ pub fn start(
             if learned != kept {
                 return;
             }
+        } else if kept != Behaviours::NONE
+            && duty.node.status().await.is_ok_and(|it| are_ended_by(it.level))
+        {
+            return duty.save(Behaviours::NONE).await;
         }
         duty.follow(kept).await;
         std::future::pending().await
@@ -151,10 +155,13 @@ impl Duty {
         Ok(self.node.history(None).await?.auth.kept_behaviours())
     }
 
-    /// Follows the store from its level on, until no behaviour is left to end.
+    /// Follows the cluster's level and its store, until no behaviour is left to end.
     async fn follow(&self, mut kept: Behaviours) {
         loop {
             let Ok(status) = self.node.status().await else { return };
+            if kept != Behaviours::NONE && are_ended_by(status.level) {
+                return self.change_to(Behaviours::NONE).await;
+            }
             if status.level >= LEVEL
                 && let Ok(stored) = self.stored().await
             {
@@ -167,15 +174,17 @@ impl Duty {
                     && newest != kept
                 {
                     kept = newest;
-                    self.save(kept).await;
-                    self.state.set(kept);
-                    info!(
-                        "the cluster's choice of behaviours has changed; see `quorate upgrade status`"
-                    );
+                    self.change_to(kept).await;
                 }
             }
             self.node.next_round(CHECK_EVERY).await;
         }
+    }
+
+    async fn change_to(&self, kept: Behaviours) {
+        self.save(kept).await;
+        self.state.set(kept);
+        info!("the cluster's choice of behaviours has changed; see `quorate upgrade status`");
     }
 
     /// Tries until it succeeds.

@@ -307,8 +307,8 @@ impl Root {
         if self.config.skips_lower_levels && level < self.config.level && !is_mixed {
             return None;
         }
-        let kept =
-            if level >= behaviours::LEVEL { self.config.kept_behaviours } else { Behaviours::NONE };
+        let keeps = level >= behaviours::LEVEL && !behaviours::are_ended_by(self.store().level());
+        let kept = if keeps { self.config.kept_behaviours } else { Behaviours::NONE };
         let raise = RaiseLevelRequest { level, term: raft.term().0, kept };
         (level > self.store().level()).then_some(raise)
     }
