@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 use tracing::warn;
 
 use crate::config::{ClusterState, Config, HttpUrl};
-use crate::{rebuild, wal_dir};
+use crate::{ownership, rebuild, wal_dir};
 
 pub(crate) const NAME: &str = "BEHAVIOURS";
 const TEMPORARY_NAME: &str = "BEHAVIOURS.tmp";
@@ -128,7 +128,11 @@ fn read(dir: &Path) -> Option<StartBehaviours> {
 fn in_data(config: &Config, identity: &Identity) -> Option<Behaviours> {
     let path = &config.data_dir;
     let engine_dir = path.join(engines::DIRECTORY).join(DEFAULT_GROUP.0.to_string());
-    if rebuild::is_unfinished(path) || rebuild::is_superseded(path) {
+    // Opening the data may write to it, and the start refuses these directories unchanged.
+    if rebuild::is_unfinished(path)
+        || rebuild::is_superseded(path)
+        || ownership::check(config, &[]).is_err()
+    {
         return None;
     }
     let data_dir = DataDir::open(&DiskVfs, path, identity, draw_log_id()).ok()?;
