@@ -51,7 +51,7 @@ fn requests() -> Vec<Row> {
         "a key, of which each zero byte counts as two", bytes(KEY_BYTES_MAX), "", "`etcdserver: key is too long`";
         "a value", "what the write has room for", "", "";
         "the name of a user or a role", bytes(NAME_BYTES_MAX), "", "`etcdserver: name is too long`";
-        "a password, unless the cluster serves Redis clients", bytes(PASSWORD_BYTES_MAX), "", "the error names the limit";
+        "a password, below feature level 11", bytes(PASSWORD_BYTES_MAX), "", "the error names the limit";
         "conditions, or operations in one block, of a transaction and those around it", settings.max_txn_ops,
             "`--max-txn-ops`", "`etcdserver: too many operations in txn request`";
         "transactions in each other", format!("{TXN_DEPTH_MAX} levels"), "", "as above";
