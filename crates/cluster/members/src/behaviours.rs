@@ -40,22 +40,22 @@ pub type SaveBehaviours = Arc<dyn Fn(Behaviours) -> Result<(), String> + Send + 
 /// Asks a member for the behaviours that its cluster keeps.
 #[derive(Message)]
 struct ReadBehaviours {
-    #[prost(bool, tag = "187")]
+    #[prost(bool, tag = "240")]
     mark: bool,
 }
 
 /// An earlier version sends neither field.
 #[derive(Message)]
 struct BehavioursReply {
-    #[prost(bool, tag = "187")]
+    #[prost(bool, tag = "240")]
     is_understood: bool,
     /// None if the member has yet to learn them.
-    #[prost(uint32, optional, tag = "188")]
+    #[prost(uint32, optional, tag = "241")]
     kept: Option<u32>,
 }
 
 impl PeerCall for ReadBehaviours {
-    const FIELD: u32 = 187;
+    const FIELD: u32 = 240;
     type Reply = BehavioursReply;
 }
 
