@@ -1,9 +1,9 @@
 """Every cluster rises to the newest feature level, and its first shards still wait for the flags of all members."""
 
 import pytest
-from clusters import broker_count, http
+from clusters import broker_count, http, node_ports
 from nodes import KAFKA_PORT_OFFSET, ask
-from restoring import at, await_ranges, ranges, restore, run
+from restoring import at, await_ranges, etcd, ranges, restore, run
 
 # The first level that a cluster reaches whatever its flags are.
 ALL_CLUSTERS = 21
@@ -125,3 +125,13 @@ def test_an_upgraded_leader_raises_a_mixed_cluster_for_its_first_grant(cluster, 
     assert levels([first]) == {18}
     upgrade(cluster, others, cluster.binary, first.arguments)
     await_newest(cluster, nodes)
+
+
+def test_a_member_that_has_never_started_is_named_by_its_id(cluster):
+    (node,) = cluster.start(1, [])
+    url = f"http://127.0.0.1:{node_ports(1)[0] + 1}"
+    run(cluster, "member", "add", "spare", "--learner", "--peer-urls", url, *at(node))
+    members = etcd(cluster, node, "cluster/member/list")["members"]
+    (spare,) = (f"{int(it['ID']):x}" for it in members if it["peerURLs"] == [url])
+    assert f"{spare} does not answer" in run(cluster, "upgrade", "status", *at(node)).stdout
+    assert f"{spare} does not answer" in run(cluster, "upgrade", "finalize", *at(node), code=1).stderr

@@ -87,8 +87,12 @@ async fn members(nodes: &Nodes) -> Result<Vec<MemberVersion>, CliError> {
             Some(Some(_)) => behaviours::ask(nodes, &node.endpoint).await.unwrap_or_default(),
             _ => Vec::new(),
         };
-        let name =
-            node.member.map(|it| it.name).filter(|name| !name.is_empty()).unwrap_or(node.endpoint);
+        let name = match node.member {
+            // It has never started. `member remove` takes this id.
+            Some(member) if member.name.is_empty() => format!("{:x}", member.id),
+            Some(member) => member.name,
+            None => node.endpoint,
+        };
         members.push(MemberVersion {
             name,
             is_answering: answer.is_some(),
