@@ -11,12 +11,15 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_duties::behaviours::NodeBehaviours;
 use quorate_duties::peers::{PeerCall, PeerServices, check_head, with_head};
+use quorate_duties::service::Members;
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_kv::auth::AuthQuery;
-use quorate_kv::request::Query;
+use quorate_kv::request::{Level, Query};
 use quorate_root::behaviours::{Behaviours, EARLIER, LEVEL, are_ended_by, kept_at};
 use quorate_root::error::Error;
 use tracing::{info, warn};
+
+use crate::calls::MemberList;
 
 /// A new node checks often for so long, because its start waits for the result.
 const EAGER_FOR: Duration = Duration::from_secs(10);
@@ -64,12 +67,17 @@ pub fn question(cluster: u64) -> Vec<u8> {
     with_head(cluster, ReadBehaviours { mark: true }.encode_to_vec())
 }
 
-/// The best guess after an answer to [`question`]; none if the answer tells nothing. A member of an earlier version may have the
-/// earlier behaviours.
+/// The best guess after an answer to [`question`]; none if the answer tells nothing. A member of an earlier version answers with
+/// the list of members, and the lowest level that one of them has announced stands in for the cluster's.
 pub fn guess_from(cluster: u64, answer: Bytes) -> Option<Behaviours> {
     check_head(Some(cluster), &answer).ok()?;
-    let reply = BehavioursReply::decode(answer).ok()?;
-    if reply.is_understood { reply.kept.map(Behaviours) } else { Some(EARLIER) }
+    let reply = BehavioursReply::decode(answer.clone()).ok()?;
+    if reply.is_understood {
+        return reply.kept.map(Behaviours);
+    }
+    let members = Members::from(MemberList::decode(answer).ok()?).members;
+    let lowest = members.iter().map(|it| it.info.level).filter(|level| *level > 0).min();
+    Some(if lowest.map(Level).is_some_and(are_ended_by) { Behaviours::NONE } else { EARLIER })
 }
 
 /// Sets the node's [`NodeBehaviours`], and answers its peers. The returned duty ends only if the node must start again, because
@@ -209,9 +217,12 @@ impl Duty {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
+    use quorate_core::NodeId;
+    use quorate_duties::service::Member;
+    use quorate_root::members::MemberInfo;
 
     use super::*;
-    use crate::calls::{ListMembers, MemberList};
+    use crate::calls::ListMembers;
 
     fn guess(services: &PeerServices, cluster: u64) -> Option<Behaviours> {
         guess_from(cluster, services.answer(7, question(cluster).into())?.now_or_never()?)
@@ -219,9 +230,19 @@ mod tests {
 
     #[test]
     fn a_guess_follows_a_member_that_knows_and_is_careful_beside_an_earlier_version() {
-        let mut earlier = PeerServices::default();
-        earlier.add(|_: ListMembers| std::future::ready(Ok(MemberList::default())));
-        assert_eq!(guess(&earlier, 7), Some(EARLIER));
+        let none = Behaviours::NONE;
+        for (levels, kept) in [([0, 0, 0], EARLIER), ([14, 16, 21], EARLIER), ([0, 20, 21], none)] {
+            let mut earlier = PeerServices::default();
+            earlier.add(move |_: ListMembers| {
+                let members = levels.map(|level| Member {
+                    node: NodeId(1),
+                    is_learner: false,
+                    info: MemberInfo { level, ..MemberInfo::default() },
+                });
+                std::future::ready(Ok(Members { term: 1, members: members.into() }.into()))
+            });
+            assert_eq!(guess(&earlier, 7), Some(kept), "{levels:?}");
+        }
         for kept in [None, Some(0), Some(5)] {
             let mut services = PeerServices::default();
             services.add(move |_: ReadBehaviours| {
