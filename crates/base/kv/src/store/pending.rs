@@ -3,11 +3,11 @@
 //! A shard applies many entries in a turn and writes them as one batch. Until then their changes are here, and reads see
 //! them on top of the engine's data. If an entry fails half way, only its own changes are undone.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_core::SortedMap;
-use quorate_core::sorted::Entry;
 use quorate_engine::{Batch, KEY_BYTES_MAX};
 
 use super::layout::Bounds;
@@ -16,7 +16,8 @@ use crate::error::Error;
 /// The changes of the commands since the last batch.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    changes: SortedMap<Bytes, Pended>,
+    /// A B-tree, because one command can insert a million keys in any order.
+    changes: BTreeMap<Bytes, Pended>,
     /// New records of the index, in no order: they are read as a whole or not at all.
     index: Vec<(Bytes, Bytes)>,
     /// What the command that is being carried out has overwritten of those before it.

@@ -3,11 +3,12 @@
 //! A shard applies many entries in a turn and writes them as one batch. A command that the engine's failure has
 //! interrupted is taken back alone.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::RangeBounds;
 
 use bytes::Bytes;
 use quorate_core::SortedMap;
-use quorate_core::sorted::Entry;
 use quorate_engine::Batch;
 
 use super::budget::{Budget, cost};
@@ -32,7 +33,8 @@ struct Written {
 /// The changes of the commands since the last batch.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    changes: SortedMap<Bytes, Written>,
+    /// A B-tree, because one command can insert a million keys in any order.
+    changes: BTreeMap<Bytes, Written>,
     /// What the present command has written over, oldest first: none where nothing was pending.
     overwritten: Vec<(Bytes, Option<Change>)>,
     mark: u64,
