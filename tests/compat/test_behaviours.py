@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from clusters import node_ports
+from clusters import http, node_ports
 from kafka_connection import Connection as KafkaConnection
 from nodes import KAFKA_PORT_OFFSET, WITHIN_S, Node, PatientConnection, wait_until
 from restoring import at, restore, run
@@ -240,6 +240,20 @@ def test_a_new_cluster_that_is_killed_at_level_0_stays_new(cluster):
     assert all(is_open("127.0.0.1", port + 7) for port in ports)
     status = json.loads(run(cluster, "upgrade", "status", "--json", *at(first)).stdout)
     assert {it["name"] for it in status["behaviours"] if it["is_adopted"] and not it["members_to_restart"]} == NEW
+
+
+def test_an_earlier_cluster_at_level_0_is_old_also_for_an_initial_member_with_a_new_disk(cluster, release_below):
+    newer, cluster.binary = cluster.binary, release_below(LEVEL)
+    *_, wiped = nodes = cluster.start(3, [])
+    cluster.binary = newer
+    for node in nodes:
+        restart(cluster, node, newer)
+    await_level(cluster)
+    restart(cluster, wiped, wipe=True)
+    cluster.until("it has started again", lambda: "starting again" in wiped.log.read_text())
+    cluster.await_ready(wiped)
+    told = json.loads(http(wiped, "/v3/upgrade/behaviours", b"{}")[1])["changes"]
+    assert {it["name"] for it in told if not it.get("is_adopted") and not it.get("awaits_restart")} == NEW
 
 
 @pytest.mark.full
