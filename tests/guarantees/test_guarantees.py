@@ -365,15 +365,16 @@ def held_upgrade(table, earlier):
         assert all(it.metric("quorate_feature_level ") == level for it in nodes)
 
     with table.load(nodes[0]) as (await_progress, _):
+        switch(nodes[:1], newer)
+        await_progress()
         # A second start with the new version must not change the data directory either.
-        for node in (*nodes, nodes[1]):
-            switch([node], newer)
-            await_progress()
+        switch([*nodes[1:], nodes[1]], newer)
+        await_progress()
         assert all(it.metric("quorate_upgrade_held") for it in nodes)
         table.doctor_finds(nodes[0], {"upgrade-held": nodes})
-        for node in nodes:
-            switch([node], earlier)
-            await_progress()
+        switch(nodes[:1], earlier)
+        await_progress()
+        switch(nodes[1:], earlier)
     table.write(nodes)
     table.check(nodes)
     switch(nodes[:1], newer)
