@@ -29,13 +29,6 @@ differs_from_last_release() {
   ! git diff --quiet "$commit" -- "${files[@]}" || [ -n "$(git ls-files --others --exclude-standard -- "${files[@]}")" ]
 }
 
-# lint_stamp FOLDER: prints the name of a file in the cache that says that the folder's present code has passed this clippy.
-lint_stamp() {
-  local digest
-  digest=$({ cargo clippy --version && sources "$1" ":!$1/Cargo.lock" ":!*.md" | xargs sha256sum; } | sha256sum) &&
-    echo "$(call tools/local_cluster.py 'print(CACHE)')/linted/${digest%% *}"
-}
-
 # workspace_clippy [FLAG...]
 workspace_clippy() {
   cargo clippy --workspace --all-targets "$@" -- -D warnings
