@@ -4,6 +4,7 @@
 //! changes no result.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included};
 
 use bytes::Bytes;
@@ -32,7 +33,7 @@ impl TombstoneRuns {
     }
 
     /// Splits the run in which a live record appears. The keys of `changes` within a run are its tombstones.
-    pub(super) fn split<T>(&mut self, key: &Bytes, changes: &SortedMap<Bytes, T>) {
+    pub(super) fn split<T>(&mut self, key: &Bytes, changes: &BTreeMap<Bytes, T>) {
         let Some((first, last)) = self.covering(key) else { return };
         let before = changes.range::<Bytes, _>(&first..key).next_back();
         let after = changes.range::<Bytes, _>((Excluded(key), Included(&last))).next();
