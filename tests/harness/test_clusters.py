@@ -34,6 +34,7 @@ OWN_STARTERS = {
     "tests/access/test_secure_cluster.py",
     "tests/archive/test_backup_commands.py",
     "tests/cli/test_up.py",
+    "tests/compat/test_behaviours.py",
     "tests/conformance/cases/nodes.py",
     "tests/conformance/run.py",
     "tests/deploy/check.py",
