@@ -37,7 +37,8 @@ def test_the_last_node_covers_the_shards_that_it_has_just_given_away(cluster: Cl
     cluster.settle_leaders()
     client = cluster.connect()
     assert client.ask("MSET", *(word for key in KEYS for word in (key, 1))) == Status("OK")
-    cluster.until("the nodes share the keys", lambda: sum(map(led_keys, nodes)) == len(KEYS))
+    # The sum alone is right too while the cluster ports still go by the leaders from before the balancer's moves.
+    cluster.until("the nodes share the keys", lambda: all(counts := list(map(led_keys, nodes))) and sum(counts) == len(KEYS))
     owed = (KEYS - scan(others[0]) - scan(others[1])) | set(ask_second_port(last, "KEYS", "*"))
     assert owed
 
