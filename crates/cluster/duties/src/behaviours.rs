@@ -1,4 +1,5 @@
-//! The [earlier behaviours](quorate_root::behaviours) that a running node keeps. It is a [state](crate::LocalNode::state) of the node.
+//! The [earlier behaviours](quorate_root::behaviours) that a running node keeps. It is a [state](crate::LocalNode::state)
+//! of the node.
 
 use std::sync::OnceLock;
 

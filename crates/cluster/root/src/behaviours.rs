@@ -41,8 +41,8 @@ pub fn kept_at(level: Level) -> Behaviours {
     if level <= EARLIER_UPTO { EARLIER } else { Behaviours::NONE }
 }
 
-/// Whether this level shows that the cluster has the new behaviours, whatever a node's disk says. Only a cluster with a member of a
-/// release that has them comes to such a level, and that release does not update the copy on the disk.
+/// Whether this level shows that the cluster has the new behaviours, whatever a node's disk says. Only a cluster with a
+/// member of a release that has them comes to such a level, and that release does not update the copy on the disk.
 pub fn are_ended_by(level: Level) -> bool {
     EARLIER_UPTO < level && level < LEVEL
 }

@@ -278,7 +278,8 @@ impl<K: Ord, V> SortedMap<K, V> {
         IterMut::between(&mut self.runs, start, end)
     }
 
-    /// Removes and yields the entries in a range for which `takes` returns true. The entries that the iterator does not reach stay.
+    /// Removes and yields the entries in a range for which `takes` returns true. The entries that the iterator does not
+    /// reach stay.
     pub fn extract_if(
         &mut self,
         range: impl RangeBounds<K>,

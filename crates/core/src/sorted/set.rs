@@ -101,7 +101,8 @@ impl<T: Ord> SortedSet<T> {
         KeyRange(self.0.range(range))
     }
 
-    /// Removes and yields the elements in a range for which `takes` returns true. The elements that the iterator does not reach stay.
+    /// Removes and yields the elements in a range for which `takes` returns true. The elements that the iterator does not
+    /// reach stay.
     pub fn extract_if(
         &mut self,
         range: impl RangeBounds<T>,

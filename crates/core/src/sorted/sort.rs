@@ -4,7 +4,8 @@ use std::cmp::Ordering;
 
 /// Sorts a slice as the standard stable sort does, with one copy of that sort for all callers.
 ///
-/// It sorts the indexes, and calls the comparison through a pointer. So a busy path that sorts long slices should use the standard sort.
+/// It sorts the indexes, and calls the comparison through a pointer. So a busy path that sorts long slices should use the
+/// standard sort.
 pub trait StableSort<T> {
     /// Sorts by a comparison. Equal elements keep their order.
     fn stable_sort_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);

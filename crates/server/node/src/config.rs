@@ -83,7 +83,8 @@ pub struct Config {
     pub level_hold: levels::LevelHold,
     /// Whether the node makes all members ask for the level of the service registry.
     pub serves_registry: bool,
-    /// Whether the node raises a lower level than its own only after [`Root::note_earlier_member`](quorate_root::Root::note_earlier_member).
+    /// Whether the node raises a lower level than its own only after
+    /// [`Root::note_earlier_member`](quorate_root::Root::note_earlier_member).
     pub skips_lower_levels: bool,
     /// How many keys the deletions of one turn write at once. More are written later, in steps.
     pub deleted_at_once: usize,
