@@ -402,7 +402,7 @@ ROWS = {
     "neighbours": (neighbours, None),
     "backup": (backup, None),
     "upgrade": (upgrade, "shards"),
-    "held-upgrade": (held_upgrade, "root"),
+    "held-upgrade": (held_upgrade, None),
 }
 CASES = [
     pytest.param(row, layout, id=f"{name}-{layout}", marks=() if layout == first_tier else pytest.mark.full)
