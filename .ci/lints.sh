@@ -18,7 +18,9 @@ rust_format() {
   local manifest
   cargo fmt --all --check || return 1
   for manifest in $(own_workspaces '*/Cargo.toml'); do
-    cargo fmt --manifest-path "$manifest" --check || return 1
+    if differs_from_last_release "${manifest%/*}"; then
+      cargo fmt --manifest-path "$manifest" --check || return 1
+    fi
   done
 }
 
@@ -53,14 +55,14 @@ fuzz_clippy() {
   done
 }
 
-# These workspaces check their dependencies again, which takes minutes. So only `full` lints those that the last release had as they are.
+# These workspaces check their dependencies again, which takes minutes. So only those with new code are linted.
 lints_of_own_workspaces() {
   local manifest folder
   for manifest in $(own_workspaces fuzz/Cargo.toml 'benches/*/Cargo.toml'); do
     folder=${manifest%/*}
-    if [ "${tier:?}" != full ] && ! differs_from_last_release "$folder"; then
+    if ! differs_from_last_release "$folder"; then
       echo "$folder is as in the last release"
-    elif [[ $tier != full && $folder == fuzz ]]; then
+    elif [[ ${tier:?} != full && $folder == fuzz ]]; then
       fuzz_clippy || return 1
     else
       cargo clippy --manifest-path "$manifest" --target-dir "$target/own-workspaces" --all-targets -- -D warnings || return 1

@@ -66,11 +66,7 @@ fn compare(pair: &Pair) {
     let name = format!("{}, {}", pair.name, pair.size);
     let line = |name: &str, who: &str, run: &Run, ratio: String| {
         let seconds = run.took.as_secs_f64();
-        println!(
-            "{name:20} {who:>12} {:>9} {seconds:>9.3} {:>11.0}  {ratio}",
-            run.states,
-            speed(run)
-        );
+        println!("{name:20} {who:>12} {:>9} {seconds:>9.3} {:>11.0}  {ratio}", run.states, speed(run));
     };
     line(&name, "quorate", &ours, format!("{:.2}", speed(&ours) / speed(&theirs)));
     line("", "stateright", &theirs, "1".into());

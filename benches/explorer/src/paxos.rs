@@ -232,7 +232,12 @@ impl Model for Ours {
         Vec::new()
     }
 
-    fn observe(&self, cluster: &Snapshot<'_, Self>, _: usize, (): &mut ()) -> Result<bool, String> {
+    fn observe(
+        &self,
+        cluster: &Snapshot<'_, Self>,
+        _: usize,
+        (): &mut (),
+    ) -> Result<bool, String> {
         if agree(cluster.states()) { Ok(false) } else { Err("two values were decided".into()) }
     }
 

@@ -74,9 +74,7 @@ impl Protocol for Node {
     fn step(&mut self, config: &Self::Config, input: Input<Self>, out: &mut Out<'_, Self>) {
         match self {
             Node::Participant(stage) => step_participant(stage, input, out),
-            Node::Manager { stage, prepared } => {
-                step_manager(config.1, stage, prepared, input, out)
-            }
+            Node::Manager { stage, prepared } => step_manager(config.1, stage, prepared, input, out),
         }
     }
 
@@ -166,12 +164,13 @@ impl Model for Ours {
         Vec::new()
     }
 
-    fn observe(&self, cluster: &Snapshot<'_, Self>, _: usize, (): &mut ()) -> Result<bool, String> {
-        if is_consistent(stages(cluster)) {
-            Ok(false)
-        } else {
-            Err("one commits, another aborts".into())
-        }
+    fn observe(
+        &self,
+        cluster: &Snapshot<'_, Self>,
+        _: usize,
+        (): &mut (),
+    ) -> Result<bool, String> {
+        if is_consistent(stages(cluster)) { Ok(false) } else { Err("one commits, another aborts".into()) }
     }
 
     fn goals(&self) -> Vec<Goal<Self>> {
