@@ -12,7 +12,7 @@ import shlex
 import subprocess
 import sys
 import tomllib
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 # An unoptimised byte takes about a fifth of the time of an optimised one.
@@ -26,7 +26,9 @@ class Unit:
 
     name: str
     package: str
-    file: Path
+    # Cargo links the files of the package that it was asked for into a second folder, so the inode tells units apart.
+    file: Path = field(compare=False)
+    inode: int
     is_optimised: bool
 
     @property
@@ -51,7 +53,7 @@ def units_of(alias: str) -> set[Unit]:
         if message["reason"] == "compiler-artifact":
             file = Path(message["executable"] or message["filenames"][0])
             is_optimised = message["profile"]["opt_level"] != "0"
-            units.add(Unit(message["target"]["name"], message["package_id"], file, is_optimised))
+            units.add(Unit(message["target"]["name"], message["package_id"], file, file.stat().st_ino, is_optimised))
     return units
 
 
