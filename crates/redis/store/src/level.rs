@@ -56,15 +56,18 @@ pub enum StoreLevel {
     Prefixes = 12,
     /// Queues and event logs can be managed, and tasks have priorities and a history. Large values, and 256 databases.
     Managed = 19,
+    /// Keys, fields and members may be as long as values, and a command may visit any number of them.
+    Unbounded = 21,
 }
 
 impl StoreLevel {
     /// The highest level that this version knows.
-    pub const LATEST: StoreLevel = StoreLevel::Managed;
+    pub const LATEST: StoreLevel = StoreLevel::Unbounded;
 
     /// The level to use in a cluster with this feature level.
     pub fn of_cluster(number: u64) -> StoreLevel {
         let levels = [
+            StoreLevel::Unbounded,
             StoreLevel::Managed,
             StoreLevel::Prefixes,
             StoreLevel::Counted,

@@ -17,8 +17,9 @@ use crate::slot::{Slot, SlotRange};
 /// The version of everything that the store writes to its engine: 1 before it first held a value with elements, 2 since then,
 /// 3 once the memory limit or its policy was set, 4 once keyspace notifications were, 5 once its level was raised,
 /// 6 once it may have other databases, 7 once it may have packed collections, tasks and event logs, 8 once it counts
-/// the keys that expire, 9 once it knows special prefixes, and 10 once it follows the rules of level 19.
-const FORMAT: u16 = 10;
+/// the keys that expire, 9 once it knows special prefixes, 10 once it follows the rules of level 19, and 11 with those of level 21.
+const FORMAT: u16 = 11;
+const FORMAT_OF_LARGE_VALUES: u16 = 10;
 const FORMAT_OF_PREFIXES: u16 = 9;
 const FORMAT_OF_EXPIRATIONS: u16 = 8;
 const FORMAT_OF_PACKS: u16 = 7;
@@ -59,7 +60,8 @@ impl Meta {
     pub(super) fn encode(&self, applied: &[u8]) -> Bytes {
         let mut record = Vec::with_capacity(200 + 4 * self.slots.len() + applied.len());
         let format = match self.numbers {
-            _ if self.level >= StoreLevel::Managed => FORMAT,
+            _ if self.level >= StoreLevel::Unbounded => FORMAT,
+            _ if self.level >= StoreLevel::Managed => FORMAT_OF_LARGE_VALUES,
             _ if self.level >= StoreLevel::Prefixes || self.reserved.version > 0 => {
                 FORMAT_OF_PREFIXES
             }
@@ -105,7 +107,7 @@ impl Meta {
             self.reserved.encode(&mut record);
             self.captures.put_into(&mut record);
         }
-        if format >= FORMAT {
+        if format >= FORMAT_OF_LARGE_VALUES {
             self.databases.encode_further(&mut record);
         }
         record.extend_from_slice(applied);
@@ -161,7 +163,7 @@ impl Meta {
             } else {
                 Captures::take_from(&mut rest)?
             };
-            if format >= FORMAT {
+            if format >= FORMAT_OF_LARGE_VALUES {
                 databases.decode_further(&mut rest)?;
             }
             Some(Meta {

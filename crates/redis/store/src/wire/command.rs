@@ -59,6 +59,7 @@ variants!(StoreLevel, "feature level" {
     11 => Counted {},
     12 => Prefixes {},
     19 => Managed {},
+    21 => Unbounded {},
 });
 
 impl Field for Database {
