@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import ssl
 import subprocess
 import time
 import urllib.request
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
-from pathlib import Path
+from contextlib import closing, suppress
+from pathlib import Path, PosixPath
 from typing import Any
 
 from servers import ServerError
@@ -20,6 +21,27 @@ PORTS_PER_NODE = 10
 KAFKA_PORT_OFFSET = 6
 # Long enough for a machine that is busy with other work. No test waits that long unless it fails.
 WITHIN_S = 180
+
+
+class Log(PosixPath):
+    """A node's log. Other threads write it, so a read first waits for the lines that the node has queued."""
+
+    process: subprocess.Popen[bytes] | None = None
+
+    def read_text(self, *arguments: Any, **options: Any) -> str:
+        deadline = time.monotonic() + WITHIN_S
+        while self.process and self.process.returncode is None and is_logging(self.process.pid) and time.monotonic() < deadline:
+            time.sleep(0.001)
+        return super().read_text(*arguments, **options)
+
+
+def is_logging(pid: int) -> bool:
+    """Whether a thread of a process's log is awake. A queued line wakes it, and it sleeps again once the queue is empty."""
+    for stat in Path(f"/proc/{pid}/task").glob("*/stat"):
+        with suppress(OSError):
+            if re.search(r"\(log-output\) [RD] ", stat.read_text()):
+                return True
+    return False
 
 
 class Node:
@@ -38,7 +60,7 @@ class Node:
         self.program, self.name, self.port = program, f"n{number + 1}", ports[number]
         self.redis_port = self.port + 2
         self.kafka_port = self.port + KAFKA_PORT_OFFSET
-        self.log = directory / f"{self.name}.log"
+        self.log = Log(directory / f"{self.name}.log")
         self.arguments = list(arguments)
         self.environment = dict(environment or {})
         if shards is not None:
@@ -67,6 +89,7 @@ class Node:
                 stderr=output,
                 env=os.environ | self.environment,
             )
+        self.log.process = self.process
 
     def kill(self) -> None:
         self.process.kill()

@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 
 import pytest
 from local_cluster import free_base_port
-from nodes import WITHIN_S, ask, wait_until
+from nodes import WITHIN_S, Log, ask, wait_until
 from servers import running, valkey_program
 from wire import Connection, Error, Status
 
@@ -22,7 +22,7 @@ class Server:
 
     def __init__(self, cluster, name="server", port=None):
         self.cluster, self.dir, self.port = cluster, cluster.directory / name, port or free_base_port(1)
-        self.log, self.program = cluster.directory / f"{name}.log", cluster.directory / "redis-server"
+        self.log, self.program = Log(cluster.directory / f"{name}.log"), cluster.directory / "redis-server"
         self.name = name
         self.dir.mkdir()
         if not self.program.exists():
@@ -38,6 +38,7 @@ class Server:
     def launch(self, *words, **variables):
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(self.command(*words), stdout=log, stderr=log, env=os.environ | variables)
+        self.log.process = self.process
         self.cluster.cleanup.enter_context(self.process)
         self.cluster.cleanup.callback(self.process.kill)
 
@@ -202,7 +203,7 @@ def test_a_daemon_serves_when_its_parent_returns_and_its_log_can_be_rotated(clus
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)
     wait_until([], "the pidfile is removed", lambda: not pid_file.exists())
-    assert "node stopped" in log.read_text()
+    wait_until([], "the new log has the stop", lambda: log.exists() and "node stopped" in log.read_text())
 
 
 @pytest.mark.full

@@ -193,6 +193,7 @@ pub fn run(commit: &'static str) -> ExitCode {
         Some(name) => serve::redis_server::run(name, args.into_iter().skip(1).collect()),
         None => parse(args).and_then(carry_out),
     };
+    quorate_runtime::log_output::flush_all();
     match outcome {
         Ok(code) => code,
         // The reader of our output has closed the pipe: it has read enough.

@@ -134,6 +134,7 @@ pub(crate) fn run(args: ServeArgs) -> Result<ExitCode, CliError> {
 /// Replaces the process with a new start of the same command. It returns only if that fails.
 fn start_again(why: &ServerError) -> CliError {
     tracing::info!("{why}; starting again");
+    quorate_runtime::log_output::flush_all();
     let mut words = std::env::args_os();
     let error = match std::env::current_exe() {
         Ok(program) => {
@@ -154,9 +155,11 @@ fn event_loop(on_thread_start: fn()) -> Result<LocalRuntime, CliError> {
 }
 
 /// Ends when the process is asked to stop: by Ctrl-C, by SIGTERM, or by the end of its standard input.
+/// A node outlives its terminal, and ignores the SIGHUP of a log rotation.
 fn told_to_stop(exit_with_stdin: bool) -> std::io::Result<impl Future<Output = ()>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
     let (parent_lives, parent_ended) = tokio::sync::oneshot::channel::<()>();
     if exit_with_stdin {
         // A thread of its own, as a read of the standard input cannot be cancelled.
@@ -168,8 +171,15 @@ fn told_to_stop(exit_with_stdin: bool) -> std::io::Result<impl Future<Output = (
         // Nothing watches the standard input, so its end must never be reported.
         std::mem::forget(parent_lives);
     }
+    let hangups = async move {
+        while hangup.recv().await.is_some() {
+            tracing::info!("SIGHUP has no effect; SIGTERM stops the node");
+        }
+        std::future::pending().await
+    };
     Ok(async move {
         tokio::select! {
+            () = hangups => {}
             _ = interrupt.recv() => tracing::info!("interrupted"),
             _ = terminate.recv() => tracing::info!("told to stop"),
             _ = parent_ended => tracing::info!("the standard input ended, and so does this node"),

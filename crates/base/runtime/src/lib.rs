@@ -15,6 +15,7 @@ pub mod codec;
 pub mod driver;
 pub mod handle;
 pub mod intake;
+pub mod log_output;
 pub mod memory;
 pub mod metrics;
 pub mod open_files;

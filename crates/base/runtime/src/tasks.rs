@@ -56,5 +56,6 @@ fn end_process(task: &str) -> ! {
         task,
         "a background task has panicked, so this node stops; restart it, and report this log"
     );
+    crate::log_output::flush_all();
     std::process::exit(PANIC_EXIT_CODE)
 }

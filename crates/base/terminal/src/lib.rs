@@ -54,7 +54,8 @@ pub fn write(bytes: &[u8]) -> Result<(), CommandError> {
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(CommandError::Output)
 }
 
-/// Writes an error or a warning to the standard error, without the passwords of URLs.
+/// Writes an error or a warning to the standard error, without the passwords of URLs. A closed standard error is ignored.
 pub fn complain(what: &str) {
-    eprintln!("quorate: {}", quoting::lines(&quoting::without_passwords(what)));
+    let what = quoting::lines(&quoting::without_passwords(what));
+    let _ = writeln!(std::io::stderr(), "quorate: {what}");
 }

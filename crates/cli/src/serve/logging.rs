@@ -1,13 +1,15 @@
 //! Where a node's log goes, and in which form.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use quorate_runtime::log_output::{self, LogOutput};
 use tracing::field::Field;
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -89,9 +91,11 @@ impl LogArgs {
             CliError::Misuse(format!("--log-level {level}: {levels}"))
         })?;
         let to_stderr = matches!(self.log_outputs.as_slice(), [only] if is_stderr(only));
-        let outputs = self.log_outputs.iter().map(|name| open(name));
-        let outputs = outputs.chain(self.file.as_deref().map(Reopened::check));
-        let outputs = Outputs(Arc::new(Mutex::new(outputs.collect::<Result<_, _>>()?)));
+        let stderr = start_output("stderr", Box::new(io::stderr()))?;
+        let outputs = self.log_outputs.iter().map(|name| open(name, &stderr));
+        let outputs = outputs.chain(self.file.as_deref().map(Reopened::start));
+        let outputs = Outputs(outputs.collect::<Result<_, _>>()?);
+        report_panics(stderr);
         let log = tracing_subscriber::fmt()
             .with_max_level(LevelFilter::TRACE)
             .with_ansi(to_stderr && io::stderr().is_terminal());
@@ -145,17 +149,33 @@ fn is_stderr(name: &str) -> bool {
     matches!(name, "default" | "stderr" | "systemd/journal")
 }
 
-fn open(name: &str) -> Result<Box<dyn Write + Send>, CliError> {
+fn open(name: &str, stderr: &LogOutput) -> Result<LogOutput, CliError> {
     match name {
-        name if is_stderr(name) => Ok(Box::new(io::stderr())),
-        "stdout" => Ok(Box::new(io::stdout())),
+        name if is_stderr(name) => Ok(stderr.clone()),
+        "stdout" => start_output(name, Box::new(io::stdout())),
         path => {
             let wrong =
                 |fault| CliError::Misuse(format!("--log-outputs {}: {fault}", printable(path)));
-            let path = crate::home::expand(path.into()).map_err(wrong)?;
-            Ok(Box::new(append_to(&path).map_err(|error| unwritable(&path, error))?))
+            Reopened::start(&crate::home::expand(path.into()).map_err(wrong)?)
         }
     }
+}
+
+fn start_output(name: &str, destination: Box<dyn Write + Send>) -> Result<LogOutput, CliError> {
+    LogOutput::start(name.into(), destination).map_err(CliError::Runtime)
+}
+
+/// Sends the messages of panics through the queue. The standard hook would wait for a stalled output, and the node with it.
+fn report_panics(stderr: LogOutput) {
+    std::panic::set_hook(Box::new(move |panic| {
+        let (thread, backtrace) = (std::thread::current(), Backtrace::capture());
+        let mut text = format!("thread '{}' {panic}\n", thread.name().unwrap_or("<unnamed>"));
+        if backtrace.status() == BacktraceStatus::Captured {
+            text += &backtrace.to_string();
+        }
+        stderr.send(text.as_bytes());
+        log_output::flush_all();
+    }));
 }
 
 fn append_to(path: &Path) -> io::Result<File> {
@@ -166,17 +186,17 @@ fn unwritable(path: impl Into<PathBuf>, error: io::Error) -> CliError {
     CliError::File { action: "write the log to", path: path.into(), error }
 }
 
-/// A file that is opened again for each line. Redis does that, so its rules for logrotate rename the file and send no signal.
+/// A file that is opened again for each write, as in Redis. So logrotate can rename the file, and need not send a signal.
 struct Reopened {
     path: PathBuf,
-    /// The file of the last line. It takes the next one too if the process has run out of files.
+    /// The file of the last write. It takes the next one too if the process has run out of files.
     file: File,
 }
 
 impl Reopened {
-    fn check(path: &Path) -> Result<Box<dyn Write + Send>, CliError> {
+    fn start(path: &Path) -> Result<LogOutput, CliError> {
         let file = append_to(path).map_err(|error| unwritable(path, error))?;
-        Ok(Box::new(Reopened { path: path.into(), file }))
+        start_output(&path.to_string_lossy(), Box::new(Reopened { path: path.into(), file }))
     }
 }
 
@@ -193,25 +213,18 @@ impl Write for Reopened {
     }
 }
 
-/// Writes to all of them. One that fails keeps none of the others from being written.
+/// Queues each write for all outputs. Each write must be a whole line.
 #[derive(Clone)]
-struct Outputs(Arc<Mutex<Vec<Box<dyn Write + Send>>>>);
+struct Outputs(Arc<[LogOutput]>);
 
 impl Write for Outputs {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut outputs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut outcome = Ok(bytes.len());
-        for output in outputs.iter_mut() {
-            if let Err(error) = output.write_all(bytes) {
-                outcome = Err(error);
-            }
-        }
-        outcome
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.0.iter().for_each(|output| output.send(line));
+        Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        let mut outputs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        outputs.iter_mut().try_for_each(|output| output.flush())
+        Ok(())
     }
 }
 
@@ -232,15 +245,17 @@ impl Write for JsonLines {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Mutex;
+
     use super::*;
 
     /// What is logged of a name, in text.
     fn logged(name: &str) -> String {
         let lines = Arc::new(Mutex::new(Vec::new()));
-        let outputs = Outputs(Arc::new(Mutex::new(vec![Box::new(Lines(lines.clone()))])));
+        let written = lines.clone();
         let log = tracing_subscriber::fmt()
             .with_ansi(false)
-            .with_writer(move || outputs.clone())
+            .with_writer(move || Lines(written.clone()))
             .fmt_fields(debug_fn(write_field).delimited(" "))
             .finish();
         tracing::subscriber::with_default(log, || {

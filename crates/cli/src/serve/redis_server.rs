@@ -21,7 +21,6 @@ use std::fs::{self, File, TryLockError};
 use std::process::ExitCode;
 
 use quorate_api_redis::plugin::StandaloneEvent;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use super::{event_loop, run_as_task, told_to_stop, yield_to_event_loop};
@@ -124,8 +123,6 @@ fn serve(node: Node, force_new_cluster: bool, parent: Option<Parent>) -> Result<
             crate::recover::force_new_cluster(&node.config.data_dir)?;
         }
         let told_to_stop = told_to_stop(false).map_err(CliError::Runtime)?;
-        // Redis outlives its terminal. The handler stays for the life of the process.
-        drop(signal(SignalKind::hangup()).map_err(CliError::Runtime)?);
         if stop_asked.is_set() {
             return Ok(());
         }

@@ -1,8 +1,11 @@
 //! Encodes single metrics.
 
 use std::fmt;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use quorate_runtime::metrics::Durations;
@@ -60,4 +63,19 @@ pub fn gauge(encoder: &mut DescriptorEncoder, name: &str, help: &str, value: i64
 pub fn counter(encoder: &mut DescriptorEncoder, name: &str, help: &str, value: u64) -> fmt::Result {
     let metric = ConstCounter::new(value);
     metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
+}
+
+/// Encodes a counter with the label `reason`.
+pub(super) fn counters_by_reason(
+    encoder: &mut DescriptorEncoder,
+    name: &str,
+    help: &str,
+    counts: &[(&str, &AtomicU64)],
+) -> fmt::Result {
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+    for (reason, count) in counts {
+        let labels = [("reason", *reason)];
+        ConstCounter::new(count.load(Relaxed)).encode(family.encode_family(&labels)?)?;
+    }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! The metrics of this process, under the names that every exporter for Prometheus has.
+//! The metrics of this process: its log, and those that every exporter for Prometheus has.
 
 use std::fmt;
 
@@ -6,10 +6,14 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use quorate_frontend::process_stats::{ProcessStats, Times};
+use quorate_runtime::log_output::DROPPED;
 
-use super::encode::gauge;
+use super::encode::{counters_by_reason, gauge};
 
 pub(super) fn encode(process: &ProcessStats, encoder: &mut DescriptorEncoder) -> fmt::Result {
+    let reasons = [("queue_full", &DROPPED.queue_full), ("write_failed", &DROPPED.write_failed)];
+    let help = "Lines that an output of the log did not get, including audit lines";
+    counters_by_reason(encoder, "quorate_log_lines_dropped", help, &reasons)?;
     let gauges = [
         (
             "process_resident_memory_bytes",

@@ -5,12 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::MetricType;
-use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::encoding::DescriptorEncoder;
 use quorate_frontend::spans::{SpanCounts, Spans};
 
-use super::encode::counter;
+use super::encode::{counter, counters_by_reason};
 
 /// All are zero while tracing is off.
 #[derive(Debug)]
@@ -23,15 +21,11 @@ impl Collector for SpanMetrics {
         let help = "Spans that the trace collector has taken";
         counter(&mut encoder, "quorate_spans_exported", help, counts.exported.load(Relaxed))?;
         let (name, help) = ("quorate_spans_dropped", "Spans that the trace collector did not get");
-        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-        for (reason, count) in [
+        let reasons = [
             ("export_failed", &counts.export_failed),
             ("queue_full", &counts.queue_full),
             ("rate_limited", &counts.rate_limited),
-        ] {
-            let labels = [("reason", reason)];
-            ConstCounter::new(count.load(Relaxed)).encode(family.encode_family(&labels)?)?;
-        }
-        Ok(())
+        ];
+        counters_by_reason(&mut encoder, name, help, &reasons)
     }
 }
