@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorate_sim::{
-    Campaign, Failure, Plan, Replay, Report, Shrunk, Until, run_seeds, seeds, shrink,
+    Campaign, Failure, Plan, Replay, Report, Shrunk, Until, run_seeds, seeds, shrink_while,
 };
 use quorate_terminal::{CommandError, positive_seconds, print, waiting_runtime};
 use quorate_trace::{StepLog, text};
@@ -30,6 +30,8 @@ use crate::drawing::Drawing;
 const BATCH_A_THREAD: u64 = 16;
 /// The runs that are spent on making a failure small.
 const SHRINK_RUNS_MAX: usize = 400;
+/// The time that is spent on it. One run of a large suite takes seconds.
+const SHRINK_WITHIN: Duration = Duration::from_secs(300);
 /// The seeds that are run by default.
 const SEEDS_DEFAULT: Range<u64> = 0..1_000;
 /// A campaign with a time limit begins at a random seed below this one, so that it tries new runs. The number is large
@@ -61,7 +63,7 @@ pub struct SimulateArgs {
     #[arg(long, value_name = "NAME", default_value = "all")]
     suite: Suite,
 
-    /// Begin no new runs after this long
+    /// Begin no new runs after this long, also to shrink a failure
     #[arg(long, value_name = "SECONDS", value_parser = positive_seconds)]
     seconds: Option<f64>,
 
@@ -205,11 +207,9 @@ fn campaign(args: &SimulateArgs, is_stopped: &AtomicBool) -> Trials {
     let (suite, coverage) = (args.suite, Mutex::new(Coverage::default()));
     let mut campaign = Campaign::default();
     let mut next = all.start;
-    while next < all.end
-        && campaign.failures.is_empty()
-        && limit.is_none_or(|limit| began.elapsed() < limit)
-        && !is_stopped.load(Ordering::Relaxed)
-    {
+    let may_go_on =
+        || limit.is_none_or(|limit| began.elapsed() < limit) && !is_stopped.load(Ordering::Relaxed);
+    while next < all.end && campaign.failures.is_empty() && may_go_on() {
         let batch = next..next.saturating_add(BATCH_A_THREAD * threads as u64).min(all.end);
         next = batch.end;
         let part = run_seeds(batch, threads, Until::FirstFailure, |seed| {
@@ -229,12 +229,17 @@ fn campaign(args: &SimulateArgs, is_stopped: &AtomicBool) -> Trials {
     let processor = processor_time().saturating_sub(processor);
     let failure = campaign.failures.first().cloned();
     if let Some(failure) = &failure {
-        say(&format!("seed {} broke a rule; shrinking the run…", failure.replay.seed));
+        // Before the shrinking, and also into a file: a campaign that is killed has said what it found.
+        say("");
+        eprintln!("{failure}\nShrinking the run. Ctrl-C prints the smallest one so far.");
         next = failure.replay.seed + 1;
     }
     let shrunk = failure.map(|failure| {
         let bounds = suite.bounds(failure.replay.seed);
-        shrink(failure, &bounds, SHRINK_RUNS_MAX, |plan| suite.run(plan, false).result)
+        let deadline = Instant::now() + SHRINK_WITHIN;
+        let may_shrink = || may_go_on() && Instant::now() < deadline;
+        let mut run = |plan: &Plan| suite.run(plan, false).result;
+        shrink_while(failure, &bounds, SHRINK_RUNS_MAX, &may_shrink, &mut run)
     });
     say("");
     Trials {

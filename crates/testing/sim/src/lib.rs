@@ -92,7 +92,7 @@ pub use network::NetworkMix;
 pub use plan::{Bounds, Calm, Plan, Reduction, Replay};
 pub use rng::{Ppm, Rng};
 pub use seeds::{Campaign, Until, run_seeds};
-pub use shrink::{Shrunk, shrink};
+pub use shrink::{Shrunk, shrink, shrink_while};
 pub use simulation::{Outcome, Simulation};
 pub use time::Time;
 pub use trace::{Describe, Digest, Explain, Explanation};

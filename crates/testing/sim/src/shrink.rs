@@ -48,11 +48,22 @@ pub fn shrink(
     failure: Failure,
     bounds: &Bounds,
     runs_max: usize,
-    run: impl FnMut(&Plan) -> Result<Report, Failure>,
+    mut run: impl FnMut(&Plan) -> Result<Report, Failure>,
+) -> Shrunk {
+    shrink_while(failure, bounds, runs_max, &|| true, &mut run)
+}
+
+/// As [`shrink`], but it asks `may_go_on` before each run. Otherwise it returns the smallest failure so far.
+pub fn shrink_while(
+    failure: Failure,
+    bounds: &Bounds,
+    runs_max: usize,
+    may_go_on: &dyn Fn() -> bool,
+    run: &mut dyn FnMut(&Plan) -> Result<Report, Failure>,
 ) -> Shrunk {
     let plan = Plan::of(&failure.replay, bounds);
     let faults_before = plan.faults.len();
-    let mut shrinker = Shrinker { plan, failure, bounds, runs: 0, runs_max, run };
+    let mut shrinker = Shrinker { plan, failure, bounds, runs: 0, runs_max, may_go_on, run };
     shrinker.cut_short();
     // Each kind of reduction may make room for the others.
     loop {
@@ -61,7 +72,7 @@ pub fn shrink(
         shrinker.calm_down();
         shrinker.shorten();
         shrinker.ask_less();
-        if shrinker.plan.replay == before || shrinker.runs == runs_max {
+        if shrinker.plan.replay == before || shrinker.runs == shrinker.runs_max {
             break;
         }
     }
@@ -69,23 +80,27 @@ pub fn shrink(
     Shrunk { failure, faults: plan.faults, faults_before, runs }
 }
 
-struct Shrinker<'a, F> {
+struct Shrinker<'a> {
     /// The smallest plan that failed.
     plan: Plan,
     failure: Failure,
     bounds: &'a Bounds,
     runs: usize,
     runs_max: usize,
-    run: F,
+    may_go_on: &'a dyn Fn() -> bool,
+    run: &'a mut dyn FnMut(&Plan) -> Result<Report, Failure>,
 }
 
-impl<F: FnMut(&Plan) -> Result<Report, Failure>> Shrinker<'_, F> {
+impl Shrinker<'_> {
     /// Runs a smaller plan; if it fails as the first did, it is the smallest now.
     fn still_fails(&mut self, change: impl FnOnce(&mut Replay)) -> bool {
         let mut replay = self.plan.replay.clone();
         change(&mut replay);
         let lucks = std::iter::once(replay.reduction.luck).chain(0..LUCK_MAX);
         for (tried, luck) in lucks.enumerate() {
+            if !(self.may_go_on)() {
+                self.runs_max = self.runs;
+            }
             if self.runs == self.runs_max {
                 break;
             }

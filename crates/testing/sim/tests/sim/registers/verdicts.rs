@@ -76,6 +76,21 @@ fn a_failure_shrinks_to_a_few_faults_and_operations_and_still_replays() {
 }
 
 #[test]
+fn shrinking_that_is_stopped_returns_a_failure_that_replays() {
+    let bug = Some(Bug::PromisesEarly);
+    let failure = run_seed(SHRINKS, bug).expect_err("the bug is caught");
+    let runs = std::cell::Cell::new(0);
+    let mut counted = |plan: &Plan| {
+        runs.set(runs.get() + 1);
+        run(plan, bug)
+    };
+    let shrunk =
+        quorate_sim::shrink_while(failure, &bounds(), 1_000, &|| runs.get() < 3, &mut counted);
+    assert_eq!((shrunk.runs, runs.get()), (3, 3));
+    assert_eq!(run_replay(&shrunk.failure.replay, bug), Err(shrunk.failure));
+}
+
+#[test]
 fn a_quiet_network_delivers_everything_in_its_own_time() {
     let report = run(&Plan::calm(1, &bounds()), None).expect("a correct protocol survives");
     let Counters { lost, cut, duplicated, crashes, sent, delivered, .. } = report.counters;
