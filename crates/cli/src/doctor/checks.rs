@@ -177,8 +177,9 @@ fn backups(facts: &Facts, is_production: bool) -> Option<Finding> {
     let finding = if !archive.is_on {
         let fix =
             "run `quorate backup set URL`; if you save snapshots instead, use --ignore no-backup";
-        return is_production
-            .then(|| Finding::warning("no-backup", "the cluster has no continuous backup", fix));
+        let copies = "a copy of the folder `member` is no backup, because it holds no data; use `quorate snapshot save FILE`";
+        let finding = Finding::warning("no-backup", "the cluster has no continuous backup", fix);
+        return is_production.then(|| finding.with_details(copies));
     } else if archive.is_late {
         Finding::error("backup-late", "the backup has no recent restore point", fix)
     } else if !archive.error.is_empty() || !archive.warnings.is_empty() {

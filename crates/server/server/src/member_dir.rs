@@ -2,6 +2,7 @@
 //!
 //! etcd keeps its data there, so some scripts restore a backup elsewhere and move only that folder. Here the node would then go
 //! on with its old data. To notice that, the folder holds one empty file whose name has the node's identity.
+//! Other scripts copy the folder as a backup, so a second file says that it holds no data.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -11,6 +12,9 @@ use tracing::warn;
 
 pub(crate) const NAME: &str = "member";
 const MARK_PREFIX: &str = "quorate-";
+const NOTICE_NAME: &str = "THIS-FOLDER-HOLDS-NO-DATA.txt";
+const NOTICE: &str = "This folder holds no data, so a copy of it is no backup. It exists because scripts for etcd look for it.\n\
+    To back up the cluster, run `quorate snapshot save FILE`, or start a continuous backup with `quorate backup set URL`.\n";
 
 /// Creates the folder if it is missing. The node does not need it, so a full disk does not prevent a start.
 pub(crate) fn create(data_dir: &Path, identity: &Identity) {
@@ -21,12 +25,13 @@ pub(crate) fn create(data_dir: &Path, identity: &Identity) {
             "this node ignores etcd's files in this folder; to use a backup, run `quorate snapshot restore`"
         );
     }
-    let file = dir.join(mark(identity));
-    if file.exists() {
+    let (file, notice) = (dir.join(mark(identity)), dir.join(NOTICE_NAME));
+    if file.exists() && fs::metadata(&notice).is_ok_and(|it| it.len() > 0) {
         return;
     }
     let created = fs::create_dir_all(&dir).and_then(|()| File::create(file));
-    if let Err(error) = created.and_then(|_| File::open(data_dir)?.sync_all()) {
+    let created = created.and_then(|_| fs::write(notice, NOTICE));
+    if let Err(error) = created.and_then(|()| File::open(data_dir)?.sync_all()) {
         warn!(?dir, %error, "cannot create the folder that scripts for etcd look for");
     }
 }
