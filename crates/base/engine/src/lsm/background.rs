@@ -46,6 +46,16 @@ pub(super) struct OpenTree {
     pub(super) defers_merges: bool,
 }
 
+impl Drop for OpenTree {
+    fn drop(&mut self) {
+        let tables = fault::guarded("close", self.tree_dir.path(), || {
+            Ok(self.tree.current_version().iter_tables().map(Table::id).collect())
+        });
+        let tables = tables.unwrap_or_default();
+        self.tree_dir.close_files_at_end(self.resources.files.clone(), self.tree.id(), tables);
+    }
+}
+
 /// A memtable that is written to no more, and the last batch in it.
 #[derive(Clone)]
 pub(super) struct Sealed {

@@ -9,12 +9,14 @@
 //! The pointer is replaced by renaming, so a crash leaves the old tree in use or the new one. What it does not point to
 //! is removed once the engine has been opened.
 
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use lsm_tree::{DescriptorTable, GlobalTableId, TableId, TreeId};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::fault;
@@ -32,6 +34,27 @@ pub(super) struct TreeDir {
     is_given_up: AtomicBool,
     /// The first damage that a reader has found in it.
     damage: OnceLock<EngineError>,
+    /// Set when the tree is closed. Views may read its tables after that.
+    cached_files: OnceLock<CachedFiles>,
+}
+
+/// The tables of a closed tree in the cache of open files, which all trees share. The library closes only the tables that it
+/// deletes itself, and a deleted file keeps its space for as long as it is open.
+struct CachedFiles {
+    cache: Arc<DescriptorTable>,
+    tables: Vec<GlobalTableId>,
+}
+
+impl fmt::Debug for CachedFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.tables.fmt(f)
+    }
+}
+
+impl Drop for CachedFiles {
+    fn drop(&mut self) {
+        self.tables.iter().for_each(|table| self.cache.remove_for_table(table));
+    }
 }
 
 impl TreeDir {
@@ -42,6 +65,7 @@ impl TreeDir {
             number,
             is_given_up: AtomicBool::new(false),
             damage: OnceLock::new(),
+            cached_files: OnceLock::new(),
         })
     }
 
@@ -65,6 +89,18 @@ impl TreeDir {
     /// What readers have found, if it is damage.
     pub(super) fn damage(&self) -> Option<&EngineError> {
         self.damage.get()
+    }
+
+    /// Has the tree's files closed when the last handle is dropped: those of `tables`, and those that no version has yet.
+    pub(super) fn close_files_at_end(
+        &self,
+        cache: Arc<DescriptorTable>,
+        tree: TreeId,
+        mut tables: Vec<TableId>,
+    ) {
+        tables.extend(numbered(&self.tables()).unwrap_or_default());
+        let tables = tables.into_iter().map(|table| (tree, table).into()).collect();
+        self.cached_files.get_or_init(|| CachedFiles { cache, tables });
     }
 
     pub(super) fn is_given_up(&self) -> bool {

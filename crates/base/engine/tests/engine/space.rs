@@ -261,3 +261,33 @@ fn large_values_and_the_longest_and_shortest_keys_come_back() {
     assert_eq!(engine.get(&long_key), Ok(Some(large)));
     assert_eq!(engine.get(&[0]), Ok(Some("the shortest key".into())));
 }
+
+/// How many files below a directory this process has open.
+#[cfg(target_os = "linux")]
+fn open_files_below(dir: &std::path::Path) -> usize {
+    let files = std::fs::read_dir("/proc/self/fd").expect("Linux lists them").flatten();
+    let paths = files.filter_map(|file| std::fs::read_link(file.path()).ok());
+    paths.filter(|path| path.starts_with(dir)).count()
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_files_of_a_closed_engine_are_closed_with_its_last_view() {
+    let dir = tempfile::tempdir().expect("there is room");
+    let path = dir.path().canonicalize().expect("it exists");
+    // These options keep the shared cache of open files alive, as the other engines of a node do.
+    let options = EngineOptions { memtable_bytes: 1 << 20, ..EngineOptions::default() };
+    let mut engine = LsmEngine::open(&path, options.clone()).expect("the engine opens");
+    write_all(&mut engine, |number| Some(value(0, number)));
+    let view = engine.view();
+    drop(engine);
+    assert_eq!(view.get(&key(0)).expect("the disk is well"), Some(value(0, 0)));
+    assert!(open_files_below(&path) > 0);
+    drop(view);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(120);
+    while open_files_below(&path) > 0 {
+        assert!(std::time::Instant::now() < deadline, "the files stay open");
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
+    drop(options);
+}
