@@ -63,6 +63,7 @@ install_for_other_cases() {
     call tests/services/consul_programs.py 'go_clients(); spring_application(); nomad_program(); case_clients()' &&
     call tests/redis/failover_clients.py 'java_class_path(); go_program()' &&
     call tests/redis/servers.py 'exporter_program()' &&
+    call tests/redis/libraries.py 'install_laravel()' &&
     dependencies restore tests/redis/rust-client "$clients/debug" &&
     call tests/redis/other_clients.py 'install_phpredis(); build_rust_client((TARGET / "redis-clients").resolve())' &&
     dependencies save tests/redis/rust-client "$clients/debug"

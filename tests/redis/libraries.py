@@ -3,7 +3,7 @@
 
     tests/redis/libraries.py target/release/quorate
 
-Needs `node` and `npm`. The libraries are installed in the cache, with those of `test_applications.py`.
+Needs `node` and `npm`. The libraries are installed in the cache, with those of `running_applications.py`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 from clusters import temporary_cluster
 from local_cluster import python_with
 from nodes import WITHIN_S, wait_until
-from other_clients import HERE, NODES, SHARDS, install_from_npm, is_settled
+from other_clients import HERE, NODES, SHARDS, install_from_npm, install_phpredis, is_settled
 from servers import ELECTION_TIMEOUT, install_from_debian
 
 FROM_PYPI = [
@@ -38,6 +38,7 @@ FROM_PYPI = [
 # With redis-py 8, an idle Channels worker fails on any server: it blocks for 5 s, which is also the default socket timeout.
 FOR_CHANNELS = ["redis==7.4.1", "Django==5.2.20", "channels==4.3.2", "channels-redis==4.3.0"]
 FROM_NPM = ["bullmq@6.9.0", "ioredis@6.2.0"]
+LARAVEL_PARTS = ["Events", "Queue", "Redis"]
 HOST = "127.0.0.1"
 ROUNDS = 10
 
@@ -58,6 +59,20 @@ def install_sidekiq() -> None:
         install_from_debian("ruby", "ruby-sidekiq")
     if not shutil.which("sidekiq"):
         sys.exit("there is no sidekiq; install it, for instance with `apt-get install ruby-sidekiq`")
+
+
+def has_laravel() -> bool:
+    program = "".join(f"require 'Illuminate/{part}/autoload.php';" for part in LARAVEL_PARTS)
+    return subprocess.run(["php", "-r", program], capture_output=True, check=False).returncode == 0
+
+
+def install_laravel() -> None:
+    install_phpredis()
+    packages = [f"php-illuminate-{part.lower()}" for part in LARAVEL_PARTS]
+    if not has_laravel():
+        install_from_debian(*packages)
+    if not has_laravel():
+        sys.exit(f"there is no Laravel; install it, for instance with `apt-get install {' '.join(packages)}`")
 
 
 def use_lock(ports: list[int]) -> None:

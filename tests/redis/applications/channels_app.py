@@ -1,4 +1,4 @@
-"""Django Channels. A worker takes jobs from a channel, and sends each result to a group."""
+"""Django Channels. A worker takes jobs from a channel, and sends each result to a group. Both carry the body, if there is one."""
 
 import asyncio
 import sys
@@ -16,7 +16,8 @@ MEMBERS = ["ann", "bob", "cy"]
 
 class Doubler(AsyncConsumer):
     async def double(self, message):
-        await self.channel_layer.group_send("room", {"type": "result", "value": jobs.double(message["number"])})
+        result = {"type": "result", "value": jobs.double(message["number"]), "body": message["body"]}
+        await self.channel_layer.group_send("room", result)
 
 
 async def produce():
@@ -25,9 +26,10 @@ async def produce():
         await layer.group_add("room", member)
     for numbers in jobs.batches():
         for number in numbers:
-            await layer.send("jobs", {"type": "double", "number": number})
+            await layer.send("jobs", {"type": "double", "number": number, "body": jobs.BODY})
         for member in MEMBERS:
-            assert [(await layer.receive(member))["value"] for _ in numbers] == [2 * number for number in numbers]
+            results = [await layer.receive(member) for _ in numbers]
+            assert [(it["value"], it["body"]) for it in results] == [(2 * number, jobs.BODY) for number in numbers]
     await layer.close_pools()
 
 
