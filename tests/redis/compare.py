@@ -205,7 +205,7 @@ class Comparison:
             return True
         why = next(filter(None, (each(words, expected, found) for each in self.reasons)), None)
         if why is None:
-            self.differences.append(f"{shlex.join(words)}{context}\n    Valkey:  {expected!r:.200}\n    Quorate: {found!r:.200}")
+            self.differences.append(f"{shlex.join(words):.1000}{context}\n    Valkey:  {expected!r:.200}\n    Quorate: {found!r:.200}")
         else:
             self.meant[why] += 1
         return why is not None

@@ -174,8 +174,8 @@ def a_command_that_is_refused_ends_following(setup: Setup) -> None:
             wait_until(setup.nodes, "the snapshot is imported", lambda: "lag: 0 " in log.read_text())
             send(source, [("FLUSHALL",), ("SET", "a", 1, "PXAT", FAR_MS)])
             wait_until(setup.nodes, "all is acknowledged", lambda: source.ask("WAIT", 1, 1000) == 1)
-            source.ask("RENAME", "a", "b" * 40_000)
-            assert follower.wait(WITHIN_S) == 1 and "`RENAME a` is refused: a key or name" in log.read_text(), log.read_text()
+            source.ask("SETRANGE", "a", 200_000_000, "x")
+            assert follower.wait(WITHIN_S) == 1 and "`SETRANGE a` is refused" in log.read_text(), log.read_text()
         assert here.ask("KEYS", "*") == [b"a"] and here.ask("PEXPIRETIME", "a") == FAR_MS
 
 

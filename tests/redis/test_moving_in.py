@@ -16,6 +16,9 @@ from wire import Connection, Error
 
 SKIP = "--skip-unsupported-keys"
 LONG_KEY = "k" * 40_000
+# With this, a member is too long for a payload, and a string too long for `SETRANGE`.
+ADD_ODD_MEMBER = "redis.call('SADD', KEYS[1], string.rep(string.rep('m', 2^20), 128))"
+FAR = "140000000 x"
 
 # The keys have no tags, so a command on several keys needs several slots.
 COMMON = """
@@ -143,23 +146,37 @@ def test_every_write_command_arrives(cluster, name):
         assert writes - tried == NOT_TRIED | not_tried
 
 
+def test_long_names_arrive_and_leave(cluster):
+    port, ours = cluster.start_valkey(), cluster.connect()
+    one, other = LONG_KEY + "1", LONG_KEY + "2"
+    with closing(Connection(port)) as source:
+        send(source, requests(f"FLUSHALL; SET {one} 1; SADD {other} {one} {other}; HSET hash {one} 1; ZADD jobs 0 {other} 0 {one}"))
+        with following(cluster, port) as ended:
+            send(source, requests(f"RENAME {one} {one}3; SREM {other} {one}; HEXPIREAT hash 4000000000 FIELDS 1 {one}"))
+        assert ended[0] == 0, ended[1]
+        expected = contents(source)
+        assert_same(contents(ours), expected)
+        send(source, [("FLUSHALL",), *(("RESTORE", key, 0, ours.ask("DUMP", key)) for key in expected)])
+        assert_same(contents(source), expected)
+
+
 def test_an_odd_key_is_named_and_can_be_skipped(cluster):
     port, ours = cluster.start_valkey(), cluster.connect()
     with closing(Connection(port)) as source:
-        send(source, [("FLUSHALL",), ("SET", LONG_KEY, 1), ("SADD", "odd", LONG_KEY), ("SADD", "healed", LONG_KEY)])
+        send(source, [("FLUSHALL",), ("EVAL", ADD_ODD_MEMBER, 1, "odd"), ("COPY", "odd", "healed")])
         send(source, [("SET", "fine", 1), ("SET", "overwritten", 1), ("SAVE",)])
         file = str(cluster.directory / "dump.rdb")
         done = subprocess.run(command(cluster, "import", file), capture_output=True, text=True, check=False)
         assert done.returncode == 1 and ours.ask("DBSIZE") == 0
-        assert all(part in done.stderr for part in ("3 keys", "key `odd`: a key or name has more", "key `kkk", SKIP)), done.stderr
+        assert all(part in done.stderr for part in ("2 keys", "key `odd`: an element has more", SKIP)), done.stderr
         done = subprocess.run(command(cluster, "import", file, SKIP), capture_output=True, text=True, check=True)
-        assert done.stdout.count("skipped: key") == 3 and sorted(ours.ask("KEYS", "*")) == [b"fine", b"overwritten"]
+        assert done.stdout.count("skipped: key") == 2 and sorted(ours.ask("KEYS", "*")) == [b"fine", b"overwritten"]
 
         ours.ask("FLUSHALL")
         with following(cluster, port, SKIP) as ended:
             send(source, requests("SADD odd 1; SUNIONSTORE overwritten odd; SADD overwritten 2; DEL healed; SADD healed 1; INCR fine"))
             send(source, requests("SORT healed BY od* STORE sorted"))
-            send(source, [("APPEND", LONG_KEY, 1), ("DEL", LONG_KEY), ("MOVE", "odd", 1), ("SELECT", 1), ("SADD", "odd", 2)])
+            send(source, [("MOVE", "odd", 1), ("SELECT", 1), ("SADD", "odd", 2)])
         assert ended[0] == 0, ended[1]
         assert re.findall("missing: key (.*?):", ended[1]) == ["`odd`", "`overwritten`", "`sorted`", "`odd` in database 1"]
         assert contents(ours) == {b"fine": (-1, b"2"), b"healed": (-1, [b"1"])}
@@ -170,9 +187,9 @@ def test_a_key_is_skipped_if_its_command_is_refused_when_it_runs(cluster):
     port, ours = cluster.start_valkey(), cluster.connect()
     # The commands of a transaction wait together, so the later ones are queued before the first is refused.
     text = f"""
-    MULTI; INCR {{a}}n; HSET {{a}}odd f 1; HSET {{a}}odd {LONG_KEY} 1; INCR {{a}}n; HSET {{a}}odd g 1; COPY {{a}}odd {{a}}copy
-    SADD {{a}}healed {LONG_KEY}; DEL {{a}}healed; SADD {{a}}healed 1; SADD {{a}}set {LONG_KEY}; SET {{a}}set 1; COPY {{a}}odd far
-    INCR {{a}}n; SADD flushed {LONG_KEY}; SWAPDB 0 1; SWAPDB 0 1; EXEC; HSET {{a}}odd h 1; DEL flushed; INCR {{a}}n
+    MULTI; INCR {{a}}n; SET {{a}}odd 1; SETRANGE {{a}}odd {FAR}; INCR {{a}}n; SETRANGE {{a}}odd 0 g; COPY {{a}}odd {{a}}copy
+    SETRANGE {{a}}healed {FAR}; DEL {{a}}healed; SADD {{a}}healed 1; SETRANGE {{a}}set {FAR}; SET {{a}}set 1; COPY {{a}}odd far
+    INCR {{a}}n; SETRANGE flushed {FAR}; SWAPDB 0 1; SWAPDB 0 1; EXEC; SETRANGE {{a}}odd 0 h; DEL flushed; INCR {{a}}n
     """
     with closing(Connection(port)) as source:
         send(source, [("FLUSHALL",)])

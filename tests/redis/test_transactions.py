@@ -34,8 +34,6 @@ def test_a_limit_aborts_the_whole_transaction(cluster, before, after):
     cases = {
         "a long reply": [("LRANGE", "{t}list", 0, -1)],
         "many replies": [("LINDEX", "{t}list", 0)] * 8,
-        "a long key": [("SET", "{t}" + "k" * 40_000, 1)],
-        "a long field": [("HSET", "{t}hash", "f" * 40_000, 1)],
         "a long channel": [("PUBLISH", "c" * 40_000, 1)],
         "a long string": [("SETRANGE", "{t}string", 200_000_000, "x")],
         "a long script": [("EVAL", " " * 600_000, 1, "{t}")],

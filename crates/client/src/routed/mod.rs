@@ -37,8 +37,6 @@ const WORD_BYTES_MAX: usize = 128 << 20;
 /// The same for all words of a command, each with about the bytes of its header.
 const COMMAND_BYTES_MAX: usize = 143 << 20;
 const HEADER_BYTES: usize = 32;
-/// The longest key that a node stores.
-const KEY_BYTES_MAX: usize = 32 << 10;
 
 /// The settings of a [`RedisClient`]. Begin with the default, and set fields.
 #[derive(Clone, Debug, Default)]
@@ -161,7 +159,7 @@ impl RedisClient {
         repeat: Repeat,
         read: impl FnOnce(Value) -> Option<T>,
     ) -> Result<T, ServiceError> {
-        check_length("key", key, KEY_BYTES_MAX)?;
+        check_length("key", key, WORD_BYTES_MAX)?;
         request.commands().try_for_each(check_command)?;
         let reply = self.0.call(key, request, repeat).await;
         let read =
@@ -187,7 +185,7 @@ impl Drop for Writing<'_> {
 }
 
 fn command(name: &str, key: &[u8]) -> Result<Cmd, ClientError> {
-    check_length("key", key, KEY_BYTES_MAX)?;
+    check_length("key", key, WORD_BYTES_MAX)?;
     let mut command = Cmd::new(name);
     command.arg(key);
     Ok(command)

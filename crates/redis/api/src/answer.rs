@@ -239,8 +239,12 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
         Refusal::Overflow if form == Form::Decimal => "ERR increment would produce NaN or Infinity",
         Refusal::Overflow => "ERR increment or decrement would overflow",
         Refusal::ValueTooLong => "ERR string exceeds maximum allowed size (proto-max-bulk-len)",
-        Refusal::KeyTooLong => "ERR a key has at most 32768 bytes",
-        Refusal::NameTooLong => "ERR a field or member has at most 32768 bytes",
+        Refusal::KeyTooLong => {
+            "ERR a key has at most 32768 bytes until the cluster has finished its upgrade"
+        }
+        Refusal::NameTooLong => {
+            "ERR a field or member has at most 32768 bytes until the cluster has finished its upgrade"
+        }
         Refusal::OutOfMemory => "OOM command not allowed when used memory > 'maxmemory'.",
         Refusal::NoSuchKey => "ERR no such key",
         Refusal::KeyExists => "BUSYKEY Target key name already exists.",

@@ -25,7 +25,7 @@ use crate::target::Target;
 
 /// The longest string that is read. It may be a node of a list or a stream, with several elements.
 pub(crate) const STRING_BYTES_MAX: usize = LARGE_TOTAL_BYTES_MAX;
-/// The longest element: its payload must be a string that a node takes, with the names of a group and a consumer.
+/// The longest element: its payload must be a string that a node takes, with short names of a group and a consumer.
 const ELEMENT_BYTES_MAX: usize = LARGE_VALUE_BYTES_MAX - 4 * KEY_BYTES_MAX;
 /// The most elements and bytes of a part of a value, unless it has only one. Other clients of a shard wait for it.
 const PART_ELEMENTS: usize = 4096;
@@ -249,11 +249,10 @@ pub(crate) fn obstacle(
 }
 
 pub(crate) fn check_name(name: &Bytes) -> Result<(), MigrateError> {
-    check_length("a key or name", name.len(), KEY_BYTES_MAX)
+    check_length("a key", name.len(), LARGE_VALUE_BYTES_MAX)
 }
 
 fn check_size(element: Element) -> Result<(), MigrateError> {
-    element.name().map_or(Ok(()), check_name)?;
     match &element {
         Element::String(text) => check_length("a string", text.len(), VALUE_BYTES_MAX),
         Element::Length(bytes) => check_length(

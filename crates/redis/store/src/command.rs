@@ -16,7 +16,8 @@ pub use quorate_core::UnixMillis;
 /// Added to the limit of a [`Command::Clear`]. Versions before collections take it for a number.
 pub const ONLY_LIVE: u32 = 1 << 31;
 
-/// The longest key, in bytes: it must fit into the engine's keys with all that stands beside it.
+/// The longest key, field or member that fits into a key of the engine, in bytes. Longer ones need
+/// [`StoreLevel::Unbounded`](crate::StoreLevel::Unbounded).
 pub const KEY_BYTES_MAX: usize = 32 << 10;
 /// The longest value that every feature level and memory budget allows. Longer values are [large](crate::large).
 pub const VALUE_BYTES_MAX: usize = 16 << 20;

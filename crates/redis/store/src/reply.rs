@@ -82,7 +82,7 @@ pub enum Refusal {
     /// The string would be longer than [its limit](crate::large).
     #[error("the string would be too long")]
     ValueTooLong,
-    /// A key is longer than [`KEY_BYTES_MAX`](crate::command::KEY_BYTES_MAX).
+    /// A key is longer than [`KEY_BYTES_MAX`](crate::command::KEY_BYTES_MAX), below feature level 21.
     #[error("a key is too long")]
     KeyTooLong,
     /// There is no value to be moved.
@@ -91,7 +91,7 @@ pub enum Refusal {
     /// The values to be read are longer than [their limit](crate::large).
     #[error("the answer would be too long")]
     AnswerTooLong,
-    /// A name is longer than [`KEY_BYTES_MAX`](crate::command::KEY_BYTES_MAX).
+    /// A name is longer than [`KEY_BYTES_MAX`](crate::command::KEY_BYTES_MAX), below feature level 21.
     #[error("the name of a field or member is too long")]
     NameTooLong,
     /// The command would read, copy or build more than [`ELEMENTS_MAX`](crate::collection::ELEMENTS_MAX) elements.

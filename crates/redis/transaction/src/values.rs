@@ -10,7 +10,7 @@ use quorate_redis::cardinality::Cardinality;
 use quorate_redis::collection::{
     AddCondition, Collection, Combine, How, Named, Part, Range, SortedAction, Span, Then,
 };
-use quorate_redis::command::{Expiry, KEY_BYTES_MAX, Kind, WRITTEN_BYTES_MAX};
+use quorate_redis::command::{Expiry, Kind, WRITTEN_BYTES_MAX};
 use quorate_redis::cross_shard::{CrossShard, Install};
 use quorate_redis::database::Database;
 use quorate_redis::dump::Dump;
@@ -310,7 +310,7 @@ impl<C: Cluster> Attempt<'_, C> {
             for element in strings(&elements) {
                 let key = [&prefix[..], &element, suffix].concat();
                 spend(&mut bytes, key.len() + size_of::<Export>())?;
-                keys.extend((key.len() <= KEY_BYTES_MAX).then(|| key.into()));
+                keys.insert(key.into());
             }
         }
         Ok(keys)

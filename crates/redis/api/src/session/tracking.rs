@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::StableSort;
-use quorate_redis::command::KEY_BYTES_MAX;
 use quorate_redis::message::Topic;
 
 use super::state::Session;
@@ -158,7 +157,7 @@ impl Session {
             let (hub, earlier) = (&self.service.hub, tracking.earlier_changes);
             match report {
                 Report::Keys(keys) => {
-                    for key in keys.iter().filter(|key| key.len() <= KEY_BYTES_MAX) {
+                    for key in &keys {
                         lock(&hub.readers).note_late(self.client.id, key, earlier, &hub.limits);
                     }
                 }
@@ -184,7 +183,7 @@ impl Session {
     pub(crate) fn track_again(&self) {
         let Some(tracking) = &self.subscriber.tracking else { return };
         let hub = &self.service.hub;
-        for key in tracking.keys.iter().filter(|key| key.len() <= KEY_BYTES_MAX) {
+        for key in &tracking.keys {
             lock(&hub.readers).note(self.client.id, key, &hub.limits);
         }
     }

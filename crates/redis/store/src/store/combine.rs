@@ -10,6 +10,7 @@ use super::elements::{COPIED_BYTES_MAX, Elements, NAMES, Outcome};
 use super::fill::HEAD;
 use super::forms::Walk;
 use super::named::{Element, score_in};
+use super::names::Name;
 use super::sorted_sets::{Scored, tell};
 use super::{Store, map};
 use crate::collection::{Aggregate, Combine, ELEMENTS_MAX, How, Then};
@@ -205,7 +206,7 @@ impl Store {
     fn look_for(&self, probe: &mut Probe<'_>, name: &[u8]) -> Outcome<Option<Bytes>> {
         let set = &probe.source.set;
         if let Some(scan) = &mut probe.scan {
-            let key = set.name_key(name);
+            let key = set.name_key(Name::of(name));
             let is_passed =
                 |(other, value): &Element| *other < key && cost(other, value) <= PASSED_BYTES_MAX;
             while scan.next_if(|next| next.as_ref().is_ok_and(is_passed)).is_some() {}

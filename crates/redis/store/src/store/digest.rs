@@ -10,7 +10,6 @@ use sha2::{Digest, Sha256};
 
 use super::Store;
 use super::elements::{Elements, NAMES, PACK_OFFSET};
-use super::field_deadlines::DEADLINES;
 use super::layout::{self, ELEMENT_PREFIX_BYTES, RecordKind};
 use super::named::name_in;
 use super::value::Value;
@@ -35,7 +34,8 @@ impl Store {
                     RecordKind::Value(id, position, key) => {
                         let Some(database) = databases.with_id(id) else { continue };
                         walk.dropped.retain(|(slot, _)| *slot == position.slot());
-                        walk.value(database, &key, &Value::decode(record)?)?;
+                        let (key, value) = Value::with_key(key, record)?;
+                        walk.value(database, &key, &value)?;
                     }
                     _ => {}
                 }
@@ -110,7 +110,7 @@ impl Walk<'_> {
                 0 => Bytes::new(),
                 _ => self
                     .view
-                    .get(&elements.key(DEADLINES, &[&name_in(&raw)?.1]))?
+                    .get(&elements.deadline_key(name_in(&raw)?.1.borrowed()))?
                     .unwrap_or_default(),
             };
             let has_expired =

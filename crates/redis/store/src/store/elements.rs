@@ -9,6 +9,7 @@
 //! |---|---|---|---|
 //! | `n` | hash of the name, name | value, score, or nothing | hash, sorted set, set |
 //! | `t` | name | deadline | hash: `field_deadlines.rs`, which also uses the families of a sorted set |
+//! | `w` | digest, number | a piece of a long name | hash, sorted set, set: `long_names.rs` |
 //! | `i` | place | element | list |
 //! | `p` | number | page | paged string: `pages.rs` |
 //! | `o` | number | node | sorted set: `tree.rs` |
@@ -38,6 +39,7 @@ use quorate_engine::EngineError;
 use super::budget::cost;
 use super::layout::{self, Bounds, damaged};
 use super::named::score_in;
+use super::names::Name;
 use super::pack::Pack;
 use super::value::Value;
 use super::{Found, Store, map, survivors};
@@ -254,8 +256,8 @@ impl Elements {
     }
 
     /// The key of an element that is found by its name.
-    pub(super) fn name_key(&self, name: &[u8]) -> Bytes {
-        self.key(NAMES, &[&crc32c::crc32c(name).to_be_bytes(), name])
+    pub(super) fn name_key(&self, name: Name<&[u8]>) -> Bytes {
+        self.key(NAMES, &[&name.checksum().to_be_bytes(), &name.behind_checksum()])
     }
 }
 
@@ -411,11 +413,16 @@ impl Store {
             all.push((key, value));
         }
         let copy = Elements { slot: to, id: self.next_number(), ..from.clone() };
-        for (key, value) in all {
+        self.put_copies(&copy, all);
+        Ok(copy)
+    }
+
+    /// Writes records of another value as those of a copy.
+    pub(super) fn put_copies(&mut self, copy: &Elements, records: Vec<(Bytes, Bytes)>) {
+        for (key, value) in records {
             let (head, own) = key.split_at(layout::ELEMENT_PREFIX_BYTES);
             let family = head[layout::ELEMENT_PREFIX_BYTES - 1];
             self.pending.set(copy.key(family, &[own]), Some(value));
         }
-        Ok(copy)
     }
 }

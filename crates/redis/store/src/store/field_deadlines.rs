@@ -12,11 +12,12 @@ use bytes::Bytes;
 use quorate_engine::EngineError;
 
 use super::Store;
-use super::budget::cost;
+use super::budget::{STEP_BYTES, cost};
 use super::elements::{COPIED_BYTES_MAX, Elements, NAMES, Outcome};
 use super::forms::Walk;
 use super::layout::{Bounds, damaged};
 use super::named::name_in;
+use super::names::Name;
 use super::ranks::place_in;
 use super::value::Value;
 use super::{map, ranks};
@@ -64,6 +65,11 @@ impl Value {
 }
 
 impl Elements {
+    /// Where the deadline of a field is.
+    pub(super) fn deadline_key(&self, name: Name<&[u8]>) -> Bytes {
+        self.key(DEADLINES, &[&name.padded()])
+    }
+
     /// Whether fields are stored that have expired.
     pub(super) fn has_expired_fields(&self) -> bool {
         self.expiring > 0 && time_of(self.lowest) <= self.seen_at
@@ -122,33 +128,43 @@ impl Store {
         hash: &Elements,
         name: &[u8],
     ) -> Result<Option<UnixMillis>, EngineError> {
+        if hash.expiring == 0 { Ok(None) } else { self.stored_deadline(hash, Name::of(name)) }
+    }
+
+    fn stored_deadline(
+        &self,
+        hash: &Elements,
+        name: Name<&[u8]>,
+    ) -> Result<Option<UnixMillis>, EngineError> {
         if hash.expiring == 0 {
             return Ok(None);
         }
-        let record = map::get(&self.engine, &self.pending, &hash.key(DEADLINES, &[name]))?;
+        let record = map::get(&self.engine, &self.pending, &hash.deadline_key(name))?;
         let time = record.map(|record| record[..].try_into().map(u64::from_le_bytes)).transpose();
         let time = time.map_err(|_| damaged("the deadline of a field", "it has a wrong length"))?;
         Ok(time.map(UnixMillis))
     }
 
     /// The names of the fields whose deadlines are still to come. No expired field is passed, and nothing is charged.
-    pub(super) fn fields_yet_to_expire(&self, hash: &Elements) -> Walk<'_, Bytes> {
+    pub(super) fn fields_yet_to_expire(&self, hash: &Elements) -> Walk<'_, Name> {
         if !hash.has_field_deadlines() {
             return Box::new(std::iter::empty());
         }
         let bounds = self.members_from(hash, &score_at(hash.seen_at).behind());
         let records = map::scan(&self.engine, &self.pending, bounds);
-        Box::new(records.map(|it| it.map(|(key, _)| place_in(&key).slice(size_of::<Score>()..))))
+        Box::new(records.map(|it| {
+            it.map(|(key, _)| Name::from_padded(place_in(&key).slice(size_of::<Score>()..)))
+        }))
     }
 
     /// Whether a stored element is a field that has expired.
     pub(super) fn has_expired(
         &self,
         elements: &Elements,
-        name: &[u8],
+        name: Name<&[u8]>,
     ) -> Result<bool, EngineError> {
         Ok(elements.has_expired_fields()
-            && self.field_deadline(elements, name)?.is_some_and(|time| time <= elements.seen_at))
+            && self.stored_deadline(elements, name)?.is_some_and(|time| time <= elements.seen_at))
     }
 
     /// The record of an element with a name, unless it is a field that has expired.
@@ -172,10 +188,12 @@ impl Store {
             return Ok(self.named_value(elements, name)?.map(|value| (value, true)));
         }
         self.count_passed();
-        let Some(record) = map::get(&self.engine, &self.pending, &elements.name_key(name))? else {
+        let stored = Name::of(name);
+        let Some(record) = map::get(&self.engine, &self.pending, &elements.name_key(stored))?
+        else {
             return Ok(None);
         };
-        let is_live = !self.has_expired(elements, name)?;
+        let is_live = !self.has_expired(elements, stored)?;
         if is_live {
             self.pending.budget.charge_work(cost(name, &record));
         }
@@ -191,7 +209,8 @@ impl Store {
         let may_have_expired = elements.has_expired_fields();
         let live = move |record: Result<(Bytes, Bytes), EngineError>| {
             let (key, value) = record?;
-            let is_gone = may_have_expired && self.has_expired(elements, &name_in(&key)?.1)?;
+            let is_gone =
+                may_have_expired && self.has_expired(elements, name_in(&key)?.1.borrowed())?;
             Ok((!is_gone).then_some((key, value)))
         };
         let records: Walk<'a, (Bytes, Bytes)> = match &elements.survivors {
@@ -210,24 +229,37 @@ impl Store {
         name: &[u8],
         deadline: Option<UnixMillis>,
     ) -> Result<(), EngineError> {
+        if hash.expiring == 0 && deadline.is_none() {
+            return Ok(());
+        }
+        self.set_stored_deadline(hash, Name::of(name), deadline)
+    }
+
+    fn set_stored_deadline(
+        &mut self,
+        hash: &mut Elements,
+        name: Name<&[u8]>,
+        deadline: Option<UnixMillis>,
+    ) -> Result<(), EngineError> {
         let deadline = deadline.map(|time| time.min(LAST_TIME));
-        let before = self.field_deadline(hash, name)?;
+        let before = self.stored_deadline(hash, name)?;
         if before == deadline {
             return Ok(());
         }
         self.unpack(hash)?;
+        let padded = name.padded();
         let (passed, was_charging) = (self.passed.get(), self.pending.budget.suspend());
         if let Some(before) = before {
-            self.remove_ranked(hash, score_at(before), name)?;
+            self.remove_marked(hash, score_at(before), &padded)?;
             hash.expiring -= 1;
         }
         if let Some(deadline) = deadline {
-            self.insert_ranked(hash, score_at(deadline), name)?;
+            self.insert_marked(hash, score_at(deadline), &padded)?;
             hash.expiring += 1;
         }
         self.passed.set(passed);
         let record = deadline.map(|time| Bytes::copy_from_slice(&time.0.to_le_bytes()));
-        self.pending.set(hash.key(DEADLINES, &[name]), record);
+        self.pending.set(hash.deadline_key(name), record);
         if hash.expiring == 0 {
             // Each level of the ranks has one mark left, whose place is empty.
             (1..=hash.levels).for_each(|level| self.pending.set(hash.key(level, &[]), None));
@@ -237,7 +269,7 @@ impl Store {
         self.pending.budget.set_charging(was_charging);
         if deadline.is_some() {
             // Both records of a deadline hold the name.
-            self.pending.budget.charge_write(cost(name, name), 0);
+            self.pending.budget.charge_write(cost(&padded, &padded), 0);
         }
         Ok(())
     }
@@ -249,22 +281,35 @@ impl Store {
             return Err(Refusal::TooManyElements.into());
         }
         let from = self.with_survivors(from, u64::MAX)?;
-        let (mut fields, mut bytes) = (Vec::new(), 0);
+        let (mut fields, mut pieces, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut count = |key: &Bytes, value: &Bytes| {
+            bytes += key.len() + value.len();
+            match bytes > self.rules().total_bytes_max(COPIED_BYTES_MAX) {
+                true => Err(Refusal::TooLongToCopy),
+                false => Ok(()),
+            }
+        };
         for record in self.live_records(&from, from.family(NAMES)) {
             let (key, value) = record?;
-            bytes += key.len() + value.len();
-            if bytes > self.rules().total_bytes_max(COPIED_BYTES_MAX) {
-                return Err(Refusal::TooLongToCopy.into());
+            count(&key, &value)?;
+            let name = name_in(&key)?.1;
+            if let Name::Long(long) = &name {
+                for record in self.records(from.long_name_records(long)) {
+                    let (key, piece) = record?;
+                    count(&key, &piece)?;
+                    pieces.push((key, piece));
+                }
             }
-            fields.push((name_in(&key)?.1, value));
+            fields.push((name, value));
         }
         // Never a pack: a replica that has removed the last field with a deadline copies the records as they are.
         let mut copy = Elements::new(Kind::Hash, to, self.next_number());
+        self.put_copies(&copy, pieces);
         for (name, value) in fields {
-            self.pending.set(copy.name_key(&name), Some(value));
+            self.pending.set(copy.name_key(name.borrowed()), Some(value));
             copy.length += 1;
-            if let Some(deadline) = self.field_deadline(&from, &name)? {
-                self.set_field_deadline(&mut copy, &name, Some(deadline))?;
+            if let Some(deadline) = self.stored_deadline(&from, name.borrowed())? {
+                self.set_stored_deadline(&mut copy, name.borrowed(), Some(deadline))?;
             }
         }
         Ok(copy)
@@ -285,12 +330,16 @@ impl Store {
             if time_of(ranks::score_of(&place)?) > self.meta.now {
                 break;
             }
-            names.push(place.slice(size_of::<Score>()..));
+            names.push(Name::from_padded(place.slice(size_of::<Score>()..)));
         }
+        let (length_before, mut long_bytes) = (hash.length, 0);
         for name in &names {
-            self.set_field_deadline(&mut hash, name, None)?;
-            self.pending.set(hash.name_key(name), None);
+            self.set_stored_deadline(&mut hash, name.borrowed(), None)?;
+            long_bytes += self.erase_named(&hash, name.borrowed())? as u64;
             hash.length -= 1;
+            if long_bytes > STEP_BYTES {
+                break;
+            }
         }
         self.find_ends(&mut hash)?;
         if hash.expiring == 0 || time_of(hash.lowest) > self.meta.now {
@@ -298,6 +347,6 @@ impl Store {
         }
         let value = Value { data: hash.encode(), ..stored.clone() };
         self.put_record(key, Some(stored), Some(value.clone()));
-        Ok((names.len(), value))
+        Ok(((length_before - hash.length) as usize, value))
     }
 }

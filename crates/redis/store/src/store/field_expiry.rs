@@ -46,7 +46,7 @@ impl Store {
             }
             FieldExpiry::Get { key, names, expiry } => self.get_and_expire(key, names, *expiry),
             FieldExpiry::Set { key, fields, expiry, if_key, if_fields } => {
-                check_fields(fields, self.rules().value_bytes_max())?;
+                check_fields(fields, self.rules())?;
                 let mut open = self.open_value(Kind::Hash, key)?;
                 let mut is_due = if_key.holds(open.elements.length > 0);
                 for (name, _) in fields.iter().filter(|_| *if_fields != SetCondition::Always) {

@@ -12,6 +12,7 @@ use quorate_engine::EngineError;
 use super::Store;
 use super::budget::cost;
 use super::elements::{Elements, Outcome};
+use super::names::WholeName;
 use super::sorted_sets::Scored;
 use crate::collection::{End, PACKED_ELEMENTS_MAX};
 
@@ -26,7 +27,7 @@ impl Store {
             self.add_member(set, member)?;
         }
         for (member, _) in in_writing_order(rest) {
-            let key = set.name_key(member);
+            let key = self.put_name(set, &WholeName::new(member));
             self.charge_lookup(&key, &[])?;
             self.pending.set(key, Some(Bytes::new()));
             set.length += 1;
@@ -46,7 +47,7 @@ impl Store {
         }
         self.draft_nodes = Some(Vec::new());
         let ranked: Result<(), EngineError> = rest.iter().try_for_each(|(member, score)| {
-            self.insert_ranked(set, *score, member)?;
+            self.insert_ranked(set, *score, &WholeName::new(member))?;
             set.length += 1;
             Ok(())
         });
@@ -55,7 +56,8 @@ impl Store {
         for (member, score) in in_writing_order(rest) {
             self.pending.budget.check()?;
             let record = Bytes::copy_from_slice(&score.to_be_bytes());
-            self.pending.set(set.name_key(member), Some(record));
+            let key = self.put_name(set, &WholeName::new(member));
+            self.pending.set(key, Some(record));
         }
         Ok(())
     }

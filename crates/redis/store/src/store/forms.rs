@@ -10,20 +10,24 @@ use std::ops::{Bound, Range};
 use bytes::Bytes;
 use quorate_engine::EngineError;
 
-use super::Store;
 use super::budget::cost;
 use super::elements::{Elements, ITEMS, NAMES, SCORES};
-use super::layout::damaged;
+use super::layout::{ELEMENT_PREFIX_BYTES, damaged};
 use super::named::{Element, name_in, score_in};
+use super::names::{LongName, Name, WholeName, is_long};
 use super::pack::{Entry, Pack};
 use super::ranks::{place_in, score_of};
-use super::sorted_sets::{Row, Scored};
+use super::sorted_sets::Row;
+use super::{Store, map};
 use crate::collection::End;
 use crate::command::Kind;
 use crate::score::Score;
 
 /// What is read of a collection in some order.
 pub(super) type Walk<'a, T> = Box<dyn Iterator<Item = Result<T, EngineError>> + 'a>;
+
+/// A member of a sorted set as it is stored, with its score.
+pub(super) type Member = (Name, Score);
 
 impl Row {
     fn indexes(self) -> Range<usize> {
@@ -56,7 +60,16 @@ impl Store {
         elements: &Elements,
         name: &[u8],
     ) -> Result<Option<Bytes>, EngineError> {
-        let Some(pack) = &elements.pack else { return self.get(&elements.name_key(name)) };
+        let Some(pack) = &elements.pack else {
+            self.count_passed();
+            let record = map::get(&self.engine, &self.pending, &elements.name_key(Name::of(name)))?;
+            // A long name is charged as if it were in the key, as versions before level 21 charge it.
+            let charge = cost(name, record.as_deref().unwrap_or_default());
+            self.pending
+                .budget
+                .charge_work(charge + (ELEMENT_PREFIX_BYTES + size_of::<u32>()) as u64);
+            return Ok(record);
+        };
         let value = pack.find(name).map(|(_, value)| value);
         let (_, copy) = self.count_entry((name, value.unwrap_or_default()))?;
         Ok(value.map(|_| Bytes::copy_from_slice(copy)))
@@ -74,9 +87,23 @@ impl Store {
             ),
             None => Box::new(self.live_records(elements, elements.family(NAMES)).map(|record| {
                 let (key, value) = record?;
-                Ok((name_in(&key)?.1, value))
+                Ok((self.whole_name(elements, name_in(&key)?.1)?, value))
             })),
         }
+    }
+
+    /// The same without the bytes of long names. It is not for lists.
+    pub(super) fn stored_elements<'a>(&'a self, elements: &'a Elements) -> Walk<'a, (Name, Bytes)> {
+        if elements.pack.is_some() {
+            let all = self.all_elements(elements);
+            return Box::new(
+                all.map(|element| element.map(|(name, value)| (Name::Short(name), value))),
+            );
+        }
+        let records = self.live_records(elements, elements.family(NAMES));
+        Box::new(
+            records.map(|record| record.and_then(|(key, value)| Ok((name_in(&key)?.1, value)))),
+        )
     }
 
     /// Sets a field of a hash or a member of a set. The caller counts a new one.
@@ -97,7 +124,8 @@ impl Store {
         if elements.expiring > 0 {
             self.survivors.add(elements, name);
         }
-        self.pending.set_given(elements.name_key(name), value);
+        let key = self.put_name(elements, &WholeName::new(name));
+        self.pending.set_given(key, value);
         Ok(())
     }
 
@@ -111,10 +139,11 @@ impl Store {
         if let Some(pack) = &mut elements.pack {
             remove_entry(pack, name);
         } else {
+            let name = WholeName::new(name);
             if elements.kind == Kind::SortedSet {
-                self.remove_ranked(elements, score_in(value)?, name)?;
+                self.remove_ranked(elements, score_in(value)?, &name)?;
             }
-            self.pending.set(elements.name_key(name), None);
+            self.erase_named(elements, name.stored())?;
         }
         elements.length -= 1;
         Ok(())
@@ -136,7 +165,7 @@ impl Store {
                     continue;
                 }
                 Kind::List => elements.item_key(index),
-                _ => elements.name_key(name),
+                _ => elements.name_key(Name::Short(name)),
             };
             self.pending.set(key, Some(Bytes::copy_from_slice(value)));
         }
@@ -190,14 +219,36 @@ impl Store {
             }
             self.unpack(set)?;
         }
+        if !set.has_tree() && is_long(member) {
+            self.replace_skip_list(set)?;
+        }
+        let member = WholeName::new(member);
         if let Some(old) = old {
-            self.remove_ranked(set, old, member)?;
+            self.remove_ranked(set, old, &member)?;
             set.length -= 1;
         }
-        self.insert_ranked(set, score, member)?;
+        self.insert_ranked(set, score, &member)?;
         set.length += 1;
-        let record = Bytes::copy_from_slice(&score.to_be_bytes());
-        self.pending.set(set.name_key(member), Some(record));
+        let key = match old {
+            Some(_) => set.name_key(member.stored()),
+            None => self.put_name(set, &member),
+        };
+        self.pending.set(key, Some(Bytes::copy_from_slice(&score.to_be_bytes())));
+        Ok(())
+    }
+
+    /// Removes the long member that has a rank, without reading its bytes.
+    pub(super) fn delete_long_member(
+        &mut self,
+        set: &mut Elements,
+        rank: u64,
+        long: LongName,
+        score: Score,
+    ) -> Result<(), EngineError> {
+        set.has_lost_end |= score == set.lowest || score == set.highest;
+        self.remove_from_tree_at(set, rank, long)?;
+        self.erase_named(set, Name::Long(long))?;
+        set.length -= 1;
         Ok(())
     }
 
@@ -207,7 +258,7 @@ impl Store {
         set: &'a Elements,
         row: Row,
         from: End,
-    ) -> Result<Walk<'a, Scored>, EngineError> {
+    ) -> Result<Walk<'a, Member>, EngineError> {
         if let Some(pack) = &set.pack {
             let row = if from == End::Last { row.mirrored(set.length) } else { row };
             return Ok(Box::new(self.entries_in(pack, row, from).map(scored_in_entry)));
@@ -238,7 +289,7 @@ impl Store {
         &'a self,
         set: &'a Elements,
         scores: Range<Score>,
-    ) -> Result<Walk<'a, Scored>, EngineError> {
+    ) -> Result<Walk<'a, Member>, EngineError> {
         let [start, end] = [scores.start, scores.end].map(Score::to_be_bytes);
         if set.pack.is_some() || set.has_tree() {
             let first = self.rank(set, &start)?;
@@ -359,13 +410,13 @@ fn remove_entry(pack: &mut Pack, name: &[u8]) {
     }
 }
 
-pub(super) fn scored_in_entry(entry: Result<Entry, EngineError>) -> Result<Scored, EngineError> {
+fn scored_in_entry(entry: Result<Entry, EngineError>) -> Result<Member, EngineError> {
     let (name, score) = entry?;
-    Ok((Bytes::copy_from_slice(name), score_in(score)?))
+    Ok((Name::Short(Bytes::copy_from_slice(name)), score_in(score)?))
 }
 
-fn scored_in_key(record: Result<(Bytes, Bytes), EngineError>) -> Result<Scored, EngineError> {
+fn scored_in_key(record: Result<(Bytes, Bytes), EngineError>) -> Result<Member, EngineError> {
     let place = place_in(&record?.0);
     let score = score_of(&place)?;
-    Ok((place.slice(size_of::<Score>()..), score))
+    Ok((Name::from_padded(place.slice(size_of::<Score>()..)), score))
 }

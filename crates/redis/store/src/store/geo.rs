@@ -122,6 +122,7 @@ impl Store {
                 let metres = shape.metres_to(Point::of_score(score));
                 let distance = metres.and_then(|metres| Score::new(metres / search.unit.metres()));
                 let Some(distance) = distance else { continue };
+                let name = self.whole_name(set, name)?;
                 bytes += size_of::<Score>() + name.len();
                 let purpose = match search.output {
                     Output::Keep { .. } => Purpose::Internal,

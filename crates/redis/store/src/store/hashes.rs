@@ -4,16 +4,17 @@ use bytes::Bytes;
 
 use super::Store;
 use super::elements::{Elements, Outcome};
-use super::named::check_names;
+use super::names::{Name, check_names};
 use super::strings::{decimal_sum, integer_sum};
 use crate::collection::HashAction;
 use crate::command::{Expiry, Kind};
+use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 
 /// Refuses fields whose names or values are too long.
-pub(super) fn check_fields(fields: &[(Bytes, Bytes)], bytes_max: usize) -> Result<(), Refusal> {
-    check_names(fields.iter().map(|(name, _)| name))?;
-    match fields.iter().any(|(_, value)| value.len() > bytes_max) {
+pub(super) fn check_fields(fields: &[(Bytes, Bytes)], level: StoreLevel) -> Result<(), Refusal> {
+    check_names(level, fields.iter().map(|(name, _)| name))?;
+    match fields.iter().any(|(_, value)| value.len() > level.value_bytes_max()) {
         true => Err(Refusal::ValueTooLong),
         false => Ok(()),
     }
@@ -23,13 +24,13 @@ impl Store {
     pub(super) fn change_hash(&mut self, key: &Bytes, action: &HashAction) -> Outcome {
         match action {
             HashAction::Set { fields, only_if_missing } => {
-                check_fields(fields, self.rules().value_bytes_max())?;
+                check_fields(fields, self.rules())?;
                 let mut open = self.open_value(Kind::Hash, key)?;
                 let hash = &mut open.elements;
                 let mut added = 0;
                 for (name, value) in fields {
                     let is_stored = self.is_stored(hash, name)?;
-                    let is_new = !is_stored || self.has_expired(hash, name)?;
+                    let is_new = !is_stored || self.has_expired(hash, Name::of(name))?;
                     if is_new || !only_if_missing {
                         self.put_named(hash, name, value)?;
                         hash.length += u64::from(!is_stored);
@@ -84,7 +85,7 @@ impl Store {
         name: &Bytes,
         change: impl FnOnce(Option<&[u8]>) -> Result<(Reply, Bytes), Refusal>,
     ) -> Outcome {
-        check_names([name])?;
+        check_names(self.rules(), [name])?;
         let mut open = self.open_value(Kind::Hash, key)?;
         let before = match open.elements.length {
             0 => None,

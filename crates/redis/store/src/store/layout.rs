@@ -6,6 +6,7 @@ use bytes::{BufMut, Bytes};
 use quorate_engine::EngineError;
 
 use super::databases::{DatabaseId, Partition};
+use super::names::Name;
 use crate::command::UnixMillis;
 use crate::database::Database;
 use crate::slot::{Position, Slot, SlotRange};
@@ -77,9 +78,15 @@ pub(super) fn import_key(slot: Slot) -> Bytes {
 
 /// Where a value is.
 pub(super) fn value_key(id: DatabaseId, key: &[u8]) -> Bytes {
-    let mut raw = partition_prefix((id, Slot::of(key)), KEY, HASH_BYTES + key.len());
-    raw.put_u32(crc32c::crc32c(key));
-    raw.put_slice(key);
+    stored_value_key((id, Slot::of(key)), Name::of(key))
+}
+
+/// The same for a key as it is stored.
+pub(super) fn stored_value_key(partition: Partition, key: Name<&[u8]>) -> Bytes {
+    let rest = key.behind_checksum();
+    let mut raw = partition_prefix(partition, KEY, HASH_BYTES + rest.len());
+    raw.put_u32(key.checksum());
+    raw.put_slice(&rest);
     raw.into()
 }
 
@@ -99,9 +106,10 @@ pub(super) fn value_key_in<'a>(
 
 /// Where it is noted that a key expires.
 pub(super) fn deadline_key(id: DatabaseId, deadline: UnixMillis, key: &[u8]) -> Bytes {
-    let mut raw = partition_prefix((id, Slot::of(key)), DEADLINE, DEADLINE_BYTES + key.len());
+    let padded = Name::of(key).padded();
+    let mut raw = partition_prefix((id, Slot::of(key)), DEADLINE, DEADLINE_BYTES + padded.len());
     raw.put_u64(deadline.0);
-    raw.put_slice(key);
+    raw.put_slice(&padded);
     raw.into()
 }
 
@@ -180,8 +188,8 @@ pub(super) enum RecordKind {
     Count(Slot),
     Import(Slot),
     Watch(Database, Position),
-    Deadline(UnixMillis, Bytes),
-    Value(DatabaseId, Position, Bytes),
+    Deadline(Slot, UnixMillis, Name),
+    Value(DatabaseId, Position, Name),
     /// Of the value with this id, which is gone.
     Dropped(Slot, u64),
     /// Of the value with this id.
@@ -206,12 +214,13 @@ pub(super) fn place(raw: &Bytes) -> Result<RecordKind, EngineError> {
         DEADLINE | DEADLINE_WITH_ID => {
             let (deadline, key) = rest.split_first_chunk::<DEADLINE_BYTES>().ok_or_else(unknown)?;
             let deadline = UnixMillis(u64::from_be_bytes(*deadline));
-            Ok(RecordKind::Deadline(deadline, raw.slice_ref(key)))
+            Ok(RecordKind::Deadline(slot, deadline, Name::from_padded(raw.slice_ref(key))))
         }
         KEY | KEY_WITH_ID => {
             let (hash, key) = rest.split_first_chunk::<HASH_BYTES>().ok_or_else(unknown)?;
             let position = Position::new(slot, u32::from_be_bytes(*hash));
-            Ok(RecordKind::Value(database, position, raw.slice_ref(key)))
+            let key = Name::from_hashed(position.hash(), raw.slice_ref(key));
+            Ok(RecordKind::Value(database, position, key))
         }
         WATCH => {
             let (hash, suffix) = rest.split_first_chunk::<HASH_BYTES>().ok_or_else(unknown)?;
@@ -288,12 +297,12 @@ mod tests {
     #[test]
     fn records_are_known_by_their_keys_and_lie_with_their_slot() {
         let key = Bytes::from_static(b"some\0key");
-        let slot = Slot::of(&key);
+        let (slot, name) = (Slot::of(&key), Name::Short(key.clone()));
         let deadline = UnixMillis(1 << 40);
         let records = [
             (count_key(slot), RecordKind::Count(slot)),
-            (deadline_key(ID, deadline, &key), RecordKind::Deadline(deadline, key.clone())),
-            (value_key(ID, &key), RecordKind::Value(ID, Position::before_key(&key), key.clone())),
+            (deadline_key(ID, deadline, &key), RecordKind::Deadline(slot, deadline, name.clone())),
+            (value_key(ID, &key), RecordKind::Value(ID, Position::before_key(&key), name)),
             (dropped_key(slot, 7), RecordKind::Dropped(slot, 7)),
             (size_key(slot, 7), RecordKind::Size(slot, 7)),
             (element_key(slot, 7, b'n', &[b"a", b"b"]), RecordKind::Element(slot, 7)),

@@ -31,6 +31,7 @@
 //! | `s` slot `w` hash number | token, age | a key is watched in the database with this number; 0 is left out (`watches.rs`) |
 //!
 //! The hash is the key's CRC-32C. It makes a cursor of `SCAN` a number that stays good however many keys come and go.
+//! A digest stands for a long key (`names.rs`).
 //!
 //! # Batches
 //! What is applied is visible to the store's own reads immediately, and goes to the engine with [`Store::commit`]: one batch
@@ -71,10 +72,12 @@ mod layout;
 mod leases;
 mod lists;
 mod lock;
+mod long_names;
 mod map;
 mod message;
 mod meta;
 mod named;
+mod names;
 mod notifications;
 mod pack;
 mod page_record;
@@ -108,7 +111,7 @@ use bytes::Bytes;
 use quorate_core::Mutants;
 use quorate_engine::{AnyEngine, BatchNumber, Engine, EngineError, View};
 
-use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
+use crate::command::{Command, UnixMillis};
 use crate::feed::Feed;
 use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
@@ -531,13 +534,14 @@ impl Store {
                 }
             });
         }
-        let mut is_too_long = false;
-        command.for_each_key(&mut |key| is_too_long |= key.len() > KEY_BYTES_MAX);
-        let refused = is_too_long.then_some(Reply::Refused(Refusal::KeyTooLong));
+        let mut too_long = None;
+        command.for_each_key(&mut |key| {
+            too_long = too_long.or(names::check_key(self.rules(), key).err())
+        });
         let is_eventual = self.meta.reserved.prefixes.are_named_by(command);
         moved
             .map(Reply::Moved)
-            .or(refused)
+            .or(too_long.map(Reply::Refused))
             .or(is_eventual.then_some(Reply::Refused(Refusal::Eventual)))
     }
 
@@ -577,7 +581,8 @@ impl Store {
             Some(raw) => map::get(&self.engine, &self.pending, raw)?,
             None => map::get(&self.engine, &self.pending, &layout::value_key(id, key))?,
         };
-        let value = record.map(Value::decode).transpose()?;
+        let decode = |record| Value::decode(names::record_without_name(key, record)?);
+        let value = record.map(decode).transpose()?;
         if let Some(live) = value.as_ref().filter(|value| value.is_live(self.meta.now)) {
             self.pending.budget.charge_work(live.cost(key));
         }
@@ -658,7 +663,7 @@ impl Store {
         let charge = value.as_ref().map_or(0, |value| value.cost(key));
         self.pending.set_charging(
             layout::value_key(id, key),
-            value.map(|value| value.encode()),
+            value.map(|value| names::record_with_name(key, value.encode())),
             charge,
         );
     }

@@ -8,11 +8,14 @@ use quorate_core::SortedSet;
 use quorate_engine::EngineError;
 
 use super::Store;
+use super::budget::Purpose;
 use super::elements::{Elements, NAMES, Outcome};
+use super::forms::Walk;
 use super::layout::{self, damaged};
+use super::names::{Name, is_long};
 use super::random::Random;
 use crate::collection::{ELEMENTS_MAX, Named, Part};
-use crate::command::{KEY_BYTES_MAX, Kind, UnixMillis};
+use crate::command::{Kind, UnixMillis};
 use crate::pattern;
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 use crate::score::Score;
@@ -28,20 +31,12 @@ const PAGE_MAX: u32 = 10_000;
 /// An element, as it is stored.
 pub(super) type Element = (Bytes, Bytes);
 
-/// Refuses names that are too long for a key of the engine.
-pub(super) fn check_names<'a>(names: impl IntoIterator<Item = &'a Bytes>) -> Result<(), Refusal> {
-    match names.into_iter().any(|name| name.len() > KEY_BYTES_MAX) {
-        true => Err(Refusal::NameTooLong),
-        false => Ok(()),
-    }
-}
-
 /// The name in the key of a record, and the hash before it.
-pub(super) fn name_in(key: &Bytes) -> Result<(u32, Bytes), EngineError> {
+pub(super) fn name_in(key: &Bytes) -> Result<(u32, Name), EngineError> {
     let own = key.slice(layout::ELEMENT_PREFIX_BYTES..);
     let hash = own.first_chunk().copied().map(u32::from_be_bytes);
     let hash = hash.ok_or_else(|| damaged("an element", "its key is cut short"))?;
-    Ok((hash, own.slice(4..)))
+    Ok((hash, Name::from_hashed(hash, own.slice(4..))))
 }
 
 /// The score in the record of a member.
@@ -137,6 +132,14 @@ impl Store {
 
     /// All elements, unless there are too many.
     pub(super) fn all_named(&self, elements: &Elements) -> Outcome<Vec<Element>> {
+        self.collect_all(elements, || self.all_elements(elements))
+    }
+
+    fn collect_all<'a, N: AsRef<[u8]>>(
+        &self,
+        elements: &Elements,
+        walk: impl FnOnce() -> Walk<'a, (N, Bytes)>,
+    ) -> Outcome<Vec<(N, Bytes)>> {
         if elements.length > ELEMENTS_MAX {
             return Err(Refusal::TooManyElements.into());
         }
@@ -145,9 +148,9 @@ impl Store {
         }
         let mut bytes = 0;
         let mut found = Vec::with_capacity(elements.length as usize);
-        for element in self.all_elements(elements) {
+        for element in walk() {
             let (name, record) = element?;
-            bytes += name.len() + record.len();
+            bytes += name.as_ref().len() + record.len();
             if bytes > self.answer_bytes_max() {
                 return Err(Refusal::AnswerTooLong.into());
             }
@@ -180,9 +183,12 @@ impl Store {
                 next = u64::from(hash);
                 break;
             }
+            let name = self.whole_name(elements, name)?;
             if matches(&name) {
                 bytes += name.len() + record.len();
                 found.push((name, record));
+            } else if is_long(&name) {
+                bytes += name.len();
             }
             left = left.saturating_sub(1);
             previous = Some(hash);
@@ -197,6 +203,20 @@ impl Store {
         count: i64,
         random: &mut Random,
     ) -> Outcome<Vec<Element>> {
+        self.with_whole_names(
+            elements,
+            self.sample_stored(elements, count, random)?,
+            Purpose::Reply,
+        )
+    }
+
+    /// The same without the bytes of long names.
+    fn sample_stored(
+        &self,
+        elements: &Elements,
+        count: i64,
+        random: &mut Random,
+    ) -> Outcome<Vec<(Name, Bytes)>> {
         let (wanted, length) = (count.unsigned_abs(), elements.length);
         if length == 0 || wanted == 0 {
             return Ok(Vec::new());
@@ -205,10 +225,10 @@ impl Store {
             return Err(Refusal::TooManyElements.into());
         }
         if length <= CHOSEN_FROM || wanted > length / 4 || elements.pack.is_some() {
-            let mut all = self.all_named(elements)?;
+            let mut all = self.collect_all(elements, || self.stored_elements(elements))?;
             if elements.pack.is_some() {
                 // The order of records: an `SPOP` that was evaluated before the level was raised takes the same members after it.
-                all.sort_by_cached_key(|(name, _)| (crc32c::crc32c(name), name.clone()));
+                all.sort_by_cached_key(|(name, _)| (name.borrowed().checksum(), name.clone()));
             }
             if count < 0 {
                 if self.is_bounded() {
@@ -234,7 +254,7 @@ impl Store {
             }
             let element = self.choose(elements, random)?;
             if count < 0 || names.insert(element.0.clone()) {
-                bytes += element.0.len() + element.1.len();
+                bytes += element.0.as_ref().len() + element.1.len();
                 chosen.push(element);
             }
             if bytes > self.answer_bytes_max() && self.is_bounded() {
@@ -242,7 +262,7 @@ impl Store {
             }
         }
         // Names that all have one hash hide each other from chance. The rest comes in order.
-        for element in self.all_elements(elements) {
+        for element in self.stored_elements(elements) {
             if chosen.len() as u64 == wanted {
                 break;
             }
@@ -255,7 +275,7 @@ impl Store {
     }
 
     /// One of many elements.
-    fn choose(&self, elements: &Elements, random: &mut Random) -> Outcome<Element> {
+    fn choose(&self, elements: &Elements, random: &mut Random) -> Outcome<(Name, Bytes)> {
         let (first, last) = elements.family(NAMES);
         let start = (random.next() as u32).to_be_bytes();
         let start = std::ops::Bound::Included(elements.key(NAMES, &[&start]));

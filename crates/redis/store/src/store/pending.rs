@@ -12,6 +12,7 @@ use quorate_core::SortedMap;
 use quorate_engine::Batch;
 
 use super::budget::{Budget, cost};
+use super::names::LongName;
 use super::tombstone_runs::TombstoneRuns;
 
 /// The new value of a record, or none if the record is to go.
@@ -40,6 +41,8 @@ pub(super) struct Pending {
     mark: u64,
     /// The keys of the records that were written since [`Pending::log_writes`], if they are wanted.
     logged: Option<Vec<Bytes>>,
+    /// The long fields and members that were removed meanwhile. Their bytes have no records any more.
+    removed_names: SortedMap<LongName, Bytes>,
     pub(super) budget: Budget,
     pub(super) runs: TombstoneRuns,
 }
@@ -77,13 +80,25 @@ impl Pending {
 
     /// Begins a new list of the records that are written, or keeps none.
     pub(super) fn log_writes(&mut self, is_wanted: bool) {
+        self.removed_names.clear();
         match is_wanted {
             true => self.logged.get_or_insert_default().clear(),
             false => self.logged = None,
         }
     }
 
-    /// Ends that list.
+    /// Keeps a name for as long as that list, if there is one.
+    pub(super) fn log_removed_name(&mut self, long: LongName, name: Bytes) {
+        if self.logged.is_some() {
+            self.removed_names.insert(long, name);
+        }
+    }
+
+    pub(super) fn removed_name(&self, long: &LongName) -> Option<&Bytes> {
+        self.removed_names.get(long)
+    }
+
+    /// Ends the list of records.
     pub(super) fn take_logged_writes(&mut self) -> Vec<Bytes> {
         self.logged.take().unwrap_or_default()
     }
@@ -176,7 +191,7 @@ impl Pending {
     /// Moves everything to a batch, and returns its bytes.
     pub(super) fn drain_into(&mut self, batch: &mut Batch) -> u64 {
         self.begin();
-        self.logged = None;
+        self.log_writes(false);
         self.runs = TombstoneRuns::default();
         let mut bytes = 0;
         for (key, Written { change, .. }) in std::mem::take(&mut self.changes) {

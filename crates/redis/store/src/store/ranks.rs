@@ -14,23 +14,30 @@
 //!
 //! A *place* is what the key of a member ends with in the order of the set: its score and its name. Places that are shorter
 //! stand between members.
+//!
+//! A long field has its padded form here (`names.rs`), since fields with one deadline may have any order. A sorted set gets a tree
+//! with its first long member.
 
 use std::ops::Bound;
 
 use bytes::Bytes;
 use quorate_engine::EngineError;
 
-use super::Store;
 use super::elements::{Elements, SCORES};
 use super::layout::{self, Bounds, damaged};
+use super::names::{LONG_NAME_BYTES, WholeName};
 use super::random::mix;
 use super::sorted_sets::Row;
+use super::{Store, map};
 use crate::collection::End;
+use crate::command::KEY_BYTES_MAX;
 use crate::score::Score;
 
 const LEVELS_MAX: u8 = 3;
 /// One in two to this power is a mark. In the tests of this file small sets have all levels, too.
 const BITS: u32 = if cfg!(test) { 1 } else { 7 };
+/// No more bytes of a place decide its order in a skip list.
+const PLACE_BYTES_MAX: usize = size_of::<Score>() + KEY_BYTES_MAX + LONG_NAME_BYTES;
 
 /// A mark of a level.
 struct Mark {
@@ -89,6 +96,7 @@ impl Store {
         if set.lowest > set.highest {
             return Ok(0);
         }
+        let place = &place[..place.len().min(PLACE_BYTES_MAX)];
         let (mut rank, mut from) = (0, Bytes::new());
         for level in (1..=set.levels).rev() {
             let start = Bound::Included(set.key(level, &[&from]));
@@ -145,19 +153,17 @@ impl Store {
         &mut self,
         set: &mut Elements,
         score: Score,
-        name: &[u8],
+        name: &WholeName,
     ) -> Result<(), EngineError> {
-        if set.has_tree() {
-            self.change_tree(set, score, name, true)?;
-        } else {
-            self.insert_marked(set, score, name)?;
+        if !set.has_tree() {
+            return self.insert_marked(set, score, &name.stored().padded());
         }
-        set.lowest = set.lowest.min(score);
-        set.highest = set.highest.max(score);
-        Ok(())
+        (set.lowest, set.highest) = (set.lowest.min(score), set.highest.max(score));
+        self.change_tree(set, score, name, true)
     }
 
-    fn insert_marked(
+    /// The same for a skip list, by the padded form of the name.
+    pub(super) fn insert_marked(
         &mut self,
         set: &mut Elements,
         score: Score,
@@ -189,6 +195,7 @@ impl Store {
             self.set_mark(set, level, &place, mark.count - before + 1);
         }
         set.levels = set.levels.max(height);
+        (set.lowest, set.highest) = (set.lowest.min(score), set.highest.max(score));
         self.pending.set(set.key(SCORES, &[&place]), Some(Bytes::new()));
         Ok(())
     }
@@ -198,12 +205,23 @@ impl Store {
         &mut self,
         set: &mut Elements,
         score: Score,
+        name: &WholeName,
+    ) -> Result<(), EngineError> {
+        if !set.has_tree() {
+            return self.remove_marked(set, score, &name.stored().padded());
+        }
+        set.has_lost_end |= score == set.lowest || score == set.highest;
+        self.change_tree(set, score, name, false)
+    }
+
+    /// The same for a skip list, by the padded form of the name.
+    pub(super) fn remove_marked(
+        &mut self,
+        set: &mut Elements,
+        score: Score,
         name: &[u8],
     ) -> Result<(), EngineError> {
         set.has_lost_end |= score == set.lowest || score == set.highest;
-        if set.has_tree() {
-            return self.change_tree(set, score, name, false);
-        }
         let place = place_of(score, name);
         let height = height(name);
         for level in 1..=set.levels {
@@ -219,6 +237,34 @@ impl Store {
         }
         self.pending.set(set.key(SCORES, &[&place]), None);
         Ok(())
+    }
+
+    /// Moves the order of a sorted set from a skip list into a tree. That is not charged, so a set of any size takes a long member.
+    pub(super) fn replace_skip_list(&mut self, set: &mut Elements) -> Result<(), EngineError> {
+        self.uncharged(|store| {
+            let mut keys = Vec::new();
+            for family in (1..=set.levels).chain([SCORES]) {
+                keys.push(
+                    map::first_keys(
+                        &store.engine,
+                        &store.pending,
+                        set.family(family),
+                        usize::MAX,
+                        u64::MAX,
+                    )?
+                    .0,
+                );
+            }
+            (set.levels, set.nodes, store.draft_nodes) = (0, 1, Some(Vec::new()));
+            let ranked = keys.last().into_iter().flatten().try_for_each(|key| {
+                let place = place_in(key);
+                let score = score_of(&place)?;
+                store.change_tree(set, score, &WholeName::new(&place[size_of::<Score>()..]), true)
+            });
+            store.write_draft_nodes(set);
+            keys.into_iter().flatten().for_each(|key| store.pending.set(key, None));
+            ranked
+        })
     }
 
     /// Finds the lowest and the highest score again.
@@ -249,6 +295,7 @@ mod tests {
     use crate::command::{Command, Kind, UnixMillis};
     use crate::level::StoreLevel;
     use crate::reply::Reply;
+    use crate::store::names::Name;
     use crate::store::random::Random;
 
     fn sorted(action: SortedAction) -> Command {
@@ -302,7 +349,11 @@ mod tests {
                 let place = place_of(*score, name);
                 assert_eq!(store.rank(&set, &place).unwrap(), rank, "{name:?} at step {step}");
                 let found = store.members_in(&set, Row { first: rank, count: 1 }, End::First);
-                assert_eq!(found.unwrap().next(), Some(Ok((name.clone(), *score))), "step {step}");
+                assert_eq!(
+                    found.unwrap().next(),
+                    Some(Ok((Name::Short(name.clone()), *score))),
+                    "step {step}"
+                );
             }
             let (start, end) = (random.below(20) as i64 - 25, random.below(15) as i64 - 15);
             for reversed in [false, true] {

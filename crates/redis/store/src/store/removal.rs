@@ -10,9 +10,10 @@ use quorate_engine::EngineError;
 use super::budget::STEP_BYTES;
 use super::databases::{DatabaseId, Partition};
 use super::layout::{self, RecordKind};
+use super::names::Name;
 use super::value::Value;
 use super::{Store, map};
-use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
+use crate::command::{Command, UnixMillis};
 use crate::database::Database;
 use crate::extended::Extended;
 use crate::slot::{Position, Slot, SlotRange};
@@ -125,7 +126,7 @@ impl Store {
                 };
                 let mut may = false;
                 read.for_each_key(&mut |key| {
-                    if !may && key.len() <= KEY_BYTES_MAX {
+                    if !may {
                         may = self
                             .load_value(key)
                             .map_or(true, |value| value.is_some_and(|it| is_due(key, it)));
@@ -262,12 +263,13 @@ impl Store {
         let mut removed = 0;
         let mut next: Option<UnixMillis> = None;
         for (raw, _) in records {
-            let RecordKind::Deadline(deadline, key) = layout::place(&raw)? else { continue };
+            let RecordKind::Deadline(_, deadline, key) = layout::place(&raw)? else { continue };
             let is_spent = removed > 0 && self.pending.budget.entry_traffic() > STEP_BYTES;
             if deadline > self.meta.now || removed >= limit || is_spent {
                 next = Some(next.map_or(deadline, |next| deadline.min(next)));
                 break;
             }
+            let Some(key) = self.whole_key(partition, key)? else { continue };
             let stored = self.load_value(&key)?;
             if let Some(hash) = stored.as_ref().filter(|value| value.is_live(self.meta.now)) {
                 let (fields, hash) = self.remove_expired_fields(&key, hash, limit - removed)?;
@@ -281,6 +283,20 @@ impl Store {
         self.meter()?;
         self.deadlines.set(partition, next);
         Ok(removed)
+    }
+
+    /// All bytes of the key in a deadline; none if it is long, and its value went with a slot that was given up.
+    pub(super) fn whole_key(
+        &self,
+        partition: Partition,
+        key: Name,
+    ) -> Result<Option<Bytes>, EngineError> {
+        if let Name::Short(key) = key {
+            return Ok(Some(key));
+        }
+        let raw = layout::stored_value_key(partition, key.borrowed());
+        let record = map::get(&self.engine, &self.pending, &raw)?;
+        record.map(|record| Ok(key.split_record(record)?.0)).transpose()
     }
 
     /// Removes records of a slot that was given up, and returns how many.

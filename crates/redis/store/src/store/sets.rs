@@ -4,14 +4,14 @@ use bytes::Bytes;
 
 use super::Store;
 use super::elements::{Elements, Outcome};
-use super::named::check_names;
+use super::names::check_names;
 use super::random::Random;
 use crate::command::Kind;
 use crate::reply::{Refusal, Reply};
 
 impl Store {
     pub(super) fn add_members(&mut self, key: &Bytes, members: &[Bytes]) -> Outcome {
-        check_names(members)?;
+        check_names(self.rules(), members)?;
         let mut open = self.open_value(Kind::Set, key)?;
         let before = open.elements.length;
         for member in members {
@@ -55,7 +55,7 @@ impl Store {
     }
 
     pub(super) fn move_member(&mut self, from: &Bytes, to: &Bytes, member: &Bytes) -> Outcome {
-        check_names([member])?;
+        check_names(self.rules(), [member])?;
         let mut source = self.open_value(Kind::Set, from)?;
         if source.elements.length == 0 {
             return Ok(Reply::Integer(0));

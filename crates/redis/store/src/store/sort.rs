@@ -173,7 +173,7 @@ impl Store {
         };
         let key_bytes: usize = parts.iter().map(|part| part.len()).sum();
         self.spend_bytes(total, key_bytes + field.as_ref().map_or(0, Bytes::len))?;
-        if key_bytes > KEY_BYTES_MAX {
+        if key_bytes > KEY_BYTES_MAX && self.rules() < StoreLevel::Unbounded {
             return Ok(None);
         }
         let key = Bytes::from(parts.concat());

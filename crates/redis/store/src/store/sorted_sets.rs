@@ -1,12 +1,16 @@
 //! Commands on sorted sets. A span becomes one of ranks first, unless it is a span of names among different scores.
 
+use std::cmp::Ordering;
+
 use bytes::Bytes;
 
 use super::Store;
 use super::budget::Purpose;
 use super::elements::{Elements, Outcome};
+use super::forms::Member;
 use super::layout::damaged;
-use super::named::{check_names, score_in};
+use super::named::score_in;
+use super::names::{Name, WholeName, check_names};
 use super::ranks::place_of;
 use crate::collection::{AddCondition, ELEMENTS_MAX, Edge, End, Range, SortedAction, Span};
 use crate::command::Kind;
@@ -90,7 +94,7 @@ impl Store {
                 self.add_scored(key, members, *condition, *counts_changed)
             }
             SortedAction::Increment { member, by, condition } => {
-                check_names([member])?;
+                check_names(self.rules(), [member])?;
                 let mut open = self.open_value(Kind::SortedSet, key)?;
                 let old = self.score(&open.elements, member)?;
                 if old.is_some() && condition.only_new {
@@ -124,7 +128,7 @@ impl Store {
         condition: AddCondition,
         counts_changed: bool,
     ) -> Outcome {
-        check_names(members.iter().map(|(_, member)| member))?;
+        check_names(self.rules(), members.iter().map(|(_, member)| member))?;
         let mut open = self.open_value(Kind::SortedSet, key)?;
         let (mut added, mut changed) = (0, 0);
         for (score, member) in members {
@@ -183,18 +187,36 @@ impl Store {
     }
 
     /// The members in a span of names, whatever their scores. It reads the whole set.
-    fn members_named(&self, set: &Elements, span: &Span, purpose: Purpose) -> Outcome<Vec<Scored>> {
+    fn members_named(&self, set: &Elements, span: &Span, purpose: Purpose) -> Outcome<Vec<Member>> {
         let Span::Names { min, max } = span else { return Err(Refusal::Unsupported.into()) };
-        let mut members = self.members(set, Row { first: 0, count: set.length }, false, purpose)?;
-        members.retain(|(name, _)| {
-            let is_on = |edge: &Edge<Bytes>| *name == edge.at && !edge.is_excluded;
-            min.as_ref().is_none_or(|min| *name > min.at || is_on(min))
-                && max.as_ref().is_none_or(|max| *name < max.at || is_on(max))
+        let edges = [(min, Ordering::Greater), (max, Ordering::Less)].map(|(edge, inward)| {
+            edge.as_ref().map(|edge| (WholeName::new(&edge.at), edge.is_excluded, inward))
         });
-        Ok(members)
+        let mut inside = Vec::new();
+        'members: for member in
+            self.members(set, Row { first: 0, count: set.length }, false, purpose)?
+        {
+            for (at, is_excluded, inward) in edges.iter().flatten() {
+                let order = self.compare_name(set, member.0.borrowed(), at)?;
+                if order != *inward && (order.is_ne() || *is_excluded) {
+                    continue 'members;
+                }
+            }
+            inside.push(member);
+        }
+        Ok(inside)
     }
 
     fn range(&self, set: &Elements, range: &Range, purpose: Purpose) -> Outcome<Vec<Scored>> {
+        self.with_whole_names(set, self.stored_range(set, range, purpose)?, purpose)
+    }
+
+    fn stored_range(
+        &self,
+        set: &Elements,
+        range: &Range,
+        purpose: Purpose,
+    ) -> Outcome<Vec<Member>> {
         if self.is_scattered(set, &range.span) {
             let mut members = self.members_named(set, &range.span, purpose)?;
             if range.reversed {
@@ -216,7 +238,7 @@ impl Store {
         row: Row,
         reversed: bool,
         purpose: Purpose,
-    ) -> Outcome<Vec<Scored>> {
+    ) -> Outcome<Vec<Member>> {
         if row.count > ELEMENTS_MAX {
             return Err(Refusal::TooManyElements.into());
         }
@@ -226,7 +248,7 @@ impl Store {
         let (mut found, mut bytes) = (Vec::with_capacity(row.count as usize), 0);
         for member in self.members_in(set, row, if reversed { End::Last } else { End::First })? {
             let (name, score) = member?;
-            bytes += size_of::<Score>() + name.len();
+            bytes += size_of::<Score>() + name.as_ref().len();
             purpose.check(self, bytes)?;
             found.push((name, score));
         }
@@ -238,6 +260,7 @@ impl Store {
         let before = set.length;
         if self.is_scattered(set, span) {
             for (member, _) in self.members_named(set, span, Purpose::Internal)? {
+                let member = self.whole_name(set, member)?;
                 self.remove_name(set, &member)?;
             }
         } else {
@@ -253,8 +276,15 @@ impl Store {
             set.length = 0;
             return Ok(());
         }
-        for (member, _) in self.members(set, row, reversed, Purpose::Internal)? {
-            self.remove_name(set, &member)?;
+        for (member, score) in self.members(set, row, reversed, Purpose::Internal)? {
+            match member {
+                Name::Short(member) => _ = self.remove_name(set, &member)?,
+                Name::Long(long) => {
+                    // Each member of the row has moved up to its beginning by now.
+                    let rank = if reversed { set.length - 1 - row.first } else { row.first };
+                    self.delete_long_member(set, rank, long, score)?;
+                }
+            }
         }
         Ok(())
     }
@@ -268,6 +298,7 @@ impl Store {
     ) -> Outcome<Vec<Reply>> {
         let row = Row { first: 0, count: count.min(set.length) };
         let popped = self.members(set, row, from == End::Last, Purpose::Reply)?;
+        let popped = self.with_whole_names(set, popped, Purpose::Reply)?;
         self.remove_row(set, row, from == End::Last)?;
         Ok(tell(popped))
     }

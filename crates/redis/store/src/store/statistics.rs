@@ -9,7 +9,8 @@ use quorate_engine::EngineError;
 
 use super::elements::{Elements, ITEMS, NAMES, Outcome};
 use super::field_deadlines::DEADLINES;
-use super::layout::{self, Bounds};
+use super::layout::Bounds;
+use super::named::name_in;
 use super::value::Value;
 use super::{Store, map, stream, task};
 use crate::command::{Kind, UnixMillis};
@@ -53,11 +54,22 @@ impl Store {
 
     /// About how many bytes the keys and values of a value's records have in the engine's map.
     fn estimate(&self, key: &[u8], value: &Value, samples: u64) -> Result<u64, EngineError> {
-        let own = (layout::value_key(self.selected_id(), key).len() + value.encoded_bytes()) as u64;
+        let own = value.stored_bytes(self.selected_id(), key);
         let Some(elements) = Elements::apart(key, value)? else { return Ok(own) };
         let length = elements.length;
         let scan = |bounds: Bounds| map::scan(&self.engine, &self.pending, bounds).map(weight);
         let family = |family, count| extrapolate(scan(elements.family(family)), samples, count);
+        // A member of a sorted set is in its order too.
+        let records = 1 + usize::from(elements.kind == Kind::SortedSet);
+        let named = || {
+            let weights =
+                map::scan(&self.engine, &self.pending, elements.family(NAMES)).map(|record| {
+                    let (key, value) = record?;
+                    let name_bytes = self.long_name_bytes(&elements, &name_in(&key)?.1)?;
+                    Ok(((key.len() + value.len()) * records + name_bytes) as u64)
+                });
+            extrapolate(weights, samples, length)
+        };
         let parts = match elements.kind {
             Kind::String => [self.estimate_pages(&elements, samples)?, 0, 0],
             Kind::List => {
@@ -65,12 +77,9 @@ impl Store {
                 let bounds = (Bound::Included(elements.item_key(0)), elements.family(ITEMS).1);
                 [extrapolate(scan(bounds), samples, length)?, 0, 0]
             }
-            Kind::Set => [family(NAMES, length)?, 0, 0],
-            // A member, or a field with a deadline, is in an order too.
-            Kind::SortedSet => [family(NAMES, length)?.saturating_mul(2), 0, 0],
-            Kind::Hash => {
-                [family(NAMES, length)?, family(DEADLINES, elements.expiring)?.saturating_mul(2), 0]
-            }
+            Kind::Set | Kind::SortedSet => [named()?, 0, 0],
+            // So is a field with a deadline.
+            Kind::Hash => [named()?, family(DEADLINES, elements.expiring)?.saturating_mul(2), 0],
             Kind::Stream => {
                 // Before the first entry are those that were trimmed.
                 let entries = elements.family(stream::ENTRIES);

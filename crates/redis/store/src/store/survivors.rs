@@ -144,11 +144,11 @@ impl Store {
         let if_live =
             |record: Result<(Bytes, Bytes), EngineError>| -> Result<Option<u32>, EngineError> {
                 let (checksum, name) = name_in(&record?.0)?;
-                Ok((!self.has_expired(hash, &name)?).then_some(checksum))
+                Ok((!self.has_expired(hash, name.borrowed())?).then_some(checksum))
             };
         let hint = self.survivors.get(hash.id).unwrap_or_default();
         let expiring =
-            self.fields_yet_to_expire(hash).map(|name| name.map(|it| crc32c::crc32c(&it)));
+            self.fields_yet_to_expire(hash).map(|name| name.map(|it| it.borrowed().checksum()));
         let scan = may_scan.then(|| map::scan(&self.engine, &self.pending, hash.family(NAMES)));
         let scanned = scan.into_iter().flatten().filter_map(|record| if_live(record).transpose());
         let (mut checksums, mut found) = (NameChecksums::new(), 0);

@@ -6,23 +6,33 @@
 //! | node | name of an entry | value of an entry |
 //! |---|---|---|
 //! | leaf | member | score |
+//! | leaf | the first bytes of a long member | score; the checksum and the digest (`names.rs`) |
 //! | inner | name of a separator | its score; how many members the child has; the child's number: 8 bytes each, big-endian |
+//! | inner | empty | the same without a score, if the separator is *implied* |
 //!
 //! A *separator* is a place (`ranks.rs`) behind all members of the child before, and not behind any of its own child. It is as
 //! short as it can be. That of a node's first entry means nothing.
 //!
+//! Next to a long member with the same score, a separator could be as long as that member. So it is implied: it is the first
+//! member below its child, whichever that is at the time. Where the bytes of a node do not decide an order, a binary search compares
+//! with whole members (`long_names.rs`).
+//!
 //! A node that has grown too large is split in half. One that has become small is joined with a neighbour if they fit together.
+
+use std::cmp::Ordering;
+use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_engine::EngineError;
 
 use super::budget::cost;
 use super::elements::Elements;
-use super::forms::scored_in_entry;
+use super::forms::Member;
 use super::layout::damaged;
+use super::named::score_in;
+use super::names::{LongName, Name, WholeName};
 use super::pack::{Entry, Pack};
-use super::ranks::place_of;
-use super::sorted_sets::{Row, Scored};
+use super::sorted_sets::Row;
 use super::{Store, map};
 use crate::collection::End;
 use crate::command::Kind;
@@ -37,6 +47,8 @@ const NODE_BYTES_MAX: usize = if cfg!(test) { 128 } else { 1 << 10 };
 const SPLIT_ENTRIES_MIN: usize = 4;
 /// So many bytes of a node count as one of work. Otherwise one command could not store a million members.
 const NODE_BYTES_PER_WORK: u64 = 16;
+/// How many bytes of a long member are in its leaf.
+const HEAD_BYTES: usize = 48;
 
 /// The nodes of a growing tree that are not written yet, by their numbers. Each has the most bytes that it has had.
 pub(super) type DraftNodes = Vec<Option<(Pack, usize)>>;
@@ -51,8 +63,8 @@ struct Node {
 /// What an inner node knows of a child.
 #[derive(Clone, Copy)]
 struct Child<'a> {
-    /// The name and the score.
-    separator: Entry<'a>,
+    /// The name and the score; none if it is implied.
+    separator: Option<Entry<'a>>,
     members: u64,
     number: u64,
 }
@@ -61,8 +73,15 @@ struct Child<'a> {
 #[derive(Clone, Copy)]
 enum Target<'a> {
     /// The members from this place on.
-    At(&'a [u8]),
+    At(Place<'a>),
     Rank(u64),
+}
+
+/// A score, or less than one, and a name.
+#[derive(Clone, Copy)]
+struct Place<'a> {
+    score: &'a [u8],
+    name: &'a WholeName<'a>,
 }
 
 /// The way from the root to a leaf.
@@ -90,11 +109,25 @@ impl Elements {
     }
 }
 
+impl Place<'_> {
+    /// The order of a leaf's entry and this place, unless it depends on the rest of a long member.
+    fn order_of(self, (name, value): Entry) -> Option<Ordering> {
+        let (score, long) = split_value(value);
+        let is_open = !long.is_empty() && score == self.score && self.name.bytes.starts_with(name);
+        (!is_open).then(|| (score, name).cmp(&(self.score, self.name.bytes)))
+    }
+}
+
 impl Node {
     fn children(&self) -> impl Iterator<Item = Result<Child<'_>, EngineError>> {
         self.pack.entries().map(|(name, value)| match value.as_chunks() {
             ([score, members, number], []) => Ok(Child {
-                separator: (name, score),
+                separator: Some((name, score)),
+                members: u64::from_be_bytes(*members),
+                number: u64::from_be_bytes(*number),
+            }),
+            ([members, number], []) => Ok(Child {
+                separator: None,
                 members: u64::from_be_bytes(*members),
                 number: u64::from_be_bytes(*number),
             }),
@@ -114,27 +147,36 @@ impl Node {
         }
     }
 
-    /// The index and the number of the child that has a target, and how many members the children before it have.
-    fn search(&self, target: Target) -> Result<(usize, u64, u64), EngineError> {
-        let (mut found, mut passed) = (None, 0_u64);
+    /// The index and the number of the child that has a target, and how many members the children before it have. The target
+    /// may be in a later child instead, up to the last index that is returned, since their separators are implied.
+    fn search(&self, target: Target) -> Result<((usize, u64, u64), usize), EngineError> {
+        let (mut found, mut last, mut passed) = (None, 0, 0_u64);
         for (index, child) in self.children().enumerate() {
-            let Child { separator: (name, score), members, number } = child?;
+            let Child { separator, members, number } = child?;
             let is_behind = match target {
-                Target::At(place) => (score, name) > place.split_at(place.len().min(score.len())),
-                Target::Rank(rank) => passed > rank,
+                _ if index == 0 => Some(false),
+                Target::At(place) => {
+                    separator.map(|(name, score)| (score, name) > (place.score, place.name.bytes))
+                }
+                Target::Rank(rank) => Some(passed > rank),
             };
-            if is_behind && index > 0 {
-                break;
+            match is_behind {
+                Some(true) => break,
+                Some(false) => found = Some((index, number, passed)),
+                None => {}
             }
-            found = Some((index, number, passed));
-            passed = passed.saturating_add(members);
+            (last, passed) = (index, passed.saturating_add(members));
         }
-        found.ok_or_else(damaged_node)
+        Ok((found.ok_or_else(damaged_node)?, last))
+    }
+
+    fn entry(&self, index: usize) -> Result<Entry<'_>, EngineError> {
+        self.pack.entries().nth(index).ok_or_else(damaged_node)
     }
 
     /// Inserts a child at an index, or puts it in the place of the one that is there.
     fn put_child(&mut self, index: usize, is_new: bool, child: Child) {
-        let (name, score) = child.separator;
+        let (name, score) = child.separator.unwrap_or_default();
         let value = [score, &child.members.to_be_bytes(), &child.number.to_be_bytes()].concat();
         self.pack.rewrite(index..index + usize::from(!is_new), &[(name, &value)]);
     }
@@ -158,10 +200,17 @@ impl Node {
         self.pack.keep(0..half);
         let separator = match (self.level, self.pack.entries().last(), upper.pack.entries().next())
         {
-            (0, Some((_, low)), Some((_, score))) if low != score => (&[][..], score),
+            (0, Some((_, low)), Some((_, high))) if split_value(low).0 != split_value(high).0 => {
+                Some((&[][..], split_value(high).0))
+            }
+            (0, Some((_, low)), Some((_, high)))
+                if low.len().max(high.len()) > size_of::<Score>() =>
+            {
+                None
+            }
             (0, Some((low, _)), Some((name, score))) => {
                 let shared = low.iter().zip(name).take_while(|(one, other)| one == other).count();
-                (name.get(..=shared).ok_or_else(damaged_node)?, score)
+                Some((name.get(..=shared).ok_or_else(damaged_node)?, score))
             }
             _ => upper.child(0)?.separator,
         };
@@ -173,8 +222,10 @@ impl Node {
 impl Store {
     /// How many members are before a place.
     pub(super) fn tree_rank(&self, set: &Elements, place: &[u8]) -> Result<u64, EngineError> {
+        let (score, name) = place.split_at(place.len().min(size_of::<Score>()));
+        let place = Place { score, name: &WholeName::new(name) };
         let Path { leaf, before, .. } = self.descend(set, Target::At(place))?;
-        let rank = before.saturating_add(leaf.pack.rank(place) as u64);
+        let rank = before.saturating_add(self.rank_in_leaf(set, &leaf, place)? as u64);
         if rank > set.length { Err(damaged_node()) } else { Ok(rank) }
     }
 
@@ -184,7 +235,7 @@ impl Store {
         set: &'a Elements,
         mut row: Row,
         from: End,
-    ) -> impl Iterator<Item = Result<Scored, EngineError>> + use<'a> {
+    ) -> impl Iterator<Item = Result<Member, EngineError>> + use<'a> {
         let leaves = std::iter::from_fn(move || {
             let members = (row.count > 0).then(|| self.leaf_members(set, row, from))?;
             let taken = members.as_ref().map_or(row.count, |members| members.len() as u64);
@@ -200,7 +251,7 @@ impl Store {
         set: &Elements,
         row: Row,
         from: End,
-    ) -> Result<Vec<Result<Scored, EngineError>>, EngineError> {
+    ) -> Result<Vec<Result<Member, EngineError>>, EngineError> {
         let rank = if from == End::Last { set.length - 1 - row.first } else { row.first };
         let Path { leaf, before, .. } = self.descend(set, Target::Rank(rank))?;
         let (index, length) = (rank - before, leaf.pack.length() as u64);
@@ -209,7 +260,10 @@ impl Store {
         }
         let count = row.count.min(if from == End::Last { index + 1 } else { length - index });
         let first = if from == End::Last { index + 1 - count } else { index };
-        Ok(self.entries_in(&leaf.pack, Row { first, count }, from).map(scored_in_entry).collect())
+        Ok(self
+            .entries_in(&leaf.pack, Row { first, count }, from)
+            .map(|entry| member_in(entry?))
+            .collect())
     }
 
     /// Puts a member into the order, or takes it out.
@@ -217,21 +271,56 @@ impl Store {
         &mut self,
         set: &mut Elements,
         score: Score,
-        name: &[u8],
+        name: &WholeName,
         is_added: bool,
     ) -> Result<(), EngineError> {
-        let place = place_of(score, name);
-        let Path { above, leaf: mut node, .. } = self.descend(set, Target::At(&place))?;
-        let (index, entry) = (node.pack.rank(&place), (name, &score.to_be_bytes()[..]));
+        let score = score.to_be_bytes();
+        let place = Place { score: &score, name };
+        let mut path = self.descend(set, Target::At(place))?;
+        let index = self.rank_in_leaf(set, &path.leaf, place)?;
+        let long_value;
+        let entry = match name.stored() {
+            Name::Short(name) => (name, &score[..]),
+            Name::Long(long) => {
+                long_value = [&score[..], &long.encode()].concat();
+                (&name.bytes[..HEAD_BYTES], &long_value[..])
+            }
+        };
         if is_added {
-            node.pack.rewrite(index..index, &[entry]);
-        } else if node.pack.entries().nth(index) == Some(entry) {
-            node.pack.remove(index..index + 1);
+            path.leaf.pack.rewrite(index..index, &[entry]);
+        } else if path.leaf.entry(index)? == entry {
+            path.leaf.pack.remove(index..index + 1);
         } else {
             return Err(damaged_node());
         }
+        self.write_path(set, path, is_added)
+    }
+
+    /// Takes the long member with a rank out of the order.
+    pub(super) fn remove_from_tree_at(
+        &mut self,
+        set: &mut Elements,
+        rank: u64,
+        long: LongName,
+    ) -> Result<(), EngineError> {
+        let mut path = self.descend(set, Target::Rank(rank))?;
+        let index = (rank - path.before) as usize;
+        if member_in(path.leaf.entry(index)?)?.0 != Name::Long(long) {
+            return Err(damaged_node());
+        }
+        path.leaf.pack.remove(index..index + 1);
+        self.write_path(set, path, false)
+    }
+
+    /// Writes a leaf that has grown or shrunk, and the nodes above it.
+    fn write_path(
+        &mut self,
+        set: &mut Elements,
+        Path { above, leaf: mut node, .. }: Path,
+        has_grown: bool,
+    ) -> Result<(), EngineError> {
         for (mut parent, index) in above.into_iter().rev() {
-            self.write_child(set, &mut parent, index, node, is_added)?;
+            self.write_child(set, &mut parent, index, node, has_grown)?;
             node = parent;
         }
         self.write_root(set, node)
@@ -241,15 +330,69 @@ impl Store {
         let (mut above, mut before) = (Vec::with_capacity(set.levels.into()), 0_u64);
         let mut node = self.node(set, ROOT, set.levels)?;
         while node.level > 0 {
-            let (index, number, passed) = node.search(match target {
+            let ((mut index, mut number, mut passed), last) = node.search(match target {
                 Target::Rank(rank) => Target::Rank(rank - before),
                 place => place,
             })?;
+            if let Target::At(place) = target
+                && index < last
+            {
+                let behind = partition_point(index + 1..last + 1, &|index| {
+                    let leaf = self.first_leaf(set, &node, index)?;
+                    Ok(self.compare_entry(set, leaf.entry(0)?, place)?.is_le())
+                })?;
+                for child in node.children().take(behind - 1).skip(index) {
+                    passed = passed.saturating_add(child?.members);
+                }
+                (index, number) = (behind - 1, node.child(behind - 1)?.number);
+            }
             before = before.saturating_add(passed);
             let child = self.node(set, number, node.level - 1)?;
             above.push((std::mem::replace(&mut node, child), index));
         }
         Ok(Path { above, leaf: node, before })
+    }
+
+    /// The first leaf below a child of a node.
+    fn first_leaf(&self, set: &Elements, parent: &Node, index: usize) -> Result<Node, EngineError> {
+        let mut node = self.node(set, parent.child(index)?.number, parent.level - 1)?;
+        while node.level > 0 {
+            node = self.node(set, node.child(0)?.number, node.level - 1)?;
+        }
+        Ok(node)
+    }
+
+    /// How many members of a leaf are before a place.
+    fn rank_in_leaf(
+        &self,
+        set: &Elements,
+        leaf: &Node,
+        place: Place,
+    ) -> Result<usize, EngineError> {
+        let mut open = 0..0;
+        for (index, entry) in leaf.pack.entries().enumerate() {
+            match place.order_of(entry) {
+                Some(Ordering::Less) => open = index + 1..index + 1,
+                Some(_) => break,
+                None => open.end = index + 1,
+            }
+        }
+        partition_point(open, &|index| {
+            Ok(self.compare_entry(set, leaf.entry(index)?, place)?.is_lt())
+        })
+    }
+
+    /// The order of a leaf's entry and a place.
+    fn compare_entry(
+        &self,
+        set: &Elements,
+        entry: Entry,
+        place: Place,
+    ) -> Result<Ordering, EngineError> {
+        match place.order_of(entry) {
+            Some(order) => Ok(order),
+            None => self.compare_name(set, member_in(entry)?.0.borrowed(), place.name),
+        }
     }
 
     fn node(&self, set: &Elements, number: u64, level: u8) -> Result<Node, EngineError> {
@@ -330,7 +473,8 @@ impl Store {
             let mut child = Node { number: set.next_node(), pack: root.pack.clone(), ..root };
             root.level = root.level.checked_add(1).ok_or_else(damaged_node)?;
             root.pack.keep(0..0);
-            let separator = (&[][..], &Score::LOWEST.to_be_bytes()[..]);
+            let lowest = Score::LOWEST.to_be_bytes();
+            let separator = Some((&[][..], &lowest[..]));
             root.put_child(0, true, Child { separator, members: 0, number: child.number });
             let upper = child.split(set.next_node(), &mut root, 1)?;
             root.recount(0, &child)?;
@@ -374,6 +518,32 @@ impl Store {
     }
 }
 
+/// The score in the value of a leaf's entry, and what stands for a long member.
+fn split_value(value: &[u8]) -> (&[u8], &[u8]) {
+    value.split_at(value.len().min(size_of::<Score>()))
+}
+
+fn member_in((name, value): Entry) -> Result<Member, EngineError> {
+    let (score, long) = split_value(value);
+    let name = match long {
+        [] => Name::Short(Bytes::copy_from_slice(name)),
+        long => Name::Long(LongName::decode(long).ok_or_else(damaged_node)?),
+    };
+    Ok((name, score_in(score)?))
+}
+
+/// The first index that is not before something, or the end of the range.
+fn partition_point(
+    mut open: Range<usize>,
+    is_before: &dyn Fn(usize) -> Result<bool, EngineError>,
+) -> Result<usize, EngineError> {
+    while !open.is_empty() {
+        let middle = open.start.midpoint(open.end);
+        open = if is_before(middle)? { middle + 1..open.end } else { open.start..middle };
+    }
+    Ok(open.start)
+}
+
 fn damaged_node() -> EngineError {
     damaged("the order of a sorted set", "a node is missing or does not match its parent")
 }
@@ -400,7 +570,7 @@ mod tests {
         store.apply(now, sorted(add)).unwrap();
         let Ok(mut open) = store.open_value(Kind::SortedSet, &KEY) else { panic!("it is a set") };
         // The tree loses a member, and has more members than the set says.
-        store.change_tree(&mut open.elements, score(0), b"0", false).unwrap();
+        store.change_tree(&mut open.elements, score(0), &WholeName::new(b"0"), false).unwrap();
         open.elements.length = 99;
         store.close(open).unwrap();
 

@@ -5,13 +5,17 @@
 //! | 1 | the type, from 1 on: string, hash, list, set, sorted set, stream, tasks; bit 7: a time follows; 6: paged; 5: packed |
 //! | 8 | when it expires, little-endian, if it does |
 //! | … | a string's bytes; for a paged string and the other types their elements, or where those are (`elements.rs`) |
+//!
+//! A long key comes before all this (`names.rs`).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_engine::EngineError;
 
 use super::budget;
+use super::databases::DatabaseId;
 use super::elements::PACK_OFFSET;
-use super::layout::damaged;
+use super::layout::{self, damaged};
+use super::names::{self, Name};
 use super::pack::Pack;
 use crate::command::{Kind, UnixMillis};
 
@@ -72,8 +76,13 @@ impl Value {
         Value { data, ..*self }
     }
 
-    /// The length of its record.
-    pub(super) fn encoded_bytes(&self) -> usize {
+    /// The length of its record and of that record's key.
+    pub(super) fn stored_bytes(&self, id: DatabaseId, key: &[u8]) -> u64 {
+        (layout::value_key(id, key).len() + names::bytes_in_record(key) + self.encoded_bytes())
+            as u64
+    }
+
+    fn encoded_bytes(&self) -> usize {
         1 + self.deadline.map_or(0, |_| 8) + self.data.len()
     }
 
@@ -92,6 +101,12 @@ impl Value {
         }
         record.put_slice(&self.data);
         record.freeze()
+    }
+
+    /// The whole key and the value in a record that a scan has found.
+    pub(super) fn with_key(key: Name, record: Bytes) -> Result<(Bytes, Self), EngineError> {
+        let (key, record) = key.split_record(record)?;
+        Ok((key, Value::decode(record)?))
     }
 
     /// The value in a record. It shares the record's bytes.

@@ -7,12 +7,12 @@ use super::budget::STEP_BYTES;
 use super::layout::{self, RecordKind, damaged};
 use super::value::Value;
 use super::{Store, map};
-use crate::command::{ONLY_LIVE, Scan, UnixMillis};
+use crate::command::{KEY_BYTES_MAX, ONLY_LIVE, Scan, UnixMillis};
 use crate::pattern;
 use crate::reply::Reply;
 use crate::slot::{Position, Slot, SlotRange};
 
-/// Once a step of a flush has found so many keys, it leaves further expired ones to the background.
+/// Once a step of a flush has found so many keys, or the bytes of so many short ones, it leaves further expired ones to the background.
 const FOUND_MAX: usize = 1 << 14;
 
 impl Store {
@@ -43,12 +43,14 @@ impl Store {
         upto: Slot,
         limit: u32,
     ) -> Result<Reply, EngineError> {
-        let mut found = Vec::new();
+        let (mut found, mut key_bytes) = (Vec::new(), 0);
         // How many expired keys are left differs between replicas, so they must not decide where this ends.
         let (now, counts_all) = (self.meta.now, limit & ONLY_LIVE == 0);
         let next = self.walk(from, upto, limit & !ONLY_LIVE, |key, value| {
             let counts = counts_all || value.is_live(now);
-            if counts || value.lease().is_some() || found.len() < FOUND_MAX {
+            let has_room = found.len() < FOUND_MAX && key_bytes < FOUND_MAX * KEY_BYTES_MAX;
+            if counts || value.lease().is_some() || has_room {
+                key_bytes += key.len();
                 // Copies, so that the records do not stay in memory.
                 found.push((Bytes::copy_from_slice(&key), value.summary()));
             }
@@ -85,7 +87,7 @@ impl Store {
                 if (left == 0 || bytes > bytes_max) && previous != Some(position) {
                     return Ok(Some(position));
                 }
-                let value = Value::decode(record)?;
+                let (key, value) = Value::with_key(key, record)?;
                 let cost = value.cost(&key);
                 if visit(key, value) {
                     left = left.saturating_sub(1);

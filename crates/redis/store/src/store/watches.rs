@@ -16,6 +16,7 @@ use quorate_engine::{EngineError, View};
 use super::budget::STEP_BYTES;
 use super::elements::Elements;
 use super::layout::{self, RecordKind, damaged};
+use super::names;
 use super::value::Value;
 use super::{Store, map};
 use crate::command::{UnixMillis, WATCHES_MAX};
@@ -148,10 +149,11 @@ impl Store {
             for record in
                 ranges.into_iter().flat_map(|it| map::scan(&self.engine, &self.pending, it))
             {
-                let (key, record) = record?;
-                let value = Value::decode(record)?;
+                let (raw, record) = record?;
+                let RecordKind::Value(_, _, key) = layout::place(&raw)? else { continue };
+                let (key, value) = Value::with_key(key, record)?;
                 if value.is_live(self.meta.now) {
-                    bytes += value.cost(&key);
+                    bytes += value.cost(&raw) + names::bytes_in_record(&key) as u64;
                     ended.push(*watched);
                     break;
                 }

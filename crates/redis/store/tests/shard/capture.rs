@@ -19,12 +19,12 @@ const FEED: u64 = 7;
 
 /// A consumer's copy of the collections in database 0: the items of a list, or the other elements by their names.
 #[derive(Default)]
-struct Consumer(BTreeMap<Bytes, Copied>);
+pub(crate) struct Consumer(BTreeMap<Bytes, Copied>);
 
 type Copied = (Vec<Bytes>, BTreeMap<Bytes, Vec<Reply>>);
 
 impl Consumer {
-    fn take(&mut self, changes: &[Change]) {
+    pub(crate) fn take(&mut self, changes: &[Change]) {
         for Change { effect, .. } in changes {
             match effect {
                 Effect::Delete { key, .. } => assert!(self.0.remove(key).is_some(), "{effect:?}"),
@@ -59,7 +59,7 @@ impl Consumer {
     }
 
     /// As [`contents`].
-    fn contents(&self, key: &Bytes) -> Vec<Vec<Reply>> {
+    pub(crate) fn contents(&self, key: &Bytes) -> Vec<Vec<Reply>> {
         let (items, named) = self.0.get(key).cloned().unwrap_or_default();
         items.into_iter().map(|it| vec![Reply::Value(it)]).chain(named.into_values()).collect()
     }
@@ -85,7 +85,7 @@ fn deliver(store: &mut Store) -> Vec<Change> {
     changes.into_iter().map(|it| Change::read(it).unwrap()).collect()
 }
 
-fn drain(store: &mut Store) -> Vec<Change> {
+pub(crate) fn drain(store: &mut Store) -> Vec<Change> {
     let mut changes = Vec::new();
     while read(store).outbox.is_some_and(|it| it.first < it.next || it.owes_contents()) {
         changes.extend(deliver(store));
@@ -94,14 +94,14 @@ fn drain(store: &mut Store) -> Vec<Change> {
 }
 
 /// A store whose feed has all keys.
-fn with_feed(bytes_max: u64) -> Store {
+pub(crate) fn with_feed(bytes_max: u64) -> Store {
     let mut store = Store::in_memory();
     configure(&mut store, 1, "", bytes_max);
     drain(&mut store);
     store
 }
 
-fn set(key: impl Into<Bytes>, bytes: usize, expiry: Expiry) -> Command {
+pub(crate) fn set(key: impl Into<Bytes>, bytes: usize, expiry: Expiry) -> Command {
     let (key, value) = (key.into(), vec![b'x'; bytes].into());
     Command::Set(Set { key, value, expiry, condition: Default::default(), gives_old: false })
 }

@@ -81,7 +81,7 @@ fn an_import_within_an_import_is_not_decoded() {
 
 #[test]
 fn a_payload_that_is_refused_leaves_the_old_value() {
-    let mut store = Store::in_memory();
+    let mut store = crate::large::store_below_level_19();
     apply(&mut store, append("old"));
     let set = |names: &[Bytes]| {
         write::payload(Kind::Set, &names.iter().cloned().map(Element::Member).collect::<Vec<_>>())

@@ -12,6 +12,7 @@ mod journal;
 mod large;
 mod limits;
 mod lock;
+mod long_names;
 mod message;
 mod packed;
 mod script;

@@ -15,6 +15,7 @@ use crate::slot::{Position, Slot, SlotRange};
 use crate::store::Store;
 use crate::store::databases::DatabaseId;
 use crate::store::layout::{self, Bounds, damaged};
+use crate::store::names::Name;
 use crate::store::value::Value;
 use crate::wire::Stored;
 
@@ -236,7 +237,8 @@ fn job_key(feed: u64, job: &Job) -> Bytes {
 }
 
 fn key_of(feed: u64, database_id: u64, key: &[u8]) -> Bytes {
-    let name: [&[u8]; 3] = [&feed.to_be_bytes(), &database_id.to_be_bytes(), key];
+    let padded = Name::of(key).padded();
+    let name: [&[u8]; 3] = [&feed.to_be_bytes(), &database_id.to_be_bytes(), &padded];
     layout::element_key(Slot::of(key), 0, JOBS, &name)
 }
 

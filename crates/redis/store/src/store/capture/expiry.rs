@@ -9,7 +9,8 @@ use quorate_engine::EngineError;
 
 use crate::command::{Command, UnixMillis};
 use crate::store::databases::Partition;
-use crate::store::layout::{self, RecordKind};
+use crate::store::layout::{self, RecordKind, damaged};
+use crate::store::names::Name;
 use crate::store::removal::{AT_A_COMMAND, AT_A_TICK};
 use crate::store::{Store, map};
 
@@ -47,6 +48,8 @@ impl Store {
             self.capturing.moved.push(partition);
             for key in self.earliest_keys(partition, steps.min(TOGETHER_MAX) as usize)? {
                 if steps > 0 {
+                    let key = self.whole_key(partition, key)?;
+                    let key = key.ok_or_else(|| damaged("a deadline", "its key has no value"))?;
                     let taken =
                         self.change_in(partition.0, |store| store.expire_key(&key, steps))?;
                     steps = steps.saturating_sub(taken);
@@ -61,15 +64,15 @@ impl Store {
         &mut self,
         partition: Partition,
         limit: usize,
-    ) -> Result<Vec<Bytes>, EngineError> {
+    ) -> Result<Vec<Name>, EngineError> {
         let earliest = self.deadlines.earliest(partition);
         let (mut keys, mut later) = (Vec::new(), None::<UnixMillis>);
         if !self.is_flushed(partition.0) && self.meta.owns(partition.1) {
             let bounds = layout::deadlines_from(partition, earliest);
             for record in map::scan(&self.engine, &self.pending, bounds).take(limit) {
                 match layout::place(&record?.0)? {
-                    RecordKind::Deadline(at, key) if at == earliest => keys.push(key),
-                    RecordKind::Deadline(at, _) => {
+                    RecordKind::Deadline(_, at, key) if at == earliest => keys.push(key),
+                    RecordKind::Deadline(_, at, _) => {
                         later = Some(at);
                         break;
                     }

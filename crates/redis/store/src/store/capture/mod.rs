@@ -214,7 +214,7 @@ impl Store {
     }
 
     /// Runs work that is no part of the command's own.
-    fn uncharged<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+    pub(super) fn uncharged<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let (passed, was_charging) = (self.passed.get(), self.pending.budget.suspend());
         let result = work(self);
         self.passed.set(passed);

@@ -15,6 +15,7 @@ use crate::store::elements::{Elements, ITEMS, NAMES};
 use crate::store::field_deadlines::{DEADLINES, LAST_TIME};
 use crate::store::layout::{ELEMENT_PREFIX_BYTES, damaged};
 use crate::store::named::{name_in, score_in};
+use crate::store::names::Name;
 use crate::store::pages::PAGES;
 use crate::store::stream::{ENTRIES, decode_entry, id_in};
 use crate::store::task::TASKS;
@@ -167,13 +168,14 @@ impl Store {
             }
         }
         for raw in written {
-            match raw[ELEMENT_PREFIX_BYTES - 1] {
-                NAMES => names.insert(name_in(raw)?.1),
+            let name = match raw[ELEMENT_PREFIX_BYTES - 1] {
+                NAMES => name_in(raw)?.1,
                 DEADLINES if after.kind == Kind::Hash => {
-                    names.insert(raw.slice(ELEMENT_PREFIX_BYTES..))
+                    Name::from_padded(raw.slice(ELEMENT_PREFIX_BYTES..))
                 }
-                _ => false,
+                _ => continue,
             };
+            names.insert(self.written_name(after, name)?);
         }
         let mut parts = Vec::new();
         for name in names {
@@ -187,6 +189,16 @@ impl Store {
             }
         }
         Ok(parts)
+    }
+
+    /// All bytes of the name of an element that is stored, or that the command has removed.
+    fn written_name(&self, value: &Elements, name: Name) -> Result<Bytes, EngineError> {
+        if let Name::Long(long) = &name
+            && let Some(removed) = self.pending.removed_name(long)
+        {
+            return Ok(removed.clone());
+        }
+        self.whole_name(value, name)
     }
 
     fn changed_records(
@@ -225,8 +237,10 @@ impl Store {
                 self.task_part(value, raw.slice(ELEMENT_PREFIX_BYTES..), record)?
             }
             (Kind::Tasks, None) => Part::Removed(raw.slice(ELEMENT_PREFIX_BYTES..)),
-            (_, Some(record)) => self.named_part(value, name_in(raw)?.1, record)?,
-            (_, None) => Part::Removed(name_in(raw)?.1),
+            (_, Some(record)) => {
+                self.named_part(value, self.written_name(value, name_in(raw)?.1)?, record)?
+            }
+            (_, None) => Part::Removed(self.written_name(value, name_in(raw)?.1)?),
         })
     }
 

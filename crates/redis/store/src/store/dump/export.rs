@@ -127,7 +127,11 @@ impl Store {
                 page.next = Some(place.slice(ELEMENT_PREFIX_BYTES..));
                 break;
             }
-            let name = if family == NAMES { name_in(&place)?.1 } else { Bytes::new() };
+            let name = if family == NAMES {
+                self.whole_name(value, name_in(&place)?.1)?
+            } else {
+                Bytes::new()
+            };
             let element = self.export_element(value, (name, record))?;
             bytes += element.bytes();
             page.elements.push(element);

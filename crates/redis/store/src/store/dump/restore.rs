@@ -17,7 +17,7 @@ use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 use crate::store::elements::Outcome;
-use crate::store::named::check_names;
+use crate::store::names::check_names;
 use crate::store::pages::WHOLE_BYTES_MAX;
 use crate::store::stream::{LOG_MARK_BYTES, is_mark_of_log};
 use crate::store::task::level_of_queue_field;
@@ -123,7 +123,7 @@ impl Store {
             if bytes > bytes_max || elements.len() as u64 == ELEMENTS_MAX {
                 return Err(Refusal::PayloadTooLong);
             }
-            check_limits(&element, self.rules().value_bytes_max())?;
+            check_limits(&element, self.rules())?;
             elements.push(element);
             Ok(())
         });
@@ -213,8 +213,9 @@ fn level_of_payload(encoded: &[u8]) -> Option<StoreLevel> {
     level
 }
 
-fn check_limits(element: &Element, bytes_max: usize) -> Result<(), Refusal> {
-    check_names(element.name())?;
+fn check_limits(element: &Element, level: StoreLevel) -> Result<(), Refusal> {
+    check_names(level, element.name())?;
+    let bytes_max = level.value_bytes_max();
     match element {
         Element::String(value) | Element::Item(value) | Element::Field { value, .. }
             if value.len() > bytes_max =>

@@ -20,6 +20,7 @@ use crate::slot::Slot;
 use crate::store::databases::{DatabaseId, Partition};
 use crate::store::elements::Elements;
 use crate::store::layout::{self, RecordKind, damaged};
+use crate::store::names::Name;
 use crate::store::value::Value;
 use crate::store::{Store, map};
 
@@ -45,12 +46,11 @@ impl Growth {
     fn note_owner(
         &mut self,
         owner: DatabaseId,
-        key: &[u8],
+        key: Name,
         record: &Bytes,
     ) -> Result<(), EngineError> {
-        if let Some(Elements { slot, id, .. }) =
-            Elements::apart(key, &Value::decode(record.clone())?)?
-        {
+        let (key, value) = Value::with_key(key, record.clone())?;
+        if let Some(Elements { slot, id, .. }) = Elements::apart(&key, &value)? {
             self.owners.insert((slot, id), owner);
             self.values.entry((slot, id)).or_default();
         }
@@ -80,7 +80,7 @@ impl Store {
                     *growth.partitions.entry((owner, position.slot())).or_default() +=
                         difference()?;
                     if let Some(Some(record)) = self.pending.get(key) {
-                        growth.note_owner(owner, &name, record)?;
+                        growth.note_owner(owner, name, record)?;
                     }
                 }
                 RecordKind::Size(slot, id) => {
@@ -130,7 +130,7 @@ impl Store {
             match layout::place(&key)? {
                 RecordKind::Value(owner, position, name) => {
                     *growth.partitions.entry((owner, position.slot())).or_default() += bytes;
-                    growth.note_owner(owner, &name, &record)?;
+                    growth.note_owner(owner, name, &record)?;
                 }
                 RecordKind::Size(slot, id) => {
                     growth.values.entry((slot, id)).or_default();
@@ -179,7 +179,7 @@ impl Store {
 
     /// By how much the used bytes fall if a key is deleted.
     pub(super) fn bytes_of(&self, key: &[u8], value: &Value) -> Result<u64, EngineError> {
-        let own = (layout::value_key(self.selected_id(), key).len() + value.encoded_bytes()) as u64;
+        let own = value.stored_bytes(self.selected_id(), key);
         match Elements::apart(key, value)? {
             Some(elements) => {
                 Ok(own

@@ -392,14 +392,18 @@ impl<'a> Search<'a> {
         for record in records {
             let (raw, stored) = record?;
             is_empty = false;
-            let (RecordKind::Value(_, _, key) | RecordKind::Deadline(_, key)) =
-                layout::place(&raw)?
-            else {
-                continue;
+            let (name, record) = match layout::place(&raw)? {
+                RecordKind::Value(_, _, key) => {
+                    let (name, record) = key.split_record(stored)?;
+                    (Some(name), Some(record))
+                }
+                RecordKind::Deadline(_, _, key) => (store.whole_key(partition, key)?, None),
+                _ => continue,
             };
-            let key = (partition.0, key);
-            if let Some(value) = self.candidate(&key, (!is_volatile).then_some(stored))? {
-                self.passed_bytes += raw.len() + value.data.len();
+            let Some(name) = name else { continue };
+            let key = (partition.0, name);
+            if let Some(value) = self.candidate(&key, record)? {
+                self.passed_bytes += raw.len().max(key.1.len()) + value.data.len();
                 let rank = self.rank(&key, &value);
                 self.sampler.add_sample(rank, &key);
                 samples += 1;

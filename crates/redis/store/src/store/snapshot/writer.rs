@@ -4,7 +4,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use quorate_engine::{AnyEngine, AnyImport, Engine, Import, KEY_BYTES_MAX};
 
 use super::{CHECKSUM_BYTES, HEAD_BYTES, SNAPSHOT_FORMAT, SnapshotError, SnapshotInfo};
-use crate::large::LARGE_VALUE_BYTES_MAX;
+use crate::large::LARGE_TOTAL_BYTES_MAX;
 use crate::store::counts::is_count_record;
 use crate::store::layout::{META_KEY, RecordKind, place};
 use crate::store::meta::Meta;
@@ -144,7 +144,7 @@ impl SnapshotWriter {
     fn split_record(&self, from: &mut BytesMut) -> Result<Option<(Bytes, Bytes)>, SnapshotError> {
         let Some(mut lengths) = from.get(..8) else { return Ok(None) };
         let (key, value) = (lengths.get_u32_le() as usize, lengths.get_u32_le() as usize);
-        if key > KEY_BYTES_MAX || value > LARGE_VALUE_BYTES_MAX + 64 {
+        if key > KEY_BYTES_MAX || value > LARGE_TOTAL_BYTES_MAX + 64 {
             return Err(self.inconsistent("a record is longer than any that a store has"));
         }
         if from.len() < 8 + key + value {
@@ -166,9 +166,9 @@ impl SnapshotWriter {
             RecordKind::Dropped(slot, _) | RecordKind::Element(slot, _) => slot,
             RecordKind::Import(slot) => slot,
             RecordKind::Watch(_, position) if value.len() == 16 => position.slot(),
-            RecordKind::Deadline(_, key) => crate::Slot::of(&key),
-            RecordKind::Value(_, position, _) => {
-                Value::decode(value.clone())?;
+            RecordKind::Deadline(slot, ..) => slot,
+            RecordKind::Value(_, position, key) => {
+                Value::with_key(key, value.clone())?;
                 position.slot()
             }
             _ => return Err(self.inconsistent("a record is of an unknown kind")),

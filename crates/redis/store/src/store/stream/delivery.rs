@@ -14,7 +14,7 @@ use crate::level::StoreLevel;
 use crate::reply::Reply;
 use crate::store::Store;
 use crate::store::elements::{ExecuteError, Outcome};
-use crate::store::named::check_names;
+use crate::store::names::check_names;
 use crate::stream::{Claim, ClaimOptions, Id, Start};
 
 /// How many pending entries a search for idle ones looks at for each that it may claim.
@@ -69,7 +69,7 @@ impl Store {
         group: Option<&Bytes>,
         streams: &[(Bytes, Id)],
     ) -> Outcome {
-        check_names(group)?;
+        check_names(self.rules(), group)?;
         for (key, after) in streams {
             let stream = match self.look_stream(now, key) {
                 // A value of another type may make room for a stream.

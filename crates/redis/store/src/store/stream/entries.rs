@@ -15,7 +15,7 @@ use crate::command::UnixMillis;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
 use crate::store::elements::Outcome;
-use crate::store::named::check_names;
+use crate::store::names::check_names;
 use crate::stream::{Action, Id, NewId, StreamRefusal, Trim};
 
 /// The most entries of a block.
@@ -67,7 +67,7 @@ impl Store {
                 number_reply(self.trim_referenced(&mut stream, trim, referrers)?)
             }
             Action::Remove { ids, references, group } => {
-                check_names(group)?;
+                check_names(self.rules(), group)?;
                 match self.remove_by_id(&mut stream, ids, *references, group.as_ref())? {
                     (reply, false) => return Ok(reply),
                     (reply, true) => reply,

@@ -12,7 +12,9 @@ use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
 use crate::store::elements::Outcome;
-use crate::store::layout::{ELEMENT_PREFIX_BYTES, damaged};
+use crate::store::forms::Walk;
+use crate::store::layout::{Bounds, ELEMENT_PREFIX_BYTES, damaged};
+use crate::store::names::{Name, is_long, record_with_name, record_without_name};
 use crate::stream::{GroupAction, GroupPosition, Id, StreamRefusal};
 
 /// A group that a command is changing.
@@ -168,7 +170,8 @@ impl Store {
         stream: &State,
         name: &[u8],
     ) -> Result<Option<GroupRecord>, EngineError> {
-        self.get(&stream.group_key(name))?.map(GroupRecord::decode).transpose()
+        let record = self.get(&stream.group_key(name))?;
+        record.map(|it| GroupRecord::decode(record_without_name(name, it)?)).transpose()
     }
 
     pub(super) fn open_group(
@@ -189,9 +192,12 @@ impl Store {
         let lowest = first_id(self.pending_between(stream, &record, Id::ZERO, Id::MAX, false))?;
         record.pending_from = lowest.unwrap_or(Id::MAX);
         for (name, consumer) in consumers {
-            self.pending.set(stream.consumer_key(&record, &name), Some(consumer.encode()));
+            self.pending.set(
+                stream.consumer_key(&record, &name),
+                Some(record_with_name(&name, consumer.encode())),
+            );
         }
-        self.pending.set(stream.group_key(&name), Some(record.encode()));
+        self.pending.set(stream.group_key(&name), Some(record_with_name(&name, record.encode())));
         Ok(())
     }
 
@@ -200,9 +206,9 @@ impl Store {
         &self,
         stream: &State,
     ) -> impl Iterator<Item = Result<(Bytes, GroupRecord), EngineError>> + use<'_> {
-        self.records(stream.groups()).map(|record| {
-            let (key, record) = record?;
-            Ok((key.slice(ELEMENT_PREFIX_BYTES..), GroupRecord::decode(record)?))
+        self.records_by_name(stream.groups(), ELEMENT_PREFIX_BYTES).map(|record| {
+            let (name, record) = record?;
+            Ok((name, GroupRecord::decode(record)?))
         })
     }
 
@@ -213,10 +219,36 @@ impl Store {
         group: &GroupRecord,
     ) -> impl Iterator<Item = Result<(Bytes, ConsumerRecord), EngineError>> + use<'_> {
         let name_at = stream.consumer_key(group, &[]).len();
-        self.records(stream.consumers(group)).map(move |record| {
-            let (key, record) = record?;
-            Ok((key.slice(name_at..), ConsumerRecord::decode(record)?))
+        self.records_by_name(stream.consumers(group), name_at).map(|record| {
+            let (name, record) = record?;
+            Ok((name, ConsumerRecord::decode(record)?))
         })
+    }
+
+    /// The whole names and the records of groups or consumers, in order. A scan meets all long names before any short one
+    /// that is higher, because they are padded with zeros.
+    fn records_by_name(&self, bounds: Bounds, name_at: usize) -> Walk<'_, (Bytes, Bytes)> {
+        let mut records = self.records(bounds).fuse();
+        let (mut long, mut short) = (SortedMap::new(), None);
+        let mut next = move || {
+            while short.is_none()
+                && let Some(record) = records.next()
+            {
+                let (key, record) = record?;
+                let (name, record) =
+                    Name::from_padded(key.slice(name_at..)).split_record(record)?;
+                if is_long(&name) {
+                    long.insert(name, record);
+                } else {
+                    short = Some((name, record));
+                }
+            }
+            let is_first = |(name, _): &mut (Bytes, Bytes)| {
+                long.first_key_value().is_none_or(|(other, _)| *name < *other)
+            };
+            Ok(short.take_if(is_first).or_else(|| long.pop_first()))
+        };
+        Box::new(std::iter::from_fn(move || next().transpose()))
     }
 
     pub(super) fn load_consumer(
@@ -225,7 +257,8 @@ impl Store {
         group: &GroupRecord,
         name: &[u8],
     ) -> Result<Option<ConsumerRecord>, EngineError> {
-        self.get(&stream.consumer_key(group, name))?.map(ConsumerRecord::decode).transpose()
+        let record = self.get(&stream.consumer_key(group, name))?;
+        record.map(|it| ConsumerRecord::decode(record_without_name(name, it)?)).transpose()
     }
 
     /// A consumer, unless it is [hidden](Store::is_hidden).

@@ -33,7 +33,7 @@ use quorate_engine::EngineError;
 use super::Store;
 use super::elements::{Elements, ExecuteError, Open, Outcome};
 use super::layout::damaged;
-use super::named::check_names;
+use super::names::check_names;
 use crate::command::{Kind, UnixMillis};
 use crate::reply::{Refusal, Reply};
 use crate::stream::{Action, GroupAction, Id, Stream, StreamRefusal};
@@ -136,7 +136,7 @@ impl Store {
                 (Some(stream), action) => self.stream_info(&stream, action),
             },
             Stream::Group { key, group: name, action } => {
-                check_names([name].into_iter().chain(action.consumer()))?;
+                check_names(self.rules(), [name].into_iter().chain(action.consumer()))?;
                 let stream = match self.look_stream(now, key)? {
                     Some(stream) => stream,
                     None if *action == GroupAction::Consumers => {
@@ -165,11 +165,11 @@ impl Store {
             }
             Stream::Entries { key, action } => self.change_entries(key, action),
             Stream::Group { key, group, action } => {
-                check_names([group].into_iter().chain(action.consumer()))?;
+                check_names(self.rules(), [group].into_iter().chain(action.consumer()))?;
                 self.change_group(key, group, action)
             }
             Stream::ReadGroup { group, consumer, streams, count, needs_ack } => {
-                check_names([group, consumer])?;
+                check_names(self.rules(), [group, consumer])?;
                 let reader =
                     delivery::Reader { group, consumer, count: *count, needs_ack: *needs_ack };
                 self.read_as_group(&reader, streams)

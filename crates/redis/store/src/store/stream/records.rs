@@ -12,6 +12,8 @@
 //! | `l` | stream | of an event log (`events.rs`): the stream's last version |
 //! | `v` | stream behind its length in 2 bytes, version | the position of an event |
 //! | `k` | stream behind its length in 2 bytes, event's id | the same |
+//!
+//! The name of a group or a consumer has the padded form (`names.rs`).
 
 use std::ops::Bound;
 
@@ -22,6 +24,7 @@ use crate::command::UnixMillis;
 use crate::level::StoreLevel;
 use crate::store::elements::Elements;
 use crate::store::layout::{Bounds, damaged};
+use crate::store::names::Name;
 use crate::stream::{Id, StreamRefusal};
 
 const HEAD: u8 = b'h';
@@ -116,7 +119,7 @@ impl State {
     }
 
     pub(super) fn group_key(&self, name: &[u8]) -> Bytes {
-        self.elements.key(GROUPS, &[name])
+        self.elements.key(GROUPS, &[&Name::of(name).padded()])
     }
 
     pub(super) fn groups(&self) -> Bounds {
@@ -129,7 +132,7 @@ impl State {
     }
 
     pub(super) fn consumer_key(&self, group: &GroupRecord, name: &[u8]) -> Bytes {
-        self.member_key(group, b'c', name)
+        self.member_key(group, b'c', &Name::of(name).padded())
     }
 
     pub(super) fn consumers(&self, group: &GroupRecord) -> Bounds {

@@ -9,11 +9,12 @@ use super::groups::OpenGroup;
 use super::records::{GroupRecord, Head, PendingRecord, State, encode_entry};
 use crate::collection::ELEMENTS_MAX;
 use crate::command::Kind;
+use crate::level::StoreLevel;
 use crate::reply::Refusal;
 use crate::slot::Slot;
 use crate::store::Store;
 use crate::store::elements::{COPIED_BYTES_MAX, Elements, Outcome};
-use crate::store::named::check_names;
+use crate::store::names::check_names;
 use crate::stream::{Consumer, Contents, Delivery, Entry, Group, GroupPosition, Id, StreamRefusal};
 
 impl Store {
@@ -75,7 +76,7 @@ impl Store {
         slot: Slot,
         contents: &Contents,
     ) -> Outcome<Elements> {
-        check(contents)?;
+        check(contents, self.rules())?;
         let records =
             contents.entries.iter().map(|entry| encode_entry(&entry.fields, self.rules()));
         let records = records.collect::<Result<Vec<_>, _>>()?;
@@ -114,7 +115,7 @@ impl Store {
 }
 
 /// Refuses contents that no stream has, or that take too much memory to be written.
-fn check(contents: &Contents) -> Result<(), Refusal> {
+fn check(contents: &Contents, level: StoreLevel) -> Result<(), Refusal> {
     let Contents { entries, groups, .. } = contents;
     let mut is_sound = entries.is_sorted_by(|one, next| one.id < next.id)
         && entries.first().is_none_or(|first| first.id > Id::ZERO)
@@ -124,7 +125,7 @@ fn check(contents: &Contents) -> Result<(), Refusal> {
     let mut budget = Budget { left: COPIED_BYTES_MAX, refusal: Refusal::TooLongToCopy };
     for Group { name, consumers, .. } in groups {
         let names = || consumers.iter().map(|consumer| &consumer.name);
-        check_names(names().chain([name]))?;
+        check_names(level, names().chain([name]))?;
         let pending =
             || consumers.iter().flat_map(|it| it.pending.iter().map(move |one| (it, one)));
         // Each pending entry is written with the name of its consumer.

@@ -24,6 +24,7 @@ use crate::slot::Slot;
 use crate::store::databases::DatabaseId;
 use crate::store::elements::{Elements, Outcome};
 use crate::store::layout::{self, ELEMENT_PREFIX_BYTES, damaged};
+use crate::store::names::{Name, record_with_name};
 use crate::store::value::Value;
 use crate::store::{Store, map};
 use crate::task::records::NEVER;
@@ -134,15 +135,17 @@ impl Store {
     ) -> Result<Vec<(UnixMillis, DatabaseId, Bytes)>, EngineError> {
         let start = layout::element_key(slot, 0, QUEUES, &[&earliest.0.to_be_bytes()]);
         let bounds = (Bound::Included(start), layout::family(slot, 0, QUEUES).1);
-        let read = |raw: &[u8]| {
+        let read = |(raw, record): (Bytes, Bytes)| {
             let (time, rest) = raw.get(ELEMENT_PREFIX_BYTES..)?.split_first_chunk()?;
             let (id, key) = rest.split_first_chunk()?;
             let (time, id) = (u64::from_be_bytes(*time), u64::from_be_bytes(*id));
-            Some((UnixMillis(time), DatabaseId(id), Bytes::copy_from_slice(key)))
+            let (key, _) =
+                Name::from_padded(Bytes::copy_from_slice(key)).split_record(record).ok()?;
+            Some((UnixMillis(time), DatabaseId(id), key))
         };
         let records = map::scan(&self.engine, &self.pending, bounds).take(limit);
         records
-            .map(|it| read(&it?.0).ok_or_else(|| damaged("the list of sweeps", "it is cut short")))
+            .map(|it| read(it?).ok_or_else(|| damaged("the list of sweeps", "it is cut short")))
             .collect()
     }
 
@@ -158,15 +161,20 @@ impl Store {
             return;
         }
         let (slot, id) = (Slot::of(key), self.selected_id().0.to_be_bytes());
+        let padded = Name::of(key).padded();
         let listed_at = |time: UnixMillis| {
-            layout::element_key(slot, 0, QUEUES, &[&time.0.to_be_bytes(), &id, key])
+            layout::element_key(slot, 0, QUEUES, &[&time.0.to_be_bytes(), &id, &padded])
         };
         // Replicas differ in the expired queues that they still store, so nothing is charged.
         if let Some(time) = before {
             self.pending.set_charging(listed_at(time), None, 0);
         }
         if let Some(time) = after {
-            self.pending.set_charging(listed_at(time), Some(Bytes::new()), 0);
+            self.pending.set_charging(
+                listed_at(time),
+                Some(record_with_name(key, Bytes::new())),
+                0,
+            );
             self.counts.pin(slot);
             self.sweeps.expect(slot, time);
         }
