@@ -238,7 +238,9 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
         }
         Refusal::Overflow if form == Form::Decimal => "ERR increment would produce NaN or Infinity",
         Refusal::Overflow => "ERR increment or decrement would overflow",
-        Refusal::ValueTooLong => "ERR string exceeds maximum allowed size (proto-max-bulk-len)",
+        Refusal::ValueTooLong | Refusal::BeyondLength => {
+            "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
+        }
         Refusal::KeyTooLong => "ERR a key has at most 32768 bytes",
         Refusal::NameTooLong => "ERR a field or member has at most 32768 bytes",
         Refusal::OutOfMemory => "OOM command not allowed when used memory > 'maxmemory'.",
@@ -250,7 +252,7 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
             "ERR the payload has the value of a module, and there are no modules"
         }
         Refusal::PayloadTooLong => {
-            "ERR a payload has at most 1048576 elements and 144 MiB when it is expanded"
+            "ERR a payload has at most 144 MiB when it is expanded, with 32 bytes added for each element beyond 1048576"
         }
         Refusal::ImportOvertaken => "ERR a later import has written to this slot",
         Refusal::NoSuchIndex => "ERR index out of range",
@@ -261,17 +263,22 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
             "ERR the value has too many elements for this command, which takes up to 1048576"
         }
         Refusal::TooLongToCopy => "ERR the value has more than 128 MiB, and can't be copied",
+        Refusal::TooLongToErase => {
+            "ERR nothing was erased: the stream has more than 10000 events or 64 MiB; \
+             repeat the command with COUNT until no event is left"
+        }
         Refusal::AnswerTooLong => {
             "ERR the answer would have more than 144 MiB, or than this node allows; ask for less at a time"
         }
         Refusal::OverBudget => {
-            "ERR the request would write more than 256 MiB, or read and write more than 2 GiB; split it"
+            "ERR the request would write or hold more than 256 MiB, or read and write more than 2 GiB; split it"
         }
         Refusal::TransactionTooLong => {
             "ERR the commands of a transaction pass at most 1048576 elements; split it"
         }
         Refusal::ScriptAborted => {
-            "ERR a script passed a limit, or needs a declared key to find its shard"
+            "ERR a script passed its limit of time (30 s or lua-time-limit), memory (96 MiB), argument or reply (16 MiB), \
+             or needs a declared key to find its shard"
         }
         Refusal::OtherShard => CROSS_SLOT,
         Refusal::Slow | Refusal::Locked | Refusal::LockLost => {
@@ -293,6 +300,7 @@ pub fn is_about_size(error: &str) -> bool {
         Refusal::TooManyBytes,
         Refusal::TooManyElements,
         Refusal::TooLongToCopy,
+        Refusal::OverBudget,
         Refusal::AnswerTooLong,
         Refusal::Stream(StreamRefusal::EntryTooLong),
     ];
@@ -306,6 +314,12 @@ pub(crate) fn aborted(refusal: Refusal) -> Value {
     }
     let why = refused(refusal, Form::Plain).trim_start_matches("ERR ");
     Value::error(format!("EXECABORT Transaction discarded because of: {why}"))
+}
+
+/// The same of a script.
+pub(crate) fn aborted_script(refusal: Refusal) -> Value {
+    let why = refused(refusal, Form::Plain).trim_start_matches("ERR ");
+    Value::error(format!("ERR the script passed a limit: {why}; it had no effect"))
 }
 
 /// What a client is told if there is no reply.

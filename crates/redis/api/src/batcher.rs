@@ -318,7 +318,12 @@ impl Batch {
                 }
                 Ok(replies) => replies
                     .next()
-                    .filter(|it| !matches!(it, Reply::Moved(_) | Reply::Refused(Refusal::Locked)))
+                    .filter(|it| {
+                        !matches!(
+                            it,
+                            Reply::Moved(_) | Reply::Refused(Refusal::Locked | Refusal::Slow)
+                        )
+                    })
                     .map(Ok),
                 // One command that is too new for the cluster must not fail the others.
                 Err(error) if error.is_before_upgrade() => None,

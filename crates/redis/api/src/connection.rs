@@ -51,8 +51,8 @@ const LONG_LINGER: Duration = Duration::from_secs(30);
 /// How long a request waits for memory if its transaction holds some. Such connections may be waiting for each other.
 const HOLDER_PATIENCE: Duration = Duration::from_secs(5);
 
-/// The most words of a request.
-const WORDS_MAX: usize = 1 << 20;
+/// More words are a protocol error, as in Redis. The limit on the bytes of a request ends it much earlier.
+const WORDS_MAX: usize = i32::MAX as usize;
 /// A longer string is a protocol error, as in Redis.
 const SKIPPED_BYTES_MAX: usize = 512 << 20;
 /// What a client may send before it has logged in, as in Redis.

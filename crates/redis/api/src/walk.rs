@@ -4,6 +4,7 @@ use quorate_core::SortedMap;
 use quorate_redis::all_keys::AllKeys;
 use quorate_redis::command::{Kind, Scan};
 use quorate_redis::database::{DATABASES, DATABASES_MAX, Database};
+use quorate_redis::large::overhead_bytes;
 use quorate_redis::script::Scope;
 use quorate_redis::slot::{Position, SLOTS};
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
@@ -21,9 +22,8 @@ const STEP: u32 = 1000;
 const PAGE_MAX: u32 = 10_000;
 /// How many shards are asked for a page before the client is told to come again.
 const ASKED_MAX: usize = 64;
-/// The most bytes of keys in one answer.
-pub(crate) const KEYS_BYTES_MAX: usize = 64 << 20;
-pub(crate) const TOO_MANY_KEYS: &str = "ERR there are too many keys for one answer; use SCAN";
+/// One answer may have so many bytes of keys with any memory budget.
+const KEYS_BYTES_MIN: usize = 64 << 20;
 /// How often a slot that moves is asked for once more.
 const MOVED_MAX: usize = 1000;
 
@@ -33,6 +33,25 @@ pub(crate) async fn run(
     slots: &[SlotRange],
     database: Database,
     walk: Walk,
+) -> Value {
+    run_within(keyspace, slots, database, walk, KEYS_BYTES_MIN).await
+}
+
+/// The error for an answer with so many keys and bytes, if that is too long for a node with this limit on replies.
+pub(crate) fn too_many_keys(keys: usize, bytes: usize, reply_bytes_max: usize) -> Option<Value> {
+    let bytes_max = reply_bytes_max.max(KEYS_BYTES_MIN);
+    (bytes + overhead_bytes(keys as u64) > bytes_max).then(|| {
+        Value::error(format!("ERR the keys would have more than {} MiB; use SCAN", bytes_max >> 20))
+    })
+}
+
+/// As [`run`], with the node's limit on replies.
+pub(crate) async fn run_within(
+    keyspace: &dyn Keyspace,
+    slots: &[SlotRange],
+    database: Database,
+    walk: Walk,
+    reply_bytes_max: usize,
 ) -> Value {
     let walker = Walker { keyspace, slots, database };
     let told = match walk {
@@ -51,8 +70,8 @@ pub(crate) async fn run(
             }
         },
         Walk::ScanEventual { .. } => Ok(Value::error("ERR invalid cursor")),
-        Walk::Keys(pattern) => walker.keys(pattern, None).await,
-        Walk::Queues(pattern) => walker.keys(pattern, Some(Kind::Tasks)).await,
+        Walk::Keys(pattern) => walker.keys(pattern, None, reply_bytes_max).await,
+        Walk::Queues(pattern) => walker.keys(pattern, Some(Kind::Tasks), reply_bytes_max).await,
         Walk::Random => walker.random().await,
         Walk::Count => {
             walker.count().await.map(|keys| Value::Integer(i64::try_from(keys).unwrap_or(i64::MAX)))
@@ -231,16 +250,21 @@ impl Walker<'_> {
         unreachable!("a page ends after {ASKED_MAX} questions")
     }
 
-    async fn keys(&self, pattern: bytes::Bytes, kind: Option<Kind>) -> Result<Value, Unavailable> {
+    async fn keys(
+        &self,
+        pattern: bytes::Bytes,
+        kind: Option<Kind>,
+        reply_bytes_max: usize,
+    ) -> Result<Value, Unavailable> {
         let pattern = Some(pattern).filter(|pattern| pattern != "*");
         let mut scan = scan_from(Position::START);
         (scan.pattern, scan.kind) = (pattern, kind);
         let (mut found, mut bytes) = (Vec::new(), 0);
         loop {
             let (keys, next) = self.scan(&scan).await?;
-            bytes += keys.iter().map(|key| key.len() + size_of::<Value>()).sum::<usize>();
-            if bytes > KEYS_BYTES_MAX {
-                return Ok(Value::error(TOO_MANY_KEYS));
+            bytes += keys.iter().map(|key| key.len()).sum::<usize>();
+            if let Some(error) = too_many_keys(found.len() + keys.len(), bytes, reply_bytes_max) {
+                return Ok(error);
             }
             found.extend(keys.into_iter().map(Value::Bulk));
             match next {

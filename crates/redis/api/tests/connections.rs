@@ -89,7 +89,7 @@ async fn wrong_input_ends_its_connection_with_an_error_after_what_came_before() 
     let server = Server::start(Port::Any, None, Config::default());
     for (requests, replies) in [
         ("PING\n*1\r\n$600000000\r\n", "+PONG\r\n-ERR Protocol error: invalid bulk length\r\n"),
-        ("*2000000\r\n", "-ERR Protocol error: invalid multibulk length\r\n"),
+        ("*3000000000\r\n", "-ERR Protocol error: invalid multibulk length\r\n"),
         ("*1\r\nPING\r\n", "-ERR Protocol error: expected '$', got 'P'\r\n"),
         ("SET a 1\nQUIT\nSET a 2\n", "+OK\r\n+OK\r\n"),
         (

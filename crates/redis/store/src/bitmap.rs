@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::extended::Family;
+use crate::command::Command;
+use crate::extended::{Extended, Family};
 
 /// The highest offset of a bit.
 pub const OFFSET_MAX: u64 = u32::MAX as u64;
@@ -42,6 +43,18 @@ pub enum Bitmap {
         to: Bytes,
         /// The keys that are read.
         from: Vec<Bytes>,
+    },
+    /// As [`Command::SetRange`] or [`Command::Append`], from a node that has lowered the limit on the length of strings. The
+    /// limit is a part of the command, because nodes may differ in it and replicas must not.
+    Write {
+        /// The key.
+        key: Bytes,
+        /// Where the part begins; none for the end of the string.
+        offset: Option<u64>,
+        /// What is written.
+        value: Bytes,
+        /// The part must not end behind so many bytes.
+        length_max: u32,
     },
 }
 
@@ -167,12 +180,26 @@ impl IntegerType {
     }
 }
 
+impl Command {
+    /// Makes it refuse to write behind so many bytes of a string, if it writes a part of one.
+    pub fn limit_length(&mut self, length_max: u32) {
+        let (key, offset, value) = match self {
+            Command::Append { key, value } => (key.clone(), None, value.clone()),
+            Command::SetRange { key, offset, value } if !value.is_empty() => {
+                (key.clone(), Some(*offset), value.clone())
+            }
+            _ => return,
+        };
+        *self = Extended::Bitmap(Bitmap::Write { key, offset, value, length_max }).into();
+    }
+}
+
 impl Family for Bitmap {
     fn is_read(&self) -> bool {
         match self {
             Bitmap::Fields { accesses, .. } => accesses.iter().all(|it| it.action == Action::Get),
             Bitmap::Count { .. } | Bitmap::Find { .. } => true,
-            Bitmap::Combine { .. } => false,
+            Bitmap::Combine { .. } | Bitmap::Write { .. } => false,
         }
     }
 
@@ -189,6 +216,7 @@ impl Family for Bitmap {
             Bitmap::Fields { key, .. } | Bitmap::Count { key, .. } | Bitmap::Find { key, .. } => {
                 visit(key);
             }
+            Bitmap::Write { key, .. } => visit(key),
             Bitmap::Combine { to, from, .. } => {
                 visit(to);
                 from.iter().for_each(visit);
@@ -199,6 +227,7 @@ impl Family for Bitmap {
     fn bytes(&self) -> usize {
         match self {
             Bitmap::Fields { accesses, .. } => size_of_val(&accesses[..]),
+            Bitmap::Write { value, .. } => value.len(),
             _ => 0,
         }
     }

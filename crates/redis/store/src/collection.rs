@@ -10,7 +10,8 @@ use crate::command::Kind;
 use crate::number::Decimal;
 use crate::score::Score;
 
-/// The most elements that one command reads, copies or builds: other clients wait for it.
+/// The most elements that one command reads, copies or builds below level 21. From there on, a longer transaction or write leaves
+/// the event loop, and further elements count as [memory](crate::large::overhead_bytes).
 pub const ELEMENTS_MAX: u64 = 1 << 20;
 /// The most fields of a hash that is one record, and keeps the order of their insertion.
 pub const PACKED_FIELDS_MAX: usize = 512;

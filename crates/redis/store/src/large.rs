@@ -3,6 +3,7 @@
 //! A value of more than [`VALUE_BYTES_MAX`] is *large*. It is one entry of the log, like any other value. A large string is
 //! stored in pages, so merges, snapshots, feeds and exports handle it in small records.
 
+use crate::collection::ELEMENTS_MAX;
 use crate::command::VALUE_BYTES_MAX;
 use crate::dump::EXPANDED_BYTES_MAX;
 use crate::level::StoreLevel;
@@ -14,6 +15,12 @@ pub const LARGE_VALUE_BYTES_MAX: usize = 128 << 20;
 pub const MARGIN_BYTES: usize = 16 << 20;
 /// The longest request, reply or payload. It fits into a record of the log, and into a message between nodes.
 pub const LARGE_TOTAL_BYTES_MAX: usize = LARGE_VALUE_BYTES_MAX + MARGIN_BYTES;
+
+/// What so many elements or words count against a limit in bytes, beside their own bytes. Even an empty one takes memory. The first
+/// [`ELEMENTS_MAX`] count nothing, because every level allows them.
+pub fn overhead_bytes(elements: u64) -> usize {
+    usize::try_from(elements.saturating_sub(ELEMENTS_MAX).saturating_mul(32)).unwrap_or(usize::MAX)
+}
 
 impl StoreLevel {
     /// Whether values may be large.

@@ -85,9 +85,11 @@ impl StoreLevel {
 impl Command {
     /// The lowest level at which every replica knows this command and all commands in it.
     pub fn level(&self) -> StoreLevel {
-        if self.names_further_database() {
-            return StoreLevel::Managed;
-        }
+        let level = self.level_in_first_databases();
+        if self.names_further_database() { level.max(StoreLevel::Managed) } else { level }
+    }
+
+    fn level_in_first_databases(&self) -> StoreLevel {
         match self {
             Command::Get { .. }
             | Command::GetMany { .. }
@@ -130,6 +132,9 @@ impl Command {
 
     /// Rewrites a request into the best form that a level has for it.
     pub fn adapt_to(&mut self, level: StoreLevel) {
+        if level < StoreLevel::Unbounded {
+            drop_length_limits(self);
+        }
         if level < StoreLevel::ShardWide {
             confine_scripts(self);
         }
@@ -144,6 +149,30 @@ impl Command {
         }
         if level < StoreLevel::Bounded {
             watch_by_version(self);
+        }
+    }
+}
+
+/// Takes the node's limit on strings out of each command, for a level that knows only its own.
+fn drop_length_limits(command: &mut Command) {
+    let command = command.unwrapped_mut();
+    if let Command::Batch(commands)
+    | Command::Transaction(commands)
+    | Command::Guarded { commands, .. } = command
+    {
+        commands.iter_mut().for_each(drop_length_limits);
+    } else if let Command::Extended(extended) = command {
+        if let Extended::CrossShard(CrossShard::Step { step: Step::Run(run), .. }) = &mut **extended
+        {
+            run.commands.iter_mut().for_each(drop_length_limits);
+        } else if let Extended::Script(Script::Call(call)) = &mut **extended {
+            call.length_max = None;
+        } else if let Extended::Bitmap(Bitmap::Write { key, offset, value, .. }) = &**extended {
+            let (key, value) = (key.clone(), value.clone());
+            *command = match *offset {
+                Some(offset) => Command::SetRange { key, offset, value },
+                None => Command::Append { key, value },
+            };
         }
     }
 }
@@ -306,6 +335,7 @@ fn bitmap(command: &Bitmap) -> StoreLevel {
     match command {
         Bitmap::Fields { accesses, .. } if accesses.iter().any(is_far) => StoreLevel::CrossShard,
         Bitmap::Fields { .. } | Bitmap::Count { .. } | Bitmap::Find { .. } => StoreLevel::Extended,
+        Bitmap::Write { .. } => StoreLevel::Unbounded,
         Bitmap::Combine { operator, .. } => match operator {
             Operator::And | Operator::Or | Operator::Xor | Operator::Not => StoreLevel::Extended,
             Operator::OnlyFirst | Operator::OnlyOthers | Operator::FirstAndAny | Operator::One => {
@@ -404,6 +434,7 @@ fn rate_limit(command: &Algorithm) -> StoreLevel {
 
 fn script(command: &Script) -> StoreLevel {
     match command {
+        Script::Call(call) if call.length_max.is_some() => StoreLevel::Unbounded,
         Script::Call(call) if call.database != Database::FIRST => StoreLevel::CrossShard,
         Script::Call(call) if call.stamp.is_some() => StoreLevel::CrossShard,
         Script::Call(call) if call.scope == Scope::Shard => StoreLevel::ShardWide,

@@ -20,6 +20,7 @@ pub mod cross_shard;
 pub mod database;
 pub mod dump;
 pub mod eviction;
+pub mod export;
 pub mod extended;
 pub mod feed;
 pub mod field_expiry;

@@ -94,10 +94,16 @@ pub enum Refusal {
     /// A name is longer than [`KEY_BYTES_MAX`](crate::command::KEY_BYTES_MAX).
     #[error("the name of a field or member is too long")]
     NameTooLong,
-    /// The command would read, copy or build more than [`ELEMENTS_MAX`](crate::collection::ELEMENTS_MAX) elements.
+    /// Below level 21: the command would read, copy or build more than [`ELEMENTS_MAX`](crate::collection::ELEMENTS_MAX) elements.
     #[error("a value has too many elements for this command")]
     TooManyElements,
-    /// The value has more bytes than one command copies.
+    /// The string would be longer than [its command](crate::bitmap::Bitmap::Write) allows. Redis has this error too.
+    #[error("the string would be longer than the command allows")]
+    BeyondLength,
+    /// A stream has more events than one command erases.
+    #[error("the stream has too many events to be erased in one step")]
+    TooLongToErase,
+    /// Below level 21: the value has more bytes than one command copies.
     #[error("the value is too long to be copied")]
     TooLongToCopy,
     /// The memory limit is reached, and nothing can be evicted.
@@ -140,7 +146,7 @@ pub enum Refusal {
     /// [`WORK_BYTES_MAX`](crate::command::WORK_BYTES_MAX).
     #[error("the request would read or write too many bytes")]
     OverBudget,
-    /// The commands of a transaction together pass more than [`ELEMENTS_MAX`](crate::collection::ELEMENTS_MAX) elements.
+    /// Below level 21: the commands of a transaction pass more than [`ELEMENTS_MAX`](crate::collection::ELEMENTS_MAX) elements.
     #[error("the transaction passes too many elements")]
     TransactionTooLong,
     /// A script in a transaction was stopped.
@@ -149,7 +155,7 @@ pub enum Refusal {
     /// It needs keys of another shard, or a script has met a locked key. A transaction across shards can execute it.
     #[error("the keys are in several shards")]
     OtherShard,
-    /// A script, or a read beside a write, would hold up the event loop. A transaction across shards can execute it.
+    /// A script, a long write, or a read beside a write, would hold up the event loop. A transaction across shards can execute it.
     #[error("the command is too long for the event loop")]
     Slow,
     /// A transaction has its keys. It can be sent again.
@@ -182,6 +188,7 @@ impl Refusal {
             | Refusal::NameTooLong
             | Refusal::TooManyElements
             | Refusal::TooLongToCopy
+            | Refusal::TooLongToErase
             | Refusal::PayloadTooLong
             | Refusal::PayloadOfModule
             | Refusal::OverBudget
@@ -199,6 +206,7 @@ impl Refusal {
             | Refusal::NotAHyperLogLog
             | Refusal::DamagedHyperLogLog
             | Refusal::NotAWeight
+            | Refusal::BeyondLength
             | Refusal::NotStrings
             | Refusal::Overflow
             | Refusal::NoSuchKey
@@ -233,6 +241,15 @@ impl Reply {
         match self {
             Reply::List(replies) => replies.iter().map(|it| size_of::<Reply>() + it.memory()).sum(),
             other => other.bytes(),
+        }
+    }
+
+    /// How many elements its lists have, at any depth.
+    pub(crate) fn elements(&self) -> u64 {
+        match self {
+            Reply::List(replies) => replies.iter().map(|it| 1 + it.elements()).sum(),
+            Reply::Keys { keys, .. } => keys.len() as u64,
+            _ => 0,
         }
     }
 

@@ -15,7 +15,7 @@ use crate::database::Database;
 use crate::extended::{Extended, Family};
 use crate::level::StoreLevel;
 use crate::publish_order::Stamp;
-use crate::reply::Reply;
+use crate::reply::{Refusal, Reply};
 
 /// How long a script may run off the event loop, unless its call has [more time](Call::extra_ms).
 pub const TIME_MAX: Duration = Duration::from_secs(30);
@@ -23,7 +23,7 @@ pub const TIME_MAX: Duration = Duration::from_secs(30);
 /// How many scripts the registry [remembers](Script::Remember). Valkey keeps as many.
 pub const REMEMBERED_MAX: u64 = 500;
 
-/// The most bytes of commands that a script or a round writes at its leader: they fit into an entry of the log.
+/// The most bytes of commands that a round writes: they fit into an entry of the log. Below level 21 no script writes more.
 const WRITTEN_BYTES_MAX: usize = 24 << 20;
 
 /// The key by which commands without a key are routed. It is in the first slot, where the registry is.
@@ -95,6 +95,8 @@ pub struct Call {
     pub reports_commands: bool,
     /// For how many milliseconds it may run beyond [`TIME_MAX`].
     pub extra_ms: u32,
+    /// The longest string that its commands may make, if its node has lowered that limit. It needs level 21.
+    pub length_max: Option<u32>,
     /// The keys that it may use, declared or not.
     pub scope: Scope,
     /// The database in which it begins.
@@ -144,6 +146,11 @@ pub trait Data {
     /// Carries out a single command. None if the script has read or written too much, or the store has failed: then the script
     /// must be aborted. It must also be aborted after `Moved` or [`Refusal::OtherShard`](crate::Refusal::OtherShard).
     fn carry_out(&mut self, command: Command) -> Option<Reply>;
+
+    /// The [limit](Refusal::is_limit) for which the last command got no reply, if a refusal names it.
+    fn passed_limit(&self) -> Option<Refusal> {
+        None
+    }
 }
 
 /// A request to stop a script, which all clones share.

@@ -133,8 +133,8 @@ pub trait Script {
     /// Runs the script up to its next event. A command that it has the predictor answer is no event.
     fn next(&mut self, predictor: &mut Predictor) -> impl Future<Output = ScriptEvent>;
 
-    /// Gives it the reply to its command; none to abort it at a limit.
-    fn reply(&mut self, reply: Option<Reply>);
+    /// Gives it the reply to its command. One that is [beyond a limit](Reply::is_beyond_limit) must abort it.
+    fn reply(&mut self, reply: Reply);
 }
 
 /// Why a script has paused.

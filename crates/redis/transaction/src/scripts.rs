@@ -109,10 +109,7 @@ impl<C: Cluster> Attempt<'_, C> {
             let reply = self.execute_for_script(&command).await?;
             // The interpreter words the error.
             limit = reply.is_beyond_limit().then(|| reply.clone());
-            script.reply(
-                Some(reply)
-                    .filter(|it| limit.is_none() || *it == Reply::Refused(Refusal::Eventual)),
-            );
+            script.reply(reply);
         }
     }
 

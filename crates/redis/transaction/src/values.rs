@@ -5,17 +5,13 @@
 
 use bytes::Bytes;
 use quorate_core::{SortedSet, UnixMillis};
-use quorate_redis::bitmap::Bitmap;
-use quorate_redis::cardinality::Cardinality;
 use quorate_redis::collection::{
-    AddCondition, Collection, Combine, How, Named, Part, Range, SortedAction, Span, Then,
+    AddCondition, Collection, Combine, How, Named, Part, Range, SortedAction, Span,
 };
-use quorate_redis::command::{Expiry, KEY_BYTES_MAX, Kind, WRITTEN_BYTES_MAX};
-use quorate_redis::cross_shard::{CrossShard, Install};
+use quorate_redis::command::{KEY_BYTES_MAX, Kind, WRITTEN_BYTES_MAX};
 use quorate_redis::database::Database;
-use quorate_redis::dump::Dump;
+use quorate_redis::export::{COPY_TO, Export, RENAME_TO, destination, renamed_from};
 use quorate_redis::extended::Extended;
-use quorate_redis::geo::{Geo, Output, Search};
 use quorate_redis::score::Score;
 use quorate_redis::sort::{Lookup, Sort, Sorting};
 use quorate_redis::store::{Fork, stored_event};
@@ -35,75 +31,6 @@ const FREE_BYTES: u64 = 1 << 20;
 
 /// Up to how many members of one set are looked up in the others, instead of copying those.
 const PROBES_MAX: i64 = 1 << 16;
-
-/// See [`Install::event`].
-const RENAME_FROM: &str = "grename_from";
-const RENAME_TO: &str = "grename_to";
-const COPY_TO: &str = "gcopy_to";
-
-/// A value in parts, while it is read and after.
-struct Export {
-    key: Bytes,
-    payloads: Vec<Bytes>,
-    expiry: Expiry,
-    next: Option<Bytes>,
-}
-
-impl Export {
-    fn of(key: Bytes) -> Self {
-        Export { key, payloads: Vec::new(), expiry: Expiry::Never, next: Some(Bytes::new()) }
-    }
-
-    /// The read of the next part, unless the value is complete.
-    fn read(&self) -> Option<Command> {
-        self.next.clone().map(|from| Dump::Part { key: self.key.clone(), from }.into())
-    }
-
-    fn add(&mut self, reply: Reply) -> Result<(), Stop> {
-        self.next = None;
-        match &reply {
-            Reply::Missing => Ok(()),
-            Reply::List(part) => {
-                let [Reply::Integer(deadline), _, _, Reply::Value(payload), next] = &part[..]
-                else {
-                    return Err(unsupported());
-                };
-                self.expiry = u64::try_from(*deadline)
-                    .map_or(Expiry::Never, |time| Expiry::At(UnixMillis(time)));
-                self.payloads.push(payload.clone());
-                if let Reply::Value(next) = next {
-                    self.next = Some(next.clone());
-                }
-                Ok(())
-            }
-            _ => Err(Stop::Reply(reply)),
-        }
-    }
-
-    /// The commands that give the key this value, or delete it.
-    fn installs(self, event: &Bytes) -> Vec<Command> {
-        let (Export { key, expiry, .. }, count) = (&self, self.payloads.len());
-        let install = |(place, payload): (usize, &Bytes)| {
-            let (expiry, event) = if place + 1 == count {
-                (*expiry, event.clone())
-            } else {
-                (Expiry::Never, Bytes::new())
-            };
-            CrossShard::Install(Install {
-                key: key.clone(),
-                payload: Some(payload.clone()),
-                extends: place > 0,
-                expiry,
-                event,
-            })
-            .into()
-        };
-        match count {
-            0 => vec![Command::Delete { keys: vec![key.clone()] }],
-            _ => self.payloads.iter().enumerate().map(install).collect(),
-        }
-    }
-}
 
 impl<C: Cluster> Attempt<'_, C> {
     pub(crate) async fn on_values(
@@ -152,15 +79,7 @@ impl<C: Cluster> Attempt<'_, C> {
                 None => Reply::Refused(Refusal::NoSuchKey),
                 Some(false) => Reply::Integer(0),
                 Some(true) => {
-                    let event = RENAME_FROM.into();
-                    let delete = Install {
-                        key: from.clone(),
-                        payload: None,
-                        extends: false,
-                        expiry: Expiry::Never,
-                        event,
-                    };
-                    self.queue(Command::from(CrossShard::Install(delete)).in_database(database))?;
+                    self.queue(renamed_from(from).in_database(database))?;
                     if only_if_missing { Reply::Integer(1) } else { Reply::Done }
                 }
             },
@@ -187,9 +106,10 @@ impl<C: Cluster> Attempt<'_, C> {
         let exists = self.queue(Command::Exists { keys: vec![to.1.clone()] }.in_database(to.0))?;
         let mut values = self.export(from.0, [from.1.clone()].into(), 1).await?;
         let is_free = self.take(exists) == Reply::Integer(0) || replaces;
-        let Some(value) = values.pop() else { return Ok(None) };
+        let Some(mut value) = values.pop() else { return Ok(None) };
         if is_free {
-            self.install(to.0, Export { key: to.1.clone(), ..value }, event.into()).await?;
+            value.key = to.1.clone();
+            self.install(to.0, value, event.into()).await?;
         }
         Ok(Some(is_free))
     }
@@ -328,7 +248,7 @@ impl<C: Cluster> Attempt<'_, C> {
             self.first_parts = self.cluster.reserve(Resource::FirstParts).await;
         }
         for some in values.chunks_mut(at_once) {
-            while some.iter().any(|value| value.next.is_some()) {
+            while some.iter().any(|value| !value.is_complete()) {
                 if bytes > FREE_BYTES && self.copies.is_none() {
                     self.copies = self.cluster.reserve(Resource::Copies).await;
                 }
@@ -339,14 +259,14 @@ impl<C: Cluster> Attempt<'_, C> {
                     .collect();
                 let replies = self.fetch_all(reads).await?;
                 for (value, reply) in
-                    some.iter_mut().filter(|value| value.next.is_some()).zip(replies)
+                    some.iter_mut().filter(|value| !value.is_complete()).zip(replies)
                 {
                     spend(&mut bytes, reply.bytes())?;
-                    value.add(reply)?;
+                    value.add(reply).map_err(Stop::Reply)?;
                 }
             }
         }
-        values.retain(|value| !value.payloads.is_empty());
+        values.retain(Export::exists);
         Ok(values)
     }
 
@@ -392,46 +312,30 @@ impl<C: Cluster> Attempt<'_, C> {
 /// Returns the reply, and the new value of the command's destination.
 fn execute_on_copies(
     at: UnixMillis,
-    mut commands: Vec<Command>,
+    sources: Vec<Command>,
     command: Command,
 ) -> Result<(Reply, Option<Export>), Stop> {
     let (mut store, mut result) =
         (Fork::empty(at), destination(&command).map(|(key, _)| Export::of(key.clone())));
-    commands.push(command);
-    let mut replies = match store.run(&commands, None).map_err(|_| unsupported())? {
+    let replies = match store.run(&sources, None).map_err(|_| unsupported())? {
         Reply::List(replies) => replies,
         limit => return Err(Stop::Reply(limit)),
     };
-    let reply = replies.pop().unwrap_or(Reply::Missing);
     if let Some(refused) = replies.into_iter().find(|reply| matches!(reply, Reply::Refused(_))) {
         return Err(Stop::Reply(refused));
+    }
+    let reply = store.compute(&command).map_err(|_| unsupported())?;
+    if reply.is_beyond_limit() {
+        return Err(Stop::Reply(reply));
     }
     // Any other reply is an error, which leaves the destination as it is.
     result.take_if(|_| !matches!(reply, Reply::Integer(_) | Reply::Done));
     while let Some(value) = &mut result
         && let Some(read) = value.read()
     {
-        value.add(store.read(&read).map_err(|_| unsupported())?)?;
+        value.add(store.read(&read).map_err(|_| unsupported())?).map_err(Stop::Reply)?;
     }
     Ok((reply, result))
-}
-
-/// The key that a command writes, and whether its old value counts.
-fn destination(command: &Command) -> Option<(&Bytes, bool)> {
-    match command {
-        Command::Collection(
-            Collection::Combine(Combine { then: Then::Keep { to }, .. })
-            | Collection::KeepRange { to, .. },
-        ) => Some((to, false)),
-        Command::Extended(extended) => match &**extended {
-            Extended::Cardinality(Cardinality::Merge { to, .. }) => Some((to, true)),
-            Extended::Bitmap(Bitmap::Combine { to, .. })
-            | Extended::Geo(Geo::Search(Search { output: Output::Keep { to, .. }, .. }))
-            | Extended::Sort(Sort::Elements(Sorting { to: Some(to), .. })) => Some((to, false)),
-            _ => None,
-        },
-        _ => None,
-    }
 }
 
 /// The command that adds members, each with its score, or with `Done` in a set. Those with `Missing` are left out.

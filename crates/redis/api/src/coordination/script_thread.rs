@@ -46,6 +46,7 @@ struct Remote {
     cancellation: Cancellation,
     now: UnixMillis,
     has_restarted: bool,
+    passed_limit: Option<Refusal>,
 }
 
 impl ScriptThread {
@@ -64,6 +65,7 @@ impl ScriptThread {
             cancellation: cancellation.clone(),
             now,
             has_restarted,
+            passed_limit: None,
         };
         ScriptThread {
             unstarted: Some((threads, Box::new((call, remote)))),
@@ -133,8 +135,8 @@ impl Script for ScriptThread {
         event
     }
 
-    fn reply(&mut self, reply: Option<Reply>) {
-        self.reply = reply;
+    fn reply(&mut self, reply: Reply) {
+        self.reply = Some(reply);
     }
 }
 
@@ -173,6 +175,16 @@ impl Data for Remote {
         self.send(ScriptEvent::Command(command));
         let (reply, predictor) = self.replies.recv().ok()?;
         self.predictor = predictor;
-        reply
+        match reply? {
+            Reply::Refused(refusal) if refusal.is_limit() && refusal != Refusal::Eventual => {
+                self.passed_limit = Some(refusal);
+                None
+            }
+            reply => Some(reply),
+        }
+    }
+
+    fn passed_limit(&self) -> Option<Refusal> {
+        self.passed_limit
     }
 }

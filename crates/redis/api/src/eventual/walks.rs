@@ -17,7 +17,7 @@ use super::execute::{EventualError, EventualKeys, kind_of};
 use crate::answer::Form;
 use crate::operation::Walk;
 use crate::resp::value::Value;
-use crate::walk::{self, KEYS_BYTES_MAX, TOO_MANY_KEYS};
+use crate::walk::{self, too_many_keys};
 
 /// The first cursor of `SCAN` that is among the eventual keys. The id of a prefix and a cursor within it are added, so that
 /// every cursor is exact as a number of JavaScript.
@@ -98,7 +98,15 @@ impl EventualKeys {
     }
 
     async fn try_walk(&self, slots: &[SlotRange], walk: Walk) -> Result<Value, EventualError> {
-        let on_shards = || walk::run(&*self.access, slots, Database::FIRST, walk.clone());
+        let on_shards = || {
+            walk::run_within(
+                &*self.access,
+                slots,
+                Database::FIRST,
+                walk.clone(),
+                self.reply_bytes_max,
+            )
+        };
         Ok(match &walk {
             Walk::ScanEventual { cursor, limit, pattern, kind } => {
                 self.scan(
@@ -168,9 +176,11 @@ impl EventualKeys {
         while let Some(cursor) = next {
             let keys;
             (keys, next) = self.page(cursor, PAGE_KEYS, filter).await?;
-            bytes += keys.iter().map(|(key, _)| key.len() + size_of::<Value>()).sum::<usize>();
-            if bytes > KEYS_BYTES_MAX {
-                return Ok(Value::error(TOO_MANY_KEYS));
+            bytes += keys.iter().map(|(key, _)| key.len()).sum::<usize>();
+            if let Some(error) =
+                too_many_keys(found.len() + keys.len(), bytes, self.reply_bytes_max)
+            {
+                return Ok(error);
             }
             found.extend(keys.into_iter().map(|(key, _)| Value::Bulk(key)));
         }

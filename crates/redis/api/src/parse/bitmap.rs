@@ -12,7 +12,7 @@ use crate::answer::Form;
 use crate::operation::Keyed;
 use crate::resp::value::ErrorText;
 
-const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
+pub(super) const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 
 /// `GETBIT`, `SETBIT`
 pub(crate) fn getbit(request: &Request) -> Parsed {

@@ -6,6 +6,7 @@
 use std::mem::size_of;
 
 use bytes::{Buf, Bytes, BytesMut};
+use quorate_redis::large::overhead_bytes;
 
 use super::inline;
 
@@ -22,7 +23,7 @@ pub(crate) struct Limits {
     pub(crate) strings_max: usize,
     /// The longest string, in bytes.
     pub(crate) string_bytes_max: usize,
-    /// The longest request, in bytes of its strings.
+    /// The longest request, in bytes of its strings and their [overhead](overhead_bytes).
     pub(crate) request_bytes_max: usize,
     /// A request beyond those two limits is skipped, if no string is longer than this. Otherwise the connection ends.
     pub(crate) skipped_bytes_max: usize,
@@ -148,8 +149,9 @@ impl RequestReader {
                 let Some(length) = self.line(input, ProtocolError::LongLength, read)? else {
                     return Ok(false);
                 };
+                let overhead = overhead_bytes(self.strings.len() as u64 + 1);
                 if length > limits.string_bytes_max
-                    || self.bytes + length > limits.request_bytes_max
+                    || self.bytes + length + overhead > limits.request_bytes_max
                 {
                     let name = self.strings.first().filter(|name| name.len() <= LINE_BYTES_MAX);
                     self.strings = Vec::from_iter(name.map(|name| Bytes::copy_from_slice(name)));

@@ -90,6 +90,9 @@ fn told(reply: Reply) -> Value {
         Reply::Keys { .. } => Value::error(
             "ERR a script in a transaction without keys can't use any; the script had no effect",
         ),
+        Reply::Refused(refusal) if refusal.is_limit() && !reply.is_redirect() => {
+            answer::aborted_script(refusal)
+        }
         reply => answer::value(reply, Form::Plain),
     }
 }

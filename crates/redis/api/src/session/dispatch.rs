@@ -19,6 +19,7 @@ use crate::keyspace::Keyspace;
 use crate::monitoring::call::{Call, Known};
 use crate::operation::{Blocking, Keyed, Local, Operation};
 use crate::output::Output;
+use crate::parse::limits::limit_length;
 use crate::parse::words::{Parsed, Request, wrong_arity};
 use crate::port::Port;
 use crate::resp::value::{ErrorText, Value};
@@ -288,7 +289,7 @@ impl Session {
         let parsed = match spec.is_call() {
             true => calls::parse(&self.service.scripts, self.call_options(), spec.name, request)
                 .map(Operation::Keyed),
-            false => spec.parse(request),
+            false => limit_length(spec.parse(request), self.service.length_max()),
         };
         let mut selection = self.next_selection();
         let parsed = parsed.and_then(|operation| selection.bind(operation));

@@ -16,6 +16,7 @@ impl Session {
             reports_reads: self.caches_reply(),
             reports_commands: self.service.monitoring.monitors.has_any(),
             extra_ms: self.service.scripts.extra_ms(),
+            length_max: self.service.length_max(),
             ..Call::default()
         }
     }

@@ -226,6 +226,7 @@ impl Session {
         if let Some(reply) = walk::flush_atomically(&*self.access, database, &walk).await {
             return reply;
         }
-        walk::run(&*self.access, &self.slots(&walk), database, walk).await
+        let (slots, bytes_max) = (self.slots(&walk), self.service.reply_bytes_max());
+        walk::run_within(&*self.access, &slots, database, walk, bytes_max).await
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use quorate_redis::command::VALUE_BYTES_MAX;
-use quorate_redis::large::{LARGE_TOTAL_BYTES_MAX, MARGIN_BYTES};
+use quorate_redis::large::{LARGE_TOTAL_BYTES_MAX, LARGE_VALUE_BYTES_MAX, MARGIN_BYTES};
 use quorate_redis::reply::ANSWER_BYTES_MAX;
 
 use crate::service::Service;
@@ -18,6 +18,12 @@ impl Service {
     pub(crate) fn value_bytes_max(&self) -> usize {
         let affordable = self.config.memory.bytes() / BUDGET_BYTES_PER_VALUE_BYTE;
         self.bulk_bytes_max.load(Ordering::Relaxed).min(affordable.max(VALUE_BYTES_MAX))
+    }
+
+    /// How far a string may grow in place, if the setting is lowered. Its highest value stands for the 512 MiB of Redis.
+    pub(crate) fn length_max(&self) -> Option<u32> {
+        let bytes = self.bulk_bytes_max.load(Ordering::Relaxed);
+        (bytes < LARGE_VALUE_BYTES_MAX).then_some(bytes as u32)
     }
 
     /// The most bytes of all arguments of a command.

@@ -1,7 +1,6 @@
 //! The longest common subsequence of two strings, by dynamic programming (Wagner and Fischer, 1974).
 
-/// The most cells of the table. It has one for each pair of prefixes, and so bounds both time and memory.
-pub(crate) const CELLS_MAX: usize = 4 << 20;
+use crate::level::StoreLevel;
 
 /// Bytes that follow each other in both strings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,22 +10,34 @@ pub(crate) struct Run {
     pub(crate) length: usize,
 }
 
+/// The most cells of the table. It has one for each pair of prefixes, and so bounds both time and memory. From level 21 on, the
+/// limit is that of Redis with its default settings.
+pub(crate) fn cells_max(level: StoreLevel) -> usize {
+    if level >= StoreLevel::Unbounded { 128 << 20 } else { 4 << 20 }
+}
+
 /// How many cells the table has for strings of these lengths.
 pub(crate) fn cells(one: usize, other: usize) -> usize {
     (one + 1).saturating_mul(other + 1)
 }
 
-/// The runs of a longest common subsequence, the last one first. The table must not have more than [`CELLS_MAX`] cells.
+/// The runs of a longest common subsequence, the last one first. The table must not have more than [`cells_max`] cells.
 pub(crate) fn runs(one: &[u8], other: &[u8]) -> Vec<Run> {
-    // The length for the first i bytes of one and the first j of the other. The shorter string has at most 2,047 bytes.
-    let mut table = vec![0_u16; cells(one.len(), other.len())];
-    let at = |i: usize, j: usize| i * (other.len() + 1) + j;
+    if one.is_empty() {
+        return Vec::new();
+    }
+    // A row has the lengths for a prefix of one and each prefix of the other. The shorter string has at most 11,584 bytes.
+    let mut row = vec![0_u16; other.len()];
+    // One bit is kept of each cell: whether the length above it is greater than that to its left.
+    let mut goes_up = vec![0_u8; (one.len() * other.len()).div_ceil(8)];
+    let at = |i: usize, j: usize| i * other.len() + j;
     for (i, own) in one.iter().enumerate() {
-        for (j, others) in other.iter().enumerate() {
-            table[at(i + 1, j + 1)] = match own == others {
-                true => table[at(i, j)] + 1,
-                false => table[at(i, j + 1)].max(table[at(i + 1, j)]),
-            };
+        let (mut diagonal, mut left) = (0, 0);
+        for (j, (others, cell)) in other.iter().zip(&mut row).enumerate() {
+            let above = *cell;
+            goes_up[at(i, j) / 8] |= u8::from(above > left) << (at(i, j) % 8);
+            *cell = if own == others { diagonal + 1 } else { above.max(left) };
+            (diagonal, left) = (above, *cell);
         }
     }
     let (mut i, mut j, mut runs) = (one.len(), other.len(), Vec::new());
@@ -36,7 +47,7 @@ pub(crate) fn runs(one: &[u8], other: &[u8]) -> Vec<Run> {
         if length > 0 {
             (i, j) = (i - length, j - length);
             runs.push(Run { starts: [i, j], length });
-        } else if table[at(i - 1, j)] > table[at(i, j - 1)] {
+        } else if goes_up[at(i - 1, j - 1) / 8] & (1 << (at(i - 1, j - 1) % 8)) != 0 {
             i -= 1;
         } else {
             j -= 1;

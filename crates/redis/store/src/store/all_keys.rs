@@ -12,6 +12,7 @@ use crate::all_keys::AllKeys;
 use crate::collection::ELEMENTS_MAX;
 use crate::command::{Kind, ONLY_LIVE, UnixMillis};
 use crate::database::Database;
+use crate::large::overhead_bytes;
 use crate::level::StoreLevel;
 use crate::message::Event;
 use crate::pattern;
@@ -157,8 +158,9 @@ impl Store {
                 }
                 true
             })?;
-            purpose.check(self, bytes)?;
-            if self.passed.get() > ELEMENTS_MAX {
+            let overhead = if self.visits_any_number() { keys.len() as u64 } else { 0 };
+            purpose.check(self, bytes + overhead_bytes(overhead))?;
+            if self.passed.get() > ELEMENTS_MAX && !self.visits_any_number() {
                 return Err(Refusal::TransactionTooLong.into());
             }
             if limit.is_some() {

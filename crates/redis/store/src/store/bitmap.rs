@@ -42,7 +42,7 @@ impl Store {
                 Some(string) => self.find_bit(&string, *bit, *range).map(Reply::Integer),
                 None => Ok(Reply::Integer(if *bit { -1 } else { 0 })),
             },
-            Bitmap::Combine { .. } => Err(Refusal::Unsupported.into()),
+            Bitmap::Combine { .. } | Bitmap::Write { .. } => Err(Refusal::Unsupported.into()),
         }
     }
 
@@ -50,6 +50,9 @@ impl Store {
         match command {
             Bitmap::Fields { key, accesses } => self.change_bit_fields(key, accesses),
             Bitmap::Combine { operator, to, from } => self.combine_bits(*operator, to, from),
+            Bitmap::Write { key, offset, value, length_max } => {
+                self.write_part(key, *offset, value, *length_max as usize)
+            }
             Bitmap::Count { .. } | Bitmap::Find { .. } => Err(Refusal::Unsupported.into()),
         }
     }

@@ -12,7 +12,10 @@ use std::cell::Cell;
 use quorate_engine::EngineError;
 
 use super::Store;
+use super::elements::COPIED_BYTES_MAX;
+use crate::collection::ELEMENTS_MAX;
 use crate::command::{WORK_BYTES_MAX, WRITTEN_BYTES_MAX};
+use crate::large::overhead_bytes;
 use crate::level::StoreLevel;
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 
@@ -24,6 +27,9 @@ const SLICE_RECORD_BYTES: u64 = 1 << 10;
 
 /// What a record counts beside its key and value.
 const RECORD_OVERHEAD_BYTES: u64 = 48;
+
+/// The least that the record of an element counts.
+const ELEMENT_RECORD_BYTES: u64 = RECORD_OVERHEAD_BYTES + 20;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -68,9 +74,46 @@ impl Store {
         let bytes = self.rules().answer_bytes_max();
         if self.is_unlogged.get() { bytes.min(self.read_bytes_max) } else { bytes }
     }
+
+    /// Whether its limits are on memory and replies, and no longer on the keys and elements that a command visits.
+    pub(super) fn visits_any_number(&self) -> bool {
+        self.rules() >= StoreLevel::Unbounded
+    }
+
+    /// Refuses to visit so many elements below that level. From there on, a write that can be divided is left to a transaction.
+    pub(super) fn check_visits(&self, elements: u64) -> Result<(), Refusal> {
+        match elements {
+            ..=ELEMENTS_MAX => Ok(()),
+            _ if !self.visits_any_number() => Err(Refusal::TooManyElements),
+            _ if self.defers_long_write => Err(Refusal::Slow),
+            _ => Ok(()),
+        }
+    }
+
+    /// As [`Store::check_visits`], before a record is written for each. A loop that only writes does not notice the budget.
+    pub(super) fn check_writes(&self, elements: u64) -> Result<(), Refusal> {
+        self.check_visits(elements)?;
+        let fits = elements <= WRITTEN_BYTES_MAX / ELEMENT_RECORD_BYTES;
+        if fits { Ok(()) } else { Err(Refusal::OverBudget) }
+    }
+
+    /// The most bytes that a command copies, and the refusal of more.
+    pub(super) fn copy_limit(&self) -> (usize, Refusal) {
+        match self.visits_any_number() {
+            true => (WRITTEN_BYTES_MAX as usize, Refusal::OverBudget),
+            false => (self.rules().total_bytes_max(COPIED_BYTES_MAX), Refusal::TooLongToCopy),
+        }
+    }
 }
 
 impl Purpose {
+    /// Refuses to collect so many elements. Returns what they count beside their own bytes.
+    pub(super) fn admit(self, store: &Store, elements: u64) -> Result<usize, Refusal> {
+        store.check_visits(elements)?;
+        let bytes = overhead_bytes(elements);
+        self.check(store, bytes).map(|()| bytes)
+    }
+
     /// Refuses to collect so many bytes under the rules of a store.
     pub(super) fn check(self, store: &Store, bytes: usize) -> Result<(), Refusal> {
         let (bytes_max, refusal) = match self {
@@ -94,9 +137,24 @@ impl Budget {
 
     /// Gives the next command of a batch the budget that it would have alone.
     pub(super) fn renew(&self) {
+        self.renew_work();
+        self.written.set(0);
+    }
+
+    /// The same for the next command on a fork, which still holds all earlier writes.
+    pub(super) fn renew_work(&self) {
         add(&self.earlier_work, self.work.take());
         add(&self.earlier_read_records, self.read_records.take());
-        self.written.set(0);
+    }
+
+    /// The bytes that are charged for writes, and for all work.
+    pub(super) fn charges(&self) -> (u64, u64) {
+        (self.written.get(), self.work.get())
+    }
+
+    /// Takes back the charges for writes that were rolled back on a fork.
+    pub(super) fn restore_written(&self, bytes: u64) {
+        self.written.set(bytes);
     }
 
     /// Makes reads of the map fail after a short while. This is only for work that no other replica repeats.
@@ -179,6 +237,11 @@ impl Budget {
         Ok(())
     }
 
+    /// Whether the limit of work is passed, and that of writes is not.
+    pub(super) fn is_only_work_spent(&self) -> bool {
+        self.work.get() > WORK_BYTES_MAX && self.written.get() <= WRITTEN_BYTES_MAX
+    }
+
     pub(super) fn charge_work(&self, bytes: u64) {
         self.charge_read(bytes);
         if self.is_charging() {
@@ -192,11 +255,6 @@ impl Budget {
             add(&self.work, bytes);
             add(&self.written, bytes.saturating_sub(charged_before));
         }
-    }
-
-    #[cfg(test)]
-    pub(super) fn charges(&self) -> (u64, u64) {
-        (self.written.get(), self.work.get())
     }
 
     /// Whether the entry has done more than [`STEP_BYTES`] of work, or more than a slice of logged reads.

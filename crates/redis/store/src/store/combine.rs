@@ -5,20 +5,21 @@ use std::iter::Peekable;
 use bytes::Bytes;
 use quorate_core::{SortedMap, StableSort};
 
-use super::budget::cost;
+use super::budget::{Purpose, cost};
 use super::elements::{COPIED_BYTES_MAX, Elements, NAMES, Outcome};
 use super::fill::HEAD;
 use super::forms::Walk;
 use super::named::{Element, score_in};
 use super::sorted_sets::{Scored, tell};
 use super::{Store, map};
-use crate::collection::{Aggregate, Combine, ELEMENTS_MAX, How, Then};
+use crate::collection::{Aggregate, Combine, How, Then};
 use crate::command::{Kind, UnixMillis};
+use crate::large::overhead_bytes;
 use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 
-/// How often one command looks for a member in a set.
-const LOOKS_MAX: u64 = 4 * ELEMENTS_MAX;
+/// So many looks for a member in a set count as the visit of one element.
+const LOOKS_PER_VISIT: u64 = 4;
 
 /// A set is scanned beside the one whose members are looked for, if it is at most so many times as large.
 const SCANNED_PER_LOOK: u64 = 4;
@@ -38,6 +39,35 @@ struct Source {
     weight: Score,
     /// Else each member counts as 1.
     has_scores: bool,
+}
+
+/// The members of an intersection or a difference.
+#[derive(Default)]
+struct Found {
+    count: u64,
+    /// Empty if they are only counted.
+    members: Vec<Scored>,
+    bytes: usize,
+}
+
+impl Found {
+    fn add(&mut self, store: &Store, then: &Then, name: &[u8], score: Score) -> Outcome<()> {
+        self.count += 1;
+        if !matches!(then, Then::Count { .. }) {
+            self.bytes += name.len();
+            purpose(then).check(store, self.bytes + overhead_bytes(self.count))?;
+            // A slice would keep the records around it in memory.
+            self.members.push((Bytes::copy_from_slice(name), score));
+        }
+        Ok(())
+    }
+}
+
+fn purpose(then: &Then) -> Purpose {
+    match then {
+        Then::Keep { .. } | Then::Count { .. } => Purpose::Internal,
+        _ => Purpose::Reply,
+    }
 }
 
 impl Source {
@@ -62,14 +92,6 @@ impl Aggregate {
     }
 }
 
-/// Refuses to look for too many members in too many sets.
-fn check_work(members: u64, sets: usize) -> Result<(), Refusal> {
-    match members.saturating_mul(sets as u64) > LOOKS_MAX {
-        true => Err(Refusal::TooManyElements),
-        false => Ok(()),
-    }
-}
-
 /// Puts so many members with the lowest names first, in order.
 fn sort_first_by_name(members: &mut [Scored], count: usize) {
     let count = count.min(members.len());
@@ -85,9 +107,9 @@ impl Store {
             Then::Count { limit } if limit > 0 => limit,
             _ => u64::MAX,
         };
-        let mut members = self.combination(now, combine, limit)?;
+        let Found { count, mut members, .. } = self.combination(now, combine, limit)?;
         if let Then::Count { .. } = combine.then {
-            return Ok(Reply::Integer(members.len() as i64));
+            return Ok(Reply::Integer(count as i64));
         }
         if members.iter().map(|(member, _)| member.len()).sum::<usize>() > self.answer_bytes_max() {
             return Err(Refusal::AnswerTooLong.into());
@@ -105,7 +127,7 @@ impl Store {
     /// Writes a combination over a key, and answers its length.
     pub(super) fn keep_combination(&mut self, combine: &Combine) -> Outcome {
         let Then::Keep { to } = &combine.then else { return Err(Refusal::Unsupported.into()) };
-        let mut members = self.combination(self.meta.now, combine, u64::MAX)?;
+        let mut members = self.combination(self.meta.now, combine, u64::MAX)?.members;
         if combine.how == How::Union {
             // The order decides the bytes of a pack and the shape of a tree.
             sort_first_by_name(
@@ -124,7 +146,7 @@ impl Store {
     }
 
     /// The members of a combination, at most `limit`.
-    fn combination(&self, now: UnixMillis, combine: &Combine, limit: u64) -> Outcome<Vec<Scored>> {
+    fn combination(&self, now: UnixMillis, combine: &Combine, limit: u64) -> Outcome<Found> {
         let mut sources = Vec::with_capacity(combine.keys.len());
         for (place, key) in combine.keys.iter().enumerate() {
             let weight = combine.weights.get(place).copied().unwrap_or(Score::ONE);
@@ -132,40 +154,48 @@ impl Store {
             let has_scores = set.kind != Kind::Set && combine.aggregate != Aggregate::Count;
             sources.push(Source { set, weight, has_scores });
         }
-        let Some(first) = sources.first() else { return Ok(Vec::new()) };
+        let mut found = Found::default();
+        let Some(first) = sources.first() else { return Ok(found) };
         match combine.how {
-            How::Union => self.union(&sources, combine.aggregate),
+            How::Union => {
+                found.members = self.union(&sources, combine)?;
+                found.count = found.members.len() as u64;
+            }
             How::Difference => {
                 let mut others = self.probes(&first.set, &sources[1..]);
-                check_work(first.set.length, others.len())?;
-                let mut members = Vec::new();
-                for (name, record) in self.all_named(&first.set)? {
+                self.check_looks(first.set.length, others.len())?;
+                for element in self.visit_named(&first.set)? {
+                    let (name, record) = element?;
                     if self.scores(&mut others, &name)?.iter().all(Option::is_none) {
-                        members.push((name, first.score(&record)?));
+                        found.add(self, &combine.then, &name, first.score(&record)?)?;
                     }
                 }
-                Ok(members)
             }
             How::Intersection => {
                 // The smallest is read, and the others are asked for its members.
                 sources.stable_sort_by_key(|source| source.set.length);
-                check_work(sources[0].set.length, sources.len())?;
+                self.check_looks(sources[0].set.length, sources.len())?;
                 let mut probes = self.probes(&sources[0].set, &sources[1..]);
-                let mut members = Vec::new();
-                for (name, record) in self.all_named(&sources[0].set)? {
-                    if members.len() as u64 == limit {
+                for element in self.visit_named(&sources[0].set)? {
+                    if found.count == limit {
                         break;
                     }
+                    let (name, record) = element?;
                     let others: Option<Vec<Score>> =
                         self.scores(&mut probes, &name)?.into_iter().collect();
                     let Some(others) = others else { continue };
                     let own = sources[0].score(&record)?;
                     let all = others.into_iter().fold(own, |a, b| combine.aggregate.of(a, b));
-                    members.push((name, all));
+                    found.add(self, &combine.then, &name, all)?;
                 }
-                Ok(members)
             }
         }
+        Ok(found)
+    }
+
+    /// As [`Store::check_visits`], before so many members are looked for in so many sets.
+    fn check_looks(&self, members: u64, sets: usize) -> Result<(), Refusal> {
+        self.check_visits(members.saturating_mul(sets as u64).div_ceil(LOOKS_PER_VISIT))
     }
 
     /// A set, or a sorted set where one is expected.
@@ -225,24 +255,26 @@ impl Store {
         Ok(if set.length == 0 { None } else { self.named_value(set, name)? })
     }
 
-    fn union(&self, sources: &[Source], aggregate: Aggregate) -> Outcome<Vec<Scored>> {
-        if sources.iter().map(|source| source.set.length).sum::<u64>() > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+    fn union(&self, sources: &[Source], combine: &Combine) -> Outcome<Vec<Scored>> {
+        self.check_visits(sources.iter().map(|source| source.set.length).sum())?;
         // Large sets are read in the order of this map, and few comparisons get as far as the names.
         let (mut members, mut bytes) = (SortedMap::<(u32, Bytes), Score>::new(), 0);
         for source in sources {
-            for (name, record) in self.all_named(&source.set)? {
+            for element in self.visit_named(&source.set)? {
+                let (name, record) = element?;
                 let score = source.score(&record)?;
                 let length = name.len();
                 members
                     .entry((crc32c::crc32c(&name), name))
-                    .and_modify(|known| *known = aggregate.of(*known, score))
+                    .and_modify(|known| *known = combine.aggregate.of(*known, score))
                     .or_insert_with(|| {
                         bytes += length;
                         score
                     });
-                if bytes > COPIED_BYTES_MAX && self.is_bounded() {
+                if self.visits_any_number() {
+                    let held = bytes + overhead_bytes(members.len() as u64);
+                    purpose(&combine.then).check(self, held)?;
+                } else if bytes > COPIED_BYTES_MAX && self.is_bounded() {
                     return Err(Refusal::TooLongToCopy.into());
                 }
             }

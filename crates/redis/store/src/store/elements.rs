@@ -59,7 +59,7 @@ pub(super) const SCORES: u8 = b's';
 /// How many bytes are before the pack in the record of a value: the id and the version.
 pub(super) const PACK_OFFSET: usize = 16;
 
-/// The most bytes that one command copies: all replicas hold them in memory.
+/// The most bytes that one command copies below level 21: all replicas hold them in memory.
 pub(super) const COPIED_BYTES_MAX: usize = 128 << 20;
 
 /// Why a command was not executed.
@@ -398,15 +398,14 @@ impl Store {
             let contents = self.export_stream(from)?;
             return self.import_stream(to, &contents);
         }
-        if from.length > crate::collection::ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+        self.check_writes(from.length)?;
+        let (bytes_max, refusal) = self.copy_limit();
         let (mut all, mut bytes) = (Vec::new(), 0);
         for record in self.records(layout::elements(from.slot, from.id, None)) {
             let (key, value) = record?;
             bytes += key.len() + value.len();
-            if bytes > self.rules().total_bytes_max(COPIED_BYTES_MAX) {
-                return Err(Refusal::TooLongToCopy.into());
+            if bytes > bytes_max {
+                return Err(refusal.into());
             }
             all.push((key, value));
         }

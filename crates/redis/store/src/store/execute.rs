@@ -6,9 +6,11 @@
 use quorate_engine::EngineError;
 
 use super::Store;
+use super::cross_shard::{is_divisible, is_long_deletion};
 use super::databases::Databases;
 use crate::collection::ELEMENTS_MAX;
 use crate::command::{Command, SHORT_BATCH_BYTES, UnixMillis};
+use crate::large::overhead_bytes;
 use crate::level::StoreLevel;
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 
@@ -22,6 +24,15 @@ pub(super) struct Executed {
     pub(super) passed: u64,
     /// Whether the rest of a batch is left for another entry.
     pub(super) ends_batch: bool,
+}
+
+/// What bounds a batch or a transaction.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    level: StoreLevel,
+    answer_bytes_max: usize,
+    /// Whether it is a read that is bounded only by its reply.
+    is_free_read: bool,
 }
 
 /// A state within the present entry to which the store can roll back.
@@ -47,7 +58,7 @@ impl Store {
         if let Some(reply) = self.guard(self.meta.now, request)? {
             return Ok(reply);
         }
-        let (is_bounded, bytes_max) = (self.is_bounded(), self.answer_bytes_max());
+        let limits = self.limits();
         let bounds_reads = self.rules() >= StoreLevel::CrossShard && !request.is_read();
         let execute = |store: &mut Self, command: &Command| match bounds_reads && command.is_read()
         {
@@ -55,14 +66,14 @@ impl Store {
             false => store.execute_single(command),
         };
         if let Command::Batch(_) = request {
-            return each(request, is_bounded, bytes_max, |command| {
+            return each(request, limits, |command| {
                 self.pending.budget.renew();
                 let reply = self.atomically(|store| execute(store, command))?;
                 Ok(self.executed(reply))
             });
         }
         self.atomically(|store| {
-            each(request, is_bounded, bytes_max, |command| {
+            each(request, limits, |command| {
                 execute(store, command).map(|reply| store.executed(reply))
             })
         })
@@ -91,7 +102,7 @@ impl Store {
         if let Some(reply) = self.guard(now, request)? {
             return Ok(reply);
         }
-        each(request, self.is_bounded(), self.answer_bytes_max(), |command| {
+        each(request, self.limits(), |command| {
             if let Command::Batch(_) = request {
                 budget.renew();
             }
@@ -102,9 +113,37 @@ impl Store {
 
     /// Executes one command, and charges it. The caller rolls it back if the reply [aborts](Store::aborts).
     pub(super) fn execute_single(&mut self, command: &Command) -> Result<Reply, EngineError> {
+        let (_, earlier_work) = self.pending.budget.charges();
+        self.defers_long_write = is_divisible(command);
+        let reply = self.execute_whole(command);
+        self.defers_long_write = false;
+        // On a fork each command, and each part of a deletion, has its own limit of work.
+        let fits_on_fork = matches!(reply, Ok(Reply::Refused(Refusal::OverBudget)))
+            && self.visits_any_number()
+            && self.pending.budget.is_only_work_spent()
+            && (earlier_work > 0 || is_long_deletion(command));
+        if fits_on_fork { Ok(Reply::Refused(Refusal::Slow)) } else { reply }
+    }
+
+    /// As [`Store::execute_single`], however long the command takes.
+    pub(super) fn execute_whole(&mut self, command: &Command) -> Result<Reply, EngineError> {
         self.pending.budget.set_charging(self.is_bounded());
         let reply = self.carry_out(command);
         self.pending.budget.finish(reply)
+    }
+
+    /// Begins or ends a read that no other replica repeats. A long one leaves the event loop, so its work needs no limit.
+    pub(super) fn set_unlogged(&self, is_unlogged: bool) {
+        self.is_unlogged.set(is_unlogged);
+        self.pending.budget.set_unlimited(is_unlogged && self.visits_any_number());
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        Limits {
+            level: self.rules(),
+            answer_bytes_max: self.answer_bytes_max(),
+            is_free_read: self.is_unlogged.get() && self.visits_any_number(),
+        }
     }
 
     /// Whether a reply aborts its command, and the script or transaction around it.
@@ -175,14 +214,13 @@ impl Store {
 /// the caller rolls it back.
 pub(super) fn each(
     request: &Command,
-    is_bounded: bool,
-    answer_bytes_max: usize,
+    limits: Limits,
     mut execute: impl FnMut(&Command) -> Result<Executed, EngineError>,
 ) -> Result<Reply, EngineError> {
     match request {
         Command::Batch(commands) => batch(commands, request.is_short_batch(), execute),
         Command::Transaction(commands) | Command::Guarded { commands, .. } => {
-            let reply = transaction(commands, is_bounded, answer_bytes_max, execute)?;
+            let reply = transaction(commands, limits, execute)?;
             let is_short = commands.first() == Some(&Command::KEEP_SHORT) && request.is_read();
             Ok(match is_short.then(|| reply.memory()) {
                 Some(memory) if memory > SHORT_BATCH_BYTES => {
@@ -216,22 +254,29 @@ fn batch(
     Ok(Reply::List(replies))
 }
 
+/// Whether the replies of a transaction leave no room for another. An element takes memory even if it has no bytes.
+pub(super) fn is_too_long_to_go_on(bytes: usize, elements: u64, answer_bytes_max: usize) -> bool {
+    elements > 2 * ELEMENTS_MAX && bytes + overhead_bytes(elements) > BATCH_BYTES + answer_bytes_max
+}
+
 fn transaction(
     commands: &[Command],
-    is_bounded: bool,
-    answer_bytes_max: usize,
+    Limits { level, answer_bytes_max, is_free_read }: Limits,
     mut execute: impl FnMut(&Command) -> Result<Executed, EngineError>,
 ) -> Result<Reply, EngineError> {
     let mut replies = Vec::with_capacity(commands.len());
-    let (mut bytes, mut passed) = (0, 0);
+    let (mut bytes, mut passed, mut elements) = (0, 0, 0);
+    let is_bounded = level >= StoreLevel::Bounded;
     for command in commands {
         let reply = if !is_bounded && bytes > BATCH_BYTES && command.gives_values() {
             Reply::Refused(Refusal::AnswerTooLong)
-        } else if passed > ELEMENTS_MAX && command.level() > StoreLevel::Strings {
-            Reply::Refused(if is_bounded {
-                Refusal::TransactionTooLong
-            } else {
-                Refusal::TooManyElements
+        } else if is_free_read && is_too_long_to_go_on(bytes, elements, answer_bytes_max) {
+            Reply::Refused(Refusal::AnswerTooLong)
+        } else if !is_free_read && passed > ELEMENTS_MAX && command.level() > StoreLevel::Strings {
+            Reply::Refused(match level {
+                _ if level >= StoreLevel::Unbounded => Refusal::Slow,
+                _ if is_bounded => Refusal::TransactionTooLong,
+                _ => Refusal::TooManyElements,
             })
         } else {
             let executed = execute(command)?;
@@ -239,6 +284,7 @@ fn transaction(
             executed.reply
         };
         bytes += reply.bytes();
+        elements += if is_free_read { reply.elements() } else { 0 };
         if is_bounded && reply.is_beyond_limit() {
             return Ok(reply);
         }

@@ -13,16 +13,14 @@ use quorate_engine::EngineError;
 
 use super::Store;
 use super::budget::cost;
-use super::elements::{COPIED_BYTES_MAX, Elements, NAMES, Outcome};
+use super::elements::{Elements, NAMES, Outcome};
 use super::forms::Walk;
 use super::layout::{Bounds, damaged};
 use super::named::name_in;
 use super::ranks::place_in;
 use super::value::Value;
 use super::{map, ranks};
-use crate::collection::ELEMENTS_MAX;
 use crate::command::{Kind, UnixMillis};
-use crate::reply::Refusal;
 use crate::score::Score;
 use crate::slot::Slot;
 
@@ -245,16 +243,15 @@ impl Store {
     /// Copies the fields of a hash that have not expired, with their deadlines, to a new hash in a slot.
     pub(super) fn copy_fields(&mut self, from: &Elements, to: Slot) -> Outcome<Elements> {
         let from = self.seen_at(self.meta.now, from.clone())?;
-        if from.length > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+        self.check_writes(from.length)?;
+        let (bytes_max, refusal) = self.copy_limit();
         let from = self.with_survivors(from, u64::MAX)?;
         let (mut fields, mut bytes) = (Vec::new(), 0);
         for record in self.live_records(&from, from.family(NAMES)) {
             let (key, value) = record?;
             bytes += key.len() + value.len();
-            if bytes > self.rules().total_bytes_max(COPIED_BYTES_MAX) {
-                return Err(Refusal::TooLongToCopy.into());
+            if bytes > bytes_max {
+                return Err(refusal.into());
             }
             fields.push((name_in(&key)?.1, value));
         }

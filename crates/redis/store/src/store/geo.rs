@@ -7,10 +7,10 @@ use bytes::Bytes;
 use super::Store;
 use super::budget::Purpose;
 use super::elements::{Elements, Outcome};
-use crate::collection::ELEMENTS_MAX;
 use crate::command::{Kind, UnixMillis};
 use crate::geo::sphere::{Position, Shape};
 use crate::geo::{Area, Centre, Geo, Order, Output, Point, Search};
+use crate::large::overhead_bytes;
 use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 
@@ -115,8 +115,10 @@ impl Store {
         for scores in shape.extent().scores() {
             for member in self.members_scored(set, scores)? {
                 self.passed.set(self.passed.get() + edges_work);
-                if self.passed.get() - passed_before > ELEMENTS_MAX {
-                    return Err(Refusal::TooManyElements.into());
+                self.check_visits(self.passed.get() - passed_before)?;
+                if edges_work > 0 && self.visits_any_number() {
+                    // Each of these takes as long as the visit of a record, so a long search leaves the event loop.
+                    self.pending.budget.count_computation(edges_work << 10);
                 }
                 let (name, score) = member?;
                 let metres = shape.metres_to(Point::of_score(score));
@@ -127,7 +129,7 @@ impl Store {
                     Output::Keep { .. } => Purpose::Internal,
                     Output::Tell { .. } => Purpose::Reply,
                 };
-                purpose.check(self, bytes)?;
+                purpose.check(self, bytes + overhead_bytes(hits.len() as u64))?;
                 hits.push(Hit { name, score, distance });
                 if search.takes_any && hits.len() as u64 >= search.limit {
                     return Ok(hits);

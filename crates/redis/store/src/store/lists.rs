@@ -9,7 +9,7 @@ use super::Store;
 use super::budget::Purpose;
 use super::elements::{Elements, ExecuteError, Open, Outcome};
 use super::sorted_sets::{Row, row};
-use crate::collection::{ELEMENTS_MAX, End, ListAction};
+use crate::collection::{End, ListAction};
 use crate::command::Kind;
 use crate::reply::{Refusal, Reply};
 
@@ -102,13 +102,11 @@ impl Store {
 
     /// Elements in a row.
     fn items(&self, list: &Elements, row: Row, purpose: Purpose) -> Outcome<Vec<Bytes>> {
-        if row.count > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+        let mut bytes = purpose.admit(self, row.count)?;
         if row.count == 0 {
             return Ok(Vec::new());
         }
-        let (mut items, mut bytes) = (Vec::with_capacity(row.count as usize), 0);
+        let mut items = Vec::with_capacity(row.count as usize);
         for item in self.items_in(list, row, End::First) {
             let item = item?;
             bytes += item.len();
@@ -134,10 +132,9 @@ impl Store {
         let items = self.items_in(list, Row { first: 0, count: list.length }, from);
         let mut found = Vec::new();
         for (passed, item) in (0..limit).zip(items) {
-            if passed == ELEMENTS_MAX {
-                return Err(Refusal::TooManyElements.into());
-            }
+            self.check_visits(passed + 1)?;
             if item? == value {
+                Purpose::Reply.admit(self, found.len() as u64)?;
                 found.push(if is_from_end { list.length - 1 - passed } else { passed });
                 if found.len() as u64 == wanted {
                     break;
@@ -197,9 +194,7 @@ impl Store {
                 Err(error) => return Err(error),
             }
         }
-        if removed > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+        self.check_writes(removed)?;
         self.keep_items(list, kept);
         Ok(())
     }
@@ -219,6 +214,7 @@ impl Store {
         let splices = list.splices.take();
         // The elements between the place and the nearer end make room.
         let (before, behind) = (index, list.length - index);
+        self.check_writes(before.min(behind))?;
         if before < behind {
             let moved = self.items(list, Row { first: 0, count: before }, Purpose::Internal)?;
             self.push_item(list, End::First, value)?;
@@ -253,6 +249,7 @@ impl Store {
         let items = (side.first..).zip(self.items(list, side, Purpose::Internal)?);
         let kept = items.filter(|(index, _)| found.binary_search(index).is_err());
         let kept: Vec<Bytes> = kept.map(|(_, item)| item).collect();
+        self.check_writes(kept.len() as u64)?;
         let rest = Row { first: if is_before { removed } else { 0 }, count: list.length - removed };
         self.shift_items(list, if is_before { removed } else { first }, kept);
         found.iter().rev().for_each(|index| list.note_splice(*index, 1, None));

@@ -170,6 +170,8 @@ pub struct Store {
     read_bytes_max: usize,
     /// Whether the present command is a read that no other replica repeats.
     is_unlogged: Cell<bool>,
+    /// Whether the present command is refused as slow if it is long, so that a fork divides it (`cross_shard/steps.rs`).
+    defers_long_write: bool,
     /// What the caller last gave to keep.
     applied: Vec<u8>,
     /// Whether the two above are not in the engine as they are here.
@@ -251,6 +253,7 @@ impl Store {
             passed: Cell::new(0),
             read_bytes_max: usize::MAX,
             is_unlogged: Cell::new(false),
+            defers_long_write: false,
             applied: Vec::new(),
             is_meta_stale: false,
             is_unread: false,
@@ -425,9 +428,9 @@ impl Store {
     /// If the engine could not be read.
     pub fn read(&self, at: UnixMillis, command: &Command) -> Result<Reply, EngineError> {
         self.prefetch(command, false);
-        self.is_unlogged.set(true);
+        self.set_unlogged(true);
         let reply = self.execute_read(at.max(self.meta.now), command);
-        self.is_unlogged.set(false);
+        self.set_unlogged(false);
         reply
     }
 

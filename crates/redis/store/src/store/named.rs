@@ -8,11 +8,14 @@ use quorate_core::SortedSet;
 use quorate_engine::EngineError;
 
 use super::Store;
+use super::budget::Purpose;
 use super::elements::{Elements, NAMES, Outcome};
+use super::forms::Walk;
 use super::layout::{self, damaged};
 use super::random::Random;
-use crate::collection::{ELEMENTS_MAX, Named, Part};
+use crate::collection::{Named, Part};
 use crate::command::{KEY_BYTES_MAX, Kind, UnixMillis};
+use crate::large::overhead_bytes;
 use crate::pattern;
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 use crate::score::Score;
@@ -62,7 +65,7 @@ fn value(kind: Kind, record: Bytes) -> Result<Reply, EngineError> {
 /// What is told of elements. A member of a set has nothing but its name.
 fn tell(kind: Kind, elements: Vec<Element>, part: Part, bytes_max: usize) -> Outcome {
     let mut told = Vec::with_capacity(elements.len());
-    let mut bytes = 0;
+    let mut bytes = overhead_bytes(elements.len() as u64);
     for (name, record) in elements {
         bytes += name.len() + record.len();
         if bytes > bytes_max {
@@ -137,13 +140,10 @@ impl Store {
 
     /// All elements, unless there are too many.
     pub(super) fn all_named(&self, elements: &Elements) -> Outcome<Vec<Element>> {
-        if elements.length > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+        let mut bytes = Purpose::Reply.admit(self, elements.length)?;
         if elements.length == 0 {
             return Ok(Vec::new());
         }
-        let mut bytes = 0;
         let mut found = Vec::with_capacity(elements.length as usize);
         for element in self.all_elements(elements) {
             let (name, record) = element?;
@@ -154,6 +154,15 @@ impl Store {
             found.push((name, record));
         }
         Ok(found)
+    }
+
+    /// All elements, for a command that need not hold them. Below level 21 it does, and has the limits of that.
+    pub(super) fn visit_named<'a>(&'a self, elements: &'a Elements) -> Outcome<Walk<'a, Element>> {
+        if !self.visits_any_number() || elements.length == 0 {
+            return Ok(Box::new(self.all_named(elements)?.into_iter().map(Ok)));
+        }
+        self.check_visits(elements.length)?;
+        Ok(self.all_elements(elements))
     }
 
     fn page(&self, elements: &Elements, from: u64, limit: u32, pattern: Option<&Bytes>) -> Outcome {
@@ -201,9 +210,7 @@ impl Store {
         if length == 0 || wanted == 0 {
             return Ok(Vec::new());
         }
-        if wanted.min(if count < 0 { u64::MAX } else { length }) > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+        Purpose::Reply.admit(self, if count < 0 { wanted } else { wanted.min(length) })?;
         if length <= CHOSEN_FROM || wanted > length / 4 || elements.pack.is_some() {
             let mut all = self.all_named(elements)?;
             if elements.pack.is_some() {

@@ -169,6 +169,8 @@ impl Change {
             // Locks and rate limits are strings.
             Extended::Lock(_) | Extended::RateLimit(_) => self.or_deleted(SET),
             Extended::Bitmap(Bitmap::Combine { .. }) => self.or_deleted(SET),
+            Extended::Bitmap(Bitmap::Write { offset: None, .. }) => vec![(b'$', "append")],
+            Extended::Bitmap(Bitmap::Write { .. }) => vec![(b'$', "setrange")],
             Extended::Bitmap(_) if self.before == self.after => Vec::new(),
             Extended::Bitmap(_) => vec![(b'$', "setbit")],
             Extended::Cardinality(_) => vec![(b'$', "pfadd")],

@@ -22,7 +22,9 @@ use super::layout::damaged;
 use super::page_record::{self, PAGE_BYTES};
 use super::value::Value;
 use super::{Found, Store};
-use crate::command::{BITMAP_BYTES_MAX, Kind, STRINGS_BYTES_MAX, UnixMillis, VALUE_BYTES_MAX};
+use crate::command::{
+    BITMAP_BYTES_MAX, Kind, STRINGS_BYTES_MAX, UnixMillis, VALUE_BYTES_MAX, WRITTEN_BYTES_MAX,
+};
 use crate::level::StoreLevel;
 use crate::reply::Refusal;
 use crate::slot::Slot;
@@ -254,8 +256,12 @@ impl Store {
             open.changed.insert(number, page);
         }
         // The pages of a large part take no more memory than its request.
-        if open.changed.len() > CHANGED_PAGES_MAX && bytes.len() <= VALUE_BYTES_MAX {
-            return Err(Refusal::TooManyElements.into());
+        let (pages_max, refusal) = match self.visits_any_number() {
+            true => (WRITTEN_BYTES_MAX as usize / PAGE_BYTES, Refusal::OverBudget),
+            false => (CHANGED_PAGES_MAX, Refusal::TooManyElements),
+        };
+        if open.changed.len() > pages_max && bytes.len() <= VALUE_BYTES_MAX {
+            return Err(refusal.into());
         }
         Ok(())
     }

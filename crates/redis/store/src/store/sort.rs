@@ -6,9 +6,7 @@ use super::Store;
 use super::budget::Purpose;
 use super::elements::{Elements, ExecuteError, Outcome};
 use super::pages::StoredString;
-use crate::collection::{
-    Collection, ELEMENTS_MAX, ListAction, Named, Part, Range, SortedAction, Span,
-};
+use crate::collection::{Collection, ListAction, Named, Part, Range, SortedAction, Span};
 use crate::command::{KEY_BYTES_MAX, Kind, UnixMillis};
 use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
@@ -49,6 +47,7 @@ impl Store {
         };
         let sorted = self.sort_elements(self.meta.now, sorting)?;
         let (length, stored) = (sorted.len(), self.load_value(to)?);
+        self.check_writes(length as u64)?;
         let mut list = self.new_elements(Kind::List, Slot::of(to));
         let items: Vec<_> = sorted.into_iter().map(Option::unwrap_or_default).collect();
         self.fill_list(&mut list, &items)?;
@@ -67,12 +66,10 @@ impl Store {
             (Some(kind), _) => self.elements_by_weight(now, kind, sorting, &mut total)?,
         };
         let count = (elements.len() as u64).saturating_mul(sorting.get.len() as u64);
-        if count > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
-        self.passed.set(self.passed.get() + count);
         let purpose = if sorting.to.is_some() { Purpose::Internal } else { Purpose::Reply };
-        let (mut found, mut bytes) = (Vec::with_capacity(count as usize), 0);
+        let mut bytes = purpose.admit(self, count)?;
+        self.passed.set(self.passed.get() + count);
+        let mut found = Vec::with_capacity(count as usize);
         for element in &elements {
             for lookup in &sorting.get {
                 let string = self.look_up(now, lookup, element, &mut total)?;
@@ -217,7 +214,7 @@ impl Store {
         };
         let (one, other) = (look(&keys.0)?, look(&keys.1)?);
         let cells = subsequence::cells(one.length(), other.length());
-        if cells > subsequence::CELLS_MAX {
+        if cells > subsequence::cells_max(self.rules()) {
             return Err(Refusal::TooLongToCompare.into());
         }
         // A cell takes about as long as eight bytes of a bitmap.

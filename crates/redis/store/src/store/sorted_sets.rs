@@ -8,8 +8,9 @@ use super::elements::{Elements, Outcome};
 use super::layout::damaged;
 use super::named::{check_names, score_in};
 use super::ranks::place_of;
-use crate::collection::{AddCondition, ELEMENTS_MAX, Edge, End, Range, SortedAction, Span};
+use crate::collection::{AddCondition, Edge, End, Range, SortedAction, Span};
 use crate::command::Kind;
+use crate::large::overhead_bytes;
 use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 
@@ -148,7 +149,7 @@ impl Store {
     }
 
     /// The members of a span. If `reversed`, they are counted from the end.
-    fn row_of(&self, set: &Elements, span: &Span, reversed: bool) -> Outcome<Row> {
+    pub(super) fn row_of(&self, set: &Elements, span: &Span, reversed: bool) -> Outcome<Row> {
         let (start, end) = match span {
             Span::Ranks { start, end } => return Ok(row(*start, *end, set.length)),
             Span::Scores { min, max } => {
@@ -185,12 +186,29 @@ impl Store {
     /// The members in a span of names, whatever their scores. It reads the whole set.
     fn members_named(&self, set: &Elements, span: &Span, purpose: Purpose) -> Outcome<Vec<Scored>> {
         let Span::Names { min, max } = span else { return Err(Refusal::Unsupported.into()) };
-        let mut members = self.members(set, Row { first: 0, count: set.length }, false, purpose)?;
-        members.retain(|(name, _)| {
+        let is_inside = |(name, _): &Scored| {
             let is_on = |edge: &Edge<Bytes>| *name == edge.at && !edge.is_excluded;
             min.as_ref().is_none_or(|min| *name > min.at || is_on(min))
                 && max.as_ref().is_none_or(|max| *name < max.at || is_on(max))
-        });
+        };
+        let all = Row { first: 0, count: set.length };
+        if !self.visits_any_number() {
+            return Ok(self
+                .members(set, all, false, purpose)?
+                .into_iter()
+                .filter(is_inside)
+                .collect());
+        }
+        self.check_visits(set.length)?;
+        let (mut members, mut bytes) = (Vec::new(), 0);
+        for member in self.members_in(set, all, End::First)? {
+            let member = member?;
+            if is_inside(&member) {
+                bytes += size_of::<Score>() + member.0.len();
+                members.push(member);
+                purpose.check(self, bytes + overhead_bytes(members.len() as u64))?;
+            }
+        }
         Ok(members)
     }
 
@@ -217,13 +235,11 @@ impl Store {
         reversed: bool,
         purpose: Purpose,
     ) -> Outcome<Vec<Scored>> {
-        if row.count > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+        let mut bytes = purpose.admit(self, row.count)?;
         if row.count == 0 {
             return Ok(Vec::new());
         }
-        let (mut found, mut bytes) = (Vec::with_capacity(row.count as usize), 0);
+        let mut found = Vec::with_capacity(row.count as usize);
         for member in self.members_in(set, row, if reversed { End::Last } else { End::First })? {
             let (name, score) = member?;
             bytes += size_of::<Score>() + name.len();
@@ -237,6 +253,8 @@ impl Store {
     fn remove_span(&mut self, set: &mut Elements, span: &Span) -> Outcome<u64> {
         let before = set.length;
         if self.is_scattered(set, span) {
+            // Only members in a row can be removed in steps.
+            self.defers_long_write = false;
             for (member, _) in self.members_named(set, span, Purpose::Internal)? {
                 self.remove_name(set, &member)?;
             }

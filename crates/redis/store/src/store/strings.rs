@@ -94,11 +94,13 @@ impl Store {
                 self.write(key, stored.as_ref(), None)?;
                 Ok(value_or_missing(data))
             }
-            Command::Append { key, value } => self.write_part(key, None, value),
+            Command::Append { key, value } => self.write_part(key, None, value, usize::MAX),
             Command::SetRange { key, value, .. } if value.is_empty() => {
                 self.read_string(self.meta.now, &Command::Length { key: key.clone() })
             }
-            Command::SetRange { key, offset, value } => self.write_part(key, Some(*offset), value),
+            Command::SetRange { key, offset, value } => {
+                self.write_part(key, Some(*offset), value, usize::MAX)
+            }
             Command::Increment { key, by } => self.edit(key, |before| {
                 let sum = integer_sum(before, *by)?;
                 Ok((Reply::Integer(sum), sum.to_string().into()))
@@ -162,10 +164,19 @@ impl Store {
     }
 
     /// Writes over a part of a string, or at its end if there is no offset.
-    fn write_part(&mut self, key: &Bytes, offset: Option<u64>, part: &Bytes) -> Outcome {
+    pub(super) fn write_part(
+        &mut self,
+        key: &Bytes,
+        offset: Option<u64>,
+        part: &Bytes,
+        length_max: usize,
+    ) -> Outcome {
         let open = self.open_string(key)?;
         let offset = offset.map(|offset| usize::try_from(offset).unwrap_or(usize::MAX));
         let offset = offset.unwrap_or(open.length());
+        if offset.saturating_add(part.len()) > length_max {
+            return Err(Refusal::BeyondLength.into());
+        }
         self.close_with_part(open, offset, part).map(length)
     }
 

@@ -12,6 +12,7 @@ variants!(Bitmap, "kind of command on bits" {
     2 => Count { key, range },
     3 => Find { key, bit, range },
     4 => Combine { operator, to, from },
+    8 => Write { key, offset, value, length_max },
 });
 
 variants!(Operator, "operator" {

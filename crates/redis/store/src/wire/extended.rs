@@ -6,6 +6,7 @@ use super::WireError;
 use super::collection::Field;
 use super::token::Reader;
 use crate::extended::Extended;
+use crate::script::{Call, Script};
 
 const BITMAP: u8 = 1;
 const CARDINALITY: u8 = 2;
@@ -24,6 +25,8 @@ const CROSS_SHARD: u8 = 14;
 const BLOCK: u8 = 15;
 const TASK: u8 = 16;
 const STATISTICS: u8 = 17;
+/// The call of a script, behind its [limit on strings](Call::length_max).
+const LIMITED_CALL: u8 = 21;
 const CAPTURE: u8 = 32;
 
 fn put_in_family(family: u8, command: &impl Field, into: &mut BytesMut) {
@@ -47,6 +50,10 @@ impl Field for Extended {
             Extended::Lock(command) => put_in_family(LOCK, command, into),
             Extended::Message(command) => put_in_family(MESSAGE, command, into),
             Extended::RateLimit(command) => put_in_family(RATE_LIMIT, command, into),
+            Extended::Script(Script::Call(call @ Call { length_max: Some(length_max), .. })) => {
+                put_in_family(LIMITED_CALL, length_max, into);
+                call.put(into);
+            }
             Extended::Script(command) => put_in_family(SCRIPT, command, into),
             Extended::Sort(command) => put_in_family(SORT, command, into),
             Extended::Statistics(command) => put_in_family(STATISTICS, command, into),
@@ -67,6 +74,10 @@ impl Field for Extended {
             EVICTION => Field::take(reader).map(Extended::Eviction),
             FIELD_EXPIRY => Field::take(reader).map(Extended::FieldExpiry),
             GEO => Field::take(reader).map(Extended::Geo),
+            LIMITED_CALL => {
+                let length_max = Some(Field::take(reader)?);
+                Ok(Extended::Script(Script::Call(Call { length_max, ..Field::take(reader)? })))
+            }
             LOCK => Field::take(reader).map(Extended::Lock),
             MESSAGE => Field::take(reader).map(Extended::Message),
             RATE_LIMIT => Field::take(reader).map(Extended::RateLimit),

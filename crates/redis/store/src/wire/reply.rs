@@ -26,6 +26,10 @@ const SCORE: u8 = 11;
 /// The number of a [`Refusal::Task`], whose cause follows.
 const TASK_REFUSAL: u8 = 100;
 
+/// The refusals whose numbers do not follow those of [`REFUSALS`].
+const NUMBERED_REFUSALS: &[(u8, Refusal)] =
+    &[(59, Refusal::BeyondLength), (60, Refusal::TooLongToErase)];
+
 /// The number of a refusal is its place here, counted from 1.
 const REFUSALS: &[Refusal] = &[
     Refusal::WrongType,
@@ -85,6 +89,10 @@ const REFUSALS: &[Refusal] = &[
     Refusal::Eventual,
 ];
 
+fn refusals() -> impl Iterator<Item = (u8, Refusal)> {
+    (1..).zip(REFUSALS.iter().copied()).chain(NUMBERED_REFUSALS.iter().copied())
+}
+
 pub(super) fn encode(reply: &Reply, into: &mut BytesMut) {
     match reply {
         Reply::Done => into.put_u8(DONE),
@@ -125,8 +133,8 @@ pub(super) fn encode(reply: &Reply, into: &mut BytesMut) {
             cause.put(into);
         }
         Reply::Refused(refusal) => {
-            let place = REFUSALS.iter().position(|known| known == refusal);
-            into.put_slice(&[REFUSED, place.map_or(0, |place| place as u8 + 1)]);
+            let known = refusals().find(|(_, known)| known == refusal);
+            into.put_slice(&[REFUSED, known.map_or(0, |(number, _)| number)]);
         }
         Reply::Moved(slot) => {
             into.put_u8(MOVED);
@@ -154,9 +162,9 @@ pub(super) fn decode(reader: &mut Reader, depth_left: usize) -> Result<Reply, Wi
             if value == TASK_REFUSAL {
                 return Field::take(reader).map(Refusal::Task).map(Reply::Refused);
             }
-            let known = usize::from(value).checked_sub(1).and_then(|place| REFUSALS.get(place));
+            let known = refusals().find(|(number, _)| *number == value);
             let unknown = WireError::Unknown { field: "refusal", value: value.into() };
-            Reply::Refused(*known.ok_or(unknown)?)
+            Reply::Refused(known.ok_or(unknown)?.1)
         }
         MOVED => Reply::Moved(reader.slot()?),
         value => {

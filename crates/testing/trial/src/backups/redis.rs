@@ -128,5 +128,5 @@ impl Script for NoScript {
         match *self {}
     }
 
-    fn reply(&mut self, _: Option<Reply>) {}
+    fn reply(&mut self, _: Reply) {}
 }

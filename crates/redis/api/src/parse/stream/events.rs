@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_redis::number::parse_integer;
-use quorate_redis::stream::{Action, ERASED_EVENTS_MAX, Event, Stream, check_events};
+use quorate_redis::stream::{Action, Event, Stream, check_events};
 use quorate_redis::{Refusal, Reply};
 
 use super::arguments::{not_negative, told};
@@ -78,13 +78,12 @@ fn count(options: &[Bytes]) -> Parsed<u64> {
 }
 
 fn deleted(reply: Reply) -> Value {
-    if reply != Reply::Refused(Refusal::TooManyElements) {
-        return answer::value(reply, Form::Plain);
-    }
-    Value::error(format!(
-        "ERR nothing was erased: the stream has more than {ERASED_EVENTS_MAX} events or 64 MiB; \
-         repeat the command with COUNT until no event is left"
-    ))
+    let reply = match reply {
+        // That is how a store below level 21 says it.
+        Reply::Refused(Refusal::TooManyElements) => Reply::Refused(Refusal::TooLongToErase),
+        reply => reply,
+    };
+    answer::value(reply, Form::Plain)
 }
 
 fn expected(word: &[u8]) -> Parsed<Option<u64>> {

@@ -16,7 +16,7 @@ use crate::commands::selection::Selection;
 use crate::commands::spec::{Flag, Spec};
 use crate::commands::{describe, table};
 use crate::operation::{Keyed, Local, Operation};
-use crate::parse::limits::is_limit;
+use crate::parse::limits::{is_limit, limit_length};
 use crate::parse::message::{self, Query};
 use crate::parse::sort;
 use crate::resp::value::{ErrorText, Resp, Value};
@@ -124,7 +124,7 @@ impl<'a> Commands<'a> {
             bytes += word.len();
             let longest = self.meter.string_bytes_max();
             if bytes > COMMAND_BYTES_MAX.max(longest) || word.len() > longest {
-                return Err(self.meter.abort(Abort::Data));
+                return Err(self.meter.abort(Abort::Arguments));
             }
             request.push(word);
         }
@@ -157,7 +157,8 @@ impl<'a> Commands<'a> {
     }
 
     fn dispatch(&mut self, spec: &'static Spec, request: &[Bytes]) -> mlua::Result<Value> {
-        let parsed = spec.parse(request).and_then(|operation| self.selection.bind(operation));
+        let parsed = limit_length(spec.parse(request), self.call.length_max);
+        let parsed = parsed.and_then(|operation| self.selection.bind(operation));
         match parsed.map(Operation::without_waiting) {
             Ok(Operation::Keyed(keyed)) => self.execute(keyed),
             Ok(Operation::Reply(value)) if !spec.is(Flag::NoScript) => Ok(value),
@@ -169,7 +170,7 @@ impl<'a> Commands<'a> {
             }
             Ok(Operation::Local(local)) => self.execute_local(local, request),
             Ok(_) => Ok(Value::Error(NOT_ALLOWED)),
-            Err(error) if is_limit(&error) => Err(self.meter.abort(Abort::Data)),
+            Err(error) if is_limit(&error) => Err(self.meter.abort(Abort::Words(error))),
             Err(error) => Ok(Value::Error(error)),
         }
     }
@@ -276,7 +277,7 @@ impl<'a> Commands<'a> {
             Some(Reply::Refused(Refusal::OtherShard)) => Abort::OtherShard,
             Some(Reply::Refused(Refusal::Eventual)) => Abort::Eventual,
             Some(reply) => return Ok(reply),
-            None => Abort::Data,
+            None => self.data.passed_limit().map_or(Abort::Writes, Abort::Limit),
         };
         Err(self.meter.abort(abort))
     }

@@ -5,9 +5,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_frontend::memory::MemoryRefusal;
+use quorate_redis::Refusal;
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::script::Cancellation;
 use thiserror::Error;
+
+use crate::resp::value::ErrorText;
 
 /// How many small steps of a library are made between two looks at the clock.
 const STEPS_PER_CHECK: usize = 1024;
@@ -15,18 +18,28 @@ const STEPS_PER_CHECK: usize = 1024;
 /// Why a script was stopped. Its writes are taken back.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Abort {
-    #[error("the script ran for longer than its limit")]
+    #[error("the script ran for longer than its limit of 30 s, or lua-time-limit if that is more")]
     Time,
     #[error(
-        "the script needs more memory than its limit{}",
+        "the script needs more memory than its limit of 96 MiB, or 16 MiB for one string{}",
         crate::scripting::lua::heap::budget_note()
     )]
     Memory,
     #[error("the script needs more memory, and {0}")]
     Pool(MemoryRefusal),
-    #[error("the script reads or writes more than one command may")]
-    Data,
-    #[error("the reply of the script has more bytes than its limit, or more than 128 levels")]
+    #[error("the script writes more than 24 MiB of commands")]
+    Writes,
+    #[error("a command of the script has more than 24 MiB, or an argument of more than 16 MiB")]
+    Arguments,
+    /// A command has passed a limit of its shard.
+    #[error(transparent)]
+    Limit(Refusal),
+    /// The words of a command have passed a limit, which this error names.
+    #[error("{}", .0.trim_start_matches("ERR "))]
+    Words(ErrorText),
+    #[error(
+        "the reply of the script has more than 16 MiB beyond what it got, or more than 128 levels"
+    )]
     Reply,
     #[error("{}", crate::scripting::source::TOO_MANY_JUMPS.trim_start_matches("ERR "))]
     Jumps,

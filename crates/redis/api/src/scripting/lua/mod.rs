@@ -72,6 +72,7 @@ impl Evaluator for LuaEvaluator {
             Ok(encoded) => Reply::Value(encoded),
             Err(Abort::Homeless(key)) => Reply::Keys { keys: vec![key], next: None },
             Err(Abort::OtherShard) => Reply::Refused(Refusal::OtherShard),
+            Err(Abort::Limit(refusal)) => Reply::Refused(refusal),
             Err(abort) => Reply::Value(encoded_error(format!("ERR {abort}; it had no effect"))),
         };
         Evaluation { reply, is_aborted, spent: began.elapsed() }

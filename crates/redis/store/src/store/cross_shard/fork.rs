@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_engine::{AnyEngine, Engine, EngineError};
 
+use super::steps::is_long_deletion;
 use crate::collection::ELEMENTS_MAX;
 use crate::command::{Command, UnixMillis, WRITTEN_BYTES_MAX};
 use crate::cross_shard::WriteSet;
@@ -13,7 +14,7 @@ use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::script::{self, Call, Cancellation, Data, Evaluator};
 use crate::store::Store;
-use crate::store::execute::{BATCH_BYTES, Savepoint};
+use crate::store::execute::{BATCH_BYTES, Savepoint, is_too_long_to_go_on};
 use crate::wire;
 
 /// After how many bytes of commands the rest is left for another log entry.
@@ -21,7 +22,7 @@ const ENTRY_BYTES: usize = 1 << 20;
 
 /// The state of a store at one moment, with tentative writes on top. It may be sent to another thread.
 pub struct Fork {
-    store: Box<Store>,
+    pub(super) store: Box<Store>,
     numbers: u64,
     /// The commands that have written, each with the encoded bytes of all up to it.
     writes: Vec<(Command, usize)>,
@@ -50,6 +51,7 @@ struct Running<'a> {
     earlier_bytes: usize,
     longest_bytes: usize,
     needs_more_keys: bool,
+    passed_limit: Option<Refusal>,
     failure: Option<EngineError>,
 }
 
@@ -158,9 +160,13 @@ impl Fork {
         self.store.participation = Some(0);
         let (mut replies, mut bytes) = (Vec::with_capacity(commands.len()), 0);
         let mut elements = 0;
+        let bytes_max = self.store.answer_bytes_max().min(self.store.read_bytes_max);
         for command in commands {
-            // An element takes memory even if it has no bytes.
-            if elements > 2 * ELEMENTS_MAX {
+            let is_full = match self.store.visits_any_number() {
+                true => is_too_long_to_go_on(bytes, elements, bytes_max),
+                false => elements > 2 * ELEMENTS_MAX,
+            };
+            if is_full {
                 return Ok(Reply::Refused(Refusal::AnswerTooLong));
             }
             let (reply, is_aborted) = match command.as_call().zip(scripting) {
@@ -171,8 +177,8 @@ impl Fork {
                 return Ok(reply);
             }
             bytes += reply.bytes();
-            elements += elements_in(&reply);
-            if bytes > BATCH_BYTES + self.store.answer_bytes_max().min(self.store.read_bytes_max) {
+            elements += reply.elements();
+            if bytes > BATCH_BYTES + bytes_max {
                 return Ok(Reply::Refused(Refusal::AnswerTooLong));
             }
             replies.push(reply);
@@ -240,6 +246,16 @@ impl Fork {
         if self.store.pending.budget.end_slice() { None } else { last }
     }
 
+    /// Evaluates a command whose writes will never be logged, with the limits that it would have alone.
+    ///
+    /// # Errors
+    /// If the engine could not be read.
+    pub fn compute(&mut self, command: &Command) -> Result<Reply, EngineError> {
+        self.store.participation = Some(0);
+        self.store.pending.budget.renew();
+        self.store.execute_whole(command)
+    }
+
     /// Keeps only the writes; no command may follow. While a fork sees the engine, each write there has to copy a part of it.
     pub fn close(&mut self) {
         self.store.engine = AnyEngine::ReadOnly(AnyEngine::in_memory().view());
@@ -284,20 +300,33 @@ impl Fork {
 
     fn evaluate(&mut self, command: &Command) -> Result<Reply, EngineError> {
         self.store.passed.set(0);
-        self.store.is_unlogged.set(command.is_read());
+        if self.store.visits_any_number() {
+            // The replicas apply the writes one by one, with heartbeats in between.
+            self.store.pending.budget.renew_work();
+        }
+        self.store.set_unlogged(command.is_read());
         let reply = self.store.execute_single(command);
-        self.store.is_unlogged.set(false);
+        self.store.set_unlogged(false);
         let reply = reply?;
         self.store.feed.roll_back_to(0);
         Ok(reply)
     }
 
     /// Evaluates a command, and keeps it for the log if it writes.
-    fn single(&mut self, command: &Command) -> Result<Reply, EngineError> {
+    pub(super) fn single(&mut self, command: &Command) -> Result<Reply, EngineError> {
         if command.level() > self.store.rules() {
             return Ok(Reply::Refused(Refusal::Unsupported));
         }
+        if self.store.visits_any_number()
+            && is_long_deletion(command)
+            && self.store.refuse(command).is_none()
+        {
+            return self.in_steps(command);
+        }
         let reply = self.evaluate(command)?;
+        if reply == Reply::Refused(Refusal::Slow) {
+            return self.in_steps(command);
+        }
         if !command.is_read() {
             let bytes = self.written_bytes() + wire::encode_command(command).len();
             if (bytes + size_of_val(&self.writes[..])) as u64 > WRITTEN_BYTES_MAX {
@@ -317,6 +346,7 @@ impl Fork {
             fork: self,
             scripting,
             needs_more_keys: false,
+            passed_limit: None,
             failure: None,
         };
         let evaluation = scripting.evaluator.evaluate(
@@ -331,11 +361,6 @@ impl Fork {
         };
         running.failure.map_or(Ok((reply, evaluation.is_aborted)), Err)
     }
-}
-
-fn elements_in(reply: &Reply) -> u64 {
-    let Reply::List(replies) = reply else { return 0 };
-    replies.iter().map(|reply| 1 + elements_in(reply)).sum()
 }
 
 impl Data for Running<'_> {
@@ -376,8 +401,17 @@ impl Data for Running<'_> {
         self.longest_bytes = self.longest_bytes.max(command.bytes());
         let bytes_max =
             self.earlier_bytes + script::written_bytes_max(self.level(), self.longest_bytes);
-        let is_within_limits = !reply.is_beyond_limit() && self.fork.written_bytes() <= bytes_max;
+        let is_within_limits = !reply.is_beyond_limit()
+            && (self.fork.store.visits_any_number() || self.fork.written_bytes() <= bytes_max);
+        self.passed_limit = match reply {
+            Reply::Refused(refusal) if refusal.is_limit() => Some(refusal),
+            _ => None,
+        };
         let is_worded = matches!(reply, Reply::Refused(Refusal::OtherShard | Refusal::Eventual));
         (is_within_limits || is_worded).then_some(reply)
+    }
+
+    fn passed_limit(&self) -> Option<Refusal> {
+        self.passed_limit
     }
 }

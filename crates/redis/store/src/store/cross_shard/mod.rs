@@ -4,9 +4,11 @@
 //! |---|---|
 //! | `fork.rs` | evaluates commands beside the store, without changing it |
 //! | `journal.rs` | keeps prepared writes and decisions, and applies the writes |
+//! | `steps.rs` | divides a long write into short ones |
 
 mod fork;
 mod journal;
+mod steps;
 
 use super::Store;
 use super::elements::Outcome;
@@ -16,6 +18,7 @@ use crate::dump::{Dump, Existing};
 use crate::reply::Refusal;
 pub use fork::{Fork, Scripting};
 pub use journal::Journal;
+pub(super) use steps::{is_divisible, is_long_deletion};
 
 impl Store {
     pub(super) fn change_cross_shard(&mut self, command: &CrossShard) -> Outcome {

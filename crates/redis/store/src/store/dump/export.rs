@@ -11,6 +11,7 @@ use crate::command::{Command, Kind, UnixMillis, VALUE_BYTES_MAX};
 use crate::dump::{PART_BYTES, PART_ELEMENTS};
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
+use crate::store::budget::Purpose;
 use crate::store::elements::{Elements, ITEMS, NAMES, Outcome};
 use crate::store::field_deadlines::LAST_TIME;
 use crate::store::layout::ELEMENT_PREFIX_BYTES;
@@ -51,10 +52,8 @@ impl Store {
     pub(super) fn export_whole(&self, now: UnixMillis, key: &Bytes) -> Outcome {
         let Some(value) = self.live(now, key)? else { return Ok(Reply::Missing) };
         let elements = Elements::of(key, &value)?.map(|it| self.seen_at(now, it)).transpose()?;
-        if elements.as_ref().is_some_and(|elements| elements.length > ELEMENTS_MAX) {
-            return Err(Refusal::TooManyElements.into());
-        }
-        let room = PageLimit { elements: usize::MAX, bytes: self.answer_bytes_max() };
+        let overhead = Purpose::Reply.admit(self, elements.as_ref().map_or(0, |it| it.length))?;
+        let room = PageLimit { elements: usize::MAX, bytes: self.answer_bytes_max() - overhead };
         let page = match &elements {
             Some(pages) if pages.string_bytes as usize > VALUE_BYTES_MAX => self.export_spans(
                 pages,

@@ -5,7 +5,7 @@ use quorate_core::SortedSet;
 use quorate_rdb::read::Payload;
 use quorate_rdb::{self as rdb, Element};
 
-use crate::collection::{AddCondition, ELEMENTS_MAX, End, ListAction, SortedAction};
+use crate::collection::{AddCondition, End, ListAction, SortedAction};
 use crate::command::{
     BITMAP_BYTES_MAX, Command, ExpireCondition, Expiry, Kind, Set, SetCondition, UnixMillis,
     VALUE_BYTES_MAX,
@@ -13,6 +13,7 @@ use crate::command::{
 use crate::cross_shard::{CrossShard, Step};
 use crate::dump::{Dump, EXPANDED_BYTES_MAX, Existing};
 use crate::extended::Extended;
+use crate::large::overhead_bytes;
 use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::score::Score;
@@ -120,8 +121,11 @@ impl Store {
                 _ => {}
             }
             bytes += element.bytes();
-            if bytes > bytes_max || elements.len() as u64 == ELEMENTS_MAX {
-                return Err(Refusal::PayloadTooLong);
+            let count = elements.len() as u64 + 1;
+            match self.check_visits(count) {
+                Err(Refusal::Slow) => return Err(Refusal::Slow),
+                Ok(()) if bytes + overhead_bytes(count) <= bytes_max => {}
+                _ => return Err(Refusal::PayloadTooLong),
             }
             check_limits(&element, self.rules().value_bytes_max())?;
             elements.push(element);

@@ -48,6 +48,7 @@ struct Evaluating<'a> {
     before_script: Savepoint,
     /// Whether a request has named its author. That holds to the end of the entry, so no other request may follow.
     is_signed: bool,
+    passed_limit: Option<Refusal>,
     /// Why the engine could not be read during a script.
     failure: Option<EngineError>,
 }
@@ -112,6 +113,7 @@ impl Store {
             replied_bytes: 0,
             writes_before_script: 0,
             is_signed: false,
+            passed_limit: None,
             failure: None,
         };
         let round = evaluating.run(requests);
@@ -153,18 +155,19 @@ impl Evaluating<'_> {
         if let Some(reply) = self.store.guard(self.round.at, request)? {
             return Ok(reply);
         }
-        let is_bounded = self.store.is_bounded();
-        if is_bounded && matches!(request, Command::Transaction(_) | Command::Guarded { .. }) {
+        if self.store.is_bounded()
+            && matches!(request, Command::Transaction(_) | Command::Guarded { .. })
+        {
             return self.atomically(|this| this.transaction(request));
         }
-        each(request, is_bounded, self.store.answer_bytes_max(), |command| {
+        each(request, self.store.limits(), |command| {
             self.atomically(|this| this.command(command)).map(|reply| self.executed(reply))
         })
     }
 
     /// Returns the reply to a transaction, and whether it is aborted. A script that is stopped aborts it.
     fn transaction(&mut self, request: &Command) -> Result<(Reply, bool), EngineError> {
-        let reply = each(request, true, self.store.answer_bytes_max(), |command| {
+        let reply = each(request, self.store.limits(), |command| {
             let (reply, is_aborted) = self.command(command)?;
             Ok(self.executed(match reply {
                 // A script without keys has found that they are elsewhere.
@@ -252,8 +255,9 @@ impl Evaluating<'_> {
 
     /// Carries out a command that is no call. It is refused where the transaction of all writes would refuse it.
     fn single(&mut self, command: Command) -> Result<Result<Reply, Refusal>, EngineError> {
+        let has_forks = self.is_free.is_some() && self.store.visits_any_number();
         if self.store.passed.get() > ELEMENTS_MAX {
-            return Ok(Err(Refusal::TooManyElements));
+            return Ok(Err(if has_forks { Refusal::Slow } else { Refusal::TooManyElements }));
         }
         if self.is_locked(&command) {
             return Ok(Ok(Reply::Refused(Refusal::OtherShard)));
@@ -272,7 +276,7 @@ impl Evaluating<'_> {
         self.written_bytes += wire::encode_command(&command).len();
         self.longest_bytes = self.longest_bytes.max(command.bytes());
         if self.written_bytes > written_bytes_max(self.store.rules(), self.longest_bytes) {
-            return Ok(Err(Refusal::ValueTooLong));
+            return Ok(Err(if has_forks { Refusal::Slow } else { Refusal::ValueTooLong }));
         }
         if self.replied_bytes > BATCH_BYTES {
             // A transaction logs the writes without collecting their replies.
@@ -313,9 +317,19 @@ impl Data for Evaluating<'_> {
             return Some(Reply::Refused(Refusal::OutOfMemory));
         }
         let reply = self.single(command).map_err(|error| self.failure = Some(error)).ok()?;
+        self.passed_limit = match reply {
+            // No single value is too long, but the writes together are.
+            Err(Refusal::ValueTooLong) => None,
+            Ok(Reply::Refused(refusal)) | Err(refusal) => Some(refusal).filter(|it| it.is_limit()),
+            Ok(_) => None,
+        };
         reply.ok().filter(|reply| {
             matches!(reply, Reply::Refused(Refusal::OtherShard | Refusal::Eventual))
                 || !self.store.aborts(reply)
         })
+    }
+
+    fn passed_limit(&self) -> Option<Refusal> {
+        self.passed_limit
     }
 }

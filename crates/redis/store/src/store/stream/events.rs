@@ -230,7 +230,10 @@ impl Store {
             (kept, bytes) = (kept - 1, bytes + event.data.len());
         }
         if is_whole && kept > 0 {
-            return Err(Refusal::TooManyElements.into());
+            return Err(match self.visits_any_number() {
+                true => Refusal::TooLongToErase.into(),
+                false => Refusal::TooManyElements.into(),
+            });
         }
         let (open, mut log) = self.open_stream(key, false)?.ok_or(Refusal::NoSuchKey)?;
         for (position, version_key, id_key) in erased.into_iter().rev() {

@@ -6,7 +6,6 @@ use quorate_engine::EngineError;
 
 use super::records::{ConsumerRecord, GroupRecord, PendingRecord, State};
 use super::{ById, first_id, no_group, number_reply};
-use crate::collection::ELEMENTS_MAX;
 use crate::command::UnixMillis;
 use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
@@ -150,9 +149,7 @@ impl Store {
         let Some(consumer) = self.visible_consumer(stream, &group.record, name)? else {
             return Ok(Reply::Integer(0));
         };
-        if consumer.pending > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+        self.check_writes(consumer.pending)?;
         let owned = self.pending_of(stream, &group.record, &consumer, Id::ZERO, Id::MAX);
         for id in owned.map(|record| record.map(|(id, _)| id)).collect::<Result<Vec<_>, _>>()? {
             self.remove_pending(stream, group, id)?;

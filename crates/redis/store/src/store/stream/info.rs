@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use super::records::{GroupRecord, PendingRecord, State};
 use super::{Budget, at_most, entries_reply, first_id, id_reply, number_reply};
-use crate::collection::ELEMENTS_MAX;
 use crate::command::UnixMillis;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
@@ -129,9 +128,7 @@ impl Store {
                     if told.len() == at_most(*count) {
                         break;
                     }
-                    if looks == ELEMENTS_MAX {
-                        return Err(Refusal::TooManyElements.into());
-                    }
+                    self.check_visits(looks + 1)?;
                     let (id, record) = record?;
                     let pending = match consumer {
                         Some(_) => self.known_pending(stream, group, id)?,

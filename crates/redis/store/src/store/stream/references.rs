@@ -51,7 +51,11 @@ impl Store {
                 acknowledging.map(|name| self.open_group(stream, name)).transpose()?.flatten(),
             );
         } else {
-            let mut budget = Budget { left: ANSWER_BYTES_MAX, refusal: Refusal::TooManyElements };
+            let (left, refusal) = match self.visits_any_number() {
+                true => self.copy_limit(),
+                false => (ANSWER_BYTES_MAX, Refusal::TooManyElements),
+            };
+            let mut budget = Budget { left, refusal };
             for group in self.groups_of(stream) {
                 let (name, record) = group?;
                 budget.spend(name.len())?;

@@ -7,7 +7,6 @@ use super::Budget;
 use super::events::LOG_MARK;
 use super::groups::OpenGroup;
 use super::records::{GroupRecord, Head, PendingRecord, State, encode_entry};
-use crate::collection::ELEMENTS_MAX;
 use crate::command::Kind;
 use crate::reply::Refusal;
 use crate::slot::Slot;
@@ -19,14 +18,10 @@ use crate::stream::{Consumer, Contents, Delivery, Entry, Group, GroupPosition, I
 impl Store {
     /// All that a stream holds. It is refused if it is more than one command copies.
     pub(in crate::store) fn export_stream(&self, elements: &Elements) -> Outcome<Contents> {
-        if elements.length > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+        self.check_writes(elements.length)?;
         let stream = self.load_stream(elements.clone())?;
-        let mut budget = Budget {
-            left: self.rules().total_bytes_max(COPIED_BYTES_MAX),
-            refusal: Refusal::TooLongToCopy,
-        };
+        let (left, refusal) = self.copy_limit();
+        let mut budget = Budget { left, refusal };
         let (mut entries, mut groups) = (Vec::new(), Vec::new());
         for entry in self.entries_between(&stream, Id::ZERO, Id::MAX, false) {
             let (id, record) = entry?;

@@ -34,8 +34,8 @@ impl Script for Replayed {
         next.map_or(ScriptEvent::Done(evaluation), ScriptEvent::Command)
     }
 
-    fn reply(&mut self, reply: Option<Reply>) {
-        self.replies.push(reply);
+    fn reply(&mut self, reply: Reply) {
+        self.replies.push(Some(reply).filter(|it| !it.is_beyond_limit()));
     }
 }
 

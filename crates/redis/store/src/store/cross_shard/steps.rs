@@ -1,0 +1,148 @@
+//! Divides a long write into short ones, from feature level 21 on.
+//!
+//! Every replica applies a command on its event loop, in one piece. So an entry refuses a [divisible](is_divisible) write of more
+//! than a million elements as slow. It comes again in a transaction, whose fork logs short commands with the same effect. The
+//! replicas apply those in steps, while the keys stay locked.
+//!
+//! | command | steps |
+//! |---|---|
+//! | one that makes a whole value, such as `SUNIONSTORE` or `RENAME` | the parts of the value that the fork has computed |
+//! | the removal of a range of a sorted set | removals by rank |
+//! | the deletion of many keys | deletions of fewer keys |
+
+use bytes::Bytes;
+use quorate_engine::EngineError;
+
+use super::Fork;
+use crate::collection::{Collection, SortedAction, Span};
+use crate::command::{Command, Kind};
+use crate::database::Database;
+use crate::dump::Dump;
+use crate::export::{COPY_TO, Export, RENAME_TO, destination, renamed_from};
+use crate::extended::Extended;
+use crate::reply::{Refusal, Reply};
+use crate::store::elements::{Outcome, told};
+use crate::store::stored_event;
+
+/// How many members one step removes from a sorted set.
+const REMOVED_PER_STEP: u64 = 5_000;
+/// How many keys one step deletes. Their longest records together are within the limit of work.
+const DELETED_PER_STEP: usize = 100;
+
+/// Whether a fork can divide the command if it visits many elements.
+pub(in crate::store) fn is_divisible(command: &Command) -> bool {
+    let command = command.unwrapped().1;
+    removed_span(command).is_some() || made_key(command).is_some()
+}
+
+/// Whether it deletes so many keys that a fork divides it in any case.
+pub(in crate::store) fn is_long_deletion(command: &Command) -> bool {
+    matches!(command.unwrapped().1, Command::Delete { keys } if keys.len() > DELETED_PER_STEP)
+}
+
+impl Fork {
+    /// Evaluates a long write, and keeps its steps for the log. Nothing of it is written yet.
+    pub(super) fn in_steps(&mut self, request: &Command) -> Result<Reply, EngineError> {
+        let (database, command) = request.unwrapped();
+        told(if let Command::Delete { keys } = command {
+            let steps = keys.chunks(DELETED_PER_STEP).map(|it| Command::Delete { keys: it.into() });
+            self.take_steps(database, steps.collect()).map(Reply::Integer)
+        } else if let Some((key, span)) = removed_span(command) {
+            self.remove_in_steps(database, key, span)
+        } else {
+            self.install_in_steps(request)
+        })
+    }
+
+    /// Returns the sum of the steps' replies.
+    fn take_steps(&mut self, database: Database, steps: Vec<Command>) -> Outcome<i64> {
+        let mut sum = 0;
+        for step in steps {
+            match self.single(&step.in_database(database))? {
+                Reply::Integer(count) => sum += count,
+                Reply::Refused(refusal) if refusal.is_limit() => return Err(refusal.into()),
+                // The earlier steps must not be committed alone, so this refusal has to be a limit too.
+                Reply::Refused(_) | Reply::Moved(_) => return Err(Refusal::Slow.into()),
+                _ => {}
+            }
+        }
+        Ok(sum)
+    }
+
+    fn remove_in_steps(&mut self, database: Database, key: &Bytes, span: &Span) -> Outcome {
+        let row = self.store.read_in(self.store.id_of(database), |store| {
+            let set = store.look(store.now(), Kind::SortedSet, key)?.ok_or(Refusal::NoSuchKey)?;
+            store.row_of(&set, span, false)
+        })?;
+        let start = row.first as i64;
+        let ranks = |count: u64| Span::Ranks { start, end: start + count as i64 - 1 };
+        let whole_steps = row.count.saturating_sub(1) / REMOVED_PER_STEP;
+        let mut spans = vec![ranks(REMOVED_PER_STEP); whole_steps as usize];
+        // The last step has the notification of the command.
+        spans.push(match span {
+            Span::Ranks { .. } => ranks(row.count - whole_steps * REMOVED_PER_STEP),
+            _ => span.clone(),
+        });
+        let step = |span| {
+            let action = SortedAction::Remove { span };
+            Command::Collection(Collection::Sorted { key: key.clone(), action })
+        };
+        self.take_steps(database, spans.into_iter().map(step).collect()).map(Reply::Integer)
+    }
+
+    fn install_in_steps(&mut self, request: &Command) -> Outcome {
+        let (database, command) = request.unwrapped();
+        let mut value = Export::of(made_key(command).ok_or(Refusal::Slow)?.clone());
+        let target =
+            if let Command::CopyTo { database, .. } = command { *database } else { database };
+        let (before, (written, _)) = (self.store.savepoint(), self.store.pending.budget.charges());
+        self.store.pending.budget.renew_work();
+        let reply = self.store.execute_whole(request)?;
+        if let Reply::Refused(refusal) = reply {
+            self.store.roll_back_to(before);
+            return Err(refusal.into());
+        }
+        while let Some(read) = value.read() {
+            let part = self.single(&read.in_database(target))?;
+            value.add(part).map_err(|_| Refusal::AnswerTooLong)?;
+        }
+        // Later commands must see the numbers that the replicas will draw.
+        self.store.roll_back_to(before);
+        self.store.pending.budget.restore_written(written);
+        let event = match command {
+            Command::Rename { from, .. } => {
+                self.take_steps(database, vec![renamed_from(from)])?;
+                RENAME_TO.into()
+            }
+            Command::Copy { .. } | Command::CopyTo { .. } => COPY_TO.into(),
+            _ if restored_key(command).is_some() => "grestore".into(),
+            _ => stored_event(command),
+        };
+        self.take_steps(target, value.installs(&event))?;
+        Ok(reply)
+    }
+}
+
+fn removed_span(command: &Command) -> Option<(&Bytes, &Span)> {
+    match command {
+        Command::Collection(Collection::Sorted { key, action: SortedAction::Remove { span } }) => {
+            Some((key, span))
+        }
+        _ => None,
+    }
+}
+
+/// The key to which a command gives a whole new value.
+fn made_key(command: &Command) -> Option<&Bytes> {
+    match command {
+        Command::Rename { to, .. } | Command::Copy { to, .. } | Command::CopyTo { to, .. } => {
+            Some(to)
+        }
+        _ => restored_key(command).or_else(|| Some(destination(command)?.0)),
+    }
+}
+
+fn restored_key(command: &Command) -> Option<&Bytes> {
+    let Command::Extended(extended) = command else { return None };
+    if let Extended::Dump(Dump::Restore { key, .. }) = &**extended { Some(key) } else { None }
+}
