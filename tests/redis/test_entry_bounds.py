@@ -117,8 +117,8 @@ def test_removing_members_costs_about_as_much_as_adding_them(cluster, how, ratio
 def test_a_bitfield_on_many_pages_is_refused_before_it_holds_them_all(cluster):
     cluster.start()
     client = cluster.connect()
-    fields = (word for page in range(16_385) for word in ("SET", "u1", 8 * 4096 * page, 1))
-    assert "too many elements" in client.ask("BITFIELD", "b", *fields).text
+    fields = (word for page in range(65_537) for word in ("SET", "u1", 8 * 4096 * page, 1))
+    assert "256 MiB" in client.ask("BITFIELD", "b", *fields).text
     assert client.ask("EXISTS", "b") == 0
 
 

@@ -105,6 +105,6 @@ def test_one_busy_script_does_not_restart_its_pipeline_for_each_other_script(clu
 def test_an_endless_script_is_stopped_at_its_limit(cluster):
     cluster.start(3)
     client, began = cluster.connect(), time.monotonic()
-    assert client.ask("EVAL", ENDLESS, 1, "a") == Error("ERR the script ran for longer than its limit; it had no effect")
+    assert client.ask("EVAL", ENDLESS, 1, "a").text.startswith("ERR the script ran for longer than its limit of 30 s")
     assert time.monotonic() - began >= LIMIT_S
     assert client.ask("INCR", "a") == 1

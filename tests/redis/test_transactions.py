@@ -56,11 +56,11 @@ def test_a_limit_aborts_the_whole_script(client):
     assert client.ask("EXISTS", "key") == 0
 
 
-def test_a_transaction_that_passes_too_many_elements_writes_nothing(client):
+def test_a_transaction_that_visits_more_than_a_million_elements_happens_once(client):
     client.ask("SADD", "{t}set", *range(10_000))
     reply = transact(client, [("INCR", "{t}n"), *[("SDIFFSTORE", "{t}none", "{t}set", "{t}set")] * 120])
-    assert client.ask("EXISTS", "{t}n") == 0
-    assert is_aborted(reply)
+    assert reply == [1, *[0] * 120]
+    assert client.ask("GET", "{t}n") == b"1"
 
 
 def test_long_reads_between_writes_see_the_writes_before_them(client):

@@ -44,7 +44,7 @@ HWALK user MATCH t* NOVALUES
 HWALK user NOSCORES
 HWALK none NOVALUES
 
-# Common subsequences, up to the longest strings that are compared. Valkey has the same bound with values of 16 MiB.
+# Common subsequences. The last pair is beyond the limit of both servers.
 MSET {s}a ohmytext {s}b mynewtext
 LCS {s}a {s}b
 LCS {s}a {s}b IDX MINMATCHLEN 4 WITHMATCHLEN
@@ -53,9 +53,10 @@ SETRANGE {s}a 2046 x
 SETRANGE {s}b 2046 x
 LCS {s}a {s}b LEN
 APPEND {s}a y
-CONFIG SET proto-max-bulk-len 16mb
 LCS {s}a {s}b LEN
-CONFIG SET proto-max-bulk-len 128mb
+SETRANGE {s}a 11584 x
+SETRANGE {s}b 11584 x
+LCS {s}a {s}b LEN
 """
 
 ORDERED = ["k:sort-list", "k:sort-ranked"]

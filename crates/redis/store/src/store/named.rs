@@ -13,7 +13,7 @@ use super::elements::{Elements, NAMES, Outcome};
 use super::forms::Walk;
 use super::layout::{self, damaged};
 use super::random::Random;
-use crate::collection::{Named, Part};
+use crate::collection::{ELEMENTS_MAX, Named, Part};
 use crate::command::{KEY_BYTES_MAX, Kind, UnixMillis};
 use crate::large::overhead_bytes;
 use crate::pattern;
@@ -218,6 +218,11 @@ impl Store {
                 all.sort_by_cached_key(|(name, _)| (crc32c::crc32c(name), name.clone()));
             }
             if count < 0 {
+                if wanted > ELEMENTS_MAX {
+                    // No record is read for them, and so many must not be drawn on the event loop.
+                    self.pending.budget.count_computation(wanted << 10);
+                    self.pending.budget.check()?;
+                }
                 if self.is_bounded() {
                     self.passed.set(self.passed.get() + wanted);
                 }

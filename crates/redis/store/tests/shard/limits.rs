@@ -76,11 +76,11 @@ fn a_record_that_is_written_again_counts_once() {
 }
 
 #[test]
-fn a_single_command_stops_at_the_limit_of_work() {
+fn only_a_command_in_the_log_stops_at_the_limit_of_work() {
     let exists = Command::Exists { keys: vec![key(0); 200] };
     for (store, reply) in [(old_store(), Reply::Integer(200)), (Store::in_memory(), OVER_BUDGET)] {
         let mut store = with_long_string(store);
-        assert_eq!(store.read(UnixMillis(1), &exists).unwrap(), reply);
+        assert_eq!(store.read(UnixMillis(1), &exists).unwrap(), Reply::Integer(200));
         assert_eq!(apply(&mut store, exists.clone()), reply);
     }
 }

@@ -20,4 +20,5 @@ mod store;
 mod stream;
 mod task;
 mod time;
+mod visits;
 mod watches;

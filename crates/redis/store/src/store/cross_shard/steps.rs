@@ -146,3 +146,79 @@ fn restored_key(command: &Command) -> Option<&Bytes> {
     let Command::Extended(extended) = command else { return None };
     if let Extended::Dump(Dump::Restore { key, .. }) = &**extended { Some(key) } else { None }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::collection::{Aggregate, Combine, Edge, How, Range, Then};
+    use crate::command::{ExpireCondition, Expiry, UnixMillis};
+    use crate::dump::{Existing, PART_ELEMENTS};
+    use crate::score::Score;
+    use crate::store::Store;
+
+    const NOW: UnixMillis = UnixMillis(1);
+    const MEMBERS: u32 = PART_ELEMENTS as u32 + 10;
+
+    fn sorted(key: &'static str, action: SortedAction) -> Command {
+        Command::Collection(Collection::Sorted { key: key.into(), action })
+    }
+
+    fn score(number: u32) -> Score {
+        Score::new(number.into()).unwrap()
+    }
+
+    /// The members and the deadline of both keys, in two databases.
+    fn contents(fork: &Fork, databases: [Database; 2]) -> Vec<Reply> {
+        let span = Span::Ranks { start: 0, end: -1 };
+        let all = SortedAction::Range(Range { span, reversed: false, offset: 0, limit: u64::MAX });
+        let reads =
+            |key: &'static str| [sorted(key, all.clone()), Command::ExpiryTime { key: key.into() }];
+        let reads = [reads("from"), reads("to")].concat();
+        let reads = reads.iter().flat_map(|read| databases.map(|it| read.clone().in_database(it)));
+        reads.map(|read| fork.read(&read).unwrap()).collect()
+    }
+
+    #[test]
+    fn the_steps_of_a_write_have_its_reply_and_its_effect() {
+        let databases @ [own, other] = [1, 2].map(|number| Database::new(number).unwrap());
+        let (from, to) = (Bytes::from("from"), Bytes::from("to"));
+        let members = (0..MEMBERS).map(|it| (score(it), it.to_string().into())).collect();
+        let add =
+            SortedAction::Add { members, condition: Default::default(), counts_changed: false };
+        let (expiry, condition) = (Expiry::In(99), ExpireCondition::default());
+        let mut store = Store::in_memory();
+        for command in
+            [sorted("from", add), Command::Expire { key: from.clone(), expiry, condition }]
+        {
+            store.apply(NOW, command.in_database(own)).unwrap();
+        }
+        let dump = Command::from(Dump::Whole { key: from.clone() }).in_database(own);
+        let Ok(Reply::Value(payload)) = store.read(NOW, &dump) else { panic!("it has a value") };
+        let edge = |at| Edge { at: score(at), is_excluded: false };
+        let remove = |span| sorted("from", SortedAction::Remove { span });
+        let union = Combine {
+            kind: Kind::SortedSet,
+            how: How::Union,
+            keys: vec![from.clone(); 2],
+            weights: Vec::new(),
+            aggregate: Aggregate::Sum,
+            then: Then::Keep { to: from.clone() },
+        };
+        let keys = (0..150).map(|it| it.to_string().into()).chain([from.clone(), from.clone()]);
+        for command in [
+            remove(Span::Scores { min: edge(7), max: edge(5_010) }),
+            remove(Span::Ranks { start: 3, end: -11_000 }),
+            Command::Collection(Collection::Combine(union)),
+            Command::Rename { from: from.clone(), to: to.clone(), only_if_missing: false },
+            Command::CopyTo { from: from.clone(), to: to.clone(), database: other, replace: true },
+            Dump::Restore { key: to.clone(), payload, expiry, existing: Existing::Replace }.into(),
+            Command::Delete { keys: keys.collect() },
+        ] {
+            let command = command.in_database(own);
+            let (mut whole, mut divided) = (store.fork(NOW, false), store.fork(NOW, false));
+            assert_eq!(divided.in_steps(&command), whole.compute(&command));
+            assert!(divided.writes() > 1);
+            assert!(contents(&divided, databases) == contents(&whole, databases));
+        }
+    }
+}
