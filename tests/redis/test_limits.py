@@ -87,7 +87,7 @@ def test_proto_max_bulk_len_bounds_strings_that_grow_as_in_valkey(cluster):
         return found
 
     assert replies(ours) == replies(theirs)
-    assert ours.ask("CONFIG", "SET", "proto-max-bulk-len", "512mb") == OK
+    assert ours.ask("CONFIG", "SET", "proto-max-bulk-len", "128mb") == OK
     assert ours.ask("SETBIT", "a", 2**32 - 1, 1) == 0
 
 

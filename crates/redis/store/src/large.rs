@@ -16,8 +16,8 @@ pub const MARGIN_BYTES: usize = 16 << 20;
 /// The longest request, reply or payload. It fits into a record of the log, and into a message between nodes.
 pub const LARGE_TOTAL_BYTES_MAX: usize = LARGE_VALUE_BYTES_MAX + MARGIN_BYTES;
 
-/// What so many elements or words count against a limit in bytes, beside their own bytes. Even an empty one takes memory. The first
-/// [`ELEMENTS_MAX`] count nothing, because every level allows them.
+/// What so many elements or words count against a limit in bytes, beside their own bytes. Even an empty one takes memory.
+/// The first [`ELEMENTS_MAX`] count nothing, because every level allows them.
 pub fn overhead_bytes(elements: u64) -> usize {
     usize::try_from(elements.saturating_sub(ELEMENTS_MAX).saturating_mul(32)).unwrap_or(usize::MAX)
 }

@@ -94,7 +94,7 @@ pub enum Refusal {
     /// A name is longer than [`KEY_BYTES_MAX`](crate::command::KEY_BYTES_MAX).
     #[error("the name of a field or member is too long")]
     NameTooLong,
-    /// Below level 21: the command would read, copy or build more than [`ELEMENTS_MAX`](crate::collection::ELEMENTS_MAX) elements.
+    /// Below level 21: the command would visit more than [`ELEMENTS_MAX`](crate::collection::ELEMENTS_MAX) elements.
     #[error("a value has too many elements for this command")]
     TooManyElements,
     /// The string would be longer than [its command](crate::bitmap::Bitmap::Write) allows. Redis has this error too.
@@ -155,7 +155,7 @@ pub enum Refusal {
     /// It needs keys of another shard, or a script has met a locked key. A transaction across shards can execute it.
     #[error("the keys are in several shards")]
     OtherShard,
-    /// A script, a long write, or a read beside a write, would hold up the event loop. A transaction across shards can execute it.
+    /// A script, a long write, or a read beside a write, would hold up the event loop. A transaction can execute it.
     #[error("the command is too long for the event loop")]
     Slow,
     /// A transaction has its keys. It can be sent again.
