@@ -13,7 +13,7 @@ use quorate_engine::EngineError;
 
 use super::Store;
 use super::budget::{STEP_BYTES, cost};
-use super::elements::{COPIED_BYTES_MAX, Elements, NAMES, Outcome};
+use super::elements::{Elements, NAMES, Outcome};
 use super::forms::Walk;
 use super::layout::{Bounds, damaged};
 use super::named::name_in;
@@ -21,9 +21,7 @@ use super::names::Name;
 use super::ranks::place_in;
 use super::value::Value;
 use super::{map, ranks};
-use crate::collection::ELEMENTS_MAX;
 use crate::command::{Kind, UnixMillis};
-use crate::reply::Refusal;
 use crate::score::Score;
 use crate::slot::Slot;
 
@@ -277,17 +275,13 @@ impl Store {
     /// Copies the fields of a hash that have not expired, with their deadlines, to a new hash in a slot.
     pub(super) fn copy_fields(&mut self, from: &Elements, to: Slot) -> Outcome<Elements> {
         let from = self.seen_at(self.meta.now, from.clone())?;
-        if from.length > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+        self.check_writes(from.length)?;
+        let (bytes_max, refusal) = self.copy_limit();
         let from = self.with_survivors(from, u64::MAX)?;
         let (mut fields, mut pieces, mut bytes) = (Vec::new(), Vec::new(), 0);
         let mut count = |key: &Bytes, value: &Bytes| {
             bytes += key.len() + value.len();
-            match bytes > self.rules().total_bytes_max(COPIED_BYTES_MAX) {
-                true => Err(Refusal::TooLongToCopy),
-                false => Ok(()),
-            }
+            if bytes > bytes_max { Err(refusal) } else { Ok(()) }
         };
         for record in self.live_records(&from, from.family(NAMES)) {
             let (key, value) = record?;

@@ -16,6 +16,7 @@ use super::names::{Name, is_long};
 use super::random::Random;
 use crate::collection::{ELEMENTS_MAX, Named, Part};
 use crate::command::{Kind, UnixMillis};
+use crate::large::overhead_bytes;
 use crate::pattern;
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 use crate::score::Score;
@@ -57,7 +58,7 @@ fn value(kind: Kind, record: Bytes) -> Result<Reply, EngineError> {
 /// What is told of elements. A member of a set has nothing but its name.
 fn tell(kind: Kind, elements: Vec<Element>, part: Part, bytes_max: usize) -> Outcome {
     let mut told = Vec::with_capacity(elements.len());
-    let mut bytes = 0;
+    let mut bytes = overhead_bytes(elements.len() as u64);
     for (name, record) in elements {
         bytes += name.len() + record.len();
         if bytes > bytes_max {
@@ -140,13 +141,10 @@ impl Store {
         elements: &Elements,
         walk: impl FnOnce() -> Walk<'a, (N, Bytes)>,
     ) -> Outcome<Vec<(N, Bytes)>> {
-        if elements.length > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+        let mut bytes = Purpose::Reply.admit(self, elements.length)?;
         if elements.length == 0 {
             return Ok(Vec::new());
         }
-        let mut bytes = 0;
         let mut found = Vec::with_capacity(elements.length as usize);
         for element in walk() {
             let (name, record) = element?;
@@ -157,6 +155,15 @@ impl Store {
             found.push((name, record));
         }
         Ok(found)
+    }
+
+    /// All elements, for a command that need not hold them. Below level 21 it does, and has the limits of that.
+    pub(super) fn visit_named<'a>(&'a self, elements: &'a Elements) -> Outcome<Walk<'a, Element>> {
+        if !self.visits_any_number() || elements.length == 0 {
+            return Ok(Box::new(self.all_named(elements)?.into_iter().map(Ok)));
+        }
+        self.check_visits(elements.length)?;
+        Ok(self.all_elements(elements))
     }
 
     fn page(&self, elements: &Elements, from: u64, limit: u32, pattern: Option<&Bytes>) -> Outcome {
@@ -221,9 +228,7 @@ impl Store {
         if length == 0 || wanted == 0 {
             return Ok(Vec::new());
         }
-        if wanted.min(if count < 0 { u64::MAX } else { length }) > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+        Purpose::Reply.admit(self, if count < 0 { wanted } else { wanted.min(length) })?;
         if length <= CHOSEN_FROM || wanted > length / 4 || elements.pack.is_some() {
             let mut all = self.collect_all(elements, || self.stored_elements(elements))?;
             if elements.pack.is_some() {
@@ -231,6 +236,11 @@ impl Store {
                 all.sort_by_cached_key(|(name, _)| (name.borrowed().checksum(), name.clone()));
             }
             if count < 0 {
+                if wanted > ELEMENTS_MAX {
+                    // No record is read for them, and so many must not be drawn on the event loop.
+                    self.pending.budget.count_computation(wanted << 10);
+                    self.pending.budget.check()?;
+                }
                 if self.is_bounded() {
                     self.passed.set(self.passed.get() + wanted);
                 }

@@ -12,8 +12,9 @@ use super::layout::damaged;
 use super::named::score_in;
 use super::names::{Name, WholeName, check_names};
 use super::ranks::place_of;
-use crate::collection::{AddCondition, ELEMENTS_MAX, Edge, End, Range, SortedAction, Span};
+use crate::collection::{AddCondition, Edge, End, Range, SortedAction, Span};
 use crate::command::Kind;
+use crate::large::overhead_bytes;
 use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 
@@ -152,7 +153,7 @@ impl Store {
     }
 
     /// The members of a span. If `reversed`, they are counted from the end.
-    fn row_of(&self, set: &Elements, span: &Span, reversed: bool) -> Outcome<Row> {
+    pub(super) fn row_of(&self, set: &Elements, span: &Span, reversed: bool) -> Outcome<Row> {
         let (start, end) = match span {
             Span::Ranks { start, end } => return Ok(row(*start, *end, set.length)),
             Span::Scores { min, max } => {
@@ -192,17 +193,31 @@ impl Store {
         let edges = [(min, Ordering::Greater), (max, Ordering::Less)].map(|(edge, inward)| {
             edge.as_ref().map(|edge| (WholeName::new(&edge.at), edge.is_excluded, inward))
         });
-        let mut inside = Vec::new();
-        'members: for member in
-            self.members(set, Row { first: 0, count: set.length }, false, purpose)?
-        {
+        let is_inside = |(name, _): &Member| -> Outcome<bool> {
             for (at, is_excluded, inward) in edges.iter().flatten() {
-                let order = self.compare_name(set, member.0.borrowed(), at)?;
+                let order = self.compare_name(set, name.borrowed(), at)?;
                 if order != *inward && (order.is_ne() || *is_excluded) {
-                    continue 'members;
+                    return Ok(false);
                 }
             }
-            inside.push(member);
+            Ok(true)
+        };
+        let all = Row { first: 0, count: set.length };
+        let (mut inside, mut bytes) = (Vec::new(), 0);
+        if !self.visits_any_number() {
+            for member in self.members(set, all, false, purpose)? {
+                inside.extend(is_inside(&member)?.then_some(member));
+            }
+            return Ok(inside);
+        }
+        self.check_visits(set.length)?;
+        for member in self.members_in(set, all, End::First)? {
+            let member = member?;
+            if is_inside(&member)? {
+                bytes += size_of::<Score>() + member.0.as_ref().len();
+                inside.push(member);
+                purpose.check(self, bytes + overhead_bytes(inside.len() as u64))?;
+            }
         }
         Ok(inside)
     }
@@ -239,13 +254,11 @@ impl Store {
         reversed: bool,
         purpose: Purpose,
     ) -> Outcome<Vec<Member>> {
-        if row.count > ELEMENTS_MAX {
-            return Err(Refusal::TooManyElements.into());
-        }
+        let mut bytes = purpose.admit(self, row.count)?;
         if row.count == 0 {
             return Ok(Vec::new());
         }
-        let (mut found, mut bytes) = (Vec::with_capacity(row.count as usize), 0);
+        let mut found = Vec::with_capacity(row.count as usize);
         for member in self.members_in(set, row, if reversed { End::Last } else { End::First })? {
             let (name, score) = member?;
             bytes += size_of::<Score>() + name.as_ref().len();
@@ -259,6 +272,8 @@ impl Store {
     fn remove_span(&mut self, set: &mut Elements, span: &Span) -> Outcome<u64> {
         let before = set.length;
         if self.is_scattered(set, span) {
+            // Only members in a row can be removed in steps.
+            self.defers_long_write = false;
             for (member, _) in self.members_named(set, span, Purpose::Internal)? {
                 let member = self.whole_name(set, member)?;
                 self.remove_name(set, &member)?;
