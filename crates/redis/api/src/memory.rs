@@ -91,6 +91,8 @@ impl MemoryKeyspace {
     ) -> Result<(Reply, Vec<Receipt>), Unavailable> {
         let mut shard = self.shard(slot)?;
         let (store, evictor) = &mut *shard;
+        let entry = store.feed().index() + 1;
+        store.feed_mut().begin_entry(entry);
         let reply = match command.has_call() {
             true => store.evaluate(now(), [&command], &LuaEvaluator, SCRIPT_TIME_MAX).and_then(
                 |mut round| {

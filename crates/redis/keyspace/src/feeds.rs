@@ -1,7 +1,7 @@
 //! The leader's side of a shard's [feed](quorate_redis::feed): long polls for events, and answers that wait for a listener.
 //!
 //! A listener's request is kept until there are events, or for some ticks. It takes no step of Raft, so a shard with listeners
-//! can sleep. A leader need not prove that it still leads: the next one tells the listener whether it has missed a message.
+//! can sleep. A leader need not prove that it still leads: the next one replays what the listener lacks (`audience.rs`).
 //!
 //! The answer to a command that has published is held until the listeners have received the message. So the publisher's next
 //! message comes later, even through another shard. No answer waits for a dropped listener, whose node
@@ -23,8 +23,8 @@ use quorate_multiraft::host::Peers;
 use quorate_raft::Index;
 use quorate_redis::cross_shard::TransactionId;
 use quorate_redis::feed::{Feed, Receipt};
-use quorate_redis::message::{Listen, Message, Topic};
-use quorate_redis::{Command, Reply, Slot};
+use quorate_redis::message::{Cursor, Listen, Message, Topic};
+use quorate_redis::{Command, Reply, Slot, Store};
 
 use crate::transfer::Transfer;
 use crate::{Answer, SlotShard, Slots};
@@ -33,6 +33,8 @@ use crate::{Answer, SlotShard, Slots};
 const POLL_TICKS: u32 = 2;
 /// After how many ticks without a request a listener is dropped.
 const LEASE_TICKS: u32 = 30;
+/// After how many ticks without topics a listener's node leaves the audience. Clients often subscribe again right away.
+const LEAVING_TICKS: u32 = 10;
 
 /// What a leader has for its listeners, beside the feed in its store.
 #[derive(Default)]
@@ -55,6 +57,8 @@ struct Listener {
     acknowledged: Index,
     /// Whether its catch-up has had to wait for a transaction, so that it still needs a complete delivery.
     is_catching_up: bool,
+    /// Whether its request waits until its node is in the audience. From then on its subscriptions outlive this leader.
+    is_enrolling: bool,
     /// How many ticks ago it last asked.
     ticks: u32,
 }
@@ -80,6 +84,24 @@ impl Feeds {
         staying.map(|(name, listener)| (*name, listener.acknowledged)).collect()
     }
 
+    /// The nodes whose listeners have topics, and whether they track keys.
+    pub(crate) fn subscribed(&self, feed: &Feed) -> SortedMap<NodeId, bool> {
+        let mut nodes = SortedMap::new();
+        for (name, listener) in &self.listeners {
+            if let Some(node) = listener.node.filter(|_| feed.is_subscribed(*name)) {
+                *nodes.entry(node).or_default() |= feed.tracks(*name);
+            }
+        }
+        nodes
+    }
+
+    /// Whether a node has ended its last subscription some time ago.
+    pub(crate) fn has_left(&self, node: NodeId, feed: &Feed) -> bool {
+        self.listeners.iter().any(|(name, listener)| {
+            listener.node == Some(node) && listener.ticks >= LEAVING_TICKS && feed.has_ended(*name)
+        })
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.listeners.is_empty() && self.receipts.is_empty() && self.held.is_empty()
     }
@@ -87,6 +109,13 @@ impl Feeds {
 
 fn answer(replica: &mut SlotShard, id: RequestId, reply: Reply) {
     replica.answers.push((id, Ok(reply)));
+}
+
+/// Whether all replicas keep the events that a listener may need again.
+fn is_enrolled(store: &Store, listener: u64, node: Option<NodeId>) -> bool {
+    let needs_changes = store.feed().tracks(listener);
+    let covers = |(member, tracks)| Some(member) == node && (tracks || !needs_changes);
+    !store.feed().is_subscribed(listener) || store.audience().members().any(covers)
 }
 
 /// Tells the feed how far the log is applied, and in which term this replica leads.
@@ -124,7 +153,7 @@ impl Slots {
         cx: &mut Context<'_>,
     ) -> bool {
         let Some(Message::Listen(request)) = command.as_message() else { return false };
-        let node = self.sender_of(id);
+        let (node, keeps_audience) = (self.sender_of(id), self.keeps_audience(cx.host));
         let Some(replica) = self.shards.get_mut(group) else { return true };
         let request = &*mutate(request, replica.applied(), self.config.mutants());
         update_feed(replica);
@@ -139,14 +168,27 @@ impl Slots {
             replica.state.store.feed_mut().await_transactions(request.listener, prepared);
         }
         let reply = if is_ready { replica.state.store.listen(request) } else { Some(Reply::Done) };
-        if matches!(reply, None | Some(Reply::Value(_))) {
+        let is_taken = matches!(reply, None | Some(Reply::Value(_)));
+        let is_enrolling = keeps_audience
+            && matches!(reply, Some(Reply::Value(_)))
+            && !request.topics.is_empty()
+            && !is_enrolled(&replica.state.store, request.listener, node);
+        let reply = reply.filter(|_| !is_enrolling);
+        if is_taken {
             let poll = reply.is_none().then_some(id);
             let acknowledged = Index(request.complete_upto.unwrap_or(0));
             let known = replica.state.feeds.listeners.get(&request.listener);
             let is_catching_up = known.is_some_and(|it| it.is_catching_up)
                 || replica.state.store.feed().awaits_transactions(request.listener);
-            let listener =
-                Listener { node, slot: request.slot, poll, acknowledged, is_catching_up, ticks: 0 };
+            let listener = Listener {
+                node,
+                slot: request.slot,
+                poll,
+                acknowledged,
+                is_catching_up,
+                is_enrolling,
+                ticks: 0,
+            };
             let before = replica.state.feeds.listeners.insert(request.listener, listener);
             if let Some(superseded) = before.and_then(|listener| listener.poll) {
                 answer(replica, superseded, Reply::Done);
@@ -155,6 +197,12 @@ impl Slots {
         if let Some(reply) = reply {
             answer(replica, id, reply);
         }
+        if let Some(node) = node.filter(|_| is_taken) {
+            self.note_arrival(group, node);
+        }
+        if is_enrolling {
+            self.propose_audience(group, cx);
+        }
         self.shards.wake(group);
         self.take_answers(group, cx);
         self.continue_transfer(group, cx);
@@ -162,7 +210,7 @@ impl Slots {
     }
 
     /// Holds back the answers that must wait for listeners, and adds those that are due.
-    pub(crate) fn answer_feeds(&mut self, group: GroupId) {
+    pub(crate) fn answer_feeds(&mut self, group: GroupId, peers: &Peers) {
         let Some(replica) = self.shards.get_mut(group) else { return };
         if replica.state.feeds.is_idle() {
             return;
@@ -175,6 +223,7 @@ impl Slots {
         let receipts = std::mem::take(&mut replica.state.feeds.receipts);
         let senders =
             receipts.keys().map(|id| (*id, self.sender_of(*id))).collect::<SortedMap<_, _>>();
+        let awaits_audience = self.awaits_audience(group, peers);
         let Some(replica) = self.shards.get_mut(group) else { return };
         let (applied, answers) = (replica.applied(), &mut replica.answers);
         let (store, Feeds { listeners, held, .. }) =
@@ -192,8 +241,12 @@ impl Slots {
         for (name, listener) in listeners {
             let is_waiting = store.feed().awaits_transactions(*name);
             let is_due = listener.ticks > POLL_TICKS
-                || (listener.is_catching_up && !is_waiting)
-                || store.feed().has_news(*name)
+                || match listener.is_enrolling {
+                    true => is_enrolled(store, *name, listener.node),
+                    false => {
+                        (listener.is_catching_up && !is_waiting) || store.feed().has_news(*name)
+                    }
+                }
                 || (is_flushing && listener.acknowledged < applied);
             if let Some(id) = listener.poll.take_if(|_| is_due) {
                 listener.is_catching_up = is_waiting;
@@ -201,7 +254,11 @@ impl Slots {
                 answers.push((id, Ok(reply)));
             }
         }
-        let is_received = |receipt: &Receipt| store.feed().is_received(receipt);
+        // A listener that registers again gets messages for which there is no receipt.
+        let is_incomplete = awaits_audience || store.feed().is_replaying();
+        let is_received = |receipt: &Receipt| {
+            store.feed().is_received(receipt) && !(receipt.has_message && is_incomplete)
+        };
         let released = held.extract_if(.., |(_, _, receipts)| receipts.iter().all(is_received));
         answers.extend(released.map(|(id, response, _)| (id, response)));
     }
@@ -216,6 +273,7 @@ impl Slots {
 
     /// The connection with a peer has broken. Publishers do not wait until the leases of its listeners end.
     pub fn drop_listeners_of(&mut self, peer: NodeId) {
+        self.note_gone(peer);
         for group in self.shards.busy().map(|(group, _)| group).collect::<Vec<_>>() {
             if let Some(replica) = self.shards.get_mut(group) {
                 drop_listeners(replica, |listener| listener.node == Some(peer));
@@ -235,6 +293,13 @@ fn mutate(request: &Listen, applied: Index, mutants: Mutants) -> Cow<'_, Listen>
     let registers_again = request.registration.is_none() && request.complete_upto.is_some();
     if mutants.has("hides_a_gap") && registers_again {
         read.to_mut().complete_upto = Some(applied.0);
+    }
+    if mutants.has("replays_nothing") && registers_again {
+        read.to_mut().cursor = Some(Cursor::behind(applied.0));
+    }
+    if mutants.has("replays_an_entry_twice") && registers_again {
+        let earlier = |it: Cursor| Cursor::behind(it.entry.max(2) - 1);
+        read.to_mut().cursor = request.cursor.map(earlier);
     }
     if mutants.has("forgets_tracking_after_failover") && registers_again {
         read.to_mut().topics.retain(|(topic, _)| *topic != Topic::CHANGES);

@@ -8,6 +8,7 @@
 //!
 //! Open first: [`Slots::run`], `requests.rs`, `machine.rs`.
 
+mod audience;
 mod blocking;
 mod census;
 mod eviction;
@@ -103,6 +104,10 @@ pub const FEED_MUTANTS: &[&str] = &[
     "runs_scripts_during_a_transfer",
 ];
 
+/// The names of the deliberate bugs in keeping subscribers through failovers and splits.
+pub const REPLAY_MUTANTS: &[&str] =
+    &["keeps_no_backlog", "replays_nothing", "replays_an_entry_twice", "awaits_no_listener"];
+
 /// The names of the deliberate bugs that show where members come and go, and many replicas move.
 pub const PLACEMENT_MUTANTS: &[&str] =
     &["follows_old_directories", "never_cancels_a_copy", "removes_a_member_that_a_shard_needs"];
@@ -152,6 +157,8 @@ pub struct Options {
     pub read_bytes_max: usize,
     /// The memory for the access times of keys, if this node led all shards.
     pub access_bytes_max: usize,
+    /// The memory for the latest events that listeners may need again, if this node had a replica of each shard.
+    pub backlog_bytes_max: usize,
 }
 
 /// The Redis keyspace on one event loop.
@@ -172,6 +179,7 @@ pub struct Slots {
     /// The shards that were split off in another loop, and begin in this one.
     adopted: Vec<split::Child>,
     census: Censuses,
+    presence: audience::Presence,
     /// How many of the requests in flight are polls of blocked clients or of change feeds.
     polls: usize,
     /// Whether the last tick has found queues of tasks to sweep. Then the next one looks again.
@@ -194,6 +202,7 @@ impl Slots {
             parents: SortedSet::new(),
             adopted: Vec::new(),
             census: Censuses::default(),
+            presence: audience::Presence::default(),
             polls: 0,
             is_sweeping: false,
         }
@@ -222,7 +231,10 @@ impl Slots {
                 Event::Stepped(group) => self.after_step(group, cx),
                 Event::Finished(client, result) => {
                     self.polls -= usize::from(client.is_poll);
-                    return Some((client.id, result));
+                    let id = client.id;
+                    if let Some(result) = self.end_publishing(client, result, cx) {
+                        return Some((id, result));
+                    }
                 }
                 Event::Tick(group) => self.tick_replica(group, cx),
                 Event::Transfer(group, to) => self.transfer_leadership(group, to, cx),
@@ -243,6 +255,7 @@ impl Slots {
         }
         if is_survey {
             self.measure(cx.host);
+            self.survey_audiences(cx.host);
         }
     }
 
@@ -305,6 +318,7 @@ impl Slots {
             | self.age_outbox_polls(group)
             | self.age_held(group, cx)
             | self.tick_transfer(group, cx)
+            | self.tick_audience(group, cx)
             | self.tick_transactions(group, cx)
             | self.tick_waiters(group, cx);
         self.make_room(group, cx);

@@ -17,11 +17,13 @@ use quorate_multiraft::{FIRST_INDEX, Model, Opened, Replica, Shards};
 use quorate_raft::{Index, Raft};
 use quorate_redis::blocking::Block;
 use quorate_redis::cross_shard::Record;
+use quorate_redis::message::Message;
 use quorate_redis::store::eviction::Evictor;
 use quorate_redis::store::snapshot::{SnapshotError, SnapshotMark, SnapshotReader, SnapshotWriter};
 use quorate_redis::{Command, Reply, Store, StoreLevel, wire};
 
 use crate::Answer;
+use crate::audience::Attendance;
 use crate::blocking::{Blocking, SHARED_POLL_HELD};
 use crate::expiry::Expiry;
 use crate::feeds::Feeds;
@@ -80,6 +82,7 @@ pub struct SlotState {
     pub(crate) evictor: Option<Box<Evictor>>,
     /// The nodes that listen for messages and changes.
     pub(crate) feeds: Feeds,
+    pub(crate) attendance: Attendance,
     /// Its part in a leader transfer with listeners.
     pub(crate) transfer: Option<Transfer>,
     /// Whether it is to split.
@@ -212,7 +215,7 @@ impl StateMachine for SlotState {
             entry,
             Entry::Command(_, Command::RaiseLevel(_), _)
                 | Entry::Record(_, Record::Prepare(_) | Record::Abort { .. } | Record::Forget(_))
-        );
+        ) || matches!(&entry, Entry::Command(_, command, _) if is_for_audience(command));
         let mut reply = match entry {
             Entry::Command(_, _, Some(seen))
                 if seen != index.previous() && !self.mutants.has("applies_stale_scripts") =>
@@ -263,7 +266,7 @@ impl StateMachine for SlotState {
         let (reply, command) = (self.read(read, raft)?.unwrap_or(Reply::Missing), &read.command);
         self.commands += match command {
             Command::Batch(_) => executed(&reply).saturating_sub(command.is_short_batch().into()),
-            _ => 1,
+            _ => u64::from(!is_for_audience(command)),
         };
         Ok(reply)
     }
@@ -382,6 +385,7 @@ impl Model for SlotState {
             scripts: Scripts::default(),
             evictor: None,
             feeds: Feeds::default(),
+            attendance: Attendance::default(),
             transfer: None,
             growth: Growth::default(),
             locks: Locks::default(),
@@ -518,6 +522,11 @@ impl Import for Chunks<SnapshotWriter> {
     fn marker(&self) -> Option<Bytes> {
         self.0.info().map(|info| info.applied.clone())
     }
+}
+
+/// Whether nodes send a command by themselves, to keep their subscribers.
+fn is_for_audience(command: &Command) -> bool {
+    matches!(command.as_message(), Some(Message::Enroll { .. } | Message::AwaitListeners))
 }
 
 /// How many commands of a batch were executed, by its reply.

@@ -9,6 +9,7 @@ use quorate_redis::blocking::Block;
 use quorate_redis::message::Message;
 use quorate_redis::{Command, Reply, Slot, StoreLevel};
 
+use crate::audience::Publishing;
 use crate::levels::{has_shared_waits, remembers_scripts, store_level};
 use crate::receivers::Receivers;
 use crate::{SlotShard, Slots, eviction, glances, machine};
@@ -30,6 +31,7 @@ pub struct Client {
     pub(crate) has_moved: bool,
     /// Whether it only renews or ends the registration of a blocked client, or waits for the changes of a feed.
     pub(crate) is_poll: bool,
+    pub(crate) publishing: Option<Publishing>,
 }
 
 /// Why a leader proposes an entry by itself.
@@ -85,8 +87,11 @@ impl Slots {
             return Err(Failure::Overloaded);
         }
         self.polls += usize::from(is_poll);
+        self.presence.has_listened |= matches!(command.as_message(), Some(Message::Listen(_)));
+        let mut client = Client { id, slot, has_moved: false, is_poll, publishing: None };
+        client.publishing = self.begin_publishing(&client, &command, cx.host);
         self.shards.send(
-            Client { id, slot, has_moved: false, is_poll },
+            client,
             command,
             self.config.raft.request_timeout * quorate_raft::Config::timeouts_for(bytes),
             cx,
@@ -163,6 +168,11 @@ impl Slots {
         command: Command,
         cx: &mut Context<'_>,
     ) -> Result<(RequestId, Command), Failure> {
+        if self.must_await_audience(group, &command, cx.host.peers()) {
+            // Ticks end the wait.
+            self.shards.wake(group);
+            return Err(Failure::Unavailable);
+        }
         // A read-only script has an entry too, which listeners would take for a gap.
         let is_logged = !command.is_read()
             || (command.has_call() && !self.config.mutants().has("runs_scripts_during_a_transfer"));
@@ -257,7 +267,7 @@ impl Slots {
         let has_work = |it: &&mut SlotShard| !it.answers.is_empty() || !it.state.feeds.is_idle();
         let Some(replica) = self.shards.get_mut(group).filter(has_work) else { return };
         replace_answers(replica);
-        self.answer_feeds(group);
+        self.answer_feeds(group, cx.host.peers());
         let Some(replica) = self.shards.get_mut(group) else { return };
         let mut answers = std::mem::take(&mut replica.answers);
         let may_need_room = eviction::note_answers(replica, &answers);

@@ -3,11 +3,14 @@
 //! A *listener* is a node whose clients subscribe to something. It registers at the shard's leader with its topics, and then asks
 //! for events again and again ([`Listen`]). Each request says how many events it has received, so none is lost or repeated.
 //!
-//! The feed is in the leader's memory. It is no part of the replicated state, and nothing that is stored depends on it. Another
-//! leader has no listeners, and they register again. Every replica remembers the last entry of the log that had a message. So the
-//! new leader can tell whether a listener may have missed one.
+//! The listeners are in the leader's memory. Another leader has none, and they register again, as does a listener that was dropped
+//! because it left too much unreceived. The leader then replays what the listener lacks from the backlog (`feed/backlog.rs`), which
+//! every replica keeps in memory while the shard has an [`Audience`].
 //!
-//! A listener that leaves too much unreceived is dropped. It finds that out in the same way.
+//! Below feature level 21 there is no backlog. Every replica remembers the last entry of the log that had a message, so the new
+//! leader can tell whether a listener may have missed one.
+
+mod backlog;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,9 +20,11 @@ use quorate_core::SortedMap;
 use crate::command::VALUE_BYTES_MAX;
 use crate::cross_shard::TransactionId;
 use crate::message::{
-    Delivery, Event, Listen, Publication, Registration, TOPICS_BYTES_MAX, Topic, TopicKind,
+    Audience, Cursor, Delivery, Event, Listen, Publication, Registration, TOPICS_BYTES_MAX, Topic,
+    TopicKind,
 };
 use crate::slot::Slot;
+use backlog::Backlog;
 
 /// The most listeners of a shard.
 const LISTENERS_MAX: usize = 1024;
@@ -40,6 +45,9 @@ pub struct Feed {
     last_message: u64,
     /// No entry behind this one had a command, and so none had a notification.
     last_command: u64,
+    /// No entry behind this one has split the shard.
+    last_split: u64,
+    backlog: Backlog,
     /// The events of the entry that is being applied, and how many of them can no longer be taken back.
     staged: Vec<Event>,
     kept: usize,
@@ -51,16 +59,19 @@ pub struct Feed {
 struct Listener {
     registration: Registration,
     has_missed: bool,
-    /// Whether no command was applied between its previous registration and this one.
+    /// Whether it has missed no notification between its previous registration and this one.
     is_seamless: bool,
-    /// That of its newest request.
+    /// How many events were replayed to it, if it has registered with a cursor.
+    replayed: Option<u64>,
+    /// Those of its newest request.
     number: u64,
+    cursor: Option<Cursor>,
     /// How many of its clients subscribe to each.
     topics: Arc<SortedMap<Topic, u64>>,
     topics_bytes: usize,
     received: u64,
-    /// The events that follow those that it has received.
-    queue: VecDeque<Event>,
+    /// The events that follow those that it has received, each with its place.
+    queue: VecDeque<(Cursor, Event)>,
     queue_bytes: usize,
     /// See [`Feed::await_transactions`].
     awaited: Vec<TransactionId>,
@@ -109,8 +120,39 @@ impl Feed {
         if index > self.index {
             (self.last_message, self.last_command) = (index, index);
             self.listeners.clear();
+            self.backlog.forget_upto(index);
         }
         self.index = index;
+    }
+
+    /// The entry of the log that was last applied.
+    pub fn index(&self) -> u64 {
+        self.index
+    }
+
+    /// Sets how many bytes of events the backlog keeps.
+    pub fn limit_backlog(&mut self, bytes_max: usize) {
+        self.backlog.limit(bytes_max);
+    }
+
+    /// About how much memory the backlog takes.
+    pub fn backlog_bytes(&self) -> usize {
+        self.backlog.bytes()
+    }
+
+    /// Whether a listener has yet to receive replayed events.
+    pub fn is_replaying(&self) -> bool {
+        self.listeners.values().any(|it| !it.topics.is_empty() && it.replayed > Some(it.received))
+    }
+
+    /// Whether a listener gets the changes of all keys.
+    pub fn tracks(&self, listener: u64) -> bool {
+        self.listeners.get(&listener).is_some_and(|it| it.topics.contains_key(&Topic::CHANGES))
+    }
+
+    /// The present entry changes the shard's slots.
+    pub(crate) fn note_split(&mut self) {
+        self.last_split = self.index;
     }
 
     /// Says in which term this replica leads, or 0. The listeners of another term are dropped.
@@ -131,9 +173,16 @@ impl Feed {
         self.listeners.get(&listener).is_some_and(|listener| !listener.topics.is_empty())
     }
 
-    /// Whether a listener has events to receive, or is to be told that it was dropped.
+    /// Whether a listener is registered, and has no topics.
+    pub fn has_ended(&self, listener: u64) -> bool {
+        self.listeners.get(&listener).is_some_and(|listener| listener.topics.is_empty())
+    }
+
+    /// Whether a listener has events to receive, or is to be told of a split or that it was dropped.
     pub fn has_news(&self, listener: u64) -> bool {
-        self.listeners.get(&listener).is_none_or(|it| !it.queue.is_empty())
+        self.listeners.get(&listener).is_none_or(|it| {
+            !it.queue.is_empty() || it.cursor.is_some_and(|cursor| cursor.entry < self.last_split)
+        })
     }
 
     /// Marks a listener's deliveries as incomplete until some prepared transactions have ended. Their writes may be visible in
@@ -174,20 +223,31 @@ impl Feed {
     /// Takes a listener's request in.
     pub fn listen(&mut self, request: &Listen) -> Listened {
         let known = self.listeners.get(&request.listener);
+        let mut replay_from = None;
         match (request.registration, known) {
             (_, Some(known)) if request.number < known.number => return Listened::NotNow,
             (Some(registration), Some(known)) if registration == known.registration => {}
             (Some(_), _) => return Listened::Unknown,
             (None, Some(known)) if request.number == known.number => return Listened::Due,
             (None, _) => {
-                let is_behind = request.complete_upto.is_some_and(|upto| upto > self.index);
+                let is_behind = request.complete_upto.is_some_and(|upto| upto > self.index)
+                    || request.cursor > Some(Cursor::behind(self.index));
                 if is_behind || (known.is_none() && self.listeners.len() >= LISTENERS_MAX) {
                     return Listened::NotNow;
                 }
                 self.registration.1 += 1;
-                let has_missed = request.complete_upto.is_some_and(|upto| upto < self.last_message);
+                let (has_missed, is_seamless) = match request.cursor {
+                    Some(cursor) => (
+                        self.backlog.lacks_messages(cursor),
+                        !self.backlog.lacks_notifications(cursor),
+                    ),
+                    None => (
+                        request.complete_upto.is_some_and(|upto| upto < self.last_message),
+                        request.complete_upto >= Some(self.last_command),
+                    ),
+                };
+                replay_from = request.cursor;
                 let registration = self.registration;
-                let is_seamless = request.complete_upto >= Some(self.last_command);
                 let listener =
                     Listener { registration, has_missed, is_seamless, ..Listener::default() };
                 self.listeners.insert(request.listener, listener);
@@ -201,13 +261,16 @@ impl Feed {
             self.drop_listener(request.listener);
             return Listened::Unknown;
         }
+        if let Some(cursor) = replay_from {
+            listener.replay(&self.backlog, cursor);
+        }
         let is_plain = request.registration.is_some() && request.topics.is_empty();
         if is_plain && listener.queue.is_empty() { Listened::Waits } else { Listened::Due }
     }
 
     /// What a listener is to be sent, if it is registered. The shard ends with the slot `last`.
     pub(crate) fn delivery(&self, listener: u64, last: Slot, notifies: bool) -> Option<Delivery> {
-        let Listener { registration, has_missed, is_seamless, queue, awaited, .. } =
+        let Listener { registration, has_missed, is_seamless, replayed, queue, awaited, .. } =
             self.listeners.get(&listener)?;
         let notifies = notifies && !is_seamless;
         let mut bytes = 0;
@@ -216,11 +279,15 @@ impl Feed {
             bytes += event.bytes();
             before < DELIVERY_BYTES
         };
-        let events: Vec<Event> = queue.iter().take_while(fits).cloned().collect();
+        let events: Vec<Event> = queue.iter().map(|it| &it.1).take_while(fits).cloned().collect();
+        let cursor = queue.get(events.len()).map_or(Cursor::behind(self.index), |it| it.0);
+        // A node that knows of the split takes the new shard's events, which must not overtake the earlier ones.
+        let last = if cursor.entry < self.last_split { Slot::LAST } else { last };
+        let progress = Some((cursor, replayed.is_some()));
         let complete_upto =
             if events.len() == queue.len() && awaited.is_empty() { self.index } else { 0 };
         let (registration, has_missed) = (*registration, *has_missed);
-        Some(Delivery { registration, last, has_missed, notifies, complete_upto, events })
+        Some(Delivery { registration, last, has_missed, notifies, complete_upto, events, progress })
     }
 
     /// A feed with the same subscriptions, and no events.
@@ -277,16 +344,24 @@ impl Feed {
         self.staged.truncate(kept);
     }
 
-    /// Gives the staged events to the listeners that want them.
-    pub(crate) fn dispatch(&mut self) {
+    /// Gives the staged events to the listeners that want them, and to the backlog.
+    pub(crate) fn dispatch(&mut self, audience: &Audience) {
         self.last_command = self.index;
         if self.staged.is_empty() {
-            return;
+            return self.backlog.add(self.index, &[], audience);
         }
-        let events = std::mem::take(&mut self.staged);
+        let mut next = Cursor::behind(self.index.saturating_sub(1));
+        let place = |event: Event| {
+            let place = next;
+            next.messages += u64::from(event.publication().is_some());
+            (place, event)
+        };
+        let events: Vec<_> = std::mem::take(&mut self.staged).into_iter().map(place).collect();
         self.kept = 0;
-        if events.iter().any(|event| matches!(event, Event::Published(_))) {
+        self.backlog.add(self.index, &events, audience);
+        if events.iter().any(|(_, event)| matches!(event, Event::Published(_))) {
             self.last_message = self.index;
+            self.receipts.extend((!audience.is_empty()).then_some(Receipt::OF_AUDIENCE));
         }
         let receipts = &mut self.receipts;
         self.listeners.retain(|id, listener| {
@@ -296,17 +371,23 @@ impl Feed {
     }
 }
 
+impl Receipt {
+    /// Stands for the listeners that have yet to register. It names none, so [`Feed::is_received`] holds for it.
+    const OF_AUDIENCE: Receipt =
+        Receipt { listener: 0, has_message: true, registration: (0, 0), events: 0 };
+}
+
 impl Listener {
     /// One large message does not count, because dropping a listener disconnects all subscribers of its node.
     fn has_room(&self) -> bool {
         let excess = self.queue_bytes.saturating_sub(QUEUE_BYTES_MAX);
-        excess == 0 || self.queue.iter().any(|event| event.bytes() > excess.max(VALUE_BYTES_MAX))
+        excess == 0 || self.queue.iter().any(|it| it.1.bytes() > excess.max(VALUE_BYTES_MAX))
     }
 
     fn update(&mut self, request: &Listen) {
-        self.number = request.number;
+        (self.number, self.cursor) = (request.number, request.cursor);
         while self.received < request.received
-            && let Some(event) = self.queue.pop_front()
+            && let Some((_, event)) = self.queue.pop_front()
         {
             self.received += 1;
             self.queue_bytes -= event.bytes();
@@ -324,21 +405,38 @@ impl Listener {
         }
     }
 
+    fn wants(&self, event: &Event) -> bool {
+        match event.publication() {
+            Some(message) => message.receivers(&self.topics).next().is_some(),
+            None => self.topics.contains_key(&Topic::CHANGES),
+        }
+    }
+
+    fn push(&mut self, place: Cursor, event: Event) {
+        self.queue_bytes += event.bytes();
+        self.queue.push_back((place, event));
+    }
+
+    /// Queues what the backlog lacks behind a cursor, and then what it has.
+    fn replay(&mut self, backlog: &Backlog, cursor: Cursor) {
+        for loss in backlog.losses(cursor, &self.topics) {
+            self.push(cursor, loss);
+        }
+        for (place, event) in backlog.behind(cursor) {
+            if self.wants(event) {
+                self.push(*place, event.clone());
+            }
+        }
+        self.replayed = Some(self.queue.len() as u64);
+    }
+
     /// Queues the events that it wants. Returns a receipt if there are any.
-    fn add(&mut self, id: u64, events: &[Event]) -> Option<Receipt> {
+    fn add(&mut self, id: u64, events: &[(Cursor, Event)]) -> Option<Receipt> {
         let (before, mut has_message) = (self.queue.len(), false);
-        let wants_changes = self.topics.contains_key(&Topic::CHANGES);
-        for event in events {
-            let is_wanted = match event {
-                Event::Published(message) | Event::Notified(message) => {
-                    message.receivers(&self.topics).next().is_some()
-                }
-                Event::Changed { .. } | Event::Cleared => wants_changes,
-            };
-            if is_wanted {
+        for (place, event) in events {
+            if self.wants(event) {
                 has_message |= matches!(event, Event::Published(_));
-                self.queue_bytes += event.bytes();
-                self.queue.push_back(event.clone());
+                self.push(*place, event.clone());
             }
         }
         let (registration, events) = (self.registration, self.received + self.queue.len() as u64);

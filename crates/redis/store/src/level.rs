@@ -142,6 +142,12 @@ impl Command {
         {
             *limit |= ONLY_LIVE;
         }
+        if level < StoreLevel::Unbounded
+            && let Command::Extended(extended) = self
+            && let Extended::Message(Message::Listen(request)) = &mut **extended
+        {
+            request.cursor = None;
+        }
         if level < StoreLevel::Bounded {
             watch_by_version(self);
         }
@@ -387,6 +393,8 @@ fn lock(command: &Lock) -> StoreLevel {
 fn message(command: &Message) -> StoreLevel {
     match command {
         Message::Publish(message) if message.stamp.is_some() => StoreLevel::CrossShard,
+        Message::Listen(request) if request.cursor.is_some() => StoreLevel::Unbounded,
+        Message::Enroll { .. } | Message::AwaitListeners => StoreLevel::Unbounded,
         Message::Count { .. }
         | Message::List { .. }
         | Message::Sign { .. }

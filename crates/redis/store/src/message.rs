@@ -2,7 +2,7 @@
 //! a shard keeps that.
 
 use bytes::Bytes;
-use quorate_core::SortedMap;
+use quorate_core::{NodeId, SortedMap};
 
 use crate::extended::{Extended, Family};
 use crate::notification::Setting;
@@ -45,6 +45,29 @@ pub enum Message {
         /// A number that the client's node has chosen; not 0.
         author: u64,
     },
+    /// Replaces the shard's audience.
+    Enroll {
+        /// The new audience.
+        audience: Audience,
+    },
+    /// Does nothing. A new leader refuses it until the audience has the messages of earlier terms.
+    AwaitListeners,
+}
+
+/// The nodes that listen to a shard, or lately did. It is a part of the replicated state, and a split copies it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Audience {
+    /// Each node in order, and whether it tracks keys.
+    pub(crate) members: Vec<(u64, bool)>,
+}
+
+/// A place among the events of a shard. It is the same on all replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Cursor {
+    /// The last entry of the log whose events are all before this place.
+    pub entry: u64,
+    /// How many messages and notifications of the next entry are before it. Not all replicas note changes, so those do not count.
+    pub messages: u64,
 }
 
 /// A message on a channel.
@@ -98,6 +121,8 @@ pub struct Listen {
     pub registration: Option<Registration>,
     /// The entry of the log up to which the listener has had all messages, if it has listened before.
     pub complete_upto: Option<u64>,
+    /// The place up to which it has had all events. A registration replays the later ones. None below feature level 21.
+    pub cursor: Option<Cursor>,
     /// How many events of this registration it has received.
     pub received: u64,
     /// How many clients subscribe to each topic: all topics when it registers, and later those that have changed.
@@ -109,9 +134,9 @@ pub struct Listen {
 pub struct Delivery {
     /// What the next request is to bring.
     pub registration: Registration,
-    /// The last slot of the shard. It is lower after a split.
+    /// The last slot of the shard. It is lower after a split, once the listener has the events from before the split.
     pub last: Slot,
-    /// Whether a message may have been published between [`Listen::complete_upto`] and the registration.
+    /// Whether a message may have been published before the registration, and is neither replayed nor told as [`Event::Missed`].
     pub has_missed: bool,
     /// Whether the listener may have missed keyspace notifications before the registration.
     pub notifies: bool,
@@ -120,6 +145,8 @@ pub struct Delivery {
     pub complete_upto: u64,
     /// The events that follow those that were received.
     pub events: Vec<Event>,
+    /// The place behind these events, and whether the registration began at the listener's cursor. None below feature level 21.
+    pub progress: Option<(Cursor, bool)>,
 }
 
 /// What a listener is told.
@@ -136,8 +163,10 @@ pub enum Event {
         /// See [`Message::Sign`]; 0 if the change was not signed.
         author: u64,
     },
-    /// Many keys were deleted.
+    /// Many keys were deleted, or a replay lacks changes.
     Cleared,
+    /// A replay lacks a message or a notification of this topic.
+    Missed(Topic),
 }
 
 /// What a listener may have missed between two registrations.
@@ -149,6 +178,45 @@ pub enum Gap {
     Notifications,
     /// All of these, and messages.
     Messages,
+}
+
+impl Audience {
+    /// These nodes, each with whether it tracks keys.
+    pub fn of(members: &SortedMap<NodeId, bool>) -> Self {
+        Audience { members: members.iter().map(|(node, tracks)| (node.0, *tracks)).collect() }
+    }
+
+    /// Each node, and whether it tracks keys.
+    pub fn members(&self) -> impl Iterator<Item = (NodeId, bool)> {
+        self.members.iter().map(|(node, tracks)| (NodeId(*node), *tracks))
+    }
+
+    /// The nodes.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.members().map(|(node, _)| node)
+    }
+
+    /// Whether no node listens.
+    pub fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    /// Whether some node tracks keys.
+    pub fn tracks(&self) -> bool {
+        self.members.iter().any(|(_, tracks)| *tracks)
+    }
+}
+
+impl Cursor {
+    /// The place behind all events up to an entry.
+    pub const fn behind(entry: u64) -> Self {
+        Cursor { entry, messages: 0 }
+    }
+
+    /// The last place at which an event of an entry can be.
+    pub(crate) fn end_of(entry: u64) -> Self {
+        Cursor { entry: entry.saturating_sub(1), messages: u64::MAX }
+    }
 }
 
 impl Listen {
@@ -164,6 +232,7 @@ impl Listen {
             number: 0,
             registration: None,
             complete_upto,
+            cursor: complete_upto.map(Cursor::behind),
             received: 0,
             topics: Vec::new(),
         }
@@ -175,11 +244,14 @@ impl Listen {
         self.registration = Some(delivery.registration);
         self.received += delivery.events.len() as u64;
         self.complete_upto = self.complete_upto.max(Some(delivery.complete_upto));
-        was_interrupted.then_some(match (delivery.has_missed, delivery.notifies) {
-            (true, _) => Gap::Messages,
-            (false, true) => Gap::Notifications,
-            (false, false) => Gap::Changes,
-        })
+        self.cursor = delivery.progress.map(|(cursor, _)| cursor);
+        let gap = match (delivery.has_missed, delivery.notifies, delivery.progress) {
+            (true, ..) => Gap::Messages,
+            (false, true, _) => Gap::Notifications,
+            (false, false, Some((_, true))) => return None,
+            (false, false, _) => Gap::Changes,
+        };
+        was_interrupted.then_some(gap)
     }
 
     /// Prepares the request that follows a failure.
@@ -233,7 +305,16 @@ impl Event {
                 }
                 Event::Changed { key, .. } => key.len(),
                 Event::Cleared => 0,
+                Event::Missed(topic) => topic.name.len(),
             }
+    }
+
+    /// The message or the notification that it is, if it is one.
+    pub fn publication(&self) -> Option<&Publication> {
+        match self {
+            Event::Published(message) | Event::Notified(message) => Some(message),
+            Event::Changed { .. } | Event::Cleared | Event::Missed(_) => None,
+        }
     }
 }
 
@@ -241,7 +322,10 @@ impl Family for Message {
     fn is_read(&self) -> bool {
         !matches!(
             self,
-            Message::Publish(_) | Message::Sign { .. } | Message::Notify { offer: Some(_), .. }
+            Message::Publish(_)
+                | Message::Sign { .. }
+                | Message::Notify { offer: Some(_), .. }
+                | Message::Enroll { .. }
         )
     }
 

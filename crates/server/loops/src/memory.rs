@@ -98,6 +98,7 @@ pub fn limit_replicas(config: &mut node::Config, memory: &NodeMemory) {
     config.shard_memory = part(SHARD_QUARTERS);
     config.answer_bytes_max = memory.share(MemoryShare::Replies);
     config.access_bytes_max = memory.bytes() / 16;
+    config.event_backlog_bytes_max = memory.bytes() / 32;
     // The 16 coordinators take an eighth of the budget at most.
     config.coordinator_bytes_max = memory.bytes() / 128;
     config.limit_requests(memory.share(MemoryShare::Requests));

@@ -59,6 +59,8 @@ pub struct Config {
     pub answer_bytes_max: usize,
     /// The memory for the access times of Redis keys.
     pub access_bytes_max: usize,
+    /// The memory for the latest Pub/Sub events, which a new leader replays.
+    pub event_backlog_bytes_max: usize,
     /// The memory for the consumer groups and transactions of one coordinator that this node leads.
     pub coordinator_bytes_max: usize,
     /// The settings for topics and coordinators that this node was started with. Its leaders delete nothing that they keep.
@@ -136,6 +138,7 @@ impl Config {
             partition_proposal_bytes_max: 256 << 20,
             answer_bytes_max: usize::MAX,
             access_bytes_max: usize::MAX,
+            event_backlog_bytes_max: usize::MAX,
             coordinator_bytes_max: usize::MAX,
             broker_settings: BTreeMap::new(),
             log_bytes_max: 256 << 20,
@@ -249,6 +252,7 @@ impl Config {
             shards_max: self.placement.shards_max,
             read_bytes_max: self.answer_bytes_max,
             access_bytes_max: self.access_bytes_max,
+            backlog_bytes_max: self.event_backlog_bytes_max,
         }
     }
 }

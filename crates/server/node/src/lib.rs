@@ -30,7 +30,8 @@ pub use quorate_multiraft::{
 };
 pub use quorate_redis_keyspace::{
     CLOCK_MUTANTS, EVENT_MUTANTS, EVICTION_MUTANTS, FEED_MUTANTS, MUTANTS as SLOT_MUTANTS,
-    PLACEMENT_MUTANTS, SlotShard, TASK_MUTANTS, TIME_MUTANTS, TRANSACTION_MUTANTS, WAIT_MUTANTS,
+    PLACEMENT_MUTANTS, REPLAY_MUTANTS, SlotShard, TASK_MUTANTS, TIME_MUTANTS, TRANSACTION_MUTANTS,
+    WAIT_MUTANTS,
 };
 pub use quorate_root::{
     ENDED_PER_TICK as LEASES_ENDED_PER_TICK, PlacementConfig, Root as Shard, backup, behaviours,

@@ -35,11 +35,15 @@ const PURPOSE: u64 = 0x0077_686f_6c65;
 const REPLICAS: u32 = 3;
 /// The level of the earlier version in an upgrade. It has all features, and later levels change their formats.
 const UPGRADE_FROM: Level = Level(12);
+/// The last level at which no replica keeps events for listeners.
+const WITHOUT_BACKLOGS: Level = Level(20);
 
 /// What a suite adds to the runs.
 #[derive(Clone, Copy)]
 pub(crate) enum Addition<'a> {
     None,
+    /// Nothing, and the cluster has the level [`WITHOUT_BACKLOGS`] unless it is upgraded.
+    WithoutBacklogs,
     Kafka(&'a kafka::Setting),
     /// Tasks, sagas and events.
     Tasks,
@@ -136,7 +140,10 @@ impl Setting {
         ranges::configure(seed, mutants, config);
         config.upkeep_interval = tick;
         slots::configure(seed, mutants, config);
-        config.level = self.upgrade_from.unwrap_or(LEVEL);
+        if !self.is_calm && seed.is_multiple_of(3) {
+            // Listeners miss some messages, and are told of their channels.
+            config.event_backlog_bytes_max = 4 << 10;
+        }
         config.has_clock_readings = !self.has_timed;
         if self.has_member_changes {
             Growth::configure(config);
@@ -200,6 +207,11 @@ pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     run(mutants, plan, false, Addition::None)
 }
 
+/// Runs one plan at a level at which only a leader transfer keeps subscribers, and checks it.
+pub fn judge_without_backlogs(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    run(mutants, plan, false, Addition::WithoutBacklogs)
+}
+
 /// Runs one plan with the duties of members, and checks it.
 pub fn judge_with_member_checks(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     run(mutants, plan, false, Addition::MemberChecks)
@@ -248,7 +260,8 @@ pub(crate) fn run(
         _ => Setting::of(seed),
     };
     let plan = &if setting.is_calm { PlannedStops::calm_plan(plan) } else { plan.clone() };
-    let level = setting.upgrade_from.unwrap_or(LEVEL);
+    let latest = if let Addition::WithoutBacklogs = addition { WITHOUT_BACKLOGS } else { LEVEL };
+    let level = setting.upgrade_from.unwrap_or(latest);
     let mut testbed = Testbed::new(plan, setting.loops, level);
     if setting.loops == UNEQUAL_LOOPS {
         testbed.machines.readers = UNEQUAL;
@@ -270,7 +283,11 @@ pub(crate) fn run(
     let etcd = if setting.has_users { etcd.with_users(mutants) } else { etcd };
     let clocks = WrongClocks::new(seed, machines);
     // Records expire and tasks are due by cluster time, which is only as right as a majority of the clocks.
-    let clocks = if matches!(addition, Addition::None) { clocks } else { clocks.of_one_machine() };
+    let clocks = if matches!(addition, Addition::None | Addition::WithoutBacklogs) {
+        clocks
+    } else {
+        clocks.of_one_machine()
+    };
     let has_tasks = matches!(addition, Addition::Tasks | Addition::Everything(_));
     let transactions = || Transactions::new(setting.transactions(plan), mutants);
     let heartbeat_interval = slots::election_timeout(seed) / 10;
@@ -305,6 +322,7 @@ pub(crate) fn run(
     let parts = addition.install(mutants, plan, &mut testbed, parts);
     testbed.run(parts, &|config| {
         setting.configure(seed, mutants, config);
+        config.level = level;
         if let Addition::Kafka(topics) | Addition::Everything(topics) = addition {
             topics.configure(config);
         }
@@ -342,7 +360,10 @@ impl Addition<'_> {
                 let parts = parts.with(Feeds::new(plan, mutants)).with(eventual());
                 topics.install(testbed, parts).with(leases()).with(BackupTrial::new(mutants))
             }
-            Addition::None | Addition::MemberChecks | Addition::Tasks => parts,
+            Addition::None
+            | Addition::WithoutBacklogs
+            | Addition::MemberChecks
+            | Addition::Tasks => parts,
         }
     }
 }

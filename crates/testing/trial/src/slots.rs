@@ -46,6 +46,7 @@ use crate::testbed::Testbed;
 use crate::{members, outages};
 pub use cache::judge_cache;
 pub use clocks::judge_clocks;
+pub use pubsub::failovers::judge_failovers;
 pub use pubsub::slow_link::judge_slow_link;
 pub use queues::judge_queues;
 pub use stops::judge_stops;

@@ -341,7 +341,17 @@ impl Hub {
                     lock(&self.readers).change(&key, author, &self.limits)
                 }
                 Event::Cleared => lock(&self.readers).flush(&self.limits),
+                Event::Missed(topic) => self.close_subscribers(&topic),
             }
+        }
+    }
+
+    /// Closes the subscribers of a topic that lacks a message.
+    fn close_subscribers(&self, topic: &Topic) {
+        if let Some(clients) = lock(&self.table).topics.get(topic)
+            && topic.name != INVALIDATIONS
+        {
+            clients.values().for_each(|client| client.inbox.end_with_gap());
         }
     }
 

@@ -1,6 +1,6 @@
 //! The task that asks one shard for its events, by long polls. See [`quorate_redis::feed`] for the shard's side.
 //!
-//! After any failure the link registers again. Changes of keys may have been missed then. Whether messages were, the shard says.
+//! After any failure the link registers again. The shard replays the events that the link lacks, or says what was missed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,6 +20,8 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 /// After so long a silence, subscribers are disconnected: another node may reach the shard.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// So many requests must have failed by then. The silence may be a pause of this node.
+const FAILURES_MIN: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Follows the shard that begins with the slot `first`, until no topic needs it. `changes` tells of changed subscriptions.
@@ -29,7 +31,7 @@ pub(crate) fn spawn(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_u
 
 async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Option<u64>) {
     let mut request = Listen::new(hub.name, first, complete_upto);
-    let (mut heard, mut flushed) = (Instant::now(), Instant::now());
+    let (mut heard, mut flushed, mut failures) = (Instant::now(), Instant::now(), 0_u32);
     // The number of the last catch-up that has ended, and of the catch-up in flight.
     let (mut asked, mut caught_up, mut in_flight) = (hub.catch_ups.asked(), 0, None::<u64>);
     loop {
@@ -38,12 +40,17 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Op
         in_flight = in_flight.filter(|_| !registers);
         let catches_up = !registers && in_flight.is_none() && wanted > caught_up;
         in_flight = in_flight.or(catches_up.then_some(wanted));
+        request.number = hub.requests.fetch_add(1, Ordering::Relaxed);
         let Some(Update { version, topics, is_subscribed }) =
             hub.update(first, registers, catches_up)
         else {
+            // A new leader awaits this node, unless it hears that there are no topics.
+            if registers && request.complete_upto.is_some() {
+                let command = Message::Listen(request).into();
+                drop(timeout(ANSWERED_WITHIN, hub.keyspace.ask(first, command)).await);
+            }
             return;
         };
-        request.number = hub.requests.fetch_add(1, Ordering::Relaxed);
         let is_poll = request.registration.is_some() && topics.is_empty();
         let command = Message::Listen(Listen { topics, ..request.clone() }).into();
         let deadline = if is_poll { heard } else { Instant::now() } + ANSWERED_WITHIN;
@@ -72,12 +79,13 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Op
                 caught_up = number;
                 hub.catch_ups.finish(first, number);
             }
-            (heard, flushed) = (Instant::now(), Instant::now());
+            (heard, flushed, failures) = (Instant::now(), Instant::now(), 0);
             continue;
         }
+        failures = failures.saturating_add(1);
         request.register_again();
         if request.complete_upto.is_some() && flushed.elapsed() > FLUSH_EVERY {
-            let is_lost = heard.elapsed() > SILENCE_MAX;
+            let is_lost = heard.elapsed() > SILENCE_MAX && failures >= FAILURES_MIN;
             hub.report(first, if is_lost { Gap::Messages } else { Gap::Changes });
             flushed = Instant::now();
         }

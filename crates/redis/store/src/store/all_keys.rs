@@ -83,7 +83,7 @@ impl Store {
         self.is_meta_stale = true;
         self.capture_databases(&before);
         let has_changed = |id| before.with_id(id) != self.meta.databases.with_id(id);
-        if self.feed.has_listeners() && self.counts.ids().any(has_changed) {
+        if self.notes_changes() && self.counts.ids().any(has_changed) {
             self.feed.stage(Event::Cleared);
         }
         Ok(Reply::Done)

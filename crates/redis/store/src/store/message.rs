@@ -13,7 +13,8 @@ use crate::cross_shard::CrossShard;
 use crate::database::Database;
 use crate::extended::Extended;
 use crate::feed::{Feed, Listened};
-use crate::message::{Event, Listen, Message, Publication, TopicKind};
+use crate::level::StoreLevel;
+use crate::message::{Audience, Event, Listen, Message, Publication, TopicKind};
 use crate::pattern;
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 use crate::slot::{Position, Slot};
@@ -37,6 +38,22 @@ impl Store {
         &mut self.feed
     }
 
+    /// The nodes for which all replicas keep the latest events.
+    pub fn audience(&self) -> &Audience {
+        &self.meta.audience
+    }
+
+    /// Whether the changes of keys cause events that the audience needs.
+    pub(super) fn keeps_changes(&self) -> bool {
+        let audience = &self.meta.audience;
+        !audience.is_empty() && (audience.tracks() || self.meta.notifications.classes.is_on())
+    }
+
+    /// Whether the changes of keys are turned into events.
+    pub(super) fn notes_changes(&self) -> bool {
+        self.feed.has_listeners() || self.keeps_changes()
+    }
+
     /// Takes a listener's request in. Returns the reply, unless the request may wait for [`Feed::has_news`]. The reply is that of
     /// [`Store::deliver`], or `Done` if the request was not taken and can be sent again.
     pub fn listen(&mut self, request: &Listen) -> Option<Reply> {
@@ -57,7 +74,9 @@ impl Store {
         let notifies = self.meta.notifications.classes.is_on();
         let delivery =
             self.last_owned(slot).and_then(|last| self.feed.delivery(listener, last, notifies));
-        delivery.map_or(Reply::Missing, |delivery| Reply::Value(delivery.encode()))
+        let Some(mut delivery) = delivery else { return Reply::Missing };
+        delivery.progress.take_if(|_| self.rules() < StoreLevel::Unbounded);
+        Reply::Value(delivery.encode())
     }
 
     /// The end of the range of slots that a slot is in, if the store owns it.
@@ -69,6 +88,7 @@ impl Store {
         match command {
             Message::Count { topic } => Ok(integer(self.feed.subscribers(topic))),
             Message::Notify { slot, .. } => Ok(self.tell_setting(*slot)),
+            Message::AwaitListeners => Ok(Reply::Done),
             Message::List { from, kind, pattern } => {
                 self.list_topics(*from, *kind, pattern.as_ref())
             }
@@ -103,6 +123,12 @@ impl Store {
                 }
                 Ok(self.tell_setting(*slot))
             }
+            // The entry that raises the level may have been refused, and a lower level does not store the audience.
+            Message::Enroll { audience } if self.rules() >= StoreLevel::Unbounded => {
+                self.meta.audience = audience.clone();
+                self.is_meta_stale = true;
+                Ok(Reply::Done)
+            }
             Message::Sign { author } => {
                 self.changes.author = *author;
                 Ok(Reply::Done)
@@ -124,7 +150,7 @@ impl Store {
         before: Option<&Value>,
         after: Option<&Value>,
     ) {
-        if !self.feed.has_listeners() {
+        if !self.notes_changes() {
             return;
         }
         let Some(database) = self.selected_database() else { return };
@@ -223,7 +249,7 @@ impl Store {
     /// Ends an entry of the log: the listeners get its events, and those of the keys that were removed beside it.
     pub(super) fn dispatch_events(&mut self) {
         self.announce_removals();
-        self.feed.dispatch();
+        self.feed.dispatch(&self.meta.audience);
     }
 }
 

@@ -10,6 +10,7 @@ use super::layout::damaged;
 use crate::capture::Captures;
 use crate::command::UnixMillis;
 use crate::level::StoreLevel;
+use crate::message::Audience;
 use crate::notification::{Classes, Setting};
 use crate::reserved::Reserved;
 use crate::slot::{Slot, SlotRange};
@@ -53,6 +54,8 @@ pub(super) struct Meta {
     pub(super) reserved: Reserved,
     /// The outboxes of change feeds.
     pub(super) captures: Captures,
+    /// The nodes that listen for messages and changes.
+    pub(super) audience: Audience,
 }
 
 impl Meta {
@@ -110,6 +113,13 @@ impl Meta {
         if format >= FORMAT_OF_LARGE_VALUES {
             self.databases.encode_further(&mut record);
         }
+        if format >= FORMAT {
+            record.put_u32_le(self.audience.members.len() as u32);
+            for (node, tracks) in &self.audience.members {
+                record.put_u64_le(*node);
+                record.put_u8((*tracks).into());
+            }
+        }
         record.extend_from_slice(applied);
         record.into()
     }
@@ -166,6 +176,9 @@ impl Meta {
             if format >= FORMAT_OF_LARGE_VALUES {
                 databases.decode_further(&mut rest)?;
             }
+            let count = if format < FORMAT { 0 } else { rest.try_get_u32_le().ok()? };
+            let member = |_| Some((rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()? != 0));
+            let audience = Audience { members: (0..count).map(member).collect::<Option<_>>()? };
             Some(Meta {
                 now,
                 slots,
@@ -177,6 +190,7 @@ impl Meta {
                 expirations,
                 reserved,
                 captures,
+                audience,
             })
         };
         let meta = read().ok_or_else(|| damaged(WHAT, "it is cut short"))?;

@@ -163,6 +163,7 @@ impl Store {
         self.counts.give_up_bytes(&self.deadlines.given_up);
         self.watches.retain(|slot| is_owned(&slot));
         self.note_split();
+        self.feed.note_split();
         self.meta.slots = slots;
         self.is_meta_stale = true;
         Ok(())

@@ -5,7 +5,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::WireError;
 use super::collection::{Field, fields, variants};
 use super::token::{Reader, put_number};
-use crate::message::{Delivery, Event, Listen, Message, Publication, Topic, TopicKind};
+use crate::message::{
+    Audience, Cursor, Delivery, Event, Listen, Message, Publication, Topic, TopicKind,
+};
 use crate::notification::{Classes, Setting};
 use crate::publish_order::Stamp;
 use crate::slot::Slot;
@@ -13,6 +15,10 @@ use crate::slot::Slot;
 /// The flags of a message. A stamp follows them.
 const SHARDED: u8 = 1;
 const STAMPED: u8 = 2;
+
+/// The flags of a listener's request, which say which of its places follow.
+const HAS_LISTENED: u8 = 1;
+const HAS_CURSOR: u8 = 2;
 
 impl Field for Publication {
     fn put(&self, into: &mut BytesMut) {
@@ -32,6 +38,52 @@ impl Field for Publication {
         }
         let stamp = (flags & STAMPED != 0).then(|| Field::take(reader)).transpose()?;
         Ok(Publication { channel, payload, is_sharded: flags & SHARDED != 0, stamp })
+    }
+}
+
+impl Field for Listen {
+    fn put(&self, into: &mut BytesMut) {
+        self.slot.put(into);
+        (self.listener, self.number).put(into);
+        self.registration.put(into);
+        let has_listened = self.complete_upto.map_or(0, |_| HAS_LISTENED);
+        into.put_u8(has_listened | self.cursor.map_or(0, |_| HAS_CURSOR));
+        self.complete_upto.iter().for_each(|entry| entry.put(into));
+        self.cursor.iter().for_each(|cursor| cursor.put(into));
+        self.received.put(into);
+        self.topics.put(into);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, WireError> {
+        let (slot, (listener, number)) = Field::take(reader)?;
+        let registration = Field::take(reader)?;
+        let field = "flags of a listener";
+        let flags = reader.byte(field)?;
+        if flags & !(HAS_LISTENED | HAS_CURSOR) != 0 {
+            return Err(WireError::Unknown { field, value: flags.into() });
+        }
+        let complete_upto = (flags & HAS_LISTENED != 0).then(|| Field::take(reader)).transpose()?;
+        let cursor = (flags & HAS_CURSOR != 0).then(|| Field::take(reader)).transpose()?;
+        let (received, topics) = Field::take(reader)?;
+        Ok(Listen { slot, listener, number, registration, complete_upto, cursor, received, topics })
+    }
+}
+
+/// Below level 21 it ends before its progress.
+impl Field for Delivery {
+    fn put(&self, into: &mut BytesMut) {
+        (self.registration, self.last).put(into);
+        ((self.has_missed, self.notifies), self.complete_upto).put(into);
+        self.events.put(into);
+        self.progress.iter().for_each(|progress| progress.put(into));
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, WireError> {
+        let (registration, last) = Field::take(reader)?;
+        let ((has_missed, notifies), complete_upto) = Field::take(reader)?;
+        let events = Field::take(reader)?;
+        let progress = (!reader.is_at_end()).then(|| Field::take(reader)).transpose()?;
+        Ok(Delivery { registration, last, has_missed, notifies, complete_upto, events, progress })
     }
 }
 
@@ -60,6 +112,8 @@ variants!(Message, "kind of command on channels" {
     2 => List { from, kind, pattern },
     3 => Sign { author },
     6 => Notify { slot, offer },
+    25 => Enroll { audience },
+    26 => AwaitListeners {},
     = 4 => Publish(message),
     = 5 => Listen(listen),
 });
@@ -76,13 +130,14 @@ variants!(Event, "kind of event" {
     2 => Cleared {},
     = 3 => Published(message),
     = 4 => Notified(message),
+    = 23 => Missed(topic),
 });
 
 fields!(Stamp { node, connection, sequence });
 fields!(Setting { version, classes });
 fields!(Topic { kind, name });
-fields!(Listen { slot, listener, number, registration, complete_upto, received, topics });
-fields!(Delivery { registration, last, has_missed, notifies, complete_upto, events });
+fields!(Audience { members });
+fields!(Cursor { entry, messages });
 
 impl Delivery {
     /// Its bytes, which a shard sends as a [`Reply::Value`](crate::Reply::Value).

@@ -72,6 +72,10 @@ impl Reader {
         read(self).inspect(|_| self.is_in_step = false)
     }
 
+    pub(super) fn is_at_end(&self) -> bool {
+        self.rest.is_empty()
+    }
+
     /// Refuses what is left over.
     pub(super) fn end(self) -> Result<(), WireError> {
         if self.rest.is_empty() { Ok(()) } else { Err(WireError::UnknownBytes(self.rest.len())) }

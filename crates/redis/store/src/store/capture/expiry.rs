@@ -1,7 +1,7 @@
-//! Expiry in a store with feeds.
+//! Expiry in a store with feeds, or with listeners that are told of expired keys.
 //!
 //! Other stores remove expired keys in the background, each replica at its own pace. Here a removal is a change, and must get
-//! the same number on all replicas. So it is a part of an entry: each removes a fixed amount, in the order of the deadlines. What
+//! the same place on all replicas. So it is a part of an entry: each removes a fixed amount, in the order of the deadlines. What
 //! a replica remembers of the earliest deadlines may be too early. That costs it reads, and changes nothing else.
 
 use bytes::Bytes;
@@ -19,7 +19,7 @@ const BYTES_OF_A_STEP: u64 = 8 << 10;
 const TOGETHER_MAX: u64 = 1_024;
 
 impl Store {
-    /// Removes expired keys at the end of a request, if the store has feeds.
+    /// Removes expired keys at the end of a request, if the store has feeds or such listeners.
     pub(in crate::store) fn expire_for_feeds(
         &mut self,
         request: &Command,
@@ -36,7 +36,8 @@ impl Store {
 
     /// Whether the background work must leave expired keys alone.
     pub(in crate::store) fn expires_in_order(&self) -> bool {
-        self.has_feeds() && !self.mutants.has("expires_in_the_background_beside_feeds")
+        (self.has_feeds() || self.keeps_changes())
+            && !self.mutants.has("expires_in_the_background_beside_feeds")
     }
 
     /// Removes about so many expired keys and fields. The caller meters them, or rolls them back after an error.

@@ -41,6 +41,8 @@ pub(super) struct News {
     pub(super) gap: Option<Gap>,
     /// Whether this is the link's first delivery, as after a split.
     pub(super) is_first: bool,
+    /// Whether the link had listened before this registration, here or at the shard that was split.
+    pub(super) is_resumed: bool,
     pub(super) events: Vec<Event>,
 }
 
@@ -117,6 +119,7 @@ impl Links {
             }
         };
         let complete_upto = link.request.complete_upto.map(|_| Listen::FIRST_ENTRY);
+        let is_resumed = link.request.registration.is_none() && complete_upto.is_some();
         let gap = link.request.advance(&delivery);
         let is_first = !std::mem::replace(&mut link.was_registered, true);
         let confirmed = std::mem::replace(&mut link.confirmed, version);
@@ -126,7 +129,7 @@ impl Links {
             link.slots.last = delivery.last;
             self.add(rest, complete_upto, confirmed);
         }
-        Some(News { gap, is_first, events: delivery.events })
+        Some(News { gap, is_first, is_resumed, events: delivery.events })
     }
 
     fn add(&mut self, slots: SlotRange, complete_upto: Option<u64>, confirmed: u64) {

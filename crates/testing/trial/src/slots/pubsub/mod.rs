@@ -2,8 +2,9 @@
 //!
 //! Writers use any node. Two nodes each have a subscriber of messages, one of notifications, and a client that caches counters.
 //! `rules.rs` holds under all faults, and in the end no connected client may lack an event. In a run without faults, a write is
-//! also answered only after its event has arrived, and only a split may disconnect a subscriber.
+//! also answered only after its event has arrived, and no subscriber is disconnected. Below level 21 a split may do that.
 
+pub(super) mod failovers;
 mod links;
 mod rules;
 pub(super) mod slow_link;
@@ -45,6 +46,10 @@ pub(crate) struct PubSub {
     is_calm: bool,
     /// Whether the cluster begins at a level without stamps. Faults may reorder the messages that have none.
     may_lack_stamps: bool,
+    /// Whether the cluster begins at a level without backlogs.
+    may_lack_backlogs: bool,
+    /// Whether the faults are too mild to make a subscriber miss a message.
+    keeps_subscribers: bool,
     writes_left: u32,
     history: Vec<Write>,
     /// The number of each write in flight, and the listeners' registrations for its slot when it was sent.
@@ -113,10 +118,26 @@ impl Listener {
     /// Flushes the cache, and has the affected subscribers connect again. Returns how many had been connected.
     fn on_gap(&mut self, gap: Gap) -> u64 {
         self.cache.values.clear();
+        self.disconnect(|kind| {
+            gap == Gap::Messages || (gap, kind) == (Gap::Notifications, Kind::Notify)
+        })
+    }
+
+    /// The same for an event that tells of a loss.
+    fn on_loss(&mut self, event: &Event) -> u64 {
+        match event {
+            Event::Missed(topic) => {
+                self.disconnect(|kind| (kind == Kind::Notify) == (topic.kind == TopicKind::Pattern))
+            }
+            Event::Cleared => self.on_gap(Gap::Changes),
+            _ => 0,
+        }
+    }
+
+    fn disconnect(&mut self, is_affected: impl Fn(Kind) -> bool) -> u64 {
         let mut disconnects = 0;
         for subscriber in &mut self.subscribers {
-            if gap == Gap::Messages || (gap, subscriber.kind) == (Gap::Notifications, Kind::Notify)
-            {
+            if is_affected(subscriber.kind) {
                 disconnects += u64::from(subscriber.since.is_some());
                 *subscriber = Subscriber::new(subscriber.kind, self.links.subscribe());
             }
@@ -131,6 +152,8 @@ impl PubSub {
             machines,
             is_calm,
             may_lack_stamps: false,
+            may_lack_backlogs: false,
+            keeps_subscribers: is_calm,
             writes_left: writes,
             history: Vec::new(),
             open: SortedMap::new(),
@@ -145,8 +168,12 @@ impl PubSub {
 
     /// Sets the feature level at which the cluster begins.
     pub(crate) fn starting_at(self, level: Level) -> Self {
-        let may_lack_stamps = StoreLevel::of_cluster(level.0.into()) < StoreLevel::CrossShard;
-        PubSub { may_lack_stamps, ..self }
+        let level = StoreLevel::of_cluster(level.0.into());
+        PubSub {
+            may_lack_stamps: level < StoreLevel::CrossShard,
+            may_lack_backlogs: level < StoreLevel::Unbounded,
+            ..self
+        }
     }
 
     fn tick(&mut self, clients: &mut Clients<'_, Node>) {
@@ -225,14 +252,13 @@ impl PubSub {
 
     fn on_news(&mut self, node: NodeId, news: News) -> Result<(), String> {
         let Some(listener) = self.listeners.get_mut(&node) else { return Ok(()) };
-        let disconnects = news.gap.map_or(0, |gap| listener.on_gap(gap));
+        let disconnects = news.gap.map_or(0, |gap| listener.on_gap(gap))
+            + news.events.iter().map(|event| listener.on_loss(event)).sum::<u64>();
         self.disconnects += disconnects;
-        self.seamless_registrations += u64::from(news.gap == Some(Gap::Changes));
-        if disconnects > 0 && self.is_calm && !news.is_first && !listener.is_stopping {
-            return Err(format!(
-                "{node} disconnects a subscriber without a fault or a split: {:?}",
-                news.gap
-            ));
+        self.seamless_registrations += u64::from(news.is_resumed && disconnects == 0);
+        let must_stay = self.keeps_subscribers && !listener.is_stopping;
+        if disconnects > 0 && must_stay && !(news.is_first && self.may_lack_backlogs) {
+            return Err(format!("{node} disconnects a subscriber without need: {:?}", news.gap));
         }
         for event in &news.events {
             let Some(number) = number_in(event) else { continue };
@@ -240,10 +266,8 @@ impl PubSub {
             if let Event::Published(message) = event
                 && !listener.order.admit(message)
             {
-                if self.is_calm && fate != Fate::Unknown && !listener.is_stopping {
-                    return Err(format!(
-                        "at {node}, message {number} is overtaken without a fault"
-                    ));
+                if must_stay && fate != Fate::Unknown {
+                    return Err(format!("at {node}, message {number} is overtaken without need"));
                 }
                 let [messages, _] = &mut listener.subscribers;
                 self.disconnects += u64::from(messages.since.is_some());
@@ -447,7 +471,7 @@ fn number_in(event: &Event) -> Option<usize> {
         Event::Published(message) => number_of(&message.payload),
         Event::Notified(message) => number_of(message.payload.split(|byte| *byte == b'#').nth(1)?),
         Event::Changed { author, .. } => author.checked_sub(1),
-        Event::Cleared => None,
+        Event::Cleared | Event::Missed(_) => None,
     };
     number.map(|number| number as usize)
 }

@@ -525,7 +525,24 @@ fn the_whole_database_meets_every_hazard_and_breaks_no_rule() {
 #[test]
 fn every_mutant_of_pubsub_and_tracking_is_caught() {
     // These runs have the strictest rules. Splits and leader transfers interrupt their listeners.
-    DATABASE.catch_among(quorate_node::FEED_MUTANTS, &seeds_with("no faults"));
+    // A replay would make up for the bugs in leader transfers.
+    let trial = Trial { judge: database::judge_without_backlogs, ..DATABASE };
+    trial.catch_among(quorate_node::FEED_MUTANTS, &seeds_with("no faults"));
+}
+
+#[test]
+fn subscribers_outlast_failovers_splits_and_moves_and_every_mutant_of_the_replay_is_caught() {
+    let run = |mutants, seeds| {
+        let judge = |seed| slots::judge_failovers(mutants, seed).result;
+        run_seeds(0..seeds, threads(), Until::FirstFailure, judge).failures.into_iter().next()
+    };
+    if let Some(failure) = run(Mutants::NONE, sample_of(24)) {
+        panic!("{failure}");
+    }
+    for name in quorate_node::REPLAY_MUTANTS {
+        let caught = run(Mutants::only(name), 24).unwrap_or_else(|| panic!("{name} is not caught"));
+        println!("{name:36} {:5}  {:.90}", caught.replay.seed, caught.what);
+    }
 }
 
 #[test]
