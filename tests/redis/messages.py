@@ -14,7 +14,7 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -55,8 +55,8 @@ def main() -> None:
         expiry_and_eviction_are_notified(nodes)
         redis_py_subscribes_and_caches(nodes)
         a_subscriber_that_does_not_read_is_closed(nodes)
-        a_split_leaves_no_hidden_gap(nodes)
-        a_dead_leader_leaves_no_hidden_gap(nodes)
+        a_split_leaves_no_gap(nodes)
+        a_dead_leader_leaves_no_gap(nodes)
     print("all subscribers and caches were told what they should be")
 
 
@@ -228,31 +228,34 @@ def a_subscriber_that_does_not_read_is_closed(nodes: list[Node]) -> None:
         wait_until(nodes, "the subscriber is closed", lambda: ask(nodes[1], "PUBLISH", "flood", "x" * 100_000) == 0)
 
 
-def check_no_hidden_gap(subscriber: Connection, acknowledged: list[int]) -> str:
-    """A subscriber that is still connected has got each acknowledged message, once and in order."""
+def check_no_gap(subscriber: Connection, acknowledged: list[int]) -> None:
+    """A subscriber gets each acknowledged message, once and in order."""
     found: list[int] = []
-    with suppress(ConnectionError):
-        while acknowledged[-1] not in found:
-            found.append(payload(subscriber.read()))
-        assert found == sorted(set(found)) and set(acknowledged) <= set(found), (found, acknowledged)
-        return "got all messages"
-    return "was disconnected"
+    while acknowledged[-1] not in found:
+        found.append(payload(subscriber.read()))
+    assert found == sorted(set(found)) and set(acknowledged) <= set(found), (found, acknowledged)
 
 
-def a_split_leaves_no_hidden_gap(nodes: list[Node]) -> None:
+def check_still_tracks(client: Connection, writer: Node) -> None:
+    """A cache is flushed only if a shard was silent for a second."""
+    assert PatientConnection(writer.redis_port).ask("SET", "cached", 2) == OK
+    assert client.read() in (Push([b"invalidate", [b"cached"]]), FLUSH)
+
+
+def a_split_leaves_no_gap(nodes: list[Node]) -> None:
     subscriber, client = subscribe(nodes[0], "SUBSCRIBE", "news"), track(nodes[0], "cached")
     last = nodes[0].shards()[-1]
     assert nodes[0].command("shards", "split", str(last["id"])) is not None
     await_leaders(nodes, SHARDS + 1)
-    assert client.read() == FLUSH
+    check_still_tracks(client, nodes[1])
     publisher = connect(nodes[1].redis_port)
     assert all(isinstance(publish_beside_a_key(publisher, number), int) for number in range(30))
-    print(f"after a split the subscriber {check_no_hidden_gap(subscriber, list(range(30)))}")
+    check_no_gap(subscriber, list(range(30)))
     subscriber.close()
     check_all_shards_notify(nodes[2])
 
 
-def a_dead_leader_leaves_no_hidden_gap(nodes: list[Node]) -> None:
+def a_dead_leader_leaves_no_gap(nodes: list[Node]) -> None:
     dead = leader_of(nodes)
     one, other = (node for node in nodes if node is not dead)
     subscriber, client = subscribe(one, "SUBSCRIBE", "last"), track(one, "cached")
@@ -266,10 +269,9 @@ def a_dead_leader_leaves_no_hidden_gap(nodes: list[Node]) -> None:
             PatientConnection(other.redis_port).ask("SET", "{b}unseen", 1)
         if isinstance(publisher.ask("PUBLISH", "last", number), int):
             acknowledged.append(number)
-    assert client.read() == FLUSH
-    print(f"after the death of the leader the subscriber {check_no_hidden_gap(subscriber, acknowledged)}")
-    # The connection stays open only if no notification can have been missed.
-    assert not notified.file.peek(1) or "{b}unseen" in repr(notified.read())
+    check_no_gap(subscriber, acknowledged)
+    assert "{b}unseen" in repr(notified.read())
+    check_still_tracks(client, other)
     lost.close()
     await_leaders([one, other], SHARDS + 1)
     check_all_shards_notify(other)

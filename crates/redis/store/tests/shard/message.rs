@@ -1,10 +1,13 @@
 //! The feed of a shard: each event reaches a listener once, or the listener is told that it may have missed one.
 
 use bytes::Bytes;
+use quorate_core::NodeId;
 use quorate_redis::command::{Expiry, UnixMillis};
 use quorate_redis::eviction::{Eviction, Policy};
 use quorate_redis::extended::Extended;
-use quorate_redis::message::{Delivery, Event, Listen, Message, Publication, Topic, TopicKind};
+use quorate_redis::message::{
+    Audience, Delivery, Event, Listen, Message, Publication, Topic, TopicKind,
+};
 use quorate_redis::notification::{Classes, Setting};
 use quorate_redis::{Command, Reply, Slot, SlotRange, Store, wire};
 
@@ -27,6 +30,7 @@ fn register(complete_upto: Option<u64>) -> Listen {
         number: 1,
         registration: None,
         complete_upto,
+        cursor: None,
         received: 0,
         topics: vec![(Topic { kind: TopicKind::Channel, name: "news".into() }, 2)],
     }
@@ -75,6 +79,95 @@ fn another_leader_knows_whether_a_message_was_missed() {
     // It has not seen entries 3 to 8.
     apply(&mut store, 9, Command::Tick);
     assert!(listen(&mut store, &register(Some(2))).has_missed);
+}
+
+/// A replica without listeners, whose audience is a node that tracks keys. That is entry 1.
+fn follower() -> Store {
+    let mut store = Store::in_memory();
+    apply(&mut store, 1, Message::Enroll { audience: Audience::of(&[(NodeId(1), true)].into()) });
+    store
+}
+
+/// The request of a listener that has all events up to an entry.
+fn resume(entry: u64, topics: &[Topic]) -> Listen {
+    let topics = topics.iter().map(|topic| (topic.clone(), 1)).collect();
+    Listen { topics, ..Listen::new(7, Slot::FIRST, Some(entry)) }
+}
+
+fn channel(name: &'static str) -> Topic {
+    Topic { kind: TopicKind::Channel, name: name.into() }
+}
+
+#[test]
+fn another_leader_goes_on_in_the_middle_of_an_entry() {
+    let messages = [1, 2, 3].map(|byte| news(vec![byte; 3 << 20]));
+    let publish = messages.iter().map(|message| Message::Publish(message.clone()).into());
+    let entry = Command::Batch(publish.collect());
+    let (mut request, mut received) = (resume(1, &[channel("news")]), Vec::new());
+    for count in [2, 1, 0] {
+        let mut leader = follower();
+        leader.feed_mut().limit_backlog(16 << 20);
+        apply(&mut leader, 2, entry.clone());
+        let delivery = listen(&mut leader, &request);
+        assert_eq!((request.advance(&delivery), delivery.events.len()), (None, count));
+        received.extend(delivery.events);
+        request.register_again();
+    }
+    assert!(received == messages.map(Event::Published));
+}
+
+#[test]
+fn a_full_backlog_names_the_topics_that_lack_an_event() {
+    let mut store = follower();
+    store.feed_mut().limit_backlog(10_000);
+    apply(&mut store, 2, Command::Increment { key: "key".into(), by: 1 });
+    for index in 3..100 {
+        apply(&mut store, index, Message::Publish(news(vec![0; 1000])));
+    }
+    let quiet = Publication { channel: "quiet".into(), ..news("a") };
+    apply(&mut store, 100, Message::Publish(quiet.clone()));
+    assert!((5_000..11_000).contains(&store.feed().backlog_bytes()));
+    let pattern = Topic { kind: TopicKind::Pattern, name: "n*".into() };
+    for (term, topic, first) in [
+        (1, channel("quiet"), Event::Published(quiet)),
+        (2, pattern.clone(), Event::Missed(pattern)),
+        (3, Topic::CHANGES, Event::Cleared),
+    ] {
+        store.feed_mut().lead_in(term);
+        let mut request = resume(1, &[topic]);
+        let delivery = listen(&mut store, &request);
+        assert_eq!((request.advance(&delivery), &delivery.events[0]), (None, &first));
+    }
+}
+
+#[test]
+fn a_backlog_is_kept_only_for_an_audience_which_outlasts_a_restart() {
+    let mut store = follower();
+    store.commit_with(b"applied");
+    let mut store = Store::open(store.into_engine()).expect("memory can be read");
+    apply(&mut store, 2, Message::Publish(news("a")));
+    assert!(store.feed().backlog_bytes() > 0);
+    apply(&mut store, 3, Message::Enroll { audience: Audience::default() });
+    apply(&mut store, 4, Message::Publish(news("b")));
+    assert_eq!(store.feed().backlog_bytes(), 0);
+    assert!(listen(&mut store, &resume(3, &[channel("news")])).has_missed);
+}
+
+#[test]
+fn a_listener_learns_of_a_split_only_with_the_last_event_before_it() {
+    let mut store = follower();
+    store.feed_mut().limit_backlog(16 << 20);
+    for index in [2, 3] {
+        apply(&mut store, index, Message::Publish(news(vec![0; 4 << 20])));
+    }
+    store.feed_mut().begin_entry(4);
+    store.own(&[SlotRange { first: Slot::FIRST, last: Slot::FIRST }]).expect("memory can be read");
+    let mut request = resume(1, &[channel("news")]);
+    for last in [Slot::LAST, Slot::FIRST] {
+        let delivery = listen(&mut store, &request);
+        assert_eq!((delivery.events.len(), delivery.last), (1, last));
+        request.advance(&delivery);
+    }
 }
 
 #[test]

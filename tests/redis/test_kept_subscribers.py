@@ -1,0 +1,93 @@
+"""Subscribers stay connected through splits, leader transfers and failovers. Only one that has missed a message is closed."""
+
+import signal
+
+import pytest
+from clusters import FOUR_SHARDS, NO_ELECTIONS
+from nodes import await_leaders
+from steady_load import TAGS, load
+from wire import Push, Status
+
+OK = Status("OK")
+
+
+def subscriber_at(cluster, node, *commands):
+    connection = cluster.connect(node)
+    connection.ask("HELLO", 3)
+    for words in commands:
+        assert isinstance(connection.ask(*words), Push)
+    return connection
+
+
+def payloads(subscriber, count):
+    """The next messages. The subscriber must be connected after them, and have no others."""
+    found = [subscriber.read().words[-1] for _ in range(count)]
+    assert subscriber.ask("PING") == Status("PONG")
+    return found
+
+
+def first_leader(cluster):
+    """The leader of the shard of plain messages, and the other nodes."""
+    cluster.settle_leaders()
+    leader = cluster.nodes[0].shards()[0]["leader"]
+    return sorted(cluster.nodes, key=lambda node: node.member_id() != leader)
+
+
+def split_all(cluster, node):
+    shards = node.shards()
+    for shard in shards:
+        assert node.command("shards", "split", str(shard["id"])) is not None
+    await_leaders(cluster.nodes, 2 * len(shards))
+
+
+@pytest.mark.parametrize("event", ["split", "transfer", "kill"])
+def test_subscribers_get_each_message_once_and_in_order(cluster, event):
+    cluster.start(3, FOUR_SHARDS)
+    victim, one, other = first_leader(cluster)
+    publisher, writer = cluster.connect(other), cluster.connect(other)
+    assert writer.ask("CONFIG", "SET", "notify-keyspace-events", "Ex") == OK
+    sharded = [("SSUBSCRIBE", tag) for tag in TAGS]
+    subscribers = [subscriber_at(cluster, one, (words, "news"), *sharded) for words in ("SUBSCRIBE", "PSUBSCRIBE")]
+    notified = subscriber_at(cluster, one, ("SUBSCRIBE", "__keyevent@0__:expired"))
+    # Publishers go on without this one.
+    subscriber_at(cluster, victim, ("SUBSCRIBE", "news"))
+    published, expiring = [], []
+
+    def publish(number):
+        # Each message goes through another shard than the one before it.
+        words = ("PUBLISH", "news") if number % 2 else ("SPUBLISH", TAGS[number // 2 % len(TAGS)])
+        assert isinstance(publisher.ask(*words, number), int)
+        published.append(b"%d" % number)
+
+    def expire(number):
+        assert writer.ask("SET", number, "session", "PX", 50) == OK
+        expiring.append(b"%d" % number)
+
+    with load(cluster, [publish, expire]) as await_progress:
+        await_progress()
+        if event == "split":
+            split_all(cluster, one)
+        elif event == "transfer":
+            assert victim.stop() == 0
+        else:
+            victim.kill()
+        await_progress()
+    for subscriber in subscribers:
+        assert payloads(subscriber, len(published)) == published
+    assert sorted(payloads(notified, len(expiring))) == sorted(expiring)
+
+
+def test_only_the_subscribers_of_a_missed_message_are_closed(cluster):
+    # Each shard keeps 2 MiB of events.
+    cluster.start(3, [*FOUR_SHARDS, *NO_ELECTIONS, "--memory", "256MiB"])
+    leader, paused, _ = first_leader(cluster)
+    publisher = cluster.connect(leader)
+    small, large = (subscriber_at(cluster, paused, ("SUBSCRIBE", channel)) for channel in ("small", "large"))
+    paused.process.send_signal(signal.SIGSTOP)
+    # The answer comes when the leader has given up on the node.
+    assert publisher.ask("PUBLISH", "small", "before") == 1
+    assert publisher.pipeline([("PUBLISH", "large", "x" * 3_000_000), ("PUBLISH", "small", "after")]) == [0, 0]
+    paused.process.send_signal(signal.SIGCONT)
+    assert payloads(small, 2) == [b"before", b"after"]
+    with pytest.raises(ConnectionError):
+        large.read()
