@@ -5,10 +5,12 @@ import time
 from contextlib import closing
 
 import pytest
+from clusters import FOUR_SHARDS
 from eventual_keys import declare
-from wire import Connection
+from wire import Connection, Status
 
 FAR_MS = 4_000_000_000_000
+SLOW = "local began = os.clock() while os.clock() < began + 0.2 do end"
 
 
 def test_idle_times_and_memory_are_told_without_a_limit(cluster):
@@ -33,8 +35,24 @@ def test_the_first_idle_times_of_a_large_shard_are_right(cluster):
     # The leader's clock may lag by a tick.
     least = int(time.monotonic() - written - 1)
     idle = client.pipeline([("OBJECT", "IDLETIME", key) for key in old])
-    # The table has bounded buckets, and forgets some of the oldest keys.
-    assert sum(it >= least for it in idle) >= 50, (least, idle)
+    assert min(idle) >= least, (least, idle)
+
+
+@pytest.mark.parametrize("work", ["", SLOW, "redis.call('set', '{b}other', 1)"], ids=["round", "slow", "across-shards"])
+def test_scripts_and_transactions_see_idle_times_and_scripts_use_their_keys(cluster, work):
+    cluster.start(1, FOUR_SHARDS)
+    client, keys = cluster.connect(), ["{a}declared", "{a}read", "{a}asked"]
+    client.ask("MSET", *(word for key in keys for word in (key, 1)))
+    cluster.until("the keys are idle", lambda: client.ask("OBJECT", "IDLETIME", keys[0]) >= 2)
+    asks = f"{work} return {{redis.call('object', 'idletime', KEYS[1]), redis.call('object', 'idletime', '{{a}}none')}}"
+    idle, missing = client.ask("EVAL", asks, 1, keys[0])
+    assert idle >= 2 and missing is None
+    client.ask("EVAL", f"{work} redis.call('get', ARGV[1]) redis.call('object', 'idletime', ARGV[2])", 1, *keys)
+    client.ask("EVAL", f"{work} redis.call('get', ARGV[1])", 1, *keys)
+    *_, (_, declared, read, asked) = client.pipeline([("MULTI",), ("SET", "b", 1), *(("OBJECT", "IDLETIME", it) for it in keys), ("EXEC",)])
+    assert read < min(declared, asked)
+    assert client.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lfu") == Status("OK")
+    assert client.ask("EVAL", f"{work} return redis.call('object', 'freq', KEYS[1])", 1, keys[1]) > 0
 
 
 @pytest.mark.full

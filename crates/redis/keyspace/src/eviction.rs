@@ -39,6 +39,9 @@ impl Slots {
     ) -> Option<(RequestId, Command)> {
         let (replica, now) = (self.shards.get_mut(group)?, self.now);
         replica.state.store.limit_reads(self.options.read_bytes_max);
+        if let Some(evictor) = replica.state.evictor.as_mut().filter(|it| it.must_sweep()) {
+            evictor.sweep(&replica.state.store, replica.state.locks.since().unwrap_or(now));
+        }
         if !replica.state.store.is_limited() {
             let (evictor, store) = replica.state.evictor_and_store(now, &self.options);
             evictor.observe(store, now, &mut command);

@@ -25,6 +25,7 @@ use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::{Context, Failure, Timer};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::slot::Position;
+use quorate_redis::store::Leader;
 use quorate_redis::{Command, Reply, StoreLevel};
 
 use crate::requests::Purpose;
@@ -225,11 +226,12 @@ impl Slots {
                 && (ignores_locks || uses.try_use(&mut replica.state.locks, command))
         };
         let is_free = (replica.state.store.rules() >= StoreLevel::CrossShard).then_some(is_free);
+        let leader = Leader { is_free, evictor: replica.state.evictor.as_deref_mut() };
         let round = match self.options.evaluator {
             Some(evaluator) => replica
                 .state
                 .store
-                .evaluate_beside_locks(self.now, requests, evaluator, time_max, is_free, &has_fed)
+                .evaluate_beside_locks(self.now, requests, evaluator, time_max, leader, &has_fed)
                 .map_err(Failure::Storage),
             None => Err(Failure::Unsupported("this node runs no scripts")),
         };

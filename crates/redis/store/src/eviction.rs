@@ -7,7 +7,7 @@ use crate::{Command, Reply, Slot};
 
 /// The reply to [`Eviction::Access`] if the policy keeps the other measure.
 pub const OTHER_MEASURE: i64 = -1;
-/// The reply to [`Eviction::Access`] if the leader has told nothing, as in a script.
+/// The reply to [`Eviction::Access`] if the leader has told nothing.
 pub const NOT_TRACKED: i64 = -2;
 
 /// A command on the memory limit.
@@ -195,6 +195,13 @@ impl Usage {
 impl From<Eviction> for Command {
     fn from(command: Eviction) -> Self {
         Extended::Eviction(command).into()
+    }
+}
+
+impl Command {
+    /// Whether it is an [`Eviction::Access`]. Only a leader's event loop can answer that.
+    pub fn asks_about_accesses(&self) -> bool {
+        matches!(self.unwrapped().1, Command::Extended(it) if matches!(**it, Extended::Eviction(Eviction::Access { .. })))
     }
 }
 

@@ -39,7 +39,9 @@ fn access(reply: Reply, why_not: &str) -> Value {
             "ERR An LFU maxmemory policy {why_not} not tracked. Please note that when switching between policies at \
              runtime LRU and LFU data will take some time to adjust."
         )),
-        Reply::Integer(NOT_TRACKED) => Value::error("ERR a script cannot ask how a key is used"),
+        Reply::Integer(NOT_TRACKED) => {
+            Value::error("ERR the leader of the key has not told how it is used")
+        }
         reply => answer::value(reply, Form::Plain),
     }
 }

@@ -96,20 +96,18 @@ impl Slots {
             };
             self.start_run(group, id, run, admitted)?;
         }
-        let workspace = self
-            .shards
-            .get_mut(group)?
-            .state
-            .participant
-            .workspaces
-            .get_mut(&id)
-            .filter(|it| it.runs == run.number)?;
+        let state = &mut self.shards.get_mut(group)?.state;
+        let workspace =
+            state.participant.workspaces.get_mut(&id).filter(|it| it.runs == run.number)?;
         if let Some(job) = &workspace.job {
             let Poll::Ready(ended) = job.poll() else {
                 self.await_job(group, cx);
                 return Some(Next::Wait);
             };
-            let (fork, result) = ended?;
+            let (mut fork, result) = ended?;
+            if let (Some(evictor), Ok(Reply::List(_))) = (&mut state.evictor, &result) {
+                evictor.note_used(&state.store, self.now, fork.take_used());
+            }
             workspace.job = None;
             workspace.end_run(fork, result);
         }

@@ -127,6 +127,7 @@ use meta::Meta;
 pub use notifications::stored_event;
 use pending::Pending;
 use removal::Deadlines;
+pub use script::Leader;
 use task::Sweeps;
 use value::Value;
 use watches::Watches;

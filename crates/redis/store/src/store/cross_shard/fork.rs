@@ -13,6 +13,7 @@ use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::script::{self, Call, Cancellation, Data, Evaluator};
 use crate::store::Store;
+use crate::store::eviction::UsedKeys;
 use crate::store::execute::{BATCH_BYTES, Savepoint};
 use crate::wire;
 
@@ -25,6 +26,7 @@ pub struct Fork {
     numbers: u64,
     /// The commands that have written, each with the encoded bytes of all up to it.
     writes: Vec<(Command, usize)>,
+    used: UsedKeys,
 }
 
 /// What a fork needs to run a script.
@@ -68,7 +70,7 @@ impl Store {
             store.counts = self.counts.clone();
         }
         store.begin();
-        Fork { store, numbers: self.meta.numbers, writes: Vec::new() }
+        Fork { store, numbers: self.meta.numbers, writes: Vec::new(), used: UsedKeys::default() }
     }
 
     /// A fork for [`Fork::predict`]. It has the time of a transaction, even if the store's time has moved on since the grant.
@@ -158,6 +160,7 @@ impl Fork {
         self.store.participation = Some(0);
         let (mut replies, mut bytes) = (Vec::with_capacity(commands.len()), 0);
         let mut elements = 0;
+        self.used.begin(commands);
         for command in commands {
             // An element takes memory even if it has no bytes.
             if elements > 2 * ELEMENTS_MAX {
@@ -243,6 +246,11 @@ impl Fork {
     /// Keeps only the writes; no command may follow. While a fork sees the engine, each write there has to copy a part of it.
     pub fn close(&mut self) {
         self.store.engine = AnyEngine::ReadOnly(AnyEngine::in_memory().view());
+    }
+
+    /// The keys that its scripts have used since the last call.
+    pub fn take_used(&mut self) -> UsedKeys {
+        std::mem::take(&mut self.used)
     }
 
     /// How many commands have written.
@@ -355,9 +363,13 @@ impl Data for Running<'_> {
         self.fork.roll_back_to(self.before.clone());
     }
 
-    fn carry_out(&mut self, command: Command) -> Option<Reply> {
+    fn carry_out(&mut self, mut command: Command) -> Option<Reply> {
         if let Some(moved @ Reply::Moved(_)) = self.fork.store.refuse(&command) {
             return Some(moved);
+        }
+        if command.asks_about_accesses() {
+            // The coordinator runs the script instead, and sends the question to the event loop.
+            return Some(Reply::Refused(Refusal::OtherShard));
         }
         if !self.scripting.locked.is_whole
             && !self.scripting.locked.covers(&Footprint::of(&command))
@@ -368,6 +380,7 @@ impl Data for Running<'_> {
         if self.scripting.is_out_of_memory && command.takes_room() && self.fork.writes.is_empty() {
             return Some(Reply::Refused(Refusal::OutOfMemory));
         }
+        self.fork.used.add(&self.fork.store, &mut command);
         // No coordinator adds the other shards to a command on all keys.
         let participation = self.fork.store.participation.take();
         let reply = self.fork.single(&command);

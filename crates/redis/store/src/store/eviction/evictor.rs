@@ -17,14 +17,14 @@ use super::accesses::Accesses;
 use super::account::{Account, Urgency};
 use super::census::{Census, Pressure, Report, SLACK_DIVISOR};
 use super::growth::{RECORD_BYTES, cut, fitting, growth, parts, refuse, refuse_all};
+use super::sweep::Sweep;
+use super::uses::{Use, UsedKeys, for_each_use};
 use super::victims::{Key, Sampler, Search, Victims};
 use crate::command::{Command, UnixMillis};
-use crate::eviction::{Eviction, Measure, Policy};
-use crate::extended::Extended;
+use crate::eviction::{Eviction, Policy};
 use crate::reply::{Refusal, Reply};
 use crate::slot::SlotRange;
 use crate::store::Store;
-use crate::store::databases::DatabaseId;
 
 /// The most keys that one entry evicts.
 const VICTIMS_MAX: usize = 1024;
@@ -36,6 +36,7 @@ const VICTIMS_MIN: usize = 16;
 /// The leader's part of eviction. All of it is in memory: a new leader begins with a new one.
 pub struct Evictor {
     accesses: Accesses,
+    sweep: Sweep,
     sampler: Sampler,
     /// The steps that are under way, by the caller's numbers.
     open: SortedMap<u64, Effect>,
@@ -77,6 +78,7 @@ impl Evictor {
     pub fn new(now: UnixMillis) -> Self {
         Evictor {
             accesses: Accesses::new(now),
+            sweep: Sweep::default(),
             sampler: Sampler::new(Policy::default(), now.0),
             open: SortedMap::new(),
             added_bytes: 0,
@@ -243,6 +245,7 @@ impl Evictor {
         now: UnixMillis,
         mut command: Command,
     ) -> Result<Reply, EngineError> {
+        self.sweep(store, now);
         if !store.is_limited() {
             self.observe(store, now, &mut command);
         }
@@ -301,48 +304,43 @@ impl Evictor {
         victims
     }
 
-    /// Notes the keys that a command uses, and answers the questions about them. [`Evictor::admit`] does this too.
+    /// Notes the keys that a request uses, and answers the questions about them. [`Evictor::admit`] does this too.
+    /// For a request with a script, that happens while it is evaluated.
     pub fn observe(&mut self, store: &Store, now: UnixMillis, command: &mut Command) {
-        let id = store.id_of(command.unwrapped().0);
-        match command.unwrapped_mut() {
-            Command::Batch(commands)
-            | Command::Transaction(commands)
-            | Command::Guarded { commands, .. } => {
-                let touches = commands.last() != Some(&Command::NO_TOUCH);
-                let counts = |command: &&mut Command| touches || !is_plain_read(command);
-                commands.iter_mut().filter(counts).for_each(|it| self.observe(store, now, it));
-            }
-            Command::Type { .. }
-            | Command::TimeLeft { .. }
-            | Command::ExpiryTime { .. }
-            | Command::Describe { .. }
-            | Command::Version { .. }
-            | Command::Watch { .. }
-            | Command::Delete { .. } => {}
-            Command::Extended(extended) if matches!(**extended, Extended::Statistics(_)) => {}
-            command => {
-                if let Command::Extended(extended) = command
-                    && let Extended::Eviction(eviction) = &mut **extended
-                {
-                    return self.fill_in(now, id, eviction);
-                }
-                if let Command::Move { key, database } | Command::CopyTo { to: key, database, .. } =
-                    command
-                {
-                    self.accesses.note(now, store.id_of(*database), key, store);
-                }
-                command.for_each_key(&mut |key| self.accesses.note(now, id, key, store));
-            }
+        if command.has_call() {
+            return;
         }
+        for_each_use(store, command, &mut |it| match it {
+            Use::Access(key) => self.accesses.note(now, key, store),
+            Use::Question(key, measure, known) => {
+                *known = Some(self.accesses.measure(now, key, measure));
+            }
+        });
     }
 
-    fn fill_in(&mut self, now: UnixMillis, id: DatabaseId, command: &mut Eviction) {
-        if let Eviction::Access { key, measure, known } = command {
-            *known = Some(match measure {
-                Measure::IdleSeconds => self.accesses.idle_seconds(now, id, key),
-                Measure::Frequency => self.accesses.of(id, key).frequency(now).into(),
-            });
-        }
+    /// As [`Evictor::observe`], for a command that is being evaluated. Its keys are only added to `used`.
+    pub(in crate::store) fn observe_tentatively(
+        &self,
+        store: &Store,
+        command: &mut Command,
+        used: &mut UsedKeys,
+    ) {
+        used.add_and_answer(store, command, Some((&self.accesses, store.meta.now)));
+    }
+
+    /// Notes the keys that scripts have used.
+    pub fn note_used(&mut self, store: &Store, now: UnixMillis, used: UsedKeys) {
+        used.keys.into_iter().for_each(|key| self.accesses.note(now, key, store));
+    }
+
+    /// Whether [`Evictor::sweep`] has something to do.
+    pub fn must_sweep(&self) -> bool {
+        self.sweep.is_due(&self.accesses)
+    }
+
+    /// Does a part of forgetting the keys that do not exist. `locked_since` is the time of the oldest lock, or else the present.
+    pub fn sweep(&mut self, store: &Store, locked_since: UnixMillis) {
+        self.sweep.advance(&mut self.accesses, store, locked_since);
     }
 }
 
@@ -353,15 +351,6 @@ impl Step {
         let mut commands: Vec<_> = versions.into_iter().map(evict).collect();
         let command = if commands.len() > 1 { Command::Batch(commands) } else { commands.pop()? };
         Some(Step { command, effect: Effect { added_bytes: 0, freed_bytes: bytes, victims: keys } })
-    }
-}
-
-/// Whether a command only reads data. `TOUCH`, which is [`Command::Exists`], and a question about accesses do more.
-fn is_plain_read(command: &Command) -> bool {
-    match command.unwrapped().1 {
-        Command::Exists { .. } => false,
-        Command::Extended(extended) if matches!(**extended, Extended::Eviction(_)) => false,
-        command => command.is_read(),
     }
 }
 

@@ -15,6 +15,8 @@
 //! | `census.rs`, `account.rs` | divide the limit among shards; track one leader's part |
 //! | `victims.rs` | samples keys, and chooses the coldest |
 //! | `accesses.rs` | remembers when and how often keys were used |
+//! | `uses.rs` | says which keys a command uses |
+//! | `sweep.rs` | forgets the keys that do not exist |
 
 mod accesses;
 mod account;
@@ -22,6 +24,8 @@ mod census;
 mod evictor;
 mod growth;
 mod meter;
+mod sweep;
+mod uses;
 mod victims;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -37,6 +41,7 @@ use crate::slot::{SLOTS, Slot, SlotRange};
 pub use account::Urgency;
 pub use census::{Census, Report};
 pub use evictor::{Admission, Evictor, Step};
+pub use uses::UsedKeys;
 
 /// What a store keeps of the limit, in its record about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -25,6 +25,7 @@ use crate::command::{KEY_BYTES_MAX, UnixMillis};
 use crate::reply::{Refusal, Reply};
 use crate::script::{REMEMBERED_MAX, Script};
 use crate::slot::Slot;
+pub use round::Leader;
 
 /// The ids of values begin at 1.
 const ID: u64 = 0;

@@ -15,6 +15,7 @@ use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::script::{Call, Data, Evaluator, Round, written_bytes_max};
 use crate::store::Store;
+use crate::store::eviction::{Evictor, UsedKeys};
 use crate::store::execute::{BATCH_BYTES, Executed, Savepoint, each};
 use crate::wire;
 
@@ -27,6 +28,15 @@ const SLICE_SHARE: u32 = 8;
 /// Says whether the keys of a command are free of locks.
 type IsFree<'a> = &'a mut dyn FnMut(&Command) -> bool;
 
+/// What a shard's leader adds to a round.
+#[derive(Default)]
+pub struct Leader<'a> {
+    /// With this, a script that is slow or meets a lock gets a [redirect](Reply::is_redirect).
+    pub is_free: Option<IsFree<'a>>,
+    /// Knows the accesses to keys, and learns those of the round.
+    pub evictor: Option<&'a mut Evictor>,
+}
+
 /// A round that is being evaluated.
 struct Evaluating<'a> {
     store: &'a mut Store,
@@ -35,6 +45,8 @@ struct Evaluating<'a> {
     /// None where no transaction can take a script over.
     is_free: Option<IsFree<'a>>,
     must_end: &'a Cell<bool>,
+    evictor: Option<&'a Evictor>,
+    used: &'a mut UsedKeys,
     round: Round,
     /// The bytes of the writes.
     written_bytes: usize,
@@ -65,7 +77,8 @@ impl Store {
         evaluator: &dyn Evaluator,
         time_max: Duration,
     ) -> Result<Round, EngineError> {
-        self.evaluate_beside_locks(at, requests, evaluator, time_max, None, &Cell::new(false))
+        let (leader, must_end) = (Leader::default(), Cell::new(false));
+        self.evaluate_beside_locks(at, requests, evaluator, time_max, leader, &must_end)
     }
 
     /// Keys are evicted after a round. A shard that is far beyond its share has none to evict, or can't keep up.
@@ -82,7 +95,7 @@ impl Store {
         usage.used_bytes > usage.share_bytes.saturating_add(slack)
     }
 
-    /// As [`Store::evaluate`]. With `is_free`, a script that is slow or meets a lock gets a [redirect](Reply::is_redirect).
+    /// As [`Store::evaluate`], at a leader.
     /// Once `must_end` is set, the round ends with the present script, command or transaction.
     ///
     /// # Errors
@@ -93,17 +106,20 @@ impl Store {
         requests: impl IntoIterator<Item = &'a Command>,
         evaluator: &dyn Evaluator,
         time_max: Duration,
-        is_free: Option<IsFree<'_>>,
+        Leader { is_free, evictor }: Leader<'_>,
         must_end: &Cell<bool>,
     ) -> Result<Round, EngineError> {
         let before = self.meta.now;
         self.meta.now = before.max(at);
         self.begin();
+        let mut used = UsedKeys::default();
         let evaluating = Evaluating {
             round: Round { at: self.meta.now, ..Round::default() },
             before_script: self.savepoint(),
             is_free: is_free.map(|is_free| is_free as IsFree<'_>),
             must_end,
+            evictor: evictor.as_deref(),
+            used: &mut used,
             store: self,
             evaluator,
             time_max,
@@ -116,6 +132,9 @@ impl Store {
         };
         let round = evaluating.run(requests);
         self.roll_back();
+        if let Some(evictor) = evictor {
+            evictor.note_used(self, self.meta.now, used);
+        }
         self.meta.now = before;
         round
     }
@@ -153,6 +172,7 @@ impl Evaluating<'_> {
         if let Some(reply) = self.store.guard(self.round.at, request)? {
             return Ok(reply);
         }
+        self.used.begin(request.commands());
         let is_bounded = self.store.is_bounded();
         if is_bounded && matches!(request, Command::Transaction(_) | Command::Guarded { .. }) {
             return self.atomically(|this| this.transaction(request));
@@ -223,8 +243,10 @@ impl Evaluating<'_> {
         run: impl FnOnce(&mut Self) -> Result<(Reply, bool), EngineError>,
     ) -> Result<Reply, EngineError> {
         let (writes, savepoint) = (self.round.writes.len(), self.store.savepoint());
+        let used = self.used.count();
         let (reply, is_aborted) = run(self)?;
         if is_aborted {
+            self.used.truncate(used);
             self.roll_back_to(writes, savepoint);
         }
         Ok(reply)
@@ -251,12 +273,15 @@ impl Evaluating<'_> {
     }
 
     /// Carries out a command that is no call. It is refused where the transaction of all writes would refuse it.
-    fn single(&mut self, command: Command) -> Result<Result<Reply, Refusal>, EngineError> {
+    fn single(&mut self, mut command: Command) -> Result<Result<Reply, Refusal>, EngineError> {
         if self.store.passed.get() > ELEMENTS_MAX {
             return Ok(Err(Refusal::TooManyElements));
         }
         if self.is_locked(&command) {
             return Ok(Ok(Reply::Refused(Refusal::OtherShard)));
+        }
+        if let Some(evictor) = self.evictor {
+            evictor.observe_tentatively(self.store, &mut command, self.used);
         }
         if command.is_read() {
             return self.store.execute_single(&command).map(Ok);
