@@ -31,6 +31,7 @@ use crate::keyspace::{Keyspace, Topology, Unavailable};
 use crate::operation::Keyed;
 use crate::port::Port;
 use crate::resp::value::Value;
+use crate::service::Service;
 pub(crate) use long_keys::LongKeys;
 use reply_memory::{ask_short, can_keep_short, memory_of};
 pub(crate) use whole::{Watched, run_whole, watch};
@@ -134,6 +135,16 @@ impl Pipeline {
         Pipeline {
             is_ordered: port == Port::Any && !commands.iter().all(is_import),
             ..Pipeline::new(commands)
+        }
+    }
+
+    /// Makes transactions of the scripts that a leader would only send back. That saves a round, with its entry of the log.
+    fn skip_leaders(&mut self, service: &Service) {
+        for part in &mut self.parts {
+            if part.command.has_call() && service.coordinated.expects_several_shards(&part.command)
+            {
+                part.site = Some(ScriptSite::Coordinator);
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
 use crate::concurrency::join_all;
 use crate::coordinator::Plan;
 use crate::predictor::Prediction;
-use crate::{Cluster, Completion, Permit, Predictor, Unavailable};
+use crate::{Cluster, Completion, FoundKeys, Permit, Predictor, Unavailable};
 
 /// For how long, and how often, the decider is asked about a decision whose reply was lost.
 const INQUIRE_FOR: Duration = Duration::from_secs(4);
@@ -94,6 +94,8 @@ pub(crate) struct Attempt<'a, C> {
     predicted: SortedMap<Ticket, Reply>,
     /// Whether a prediction was wrong. Then the attempt must not commit.
     pub(crate) is_mispredicted: bool,
+    /// What the scripts that ran here have used, by their places in the request.
+    pub(crate) found_keys: Vec<(usize, FoundKeys)>,
 }
 
 struct Participant {
@@ -151,6 +153,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             predictions_left: 0,
             predicted: SortedMap::new(),
             is_mispredicted: false,
+            found_keys: Vec::new(),
         }
     }
 

@@ -51,6 +51,9 @@ pub struct Executed {
 /// What the attempts so far have shown.
 pub(crate) struct Plan {
     pub(crate) footprint: Footprint,
+    /// The undeclared keys that its scripts will probably use, and whether they may use any shard.
+    expected: Footprint,
+    expects_all_shards: bool,
     pub(crate) locking: Locking,
     pub(crate) site: ScriptSite,
     /// The places of the scripts that have turned out to need several shards.
@@ -101,6 +104,9 @@ pub async fn execute_unless(
         Some(Block::Take { attempt, .. }) => attempt,
         _ => request,
     };
+    if site == ScriptSite::Coordinator {
+        plan.expect(cluster, request);
+    }
     let mut moved_for = Duration::ZERO;
     let mut predictor = Predictor::default();
     let reply = loop {
@@ -114,6 +120,10 @@ pub async fn execute_unless(
         predictor = attempt.release();
         match outcome {
             Ok(executed) => return Ok(executed),
+            // The shard that has failed may be one that the request does not need.
+            Err(Stop::Failed(Unavailable::NotDone(_))) if plan.has_expectations() => {
+                (plan.expected, plan.expects_all_shards) = Default::default();
+            }
             Err(Stop::Failed(failure)) => return Err(failure),
             Err(Stop::Mispredicted) => plan.mispredictions += 1,
             // A refusal may follow from a wrong prediction, or concern a command that the script has long passed.
@@ -165,6 +175,8 @@ impl Plan {
         let calls = request.commands().iter().filter_map(Command::as_call);
         Plan {
             footprint: Footprint::of(request),
+            expected: Footprint::default(),
+            expects_all_shards: false,
             locking: Locking::Together,
             site,
             spanning: SortedSet::new(),
@@ -184,6 +196,18 @@ impl Plan {
         }
     }
 
+    fn expect(&mut self, cluster: &impl Cluster, request: &Command) {
+        for call in request.commands().iter().filter_map(Command::as_call) {
+            let expected = cluster.expect_keys(call);
+            self.expected.keys.extend(expected.keys);
+            self.expects_all_shards |= expected.needs_all_shards;
+        }
+    }
+
+    fn has_expectations(&self) -> bool {
+        self.expects_all_shards || !self.expected.is_empty()
+    }
+
     pub(crate) fn check_cancellations(&self) -> Result<(), Stop> {
         match self.cancellations.iter().any(Cancellation::is_cancelled) {
             true => Err(Stop::Reply(Reply::Refused(Refusal::Locked))),
@@ -194,7 +218,9 @@ impl Plan {
     /// What is locked in a shard; none if the shard takes no part.
     pub(crate) fn lock_in(&self, slots: SlotRange) -> Option<Footprint> {
         let mut footprint = self.footprint.within(slots);
+        footprint.keys.extend(self.expected.within(slots).keys);
         let takes_part = !footprint.is_empty()
+            || self.expects_all_shards
             || self.shard_misses >= MISSES_BEFORE_ALL
             || (self.footprint.is_empty() && slots.first == Slot::FIRST);
         footprint.is_whole |= self.key_misses >= MISSES_BEFORE_WHOLE;
@@ -229,6 +255,11 @@ async fn run(attempt: &mut Attempt<'_, impl Cluster>, request: &Command) -> Resu
         pending.push(started);
     }
     let mut completion = attempt.commit().await?;
+    for (place, found) in &attempt.found_keys {
+        if let Some(call) = request.commands()[*place].as_call() {
+            attempt.cluster.learn_keys(call, found);
+        }
+    }
     let unsettled = attempt.unsettled();
     // A client's node has the messages and invalidations of a write before the client has the reply.
     if let Some(completion) = completion.take_if(|_| attempt.has_listeners || !unsettled.is_empty())

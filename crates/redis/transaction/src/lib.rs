@@ -27,6 +27,7 @@ mod predictor;
 mod relay;
 mod scripts;
 mod unavailable;
+mod undeclared;
 mod values;
 mod waiters;
 
@@ -41,6 +42,7 @@ pub use coordinator::{Executed, ScriptSite, execute, execute_unless};
 pub use predictor::Predictor;
 pub use relay::{Leg, RELAY_MUTANTS, Relay};
 pub use unavailable::{DAMAGED, DISK_FULL, OVER_QUOTA, REDUCED, Unavailable};
+pub use undeclared::{ExpectedKeys, FoundKeys};
 
 /// The names of the deliberate bugs in the coordinator and in recovery.
 pub const MUTANTS: &[&str] = &[
@@ -106,6 +108,14 @@ pub trait Cluster: Transport {
     ) -> impl Future<Output = Option<ReplicaCopy>> {
         async { None }
     }
+
+    /// What a call will probably use beyond its declared keys. A wrong answer costs time, and never safety.
+    fn expect_keys(&self, _call: &Call) -> ExpectedKeys {
+        ExpectedKeys::default()
+    }
+
+    /// Learns what a call has used.
+    fn learn_keys(&self, _call: &Call, _found: &FoundKeys) {}
 
     /// Starts a script at a time. `has_restarted` says whether an earlier run ended with [`ScriptEvent::Restart`].
     fn start(&self, call: &Call, now: UnixMillis, has_restarted: bool) -> Self::Script;

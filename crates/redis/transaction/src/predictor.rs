@@ -124,7 +124,11 @@ impl Predictor {
 
     /// None unless the reply depends only on named keys of one participant.
     fn place_of(&self, command: &Command) -> Option<usize> {
-        if self.shards.is_empty() || command.as_message().is_some() || command.has_call() {
+        if self.shards.is_empty()
+            || command.as_message().is_some()
+            || command.has_call()
+            || command.asks_about_accesses()
+        {
             return None;
         }
         let Footprint { keys, is_whole, .. } = Footprint::of(command);

@@ -8,7 +8,8 @@ use quorate_redis::{Command, Refusal, Reply, Slot};
 
 use crate::attempt::{Attempt, Stop};
 use crate::concurrency::race;
-use crate::{Cluster, Resource, Script, ScriptEvent, ScriptSite};
+use crate::undeclared::KeyLog;
+use crate::{Cluster, FoundKeys, Resource, Script, ScriptEvent, ScriptSite};
 
 /// How often a script's first shard is asked whether a client has killed it.
 const POLL_EVERY: Duration = Duration::from_millis(100);
@@ -50,7 +51,10 @@ impl<C: Cluster> Attempt<'_, C> {
             };
         }
         let home = call.home().and_then(|key| self.place_of(Slot::of(key)));
-        let evaluation = self.run_here(call, home.filter(|_| may_run_at_leader)).await?;
+        let mut keys = KeyLog::new(call);
+        let evaluation = self.run_here(call, home.filter(|_| may_run_at_leader), &mut keys).await?;
+        let found = keys.finish(&|slot| self.place_of(slot));
+        self.found_keys.push((place, found));
         if evaluation.is_aborted
             || self.predictor.guesses.is_active
             || self.predictor.is_batch_full()
@@ -66,7 +70,12 @@ impl<C: Cluster> Attempt<'_, C> {
     }
 
     /// Runs a script on this node. `home` is the participant whose leader could run it instead.
-    async fn run_here(&mut self, call: &Call, mut home: Option<usize>) -> Result<Evaluation, Stop> {
+    async fn run_here(
+        &mut self,
+        call: &Call,
+        mut home: Option<usize>,
+        keys: &mut KeyLog,
+    ) -> Result<Evaluation, Stop> {
         self.predictor.reserve_memory(self.cluster);
         let mut script = self.cluster.start(call, self.at, self.plan.has_restarted);
         let (mut limit, mut commands, mut unpredicted, mut wasted) = (None, 0, 0, 0);
@@ -74,6 +83,7 @@ impl<C: Cluster> Attempt<'_, C> {
             let event = script.next(&mut self.predictor).await;
             for prediction in std::mem::take(&mut self.predictor.unqueued) {
                 commands += 1;
+                keys.add(&prediction.command);
                 home = home.filter(|home| *home == prediction.place);
                 self.has_written |= !prediction.command.is_read();
                 self.queue_predicted(prediction);
@@ -90,8 +100,12 @@ impl<C: Cluster> Attempt<'_, C> {
             command.for_each_slot(&mut |slot| {
                 home = home.filter(|it| self.place_of(slot) == Some(*it))
             });
+            // A leader's fork could not answer it.
+            home = home.filter(|_| !command.asks_about_accesses());
             commands += 1;
+            keys.add(&command);
             if home.is_some() && commands > ROUND_TRIPS_MAX {
+                self.cluster.learn_keys(call, &FoundKeys::default());
                 return Err(Stop::NeedsLeader);
             }
             if self.predictor.is_batch_full() {

@@ -10,12 +10,14 @@ use quorate_redis::command::UnixMillis;
 use quorate_redis::script::{Call, Cancellation};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_transaction::{
-    Cluster, Executed, Permit, ReplicaCopy, Resource, ScriptSite, Transport, execute_unless,
+    Cluster, Executed, ExpectedKeys, FoundKeys, Permit, ReplicaCopy, Resource, ScriptSite,
+    Transport, execute_unless,
 };
 use tokio::sync::Semaphore;
 
 use super::group::Executor;
 use super::script_thread::{IdleThreads, ScriptThread};
+use super::shapes::Shapes;
 use crate::keyspace::{Asking, Keyspace, Unavailable};
 use crate::mutex::lock;
 use crate::scripting::lua;
@@ -38,6 +40,7 @@ pub(super) struct Coordinator {
     attempts: AtomicU64,
     scripts: Arc<Semaphore>,
     idle_threads: Arc<IdleThreads>,
+    shapes: Mutex<Shapes>,
     first_parts: Arc<Semaphore>,
     copies: Arc<Semaphore>,
     computations: Semaphore,
@@ -54,6 +57,7 @@ impl Coordinator {
             attempts: AtomicU64::new(0),
             scripts: Arc::new(permits(SCRIPTS_MAX)),
             idle_threads: Arc::default(),
+            shapes: Mutex::default(),
             first_parts: Arc::new(permits(FIRST_PARTS_MAX)),
             copies: Arc::new(permits(COPIES_MAX)),
             computations: permits(COMPUTATIONS_MAX),
@@ -62,6 +66,14 @@ impl Coordinator {
 
     pub(super) fn attempts(&self) -> u64 {
         self.attempts.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn expects_several_shards(&self, request: &Command) -> bool {
+        let mut calls = request.commands().iter().filter_map(Command::as_call);
+        calls.any(|call| {
+            let topology = self.shards.topology();
+            topology.shards().len() > 1 && lock(&self.shapes).spans_shards(call, &topology)
+        })
     }
 
     /// Executes a transaction up to its decision, and leaves the rest to a task.
@@ -152,6 +164,15 @@ impl Cluster for Coordinator {
         let fork = Mutex::new(self.shards.copy_replica(shard, at).await.ok()??);
         let copy: ReplicaCopy = Box::new(move |commands: &[Command]| lock(&fork).predict(commands));
         Some(copy)
+    }
+
+    fn expect_keys(&self, call: &Call) -> ExpectedKeys {
+        let topology = self.shards.topology();
+        lock(&self.shapes).expect(call, &topology)
+    }
+
+    fn learn_keys(&self, call: &Call, found: &FoundKeys) {
+        lock(&self.shapes).learn(call, found);
     }
 
     fn start(&self, call: &Call, now: UnixMillis, has_restarted: bool) -> ScriptThread {

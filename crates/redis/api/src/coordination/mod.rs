@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `cluster.rs` | gives the coordinator of `quorate-redis-transaction` the shards, timers and threads |
 //! | `script_thread.rs` | runs Lua as a coroutine |
+//! | `shapes.rs` | learns the undeclared keys of scripts |
 //! | `lanes.rs` | lets transactions that wait for the same key share one commit |
 //! | `pools.rs` | lets pipelines that need the same shards share one transaction |
 //! | `group.rs` | runs several transactions as one, for both |
@@ -13,6 +14,7 @@ mod group;
 mod lanes;
 mod pools;
 mod script_thread;
+mod shapes;
 
 use std::sync::Arc;
 
@@ -41,6 +43,11 @@ impl Coordinated {
     /// How often this node has begun to lock the keys of a transaction.
     pub(crate) fn attempts(&self) -> u64 {
         self.lanes.coordinator.attempts()
+    }
+
+    /// Whether earlier calls show that a script of the request needs several shards.
+    pub(crate) fn expects_several_shards(&self, request: &Command) -> bool {
+        self.lanes.coordinator.expects_several_shards(request)
     }
 }
 

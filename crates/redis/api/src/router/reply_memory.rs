@@ -21,7 +21,8 @@ use crate::service::Service;
 
 impl Pipeline {
     /// The same pipeline, with its replies in the service's pool.
-    pub(crate) fn within(self, service: &Service) -> Self {
+    pub(crate) fn within(mut self, service: &Service) -> Self {
+        self.skip_leaders(service);
         for command in self.parts.iter().flat_map(|part| part.command.commands()) {
             let bytes = command.bytes();
             if bytes > SHORT_BATCH_BYTES {
