@@ -25,7 +25,7 @@ NAMES = {
         multi object|help ping pubsub|help pubsub|numpat pubsub|numsub pubsub|shardnumsub punsubscribe readonly readwrite role
         script|exists script|help script|load script|show select sentinel|ckquorum sentinel|get-master-addr-by-name
         sentinel|get-primary-addr-by-name sentinel|help sentinel|master sentinel|masters sentinel|myid sentinel|primaries
-        sentinel|primary sentinel|replicas sentinel|sentinels sentinel|slaves slowlog|help sunsubscribe time unsubscribe
+        sentinel|primary sentinel|replicas sentinel|sentinels sentinel|slaves slowlog|help commandlog|help sunsubscribe time unsubscribe
         unwatch wait waitaof xgroup|help xinfo|help""",
     REDIS_OWNER: """
         acl|deluser acl|dryrun acl|getuser acl|list acl|load acl|log acl|save acl|setuser acl|users append bitcount bitfield
@@ -48,7 +48,7 @@ NAMES = {
         sscan ssubscribe strlen subscribe substr sunion sunionstore swapdb sync task.add task.cancel task.claim task.done
         task.extend task.fail task.info task.list task.retry touch ttl type unlink watch xack xackdel xadd xautoclaim xclaim
         event.delete event.streams event.version task.forget task.limit task.pause task.queues task.resume task.retryall
-        bgsave save task.stats
+        bgsave save task.stats clusterscan commandlog|get commandlog|len commandlog|reset
         xdel xdelex xgroup|create xgroup|createconsumer xgroup|delconsumer xgroup|destroy xgroup|setid xinfo|consumers
         xinfo|groups xinfo|stream xlen xnack xpending xrange xrevrange xsetid xtrim zadd zcard zcount zincrby zlexcount
         zmscore zpopmax zpopmin zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem zremrangebylex

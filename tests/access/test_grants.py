@@ -115,7 +115,7 @@ def test_a_redis_grant_has_an_applications_commands_and_redis_users_are_users_to
     do(cluster, "grant shop --redis prices:* --channel news --read-only")
     shop = redis(cluster)
     allowed = "INFO;CLIENT SETNAME a;CLUSTER SLOTS;TASK.ADD shop:q id x;EVAL return(1) 1 shop:1;MGET shop:1 prices:1"
-    refused = "FLUSHALL;FUNCTION FLUSH;SCRIPT FLUSH;SCAN 0;CONFIG GET *;GET other;SET prices:1 1;PUBLISH news x"
+    refused = "FLUSHALL;FUNCTION FLUSH;SCRIPT FLUSH;SCAN 0;CLUSTERSCAN 0;CONFIG GET *;GET other;SET prices:1 1;PUBLISH news x"
     for lines, code in (allowed, 0), (refused, 1):
         for line in lines.split(";"):
             assert is_allowed(shop, line) == (code == 0), line

@@ -40,7 +40,8 @@ BEYOND_LIMITS = [
     "local t = {} t[1] = t return t",
 ]
 REFUSED = [
-    "return os",
+    "return os.execute('true')",
+    "os.clock = nil",
     "return loadstring",
     "return coroutine",
     "rawset(_G, 'x', 1)",

@@ -5,9 +5,10 @@ from __future__ import annotations
 from contextlib import closing
 
 import pytest
-from clusters import NO_ELECTIONS, Cluster
+from clusters import FOUR_SHARDS, NO_ELECTIONS, Cluster
+from eventual_keys import declare
 from nodes import Node
-from wire import Connection, Reply, Status
+from wire import Connection, Error, Reply, Status
 
 KEYS = {f"key{number}".encode() for number in range(200)}
 
@@ -54,3 +55,41 @@ def test_the_last_node_covers_the_shards_that_it_has_just_given_away(cluster: Cl
     assert owed <= scan(last)
     cluster.until("a flush succeeds", lambda: ask_second_port(last, "FLUSHALL") == Status("OK"))
     assert client.ask("DBSIZE") == 0
+
+
+def test_clusterscan_finds_each_key_once_on_both_ports(cluster: Cluster) -> None:
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    client, tagged = cluster.connect(), {b"{x}1", b"{x}2", b"cart:{x}"}
+    declare(cluster, "cart:", 1, 1, 1)
+    client.pipeline([("SET", key, 1) for key in KEYS] + [("SADD", key, 1) for key in tagged])
+
+    def found(*options: str | int) -> list[bytes]:
+        keys, cursor = [], None
+        while cursor != b"0":
+            page = client.ask("CLUSTERSCAN", cursor or 0, *options)
+            assert ask_second_port(node, "CLUSTERSCAN", cursor or 0, *options) == page
+            if cursor and page[1] and not page[1][0].startswith(b"cart:"):
+                assert client.ask("CLUSTER", "KEYSLOT", cursor) <= client.ask("CLUSTER", "KEYSLOT", page[1][0])
+            cursor, keys = page[0], keys + page[1]
+        return sorted(keys)
+
+    slot = client.ask("CLUSTER", "KEYSLOT", "x")
+    assert found("COUNT", 30) == sorted(KEYS | tagged)
+    assert found("SLOT", slot, "COUNT", 1) == found("TYPE", "set", "COUNT", 99) == sorted(tagged)
+    assert found("MATCH", "{x}*") == [b"{x}1", b"{x}2"] and found("MATCH", "{x}*", "SLOT", 1) == []
+    assert found("MATCH", "key7") == [b"key7"] and len(found("MATCH", "key1?", "COUNT", 99)) == 10
+    # A cursor of another server begins at its slot.
+    assert sorted(client.ask("CLUSTERSCAN", "other-{x}-99", "SLOT", slot)[1]) == [b"{x}1", b"{x}2"]
+    # The texts are those of Valkey in cluster mode.
+    for words, text in {
+        "1": "Invalid cursor",
+        "0-{a}-x": "Invalid cursor",
+        f"q-{{a}}-{2**63}": "Invalid cursor",
+        "0-{a}-0 SLOT 1": "Cursor slot mismatch with SLOT argument",
+        "0 SLOT 16384": "Invalid or out of range slot",
+        "0 SLOT 1 SLOT 2": "SLOT option can only be specified once",
+        "0 SLOT": "syntax error",
+        "0 COUNT 0": "syntax error",
+        "0 TYPE foo": "unknown type name 'foo'",
+    }.items():
+        assert client.ask("CLUSTERSCAN", *words.split()) == Error(f"ERR {text}")

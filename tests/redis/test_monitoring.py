@@ -142,6 +142,24 @@ def test_the_slow_log_has_valkeys_entries(servers):
     assert "secret" not in str(agreed(servers, scenario))
 
 
+def test_the_command_log_has_valkeys_entries(servers):
+    def scenario(server):
+        server.run("CONFIG SET commandlog-request-larger-than 300 commandlog-reply-larger-than 300 commandlog-large-reply-max-len 3")
+        server.run("COMMANDLOG RESET large-request; COMMANDLOG RESET LARGE-REPLY")
+        # The second request has exactly 300 bytes.
+        server.admin.pipeline([("SET", "a", "x" * 271), ("SET", "a", "x" * 272), ("RPUSH", "l", *range(100)), ("GET", "a")])
+        server.run(f"AUTH eve {'secret' * 60}; LRANGE l 0 -1; MGET a a; LRANGE l 1 -1; EVAL return(ARGV) 1 a {'y' * 400}")
+        logs = [[entry[2:4] for entry in server.admin.ask("COMMANDLOG", "GET", -1, log)] for log in ("large-reply", "large-request")]
+        server.run("CONFIG SET commandlog-request-larger-than -1 commandlog-reply-larger-than -1 slowlog-log-slower-than 0")
+        server.run("COMMANDLOG RESET slow; GET a; CONFIG SET slowlog-log-slower-than -1")
+        assert server.run("COMMANDLOG GET 5 slow") == server.run("SLOWLOG GET 5") != [[]]
+        wrong = "COMMANDLOG GET 1; COMMANDLOG GET x y; COMMANDLOG GET 1 y; COMMANDLOG LEN; COMMANDLOG x; COMMANDLOG RESET slow x"
+        return logs, server.run(f"COMMANDLOG LEN slow; {wrong}; CONFIG SET commandlog-reply-larger-than 1kb")
+
+    logs, _ = agreed(servers, scenario)
+    assert [len(log) for log in logs] == [3, 4] and "secret" not in str(logs)
+
+
 def test_a_slow_script_is_logged_also_in_a_pipeline(servers):
     server, script = servers[0], "for i = 1, 3e6 do end"
     server.run("CONFIG SET slowlog-log-slower-than 1000 latency-monitor-threshold 1; LATENCY RESET")

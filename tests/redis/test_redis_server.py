@@ -74,7 +74,9 @@ def test_all_settings_of_valkey_are_known_and_config_answers_as_valkey_does(clus
     [listed] = [line for line in server.log.read_text().splitlines() if "no effect" in line]
     assert listed.count(" hz,") == 1 and " maxmemory," not in listed
     told = settings(ours)
-    assert told.keys() <= settings(theirs).keys()
+    of_redis = {"slowlog-entry-max-argc", "slowlog-entry-max-string-len", "array-slice-size", "array-sparse-kmax", "array-sparse-kmin"}
+    of_redis |= {"dynamic-hz", "lookahead"}
+    assert told.keys() - of_redis <= settings(theirs).keys()
     assert (told["appendfsync"], told["save"], told["port"], told["dir"]) == ("always", "", str(server.port), str(server.dir))
     for line in """CONFIG SET maxmemory 1gb notify-keyspace-events Ex TIMEOUT 900; CONFIG GET TimeOut; CONFIG GET notify-k*
         CONFIG SET timeout 7 maxmemory x; CONFIG GET timeout; CONFIG SET timeout x; CONFIG SET timeout -1; CONFIG SET a b
@@ -82,10 +84,32 @@ def test_all_settings_of_valkey_are_known_and_config_answers_as_valkey_does(clus
         CONFIG SET appendonly yes; CONFIG SET daemonize yes; CONFIG GET nothing; CONFIG REWRITE x; CONFIG RESETSTAT
         CONFIG SET slowlog-max-len 5 acl-pubsub-default AllChannels; CONFIG GET commandlog-slow-execution-max-len
         CONFIG GET acl-pubsub-default; CONFIG SET slowlog-log-slower-than -2; CONFIG GET requirepass
+        CONFIG SET hz 20 activerehashing NO hash-max-ziplist-entries 7 list-max-listpack-size -3 stream-node-max-bytes 1kb
+        CONFIG GET hz; CONFIG GET activerehashing; CONFIG GET hash-max-listpack-entries; CONFIG GET list-max-ziplist-size
+        CONFIG GET stream-node-max-bytes; CONFIG SET hz x; CONFIG SET activedefrag 1; CONFIG GET slave-read-only
+        CONFIG SET stop-writes-on-bgsave-error no min-replicas-to-write 0
         SHUTDOWN x; SHUTDOWN ABORT; SHUTDOWN SAVE NOSAVE""".replace("\n", ";").split(";"):
         assert ours.ask(*line.split()) == theirs.ask(*line.split()), line
-    for name, value in [("appendfsync", "no"), ("hz", "20"), ("dir", "/")]:
+    for value in "NORMAL 1mb 2kb 3", "replica 1 2 3 pubsub 1gb 0 0", "", "master 1 1 1", "normal 1 1", "normal x 1 1", "normal 1 1 -1":
+        changes = [("CONFIG", "SET", "client-output-buffer-limit", value), ("CONFIG", "GET", "client-output*")]
+        assert ours.pipeline(changes) == theirs.pipeline(changes), value
+    for name, value in [("appendfsync", "no"), ("maxmemory-clients", "1gb"), ("stop-writes-on-bgsave-error", "yes"), ("dir", "/")]:
         assert f"'{name}'" in ours.ask("CONFIG", "SET", name, value).text
+
+
+def test_all_settings_of_redis_8_are_known_and_limits_of_several_lines_outlast_a_rewrite(cluster):
+    with closing(Connection(cluster.start_redis_8())) as theirs:
+        given = {name: value for name, value in settings(theirs).items() if value and name != "dir"}
+    server, name = Server(cluster), "client-output-buffer-limit"
+    file, text = server.dir / "all.conf", "".join(f'{name} "{value}"\n' for name, value in given.items())
+    file.write_text(f"{text}{name} normal 9mb 0 0\n{name} pubsub 8mb 0 0\nslowlog-entry-max-argc 2\nslowlog-entry-max-string-len 3\n")
+    client = server.start(file)
+    assert client.pipeline([["CONFIG", "SET", name, "replica 1 2 3", "hz", 33], ["CONFIG", "REWRITE"]]) == [OK, OK]
+    server.shut_down(client)
+    client = server.start(file)
+    assert [settings(client)[it] for it in (name, "hz")] == [f"normal {9 << 20} 0 0 slave 1 2 3 pubsub {8 << 20} 0 0", "33"]
+    assert client.ask("CONFIG", "SET", "slowlog-log-slower-than", 0) == OK
+    assert client.ask("SLOWLOG", "GET", 1)[0][3] == [b"CON... (3 more bytes)", b"... (3 more arguments)"]
 
 
 def test_a_client_beyond_maxclients_is_told_so(cluster):

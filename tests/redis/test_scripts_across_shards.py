@@ -86,3 +86,17 @@ def test_the_time_limit_has_two_names_and_a_low_one_stops_no_script(cluster):
         assert client.ask("CONFIG", "SET", "lua-time-limit", limit) == Status("OK")
         assert client.ask("CONFIG", "GET", "busy-reply-threshold")[1] == b"%d" % limit
         assert client.ask("EVAL", "for i = 1, 1e6 do end return 1", 2, "a", "b") == 1
+
+
+def test_a_script_that_waits_for_its_clock_ends_and_writes_once(cluster):
+    cluster.start(1, FOUR_SHARDS)
+    client = cluster.connect()
+    script = """
+    local began = os.clock()
+    redis.call('rpush', ARGV[1], tostring(began))
+    while os.clock() - began < 0.3 do end
+    return tostring(began)"""
+    assert client.ask("FUNCTION", "LOAD", f"#!lua name=l\nredis.register_function('f', function(_, ARGV) {script} end)") == b"l"
+    for key in "ab":
+        starts = [client.ask(*call, 1, "a", key) for call in (("EVAL", script), ("FCALL", "f"))]
+        assert client.ask("LRANGE", key, 0, -1) == starts and float(starts[1]) - float(starts[0]) > 0.29

@@ -18,6 +18,7 @@ use crate::inbox::Inbox;
 use crate::monitoring::counters::{Counters, ThreadCounters, Total};
 use crate::mutex::lock;
 use crate::resp::value::Resp;
+use crate::settings::output_limits::ClientClass;
 
 /// A connected client.
 pub(crate) struct Client {
@@ -226,6 +227,16 @@ impl Client {
 
     pub(crate) fn address(&self) -> &str {
         &self.endpoints.address
+    }
+
+    /// Whose limit of `client-output-buffer-limit` it has.
+    pub(crate) fn class(&self) -> ClientClass {
+        let about = self.about();
+        match about.last_command {
+            "psync" | "replconf" | "sync" => ClientClass::Replica,
+            _ if about.modes.is_subscribed() => ClientClass::Subscriber,
+            _ => ClientClass::Normal,
+        }
     }
 
     fn age(&self) -> Duration {

@@ -121,7 +121,7 @@ impl Connection {
                 service.reply_memory.clone(),
                 service.stats.open_connection(),
             )
-            .counted_for(client),
+            .counted_for(client, service.hub.limits.output.clone()),
             is_read: false,
             stopped,
         }

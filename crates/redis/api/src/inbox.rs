@@ -12,6 +12,7 @@ use quorate_frontend::memory::{MemoryPool, Reservation};
 use quorate_redis::message::Publication;
 
 use crate::mutex::lock;
+use crate::settings::output_limits::CurrentLimits;
 
 /// How much each client may leave unread when the memory that all share is taken.
 const FREE_BYTES: usize = 64 << 10;
@@ -69,6 +70,8 @@ struct Queue {
 /// How much may wait for a client.
 pub(crate) struct Limits {
     pub(crate) bytes_max: usize,
+    /// `client-output-buffer-limit`. For a subscriber it decides instead.
+    pub(crate) output: Arc<CurrentLimits>,
     /// What all clients share.
     pub(crate) memory: Arc<MemoryPool>,
 }
@@ -103,6 +106,10 @@ impl Inbox {
             return;
         }
         let (bytes, own_bytes) = push.bytes();
+        let bytes_max = match push {
+            Push::Message(..) => limits.output.inbox_bytes_max(limits.bytes_max),
+            _ => limits.bytes_max,
+        };
         // A publisher cannot be made to wait. In a lesser shortage, only clients that have stalled are evicted.
         let is_scarce = queue.bytes > FREE_BYTES && limits.memory.is_overdrawn();
         queue.bytes += bytes;
@@ -112,7 +119,7 @@ impl Inbox {
             let reservation = queue.reservation.get_or_insert_with(|| limits.memory.reservation());
             reservation.force(queue.own_bytes);
         }
-        if is_scarce || queue.bytes > limits.bytes_max {
+        if is_scarce || queue.bytes > bytes_max {
             *queue = Queue { end: Some(End::Overflow), ..Queue::default() };
         }
         self.wake();

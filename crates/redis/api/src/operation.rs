@@ -89,7 +89,10 @@ pub(crate) enum Local {
     ChangeEventual,
     Client,
     Cluster,
+    ClusterScan,
     Command,
+    /// `COMMANDLOG` or `SLOWLOG`.
+    CommandLog,
     Config,
     Function,
     Hello,
@@ -107,7 +110,6 @@ pub(crate) enum Local {
     Select,
     Sentinel,
     Shutdown,
-    SlowLog,
     Subscribe(TopicKind),
     Sync,
     Time,

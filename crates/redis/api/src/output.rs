@@ -10,11 +10,12 @@ use quorate_frontend::memory::MemoryPool;
 use quorate_frontend::request_stats::OpenConnection;
 use quorate_tls::Stream;
 use tokio::io::{AsyncWriteExt, WriteHalf};
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
 use crate::clients::{Client, Gauge};
 use crate::error_code;
 use crate::resp::value::{Resp, Value};
+use crate::settings::output_limits::{ClientClass, CurrentLimits};
 use crate::unread::UnreadReplies;
 
 /// What a client has not read yet.
@@ -29,6 +30,9 @@ pub(crate) struct Output {
     stats: OpenConnection,
     /// The client whose bytes are counted.
     client: Option<Arc<Client>>,
+    limits: Option<Arc<CurrentLimits>>,
+    /// Since when the client has been beyond its soft limit.
+    beyond_since: Option<Instant>,
     /// See [`Output::take_wait`].
     waited: Duration,
 }
@@ -61,6 +65,8 @@ impl Output {
             patience,
             stats,
             client: None,
+            limits: None,
+            beyond_since: None,
             waited: Duration::ZERO,
         }
     }
@@ -89,9 +95,9 @@ impl Output {
         self.stats.take_error()
     }
 
-    /// The same, with its bytes counted as a client's.
-    pub(crate) fn counted_for(self, client: Arc<Client>) -> Self {
-        Output { client: Some(client), ..self }
+    /// The same, with its bytes counted as a client's, and limited.
+    pub(crate) fn counted_for(self, client: Arc<Client>, limits: Arc<CurrentLimits>) -> Self {
+        Output { client: Some(client), limits: Some(limits), ..self }
     }
 
     /// For how long replies have waited for the client since the previous call.
@@ -124,8 +130,42 @@ impl Output {
         Ok(())
     }
 
-    /// Writes what the client takes. The future can be dropped without losing anything.
+    /// Writes what the client takes, and fails if the client is beyond `client-output-buffer-limit`. The future can be dropped
+    /// without losing anything.
     pub(crate) async fn write(&mut self) -> io::Result<()> {
+        let Some(deadline) = self.deadline() else { return self.write_some().await };
+        if Instant::now() < deadline
+            && let Ok(written) = Box::pin(timeout_at(deadline.into(), self.write_some())).await
+        {
+            // The next reply may come before the next write, so a client that has caught up is noted now.
+            self.deadline();
+            return written;
+        }
+        let client = self.client.as_ref().map(|client| client.id);
+        tracing::info!(client, "closes a connection that is beyond client-output-buffer-limit");
+        Err(io::Error::other("the client leaves too much unread"))
+    }
+
+    /// When the connection is closed, unless the client gets below its limits before. A replica's stream has its own bound.
+    fn deadline(&mut self) -> Option<Instant> {
+        let since = self.beyond_since.take();
+        let (limits, client) = (self.limits.as_ref()?, self.client.as_ref()?);
+        // Messages wait in the inbox only while the output is full.
+        if self.unread.remaining() < limits.lowest_bytes().min(self.bytes_max / 2) {
+            return None;
+        }
+        let class = Some(client.class()).filter(|class| *class != ClientClass::Replica)?;
+        let (limit, now) = (limits.get().of(class), Instant::now());
+        let bytes = (self.unread.remaining() + client.inbox.size().1) as u64;
+        if (1..=bytes).contains(&limit.hard_bytes) {
+            return Some(now);
+        }
+        self.beyond_since = (1..=bytes).contains(&limit.soft_bytes).then(|| since.unwrap_or(now));
+        // Redis compares whole seconds, so even 0 leaves a client a moment.
+        self.beyond_since.map(|since| since + Duration::from_secs(limit.soft_seconds.max(1)))
+    }
+
+    async fn write_some(&mut self) -> io::Result<()> {
         let writer = self.writer.as_mut().ok_or(io::ErrorKind::NotConnected)?;
         if self.unread.has_remaining() {
             let written = match self.unread.are_counted() {

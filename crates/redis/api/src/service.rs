@@ -224,26 +224,6 @@ impl Service {
         self.clients.count()
     }
 
-    /// `slowlog-log-slower-than`: the time from which on a command is in the slow log. None is if this is negative.
-    pub fn slowlog_slower_than_us(&self) -> i64 {
-        self.monitoring.slow_log.slower_than_us.load(Ordering::Relaxed)
-    }
-
-    /// Sets [`Service::slowlog_slower_than_us`].
-    pub fn set_slowlog_slower_than_us(&self, micros: i64) {
-        self.monitoring.slow_log.slower_than_us.store(micros, Ordering::Relaxed);
-    }
-
-    /// `slowlog-max-len`: how many entries the slow log keeps.
-    pub fn slowlog_max_len(&self) -> u64 {
-        self.monitoring.slow_log.entries_max()
-    }
-
-    /// Sets [`Service::slowlog_max_len`].
-    pub fn set_slowlog_max_len(&self, entries: u64) {
-        self.monitoring.slow_log.set_entries_max(entries);
-    }
-
     /// `latency-monitor-threshold`: the time from which on a command is an event of `LATENCY`. None is if this is 0.
     pub fn latency_threshold_ms(&self) -> u64 {
         self.monitoring.latency.threshold_ms.load(Ordering::Relaxed)

@@ -182,8 +182,14 @@ impl Options {
                 self.settings.remove(setting.name());
                 self.ignored.insert("proto-max-bulk-len above 128mb".into());
             }
-            Fate::Changeable(setting) => {
-                self.settings.insert(setting.name(), setting.with_value(directive.value()?)?);
+            // It has no effect, so no value stops the start.
+            Fate::Changeable(setting @ Setting::Tuning(_)) => {
+                self.settings.extend(setting.with_value(&text).map(|it| (it.name(), it)));
+                self.ignored.insert(directive.name.clone());
+            }
+            Fate::Changeable(default) => {
+                let earlier = self.settings.get(default.name()).unwrap_or(default);
+                self.settings.insert(default.name(), earlier.after_line(directive)?);
             }
             Fate::AtStart if directive.name == "bind" => self.bind = addresses(&text)?,
             Fate::AtStart if directive.name == "rename-command" => match &directive.values[..] {

@@ -10,12 +10,12 @@ use crate::commands::spec::Spec;
 use crate::commands::table;
 
 /// Valkey's commands that the table may lack. A rule for one has no effect, but an ACL file that has it must load.
-const FOREIGN: &str = "client|import-source clusterscan cluster|addslots cluster|addslotsrange cluster|bumpepoch \
+const FOREIGN: &str = "client|import-source cluster|addslots cluster|addslotsrange cluster|bumpepoch \
     cluster|cancelslotmigrations cluster|count-failure-reports cluster|delslots cluster|delslotsrange cluster|failover \
     cluster|flushslot cluster|flushslots cluster|forget cluster|getslotmigrations cluster|links cluster|meet \
     cluster|migrateslots cluster|myshardid cluster|replicas cluster|replicate cluster|reset cluster|saveconfig \
-    cluster|set-config-epoch cluster|setslot cluster|slaves cluster|slot-stats cluster|syncslots commandlog commandlog|get \
-    commandlog|help commandlog|len commandlog|reset config|resetstat config|rewrite function|dump function|restore \
+    cluster|set-config-epoch cluster|setslot cluster|slaves cluster|slot-stats cluster|syncslots \
+    config|resetstat config|rewrite function|dump function|restore \
     function|stats latency|graph memory|malloc-stats memory|purge module|load module|loadex module|unload object|refcount \
     script|debug";
 
@@ -66,6 +66,16 @@ impl CommandSet {
             *own = if adds { *own | other } else { *own & !other };
         }
     }
+}
+
+/// A second command that tells what one with this name does. A rule that forbids the first forbids it too, so that a user who
+/// may not list keys or see the commands of others gains nothing by it.
+pub(super) fn twin_of(name: &str) -> Option<&'static Spec> {
+    let twin = match name.strip_prefix("slowlog") {
+        Some(subcommand) => format!("commandlog{subcommand}"),
+        None => (name == "scan").then(|| "clusterscan".into())?,
+    };
+    table::find_full(twin.as_bytes())
 }
 
 /// Whether Valkey has a command or subcommand with this name in lower case, though the table has not.

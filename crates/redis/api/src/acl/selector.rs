@@ -5,7 +5,7 @@ use quorate_core::SortedSet;
 use quorate_redis::database::{DATABASES, DATABASES_MAX, Database};
 use quorate_redis::pattern;
 
-use super::command_set::{CommandSet, is_foreign};
+use super::command_set::{CommandSet, is_foreign, twin_of};
 use crate::commands::categories::AclCategory;
 use crate::commands::spec::{Flag, Spec};
 use crate::commands::table;
@@ -161,7 +161,10 @@ impl Selector {
         });
         match (category, table::find_full(name.as_bytes()), before_bar) {
             (Some(category), ..) => self.change_set(CommandSet::of_category(category), adds),
-            (_, Some(spec), _) => self.change_set(&CommandSet::of([spec]), adds),
+            (_, Some(spec), _) => {
+                let twin = twin_of(spec.name).filter(|_| !adds);
+                self.change_set(&CommandSet::of([spec].into_iter().chain(twin)), adds);
+            }
             _ if is_foreign(name) => {}
             (.., Some((spec, _))) if adds && spec.container().is_some() => {
                 return Err("Allowing first-arg of a subcommand is not supported");

@@ -56,6 +56,19 @@ fn a_user_without_the_command_is_refused_for_every_command() {
 }
 
 #[test]
+fn a_rule_that_forbids_a_command_forbids_its_twin() {
+    let is_refused = |rules: &str, request: &'static str| {
+        let words: Vec<Bytes> = request.split(' ').map(Bytes::from).collect();
+        refusal(rules, &words).is_some()
+    };
+    assert!(is_refused("+@all -scan", "clusterscan 0") && is_refused("+scan", "clusterscan 0"));
+    assert!(!is_refused("+@all -scan +clusterscan", "clusterscan 0"));
+    assert!(is_refused("+@all -slowlog|get", "commandlog get 1 slow"));
+    assert!(!is_refused("+@all -slowlog|get", "commandlog len slow"));
+    assert!(is_refused("+@all -slowlog", "commandlog len slow"));
+}
+
+#[test]
 fn a_user_without_the_key_is_refused_for_every_command() {
     let has_keys = |it: &&Spec| it.keys != Keys::None && it.category != Category::PubSub;
     for spec in table::all().filter(has_keys).filter(|it| it.subcommands().next().is_none()) {

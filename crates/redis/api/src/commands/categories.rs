@@ -123,7 +123,7 @@ impl Spec {
             ("lastsave" | "role", _) => &[Admin, Dangerous],
             ("asking" | "command" | "readonly" | "readwrite" | "wait" | "waitaof", _)
             | (_, Category::Connection) => &[Connection],
-            ("dbsize", _) | (_, Category::Generic) => &[Keyspace],
+            ("clusterscan" | "dbsize", _) | (_, Category::Generic) => &[Keyspace],
             ("cache.get" | "cache.set" | "lock.set", _) | (_, Category::String) => {
                 &[AclCategory::String]
             }

@@ -115,7 +115,12 @@ fn row(spec: &'static Spec) -> Value {
         |flag: &&Flag| subcommands.is_empty() || !matches!(flag, Flag::ReadOnly | Flag::Write);
     let flags = spec.flags.iter().filter(is_shown).map(|flag| Value::Simple(flag.name())).collect();
     let categories = AclCategory::ALL.into_iter().filter(|category| spec.is_in(*category));
-    let keys = if subcommands.is_empty() { spec.keys } else { Keys::None };
+    let keys = match spec.name {
+        // A cluster client routes by the cursor.
+        "clusterscan" => Keys::First,
+        _ if subcommands.is_empty() => spec.keys,
+        _ => Keys::None,
+    };
     let [first, last, step] = keys.fixed().map(Value::Integer);
     Value::Array(vec![
         Value::bulk(spec.name),
@@ -146,7 +151,9 @@ fn tips(spec: &Spec) -> &'static [&'static str] {
         "randomkey" => {
             &["request_policy:all_shards", "response_policy:special", "nondeterministic_output"]
         }
-        "scan" => &["nondeterministic_output", "request_policy:special", "response_policy:special"],
+        "clusterscan" | "scan" => {
+            &["nondeterministic_output", "request_policy:special", "response_policy:special"]
+        }
         _ => &[],
     }
 }

@@ -17,7 +17,7 @@ pub(crate) enum KeyFlag {
     Update,
     Insert,
     Delete,
-    /// A channel that is routed like a key.
+    /// A channel or a cursor that is routed like a key.
     NotKey,
 }
 
@@ -126,6 +126,7 @@ impl Spec {
         let same = |flags: KeyFlags| (flags, None);
         match self.name {
             _ if self.category == Category::PubSub => same(&[NotKey]),
+            "clusterscan" => same(&[NotKey]),
 
             "exists" | "hexists" | "hlen" | "hstrlen" | "llen" | "scard" | "sismember"
             | "strlen" => same(INSPECTS),

@@ -111,6 +111,11 @@ static LINES: &[(&str, &[Line])] = subcommands! {
         "info" -2 [Loading Stale] "[<command> ...]", "Tells the arity, flags, keys and ACL categories of commands";
         "list" -2 [Loading Stale] "[FILTERBY MODULE <name>|ACLCAT <category>|PATTERN <pattern>]", "Lists the names of commands";
     }
+    "commandlog" {
+        "get" 4 [Admin Loading Stale] "<count> SLOW|LARGE-REQUEST|LARGE-REPLY", "Lists the latest entries of a log";
+        "len" 3 [Admin Loading Stale] "SLOW|LARGE-REQUEST|LARGE-REPLY", "Counts the entries of a log";
+        "reset" 3 [Admin Loading Stale] "SLOW|LARGE-REQUEST|LARGE-REPLY", "Empties a log";
+    }
     "config" {
         "get" -3 [Admin Loading NoScript Stale] "<pattern> [<pattern> ...]", "Shows settings";
         "resetstat" 2 [Admin Loading NoScript Stale] "", "Resets this node's statistics";

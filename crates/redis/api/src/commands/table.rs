@@ -181,6 +181,7 @@ pub(super) static SPECS: &[Spec] = table! {
         "bgsave" -1 [Admin NoAsyncLoading NoScript] None, Extended, Session(Local::Save),
             "Begins to write all keys to an RDB file on this node";
         "command" -1 [Loading Stale] None, Strings, Session(Local::Command), "Describes the commands";
+        "commandlog" -2 [] None, Strings, Session(Local::CommandLog), "Lists the slow and large commands of this node's clients";
         "config" -2 [] None, Strings, Session(Local::Config),
             "GET shows settings; SET changes maxmemory, maxmemory-policy and notify-keyspace-events";
         "dbsize" 1 [Fast ReadOnly] None, Strings, Walk(walks::dbsize), "Counts the keys";
@@ -212,7 +213,7 @@ pub(super) static SPECS: &[Spec] = table! {
         "shutdown" -1 [Admin AllowBusy Loading NoMulti NoScript Stale] None, Strings, Session(Local::Shutdown),
             "Stops a node that runs as `redis-server`; others refuse it";
         "slaveof" 3 [Admin NoAsyncLoading NoScript Stale] None, Strings, Refused, "replicas are placed by the cluster";
-        "slowlog" -2 [] None, Strings, Session(Local::SlowLog), "Lists the slow commands of this node's clients";
+        "slowlog" -2 [] None, Strings, Session(Local::CommandLog), "Lists the slow commands of this node's clients";
         "swapdb" 3 [Fast Write] None, CrossShard, Keyed(databases::swapdb), "Exchanges the keys of two databases";
         "sync" 1 [Admin NoAsyncLoading NoMulti NoScript] None, Extended, Session(Local::Sync),
             "Sends all keys as an RDB file, for `redis-cli --rdb`";
@@ -221,6 +222,7 @@ pub(super) static SPECS: &[Spec] = table! {
     Cluster {
         "asking" 1 [Fast] None, Strings, Reply(stateless::accept), "Accepted; no slot is ever half moved";
         "cluster" -2 [] None, Strings, Session(Local::Cluster), "Describes nodes, shards and slots";
+        "clusterscan" -2 [ReadOnly] None, Strings, Session(Local::ClusterScan), "Walks the keys of all nodes, or of one slot";
         "readonly" 1 [Fast Loading Stale] None, Strings, Reply(stateless::accept), "Accepted; every read is linearizable";
         "readwrite" 1 [Fast Loading Stale] None, Strings, Reply(stateless::accept), "Accepted";
     }

@@ -125,7 +125,7 @@ impl Hub {
     ) -> Self {
         Hub {
             keyspace,
-            limits: Limits { bytes_max, memory },
+            limits: Limits { bytes_max, output: Arc::default(), memory },
             readers: Mutex::new(Readers::new(budget.bytes())),
             changes: Changes::default(),
             catch_ups: CatchUps::default(),

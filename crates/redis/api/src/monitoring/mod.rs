@@ -1,18 +1,19 @@
 //! What a node measures of its own clients' commands, and what operators can do to these clients.
 //!
-//! A command that is not slow takes no lock and allocates nothing here, unless a client monitors.
+//! A command that is neither slow nor large takes no lock and allocates nothing here, unless a client monitors.
 //!
 //! | module | what it does |
 //! |---|---|
 //! | `call.rs` | describes one request |
 //! | `counters.rs`, `histogram.rs`, `rates.rs` | count calls, errors and bytes, for `INFO` |
 //! | `lookups.rs` | tells hits from misses |
-//! | `slow_log.rs`, `latency.rs` | keep slow commands, for `SLOWLOG` and `LATENCY` |
+//! | `command_log.rs`, `latency.rs` | keep slow and large commands, for `SLOWLOG`, `COMMANDLOG` and `LATENCY` |
 //! | `monitors.rs` | sends each command to the clients of `MONITOR` |
 //! | `shown.rs` | shortens a request, and hides its passwords |
 //! | `pause.rs` | holds the state of `CLIENT PAUSE` |
 
 pub(crate) mod call;
+pub(crate) mod command_log;
 pub(crate) mod counters;
 pub(crate) mod histogram;
 pub(crate) mod latency;
@@ -21,25 +22,24 @@ pub(crate) mod monitors;
 pub(crate) mod pause;
 pub(crate) mod rates;
 pub(crate) mod shown;
-pub(crate) mod slow_log;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime};
 
 use crate::resp::value::Value;
+use command_log::CommandLogs;
 use counters::Counters;
 use latency::Latency;
 use monitors::Monitors;
 use pause::Pauses;
 use rates::Rates;
-use slow_log::SlowLog;
 
 /// See the module.
 pub(crate) struct Monitoring {
     pub(crate) counters: Arc<Counters>,
     pub(crate) rates: Rates,
-    pub(crate) slow_log: SlowLog,
+    pub(crate) command_logs: CommandLogs,
     pub(crate) latency: Latency,
     pub(crate) monitors: Monitors,
     pub(crate) pauses: Pauses,
@@ -55,7 +55,7 @@ impl Monitoring {
         Monitoring {
             counters: Arc::default(),
             rates: Rates::default(),
-            slow_log: SlowLog::new(),
+            command_logs: CommandLogs::new(),
             latency: Latency::default(),
             monitors: Monitors::default(),
             pauses: Pauses::default(),

@@ -72,6 +72,37 @@ impl Value {
         self.encode_with(resp, into, &mut |into, string| into.put_slice(string));
     }
 
+    /// How many bytes [`Value::encode`] adds.
+    pub(crate) fn encoded_bytes(&self, resp: Resp) -> usize {
+        let (mut rest, mut bytes) = (BytesMut::new(), 0);
+        self.encode_with(resp, &mut rest, &mut |rest, string| {
+            bytes += rest.len() + string.len();
+            rest.clear();
+        });
+        bytes + rest.len()
+    }
+
+    /// A bound of that, which is quick to find.
+    pub(crate) fn encoded_bytes_max(&self) -> usize {
+        let pair =
+            |(one, other): &(Value, Value)| one.encoded_bytes_max() + other.encoded_bytes_max();
+        48 + match self {
+            Value::Simple(text) => text.len(),
+            Value::Error(text) => text.len(),
+            Value::Text(text) | Value::Decimal(text) => text.len(),
+            Value::Bulk(bytes) | Value::Raw(bytes) => bytes.len(),
+            // A null or a number is longer in RESP2.
+            Value::Encoded(bytes) => 2 * bytes.len(),
+            Value::Integer(_) | Value::Null | Value::NullArray | Value::Number(_) => 0,
+            Value::Array(values) | Value::Set(values) | Value::Push(values) => {
+                values.iter().map(Value::encoded_bytes_max).sum()
+            }
+            Value::Pairs(pairs) | Value::Keyed(pairs) | Value::Map(pairs) => {
+                pairs.iter().map(pair).sum()
+            }
+        }
+    }
+
     /// As [`Value::encode`], but `put` adds the strings that may be long.
     pub(crate) fn encode_with(
         &self,

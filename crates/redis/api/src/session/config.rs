@@ -1,4 +1,4 @@
-//! `CONFIG`. It tells only values that are true here, and accepts only changes that take effect.
+//! `CONFIG`. It refuses a change that promises an effect which it would not have.
 
 use std::sync::atomic::Ordering;
 
@@ -11,6 +11,7 @@ use super::state::Session;
 use super::{memory_limit, notifications};
 use crate::answer;
 use crate::keyspace::{Keyspace, Unavailable};
+use crate::mutex::lock;
 use crate::parse::words::{SYNTAX, wrong_arity};
 use crate::port::Port;
 use crate::resp::value::{ErrorText, Value};
@@ -67,7 +68,7 @@ impl Service {
             true => memory_limit::get(keyspace).await?,
             false => Default::default(),
         };
-        let mut present = Vec::new();
+        let (mut present, logs) = (Vec::new(), &self.monitoring.command_logs);
         for setting in settings {
             present.push(match setting {
                 Setting::MemoryLimit(_) => Setting::MemoryLimit(memory.bytes_max),
@@ -81,8 +82,21 @@ impl Service {
                 Setting::ProtectedMode(_) => {
                     Setting::ProtectedMode(self.settings.is_protected.load(Ordering::Relaxed))
                 }
-                Setting::SlowerThan(_) => Setting::SlowerThan(self.slowlog_slower_than_us()),
-                Setting::SlowLogLength(_) => Setting::SlowLogLength(self.slowlog_max_len()),
+                Setting::LogThreshold(log, _) => {
+                    Setting::LogThreshold(*log, logs.of(*log).threshold.load(Ordering::Relaxed))
+                }
+                Setting::LogLength(log, _) => Setting::LogLength(*log, logs.of(*log).entries_max()),
+                Setting::LoggedWords(_) => {
+                    Setting::LoggedWords(logs.shown_words.load(Ordering::Relaxed))
+                }
+                Setting::LoggedWordBytes(_) => {
+                    Setting::LoggedWordBytes(logs.shown_word_bytes.load(Ordering::Relaxed))
+                }
+                Setting::OutputLimits(_) => Setting::OutputLimits(self.hub.limits.output.get()),
+                Setting::Tuning(tuning) => {
+                    let given = lock(&self.settings.tunings).get(&tuning.place).copied();
+                    Setting::Tuning(given.unwrap_or_else(|| tuning.at_default()))
+                }
                 Setting::LatencyThreshold(_) => {
                     Setting::LatencyThreshold(self.latency_threshold_ms())
                 }
@@ -123,6 +137,7 @@ impl Service {
             let written = notifications::set(keyspace, classes).await;
             if has_memory { written.map_err(partly) } else { written }?;
         }
+        let logs = &self.monitoring.command_logs;
         for setting in settings {
             match *setting {
                 Setting::MemoryLimit(_) | Setting::Policy(_) | Setting::Notifications(_) => {}
@@ -132,8 +147,14 @@ impl Service {
                 Setting::ProtectedMode(is_on) => {
                     self.settings.is_protected.store(is_on, Ordering::Relaxed);
                 }
-                Setting::SlowerThan(micros) => self.set_slowlog_slower_than_us(micros),
-                Setting::SlowLogLength(length) => self.set_slowlog_max_len(length),
+                Setting::LogThreshold(log, it) => {
+                    logs.of(log).threshold.store(it, Ordering::Relaxed)
+                }
+                Setting::LogLength(log, length) => logs.of(log).set_entries_max(length),
+                Setting::LoggedWords(words) => logs.shown_words.store(words, Ordering::Relaxed),
+                Setting::LoggedWordBytes(it) => logs.shown_word_bytes.store(it, Ordering::Relaxed),
+                Setting::OutputLimits(limits) => self.hub.limits.output.set(limits),
+                Setting::Tuning(it) => lock(&self.settings.tunings).extend([(it.place, it)]),
                 Setting::LatencyThreshold(millis) => self.set_latency_threshold_ms(millis),
                 Setting::ScriptTimeLimit(millis) => {
                     self.scripts.time_limit_ms.store(millis, Ordering::Relaxed)
@@ -242,6 +263,11 @@ fn parse_changes(
                 continue;
             }
             (_, Some(fact)) if catalog::is_same_value(value, fact) => continue,
+            (Fate::Unsafe { harmless: Some(it), .. }, None)
+                if catalog::is_same_value(value, it) =>
+            {
+                continue;
+            }
             (Fate::Fixed(_), Some(fact)) => {
                 format!("can't set immutable config; it is '{fact}' here")
             }

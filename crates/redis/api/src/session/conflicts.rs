@@ -78,6 +78,7 @@ fn excluded_by(operation: &Operation, words: &[Bytes]) -> Option<Class> {
         (Local::Config, b"set") | (Local::Cluster, b"countkeysinslot" | b"getkeysinslot") => {
             Some(Class::Writes)
         }
+        (Local::ClusterScan, _) => Some(Class::Writes),
         (Local::Info, _) if info_text::asks_for(words, "keyspace") => Some(Class::Writes),
         (Local::Script, b"exists" | b"flush" | b"show") => Some(Class::ScriptCalls),
         (Local::Function, b"delete" | b"flush" | b"load" | b"restore") => {

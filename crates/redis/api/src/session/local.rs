@@ -8,7 +8,7 @@ use quorate_redis::script::Call;
 
 use super::state::{Replies, Session};
 use super::subscriptions::Subscription;
-use super::{cluster, config, export, info, login, save, sentinel, shutdown};
+use super::{cluster, cluster_scan, config, export, info, login, save, sentinel, shutdown};
 use crate::answer;
 use crate::commands::describe;
 use crate::eventual::prefixes;
@@ -54,7 +54,14 @@ impl Session {
                 Ok(value) => value,
                 Err(walk) => self.walk(self.selection.database(), walk).await,
             },
+            Local::ClusterScan => {
+                cluster_scan::respond(self, request).await.unwrap_or_else(Value::Error)
+            }
             Local::Command => describe::respond(request),
+            Local::CommandLog => {
+                let logs = &self.service.monitoring.command_logs;
+                logs.respond(request.name, request).unwrap_or_else(Value::Error)
+            }
             Local::Config => config::respond(self, request).await,
             Local::ChangeEventual => {
                 prefixes::change(&self.service, &self.access, request.name, request).await
@@ -85,7 +92,6 @@ impl Session {
             }
             Local::Sentinel => sentinel::respond(self, request),
             Local::Shutdown => shutdown::respond(self, &request[1..]),
-            Local::SlowLog => self.service.monitoring.slow_log.respond(request),
             Local::Subscribe(kind) | Local::Unsubscribe(kind) => {
                 let command = Subscription {
                     name: request.name,

@@ -16,6 +16,7 @@ mod audit;
 mod blocked;
 mod client;
 mod cluster;
+mod cluster_scan;
 mod config;
 mod conflicts;
 mod dispatch;

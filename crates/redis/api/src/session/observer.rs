@@ -16,6 +16,7 @@ use crate::acl::DEFAULT;
 use crate::clients::{Gauge, Modes};
 use crate::commands::spec::{Flag, Spec};
 use crate::monitoring::call::{Call, Known};
+use crate::monitoring::command_log::LogKind;
 use crate::monitoring::pause::Pause;
 use crate::output::Output;
 use crate::resp::value::{ErrorText, Value};
@@ -169,6 +170,10 @@ impl Session {
         if is_executed {
             self.show(call);
             self.sample_load(call);
+            if !call.is(Flag::SkipSlowlog) {
+                let logs = &self.service.monitoring.command_logs;
+                logs.add_if_large(&self.client, &call.words, reply, self.resp);
+            }
         }
         is_executed
     }
@@ -208,13 +213,15 @@ impl Session {
             self.client.counters.count_call(command, share);
         }
         monitoring.latency.add(took, || calls.clone().all(|call| call.is(Flag::Fast)));
-        let (log, logged) = (&monitoring.slow_log, calls.filter(|it| !it.is(Flag::SkipSlowlog)));
-        if log.is_slow(share) {
-            logged.for_each(|call| log.add(&self.client, &call.words, share, 0));
-        } else if log.is_slow(took)
+        let (logs, logged) =
+            (&monitoring.command_logs, calls.filter(|it| !it.is(Flag::SkipSlowlog)));
+        let [share, took] = [share, took].map(|time| time.as_micros() as u64);
+        if logs.of(LogKind::Slow).takes(share) {
+            logged.for_each(|call| logs.add(LogKind::Slow, &self.client, &call.words, share, 0));
+        } else if logs.of(LogKind::Slow).takes(took)
             && let Some(call) = logged.min_by_key(|it| (it.is(Flag::Fast), is_on_one_string(it)))
         {
-            log.add(&self.client, &call.words, took, count - 1);
+            logs.add(LogKind::Slow, &self.client, &call.words, took, count - 1);
         }
     }
 

@@ -7,7 +7,7 @@ use super::{Setting, setting};
 /// What becomes of a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It takes effect, and `CONFIG SET` can change it. This has its default value.
+    /// `CONFIG SET` can change it, and it takes effect unless it is a [tuning](super::Tuning). This has its default value.
     Changeable(Setting),
     /// It takes effect when the node starts.
     AtStart,
@@ -66,21 +66,17 @@ const UNSAFE: &[(&str, Option<&str>, &str)] = &[
 const MEANINGLESS: &[(&str, &str)] = &[
     (
         "Data is kept in Quorate's own files, and each write is on disk before it is acknowledged",
-        "aof-load-truncated aof-load-corrupt-tail-max-size aof-rewrite-incremental-fsync aof-timestamp-enabled \
-         aof-use-rdb-preamble aof-disable-auto-gc auto-aof-rewrite-min-size auto-aof-rewrite-percentage \
-         no-appendfsync-on-rewrite rdb-del-sync-files rdb-save-incremental-fsync rdb-version-check rdbchecksum rdbcompression \
-         sanitize-dump-payload stop-writes-on-bgsave-error shutdown-on-sigint shutdown-on-sigterm shutdown-timeout \
-         key-load-delay rdb-key-save-delay loading-process-events-interval-bytes",
+        "aof-load-corrupt-tail-max-size aof-timestamp-enabled aof-disable-auto-gc rdb-del-sync-files rdb-version-check \
+         rdbchecksum sanitize-dump-payload shutdown-on-sigint shutdown-on-sigterm shutdown-timeout key-load-delay \
+         rdb-key-save-delay loading-process-events-interval-bytes",
     ),
     (
         "Raft replicates the data",
-        "dual-channel-replication-enabled masterauth masteruser primaryauth primaryuser min-replicas-max-lag \
-         min-slaves-max-lag propagation-error-behavior repl-backlog-size repl-backlog-ttl repl-disable-tcp-nodelay \
-         repl-diskless-load repl-diskless-sync repl-diskless-sync-delay repl-diskless-sync-max-replicas repl-mptcp \
-         repl-ping-replica-period repl-ping-slave-period repl-rdb-channel repl-timeout replica-announced \
-         replica-full-sync-buffer-limit replica-ignore-disk-write-errors replica-ignore-maxmemory replica-lazy-flush \
-         replica-priority replica-read-only replica-serve-stale-data slave-ignore-maxmemory slave-lazy-flush slave-priority \
-         slave-read-only slave-serve-stale-data bind-source-addr",
+        "dual-channel-replication-enabled masterauth masteruser primaryauth primaryuser min-replicas-max-lag min-slaves-max-lag \
+         propagation-error-behavior repl-backlog-size repl-backlog-ttl repl-disable-tcp-nodelay repl-diskless-load \
+         repl-diskless-sync-max-replicas repl-mptcp repl-ping-replica-period repl-ping-slave-period repl-rdb-channel \
+         repl-timeout replica-announced replica-full-sync-buffer-limit replica-ignore-disk-write-errors \
+         replica-ignore-maxmemory slave-ignore-maxmemory bind-source-addr",
     ),
     (
         "There is no cluster bus",
@@ -90,38 +86,29 @@ const MEANINGLESS: &[(&str, &str)] = &[
          cluster-announce-port cluster-announce-tls-port cluster-blacklist-ttl cluster-compatibility-sample-ratio \
          cluster-config-file cluster-config-save-behavior cluster-databases cluster-link-sendbuf-limit \
          cluster-manual-failover-timeout cluster-migration-barrier cluster-node-timeout cluster-port \
-         cluster-preferred-endpoint-type cluster-replica-no-failover cluster-replica-validity-factor \
-         cluster-require-full-coverage cluster-slave-no-failover cluster-slave-validity-factor \
-         cluster-slot-migration-handoff-max-lag-bytes cluster-slot-migration-log-max-len \
-         cluster-slot-migration-write-pause-timeout cluster-slot-stats-enabled slot-migration-max-failover-repl-bytes",
+         cluster-preferred-endpoint-type cluster-replica-no-failover cluster-replica-validity-factor cluster-slave-no-failover \
+         cluster-slave-validity-factor cluster-slot-migration-handoff-max-lag-bytes cluster-slot-migration-log-max-len \
+         cluster-slot-migration-write-pause-timeout cluster-slot-stats-enabled slot-migration-max-failover-repl-bytes \
+         cluster-message-gossip-perc cluster-ping-interval cluster-slot-migration-max-archived-tasks \
+         cluster-slot-migration-sync-buffer-drain-timeout",
     ),
     (
         "Values and memory are managed differently",
-        "active-defrag-cycle-max active-defrag-cycle-min active-defrag-cycle-us active-defrag-ignore-bytes \
-         active-defrag-max-scan-fields active-defrag-threshold-lower active-defrag-threshold-upper active-expire-effort \
-         activedefrag activerehashing disable-thp hash-max-listpack-entries hash-max-listpack-value hash-max-ziplist-entries \
-         hash-max-ziplist-value hash-seed hll-sparse-max-bytes jemalloc-bg-thread key-memory-histograms \
-         lazyfree-lazy-eviction lazyfree-lazy-expire lazyfree-lazy-server-del lazyfree-lazy-user-del lazyfree-lazy-user-flush \
-         lfu-decay-time lfu-log-factor list-compress-depth list-max-listpack-size list-max-ziplist-entries \
-         list-max-ziplist-size list-max-ziplist-value maxmemory-eviction-tenacity maxmemory-samples set-max-intset-entries \
-         set-max-listpack-entries set-max-listpack-value stream-idmp-duration stream-idmp-maxsize stream-node-max-bytes \
-         stream-node-max-entries zset-max-listpack-entries zset-max-listpack-value zset-max-ziplist-entries \
-         zset-max-ziplist-value",
+        "disable-thp hash-seed key-memory-histograms list-max-ziplist-entries list-max-ziplist-value stream-idmp-duration \
+         stream-idmp-maxsize lazyexpire-nested-arbitrary-keys",
     ),
     (
         "The limits are fixed",
-        "lua-replicate-commands lua-enable-insecure-api lua-enable-deprecated-api \
-         client-output-buffer-limit client-query-buffer-limit maxmemory-clients tracking-table-max-keys tcp-backlog \
-         tcp-keepalive-probes max-new-connections-per-cycle max-new-tls-connections-per-cycle commandlog-large-reply-max-len \
-         commandlog-large-request-max-len commandlog-reply-larger-than commandlog-request-larger-than \
-         latency-tracking-info-percentiles",
+        "lua-replicate-commands lua-enable-insecure-api lua-enable-deprecated-api client-query-buffer-limit \
+         tracking-table-max-keys tcp-backlog tcp-keepalive-probes",
     ),
     (
         "Threads and the process are managed differently",
         "aof-rewrite-cpulist aof_rewrite_cpulist bgsave-cpulist bgsave_cpulist bio-cpulist bio_cpulist server-cpulist \
-         server_cpulist hz dynamic-hz io-threads io-threads-do-reads events-per-io-thread lookahead prefetch-batch-max-size \
-         oom-score-adj oom-score-adj-values proc-title-template set-proc-title locale-collate mptcp rdma-bind \
-         rdma-completion-vector rdma-rx-size",
+         server_cpulist io-threads-do-reads events-per-io-thread oom-score-adj oom-score-adj-values proc-title-template \
+         set-proc-title locale-collate mptcp rdma-bind rdma-completion-vector rdma-rx-size io-threads-always-active \
+         min-io-threads-avoid-copy-reply min-string-size-avoid-copy-reply min-string-size-avoid-copy-reply-threaded \
+         use-exit-on-panic watchdog-period",
     ),
     (
         "The log has Quorate's form, and goes to logfile",
@@ -130,7 +117,8 @@ const MEANINGLESS: &[(&str, &str)] = &[
     ),
     (
         "The commands and replies that it concerns do not exist",
-        "enable-debug-command enable-module-command enable-protected-configs extended-redis-compatibility gopher-enabled",
+        "enable-protected-configs extended-redis-compatibility gopher-enabled debug-context enable-debug-assert \
+         vset-force-single-threaded-execution",
     ),
     (
         "TLS chooses this by itself, and reloads changed certificates",
@@ -144,6 +132,14 @@ pub(crate) fn fixed() -> Vec<(&'static str, String)> {
     vec![
         ("appendfsync", "always".into()),
         ("appendonly", "yes".into()),
+        ("cluster-require-full-coverage", "no".into()),
+        ("enable-debug-command", "no".into()),
+        ("enable-module-command", "no".into()),
+        ("latency-tracking-info-percentiles", "50 99 99.9".into()),
+        ("lfu-decay-time", "1".into()),
+        ("lfu-log-factor", "10".into()),
+        ("maxmemory-clients", "0".into()),
+        ("stop-writes-on-bgsave-error", "no".into()),
         ("latency-tracking", "yes".into()),
         ("save", String::new()),
     ]

@@ -6,32 +6,42 @@
 //! | [`dialect`] | has the number of databases, and the renamed commands |
 //! | [`file`](mod@file) | reads a `redis.conf` |
 //! | `idle.rs` | closes idle connections |
+//! | `output_limits.rs` | has `client-output-buffer-limit` |
 //! | `rewrite.rs` | writes the present settings into it |
 //! | `setting.rs` | parses the settings that can change while a node runs |
 //! | `sizes.rs` | limits values and requests |
+//! | `tuning.rs` | lists the settings that are kept without an effect |
 
 pub mod catalog;
 pub mod dialect;
 pub mod file;
 mod idle;
+pub(crate) mod output_limits;
 pub(crate) mod rewrite;
 mod setting;
 mod sizes;
+mod tuning;
 
 #[cfg(test)]
 mod tests;
 
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use quorate_core::SortedMap;
+
+pub use crate::monitoring::command_log::LogKind;
 use crate::rdb_file::RdbFile;
 use crate::service::Service;
+pub use output_limits::OutputLimits;
 pub use quorate_redis::database::{DATABASES, DATABASES_MAX};
 pub use quorate_redis::large::LARGE_VALUE_BYTES_MAX;
 pub use rewrite::ConfigFile;
 pub(crate) use setting::policy_name;
 pub use setting::{Setting, bytes as memory_value, integer_in, one_of, switch};
+pub use tuning::Tuning;
 
 /// The primary's name for Sentinel clients, unless a node is given others.
 pub const SENTINEL_NAME: &str = "mymaster";
@@ -58,6 +68,8 @@ pub(crate) struct NodeSettings {
     pub(crate) idle_timeout_s: AtomicU64,
     /// `protected-mode`
     pub(crate) is_protected: AtomicBool,
+    /// The tunings that were given a value, by their places.
+    pub(crate) tunings: Mutex<SortedMap<usize, Tuning>>,
     /// Held while the file is rewritten.
     pub(crate) rewriting: tokio::sync::Mutex<()>,
 }

@@ -55,10 +55,10 @@ impl ConfigFile {
         };
         let mut replacements = Vec::new();
         for &setting in settings {
-            let written = match last(setting.names()) {
-                Some(line) => line.value().and_then(|value| setting.with_value(value)).ok(),
-                None => Setting::named(setting.name()),
-            };
+            let lines = reader.directives.iter().filter(|it| setting.names().contains(&&*it.name));
+            let default = Setting::named(setting.name());
+            let written =
+                lines.fold(default, |earlier, line| earlier.or(default)?.after_line(line).ok());
             if written != Some(setting) {
                 let (names, lines) = (setting.names().to_vec(), vec![vec![setting.value()]]);
                 replacements.push(Replacement { names, lines });

@@ -8,6 +8,10 @@ use quorate_redis::large::LARGE_VALUE_BYTES_MAX;
 use quorate_redis::notification::Classes;
 use quorate_redis::number::parse_integer;
 
+use super::file::Directive;
+use super::output_limits::OutputLimits;
+use super::tuning::Tuning;
+use crate::monitoring::command_log::{self, LogKind};
 use crate::scripting::registry::TIME_LIMIT_MS;
 
 const POLICIES: [(&str, Policy); 8] = [
@@ -36,10 +40,18 @@ pub enum Setting {
     IdleTimeout(u64),
     /// `protected-mode`
     ProtectedMode(bool),
-    /// `slowlog-log-slower-than`, in microseconds.
-    SlowerThan(i64),
-    /// `slowlog-max-len`
-    SlowLogLength(u64),
+    /// `slowlog-log-slower-than`, or the like for another log.
+    LogThreshold(LogKind, i64),
+    /// `slowlog-max-len`, or the like.
+    LogLength(LogKind, u64),
+    /// `slowlog-entry-max-argc`
+    LoggedWords(u64),
+    /// `slowlog-entry-max-string-len`
+    LoggedWordBytes(u64),
+    /// `client-output-buffer-limit`
+    OutputLimits(OutputLimits),
+    /// A setting that has no effect, and promises none.
+    Tuning(Tuning),
     /// `latency-monitor-threshold`, in milliseconds.
     LatencyThreshold(u64),
     /// `lua-time-limit`, in milliseconds.
@@ -55,20 +67,25 @@ pub enum Setting {
 impl Setting {
     /// Each setting with the value that it has in Redis unless it is given another.
     pub fn defaults() -> Vec<Setting> {
-        vec![
+        let mut all = vec![
             Setting::MemoryLimit(0),
             Setting::Policy(Policy::NoEviction),
             Setting::Notifications(Classes::default()),
             Setting::IdleTimeout(0),
             Setting::ProtectedMode(true),
-            Setting::SlowerThan(10_000),
-            Setting::SlowLogLength(128),
+            Setting::LoggedWords(command_log::SHOWN_WORDS),
+            Setting::LoggedWordBytes(command_log::SHOWN_WORD_BYTES),
+            Setting::OutputLimits(OutputLimits::DEFAULT),
             Setting::LatencyThreshold(0),
             Setting::ScriptTimeLimit(TIME_LIMIT_MS),
             Setting::BulkLength(LARGE_VALUE_BYTES_MAX as u64),
             Setting::AclLogLength(128),
             Setting::AllChannels(false),
-        ]
+        ];
+        all.extend(LogKind::ALL.map(|log| Setting::LogThreshold(log, log.default_threshold())));
+        all.extend(LogKind::ALL.map(|log| Setting::LogLength(log, command_log::ENTRIES)));
+        all.extend(Tuning::defaults().map(Setting::Tuning));
+        all
     }
 
     /// The setting of a name in lower case, with its default value.
@@ -84,10 +101,20 @@ impl Setting {
             Setting::Notifications(_) => &["notify-keyspace-events"],
             Setting::IdleTimeout(_) => &["timeout"],
             Setting::ProtectedMode(_) => &["protected-mode"],
-            Setting::SlowerThan(_) => {
+            Setting::LogThreshold(LogKind::Slow, _) => {
                 &["slowlog-log-slower-than", "commandlog-execution-slower-than"]
             }
-            Setting::SlowLogLength(_) => &["slowlog-max-len", "commandlog-slow-execution-max-len"],
+            Setting::LogThreshold(LogKind::LargeRequest, _) => &["commandlog-request-larger-than"],
+            Setting::LogThreshold(LogKind::LargeReply, _) => &["commandlog-reply-larger-than"],
+            Setting::LogLength(LogKind::Slow, _) => {
+                &["slowlog-max-len", "commandlog-slow-execution-max-len"]
+            }
+            Setting::LogLength(LogKind::LargeRequest, _) => &["commandlog-large-request-max-len"],
+            Setting::LogLength(LogKind::LargeReply, _) => &["commandlog-large-reply-max-len"],
+            Setting::LoggedWords(_) => &["slowlog-entry-max-argc"],
+            Setting::LoggedWordBytes(_) => &["slowlog-entry-max-string-len"],
+            Setting::OutputLimits(_) => &["client-output-buffer-limit"],
+            Setting::Tuning(tuning) => tuning.names(),
             Setting::LatencyThreshold(_) => &["latency-monitor-threshold"],
             Setting::ScriptTimeLimit(_) => &["busy-reply-threshold", "lua-time-limit"],
             Setting::BulkLength(_) => &["proto-max-bulk-len"],
@@ -120,8 +147,18 @@ impl Setting {
             Setting::Notifications(_) => Setting::Notifications(classes(text)?),
             Setting::IdleTimeout(_) => Setting::IdleTimeout(count(i32::MAX.into())?),
             Setting::ProtectedMode(_) => Setting::ProtectedMode(switch(text)?),
-            Setting::SlowerThan(_) => Setting::SlowerThan(integer_in(text, -1..=i64::MAX)?),
-            Setting::SlowLogLength(_) => Setting::SlowLogLength(count(i64::MAX)?),
+            Setting::LogThreshold(log, _) => {
+                Setting::LogThreshold(log, integer_in(text, -1..=i64::MAX)?)
+            }
+            Setting::LogLength(log, _) => Setting::LogLength(log, count(i64::MAX)?),
+            Setting::LoggedWords(_) => {
+                Setting::LoggedWords(integer_in(text, 2..=i32::MAX.into())?.unsigned_abs())
+            }
+            Setting::LoggedWordBytes(_) => {
+                Setting::LoggedWordBytes(integer_in(text, 1..=i64::MAX)?.unsigned_abs())
+            }
+            Setting::OutputLimits(_) => Setting::OutputLimits(OutputLimits::parse(text)?),
+            Setting::Tuning(tuning) => Setting::Tuning(tuning.with_value(text)?),
             Setting::LatencyThreshold(_) => Setting::LatencyThreshold(count(i64::MAX)?),
             Setting::ScriptTimeLimit(_) => Setting::ScriptTimeLimit(count(i64::MAX)?),
             Setting::BulkLength(_) => Setting::BulkLength(bulk_length(text)?),
@@ -132,17 +169,30 @@ impl Setting {
         })
     }
 
+    /// The setting after a line of a file. A line of `client-output-buffer-limit` changes only the classes that it names.
+    ///
+    /// # Errors
+    /// What is wrong with the line.
+    pub fn after_line(self, line: &Directive) -> Result<Setting, String> {
+        let Setting::OutputLimits(earlier) = self else { return self.with_value(line.value()?) };
+        Ok(Setting::OutputLimits(OutputLimits::parse(&line.values.join(&b' '))?.after(earlier)))
+    }
+
     /// Its value, as `CONFIG GET` tells it.
     pub(crate) fn value(self) -> Bytes {
         let text = match self {
             Setting::MemoryLimit(number)
             | Setting::IdleTimeout(number)
-            | Setting::SlowLogLength(number)
+            | Setting::LogLength(_, number)
+            | Setting::LoggedWords(number)
+            | Setting::LoggedWordBytes(number)
             | Setting::LatencyThreshold(number)
             | Setting::ScriptTimeLimit(number)
             | Setting::BulkLength(number)
             | Setting::AclLogLength(number) => number.to_string(),
-            Setting::SlowerThan(number) => number.to_string(),
+            Setting::LogThreshold(_, number) => number.to_string(),
+            Setting::OutputLimits(limits) => limits.to_string(),
+            Setting::Tuning(tuning) => tuning.text(),
             Setting::AllChannels(is_all) => CHANNELS[usize::from(!is_all)].into(),
             Setting::Policy(policy) => policy_name(policy).into(),
             Setting::Notifications(classes) => classes.to_string(),

@@ -7,7 +7,7 @@
 //! | `commands.rs`, `values.rs` | `redis.call`, and the conversion between replies and values of Lua |
 //! | `permissions.rs` | applies the ACL rules of the calling user |
 //! | `register.rs` | `redis.register_function` |
-//! | `libraries/` | `redis`, `cjson`, `cmsgpack`, `bit`, `struct`, and string patterns |
+//! | `libraries/` | `redis`, `cjson`, `cmsgpack`, `bit`, `struct`, `os.clock`, and string patterns |
 
 mod commands;
 mod errors;

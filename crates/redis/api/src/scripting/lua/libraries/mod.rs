@@ -12,6 +12,8 @@ mod strings;
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::LazyLock;
+use std::time::Instant;
 
 use mlua::{Lua, Table};
 
@@ -19,6 +21,9 @@ use super::errors::raised;
 use super::meter::Meter;
 use json_settings::SharedSettings;
 use library::Library;
+
+/// Where `os.clock` begins. Unlike `TIME`, it moves during a script. Replicas get only a script's writes, so they stay equal.
+static CLOCK_START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// What a script can change in the libraries.
 #[derive(Default)]
@@ -83,6 +88,7 @@ pub(super) fn all(lua: &Lua, meter: &Rc<Meter>, state: &State) -> mlua::Result<T
     msgpack::fill(&library("cmsgpack")?)?;
     packing::fill(&library("struct")?)?;
     state.random.fill(&library("math")?)?;
+    library("os")?.add("clock", |_, _, ()| Ok(CLOCK_START.elapsed().as_secs_f64()))?;
     redis::fill(&library("redis")?)?;
     strings::fill(&library("string")?)?;
     Ok(all)
