@@ -14,6 +14,7 @@ use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::script::{self, Call, Cancellation, Data, Evaluator};
 use crate::store::Store;
+use crate::store::eviction::UsedKeys;
 use crate::store::execute::{BATCH_BYTES, Savepoint, is_too_long_to_go_on};
 use crate::wire;
 
@@ -26,6 +27,7 @@ pub struct Fork {
     numbers: u64,
     /// The commands that have written, each with the encoded bytes of all up to it.
     writes: Vec<(Command, usize)>,
+    used: UsedKeys,
 }
 
 /// What a fork needs to run a script.
@@ -70,7 +72,7 @@ impl Store {
             store.counts = self.counts.clone();
         }
         store.begin();
-        Fork { store, numbers: self.meta.numbers, writes: Vec::new() }
+        Fork { store, numbers: self.meta.numbers, writes: Vec::new(), used: UsedKeys::default() }
     }
 
     /// A fork for [`Fork::predict`]. It has the time of a transaction, even if the store's time has moved on since the grant.
@@ -161,6 +163,7 @@ impl Fork {
         let (mut replies, mut bytes) = (Vec::with_capacity(commands.len()), 0);
         let mut elements = 0;
         let bytes_max = self.store.answer_bytes_max().min(self.store.read_bytes_max);
+        self.used.begin(commands);
         for command in commands {
             let is_full = match self.store.visits_any_number() {
                 true => is_too_long_to_go_on(bytes, elements, bytes_max),
@@ -259,6 +262,11 @@ impl Fork {
     /// Keeps only the writes; no command may follow. While a fork sees the engine, each write there has to copy a part of it.
     pub fn close(&mut self) {
         self.store.engine = AnyEngine::ReadOnly(AnyEngine::in_memory().view());
+    }
+
+    /// The keys that its scripts have used since the last call.
+    pub fn take_used(&mut self) -> UsedKeys {
+        std::mem::take(&mut self.used)
     }
 
     /// How many commands have written.
@@ -380,9 +388,13 @@ impl Data for Running<'_> {
         self.fork.roll_back_to(self.before.clone());
     }
 
-    fn carry_out(&mut self, command: Command) -> Option<Reply> {
+    fn carry_out(&mut self, mut command: Command) -> Option<Reply> {
         if let Some(moved @ Reply::Moved(_)) = self.fork.store.refuse(&command) {
             return Some(moved);
+        }
+        if command.asks_about_accesses() {
+            // The coordinator runs the script instead, and sends the question to the event loop.
+            return Some(Reply::Refused(Refusal::OtherShard));
         }
         if !self.scripting.locked.is_whole
             && !self.scripting.locked.covers(&Footprint::of(&command))
@@ -393,6 +405,7 @@ impl Data for Running<'_> {
         if self.scripting.is_out_of_memory && command.takes_room() && self.fork.writes.is_empty() {
             return Some(Reply::Refused(Refusal::OutOfMemory));
         }
+        self.fork.used.add(&self.fork.store, &mut command);
         // No coordinator adds the other shards to a command on all keys.
         let participation = self.fork.store.participation.take();
         let reply = self.fork.single(&command);
