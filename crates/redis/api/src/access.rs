@@ -6,17 +6,18 @@
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use quorate_access::logins::Identity;
 use quorate_access::users::AccessGrant;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot};
-use quorate_redis_transaction::ScriptSite;
+use quorate_redis_transaction::{Patience, ScriptSite, Wait};
 
 use crate::acl::Acl;
 use crate::acl::rights::{Rights, are_reduced};
 use crate::keyspace::{
-    Asking, Keyspace, REDUCED, Topology, Unavailable, UserSource, VerifiedLogin,
+    Asking, Keyspace, REDUCED, Topology, Unavailable, UserSource, VerifiedLogin, uptime_at,
 };
 use crate::mutex::lock;
 use crate::no_touch;
@@ -42,6 +43,7 @@ pub(crate) struct Access {
     is_eventual_broken: AtomicBool,
     /// `CLIENT NO-TOUCH`
     no_touch: AtomicBool,
+    patience: Arc<Patience>,
 }
 
 impl Access {
@@ -59,13 +61,32 @@ impl Access {
             is_broken: AtomicBool::new(false),
             is_eventual_broken: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
+            patience: Arc::default(),
         }
+    }
+
+    /// The same, with the node's `busy-reply-threshold`.
+    pub(crate) fn with_threshold(self, busy_after_ms: Arc<AtomicU64>) -> Self {
+        Access { patience: Arc::new(Patience::new(busy_after_ms)), ..self }
+    }
+
+    /// Cancelled when the connection's input has ended.
+    pub(crate) fn departure(&self) -> &Cancellation {
+        &self.patience.departure
+    }
+
+    /// Fails if an earlier command was abandoned, or if the next is after so long a delay.
+    pub(crate) fn check_delay(&self, delay: Duration) -> Result<(), Unavailable> {
+        self.patience.check_delay(delay)
     }
 
     /// Whether the connection may read and write data now.
     pub(crate) fn is_confirmed(&self) -> bool {
         // The lease comes first: a renewal between the two checks may bring other users.
-        self.admission.has_lease() && self.is_valid() && !self.is_broken()
+        self.admission.has_lease()
+            && self.is_valid()
+            && !self.is_broken()
+            && !self.patience.is_abandoned()
     }
 
     /// Whether the users that this node knows still permit the requests in flight.
@@ -121,10 +142,8 @@ impl Access {
     }
 
     fn ask_shard(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
-        match self.is_no_touch() {
-            true => no_touch::ask(command, |command| self.keyspace.ask(slot, command)),
-            false => self.keyspace.ask(slot, command),
-        }
+        let send = |command| self.keyspace.ask_unless(slot, command, self.departure().clone());
+        if self.is_no_touch() { no_touch::ask(command, send) } else { send(command) }
     }
 
     /// All requests that have arrived are answered.
@@ -140,7 +159,10 @@ impl Access {
     }
 
     async fn admit(&self, request: &Command) -> Result<(), Unavailable> {
+        let began = Instant::now();
+        self.check_delay(Duration::ZERO)?;
         self.confirm().await?;
+        self.check_delay(began.elapsed())?;
         if self.is_broken() && !request.is_read() {
             Err(Unavailable::NotDone(BROKEN.into()))
         } else {
@@ -150,6 +172,7 @@ impl Access {
 
     /// Fails unless the users that this node knows permit a command on eventual keys. That needs no lease.
     pub(crate) fn admit_eventual(&self, is_write: bool) -> Result<(), Unavailable> {
+        self.check_delay(Duration::ZERO)?;
         let why = match self.is_valid() {
             true if !is_write || !self.is_eventual_broken.load(Ordering::Relaxed) => return Ok(()),
             true => BROKEN,
@@ -189,9 +212,19 @@ impl Keyspace for Access {
     }
 
     fn transact(&self, request: Command, site: ScriptSite) -> Asking<'_, Reply> {
+        let wait = Wait::new(self.patience.clone(), uptime_at(Instant::now()));
+        self.transact_within(request, site, wait)
+    }
+
+    fn transact_within(
+        &self,
+        request: Command,
+        site: ScriptSite,
+        wait: Arc<Wait>,
+    ) -> Asking<'_, Reply> {
         Box::pin(async move {
             self.admit(&request).await?;
-            let send = |request| self.keyspace.transact(request, site);
+            let send = |request| self.keyspace.transact_within(request, site, wait);
             if self.is_no_touch() {
                 no_touch::ask(request, send).await
             } else {
@@ -205,6 +238,10 @@ impl Keyspace for Access {
             self.admit(&request).await?;
             self.keyspace.transact_unless(request, cancellation).await
         })
+    }
+
+    fn patience(&self) -> Option<&Arc<Patience>> {
+        Some(&self.patience)
     }
 
     fn break_pipeline(&self) {

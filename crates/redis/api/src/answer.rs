@@ -317,8 +317,7 @@ pub(crate) fn unavailable(error: &Unavailable) -> Value {
 pub(crate) fn unavailable_text(error: &Unavailable) -> std::borrow::Cow<'static, str> {
     match error {
         Unavailable::NotDone(why) => {
-            let code = error.lasting_code().unwrap_or("CLUSTERDOWN");
-            format!("{code} {why}; the command did not happen").into()
+            format!("{} {why}; the command did not happen", error.code()).into()
         }
         Unavailable::Unknown(why) => format!("ERR {why}; {MAY_HAVE_HAPPENED}").into(),
     }

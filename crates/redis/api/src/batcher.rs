@@ -30,7 +30,9 @@ use futures_util::future::join_all;
 use quorate_core::SortedMap;
 use quorate_frontend::memory::MemoryPool;
 use quorate_redis::command::VALUE_BYTES_MAX;
+use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Refusal, Reply, Slot};
+use quorate_redis_transaction::ABANDONED;
 use tokio::sync::oneshot;
 
 use crate::keyspace::{Keyspace, Unavailable};
@@ -60,6 +62,8 @@ const SHARED_BATCHES_MAX: usize = 8;
 
 /// What became of a command in a batch. None if it certainly did not happen, and is to be sent by itself: its slot has moved, or
 /// the batch has ended before it. A pipeline gets a list with the replies to its first so many commands, as if it were alone.
+///
+/// [`ABANDONED`] means that the commands have waited, and did not happen. They are sent again unless their own client has left.
 type Outcome = Option<Result<Reply, Unavailable>>;
 
 /// One batcher for each thread that serves connections.
@@ -74,6 +78,8 @@ pub(crate) struct Batcher {
     waiting: Mutex<Vec<Waiting>>,
     /// Each [`Presence`] has a clone.
     present: Arc<()>,
+    /// Cancelled and replaced when a client of this thread leaves. That ends the wait of the earlier batches for a leader.
+    departure: Mutex<Cancellation>,
     /// The pace of writes, and that of reads.
     paces: Mutex<[Pace; 2]>,
 }
@@ -126,12 +132,18 @@ impl Batcher {
             reply_memory,
             waiting: Mutex::default(),
             present: Arc::default(),
+            departure: Mutex::default(),
             paces: Mutex::default(),
         })
     }
 
     pub(crate) fn presence(&self) -> Presence {
         Presence { _counted: self.present.clone() }
+    }
+
+    /// A client has left while its commands were running. It must add no further ones.
+    pub(crate) fn note_departure(&self) {
+        std::mem::take(&mut *lock(&self.departure)).cancel();
     }
 
     /// How many clients wait for replies.
@@ -181,7 +193,7 @@ impl Batcher {
         drop(waiting);
         if is_first {
             // It runs behind the connections that are ready now.
-            tokio::spawn(self.clone().send_waiting());
+            tokio::spawn(self.clone().send_waiting(lock(&self.departure).clone()));
         }
     }
 
@@ -193,11 +205,11 @@ impl Batcher {
         self.waiting().iter().map(|it| it.commands().len()).sum()
     }
 
-    async fn send_waiting(self: Arc<Self>) {
+    async fn send_waiting(self: Arc<Self>, departure: Cancellation) {
         if self.waiting().iter().filter(|it| !it.is_read()).count() > 1 {
             self.gather().await;
         }
-        join_all(self.take_batches().into_iter().map(|batch| batch.send(&self))).await;
+        join_all(self.take_batches().into_iter().map(|batch| batch.send(&self, &departure))).await;
     }
 
     /// Lets the connections run for as long as they bring commands.
@@ -297,10 +309,11 @@ impl Batch {
     }
 
     /// Has the shard carry it out, and tells each connection what became of its command.
-    async fn send(self, batcher: &Arc<Batcher>) {
+    async fn send(self, batcher: &Arc<Batcher>, departure: &Cancellation) {
         let has_legs = self.recipients.iter().any(|it| matches!(it, Recipient::Leg(_)));
         let sent = has_legs.then(|| (self.written_bytes == 0, Instant::now()));
-        let mut replies = ask(batcher, self.slot, self.commands).await;
+        let is_alone = self.commands.len() == 1;
+        let mut replies = ask(batcher, self.slot, self.commands, departure.clone()).await;
         if let Some((is_read, at)) = sent {
             batcher.note_pace(is_read, at);
         }
@@ -316,10 +329,13 @@ impl Batch {
                 Ok(replies) if count > 1 => {
                     (replies.len() > 0).then(|| Ok(Reply::List(replies.take(count).collect())))
                 }
-                Ok(replies) => replies
-                    .next()
-                    .filter(|it| !matches!(it, Reply::Moved(_) | Reply::Refused(Refusal::Locked)))
-                    .map(Ok),
+                Ok(replies) => match replies.next() {
+                    // In a larger batch, the locked key may be another client's.
+                    Some(Reply::Refused(Refusal::Locked)) => {
+                        is_alone.then(|| Err(Unavailable::NotDone(ABANDONED.into())))
+                    }
+                    reply => reply.filter(|it| !matches!(it, Reply::Moved(_))).map(Ok),
+                },
                 // One command that is too new for the cluster must not fail the others.
                 Err(error) if error.is_before_upgrade() => None,
                 Err(error) => Some(Err(error.clone())),
@@ -340,18 +356,21 @@ async fn ask(
     batcher: &Batcher,
     slot: Slot,
     mut commands: Vec<Command>,
+    departure: Cancellation,
 ) -> Result<IntoIter<Reply>, Unavailable> {
     let is_short = commands.iter().all(Command::is_read);
     let (keyspace, is_alone) = (&*batcher.keyspace, commands.len() == 1);
     // A lone read holds up no other, so it is kept short only to save memory.
     let mut memory = (is_alone && is_short).then(|| batcher.reply_memory.reservation());
     if is_alone && memory.as_mut().is_none_or(|memory| memory.grow_if_ample(VALUE_BYTES_MAX)) {
-        return Ok(vec![keyspace.ask(slot, commands.remove(0)).await?].into_iter());
+        return Ok(
+            vec![keyspace.ask_unless(slot, commands.remove(0), departure).await?].into_iter()
+        );
     }
     if is_short {
         commands.insert(0, Command::KEEP_SHORT);
     }
-    match keyspace.ask(slot, Command::Batch(commands)).await? {
+    match keyspace.ask_unless(slot, Command::Batch(commands), departure).await? {
         Reply::List(replies) => {
             let mut replies = replies.into_iter();
             if is_short {

@@ -5,9 +5,12 @@
 //! [`Config::unread_bytes_max`](crate::Config) wait, no more requests are read. If the client then reads nothing for
 //! [`Config::unread_timeout`](crate::Config), the connection is closed.
 //!
+//! While commands run, the socket is watched. Once its input has ended, none of them waits for a lock or a leader any more.
+//!
 //! Messages and invalidations are added to the output between two groups of requests. Invalidations may also precede a reply.
 
 use std::io;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,12 +22,14 @@ use quorate_access::logins::sleep_until;
 use quorate_access::quotas::QuotaMeter;
 use quorate_frontend::memory::{MEMORY_WITHIN, MemoryRefusal, Reservation};
 use quorate_frontend::spans::{self, Attribute, OpenSpan, Operation};
+use quorate_redis::script::Cancellation;
 use quorate_tls::Stream;
-use tokio::io::{AsyncReadExt, ReadHalf};
+use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
 use tokio::time::{timeout, timeout_at};
 
+use crate::batcher::Batcher;
 use crate::clients::Gauge;
 use crate::commands::table;
 use crate::monitoring::pause::Pause;
@@ -34,6 +39,7 @@ use crate::resp::request::{Limits, ProtocolError, RequestReader};
 use crate::resp::value::Value;
 use crate::service::Service;
 use crate::session::state::Session;
+use crate::socket::Socket;
 use crate::transaction_size::no_memory;
 
 /// The most commands and bytes that are carried out together.
@@ -65,7 +71,9 @@ const STRANGER_LIMITS: Limits = Limits {
 
 pub(crate) struct Connection {
     session: Session,
-    reader: ReadHalf<Stream>,
+    reader: Socket,
+    /// Tells the commands that are running when the input ends.
+    lookout: Lookout,
     input: BytesMut,
     /// How many bytes the last two reads have brought. The last alone may be the short rest of a long pipeline.
     last_reads: [usize; 2],
@@ -90,6 +98,28 @@ pub(crate) struct Connection {
     users_changed: FuturesUnordered<BoxFuture<'static, ()>>,
 }
 
+struct Lookout {
+    socket: Socket,
+    departure: Cancellation,
+    batcher: Arc<Batcher>,
+}
+
+impl Lookout {
+    /// Runs commands to their end.
+    async fn during<F: Future>(&self, mut commands: Pin<&mut F>) -> F::Output {
+        if !self.departure.is_cancelled() {
+            tokio::select! {
+                biased;
+                output = &mut commands => return output,
+                () = self.socket.input_ended() => {}
+            }
+            self.departure.cancel();
+            self.batcher.note_departure();
+        }
+        commands.await
+    }
+}
+
 impl Connection {
     pub(crate) fn new(
         service: &Arc<Service>,
@@ -99,13 +129,18 @@ impl Connection {
     ) -> Self {
         // Either way the port is closed.
         let stopped = async move { stopped.changed().await.unwrap_or_default() }.boxed().fuse();
-        let (reader, writer) = tokio::io::split(stream);
+        let socket = Socket::new(stream);
         let (config, client) = (&service.config, session.client.clone());
         Connection {
             users_changed: FuturesUnordered::from_iter([session.access.next_change().boxed()]),
             quota: ConnectionQuota::new(&session),
+            lookout: Lookout {
+                socket: socket.clone(),
+                departure: session.access.departure().clone(),
+                batcher: session.batcher.clone(),
+            },
             session,
-            reader,
+            reader: socket.clone(),
             input: BytesMut::new(),
             last_reads: [0; 2],
             requests: RequestReader::default(),
@@ -115,7 +150,7 @@ impl Connection {
             has_protocol_error: false,
             reservation: service.request_memory.reservation(),
             output: Output::new(
-                writer,
+                socket,
                 config.unread_bytes_max,
                 config.unread_timeout,
                 service.reply_memory.clone(),
@@ -166,7 +201,10 @@ impl Connection {
                     let spans = self.session.service.spans.as_ref();
                     let span = spans.and_then(|spans| spans.sample(None, || operation(&requests)));
                     self.postponed = match span {
-                        None => self.session.serve(requests, &mut self.output).await?,
+                        None => {
+                            let serving = pin!(self.session.serve(requests, &mut self.output));
+                            self.lookout.during(serving).await?
+                        }
                         Some(span) => Box::pin(self.serve_sampled(requests, span)).await?,
                     };
                     self.session.service.stats.durations.add(began.elapsed());
@@ -272,8 +310,10 @@ impl Connection {
     ) -> io::Result<Vec<Vec<Bytes>>> {
         let span = span.with("quorate.batch", Attribute::Number(requests.len() as u64));
         self.output.take_error();
-        let serving = self.session.serve(requests, &mut self.output);
-        let postponed = spans::within(Some(span.context()), serving).await?;
+        let postponed = {
+            let serving = pin!(self.session.serve(requests, &mut self.output));
+            spans::within(Some(span.context()), self.lookout.during(serving)).await?
+        };
         self.end_or_keep(Some(span));
         Ok(postponed)
     }
@@ -327,7 +367,7 @@ impl Connection {
                 let Some(due) = self.session.unless_paused(due) else { return Ok(()) };
                 self.session.track_again();
                 let batch = self.quota.begin(&self.session, &[]);
-                self.session.try_again(due, &mut self.output).await?;
+                self.lookout.during(pin!(self.session.try_again(due, &mut self.output))).await?;
                 if let Some(batch) = batch {
                     batch.end(&self.session, &[]);
                 }

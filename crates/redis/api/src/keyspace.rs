@@ -2,7 +2,8 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 
 use quorate_core::{SortedSet, StableSort};
 
@@ -12,11 +13,19 @@ use quorate_redis::extended::BEFORE_UPGRADE;
 use quorate_redis::script::Cancellation;
 use quorate_redis::store::Fork;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
-use quorate_redis_transaction::ScriptSite;
 pub use quorate_redis_transaction::{DAMAGED, DISK_FULL, OVER_QUOTA, REDUCED, Unavailable};
+use quorate_redis_transaction::{Patience, ScriptSite, Wait};
 
 /// A future that may be sent to another thread.
 pub type Asking<'a, T> = Pin<Box<dyn Future<Output = Result<T, Unavailable>> + Send + 'a>>;
+
+/// When the clock of coordinators and [waits](Wait) has begun.
+pub(crate) static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// A time on that clock.
+pub(crate) fn uptime_at(time: Instant) -> Duration {
+    time.saturating_duration_since(*STARTED)
+}
 
 /// The shards of the Redis API.
 pub trait Keyspace: Send + Sync + 'static {
@@ -27,6 +36,17 @@ pub trait Keyspace: Send + Sync + 'static {
     /// the first.
     fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply>;
 
+    /// As [`Keyspace::ask`]. After a client's `departure`, the command fails as [abandoned](Unavailable::is_abandoned) instead of
+    /// waiting for a leader.
+    fn ask_unless(
+        &self,
+        slot: Slot,
+        command: Command,
+        _departure: Cancellation,
+    ) -> Asking<'_, Reply> {
+        self.ask(slot, command)
+    }
+
     /// Executes a request atomically, in whichever shards its keys are. A [`Service`](crate::Service) adds this to its keyspace.
     fn transact(&self, _request: Command, _site: ScriptSite) -> Asking<'_, Reply> {
         Box::pin(async { Err(Unavailable::NotDone(BEFORE_UPGRADE.into())) })
@@ -35,6 +55,33 @@ pub trait Keyspace: Send + Sync + 'static {
     /// As [`Keyspace::transact`]. A cancellation ends its wait for locks, and the request is then refused as locked.
     fn transact_unless(&self, request: Command, _cancellation: Cancellation) -> Asking<'_, Reply> {
         self.transact(request, ScriptSite::Coordinator)
+    }
+
+    /// As [`Keyspace::transact`], for a client whose wait for locks may end.
+    fn transact_within(
+        &self,
+        request: Command,
+        site: ScriptSite,
+        _wait: Arc<Wait>,
+    ) -> Asking<'_, Reply> {
+        self.transact(request, site)
+    }
+
+    /// The patience of the connection whose keyspace this is. The node's own requests have none, and go on waiting.
+    fn patience(&self) -> Option<&Arc<Patience>> {
+        None
+    }
+
+    /// Notes why a command has failed. If it was abandoned, a connection's keyspace refuses all further commands.
+    fn note_failure(&self, failure: &Unavailable) {
+        if let Some(patience) = self.patience().filter(|_| failure.is_abandoned()) {
+            patience.check_departure().ok();
+        }
+    }
+
+    /// Whether a shared batch has only stopped waiting, and this keyspace's client is still there.
+    fn can_repeat(&self, failure: &Unavailable) -> bool {
+        failure.is_abandoned() && self.patience().is_none_or(|it| it.check_departure().is_ok())
     }
 
     /// A fork of this node's own replica of a slot, if it has one. Its data may be old, and must not reach a client unverified.

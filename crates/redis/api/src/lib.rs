@@ -25,7 +25,7 @@
 //! | `commands/` | the command table: name, arity, flags, keys, category, feature level and parser |
 //! | `parse/`, `operation.rs` | turn a request into an operation |
 //! | `answer.rs`, `output.rs`, `clients.rs`, `inbox.rs` | turn a shard's reply into RESP, and hold what waits for a client |
-//! | `resp/`, `keyspace.rs` | the protocol's bytes, and the interface to the database |
+//! | `resp/`, `socket.rs`, `keyspace.rs` | the protocol's bytes, a client's socket, and the interface to the database |
 //!
 //! What must never live here: a rule about data, and Raft.
 //!
@@ -71,6 +71,7 @@ mod serve;
 mod service;
 mod session;
 pub mod settings;
+mod socket;
 mod transaction_size;
 mod unread;
 mod wait_host;

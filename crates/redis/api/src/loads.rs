@@ -142,13 +142,13 @@ impl Waiter {
             Some(Next::Lease(head)) => Some(head),
             None => {
                 let peek = Keyed::told(self.queue.peek(), lease.form);
-                match Pipeline::new(vec![peek]).next(keyspace).await {
+                match Pipeline::new(vec![peek]).blocking().next(keyspace).await {
                     Value::Null => None,
                     value => return value,
                 }
             }
         };
-        Pipeline::new(vec![lease]).next(keyspace).await
+        Pipeline::new(vec![lease]).blocking().next(keyspace).await
     }
 }
 

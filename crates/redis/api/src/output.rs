@@ -8,19 +8,19 @@ use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
 use quorate_frontend::memory::MemoryPool;
 use quorate_frontend::request_stats::OpenConnection;
-use quorate_tls::Stream;
-use tokio::io::{AsyncWriteExt, WriteHalf};
+use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
 use crate::clients::{Client, Gauge};
 use crate::error_code;
 use crate::resp::value::{Resp, Value};
+use crate::socket::Socket;
 use crate::unread::UnreadReplies;
 
 /// What a client has not read yet.
 pub(crate) struct Output {
     /// None if the replies are [taken](Output::take_unread) instead.
-    writer: Option<WriteHalf<Stream>>,
+    writer: Option<Socket>,
     unread: UnreadReplies,
     /// Whether the stream may hold back some of what was written.
     is_flushed: bool,
@@ -37,7 +37,7 @@ impl Output {
     /// Holds about `bytes_max` bytes for a client that does not read, or less if all clients together have taken their
     /// memory. The client has to read something within `patience` then.
     pub(crate) fn new(
-        writer: WriteHalf<Stream>,
+        writer: Socket,
         bytes_max: usize,
         patience: Duration,
         pool: Arc<MemoryPool>,
@@ -184,7 +184,7 @@ impl Output {
 }
 
 async fn write_unless_evicted(
-    writer: &mut WriteHalf<Stream>,
+    writer: &mut Socket,
     unread: &mut UnreadReplies,
 ) -> io::Result<usize> {
     let pool = unread.pool.clone();

@@ -7,11 +7,13 @@
 //! Where the order between shards does not matter, each shard gets its part at the same time (`parallel.rs`).
 //!
 //! A command without a key, such as `PUBLISH`, goes to the shard of the first slot. A command is sent again only if it certainly
-//! did not happen: its slot has moved, its key is locked, or its shard has left it to a transaction.
+//! did not happen: its slot has moved, its key is locked, or its shard has left it to a transaction. `waiting.rs` ends
+//! the wait for a lock.
 
 mod long_keys;
 mod parallel;
 mod reply_memory;
+mod waiting;
 mod whole;
 
 use std::collections::VecDeque;
@@ -33,6 +35,7 @@ use crate::port::Port;
 use crate::resp::value::Value;
 pub(crate) use long_keys::LongKeys;
 use reply_memory::{ask_short, can_keep_short, memory_of};
+use waiting::Waiting;
 pub(crate) use whole::{Watched, run_whole, watch};
 
 /// For how long a command follows a slot that moves.
@@ -97,6 +100,7 @@ pub(crate) struct Pipeline {
     has_prediction: bool,
     /// The counted memory of the replies that the client was not told of yet.
     untaken_bytes: usize,
+    waiting: Waiting,
 }
 
 impl Pipeline {
@@ -125,6 +129,7 @@ impl Pipeline {
             long_keys: None,
             has_prediction: false,
             untaken_bytes: 0,
+            waiting: Waiting::new(),
         }
     }
 
@@ -154,12 +159,21 @@ impl Pipeline {
         let topology = keyspace.topology();
         if let Some(relay) = self.plan_relay(&topology) {
             let ended = batcher.relay(relay, Box::new(may_go_on));
-            let relay = ended.await.ok();
+            let mut relay = ended.await.ok();
+            if let Some(relay) = &mut relay {
+                relay.failure.take_if(|(_, error)| keyspace.can_repeat(error));
+            }
             self.take_relay(relay);
         } else {
             let Some(count) = self.shareable(&topology, batcher.batches_max()) else { return };
             let Some(reply) = batcher.ask(batch(&self.parts[..count])).await else { return };
+            if reply.as_ref().is_err_and(|error| keyspace.can_repeat(error)) {
+                return;
+            }
             self.take_first(count, reply);
+        }
+        if self.waiting.needs_check() {
+            Box::pin(self.check_wait(keyspace)).await;
         }
         if self.has_failed_write && self.is_ordered {
             keyspace.break_pipeline();
@@ -300,6 +314,12 @@ impl Pipeline {
             Some(slot) => Box::pin(self.follow(slot)).await,
             None => self.moved_at = None,
         }
+        if self.waiting.needs_check() {
+            Box::pin(self.check_wait(keyspace)).await;
+        }
+        if !self.parts.is_empty() {
+            self.waiting.since = std::time::Instant::now();
+        }
         if self.has_failed_write && self.is_ordered {
             keyspace.break_pipeline();
         }
@@ -383,7 +403,11 @@ impl Pipeline {
         is_reserved: bool,
     ) -> Option<Slot> {
         let site = self.parts[0].site.unwrap_or(ScriptSite::Coordinator);
-        let reply = keyspace.transact(batch(&self.parts[..count]), site).await;
+        let request = batch(&self.parts[..count]);
+        let reply = match self.waiting.of_round(keyspace) {
+            Some(wait) => keyspace.transact_within(request, site, wait).await,
+            None => keyspace.transact(request, site).await,
+        };
         if !is_reserved && reply.as_ref().is_ok_and(|reply| self.defer_reads(count, reply)) {
             return None;
         }
@@ -393,6 +417,10 @@ impl Pipeline {
                 if (error.lasting_code().is_some() || error.has_part_before_upgrade())
                     && count > 1 =>
             {
+                self.batch_max = 1
+            }
+            // The first commands may need no locked key.
+            Err(error) if error.ends_wait() && !error.is_abandoned() && count > 1 => {
                 self.batch_max = 1
             }
             // A limit of one command, or of all together, must not fail the others.
@@ -447,11 +475,15 @@ impl Pipeline {
                 for part in parts {
                     self.fail(&part, &error);
                 }
+                if error.ends_wait() {
+                    self.waiting.refusal = Some(error);
+                }
                 return None;
             }
             // A shorter batch needs fewer keys to be free at one time.
             Ok(Reply::Refused(Refusal::Locked)) => {
                 self.batch_max = parts.len().div_ceil(2);
+                self.waiting.note_returned(&parts);
                 (None, Vec::new())
             }
             Ok(Reply::List(replies)) if parts.len() > 1 => (None, replies),

@@ -1,5 +1,7 @@
 //! Commands on the keys of all shards. Each shard answers a part, and says where to go on.
 
+use std::time::Instant;
+
 use quorate_core::SortedMap;
 use quorate_redis::all_keys::AllKeys;
 use quorate_redis::command::{Kind, Scan};
@@ -7,10 +9,10 @@ use quorate_redis::database::{DATABASES, DATABASES_MAX, Database};
 use quorate_redis::script::Scope;
 use quorate_redis::slot::{Position, SLOTS};
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
-use quorate_redis_transaction::ScriptSite;
+use quorate_redis_transaction::{Holder, ScriptSite, Wait};
 
 use crate::answer::{self, CROSS_SLOT, Form, Teller};
-use crate::keyspace::{Keyspace, Unavailable};
+use crate::keyspace::{Keyspace, Unavailable, uptime_at};
 use crate::operation::{Keyed, Walk};
 use crate::parse::words::Parsed;
 use crate::resp::value::Value;
@@ -187,10 +189,15 @@ impl Walker<'_> {
     /// Asks the shard of a slot, and asks again while the slot moves.
     async fn ask(&self, slot: Slot, command: Command) -> Result<Reply, Unavailable> {
         let command = command.in_database(self.database);
+        let now = || uptime_at(Instant::now());
+        let wait = self.keyspace.patience().map(|patience| Wait::new(patience.clone(), now()));
         for _ in 0..MOVED_MAX {
-            match self.keyspace.ask(slot, command.clone()).await? {
-                Reply::Moved(_) | Reply::Refused(Refusal::Locked) => {
-                    tokio::time::sleep(std::time::Duration::from_millis(5)).await
+            let reply = self.keyspace.ask(slot, command.clone()).await;
+            match reply.inspect_err(|error| self.keyspace.note_failure(error))? {
+                Reply::Moved(_) => tokio::time::sleep(std::time::Duration::from_millis(5)).await,
+                // A walk waits only for prepared writes, which no running script has.
+                Reply::Refused(Refusal::Locked) => {
+                    wait.iter().try_for_each(|it| it.check_return(Holder::Unknown, now()))?
                 }
                 reply => return Ok(reply),
             }

@@ -5,6 +5,7 @@ use quorate_duties::event_loops::EventLoop;
 use quorate_duties::service::NodeResponse;
 use quorate_duties::{LocalNode, calls};
 use quorate_multiraft::care::Parcel;
+use quorate_redis::script::Cancellation;
 use quorate_redis::store::Fork;
 use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_keyspace::{QueueStatus, ShardStatus};
@@ -23,6 +24,13 @@ calls! {
         command: Command,
         /// This node's steady time.
         at: UnixMillis,
+    } -> Result<Reply, Error>;
+    /// A [`SlotCommand`] of a client that may leave. It fails with [`Error::NoLeader`] instead of waiting for a leader then.
+    ClientCommand {
+        /// The command.
+        request: SlotCommand,
+        /// Cancelled when the client has left.
+        departure: Cancellation,
     } -> Result<Reply, Error>;
     /// Forks the event loop's own replica of a slot, if it has one. The replica may be behind its leader.
     CopyReplica {
@@ -64,11 +72,25 @@ impl SlotsClient<'_> {
     /// # Errors
     /// Only after [`Error::TimedOut`] and [`Error::Stopped`] the command may have happened.
     pub async fn command(self, slot: Slot, command: Command) -> Result<Reply, Error> {
+        self.command_unless(slot, command, None).await
+    }
+
+    /// As [`SlotsClient::command`]. With a `departure`, it sends a [`ClientCommand`].
+    pub async fn command_unless(
+        self,
+        slot: Slot,
+        command: Command,
+        departure: Option<Cancellation>,
+    ) -> Result<Reply, Error> {
         let node = self.0;
         if command.takes_room() && node.is_disk_full() {
             return Err(Error::NoSpace);
         }
-        let mut body = SlotCommand { slot, command, at: node.steady_time() }.into();
+        let request = SlotCommand { slot, command, at: node.steady_time() };
+        let mut body = match departure {
+            Some(departure) => ClientCommand { request, departure }.into(),
+            None => request.into(),
+        };
         loop {
             match node.send_to(self.loop_of(slot), body).await? {
                 NodeResponse::OtherLoop(returned) => body = *returned,

@@ -14,7 +14,8 @@ pub mod orphans;
 pub mod waiting;
 
 pub use client::{
-    CopyReplica, CreateSlots, ListQueues, ListSlotShards, SlotCommand, SlotsClient, SplitSlots,
+    ClientCommand, CopyReplica, CreateSlots, ListQueues, ListSlotShards, SlotCommand, SlotsClient,
+    SplitSlots,
 };
 pub use freeze::RedisBackup;
 pub use member::{SlotsRemovalCheck, quota};

@@ -131,6 +131,8 @@ pub const TRANSACTION_MUTANTS: &[&str] = &[
     "splits_under_locks",
     "removes_locked_keys",
     "binds_no_entry_to_its_term",
+    "runs_a_request_after_a_long_lock",
+    "routes_an_abandoned_request",
 ];
 
 type Answer = Result<Reply, Failure>;
@@ -222,6 +224,12 @@ impl Slots {
                 Event::Stepped(group) => self.after_step(group, cx),
                 Event::Finished(client, result) => {
                     self.polls -= usize::from(client.is_poll);
+                    let result = match result {
+                        Err(Failure::NoShard) if client.is_abandoned(self.shards.ticks()) => {
+                            Err(Failure::Unavailable)
+                        }
+                        result => result,
+                    };
                     return Some((client.id, result));
                 }
                 Event::Tick(group) => self.tick_replica(group, cx),

@@ -29,6 +29,10 @@ const LEASE_MS: u64 = 1_200;
 const GRACE_TICKS: u32 = 2;
 /// After how many ticks recovery has failed too, because the decider is unavailable.
 const STUCK_TICKS: u32 = 2 * LEASE_TICKS;
+/// A lock that was held for so many ticks is long: the clients that wait for it may have left.
+const LONG_TICKS: u32 = 3;
+/// For how many ticks a request that was sent back keeps its place.
+const RETURN_TICKS: u32 = 3;
 /// How many used keys are remembered for open locks.
 const USED_MAX: usize = 1 << 16;
 
@@ -44,8 +48,10 @@ pub(crate) struct Locks {
     pub(crate) ended: Vec<TransactionId>,
     /// The ordinary requests that wait.
     pub(crate) parked: Vec<Parked>,
-    /// Those that were [sent back](Locks::keep_place) at the last tick.
-    returning: Vec<Parked>,
+    /// Those that were [sent back](Locks::keep_place), each with the ticks since then.
+    returning: Vec<(Parked, u32)>,
+    /// Whether a long lock has ended since the participant has last looked.
+    pub(crate) has_ended_long_lock: bool,
     held: Claims,
     /// The keys that are promised to those who wait.
     promised: Claims,
@@ -65,6 +71,7 @@ pub(crate) struct Lock {
     waits: bool,
     is_open: bool,
     pub(crate) stage: Stage,
+    held_ticks: u32,
     pub(crate) idle_ticks: u32,
     /// How many ticks after each request do not count as idle, and how many of them have passed.
     pub(crate) extra_ticks: u32,
@@ -97,6 +104,11 @@ pub(crate) struct Parked {
 }
 
 impl Parked {
+    /// Whether its node sends it again as it is. A batch without a script is divided.
+    pub(crate) fn returns_whole(&self) -> bool {
+        self.command.parts().len() == 1 || self.command.has_call()
+    }
+
     /// Whether its keys are promised to it. A whole shard, or a key with overlapping readers, would hardly ever be free by
     /// chance.
     fn is_urgent(&self, held: &Claims) -> bool {
@@ -111,6 +123,7 @@ impl Lock {
             waits,
             is_open,
             stage: Stage::Queued,
+            held_ticks: 0,
             idle_ticks: 0,
             extra_ticks: 0,
             extra_ticks_used: 0,
@@ -127,6 +140,7 @@ impl Lock {
 
     /// A new leader does not restart an old lease. Otherwise a dead coordinator would keep its keys through a rolling restart.
     fn age(&mut self, now: UnixMillis) {
+        self.held_ticks = self.held_ticks.saturating_add((self.stage != Stage::Queued).into());
         if self.idle_ticks == 0 && self.extra_ticks_used < self.extra_ticks {
             self.extra_ticks_used += 1;
             return;
@@ -157,7 +171,7 @@ impl Locks {
 
     /// How many locks and waiting requests it has.
     pub(crate) fn load(&self) -> usize {
-        self.locks.len() + self.parked.len()
+        self.locks.len() + self.parked.len() + self.returning.len()
     }
 
     pub(crate) fn get(&self, id: TransactionId) -> Option<&Lock> {
@@ -206,7 +220,6 @@ impl Locks {
     pub(crate) fn request(&mut self, id: TransactionId, lock: Lock) {
         if self.load() == 0 {
             self.promised = Claims::default();
-            self.returning.clear();
         }
         self.open_locks += usize::from(lock.is_open);
         self.locks.insert(id, lock);
@@ -230,6 +243,7 @@ impl Locks {
             self.queue.retain(|queued| *queued != id);
         } else {
             self.held.remove(&lock.footprint);
+            self.has_ended_long_lock |= lock.held_ticks >= LONG_TICKS;
             self.note_use(&lock.footprint);
         }
         self.is_dirty = true;
@@ -242,8 +256,8 @@ impl Locks {
     }
 
     pub(crate) fn park(&mut self, id: RequestId, command: Command, footprint: Footprint) {
-        let earlier = self.returning.iter().position(|it| it.footprint == footprint);
-        let ticks = earlier.map_or(0, |place| self.returning.swap_remove(place).ticks);
+        let earlier = self.returning.iter().position(|(it, _)| it.footprint == footprint);
+        let ticks = earlier.map_or(0, |place| self.returning.swap_remove(place).0.ticks);
         let parked = Parked { id, command, footprint, ticks };
         if parked.is_urgent(&self.held) {
             self.promised.add(&parked.footprint);
@@ -251,23 +265,47 @@ impl Locks {
         self.parked.push(parked);
     }
 
-    /// A request goes back to its node. Its keys stay promised until the next tick, and its repetition inherits its age.
+    /// A request goes back to its node. Its keys stay promised for a moment, and its repetition inherits its age.
     pub(crate) fn keep_place(&mut self, parked: Parked) {
-        self.returning.push(parked);
+        self.returning.push((parked, 0));
+    }
+
+    /// Ends the promise to a request that was sent back, because its repetition need not wait.
+    pub(crate) fn note_passed(&mut self, command: &Command) {
+        if let Some(place) = self.returning.iter().position(|(it, _)| it.command == *command) {
+            self.returning.swap_remove(place);
+            self.is_dirty = true;
+        }
+    }
+
+    /// Adds the undeclared keys of the scripts with these declared keys that were sent back.
+    pub(crate) fn with_undeclared(&self, declared: &Footprint) -> Footprint {
+        let mut all = declared.clone();
+        for (Parked { command, footprint, .. }, _) in &self.returning {
+            if command.has_call() && Footprint::of(command) == *declared {
+                all.keys.extend(footprint.keys.iter().copied());
+                all.is_whole |= footprint.is_whole;
+            }
+        }
+        all
     }
 
     /// Returns the ordinary requests that can go on, and then reserves keys for the queue. The caller executes those requests
-    /// before it lets the new locks [drain](Locks::drain).
-    pub(crate) fn schedule(&mut self) -> Vec<Parked> {
+    /// before it lets the new locks [drain](Locks::drain). The requests that `sends_back` takes only keep their places.
+    pub(crate) fn schedule(&mut self, mut sends_back: impl FnMut(&Parked) -> bool) -> Vec<Parked> {
         if !std::mem::take(&mut self.is_dirty) {
             return Vec::new();
         }
-        let free =
+        let mut free: Vec<Parked> =
             self.parked.extract_if(.., |parked| !self.held.exclude(&parked.footprint)).collect();
+        for parked in free.extract_if(.., |parked| sends_back(parked)) {
+            if parked.returns_whole() {
+                self.keep_place(Parked { ticks: parked.ticks.max(1), ..parked });
+            }
+        }
         self.promised = Claims::default();
-        for parked in
-            self.parked.iter().chain(&self.returning).filter(|parked| parked.is_urgent(&self.held))
-        {
+        let returning = self.returning.iter().map(|(parked, _)| parked);
+        for parked in self.parked.iter().chain(returning).filter(|it| it.is_urgent(&self.held)) {
             self.promised.add(&parked.footprint);
         }
         std::mem::take(&mut self.queue).into_iter().for_each(|id| self.consider(id));
@@ -392,7 +430,10 @@ impl Locks {
     pub(crate) fn tick(&mut self, now: UnixMillis) {
         self.locks.values_mut().for_each(|lock| lock.age(now));
         self.stuck = self.ids(|_, lock| lock.idle_ticks > STUCK_TICKS);
-        self.returning.clear();
+        self.returning.retain_mut(|(_, ticks)| {
+            *ticks += 1;
+            *ticks < RETURN_TICKS
+        });
         self.parked.iter_mut().for_each(|parked| parked.ticks += 1);
         (self.closed_ticks, self.is_dirty) = (self.closed_ticks.saturating_sub(1), true);
         let oldest = self.in_force().filter(|lock| lock.is_open).map(|lock| lock.number).min();
@@ -428,7 +469,7 @@ mod tests {
             .for_each(|(id, names)| request(&mut locks, id, keys(names, true)));
         assert_eq!(holders(&locks), [1, 4]);
         locks.release(TransactionId(1));
-        locks.schedule();
+        locks.schedule(|_| false);
         assert_eq!(holders(&locks), [2, 4]);
     }
 
@@ -440,11 +481,23 @@ mod tests {
         locks.tick(UnixMillis(0));
         let parked = locks.parked.remove(0);
         locks.keep_place(parked);
-        locks.schedule();
+        locks.schedule(|_| false);
         request(&mut locks, 2, keys("b", true));
         assert_eq!(holders(&locks), [1]);
         locks.park(RequestId(2), Command::Tick, keys("ab", true));
         assert_eq!(locks.parked[0].ticks, 1);
+    }
+
+    #[test]
+    fn a_request_that_is_sent_back_at_a_release_goes_before_the_queue() {
+        let mut locks = Locks::default();
+        (1..=2).for_each(|id| request(&mut locks, id, keys("a", true)));
+        locks.park(RequestId(1), Command::Tick, keys("a", true));
+        locks.release(TransactionId(1));
+        assert!(locks.schedule(|_| true).is_empty() && holders(&locks).is_empty());
+        locks.note_passed(&Command::Tick);
+        locks.schedule(|_| false);
+        assert_eq!(holders(&locks), [2]);
     }
 
     #[test]
@@ -477,7 +530,7 @@ mod tests {
         locks.park(RequestId(1), Command::Tick, keys("a", true));
         request(&mut locks, 2, keys("a", false));
         locks.release(TransactionId(1));
-        assert_eq!(locks.schedule().len(), 1);
+        assert_eq!(locks.schedule(|_| false).len(), 1);
         assert_eq!(holders(&locks), [2]);
     }
 }

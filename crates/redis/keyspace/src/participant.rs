@@ -7,7 +7,7 @@ mod copies;
 mod runs;
 mod steps;
 
-use quorate_core::{GroupId, NodeId, RequestId, SortedMap};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap, UnixMillis};
 use quorate_multiraft::router::{Access, Origin};
 use quorate_multiraft::{Context, Failure};
 use quorate_raft::Term;
@@ -24,11 +24,11 @@ use runs::Workspace;
 
 /// For how many ticks a coordinator's request is held. That is less than the time after which its sender takes it for late.
 const POLL_TICKS: u32 = 2;
-/// The same for an ordinary request, and for a batch, which may have the commands of other clients.
-const PARKED_TICKS: u32 = 15;
-const PARKED_BATCH_TICKS: u32 = 3;
-/// How often a request that may be a blocked client's attempt goes back to its node, which checks that the client is still there.
+/// How often an ordinary request goes back to its node, which checks whether its client still waits.
+const PARKED_TICKS: u32 = 4;
+/// The same for a request that may be a blocked client's attempt, and for one that the node [may have made](may_be_of_node).
 const PARKED_ATTEMPT_TICKS: u32 = 2;
+const PARKED_LONG_TICKS: u32 = 16;
 /// For how many ticks a decision waits for its coordinator's acknowledgement.
 const DECISION_TICKS: u32 = 200;
 
@@ -95,6 +95,11 @@ fn prepared_keys(journal: &Journal) -> Footprint {
     }
 }
 
+/// Whether a request may be the work of a node, which is not repeated as readily as a client's command.
+fn may_be_of_node(command: &Command) -> bool {
+    command.is_walk() || command.configures_feeds()
+}
+
 /// Ends the locks whose transactions have ended in the log.
 fn release_ended(replica: &mut SlotShard) {
     let state = &mut replica.state;
@@ -107,6 +112,19 @@ fn release_ended(replica: &mut SlotShard) {
 }
 
 impl SlotState {
+    /// The reply to [`CrossShard::ScriptAge`](quorate_redis::cross_shard::CrossShard::ScriptAge).
+    fn script_age(&self, keys: &Footprint, now: UnixMillis) -> Reply {
+        let keys = self.locks.with_undeclared(keys);
+        let is_script = |(id, lock): &(TransactionId, &Lock)| {
+            lock.is_open()
+                && lock.stage == Stage::Granted
+                && lock.footprint().conflicts_with(&keys)
+                && self.participant.workspaces.get(id).is_some_and(|it| !it.is_killed())
+        };
+        let since = self.locks.holders().filter(is_script).map(|(_, lock)| lock.since).min();
+        since.map_or(Reply::Missing, |it| Reply::Integer(now.0.saturating_sub(it.0).cast_signed()))
+    }
+
     /// Whether this replica has a lock, a fork, or a request that waits for one.
     pub fn has_locks(&self) -> bool {
         self.locks.load() + self.participant.workspaces.len() + self.participant.polls.len() > 0
@@ -172,7 +190,7 @@ impl Slots {
         let Some(replica) = self.shards.get_mut(group) else { return Some(command) };
         let is_known = knows_locks(replica);
         let locks = &mut replica.state.locks;
-        if (is_known && locks.is_empty()) || waits::waiter(&command).is_some() {
+        if (is_known && locks.load() == 0) || waits::waiter(&command).is_some() {
             return Some(command);
         }
         let footprint = if is_known && command.is_walk() {
@@ -187,6 +205,7 @@ impl Slots {
         });
         if footprint.is_empty() || (is_known && !locks.exclude(&footprint)) || ignores_locks {
             locks.note_use(&footprint);
+            locks.note_passed(&command);
             return Some(command);
         }
         self.park_at_lock(group, origin, command, footprint, cx);
@@ -242,7 +261,15 @@ impl Slots {
             return;
         }
         release_ended(replica);
-        for Parked { id, command, footprint, .. } in replica.state.locks.schedule() {
+        // A client may have left during a long lock, and sent its command again. Only its node knows that.
+        let was_long = std::mem::take(&mut replica.state.locks.has_ended_long_lock)
+            && !replica.state.mutants.has("runs_a_request_after_a_long_lock");
+        let free = replica.state.locks.schedule(|parked| {
+            let goes_back = was_long && !may_be_of_node(&parked.command);
+            replica.answers.extend(goes_back.then_some((parked.id, IN_PROGRESS)));
+            goes_back
+        });
+        for Parked { id, command, footprint, .. } in free {
             let Some(origin) = self.shards.reopen(id) else { continue };
             self.shards
                 .get_mut(group)
@@ -303,20 +330,22 @@ impl Slots {
                 .map(|(_, poll)| (poll.id, IN_PROGRESS)),
         );
         for parked in std::mem::take(&mut locks.parked) {
-            let is_late = parked.ticks
-                > if parked.command.parts().len() > 1 { PARKED_BATCH_TICKS } else { PARKED_TICKS };
-            let needs_check = parked.ticks.is_multiple_of(PARKED_ATTEMPT_TICKS)
-                && question(&parked.command, 0).is_some();
+            let is_late = parked.ticks.is_multiple_of(match &parked.command {
+                command if is_known && question(command, 0).is_some() => PARKED_ATTEMPT_TICKS,
+                command if may_be_of_node(command) => PARKED_LONG_TICKS,
+                _ => PARKED_TICKS,
+            });
             match (is_late, is_known) {
                 _ if locks.is_stuck(&parked.footprint) => {
                     answers.push((parked.id, Err(Failure::Unavailable)))
                 }
-                (true, true) => answers.push((parked.id, IN_PROGRESS)),
-                (true, false) => answers.push((parked.id, Err(Failure::Unavailable))),
-                (false, true) if needs_check => {
+                (true, true) => {
                     answers.push((parked.id, IN_PROGRESS));
-                    locks.keep_place(parked);
+                    if parked.returns_whole() {
+                        locks.keep_place(parked);
+                    }
                 }
+                (true, false) => answers.push((parked.id, Err(Failure::Unavailable))),
                 (false, _) => locks.parked.push(parked),
             }
         }

@@ -7,6 +7,7 @@ use quorate_multiraft::{Context, Failure};
 
 use quorate_redis::blocking::Block;
 use quorate_redis::message::Message;
+use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot, StoreLevel};
 
 use crate::levels::{has_shared_waits, remembers_scripts, store_level};
@@ -22,6 +23,9 @@ const POLLS_PER_REQUEST: usize = 8;
 /// Below level 19, a longer request may fit no message to a member.
 const EARLIER_REQUEST_BYTES_MAX: usize = 60 << 20;
 
+/// A request that is routed again after so many ticks has waited for a leader. Before that, it may only follow a redirect.
+const LEADER_WAIT_TICKS: u64 = 2;
+
 /// A client's request, as its node keeps it.
 pub struct Client {
     pub(crate) id: RequestId,
@@ -30,6 +34,17 @@ pub struct Client {
     pub(crate) has_moved: bool,
     /// Whether it only renews or ends the registration of a blocked client, or waits for the changes of a feed.
     pub(crate) is_poll: bool,
+    /// Cancelled when the client has left.
+    departure: Option<Cancellation>,
+    sent_at_tick: u64,
+}
+
+impl Client {
+    /// Whether the request has waited for a leader, and its client has left.
+    pub(crate) fn is_abandoned(&self, tick: u64) -> bool {
+        tick >= self.sent_at_tick + LEADER_WAIT_TICKS
+            && self.departure.as_ref().is_some_and(Cancellation::is_cancelled)
+    }
 }
 
 /// Why a leader proposes an entry by itself.
@@ -45,11 +60,13 @@ pub enum Purpose {
 
 impl Slots {
     /// Sends a client's command to the shard that owns a slot. Unless it is refused here, [`Slots::run`] gives the answer.
+    /// After the client's `departure`, the command does not wait for a leader.
     pub fn ask(
         &mut self,
         id: RequestId,
         slot: Slot,
         mut command: Command,
+        departure: Option<Cancellation>,
         cx: &mut Context<'_>,
     ) -> Result<(), Failure> {
         if cx.host.directory().is_empty() {
@@ -85,8 +102,11 @@ impl Slots {
             return Err(Failure::Overloaded);
         }
         self.polls += usize::from(is_poll);
+        let departure =
+            departure.filter(|_| !self.config.mutants().has("routes_an_abandoned_request"));
+        let sent_at_tick = self.shards.ticks();
         self.shards.send(
-            Client { id, slot, has_moved: false, is_poll },
+            Client { id, slot, has_moved: false, is_poll, departure, sent_at_tick },
             command,
             self.config.raft.request_timeout * quorate_raft::Config::timeouts_for(bytes),
             cx,

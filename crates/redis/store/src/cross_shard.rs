@@ -38,6 +38,11 @@ pub enum CrossShard {
     },
     /// Has the leader kill the scripts that are [running](Step::Running), and answers their number.
     Kill,
+    /// Asks the leader for how many milliseconds a script has had one of some keys. The reply is `Missing` if no script has one.
+    ScriptAge {
+        /// The keys of a request that has waited.
+        keys: Footprint,
+    },
     /// Writes one shard's part of a command whose other keys are elsewhere.
     Install(Install),
 }

@@ -146,7 +146,7 @@ pub trait Data {
     fn carry_out(&mut self, command: Command) -> Option<Reply>;
 }
 
-/// A request to stop a script, which all clones share.
+/// A request to stop a script or a wait, which all clones share.
 #[derive(Clone, Debug, Default)]
 pub struct Cancellation(Arc<AtomicBool>);
 
@@ -161,6 +161,14 @@ impl Cancellation {
         self.0.load(Ordering::Relaxed)
     }
 }
+
+impl PartialEq for Cancellation {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Cancellation {}
 
 /// What came of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]

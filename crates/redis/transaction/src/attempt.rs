@@ -184,6 +184,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             self.lock_some(&[place], true).await?;
         }
         self.lock_some(&tried, false).await?;
+        self.plan.check_departures(self.cluster)?;
         self.plan.check_cancellations()
     }
 
@@ -491,10 +492,11 @@ impl<'a, C: Cluster> Attempt<'a, C> {
                 Reply::Refused(Refusal::Locked) if self.cluster.uptime() > self.plan.deadline => {
                     return Err(not_done("the transaction has taken too long".into()));
                 }
-                Reply::Refused(Refusal::Locked) if matches!(step, Step::Lock { .. }) => {
-                    self.plan.check_cancellations()?
+                Reply::Refused(Refusal::Locked) => {
+                    if let Step::Lock { footprint, .. } = &step {
+                        Box::pin(self.plan.check_waits(self.cluster, shard, footprint)).await?;
+                    }
                 }
-                Reply::Refused(Refusal::Locked) => {}
                 Reply::Done => {
                     if let Step::Run(run) = &mut step {
                         (run.commands, run.versions) = Default::default();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{SortedMap, SortedSet};
 use quorate_redis::blocking::Block;
-use quorate_redis::cross_shard::{Step, TransactionId};
+use quorate_redis::cross_shard::{CrossShard, Step, TransactionId};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::message::Message;
 use quorate_redis::script::{Call, Cancellation};
@@ -14,7 +14,7 @@ use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
 use crate::attempt::{Attempt, Locking, Stop};
 use crate::commands::Pending;
 use crate::concurrency::race;
-use crate::{Cluster, Completion, Predictor, Unavailable};
+use crate::{Cluster, Completion, Holder, Predictor, Unavailable, WaitLimits};
 
 /// How long a transaction may wait for locks and start again. Several scripts at their time limit fit into this.
 const TIME_MAX: Duration = Duration::from_secs(120);
@@ -64,7 +64,7 @@ pub(crate) struct Plan {
     pub(crate) has_restarted: bool,
     pub(crate) author: u64,
     pub(crate) deadline: Duration,
-    cancellations: Vec<Cancellation>,
+    limits: WaitLimits,
     key_misses: u32,
     shard_misses: u32,
     mispredictions: u32,
@@ -83,20 +83,20 @@ pub async fn execute(
     request: &Command,
     site: ScriptSite,
 ) -> Result<Executed, Unavailable> {
-    execute_unless(cluster, request, site, Vec::new()).await
+    execute_unless(cluster, request, site, WaitLimits::default()).await
 }
 
-/// As [`execute`]. If one of `cancellations` comes before it has all its locks, the request is refused with [`Refusal::Locked`].
+/// As [`execute`]. The `limits` apply until the request has all its locks.
 ///
 /// # Errors
-/// If a shard gives no answer.
+/// If a shard gives no answer, or a client's wait ends.
 pub async fn execute_unless(
     cluster: &impl Cluster,
     request: &Command,
     site: ScriptSite,
-    cancellations: Vec<Cancellation>,
+    limits: WaitLimits,
 ) -> Result<Executed, Unavailable> {
-    let mut plan = Plan { cancellations, ..Plan::new(request, site, cluster.uptime() + TIME_MAX) };
+    let mut plan = Plan { limits, ..Plan::new(request, site, cluster.uptime() + TIME_MAX) };
     let request = match request.as_block() {
         Some(Block::Take { attempt, .. }) => attempt,
         _ => request,
@@ -112,6 +112,13 @@ pub async fn execute_unless(
         let outcome = race(Box::pin(run(&mut attempt, request)), renewals).await;
         let is_in_doubt = attempt.is_in_doubt();
         predictor = attempt.release();
+        for wait in &plan.limits.waits {
+            match outcome {
+                Err(Stop::Busy(_) | Stop::Moved) => {}
+                Err(Stop::LockLost) => wait.skip(cluster.uptime()),
+                _ => wait.restart(cluster.uptime()),
+            }
+        }
         match outcome {
             Ok(executed) => return Ok(executed),
             Err(Stop::Failed(failure)) => return Err(failure),
@@ -176,7 +183,7 @@ impl Plan {
             has_restarted: false,
             author,
             deadline: deadline + calls.map(Call::extra_time).sum::<Duration>(),
-            cancellations: Vec::new(),
+            limits: WaitLimits::default(),
             key_misses: 0,
             shard_misses: 0,
             mispredictions: 0,
@@ -185,10 +192,50 @@ impl Plan {
     }
 
     pub(crate) fn check_cancellations(&self) -> Result<(), Stop> {
-        match self.cancellations.iter().any(Cancellation::is_cancelled) {
+        match self.limits.cancellations.iter().any(Cancellation::is_cancelled) {
             true => Err(Stop::Reply(Reply::Refused(Refusal::Locked))),
             false => Ok(()),
         }
+    }
+
+    /// Stops a request that could go on, if it has waited and a client has left meanwhile.
+    pub(crate) fn check_departures(&self, cluster: &impl Cluster) -> Result<(), Stop> {
+        if cluster.mutants().has("runs_an_abandoned_transaction") {
+            return Ok(());
+        }
+        let mut waits = self.limits.waits.iter();
+        waits.try_for_each(|wait| wait.check_delay(cluster.uptime())).map_err(Stop::Failed)
+    }
+
+    /// As [`Plan::check_departures`], after a wait with the locks that has begun at some time.
+    pub(crate) fn check_departures_since(
+        &self,
+        began: Duration,
+        cluster: &impl Cluster,
+    ) -> Result<(), Stop> {
+        self.limits.waits.iter().for_each(|wait| wait.restart(began));
+        self.check_departures(cluster)
+    }
+
+    /// Stops a request whose lock a shard has not granted yet, if it must not wait any longer.
+    pub(crate) async fn check_waits(
+        &self,
+        cluster: &impl Cluster,
+        shard: Slot,
+        keys: &Footprint,
+    ) -> Result<(), Stop> {
+        self.check_cancellations()?;
+        if self.limits.waits.is_empty() {
+            return Ok(());
+        }
+        let reply = cluster.ask(shard, CrossShard::ScriptAge { keys: keys.clone() }.into()).await;
+        let (holder, now) = (Holder::from_reply(reply.ok()), cluster.uptime());
+        // Each wait must learn of a script, also after another wait has ended.
+        let mut checked = Ok(());
+        for wait in &self.limits.waits {
+            checked = checked.and(wait.check_return(holder, now));
+        }
+        checked.map_err(Stop::Failed)
     }
 
     /// What is locked in a shard; none if the shard takes no part.

@@ -11,7 +11,7 @@
 //!
 //! What lives here: the coordinator, and the recovery of the transactions that a coordinator has left. Both are `async` functions
 //! that need no particular executor, so the server and the simulator run the same code.
-//! `relay.rs` keeps the order of a pipeline across shards without a transaction.
+//! `relay.rs` keeps the order of a pipeline across shards without a transaction. `patience.rs` ends a client's wait for a lock.
 //!
 //! What must never live here: the participant (`quorate-redis-keyspace`), and a clock, a socket, a thread or randomness.
 //!
@@ -23,6 +23,7 @@ mod completion;
 mod concurrency;
 mod coordinator;
 mod guesses;
+mod patience;
 mod predictor;
 mod relay;
 mod scripts;
@@ -38,9 +39,10 @@ use quorate_redis::{Command, Reply, Slot, SlotRange};
 
 pub use completion::{Completion, recover};
 pub use coordinator::{Executed, ScriptSite, execute, execute_unless};
+pub use patience::{Holder, Patience, SHARED_GRACE, Wait, WaitLimits};
 pub use predictor::Predictor;
 pub use relay::{Leg, RELAY_MUTANTS, Relay};
-pub use unavailable::{DAMAGED, DISK_FULL, OVER_QUOTA, REDUCED, Unavailable};
+pub use unavailable::{ABANDONED, DAMAGED, DISK_FULL, OVER_QUOTA, REDUCED, Unavailable};
 
 /// The names of the deliberate bugs in the coordinator and in recovery.
 pub const MUTANTS: &[&str] = &[
@@ -49,6 +51,7 @@ pub const MUTANTS: &[&str] = &[
     "forgets_before_all_have_committed",
     "recovers_without_asking",
     "trusts_predictions",
+    "runs_an_abandoned_transaction",
 ];
 
 /// The way to the shards' leaders.

@@ -26,7 +26,9 @@ impl<C: Cluster> Attempt<'_, C> {
     /// The reply to the script at a place of the request.
     pub(crate) async fn call(&mut self, place: usize, call: &Call) -> Result<Reply, Stop> {
         self.flush().await?;
+        let began = self.cluster.uptime();
         let _permit = self.cluster.reserve(Resource::Interpreter).await;
+        self.plan.check_departures_since(began, self.cluster)?;
         let killed = killed(self.cluster, self.shards()[0], self.id);
         let outcome = race(Box::pin(self.evaluate(place, call)), killed).await;
         self.has_written = false;

@@ -40,6 +40,18 @@ pub const DAMAGED: &str = "data is damaged and has no other copy";
 /// The reason if a user's rules were reduced between the check of a request and its execution.
 pub const REDUCED: &str = "the user's permissions were reduced";
 
+/// The reason if a command was waiting when its connection's input ended, or came behind such a command.
+pub const ABANDONED: &str = "the connection's input has ended while a command was waiting";
+/// The reason if a script has had a command's keys for longer than `busy-reply-threshold`.
+pub(crate) const BUSY: &str =
+    "a slow script has the keys, and SCRIPT KILL or FUNCTION KILL stops it";
+/// The reason if a command has waited for too long for any other lock.
+pub(crate) const LOCKED: &str = "a transaction or a backup has had the keys for too long";
+
+/// The reasons that end a wait, each with its error code.
+const ENDED_WAITS: [(&str, &str); 3] =
+    [(ABANDONED, "TRYAGAIN"), (BUSY, "BUSY"), (LOCKED, "TRYAGAIN")];
+
 /// A part of the reason if a command has waited in vain for memory.
 const NO_MEMORY: &str = "are used up (--memory";
 
@@ -54,6 +66,31 @@ const LASTING: [(&str, &str); 5] = [
 ];
 
 impl Unavailable {
+    /// The first word of the client's error.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Unavailable::NotDone(_) => {
+                self.lasting_code().or(self.wait_code()).unwrap_or("CLUSTERDOWN")
+            }
+            Unavailable::Unknown(_) => "ERR",
+        }
+    }
+
+    /// Whether the command was refused instead of waiting any longer.
+    pub fn ends_wait(&self) -> bool {
+        self.wait_code().is_some()
+    }
+
+    /// Whether its wait has ended because a client has left.
+    pub fn is_abandoned(&self) -> bool {
+        matches!(self, Unavailable::NotDone(why) if why == ABANDONED)
+    }
+
+    fn wait_code(&self) -> Option<&'static str> {
+        let Unavailable::NotDone(why) = self else { return None };
+        ENDED_WAITS.iter().find(|(reason, _)| why == reason).map(|(_, code)| *code)
+    }
+
     /// The error code, if it is of no use to send the command again soon. Other commands may succeed meanwhile.
     pub fn lasting_code(&self) -> Option<&'static str> {
         let Unavailable::NotDone(why) = self else { return None };

@@ -56,7 +56,7 @@ impl Models {
                     && let Some(own) =
                         slots.shards.get(group).and_then(|it| it.state.store.slots().first())
                 {
-                    if slots.ask(id, own.first, Command::Tick, cx).is_err() {
+                    if slots.ask(id, own.first, Command::Tick, None, cx).is_err() {
                         return Some(Answer::Unusable);
                     }
                     self.collections.insert(id);

@@ -19,7 +19,7 @@ use quorate_redis::Slot;
 use quorate_redis_duties::key_counts::{AwaitQuestions, ReportCounts};
 use quorate_redis_duties::orphans::GetOrphans;
 use quorate_redis_duties::{
-    CopyReplica, CreateSlots, ListQueues, ListSlotShards, SlotCommand, SplitSlots,
+    ClientCommand, CopyReplica, CreateSlots, ListQueues, ListSlotShards, SlotCommand, SplitSlots,
 };
 use quorate_root::error::Error;
 use quorate_root::{Admitted, Answer, OWN_REQUESTS, Root, Status};
@@ -130,7 +130,8 @@ impl Models {
         call: CallPayload,
         cx: &mut Context<'_>,
     ) -> Option<NodeResponse> {
-        if let Some(SlotCommand { slot, .. }) = call.get()
+        let of_client = call.get().map(|it: &ClientCommand| &it.request);
+        if let Some(SlotCommand { slot, .. }) = of_client.or_else(|| call.get())
             && !self.slots.is_here(*slot, cx.host)
         {
             return Some(NodeResponse::OtherLoop(Box::new(RequestBody::Call(call))));
@@ -158,11 +159,13 @@ impl Models {
 
     fn call_slots(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
         let slots = &mut self.slots;
-        call.on(|SlotCommand { slot, command, at }| {
+        let mut ask = |SlotCommand { slot, command, at }, departure| {
             cx.host.note_time(at);
             slots.advance_time(cx.host);
-            slots.ask(id, slot, command, cx).err().map(|it| Err(it.into()))
-        });
+            slots.ask(id, slot, command, departure, cx).err().map(|it| Err(it.into()))
+        };
+        call.on(|ClientCommand { request, departure }| ask(request, Some(departure)));
+        call.on(|request: SlotCommand| ask(request, None));
         call.on(|CopyReplica { slot, at }| {
             Some(slots.copy_replica(slot, at, cx.host).map(Parcel::new))
         });

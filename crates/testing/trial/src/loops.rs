@@ -15,7 +15,7 @@ use quorate_node::event_loops::{self, EventLoop, LoopLayout};
 use quorate_node::ranges::client::{DeliverParcel, connect_loops};
 use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Envelope, Node};
-use quorate_redis_duties::SlotCommand;
+use quorate_redis_duties::{ClientCommand, SlotCommand};
 use quorate_sim::{Clients, Cluster, Loss, Machines, Workload};
 
 use crate::duties::Duties;
@@ -88,7 +88,9 @@ impl<W: Workload<Node>> InLoops<W> {
         clients: &mut Clients<'_, Node>,
     ) {
         if let NodeResponse::OtherLoop(body) = response {
-            let slot = body.call::<SlotCommand>().expect("only Redis commands are given back").slot;
+            let of_client = body.call::<ClientCommand>().map(|it| &it.request);
+            let slot =
+                of_client.or_else(|| body.call()).expect("only Redis commands are given back").slot;
             let machine = self.machines.machine_of(node);
             let mut loops = (0..self.machines.loops).map(|it| self.machines.node(machine, it));
             let home = loops.find_map(|it| {

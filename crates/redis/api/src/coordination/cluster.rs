@@ -7,16 +7,17 @@ use std::time::{Duration, Instant};
 
 use quorate_frontend::spans;
 use quorate_redis::command::UnixMillis;
-use quorate_redis::script::{Call, Cancellation};
+use quorate_redis::script::Call;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_transaction::{
-    Cluster, Executed, Permit, ReplicaCopy, Resource, ScriptSite, Transport, execute_unless,
+    Cluster, Executed, Permit, ReplicaCopy, Resource, ScriptSite, Transport, WaitLimits,
+    execute_unless,
 };
 use tokio::sync::Semaphore;
 
 use super::group::Executor;
 use super::script_thread::{IdleThreads, ScriptThread};
-use crate::keyspace::{Asking, Keyspace, Unavailable};
+use crate::keyspace::{Asking, Keyspace, Unavailable, uptime_at};
 use crate::mutex::lock;
 use crate::scripting::lua;
 
@@ -32,7 +33,6 @@ const FULL_POOL_BYTES: usize = 256 << 20;
 
 pub(super) struct Coordinator {
     shards: Arc<dyn Keyspace>,
-    started: Instant,
     /// The id of the first attempt. The others count up from it.
     first_id: u64,
     attempts: AtomicU64,
@@ -49,7 +49,6 @@ impl Coordinator {
         let permits = |max: usize| Semaphore::new((max * quarters).div_ceil(4));
         Coordinator {
             shards,
-            started: Instant::now(),
             first_id: RandomState::new().hash_one(()),
             attempts: AtomicU64::new(0),
             scripts: Arc::new(permits(SCRIPTS_MAX)),
@@ -69,10 +68,9 @@ impl Coordinator {
         self: &Arc<Self>,
         request: &Command,
         site: ScriptSite,
-        cancellations: Vec<Cancellation>,
+        limits: WaitLimits,
     ) -> Result<Reply, Unavailable> {
-        let Executed { reply, completion } =
-            execute_unless(&**self, request, site, cancellations).await?;
+        let Executed { reply, completion } = execute_unless(&**self, request, site, limits).await?;
         if let Some(completion) = completion {
             let this = self.clone();
             tokio::spawn(spans::within(
@@ -89,9 +87,9 @@ impl Executor for Coordinator {
         self: Arc<Self>,
         request: Command,
         site: ScriptSite,
-        cancellations: Vec<Cancellation>,
+        limits: WaitLimits,
     ) -> Asking<'static, Reply> {
-        Box::pin(async move { self.execute(&request, site, cancellations).await })
+        Box::pin(async move { self.execute(&request, site, limits).await })
     }
 }
 
@@ -118,7 +116,7 @@ impl Cluster for Coordinator {
     }
 
     fn uptime(&self) -> Duration {
-        self.started.elapsed()
+        uptime_at(Instant::now())
     }
 
     fn random(&self) -> u64 {

@@ -1,30 +1,31 @@
 //! Runs the transactions of several clients as a single one: one after the other, each in one piece.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use quorate_frontend::spans::{self, SpanContext};
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply};
-use quorate_redis_transaction::ScriptSite;
+use quorate_redis_transaction::{ScriptSite, WaitLimits};
 use tokio::sync::oneshot;
 
-use crate::keyspace::{Asking, Unavailable};
+use crate::keyspace::{Asking, Unavailable, uptime_at};
 
 /// Executes transactions.
 pub(super) trait Executor: Send + Sync + 'static {
-    /// If one of the `cancellations` comes before the request has its locks, it is refused as locked.
+    /// The `limits` apply until the request has its locks.
     fn transact(
         self: Arc<Self>,
         request: Command,
         site: ScriptSite,
-        cancellations: Vec<Cancellation>,
+        limits: WaitLimits,
     ) -> Asking<'static, Reply>;
 }
 
 /// A transaction that waits for its group to run.
 pub(super) struct Member {
     pub(super) request: Command,
-    cancellations: Vec<Cancellation>,
+    limits: WaitLimits,
     outcome: oneshot::Sender<Result<Reply, Unavailable>>,
     span: Option<SpanContext>,
 }
@@ -33,17 +34,16 @@ impl Member {
     /// A member, and the future of its outcome.
     pub(super) fn new(
         request: Command,
-        cancellations: Vec<Cancellation>,
+        limits: WaitLimits,
     ) -> (Self, impl Future<Output = Result<Reply, Unavailable>>) {
         let (outcome, awaited) = oneshot::channel();
         let stopped = |_| Err(Unavailable::Unknown("the node has stopped".into()));
-        let member = Member { request, cancellations, outcome, span: spans::current() };
+        let member = Member { request, limits, outcome, span: spans::current() };
         (member, async move { awaited.await.unwrap_or_else(stopped) })
     }
 
     async fn run_alone(self, executor: Arc<impl Executor>) {
-        let executing =
-            executor.transact(self.request, ScriptSite::Coordinator, self.cancellations);
+        let executing = executor.transact(self.request, ScriptSite::Coordinator, self.limits);
         self.outcome.send(spans::within(self.span, executing).await).ok();
     }
 }
@@ -60,10 +60,14 @@ pub(super) async fn run(
     };
     let mut all = Vec::with_capacity(group.iter().map(|it| it.request.commands().len()).sum());
     group.iter().for_each(|member| all.extend_from_slice(member.request.commands()));
-    let cancellations =
-        group.iter().flat_map(|it| it.cancellations.clone()).chain(patience).collect();
-    let executing =
-        executor.clone().transact(Command::Batch(all), ScriptSite::Coordinator, cancellations);
+    // Members with a common patience have unrelated keys, so the wait of the group is not each member's own.
+    let are_unrelated = patience.is_some();
+    let mut limits = WaitLimits { cancellations: Vec::from_iter(patience), waits: Vec::new() };
+    for member in &group {
+        limits.cancellations.extend_from_slice(&member.limits.cancellations);
+        limits.waits.extend(member.limits.waits.iter().filter(|_| !are_unrelated).cloned());
+    }
+    let executing = executor.clone().transact(Command::Batch(all), ScriptSite::Coordinator, limits);
     let span = group.iter().find_map(|it| it.span);
     match spans::within(span, executing).await {
         Ok(Reply::List(replies)) => {
@@ -80,6 +84,9 @@ pub(super) async fn run(
         }
         _ => {
             for member in group {
+                for wait in member.limits.waits.iter().filter(|_| are_unrelated) {
+                    wait.excuse(uptime_at(Instant::now()));
+                }
                 tokio::spawn(member.run_alone(executor.clone()));
             }
         }

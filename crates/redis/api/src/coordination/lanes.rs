@@ -6,13 +6,14 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use quorate_redis::collection::{Collection, ListAction};
 use quorate_redis::footprint::Footprint;
-use quorate_redis::script::Cancellation;
 use quorate_redis::slot::Position;
 use quorate_redis::{Command, Reply};
-use quorate_redis_transaction::ScriptSite;
+use quorate_redis_transaction::{ScriptSite, WaitLimits};
+use tokio::time::timeout;
 
 use super::cluster::Coordinator;
 use super::group::{self, Executor, Member};
@@ -23,6 +24,8 @@ use crate::mutex::lock;
 const COMMANDS_MAX: usize = 128;
 const BYTES_MAX: usize = 64 << 10;
 const GROUP_MAX: usize = 64;
+/// After this time the next group begins beside a slow one. Only a transaction that asks for its locks notices the end of its wait.
+const ROUND_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Lanes {
     pub(super) coordinator: Arc<Coordinator>,
@@ -54,7 +57,10 @@ impl Lanes {
         let mut keys = Vec::new();
         loop {
             let Some(group) = lock(&self.table).next_group(lane, &mut keys) else { return };
-            group::run(self.coordinator.clone(), group, None).await;
+            let mut running = Box::pin(group::run(self.coordinator.clone(), group, None));
+            if timeout(ROUND_MAX, &mut running).await.is_err() {
+                tokio::spawn(running);
+            }
         }
     }
 }
@@ -64,17 +70,17 @@ impl Executor for Lanes {
         self: Arc<Self>,
         request: Command,
         site: ScriptSite,
-        cancellations: Vec<Cancellation>,
+        limits: WaitLimits,
     ) -> Asking<'static, Reply> {
         // A lane would not notice that a pool's pipelines have lost their patience.
-        let is_of_pool = matches!(request, Command::Batch(_)) && !cancellations.is_empty();
+        let is_of_pool = matches!(request, Command::Batch(_)) && !limits.cancellations.is_empty();
         let footprint = (site == ScriptSite::Coordinator && !is_of_pool && can_share(&request))
             .then(|| Footprint::of(&request));
         let Some(footprint) = footprint.filter(|footprint| !footprint.is_whole) else {
-            return self.coordinator.clone().transact(request, site, cancellations);
+            return self.coordinator.clone().transact(request, site, limits);
         };
         Box::pin(async move {
-            let (member, outcome) = Member::new(request, cancellations);
+            let (member, outcome) = Member::new(request, limits);
             if let Some(lane) = lock(&self.table).join(Waiting { member, footprint }) {
                 tokio::spawn(self.clone().run(lane));
             }

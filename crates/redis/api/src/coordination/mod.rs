@@ -14,13 +14,13 @@ mod lanes;
 mod pools;
 mod script_thread;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot};
-use quorate_redis_transaction::ScriptSite;
+use quorate_redis_transaction::{ScriptSite, Wait, WaitLimits};
 
-use crate::keyspace::{Asking, Keyspace, Topology};
+use crate::keyspace::{Asking, Keyspace, STARTED, Topology};
 use group::Executor;
 use lanes::Lanes;
 use pools::Pools;
@@ -34,6 +34,7 @@ pub(crate) struct Coordinated {
 
 impl Coordinated {
     pub(crate) fn new(shards: Arc<dyn Keyspace>, pool_bytes: usize) -> Self {
+        LazyLock::force(&STARTED);
         let lanes = Arc::new(Lanes::new(shards.clone(), pool_bytes));
         Coordinated { pools: Arc::new(Pools::new(lanes.clone())), lanes, shards }
     }
@@ -49,12 +50,33 @@ impl Keyspace for Coordinated {
         self.shards.ask(slot, command)
     }
 
+    fn ask_unless(
+        &self,
+        slot: Slot,
+        command: Command,
+        departure: Cancellation,
+    ) -> Asking<'_, Reply> {
+        self.shards.ask_unless(slot, command, departure)
+    }
+
+    fn transact_within(
+        &self,
+        request: Command,
+        site: ScriptSite,
+        wait: Arc<Wait>,
+    ) -> Asking<'_, Reply> {
+        let limits = WaitLimits { waits: vec![wait], ..WaitLimits::default() };
+        Box::pin(async move { self.pools.execute(request, site, limits, &self.topology()).await })
+    }
+
     fn transact(&self, request: Command, site: ScriptSite) -> Asking<'_, Reply> {
-        Box::pin(async move { self.pools.execute(request, site, &self.topology()).await })
+        let limits = WaitLimits::default();
+        Box::pin(async move { self.pools.execute(request, site, limits, &self.topology()).await })
     }
 
     fn transact_unless(&self, request: Command, cancellation: Cancellation) -> Asking<'_, Reply> {
-        self.lanes.clone().transact(request, ScriptSite::Coordinator, vec![cancellation])
+        let limits = WaitLimits { cancellations: vec![cancellation], ..WaitLimits::default() };
+        self.lanes.clone().transact(request, ScriptSite::Coordinator, limits)
     }
 
     fn check_shard(&self, slot: Slot) -> Asking<'_, ()> {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use quorate_redis::extended::Extended;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot};
-use quorate_redis_transaction::ScriptSite;
+use quorate_redis_transaction::{ScriptSite, WaitLimits};
 use tokio::time::timeout;
 
 use super::group::{self, Executor, Member};
@@ -64,12 +64,13 @@ impl<E: Executor> Pools<E> {
         self: &Arc<Self>,
         request: Command,
         site: ScriptSite,
+        limits: WaitLimits,
         topology: &Topology,
     ) -> Result<Reply, Unavailable> {
         let Some((class, bytes)) = Class::of(&request, topology) else {
-            return self.executor.clone().transact(request, site, Vec::new()).await;
+            return self.executor.clone().transact(request, site, limits).await;
         };
-        let (member, outcome) = Member::new(request, Vec::new());
+        let (member, outcome) = Member::new(request, limits);
         self.join(class, member, bytes);
         outcome.await
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_redis::message::Message;
 use quorate_redis::{Command, Reply, Slot};
-use quorate_redis_transaction::ScriptSite;
+use quorate_redis_transaction::{Patience, ScriptSite, Wait};
 
 use crate::keyspace::{Asking, Keyspace, Topology, Unavailable};
 
@@ -58,6 +58,19 @@ impl Keyspace for Signed {
 
     fn transact(&self, request: Command, site: ScriptSite) -> Asking<'_, Reply> {
         self.sign(request, |request| self.keyspace.transact(request, site))
+    }
+
+    fn transact_within(
+        &self,
+        request: Command,
+        site: ScriptSite,
+        wait: Arc<Wait>,
+    ) -> Asking<'_, Reply> {
+        self.sign(request, |request| self.keyspace.transact_within(request, site, wait))
+    }
+
+    fn patience(&self) -> Option<&Arc<Patience>> {
+        self.keyspace.patience()
     }
 
     fn break_pipeline(&self) {

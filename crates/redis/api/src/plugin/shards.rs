@@ -14,11 +14,13 @@ use quorate_frontend::vitals::Vitals;
 use quorate_multiraft::directory::Kind;
 use quorate_plugin::PluginHost;
 use quorate_redis::command::UnixMillis;
+use quorate_redis::script::Cancellation;
 use quorate_redis::store::Fork;
 use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_duties::ShardStatus;
 use quorate_redis_duties::SlotsClient;
 use quorate_redis_eventual::EventualClient;
+use quorate_redis_transaction::ABANDONED;
 use quorate_root::error::Error;
 use tokio::sync::{Notify, watch};
 
@@ -196,15 +198,22 @@ impl NodeKeyspace {
         *self.topology.lock().unwrap_or_else(PoisonError::into_inner) = topology;
         Ok(())
     }
-}
 
-impl Keyspace for NodeKeyspace {
-    fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
+    fn send(
+        &self,
+        slot: Slot,
+        command: Command,
+        departure: Option<Cancellation>,
+    ) -> Asking<'_, Reply> {
         Box::pin(async move {
             if self.outages.has_any() {
                 self.check_shard(slot).await?;
             }
-            let reply = match SlotsClient(&self.client).command(slot, command).await {
+            let client = SlotsClient(&self.client);
+            let reply = match client.command_unless(slot, command, departure.clone()).await {
+                Err(Error::NoLeader) if departure.iter().any(Cancellation::is_cancelled) => {
+                    return Err(Unavailable::NotDone(ABANDONED.into()));
+                }
                 // Boxed, so that the future of every other command stays small.
                 Err(Error::NoSpace) => return Err(Box::pin(self.why_no_space()).await),
                 outcome => outcome.map_err(Unavailable::from)?,
@@ -214,6 +223,21 @@ impl Keyspace for NodeKeyspace {
             }
             Ok(reply)
         })
+    }
+}
+
+impl Keyspace for NodeKeyspace {
+    fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
+        self.send(slot, command, None)
+    }
+
+    fn ask_unless(
+        &self,
+        slot: Slot,
+        command: Command,
+        departure: Cancellation,
+    ) -> Asking<'_, Reply> {
+        self.send(slot, command, Some(departure))
     }
 
     fn check_shard(&self, slot: Slot) -> Asking<'_, ()> {

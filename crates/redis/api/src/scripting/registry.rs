@@ -32,8 +32,8 @@ pub(crate) struct Registry {
     pub(super) scripts: Arc<Mutex<Cache>>,
     pub(super) catalog: Mutex<Catalog>,
     pub(crate) sharing: Sharing,
-    /// `lua-time-limit`
-    pub(crate) time_limit_ms: AtomicU64,
+    /// `lua-time-limit`, also named `busy-reply-threshold`.
+    pub(crate) time_limit_ms: Arc<AtomicU64>,
     /// Held while a text is compiled to check it, so that only one interpreter takes memory for that.
     checking: tokio::sync::Mutex<()>,
 }
@@ -42,7 +42,7 @@ impl Registry {
     pub(crate) fn new(keyspace: Arc<dyn Keyspace>) -> Self {
         Registry {
             sharing: Sharing::new(keyspace.clone()),
-            time_limit_ms: AtomicU64::new(TIME_LIMIT_MS),
+            time_limit_ms: Arc::new(TIME_LIMIT_MS.into()),
             keyspace,
             node: OnceLock::new(),
             scripts: Arc::default(),

@@ -119,6 +119,7 @@ pub(super) async fn execute(
             Some(answer::value(reply, attempt.form))
         }
         Err(error) => {
+            keyspace.note_failure(&error);
             if port == Port::Any && !command.is_read() {
                 keyspace.break_pipeline();
             }

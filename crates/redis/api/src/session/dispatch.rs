@@ -2,10 +2,12 @@
 
 use std::io;
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_frontend::denials::log_denial;
 use quorate_frontend::spans;
+use quorate_redis_transaction::SHARED_GRACE;
 use tokio::task::JoinHandle;
 
 use super::state::{Replies, Session};
@@ -74,8 +76,7 @@ impl Session {
             self.replies = self.replies.advance();
             let audit = self.begin_audit(&request);
             if let Some(call) = spec.as_ref().ok().copied().filter(|spec| spec.is_call()) {
-                let found = self.prepare_call(call.name, &request, &mut has_catalog);
-                spec = Box::pin(found).await.and(spec);
+                spec = Box::pin(self.await_call(call, &request, &mut has_catalog)).await;
             }
             let name = spec.as_ref().map_or("", |spec| spec.name);
             if matches!(name, "publish" | "spublish")
@@ -138,6 +139,21 @@ impl Session {
         Ok(Vec::new())
     }
 
+    /// Finds the text of a script or function, which may mean to wait for the registry's leader.
+    async fn await_call(
+        &self,
+        call: &'static Spec,
+        request: &[Bytes],
+        has_catalog: &mut bool,
+    ) -> Result<&'static Spec, ErrorText> {
+        let began = Instant::now();
+        self.prepare_call(call.name, request, has_catalog).await?;
+        if began.elapsed() >= SHARED_GRACE {
+            self.access.check_delay(SHARED_GRACE).map_err(|it| answer::unavailable_text(&it))?;
+        }
+        Ok(call)
+    }
+
     /// Has a command share a batch with those of other clients. None if it did not happen, and is to be sent by itself.
     async fn ask_with_others(&self, keyed: &Keyed) -> Option<Value> {
         if !Batcher::takes(&keyed.command) || !self.may_share_batches() {
@@ -146,6 +162,7 @@ impl Session {
         let _presence = self.batcher.presence();
         Some(match self.batcher.ask(keyed.command.clone()).await? {
             Ok(reply) => answer::value(reply, keyed.form),
+            Err(error) if self.access.can_repeat(&error) => return None,
             Err(error) => {
                 if self.port == Port::Any && !keyed.command.is_read() {
                     self.access.break_pipeline();
@@ -179,7 +196,9 @@ impl Session {
     fn may_share_batches(&self) -> bool {
         // A batch belongs to no trace.
         let is_traced = self.service.spans.is_some() && spans::current().is_some();
-        !self.signs() && !self.access.is_no_touch() && self.access.is_confirmed() && !is_traced
+        let is_alone =
+            self.signs() || self.access.is_no_touch() || self.access.departure().is_cancelled();
+        !is_alone && self.access.is_confirmed() && !is_traced
     }
 
     /// Carries out a pipeline, and adds all awaited replies to the output.
@@ -195,6 +214,7 @@ impl Session {
         let shows_writes = self.tracks() && !pipeline.iter().all(|it| it.command.is_blind_set());
         let mut pipeline =
             Pipeline::of_client(self.port, std::mem::take(pipeline)).within(&self.service);
+        pipeline.wait_since(self.observer.counted_upto);
         self.service.stats.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
         let mut rest = awaited.iter_mut();
         while let Some(Awaited { value, write, is_silent, audit, call }) = rest.next() {
@@ -224,6 +244,7 @@ impl Session {
             pipeline.release_taken();
             if output.is_full() {
                 output.await_room().await?;
+                pipeline.wait_since(Instant::now());
             }
         }
         if has_commands {
@@ -239,7 +260,8 @@ impl Session {
         if pipeline.has_next_to_send() && self.may_share_batches() {
             // A client that tracks keys gets its invalidations between two batches.
             let (access, tracks) = (self.access.clone(), self.tracks());
-            let may_go_on = move || !tracks && access.is_confirmed();
+            let may_go_on =
+                move || !tracks && access.is_confirmed() && !access.departure().is_cancelled();
             pipeline.ask_with_others(&self.batcher, self.keyspace(), may_go_on).await;
         }
         match output.is_evictable() {
@@ -359,6 +381,9 @@ impl Session {
         request: &Request<'_>,
         output: &mut Output,
     ) -> io::Result<Value> {
+        if let Err(abandoned) = self.access.check_delay(Duration::ZERO) {
+            return Ok(answer::unavailable(&abandoned));
+        }
         Ok(match operation {
             Operation::Reply(value) => value,
             Operation::Keyed(keyed) | Operation::Blocking(Blocking { attempt: keyed, .. }) => {

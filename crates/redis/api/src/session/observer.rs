@@ -24,7 +24,7 @@ use crate::service::Service;
 /// What a connection keeps for monitoring.
 pub(crate) struct Observer {
     /// Up to when its time is counted.
-    counted_upto: Instant,
+    pub(super) counted_upto: Instant,
     /// What `CLIENT LIST` has as its last command. To write the same again would take a lock for each command.
     last_command: &'static str,
     /// The commands of the open transaction. As in Redis, they are reported at its `EXEC`.

@@ -49,7 +49,7 @@ pub(crate) struct Session {
     /// Whether the connection ends when the replies are sent.
     pub(crate) is_over: bool,
     pub(crate) observer: Observer,
-    pub(super) batcher: Arc<Batcher>,
+    pub(crate) batcher: Arc<Batcher>,
     pub(super) transaction: Transaction,
     pub(super) trail: Trail,
     pub(super) eventual: Eventual,
@@ -120,11 +120,10 @@ impl Session {
     pub(crate) fn new(service: Arc<Service>, port: Port, client: Arc<Client>) -> Self {
         Session {
             subscriber: Subscriber::new(service.hub.clone(), client.clone()),
-            access: Arc::new(Access::new(
-                service.keyspace.clone(),
-                service.users.clone(),
-                service.acl.clone(),
-            )),
+            access: Arc::new(
+                Access::new(service.keyspace.clone(), service.users.clone(), service.acl.clone())
+                    .with_threshold(service.scripts.time_limit_ms.clone()),
+            ),
             rights: None,
             rights_version: UNCHECKED,
             certificate: None,

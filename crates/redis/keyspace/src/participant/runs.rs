@@ -50,6 +50,10 @@ impl Workspace {
         if self.cancellation.is_cancelled() { Reply::Refused(Refusal::Killed) } else { Reply::Done }
     }
 
+    pub(super) fn is_killed(&self) -> bool {
+        self.cancellation.is_cancelled()
+    }
+
     /// Returns whether it had a script to kill. A killed one does not count: its lock may outlast its reply, and its client's
     /// next script would then seem killed too.
     pub(super) fn kill(&mut self) -> bool {

@@ -56,6 +56,10 @@ impl Slots {
                 let killed = workspaces.map(|workspace| i64::from(workspace.kill())).sum();
                 return self.shards.answer(group, origin, Ok(Reply::Integer(killed)), cx);
             }
+            CrossShard::ScriptAge { keys } => {
+                let age = self.shards.get(group).map(|it| it.state.script_age(&keys, self.now));
+                return self.shards.answer(group, origin, age.ok_or(Failure::Unavailable), cx);
+            }
             CrossShard::Install(_) => {
                 return self.shards.answer(
                     group,

@@ -16,6 +16,7 @@ use crate::slot::{Position, SlotRange};
 variants!(CrossShard, "kind of command across shards" {
     1 => Step { shard, id, step },
     2 => Kill {},
+    10 => ScriptAge { keys },
     = 3 => Install(install),
 });
 

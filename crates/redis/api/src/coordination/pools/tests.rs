@@ -23,7 +23,7 @@ impl Executor for Observed {
         self: Arc<Self>,
         request: Command,
         _: ScriptSite,
-        cancellations: Vec<Cancellation>,
+        limits: WaitLimits,
     ) -> Asking<'static, Reply> {
         lock(&self.sizes).push(request.commands().len());
         let has = |key| request.commands().contains(&increment(key));
@@ -35,7 +35,7 @@ impl Executor for Observed {
             if !is_locked {
                 return self.store.ask(Slot::FIRST, request).await;
             }
-            while !cancellations.iter().any(Cancellation::is_cancelled) {
+            while !limits.cancellations.iter().any(Cancellation::is_cancelled) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             Ok(Reply::Refused(Refusal::Locked))
@@ -62,7 +62,9 @@ fn pipeline(keys: &[&'static str]) -> Command {
 }
 
 async fn execute(pools: &Arc<Pools<Observed>>, request: Command) -> Result<Reply, Unavailable> {
-    pools.execute(request, ScriptSite::Coordinator, &shards(4).topology()).await
+    pools
+        .execute(request, ScriptSite::Coordinator, WaitLimits::default(), &shards(4).topology())
+        .await
 }
 
 fn sums(sums: &[i64]) -> Result<Reply, Unavailable> {
@@ -73,7 +75,9 @@ fn sums(sums: &[i64]) -> Result<Reply, Unavailable> {
 async fn pipelines_share_transactions_up_to_a_limit_and_each_keeps_its_order() {
     let (pools, topology) = (pools(), shards(4).topology());
     let request = || pipeline(&["a", "b", "a", "b"]);
-    let asked = (0..300).map(|_| pools.execute(request(), ScriptSite::Coordinator, &topology));
+    let asked = (0..300).map(|_| {
+        pools.execute(request(), ScriptSite::Coordinator, WaitLimits::default(), &topology)
+    });
     // The first poll of each has it join, before any transaction begins.
     let mut asked: Vec<_> = asked.map(Box::pin).collect();
     for execution in &mut asked {

@@ -2,16 +2,20 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{Mutants, UnixMillis};
 use quorate_multiraft::tasks::Mailbox;
 use quorate_node::error::Error;
 use quorate_redis::cross_shard::{CrossShard, Step};
+use quorate_redis::footprint::Footprint;
+use quorate_redis::script::Cancellation;
 use quorate_redis::store::Fork;
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, script};
 use quorate_redis_transaction::{
-    Cluster, Executed, ReplicaCopy, ScriptSite, Transport, Unavailable, execute,
+    Cluster, Executed, Holder, Patience, ReplicaCopy, ScriptSite, Transport, Unavailable, Wait,
+    WaitLimits, execute, execute_unless,
 };
 use quorate_sim::Rng;
 
@@ -20,10 +24,15 @@ use super::requests::{Form, Request, database, name, numbers};
 use super::script::Replayed;
 
 const PAUSE: Duration = Duration::from_millis(20);
+const BUSY_AFTER_MS: u64 = 1_000;
 
 /// What a task asks of the simulator.
 pub(super) enum Call {
     Ask(Slot, Command),
+    /// The same for a client that may leave.
+    AskUnless(Slot, Command, Cancellation),
+    /// The client of this number leaves after some time.
+    Leave(u64, Duration, Cancellation),
     Sleep(Duration),
     /// Crashes the leader of a slot.
     Crash(Slot),
@@ -67,6 +76,8 @@ pub(super) enum Mishap {
     Death,
     /// In all phases, the replicas on the coordinator's node have no data, so most predictions are wrong.
     StaleReplicas,
+    /// In whichever phase, the client leaves after this time. Its waits for locks are limited as in the API.
+    Departure(Duration),
 }
 
 pub(in crate::slots) struct Client {
@@ -76,6 +87,8 @@ pub(in crate::slots) struct Client {
     is_frozen: Cell<bool>,
     is_dead: Cell<bool>,
     has_stale_replicas: bool,
+    /// Only a client that leaves has one.
+    patience: Option<Arc<Patience>>,
 }
 
 impl Mishap {
@@ -88,6 +101,7 @@ impl Mishap {
             Mishap::LeaderCrash(time / 100),
             Mishap::Death,
             Mishap::StaleReplicas,
+            Mishap::Departure(time / 10),
         ];
         (*rng.pick(&[Phase::Lock, Phase::Run, Phase::Decide, Phase::Commit]), *rng.pick(&all))
     }
@@ -119,17 +133,23 @@ impl Client {
             is_frozen: Cell::new(false),
             is_dead: Cell::new(false),
             has_stale_replicas: matches!(mishap, Some((_, Mishap::StaleReplicas))),
+            patience: None,
         }
     }
 
-    pub(super) async fn run(&self, number: u64, request: Request) {
+    pub(super) async fn run(mut self, number: u64, request: Request) {
+        if let Some((_, Mishap::Departure(after))) = self.mishap.get() {
+            let patience = Arc::new(Patience::new(Arc::new(BUSY_AFTER_MS.into())));
+            self.mailbox.call(Call::Leave(number, after, patience.departure.clone())).await.ok();
+            self.patience = Some(patience);
+        }
         let (outcome, completion) = match self.request(number, request).await {
             Ok(Executed { reply, completion }) => (Ok(reply), completion),
             Err(failure) => (Err(failure), None),
         };
         self.mailbox.call(Call::Return(number, outcome)).await.ok();
         if let Some(completion) = completion {
-            completion.run(self).await;
+            completion.run(&self).await;
         }
     }
 
@@ -158,6 +178,7 @@ impl Client {
 
     pub(in crate::slots) async fn route(&self, command: &Command) -> Result<Executed, Unavailable> {
         let slot = command.slot().expect("each request has a key");
+        let wait = self.patience.clone().map(|patience| Wait::new(patience, self.uptime()));
         let site = loop {
             let shard = self.shards().into_iter().find(|shard| shard.contains(slot));
             let mut spans_shards = false;
@@ -170,16 +191,27 @@ impl Client {
             match self.send(slot, command.clone()).await? {
                 Reply::Refused(Refusal::OtherShard) => break ScriptSite::Coordinator,
                 Reply::Refused(Refusal::Slow) => break ScriptSite::Leader,
-                Reply::Refused(Refusal::Locked) | Reply::Moved(_) => self.sleep(PAUSE).await,
+                Reply::Refused(Refusal::Locked) if wait.is_none() => self.sleep(PAUSE).await,
+                Reply::Moved(_) => self.sleep(PAUSE).await,
+                Reply::Refused(Refusal::Locked) => {
+                    let question = CrossShard::ScriptAge { keys: Footprint::of(command) };
+                    let holder = Holder::from_reply(self.send(slot, question.into()).await.ok());
+                    wait.iter().try_for_each(|it| it.check_return(holder, self.uptime()))?;
+                }
                 reply => return Ok(Executed { reply, completion: None }),
             }
         };
-        execute(self, command, site).await
+        let limits = WaitLimits { waits: Vec::from_iter(wait), ..WaitLimits::default() };
+        execute_unless(self, command, site, limits).await
     }
 
     /// Sends a request to one shard, once.
     pub(super) async fn send(&self, slot: Slot, command: Command) -> Result<Reply, Unavailable> {
-        self.mailbox.call(Call::Ask(slot, command)).await.map_err(|error| match error {
+        let call = match &self.patience {
+            Some(patience) => Call::AskUnless(slot, command, patience.departure.clone()),
+            None => Call::Ask(slot, command),
+        };
+        self.mailbox.call(call).await.map_err(|error| match error {
             Error::TimedOut => Unavailable::Unknown(error.to_string()),
             _ => Unavailable::NotDone(error.to_string()),
         })

@@ -98,6 +98,9 @@ pub fn all() -> Vec<(&'static str, Scenario)> {
     ];
     let reads = script(&[Read(FIRST), Read(SECOND), Read(NEIGHBOUR)]);
     let stale = Send(reads, Some((Phase::Lock, Mishap::StaleReplicas)));
+    // The client leaves after its request has last come back, and just before the lock ends.
+    let abandoned =
+        |request| vec![(0, delayed(both(), Phase::Run, 1_550)), (300, leaving(request, 1_250))];
     let all = [
         ("reads_past_locks", vec![late_commit(), (300, send(&[Read(SECOND)]))]),
         ("writes_past_locks", vec![late_commit(), push(300)]),
@@ -120,6 +123,9 @@ pub fn all() -> Vec<(&'static str, Scenario)> {
         ("forgets_before_all_have_committed", vec![late_commit()]),
         ("trusts_predictions", vec![push(0), (700, stale)]),
         ("recovers_without_asking", vec![late_commit()]),
+        ("runs_a_request_after_a_long_lock", abandoned(one())),
+        ("runs_an_abandoned_transaction", abandoned(plain(&[Push(SECOND, 2), Push(THIRD, 2)]))),
+        ("routes_an_abandoned_request", vec![(0, IsolateLeader), (10, leaving(one(), 100))]),
     ];
     all.map(|(mutant, events)| (mutant, Scenario(events))).into()
 }
@@ -161,6 +167,10 @@ fn script(actions: &[Action]) -> Request {
 
 fn send(actions: &[Action]) -> Event {
     Event::Send(plain(actions), None)
+}
+
+fn leaving(request: Request, ms: u64) -> Event {
+    Event::Send(request, Some((Phase::Lock, Mishap::Departure(Duration::from_millis(ms)))))
 }
 
 fn delayed(request: Request, phase: Phase, ms: u64) -> Event {

@@ -5,15 +5,16 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_core::{Mutants, NodeId, RequestId, SortedMap, SortedSet};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap, SortedSet, UnixMillis};
 use quorate_multiraft::tasks::{CallId, Polled, Tasks};
 use quorate_node::error::Error;
 use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis::cross_shard::Orphan;
+use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
-use quorate_redis_duties::SlotCommand;
 use quorate_redis_duties::orphans::GetOrphans;
+use quorate_redis_duties::{ClientCommand, SlotCommand};
 use quorate_redis_transaction::{Unavailable, recover};
 use quorate_sim::{Clients, Cluster, Fault, Workload};
 
@@ -43,6 +44,8 @@ pub(crate) struct Transactions {
     last_client: u64,
     schedule: Vec<(Duration, Event)>,
     recorder: Recorder,
+    /// The clients that have left.
+    departed: SortedSet<u64>,
     violation: Option<String>,
     recoveries: u64,
     is_over: bool,
@@ -63,6 +66,7 @@ enum Timer {
     NextRequest,
     Sleep(NodeId, CallId),
     Repeat(NodeId, Slot, Command),
+    Leave(u64, Cancellation),
     Scheduled(Event),
 }
 
@@ -77,6 +81,7 @@ impl Transactions {
             last_client: 0,
             schedule: Vec::new(),
             recorder: Recorder::default(),
+            departed: SortedSet::new(),
             violation: None,
             recoveries: 0,
             is_over: false,
@@ -166,6 +171,12 @@ impl Transactions {
         if self.profile.has_hot_key && matches!(outcome, Err(_) | Ok(Reply::Refused(_))) {
             self.violation = Some(format!("a transaction has failed without a fault: {outcome:?}"));
         }
+        // In a scenario, a client leaves only while its request waits. After other faults, the request may be in a log.
+        let is_abandoned = self.departed.remove(&client) && !self.profile.has_mishaps;
+        if is_abandoned && !matches!(outcome, Err(Unavailable::NotDone(_))) {
+            self.violation =
+                Some(format!("a waiting request has outlived its client: {outcome:?}"));
+        }
         let pause = match outcome {
             Err(_) => TICK,
             Ok(_) if self.profile.has_hot_key => Duration::ZERO,
@@ -219,7 +230,7 @@ impl Transactions {
 
     fn execute(&mut self, node: NodeId, id: CallId, call: Call, clients: &mut Clients<'_, Node>) {
         let host = self.hosts.entry(node).or_default();
-        if !matches!(call, Call::Ask(..) | Call::Sleep(_)) {
+        if !matches!(call, Call::Ask(..) | Call::AskUnless(..) | Call::Sleep(_)) {
             host.tasks.answer(id, Ok(Reply::Done));
         }
         match call {
@@ -232,6 +243,18 @@ impl Transactions {
                     let after = clients.rng().duration_by_magnitude(&PAUSES);
                     self.arm(after, Timer::Repeat(node, slot, command), clients);
                 }
+            }
+            Call::AskUnless(slot, command, departure) => {
+                let request =
+                    SlotCommand { slot, command, at: UnixMillis(clients.now().0 / 1_000_000) };
+                let body = ClientCommand { request, departure }.into();
+                match clients.ask(node, NodeRequest::new(DEFAULT_GROUP, body)) {
+                    Some(request) => host.asked.extend([(request, id)]),
+                    None => host.tasks.answer(id, Err(Error::NoLeader)),
+                }
+            }
+            Call::Leave(client, after, departure) => {
+                self.arm(after, Timer::Leave(client, departure), clients)
             }
             Call::Sleep(time) => self.arm(time, Timer::Sleep(node, id), clients),
             Call::Crash(slot) => {
@@ -294,6 +317,10 @@ impl Workload<Node> for Transactions {
             }
             Some(Timer::Repeat(node, slot, command)) => {
                 ask(node, slot, command, clients);
+            }
+            Some(Timer::Leave(client, departure)) => {
+                departure.cancel();
+                self.departed.insert(client);
             }
             Some(Timer::Scheduled(event)) => scenarios::play(event, self, clients),
             Some(Timer::NextRequest) | None => {}
