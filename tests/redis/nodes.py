@@ -171,4 +171,4 @@ class PatientConnection(Connection):
 
 
 def has_timed_out(reply: Reply) -> bool:
-    return isinstance(reply, Error) and (reply.text.startswith("CLUSTERDOWN") or reply.text.endswith("may have happened"))
+    return isinstance(reply, Error) and (reply.text.startswith(("CLUSTERDOWN", "TRYAGAIN")) or reply.text.endswith("may have happened"))

@@ -100,6 +100,7 @@ def test_pipelines_that_arrive_together_share_a_transaction_and_get_their_own_re
 def test_a_long_script_holds_up_only_its_own_keys_and_can_be_killed(cluster):
     start(cluster, 8)
     client, runner, waiter = cluster.connect(), cluster.connect(), cluster.connect()
+    client.ask("CONFIG", "SET", "busy-reply-threshold", 0)
     for keys in (["a"], ["a", "b"]):
         runner.send("EVAL", "for _, key in ipairs(KEYS) do redis.call('set', key, 1) end while true do end", len(keys), *keys)
         for _ in range(100):

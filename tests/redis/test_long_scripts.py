@@ -23,8 +23,9 @@ def attempts(client):
 
 
 def lock_a(cluster, node):
-    """Starts an endless script on the key a, and returns its connection."""
+    """Starts an endless script on the key a, and returns its connection. Other commands wait for it without a limit."""
     runner, before = cluster.connect(), node.cpu_s()
+    runner.ask("CONFIG", "SET", "busy-reply-threshold", 0)
     runner.send("EVAL", ENDLESS, 1, "a")
     cluster.until("the script has run for a second", lambda: node.cpu_s() > before + 1)
     return runner
@@ -36,6 +37,7 @@ def test_a_killed_script_has_no_effect_and_has_delayed_only_its_shard(cluster, k
     runner, waiter, other = (cluster.connect() for _ in range(3))
     assert other.ask("FUNCTION", "LOAD", f"#!lua name=l\nredis.register_function('f', function() {ENDLESS} end)") == b"l"
     assert is_error(other.ask(kind, "KILL"), "NOTBUSY")
+    other.ask("CONFIG", "SET", "busy-reply-threshold", 0)
     before = node.cpu_s()
     runner.send(*(("EVAL", ENDLESS) if kind == "SCRIPT" else ("FCALL", "f")), 1, "a")
     cluster.until("the script has run for a second", lambda: node.cpu_s() > before + 1 or has_reply(runner))

@@ -4,8 +4,7 @@ import dramatiq
 import jobs
 from dramatiq.brokers.redis import RedisBroker
 
-# By default, redis-py sends a command again after 5 s without a reply, which enqueues a job twice on a slow host.
-broker = RedisBroker(host=jobs.HOST, port=jobs.PORT, socket_timeout=None)
+broker = RedisBroker(host=jobs.HOST, port=jobs.PORT)
 dramatiq.set_broker(broker)
 
 

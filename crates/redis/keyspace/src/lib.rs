@@ -224,12 +224,6 @@ impl Slots {
                 Event::Stepped(group) => self.after_step(group, cx),
                 Event::Finished(client, result) => {
                     self.polls -= usize::from(client.is_poll);
-                    let result = match result {
-                        Err(Failure::NoShard) if client.is_abandoned(self.shards.ticks()) => {
-                            Err(Failure::Unavailable)
-                        }
-                        result => result,
-                    };
                     return Some((client.id, result));
                 }
                 Event::Tick(group) => self.tick_replica(group, cx),

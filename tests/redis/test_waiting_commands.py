@@ -1,0 +1,139 @@
+"""A command that waits for a lock or a leader does not outlive its client, and a refused command never takes effect."""
+
+import re
+import signal
+import socket
+
+import pytest
+from clusters import FOUR_SHARDS
+from nodes import ask, leader_of
+from scripts import KILLED, has_reply, kill_until_reply
+from wire import Error, Status, encode
+
+ABANDONED = Error("TRYAGAIN the connection's input has ended while a command was waiting; the command did not happen")
+BUSY = Error("BUSY a slow script has the keys, and SCRIPT KILL or FUNCTION KILL stops it; the command did not happen")
+# The last command of each needs the key a. The tags a, b and c are in different shards.
+REQUESTS = [
+    [["INCR", "a"]],
+    [["GET", "a"]],
+    [["APPEND", "a", "1"]],
+    [["MSET", "a", 1, "b", 1]],
+    [["MULTI"], ["INCR", "a"], ["EXEC"]],
+    [["MULTI"], ["INCR", "b"], ["INCR", "a"], ["EXEC"]],
+    [["EVAL", "return redis.call('incr', KEYS[1])", 1, "a"]],
+    [["EVAL", "redis.call('incr', KEYS[1]) return redis.call('incr', 'a')", 1, "{a}declared"]],
+    [["EVAL", "redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])", 2, "c", "a"]],
+    [["INCR", key] for key in "abcabca"],
+    [["FLUSHALL"]],
+]
+
+
+def set_threshold(cluster, milliseconds):
+    for node in cluster.nodes:
+        assert ask(node, "CONFIG", "SET", "busy-reply-threshold", milliseconds) == Status("OK")
+
+
+def lock_a(cluster, threshold_ms):
+    """Starts a script that has the key a until it is killed, and returns its connection."""
+    runner = cluster.connect()
+    runner.send("EVAL", "redis.call('del', KEYS[1]) while true do end", 1, "a")
+    set_threshold(cluster, 1)
+    cluster.until("the script has the key", lambda: all(ask(node, "GET", "a") == BUSY for node in cluster.nodes))
+    set_threshold(cluster, threshold_ms)
+    return runner
+
+
+def send(cluster, node, commands, then_ends=False):
+    client = cluster.connect(node)
+    client.socket.sendall(b"".join(encode(*words) for words in commands))
+    if then_ends:
+        client.socket.shutdown(socket.SHUT_WR)
+    return client
+
+
+def replies(client, commands):
+    return [client.read() for _ in commands]
+
+
+def kill(cluster, runner):
+    assert kill_until_reply(cluster.nodes[0], runner).text.startswith(KILLED)
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_the_end_of_the_input_refuses_a_waiting_command_and_all_behind_it(cluster, count):
+    nodes = cluster.start(count, FOUR_SHARDS)
+    runner, behind = lock_a(cluster, 0), [["SET", "behind", 1], ["CONFIG", "SET", "timeout", 77]]
+    sent = [(send(cluster, node, request + behind, True), request) for node in nodes for request in REQUESTS]
+    for client, request in sent:
+        assert replies(client, request + behind)[-3:] == [ABANDONED] * 3, request
+    # The node reads only a part of this input before the first command has its reply.
+    long = [["INCR", "a"], *[["SET", "behind", "x" * 100]] * 400]
+    assert replies(send(cluster, nodes[-1], long, True), long) == [ABANDONED] * len(long)
+    stays = send(cluster, nodes[-1], [["INCR", "a"]])
+    kill(cluster, runner)
+    assert stays.read() == 1
+    assert ask(nodes[0], "KEYS", "*") == [b"a"]
+    assert ask(nodes[0], "CONFIG", "GET", "timeout") == [b"timeout", b"0"]
+
+
+def test_a_client_that_sends_and_closes_loses_no_command_before_the_one_that_waits(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    runner = lock_a(cluster, 0)
+    commands = [["INCR", "{a}free"], ["INCR", "{a}free"], ["INCR", "a"], ["INCR", "{a}free"]]
+    assert replies(send(cluster, node, commands, True), commands) == [1, 2, ABANDONED, ABANDONED]
+    # These commands share a batch with one that waits.
+    node.process.send_signal(signal.SIGSTOP)
+    waiter = send(cluster, node, [["INCR", "a"]])
+    others = [send(cluster, node, [["INCR", f"{{a}}{number}"]], True) for number in range(8)]
+    node.process.send_signal(signal.SIGCONT)
+    assert [other.read() for other in others] == [1] * 8
+    kill(cluster, runner)
+    assert waiter.read() == 1
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_commands_that_need_the_keys_of_a_slow_script_get_busy_but_blocking_ones_wait(cluster, count):
+    nodes = cluster.start(count, FOUR_SHARDS)
+    runner = lock_a(cluster, 1)
+    blocked = send(cluster, nodes[-1], [["BLPOP", "a", 0]])
+    for client, request in [(send(cluster, node, request), request) for node in nodes for request in REQUESTS]:
+        assert replies(client, request)[-1] == BUSY, request
+    commands = [["INCR", "{a}free"], ["INCR", "a"], ["INCR", "{a}free"]]
+    assert cluster.connect().pipeline(commands) == [1, BUSY, BUSY]
+    assert not has_reply(blocked)
+    kill(cluster, runner)
+    assert ask(nodes[0], "KEYS", "*") == [b"{a}free"]
+    assert ask(nodes[0], "RPUSH", "a", "x") == 1
+    assert blocked.read() == [b"a", b"x"]
+
+
+def test_a_wait_for_another_lock_than_that_of_a_script_ends_with_tryagain(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    runner = lock_a(cluster, 0)
+
+    def attempts():
+        return int(re.findall(rb"transaction_attempts:(\d+)", ask(node, "INFO", "stats"))[0])
+
+    before = attempts()
+    first = send(cluster, node, [["MSET", "a", 1, "{a}wanted", 1, "b", 1]])
+    cluster.until("the first transaction waits for its keys", lambda: attempts() >= before + 2)
+    refused = Error("TRYAGAIN a transaction or a backup has had the keys for too long; the command did not happen")
+    assert ask(node, "MSET", "{a}wanted", 2, "c", 2) == refused
+    kill(cluster, runner)
+    assert first.read() == Status("OK")
+    assert ask(node, "MGET", "{a}wanted", "c") == [b"1", None]
+
+
+def test_a_command_does_not_wait_for_a_leader_after_the_end_of_the_input(cluster):
+    nodes = cluster.start(3)
+    leader = leader_of(nodes)
+    survivor, other = (node for node in nodes if node is not leader)
+    other.kill()
+    leader.kill()
+    assert ask(survivor, "GET", "a").text.startswith("CLUSTERDOWN")
+    for commands in [["INCR", "a"]], [["INCR", "a"]] * 3, [["APPEND", "a", 1], ["GET", "a"]]:
+        assert replies(send(cluster, survivor, commands, True), commands) == [ABANDONED] * len(commands)
+    other.start()
+    leader.start()
+    cluster.until("the shard has a leader", lambda: isinstance(ask(survivor, "DBSIZE"), int))
+    assert ask(survivor, "DBSIZE") == 0
