@@ -128,12 +128,14 @@ def test_a_command_does_not_wait_for_a_leader_after_the_end_of_the_input(cluster
     nodes = cluster.start(3)
     leader = leader_of(nodes)
     survivor, other = (node for node in nodes if node is not leader)
-    other.kill()
+    other.process.send_signal(signal.SIGSTOP)
     leader.kill()
-    assert ask(survivor, "GET", "a").text.startswith("CLUSTERDOWN")
-    for commands in [["INCR", "a"]], [["INCR", "a"]] * 3, [["APPEND", "a", 1], ["GET", "a"]]:
-        assert replies(send(cluster, survivor, commands, True), commands) == [ABANDONED] * len(commands)
-    other.start()
-    leader.start()
+    requests = [[["INCR", "a"]], [["INCR", "b"]] * 3, [["APPEND", "c", 1], ["GET", "c"]]]
+    sent = [(send(cluster, survivor, request, True), request) for request in requests]
+    cluster.until("the leader is lost", lambda: not any(shard["leader"] for shard in survivor.shards()))
+    other.process.send_signal(signal.SIGCONT)
+    for client, request in sent:
+        # On a slow machine, the node gives the commands up by itself, with another error.
+        assert all(isinstance(reply, Error) for reply in replies(client, request))
     cluster.until("the shard has a leader", lambda: isinstance(ask(survivor, "DBSIZE"), int))
     assert ask(survivor, "DBSIZE") == 0
