@@ -429,7 +429,7 @@ impl Model for SlotState {
 
     /// While root does not know yet that a shard was split, its replica here may.
     ///
-    /// An abandoned request has no shard. The router asks only while a write certainly has not happened, so its refusal is certain.
+    /// An abandoned request has no shard. The router asks only while a write certainly has not happened.
     fn locate(client: &Client, directory: &Directory, shards: &Shards<Self>) -> Option<GroupId> {
         if client.is_abandoned(shards.ticks()) {
             return None;

@@ -24,7 +24,7 @@ use crate::mutex::lock;
 const COMMANDS_MAX: usize = 128;
 const BYTES_MAX: usize = 64 << 10;
 const GROUP_MAX: usize = 64;
-/// After this time the next group begins beside a slow one. Only a transaction that asks for its locks notices the end of its wait.
+/// After this time the next group begins beside a slow one. The wait of a client can end only when its group has begun.
 const ROUND_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Lanes {
