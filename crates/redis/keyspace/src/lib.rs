@@ -136,6 +136,8 @@ pub const TRANSACTION_MUTANTS: &[&str] = &[
     "splits_under_locks",
     "removes_locked_keys",
     "binds_no_entry_to_its_term",
+    "runs_a_request_after_a_long_lock",
+    "routes_an_abandoned_request",
 ];
 
 type Answer = Result<Reply, Failure>;

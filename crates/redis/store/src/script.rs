@@ -153,7 +153,7 @@ pub trait Data {
     }
 }
 
-/// A request to stop a script, which all clones share.
+/// A request to stop a script or a wait, which all clones share.
 #[derive(Clone, Debug, Default)]
 pub struct Cancellation(Arc<AtomicBool>);
 
@@ -168,6 +168,14 @@ impl Cancellation {
         self.0.load(Ordering::Relaxed)
     }
 }
+
+impl PartialEq for Cancellation {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Cancellation {}
 
 /// What came of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
