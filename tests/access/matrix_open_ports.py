@@ -48,6 +48,7 @@ PEER_CALLS = {
     "Datacenter": (ANYONE, field(200, "dc1")),
     "AskLevels": (ANYONE, field(230, 1)),
     "ReadBehaviours": (ANYONE, field(240, 1)),
+    "CountChanges": (ANYONE, field(255, 1)),
     # The node reads its scripts again from their replicated registry.
     "ClearCache": (ANYONE, field(214, 1)),
     # This poll names no member as its sender. It has the field of a relayed call, which must not mark another call.

@@ -75,13 +75,14 @@ def test_all_settings_of_valkey_are_known_and_config_answers_as_valkey_does(clus
     assert listed.count(" hz,") == 1 and " maxmemory," not in listed
     told = settings(ours)
     assert told.keys() <= settings(theirs).keys()
-    assert (told["appendfsync"], told["save"], told["port"], told["dir"]) == ("always", "", str(server.port), str(server.dir))
+    assert (told["appendfsync"], told["save"], told["port"], told["dir"]) == ("always", given["save"], str(server.port), str(server.dir))
     for line in """CONFIG SET maxmemory 1gb notify-keyspace-events Ex TIMEOUT 900; CONFIG GET TimeOut; CONFIG GET notify-k*
         CONFIG SET timeout 7 maxmemory x; CONFIG GET timeout; CONFIG SET timeout x; CONFIG SET timeout -1; CONFIG SET a b
         CONFIG SET timeout 1 timeout 2; CONFIG SET timeout 1 x; CONFIG SET port; CONFIG SET protected-mode 1
         CONFIG SET appendonly yes; CONFIG SET daemonize yes; CONFIG GET nothing; CONFIG REWRITE x; CONFIG RESETSTAT
         CONFIG SET slowlog-max-len 5 acl-pubsub-default AllChannels; CONFIG GET commandlog-slow-execution-max-len
         CONFIG GET acl-pubsub-default; CONFIG SET slowlog-log-slower-than -2; CONFIG GET requirepass
+        CONFIG SET save 1; CONFIG SET save x; CONFIG GET save
         SHUTDOWN x; SHUTDOWN ABORT; SHUTDOWN SAVE NOSAVE""".replace("\n", ";").split(";"):
         assert ours.ask(*line.split()) == theirs.ask(*line.split()), line
     for name, value in [("appendfsync", "no"), ("hz", "20"), ("dir", "/")]:
@@ -381,3 +382,39 @@ def test_bgsave_writes_a_file_that_a_restart_ignores_and_a_new_server_loads(clus
     assert server.start().pipeline([["GET", "k"], ["LASTSAVE"]]) == [b"later", saved_at]
     (server.dir / "dump.rdb").rename(other.dir / "dump.rdb")
     assert other.start().ask("GET", "k") == b"saved"
+
+
+def test_save_lines_add_up_and_a_failed_save_is_reported_and_repeated(cluster):
+    server = Server(cluster)
+    (file := server.dir / "redis.conf").write_text('save 5 5\nsave ""\nsave 3600 1\n')
+    (obstacle := server.dir / "dump.rdb.part").mkdir()
+    client = server.start(file, "--save", 1, 1)
+    assert settings(client, "save") == {"save": "3600 1 1 1"}
+    assert client.ask("SET", "k", "saved") == OK
+    wait_until([server], "the save fails", lambda: b"rdb_last_bgsave_status:err" in client.ask("INFO", "persistence"))
+    assert b"rdb_changes_since_last_save:1\r\n" in client.ask("INFO", "persistence")
+    assert client.ask("SHUTDOWN") == Error("ERR Errors trying to SHUTDOWN. Check logs.")
+    obstacle.rmdir()
+    wait_until([server], "the file is saved", lambda: client.ask("LASTSAVE") > 0)
+    assert b"rdb_changes_since_last_save:0\r\n" in client.ask("INFO", "persistence")
+    assert client.pipeline([("CONFIG", "SET", "save", "900 2"), ("CONFIG", "REWRITE"), ("SET", "k", "later")]) == [OK] * 3
+    server.shut_down(client)
+    client = server.start(file)
+    assert (settings(client, "save"), client.ask("GET", "k")) == ({"save": "900 2"}, b"later")
+
+
+def test_a_server_saves_when_it_stops_as_valkey_does(cluster):
+    server = Server(cluster)
+    dump = server.dir / "dump.rdb"
+    without_rules = [("", (), False), ("", ("SAVE",), True), ("", None, False)]
+    with_rules = [("3600 1", ("NOSAVE",), False), ("3600 1", (), True), ("3600 1", None, True)]
+    for number, (rules, words, saves) in enumerate(without_rules + with_rules):
+        client, value = server.start("--save", rules), f"value-{number}"
+        assert client.ask("SET", "k", value) == OK
+        if words is None:
+            server.process.terminate()
+        else:
+            with pytest.raises(ConnectionError):
+                client.ask("SHUTDOWN", *words)
+        assert server.process.wait(WITHIN_S) == 0
+        assert (dump.exists() and value.encode() in dump.read_bytes()) == saves, (rules, words)

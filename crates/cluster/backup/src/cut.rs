@@ -7,6 +7,7 @@ use futures_util::future::{join_all, try_join};
 use quorate_core::{SortedMap, StableSort};
 use quorate_duties::LocalNode;
 use quorate_duties::peers::PeerServices;
+use quorate_kv::request::Level;
 use quorate_members::LocalMember;
 use quorate_multiraft::directory::ArchiveOmissions;
 use quorate_root::backup::Backup;
@@ -17,7 +18,7 @@ use crate::salvage::SalvageReason;
 use crate::session::states_of;
 use crate::{
     BackupPart, BackupSession, BackupStep, CutPart, KeptViews, Manifest, MemberView, directory_of,
-    text,
+    parse_omissions, text,
 };
 
 /// For how long a cut is tried, and the pause between two attempts, in which clients can write.
@@ -94,10 +95,16 @@ impl BackupService {
         services: &mut PeerServices,
     ) -> Self {
         crate::examination::serve(&member.node, services);
+        KeptViews::serve(&member.node, services);
+        Self::new(member, parts)
+    }
+
+    /// Another service of a member that has [started](BackupService::start) one.
+    pub fn new(member: &LocalMember, parts: &'static [&'static dyn BackupPart]) -> Self {
         BackupService {
             member: member.clone(),
             left_out: ArchiveOmissions::default(),
-            views: KeptViews::serve(&member.node, services),
+            views: KeptViews::of(&member.node),
             parts,
         }
     }
@@ -115,6 +122,25 @@ impl BackupService {
                 part.complete(self, &mut backup, scope).await?;
             }
             Ok(backup)
+        })
+    }
+
+    /// Takes a cut of only the Redis shards, with these parts. It never salvages, so it fails below the level that they need.
+    pub fn cut_slots<'a>(
+        &'a self,
+        level: Level,
+        parts: &'a [&'a dyn BackupPart],
+    ) -> BackupStep<'a, Vec<MemberView>> {
+        Box::pin(async move {
+            if !finds_leader(self.node()).await {
+                return Err("this node reaches no majority of the cluster".into());
+            }
+            let root = self.node().backup().await.map_err(text)?;
+            if root.level() < level {
+                return Err("the cluster's feature level is too low; complete the upgrade".into());
+            }
+            let service = self.clone().leaving_out(parse_omissions(&["kafka".into()])?);
+            Ok(service.cut(&root, parts).await?.views)
         })
     }
 
@@ -157,13 +183,16 @@ impl BackupService {
         if let Some(reason) = reason {
             return self.salvage(root, reason).await;
         }
+        let cut = self.cut(&root, self.parts).await;
+        cut.map_err(|why| format!("{why}; try again, or save what is left with --salvage"))
+    }
+
+    async fn cut(&self, root: &Backup, parts: &[&dyn BackupPart]) -> Result<ClusterBackup, String> {
+        let node = self.node();
         let (deadline, mut locked_max) = (node.uptime() + CUT_WITHIN, LOCKED_AT_FIRST);
         loop {
-            match self.try_cut(&root, &mut locked_max).await {
-                Err(why) if node.uptime() >= deadline => {
-                    return Err(format!("{why}; try again, or save what is left with --salvage"));
-                }
-                Err(_) => node.sleep(PAUSE).await,
+            match self.try_cut(root, parts, &mut locked_max).await {
+                Err(_) if node.uptime() < deadline => node.sleep(PAUSE).await,
                 backup => return backup,
             }
         }
@@ -172,11 +201,12 @@ impl BackupService {
     async fn try_cut(
         &self,
         before: &Backup,
+        keyspaces: &[&dyn BackupPart],
         locked_max: &mut Duration,
     ) -> Result<ClusterBackup, String> {
         let mut parts = Vec::new();
         let prepare = async {
-            for part in self.parts {
+            for part in keyspaces {
                 parts.extend(part.prepare(self).await?);
             }
             Ok(())
@@ -218,15 +248,18 @@ async fn cut_under_locks(
             service.lack(&directory, states)
         })
         .await?;
-    for part in &*parts {
-        part.unlock().await?;
-    }
     service.drop_omitted(&directory, &mut views);
     // Of several views of a shard, the one that has applied most stays.
     views.stable_sort_by_key(|view| view.info.applied);
     let by_group: SortedMap<_, _> =
         views.into_iter().map(|it| (it.info.group, it)).collect::<SortedMap<_, _>>();
     let views = Vec::from_iter(by_group.into_values());
+    for part in &*parts {
+        part.inspect(&views).await?;
+    }
+    for part in &*parts {
+        part.unlock().await?;
+    }
     let mut manifest = Manifest::of(&root, &states_of(&views));
     manifest.left_out = service.left_out.clone();
     Ok(ClusterBackup { root, manifest: Some(manifest), views, _session: Some(session) })

@@ -60,6 +60,11 @@ pub trait CutPart: Send + Sync {
     /// Whether a leader's view, which may be of any keyspace, can be in the backup.
     fn admits(&self, state: &StateInfo) -> bool;
 
+    /// Sees the views of the backup while writes are still stopped.
+    fn inspect<'a>(&'a self, _views: &'a [MemberView]) -> BackupStep<'a> {
+        skipped()
+    }
+
     /// Lets writes go on. It fails unless they were stopped all the time.
     fn unlock(&self) -> BackupStep<'_> {
         skipped()

@@ -153,7 +153,7 @@ impl MemberView {
     }
 
     /// A chunk of the view; none after the last. Chunks must be read in order.
-    pub(crate) async fn read(&self, number: u64) -> Result<Option<Bytes>, String> {
+    pub async fn read(&self, number: u64) -> Result<Option<Bytes>, String> {
         let (group, mut tries) = (self.info.group, 1);
         let why = loop {
             match self.member.ask(Some(ViewOperation::Read(ChunkId { group, number }))).await {

@@ -121,15 +121,17 @@ impl PeerCall for ViewCall {
 }
 
 impl KeptViews {
+    pub(crate) fn of(node: &LocalNode) -> Self {
+        KeptViews { node: node.clone(), backups: node.state() }
+    }
+
     /// Answers the members that take backups from now on.
-    pub(crate) fn serve(node: &LocalNode, services: &mut PeerServices) -> Self {
-        let views = KeptViews { node: node.clone(), backups: Arc::default() };
-        let served = views.clone();
+    pub(crate) fn serve(node: &LocalNode, services: &mut PeerServices) {
+        let served = Self::of(node);
         services.add(move |ViewCall { request }| {
             let views = served.clone();
             async move { Ok(ViewReply { answer: Some(views.answer(request).await?) }) }
         });
-        views
     }
 
     pub(crate) async fn answer(&self, request: BackupViewRequest) -> Result<ViewAnswer, Error> {

@@ -14,6 +14,7 @@
 //! | `session/` | executes one connection's commands |
 //! | `service.rs`, `memory.rs` | hold what all connections share; shards in memory, for tests and examples |
 //! | `settings/`, `sentinel.rs` | read and rewrite `redis.conf`; choose the primary for Sentinel clients |
+//! | `export/` | writes RDB files from a cut of all shards, and follows the rules of `save` |
 //! | `eventual/` | executes commands on eventual keys, and declares their prefixes |
 //! | `coordination/` | runs transactions across shards |
 //! | `scripting/`, `messages/` | run Lua; bring messages and invalidations to this node's clients |
@@ -47,6 +48,7 @@ mod connection;
 mod coordination;
 mod error_code;
 mod eventual;
+mod export;
 mod inbox;
 mod info_text;
 pub mod keyspace;
@@ -84,4 +86,3 @@ pub use rdb_file::{RdbFile, RdbFingerprint};
 pub use scripting::lua::LuaEvaluator;
 pub use serve::{Serving, serve};
 pub use service::{Config, Service};
-pub use session::export::CHANGED_KEY_NOTE;

@@ -11,11 +11,13 @@ mod shard_log;
 mod shards;
 mod standalone;
 mod start;
+mod stop;
 
 use std::io;
 use std::sync::Arc;
 
 use quorate_admin::metrics::requests::RequestMetrics;
+use quorate_duties::BoxFuture;
 use quorate_frontend::dual_stack::Families;
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::ports::{
@@ -32,6 +34,7 @@ use tracing::warn;
 
 use crate::acl::{Acl, RedisGrants, cluster_store};
 use crate::admin::{RedisAdmin, RedisView};
+use crate::export::ExportSource;
 use crate::settings::dialect;
 use crate::{Config, Port, Service};
 pub use flags::{RedisConfig, RedisFlagError, RedisFlags, RedisKeyspaceConfig, RedisListener};
@@ -46,6 +49,7 @@ pub struct RedisPlugin {
     ports: Vec<(Port, BoundPort)>,
     /// The TLS of a `redis-server`, which replaces that of the client ports.
     own_tls: Option<Acceptor>,
+    last_save: Option<BoxFuture<'static, ()>>,
 }
 
 impl RedisPlugin {
@@ -56,6 +60,7 @@ impl RedisPlugin {
             standalone: standalone.map(Arc::new),
             ports: Vec::new(),
             own_tls: None,
+            last_save: None,
         }
     }
 
@@ -67,6 +72,12 @@ impl RedisPlugin {
     /// Whether the node runs only to load an RDB file.
     pub fn is_loading(&self) -> bool {
         self.standalone.as_ref().is_some_and(|it| it.is_loading)
+    }
+
+    /// The work that must end before the node stops its other ports and gives up its shards. If an RDB file is due then, it
+    /// closes the Redis ports and saves the file.
+    pub fn take_last_save(&mut self) -> BoxFuture<'static, ()> {
+        self.last_save.take().unwrap_or_else(|| Box::pin(async {}))
     }
 
     /// Chooses the size of the engines' cache for keys, and logs it.
@@ -104,10 +115,13 @@ impl RedisPlugin {
             .with_eventual(eventual)
             .with_behaviours(node.client.state())
             .with_startup(start::startup(node, api, self.standalone.as_deref()))
+            .with_exports(ExportSource::new(&node.member, &node.data_dir), node.is_restart)
             .with_audit(node.audit.then_some(audit::log));
         service.scripts.share_flushes(&node.client, &mut parts.peer_services);
         let service = Arc::new(service);
         tasks::spawn("prefix declarations", service.clone().complete_declarations());
+        let closing = watch::Sender::new(false);
+        self.last_save = Some(stop::follow_save_rules(service.clone(), closing.clone()));
         let (me, (refresh, refreshed)) = (node.client.me(), watch::channel(()));
         tasks::spawn(
             "Redis maintenance",
@@ -129,9 +143,11 @@ impl RedisPlugin {
                 (bound, _) => node.tls.listener(bound),
             };
             let (mut stopping, mut opened, service) =
-                (node.stopping(), opened.clone(), service.clone());
-            let client = node.client.clone();
+                (stop::stopping(node, &closing), opened.clone(), service.clone());
+            let (client, open_port) = (node.client.clone(), closing.subscribe());
             parts.listeners.spawn(async move {
+                // The last save waits until all receivers are dropped.
+                let _open_port = open_port;
                 // Clients wait in the backlog until it is known whether they must log in: they take NOAUTH for final.
                 let is_open = async {
                     opened.changed().await.ok();
@@ -194,6 +210,7 @@ impl KeyspacePlugin for RedisPlugin {
     fn start(&mut self, node: &PluginHost, parts: &mut NodeParts) {
         quorate_redis_duties::orphans::start(&node.client);
         quorate_redis_duties::key_counts::start(&node.client);
+        quorate_redis_duties::ChangeCounts::serve(&node.client, &mut parts.peer_services);
         let eventual =
             quorate_redis_eventual::start(&node.client, &node.users, &node.member.vitals);
         let is_first = node.admits_alone.set(cluster_store::admits_alone(eventual.clone())).is_ok();

@@ -1,4 +1,4 @@
-//! The RDB file that `SAVE` and `BGSAVE` write.
+//! The RDB file that `SAVE`, `BGSAVE` and the rules of `save` write.
 //!
 //! `redis-server` refuses to start beside a file that may have other data than its own. So the data directory has the
 //! fingerprint of the file that was last loaded or saved. A save stores the next fingerprint before it replaces the file.
@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use ring::digest::{Context, SHA256};
 
@@ -30,21 +30,14 @@ pub struct RdbFile {
 #[derive(Debug)]
 pub struct RdbFingerprint(String);
 
-/// The saves since the node has started.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct SaveStatus {
-    pub(crate) running_since: Option<Instant>,
-    /// The time of the file, also from before a restart. Backup scripts wait for it to change.
-    pub(crate) saved_at_s: u64,
-    pub(crate) last_duration: Option<Duration>,
-    pub(crate) has_failed: bool,
-    pub(crate) count: u64,
-}
-
 impl RdbFile {
     /// Creates the next file under a temporary name.
     pub(crate) fn begin(&self) -> io::Result<File> {
         self.discard();
+        // An earlier save may have failed after its rename. This one must not overwrite the only fingerprint of that file.
+        if let Ok(present) = File::open(&self.path).and_then(|it| RdbFingerprint::of(&it)) {
+            present.is_known_in(&self.data_dir);
+        }
         File::options().read(true).write(true).create_new(true).mode(0o640).open(self.part())
     }
 

@@ -1,7 +1,7 @@
 //! What all connections of a node share.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use quorate_duties::behaviours::NodeBehaviours;
@@ -22,12 +22,14 @@ use crate::batcher::Batchers;
 use crate::clients::{Client, Clients};
 use crate::coordination::Coordinated;
 use crate::error_code;
+use crate::export::ExportSource;
+use crate::export::saves::Saves;
 use crate::keyspace::{Keyspace, UserSource};
 use crate::loads::Loads;
 use crate::messages::hub::Hub;
 use crate::messages::link;
 use crate::monitoring::Monitoring;
-use crate::rdb_file::SaveStatus;
+use crate::mutex::lock;
 use crate::router::LongKeys;
 use crate::scripting::registry::Registry;
 use crate::sentinel::Sentinel;
@@ -91,7 +93,8 @@ pub struct Service {
     pub(crate) loops: EventLoops,
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) exports: Semaphore,
-    pub(crate) saves: Mutex<SaveStatus>,
+    pub(crate) export_source: Option<ExportSource>,
+    pub(crate) saves: Saves,
     pub(crate) request_memory: Arc<MemoryPool>,
     pub(crate) reply_memory: Arc<MemoryPool>,
     pub(crate) long_keys: Arc<LongKeys>,
@@ -142,7 +145,8 @@ impl Service {
             loops: EventLoops::default(),
             permits: Arc::new(Semaphore::new(config.connections_max)),
             exports: Semaphore::new(EXPORTS_MAX),
-            saves: Mutex::default(),
+            export_source: None,
+            saves: Saves::default(),
             request_memory: config.memory.requests.for_api(),
             reply_memory,
             long_keys: Arc::new(LongKeys::new(config.memory.replies.bytes())),
@@ -175,8 +179,14 @@ impl Service {
     /// The same, for a node that was started with these settings.
     pub fn with_startup(self, startup: Startup) -> Self {
         let saved_at_s = startup.rdb_file.as_ref().map_or(0, crate::RdbFile::saved_at_s);
-        let saves = Mutex::new(SaveStatus { saved_at_s, ..SaveStatus::default() });
-        Service { saves, settings: NodeSettings { startup, ..self.settings }, ..self }
+        lock(&self.saves.status).saved_at_s = saved_at_s;
+        Service { settings: NodeSettings { startup, ..self.settings }, ..self }
+    }
+
+    /// The same, for a node that can write RDB files. After a restart, its file may lack the last changes.
+    pub(crate) fn with_exports(self, source: ExportSource, is_restart: bool) -> Self {
+        lock(&self.saves.status).may_be_behind = is_restart;
+        Service { export_source: Some(source), ..self }
     }
 
     /// The same, with these users and their rules instead.

@@ -6,7 +6,7 @@ use quorate_duties::service::NodeResponse;
 use quorate_duties::{LocalNode, calls};
 use quorate_multiraft::care::Parcel;
 use quorate_redis::store::Fork;
-use quorate_redis::{Command, Reply, Slot};
+use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_keyspace::{QueueStatus, ShardStatus};
 use quorate_redis_transaction::Transport;
 use quorate_root::error::Error;
@@ -28,6 +28,15 @@ calls! {
     CopyReplica {
         /// The slot.
         slot: Slot,
+        /// The fork's time.
+        at: UnixMillis,
+    } -> Option<Parcel<Fork>>;
+    /// Forks the event loop's own replica of a shard with all its keys, unless that replica lags.
+    ForkWhole {
+        /// The shard.
+        group: GroupId,
+        /// The last entry that the replica must have applied.
+        applied: u64,
         /// The fork's time.
         at: UnixMillis,
     } -> Option<Parcel<Fork>>;
@@ -111,6 +120,18 @@ impl SlotsClient<'_> {
     /// Sends [`CopyReplica`].
     pub async fn copy_replica(self, slot: Slot, at: UnixMillis) -> Option<Fork> {
         self.0.call_loop(self.loop_of(slot), CopyReplica { slot, at }).await.ok()??.take()
+    }
+
+    /// Sends [`ForkWhole`] to the loop of a shard's slots.
+    pub(crate) async fn fork_whole(
+        self,
+        slots: SlotRange,
+        group: GroupId,
+        applied: u64,
+        at: UnixMillis,
+    ) -> Option<Fork> {
+        let call = ForkWhole { group, applied, at };
+        self.0.call_loop(self.loop_of(slots.first), call).await.ok()??.take()
     }
 
     /// Sends [`CreateSlots`], if the flags of the members allow shards.

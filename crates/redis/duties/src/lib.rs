@@ -4,18 +4,23 @@
 //!
 //! Open first: `client.rs`, `orphans.rs`, `waiting.rs`.
 
+mod changes;
 mod client;
 mod concerns;
 mod creation;
+mod export_cut;
 mod freeze;
 pub mod key_counts;
 mod member;
 pub mod orphans;
 pub mod waiting;
 
+pub use changes::{ChangeCounts, EventualWrites};
 pub use client::{
-    CopyReplica, CreateSlots, ListQueues, ListSlotShards, SlotCommand, SlotsClient, SplitSlots,
+    CopyReplica, CreateSlots, ForkWhole, ListQueues, ListSlotShards, SlotCommand, SlotsClient,
+    SplitSlots,
 };
+pub use export_cut::{CutShard, ExportCut, ScratchEngines};
 pub use freeze::RedisBackup;
 pub use member::{SlotsRemovalCheck, quota};
 pub use quorate_redis_keyspace::{QueueStatus, ShardStatus};

@@ -31,6 +31,8 @@ pub struct ShardStatus {
     pub bytes: u64,
     /// How many commands this node's replica has executed since the node started.
     pub commands: u64,
+    /// How many changes this node's replica has applied since then; none without a usable replica.
+    pub changes: Option<u64>,
     /// Whether it is to be split.
     pub is_being_split: bool,
     /// Whether a replica of it is being added, removed or moved.
@@ -71,6 +73,9 @@ impl Slots {
                 keys: replica.map_or(0, |replica| replica.state.store.keys()),
                 bytes: replica.map_or(0, Replica::occupied_bytes),
                 commands: replica.map_or(0, |replica| replica.state.commands),
+                changes: replica
+                    .filter(|replica| replica.why_unusable().is_none())
+                    .map(|replica| replica.state.store.changes()),
                 is_being_split: shard.plan().is_some(),
                 is_moving: shard.is_moving(),
                 leaving: shard.leaving().collect(),

@@ -7,7 +7,6 @@ use std::io::{BufReader, Seek};
 
 use bytes::Bytes;
 use clap::Args;
-use quorate_api_redis::CHANGED_KEY_NOTE;
 use quorate_rdb::read::{Key, Reader, Record, Visit};
 use quorate_rdb::{Element, Kind, write};
 use quorate_redis::command::{BITMAP_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -22,6 +21,9 @@ use crate::error::MigrateError;
 use crate::shown;
 use crate::skipped::{ADVICE, Line, Skipped};
 use crate::target::Target;
+
+/// The note by which a file of an earlier version names a key whose value has changed between its parts.
+const CHANGED_KEY_NOTE: &str = "quorate-changed-key";
 
 /// The longest string that is read. It may be a node of a list or a stream, with several elements.
 pub(crate) const STRING_BYTES_MAX: usize = LARGE_TOTAL_BYTES_MAX;

@@ -19,7 +19,7 @@ use quorate_redis::Slot;
 use quorate_redis_duties::key_counts::{AwaitQuestions, ReportCounts};
 use quorate_redis_duties::orphans::GetOrphans;
 use quorate_redis_duties::{
-    CopyReplica, CreateSlots, ListQueues, ListSlotShards, SlotCommand, SplitSlots,
+    CopyReplica, CreateSlots, ForkWhole, ListQueues, ListSlotShards, SlotCommand, SplitSlots,
 };
 use quorate_root::error::Error;
 use quorate_root::{Admitted, Answer, OWN_REQUESTS, Root, Status};
@@ -165,6 +165,9 @@ impl Models {
         });
         call.on(|CopyReplica { slot, at }| {
             Some(slots.copy_replica(slot, at, cx.host).map(Parcel::new))
+        });
+        call.on(|ForkWhole { group, applied, at }| {
+            Some(slots.fork_whole(group, applied, at).map(Parcel::new))
         });
         call.on(|ListSlotShards| Some(slots.status(cx.host)));
         call.on(|ListQueues { limit }| Some(slots.queues(limit)));

@@ -106,7 +106,7 @@ async fn run(
     )?;
     let (local, loop_failed) =
         (started.client.local(), threads.run(started.client.clone(), &mut data_dir));
-    let NodeTasks { mut listeners, stop, maintenance, wrong_guess, manager } =
+    let NodeTasks { mut listeners, last_save, stop, maintenance, wrong_guess, manager } =
         wiring::start(&config, keyspaces, &node_identity, started, &mut ports);
     let removed = maintenance.run();
 
@@ -123,6 +123,9 @@ async fn run(
         // A service manager would end a process that goes on after this message.
         if let Some(manager) = manager.filter(|_| !matches!(end, End::WrongGuess)) {
             manager.tell("STOPPING=1");
+        }
+        if matches!(end, End::Asked) {
+            last_save.await;
         }
         drop(stop);
         // Answers first, then the log: requests in flight get a moment to finish while the node still runs. At a removed

@@ -8,6 +8,7 @@
 //! | `backups/kafka.rs` | write to two partitions and a group | A transaction is in all or none. No offset is beyond the end. |
 //!
 //! A backup must also have each transaction that was acknowledged before it began, and one backup must succeed after healing.
+//! The cut of an RDB file has the same rules for the counters.
 //! `backups/archive.rs` has the same writers and rules for the restore points of an archive.
 
 pub(crate) mod archive;
@@ -71,6 +72,8 @@ struct BackupLedger {
     acknowledged: AcknowledgedWrites,
     /// How many cuts have passed the checks, with transactions of both keyspaces in them.
     checked: u64,
+    /// The same for the cuts of RDB files.
+    exported: u64,
     has_checked_after_healing: bool,
     last_error: String,
     violation: Option<String>,
@@ -136,10 +139,14 @@ impl BackupTrial {
         let (node, ledger) = (service.node().clone(), || self.ledger.clone());
         // Writers need some time between two backups.
         let backups_max = usize::from(clients.rng().below(4) == 0);
+        let cut = match clients.rng().below(3) {
+            0 => redis::export(service.member, ledger()).boxed(),
+            _ => back_up(service, ledger(), clients.is_healed()).boxed(),
+        };
         let tasks: [(usize, BoxFuture<'static, Option<()>>); 3] = [
             (WRITERS_MAX, redis::transact(node.clone(), ledger()).boxed()),
             (WRITERS_MAX, kafka::transact(node.clone(), ledger()).boxed()),
-            (backups_max, back_up(service, ledger(), clients.is_healed()).boxed()),
+            (backups_max, cut),
         ];
         for ((count_max, task), counter) in tasks.into_iter().zip(&self.in_flight) {
             spawn_up_to(count_max, counter, &node, task);
@@ -232,7 +239,8 @@ fn restore<M: Model<Volume = AnyEngine, Options = Mutants>>(
 
 impl Part for BackupTrial {
     fn tally(&self) -> Vec<(&'static str, u64)> {
-        vec![("backups with transactions restored", lock(&self.ledger).checked)]
+        let BackupLedger { checked, exported, .. } = *lock(&self.ledger);
+        vec![("backups with transactions restored", checked), ("cuts of RDB files", exported)]
     }
 
     fn handles_locks(&self) -> bool {

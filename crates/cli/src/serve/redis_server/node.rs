@@ -252,9 +252,8 @@ fn warnings(options: &Options, args: &ServeArgs) -> Vec<String> {
     if !options.ignored.is_empty() {
         let names: Vec<&str> = options.ignored.iter().map(String::as_str).collect();
         let mut text = format!("these settings have no effect here: {}", names.join(", "));
-        if names.iter().any(|name| ["save", "appendonly", "appendfsync"].contains(name)) {
-            text += ". Every write is on disk before it is acknowledged, and no RDB file is saved; back up with `quorate \
-                snapshot save` or `redis-cli --rdb`";
+        if names.iter().any(|name| ["appendonly", "appendfsync"].contains(name)) {
+            text += ". Every write is on disk before it is acknowledged";
         }
         warnings.push(text);
     }

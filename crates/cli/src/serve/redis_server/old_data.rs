@@ -115,7 +115,7 @@ fn load(
             File::open(&node.options.dir)?.sync_all()
         };
         finish().map_err(failed("rename", &dir))?;
-        info!("{name} is loaded, and stays as it is until SAVE or BGSAVE");
+        info!("{name} is loaded, and stays as it is until the next save");
     }
     Ok(stop_asked)
 }

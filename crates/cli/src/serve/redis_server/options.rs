@@ -182,6 +182,13 @@ impl Options {
                 self.settings.remove(setting.name());
                 self.ignored.insert("proto-max-bulk-len above 128mb".into());
             }
+            Fate::Changeable(Setting::Save(none)) => {
+                let earlier = match self.settings.get("save") {
+                    Some(Setting::Save(rules)) => rules,
+                    _ => none,
+                };
+                self.settings.insert("save", Setting::Save(earlier.followed_by(&text)?));
+            }
             Fate::Changeable(setting) => {
                 self.settings.insert(setting.name(), setting.with_value(directive.value()?)?);
             }

@@ -86,6 +86,7 @@ mod tests {
             keys: 0,
             bytes: 0,
             commands: 0,
+            changes: None,
             is_being_split: false,
             is_moving,
             leaving: Vec::new(),

@@ -41,6 +41,13 @@ pub(super) async fn refresh(registry: &Registry) -> Result<Catalog, ErrorText> {
     Ok(catalog)
 }
 
+/// The source code of each library in a shard's reply to [`Script::Catalog`].
+pub(crate) fn sources_in(reply: &Reply) -> Option<Vec<Bytes>> {
+    let Reply::List(told) = reply else { return (*reply == Reply::Missing).then(Vec::new) };
+    let [_, Reply::Value(record)] = &told[..] else { return None };
+    Some(decode(record)?.into_iter().map(|library| library.source).collect())
+}
+
 fn remember(registry: &Registry, catalog: Catalog) {
     let mut known = lock(&registry.catalog);
     if catalog.version > known.version {

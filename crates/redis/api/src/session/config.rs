@@ -11,6 +11,7 @@ use super::state::Session;
 use super::{memory_limit, notifications};
 use crate::answer;
 use crate::keyspace::{Keyspace, Unavailable};
+use crate::mutex::lock;
 use crate::parse::words::{SYNTAX, wrong_arity};
 use crate::port::Port;
 use crate::resp::value::{ErrorText, Value};
@@ -75,6 +76,7 @@ impl Service {
                 Setting::Notifications(_) => {
                     Setting::Notifications(notifications::get(keyspace).await?)
                 }
+                Setting::Save(_) => Setting::Save(lock(&self.saves.status).rules),
                 Setting::IdleTimeout(_) => {
                     Setting::IdleTimeout(self.settings.idle_timeout_s.load(Ordering::Relaxed))
                 }
@@ -126,6 +128,7 @@ impl Service {
         for setting in settings {
             match *setting {
                 Setting::MemoryLimit(_) | Setting::Policy(_) | Setting::Notifications(_) => {}
+                Setting::Save(rules) => lock(&self.saves.status).rules = rules,
                 Setting::IdleTimeout(seconds) => {
                     self.settings.idle_timeout_s.store(seconds, Ordering::Relaxed);
                 }

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use quorate_frontend::memory::MEMORY_WITHIN;
 use quorate_frontend::spans;
+use quorate_redis::SlotRange;
 use quorate_redis::command::SHORT_BATCH_BYTES;
 use quorate_redis::database::Database;
 use quorate_redis::reserved::Prefixes;
@@ -191,7 +192,7 @@ impl Session {
             return Ok(keys.walk(&slots, walk).await);
         }
         let flushed = walk::flush_unreserved(&*self.access, walk == Walk::ClearAll).await;
-        Ok(if flushed == Value::OK { keys.flush(&slots).await } else { flushed })
+        Ok(if flushed == Value::OK { self.flush_eventual(&keys, &slots).await } else { flushed })
     }
 
     /// Flushes only the slots that this node leads, with their eventual keys.
@@ -202,9 +203,15 @@ impl Session {
             self.eventual_keys().filter(|_| database == Database::FIRST || walk == Walk::ClearAll);
         let flushed = walk::run(&*self.access, &slots, database, walk).await;
         match keys {
-            Some(keys) if flushed == Value::OK => keys.flush(&slots).await,
+            Some(keys) if flushed == Value::OK => self.flush_eventual(&keys, &slots).await,
             _ => flushed,
         }
+    }
+
+    async fn flush_eventual(&self, keys: &EventualKeys, slots: &[SlotRange]) -> Value {
+        let reply = keys.flush(slots).await;
+        self.service.count_eventual_write();
+        reply
     }
 
     /// How many copies beyond the first each of the connection's writes has.
@@ -215,6 +222,7 @@ impl Session {
 
     /// After an outage, the writes that have not begun must not overtake this one.
     fn note_eventual_write(&self, reply: &Value) {
+        self.service.count_eventual_write();
         let Value::Error(text) = reply else { return };
         let is_outage = text.starts_with("CLUSTERDOWN") || text.ends_with(MAY_HAVE_HAPPENED);
         if is_outage && self.port == Port::Any {

@@ -59,7 +59,9 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
         keys: asks_for("keyspace") || asks_for("stats"),
         memory: asks_for("memory") || asks_for("stats"),
     };
-    let shards = ShardFigures::ask(session, &topology, wanted).await;
+    let changes =
+        async { if asks_for("persistence") { service.unsaved_changes().await.0 } else { 0 } };
+    let (shards, changes) = tokio::join!(ShardFigures::ask(session, &topology, wanted), changes);
     let process = (asks_for("memory") || asks_for("cpu")).then(ProcessStats::read);
     let figures = |section: &str| {
         let mut lines = Lines::default();
@@ -67,7 +69,7 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
             ("Server", _) => server(session, &mut lines),
             ("Clients", _) => clients(service, &mut lines),
             ("Memory", Some(process)) => memory(session, &shards, process, &mut lines),
-            ("Persistence", _) => return super::save::info_lines(service),
+            ("Persistence", _) => return service.save_info(changes),
             ("Stats", _) => stats(service, &shards, &mut lines),
             ("Replication", _) => return health_lines(&topology),
             ("CPU", Some(process)) => processor(process, &mut lines),

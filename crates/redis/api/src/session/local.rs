@@ -84,7 +84,7 @@ impl Session {
                 reply
             }
             Local::Sentinel => sentinel::respond(self, request),
-            Local::Shutdown => shutdown::respond(self, &request[1..]),
+            Local::Shutdown => shutdown::respond(self, &request[1..]).await,
             Local::SlowLog => self.service.monitoring.slow_log.respond(request),
             Local::Subscribe(kind) | Local::Unsubscribe(kind) => {
                 let command = Subscription {

@@ -20,7 +20,7 @@ mod config;
 mod conflicts;
 mod dispatch;
 mod eventual;
-pub(crate) mod export;
+mod export;
 mod info;
 mod invalidations;
 mod local;

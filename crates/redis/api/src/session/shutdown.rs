@@ -3,12 +3,15 @@
 use bytes::Bytes;
 
 use super::state::Session;
+use crate::export::saves::StopSave;
+use crate::mutex::lock;
 use crate::parse::words::SYNTAX;
 use crate::resp::value::Value;
 
 /// `SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]`. As in Redis, success has no reply: the connection ends.
-pub(super) fn respond(session: &mut Session, options: &[Bytes]) -> Value {
-    let Some(shut_down) = &session.service.settings.startup.shut_down else {
+pub(super) async fn respond(session: &mut Session, options: &[Bytes]) -> Value {
+    let service = session.service.clone();
+    let Some(shut_down) = &service.settings.startup.shut_down else {
         return Value::error("ERR SHUTDOWN is refused: stop the process instead");
     };
     let count = |name: &str| {
@@ -22,8 +25,17 @@ pub(super) fn respond(session: &mut Session, options: &[Bytes]) -> Value {
     if abort > 0 {
         return Value::error("ERR No shutdown in progress.");
     }
-    // Every acknowledged write is on disk, so the options change nothing.
     tracing::info!(client = session.client.id, "a client has sent SHUTDOWN");
+    let saves = save > 0 || (no_save == 0 && !lock(&service.saves.status).rules.is_empty());
+    let mut at_stop = StopSave::Never;
+    if let Some(place) = service.settings.startup.rdb_file.clone().filter(|_| saves) {
+        match service.save(service.save_turn().await, place).await {
+            Ok(()) => at_stop = StopSave::IfChanged,
+            Err(_) if force > 0 => {}
+            Err(_) => return Value::error("ERR Errors trying to SHUTDOWN. Check logs."),
+        }
+    }
+    lock(&service.saves.status).at_stop = at_stop;
     shut_down();
     session.is_over = true;
     Value::Raw(Bytes::new())

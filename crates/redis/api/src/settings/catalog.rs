@@ -145,7 +145,6 @@ pub(crate) fn fixed() -> Vec<(&'static str, String)> {
         ("appendfsync", "always".into()),
         ("appendonly", "yes".into()),
         ("latency-tracking", "yes".into()),
-        ("save", String::new()),
     ]
 }
 

@@ -7,6 +7,7 @@
 //! | [`file`](mod@file) | reads a `redis.conf` |
 //! | `idle.rs` | closes idle connections |
 //! | `rewrite.rs` | writes the present settings into it |
+//! | `save_rules.rs` | parses and evaluates `save` |
 //! | `setting.rs` | parses the settings that can change while a node runs |
 //! | `sizes.rs` | limits values and requests |
 
@@ -15,6 +16,7 @@ pub mod dialect;
 pub mod file;
 mod idle;
 pub(crate) mod rewrite;
+mod save_rules;
 mod setting;
 mod sizes;
 
@@ -30,6 +32,7 @@ use crate::service::Service;
 pub use quorate_redis::database::{DATABASES, DATABASES_MAX};
 pub use quorate_redis::large::LARGE_VALUE_BYTES_MAX;
 pub use rewrite::ConfigFile;
+pub use save_rules::SaveRules;
 pub(crate) use setting::policy_name;
 pub use setting::{Setting, bytes as memory_value, integer_in, one_of, switch};
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::Setting;
 use super::file::{self, Directive, Reader};
+use super::{SaveRules, Setting};
 use crate::acl::Configured;
 
 /// Stands before the lines that are added. Redis writes the same.
@@ -55,6 +55,10 @@ impl ConfigFile {
         };
         let mut replacements = Vec::new();
         for &setting in settings {
+            if let Setting::Save(rules) = setting {
+                replacements.extend(save_line(&reader.directives, rules));
+                continue;
+            }
             let written = match last(setting.names()) {
                 Some(line) => line.value().and_then(|value| setting.with_value(value)).ok(),
                 None => Setting::named(setting.name()),
@@ -113,6 +117,19 @@ impl ConfigFile {
             lines: users.lines.iter().map(values).collect(),
         }))
     }
+}
+
+/// The lines that replace those of `save`, unless these add up to the rules. An included file may have rules too, so a line that
+/// removes all comes first.
+fn save_line(written: &[Directive], rules: SaveRules) -> Option<Replacement<'static>> {
+    let mut lines = written.iter().filter(|line| line.name == "save");
+    let add = |sum: SaveRules, line: &Directive| sum.followed_by(&line.values.join(&b' '));
+    if lines.try_fold(SaveRules::default(), add) == Ok(rules) {
+        return None;
+    }
+    let mut lines = vec![vec![Bytes::new()]];
+    lines.extend((!rules.is_empty()).then(|| rules.words().into_iter().map(Bytes::from).collect()));
+    Some(Replacement { names: vec!["save"], lines })
 }
 
 /// Puts each replacement at the last line with its name. If an `include` follows that line, it goes to the end instead: the

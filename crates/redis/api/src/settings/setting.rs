@@ -8,6 +8,7 @@ use quorate_redis::large::LARGE_VALUE_BYTES_MAX;
 use quorate_redis::notification::Classes;
 use quorate_redis::number::parse_integer;
 
+use super::SaveRules;
 use crate::scripting::registry::TIME_LIMIT_MS;
 
 const POLICIES: [(&str, Policy); 8] = [
@@ -32,6 +33,8 @@ pub enum Setting {
     Policy(Policy),
     /// `notify-keyspace-events`
     Notifications(Classes),
+    /// `save`
+    Save(SaveRules),
     /// `timeout`, in seconds.
     IdleTimeout(u64),
     /// `protected-mode`
@@ -59,6 +62,8 @@ impl Setting {
             Setting::MemoryLimit(0),
             Setting::Policy(Policy::NoEviction),
             Setting::Notifications(Classes::default()),
+            // Every write is on disk without an RDB file, so a node saves only if it is told to.
+            Setting::Save(SaveRules::default()),
             Setting::IdleTimeout(0),
             Setting::ProtectedMode(true),
             Setting::SlowerThan(10_000),
@@ -82,6 +87,7 @@ impl Setting {
             Setting::MemoryLimit(_) => &["maxmemory"],
             Setting::Policy(_) => &["maxmemory-policy"],
             Setting::Notifications(_) => &["notify-keyspace-events"],
+            Setting::Save(_) => &["save"],
             Setting::IdleTimeout(_) => &["timeout"],
             Setting::ProtectedMode(_) => &["protected-mode"],
             Setting::SlowerThan(_) => {
@@ -118,6 +124,7 @@ impl Setting {
             }
             Setting::Policy(_) => Setting::Policy(policy(text)?),
             Setting::Notifications(_) => Setting::Notifications(classes(text)?),
+            Setting::Save(_) => Setting::Save(SaveRules::default().followed_by(text)?),
             Setting::IdleTimeout(_) => Setting::IdleTimeout(count(i32::MAX.into())?),
             Setting::ProtectedMode(_) => Setting::ProtectedMode(switch(text)?),
             Setting::SlowerThan(_) => Setting::SlowerThan(integer_in(text, -1..=i64::MAX)?),
@@ -144,6 +151,7 @@ impl Setting {
             | Setting::AclLogLength(number) => number.to_string(),
             Setting::SlowerThan(number) => number.to_string(),
             Setting::AllChannels(is_all) => CHANNELS[usize::from(!is_all)].into(),
+            Setting::Save(rules) => rules.words().join(" "),
             Setting::Policy(policy) => policy_name(policy).into(),
             Setting::Notifications(classes) => classes.to_string(),
             Setting::ProtectedMode(is_on) => if is_on { "yes" } else { "no" }.into(),

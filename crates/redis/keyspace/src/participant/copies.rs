@@ -1,4 +1,4 @@
-//! Copies of replicas, on which a coordinator predicts the replies to its script's commands.
+//! Copies of replicas, on which a coordinator predicts the replies to its script's commands, or an export reads.
 
 use quorate_core::{GroupId, UnixMillis};
 use quorate_multiraft::{Context, Host};
@@ -14,6 +14,13 @@ impl Slots {
         let replica = self.shards.get_mut(host.directory().shard_of(slot.number())?.group())?;
         let is_usable = replica.why_unusable().is_none() && replica.has_caught_up();
         is_usable.then(|| replica.state.store.fork_at(at))
+    }
+
+    /// A fork that can walk all keys, of a replica that has applied at least so many entries.
+    pub fn fork_whole(&mut self, group: GroupId, applied: u64, at: UnixMillis) -> Option<Fork> {
+        let replica = self.shards.get_mut(group)?;
+        let is_usable = replica.why_unusable().is_none() && replica.applied().0 >= applied;
+        is_usable.then(|| replica.state.store.fork(at, true))
     }
 
     /// Tells the followers what is committed, because a coordinator on one of their nodes is about to copy its replica.

@@ -60,6 +60,11 @@ impl Store {
         self.engine.scrub(below)
     }
 
+    /// About how often a key, a database or the functions have changed since the store was opened. Replicas differ in it.
+    pub fn changes(&self) -> u64 {
+        self.changed
+    }
+
     /// How much the engine holds.
     pub fn size(&self) -> Size {
         self.engine.size()
@@ -118,6 +123,7 @@ impl Store {
     pub fn adopt(&mut self, writer: SnapshotWriter) -> Result<SnapshotInfo, SnapshotError> {
         let info = writer.adopt(&mut self.engine)?;
         self.pending = Pending::default();
+        self.changed += 1;
         self.is_unread = true;
         self.load()?;
         self.is_meta_stale = false;

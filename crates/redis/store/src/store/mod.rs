@@ -176,6 +176,8 @@ pub struct Store {
     is_meta_stale: bool,
     /// Whether the engine could not be read when the store was opened. Then nothing that is here is written.
     is_unread: bool,
+    /// See [`Store::changes`].
+    changed: u64,
     /// The last batch.
     written: BatchNumber,
     /// The bytes that entries have read and written since the last commit.
@@ -243,6 +245,7 @@ impl Store {
             participation: None,
             meta: Meta::default(),
             numbers_before: 0,
+            changed: 0,
             expired_before: 0,
             limit_before: Limit::default(),
             databases_before: Databases::default(),
@@ -410,6 +413,7 @@ impl Store {
             self.roll_back();
             return reply;
         }
+        self.changed += u64::from(self.meta.databases != self.databases_before);
         let steps = steps.max(self.pending.changes()).max(removal::AT_A_COMMAND);
         self.at_time(self.horizon(locked_since), |store| store.remove_some(steps));
         self.count_some(steps);
@@ -655,6 +659,7 @@ impl Store {
             (None, None) => return,
             (Some(_), Some(_)) => {}
         }
+        self.changed += 1;
         let charge = value.as_ref().map_or(0, |value| value.cost(key));
         self.pending.set_charging(
             layout::value_key(id, key),

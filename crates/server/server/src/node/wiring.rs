@@ -35,6 +35,8 @@ use crate::{backup, clocks, disk_reserve};
 
 /// The tasks that take part in the node's stop.
 pub(super) struct NodeTasks {
+    /// Writes an RDB file if one is due when the node stops.
+    pub(super) last_save: BoxFuture<'static, ()>,
     pub(super) listeners: JoinSet<io::Result<()>>,
     /// The listeners stop when this sender is dropped.
     pub(super) stop: watch::Sender<()>,
@@ -111,7 +113,8 @@ pub(super) fn start(
         listeners.spawn(router.serve_metrics(node.tls.listener(port), node.stopping()));
     }
     let maintenance = maintenance(config, node.member, node.metrics);
-    NodeTasks { listeners, stop, maintenance, wrong_guess, manager }
+    let last_save = keyspaces.redis.take_last_save();
+    NodeTasks { listeners, last_save, stop, maintenance, wrong_guess, manager }
 }
 
 fn start_behaviours(

@@ -1,14 +1,16 @@
-//! Redis transactions that increment a counter in each shard, and the check of the restored counters.
+//! Redis transactions that increment a counter in each shard, and the check of the counters in a backup or an RDB file.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_backup::text;
 use quorate_core::{SortedSet, UnixMillis};
 use quorate_duties::LocalNode;
+use quorate_engine::AnyEngine;
+use quorate_members::LocalMember;
 use quorate_redis::cross_shard::Record;
 use quorate_redis::{Command, Reply, Slot, SlotRange, script};
-use quorate_redis_duties::SlotsClient;
+use quorate_redis_duties::{ExportCut, SlotsClient};
 use quorate_redis_keyspace::SlotState;
 use quorate_redis_transaction::{
     Cluster, Predictor, Script, ScriptEvent, ScriptSite, Transport, execute,
@@ -52,13 +54,44 @@ pub(super) fn check(shards: Vec<SlotState>, acknowledged: i64) -> Result<(), Str
             store.apply_record(now, now, Record::Commit(*id)).map_err(text)?;
         }
         for (key, count) in COUNTERS.into_iter().zip(&mut counts) {
-            if let Reply::Value(value) =
-                store.read(now, &Command::Get { key: key.into() }).map_err(text)?
-            {
-                *count = String::from_utf8_lossy(&value).parse::<i64>().map_err(text)?;
-            }
+            take_count(store.read(now, &Command::Get { key: key.into() }).map_err(text)?, count)?;
         }
     }
+    compare(counts, acknowledged)
+}
+
+/// Takes the cut of an RDB file, and compares its counters. Such a file has no prepared transactions to end.
+pub(super) async fn export(member: LocalMember, ledger: SharedLedger) -> Option<()> {
+    let acknowledged = lock(&ledger).acknowledged.increments;
+    let cut = ExportCut::take(&member, Arc::new(|| Ok(AnyEngine::in_memory()))).await.ok()?;
+    let check = || {
+        let mut counts = [0; COUNTERS.len()];
+        for shard in &cut.shards {
+            for (key, count) in COUNTERS.into_iter().zip(&mut counts) {
+                take_count(shard.read(&Command::Get { key: key.into() })?, count)?;
+            }
+        }
+        compare(counts, acknowledged)
+    };
+    let (checked, me) = (check(), member.node.me());
+    match checked {
+        Ok(()) => lock(&ledger).exported += u64::from(acknowledged > 0),
+        Err(why) => {
+            lock(&ledger).violation = Some(format!("in the cut of an RDB file on {me}, {why}"));
+        }
+    }
+    Some(())
+}
+
+/// A shard that lacks the counter leaves `count` as it is.
+fn take_count(reply: Reply, count: &mut i64) -> Result<(), String> {
+    if let Reply::Value(value) = reply {
+        *count = String::from_utf8_lossy(&value).parse().map_err(text)?;
+    }
+    Ok(())
+}
+
+fn compare(counts: [i64; COUNTERS.len()], acknowledged: i64) -> Result<(), String> {
     if counts.iter().any(|count| *count != counts[0]) {
         return Err(format!("a Redis transaction is torn: the counters are {counts:?}"));
     }

@@ -61,6 +61,7 @@ impl Store {
         store.meta = self.meta.clone();
         store.capturing.is_off = true;
         store.mutants = self.mutants;
+        store.changed = self.changed;
         store.read_bytes_max = self.read_bytes_max;
         store.survivors = self.survivors.clone();
         store.meta.now = at.max(self.meta.now);
@@ -126,6 +127,11 @@ impl Fork {
     /// Its time.
     pub fn now(&self) -> UnixMillis {
         self.store.meta.now
+    }
+
+    /// As [`Store::changes`].
+    pub fn changes(&self) -> u64 {
+        self.store.changed
     }
 
     /// Moves its time forward. To be called before the first command.

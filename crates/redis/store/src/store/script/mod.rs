@@ -94,6 +94,7 @@ impl Store {
                     return Ok(Reply::Missing);
                 }
                 self.set_registry_number(VERSION, replaces.wrapping_add(1));
+                self.changed += 1;
                 self.pending.set(key(CATALOG, &[]), Some(catalog.clone()));
             }
             _ => return Err(Refusal::Unsupported.into()),

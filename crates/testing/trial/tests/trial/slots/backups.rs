@@ -26,3 +26,8 @@ fn every_mutant_of_the_cut_tears_a_transaction() {
     BACKUPS.catch_by_rule("cuts_without_redis_locks", "a Redis transaction is torn", SEEDS_MAX);
     BACKUPS.catch_by_rule("cuts_without_holding_commits", "a Kafka transaction is torn", SEEDS_MAX);
 }
+
+#[test]
+fn an_rdb_file_from_a_lagging_replica_is_caught() {
+    BACKUPS.catch_by_rule("exports_a_lagging_replica", "in the cut of an RDB file", SEEDS_MAX);
+}

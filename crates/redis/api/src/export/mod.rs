@@ -1,0 +1,195 @@
+//! RDB files of all databases and functions, from one [cut](ExportCut) of all shards.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `shards.rs` | writes the functions and the keys of the cut, on another thread |
+//! | `eventual.rs` | adds the eventual keys, which are in no shard and have no cut |
+//! | `saves.rs` | writes the file to this node's disk: on request, by the rules of `save`, and when the node stops |
+
+mod eventual;
+pub(crate) mod saves;
+mod shards;
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use quorate_duties::LocalNode;
+use quorate_engine::{AnyEngine, EngineOptions, Limits, LsmEngine, Resources};
+use quorate_members::LocalMember;
+use quorate_rdb::read::Payload;
+use quorate_rdb::{Element, Kind};
+use quorate_redis_duties::{EventualWrites, ExportCut};
+use tempfile::TempDir;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+
+use crate::eventual::EventualKeys;
+use crate::output::Output;
+use crate::resp::value::{Resp, Value};
+use crate::service::Service;
+
+/// How many bytes are collected before they are sent.
+const CHUNK_BYTES: usize = 256 << 10;
+/// The folder in the data directory for the copies of other nodes' shards.
+const SCRATCH_DIR: &str = "rdb-scratch";
+/// The memory for reading those copies, and for writing one.
+const SCRATCH_BYTES: u64 = 8 << 20;
+
+/// The node that takes the cuts.
+pub(crate) struct ExportSource {
+    member: LocalMember,
+    scratch_dir: PathBuf,
+    eventual_writes: Arc<EventualWrites>,
+}
+
+/// All shards at one moment. Reading it needs no other member, and holds up no write.
+pub(crate) struct RdbCut(Option<Arc<HeldCut>>);
+
+struct HeldCut {
+    cut: ExportCut,
+    /// Declared last, so that it is removed after its engines are closed.
+    _scratch: Arc<Scratch>,
+}
+
+/// The engines for one cut's copies. The first copy creates their folder.
+struct Scratch {
+    parent: PathBuf,
+    opened: AtomicU64,
+    place: OnceLock<io::Result<(Resources, TempDir)>>,
+}
+
+/// The destination of an RDB file.
+pub(crate) enum ExportSink<'a> {
+    Client(&'a mut Output),
+    File(&'a File),
+}
+
+impl ExportSource {
+    /// Removes the copies that a crash has left.
+    pub(crate) fn new(member: &LocalMember, data_dir: &Path) -> Self {
+        let scratch_dir = data_dir.join(SCRATCH_DIR);
+        // Usually there is no such folder.
+        let _ = fs::remove_dir_all(&scratch_dir);
+        let eventual_writes = EventualWrites::of(&member.node);
+        ExportSource { member: member.clone(), scratch_dir, eventual_writes }
+    }
+
+    fn node(&self) -> &LocalNode {
+        &self.member.node
+    }
+}
+
+impl RdbCut {
+    /// Takes a cut that has each write that was acknowledged before the call. The error is a sentence for the client.
+    pub(crate) async fn take(service: &Service) -> Result<Self, String> {
+        let source = service.export_source.as_ref().ok_or("this server has no shards on disk")?;
+        let (parent, opened) = (source.scratch_dir.clone(), AtomicU64::new(0));
+        let scratch = Arc::new(Scratch { parent, opened, place: OnceLock::new() });
+        let engines = scratch.clone();
+        let cut = ExportCut::take(&source.member, Arc::new(move || engines.open())).await?;
+        Ok(RdbCut(Some(Arc::new(HeldCut { cut, _scratch: scratch }))))
+    }
+
+    /// Runs `read` on another thread. It gets the cut's time, and its shards with their slots and views.
+    pub(crate) fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&ExportCut) -> T + Send + 'static,
+    ) -> tokio::task::JoinHandle<T> {
+        let held = self.held().clone();
+        spawn_blocking(move || read(&held.cut))
+    }
+
+    /// The cut's time, and its shards with their slots. Use [`RdbCut::read`] to read a shard.
+    pub(crate) fn cut(&self) -> &ExportCut {
+        &self.held().cut
+    }
+
+    /// Writes the whole file, with the eventual keys as they are when the shards are written.
+    pub(crate) async fn write(
+        &self,
+        eventual: Option<EventualKeys>,
+        sink: &mut ExportSink<'_>,
+    ) -> io::Result<()> {
+        let (chunks, mut written) = mpsc::channel(1);
+        let writing = self.read(move |cut| shards::write(cut, chunks));
+        while let Some(chunk) = written.recv().await {
+            sink.send(chunk).await?;
+        }
+        let mut file = writing.await??;
+        if let Some(keys) = eventual {
+            eventual::write(&keys, &mut file, sink).await?;
+        }
+        sink.send(file.end()).await
+    }
+
+    fn held(&self) -> &Arc<HeldCut> {
+        self.0.as_ref().expect("only the drop takes it")
+    }
+}
+
+impl Drop for RdbCut {
+    /// Closing and removing the copies would hold up the event loop.
+    fn drop(&mut self) {
+        if let (Some(held), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
+            runtime.spawn_blocking(move || drop(held));
+        }
+    }
+}
+
+impl Scratch {
+    fn open(&self) -> Result<AnyEngine, String> {
+        let place = self.place.get_or_init(|| {
+            fs::create_dir_all(&self.parent)?;
+            let limits = Limits {
+                cache_bytes: SCRATCH_BYTES,
+                merge_bytes: SCRATCH_BYTES,
+                ..Limits::default()
+            };
+            Ok((Resources::new(limits), TempDir::new_in(&self.parent)?))
+        });
+        let failed = |error| format!("cannot create {}: {error}", self.parent.display());
+        let (resources, dir) = place.as_ref().map_err(failed)?;
+        let dir = dir.path().join(self.opened.fetch_add(1, Ordering::Relaxed).to_string());
+        let options = EngineOptions { resources: resources.clone(), ..EngineOptions::default() };
+        LsmEngine::open(dir, options).map(AnyEngine::from).map_err(|error| error.to_string())
+    }
+}
+
+impl ExportSink<'_> {
+    /// Waits until the client or the file has taken the bytes.
+    pub(crate) async fn send(&mut self, bytes: Vec<u8>) -> io::Result<()> {
+        match self {
+            ExportSink::Client(output) => {
+                output.put(&Value::Raw(bytes.into()), Resp::V2).await?;
+                while !output.is_done() {
+                    output.write_in_time().await?;
+                }
+                Ok(())
+            }
+            ExportSink::File(file) => {
+                on_disk(file.try_clone()?, move |file| file.write_all(&bytes)).await.map(drop)
+            }
+        }
+    }
+}
+
+fn elements(payload: &[u8]) -> io::Result<(Kind, Vec<Element>)> {
+    let payload = Payload::open(payload).map_err(io::Error::other)?;
+    let mut elements = Vec::new();
+    let read = payload.elements(quorate_redis::large::LARGE_TOTAL_BYTES_MAX, &mut |element| {
+        elements.push(element);
+        Ok::<(), quorate_rdb::Error>(())
+    });
+    read.map(|()| (payload.kind(), elements)).map_err(io::Error::other)
+}
+
+/// Works on a file in another thread, since the disk may be slow and this one serves other clients.
+async fn on_disk<T: Send + 'static>(
+    mut file: File,
+    work: impl FnOnce(&mut File) -> io::Result<T> + Send + 'static,
+) -> io::Result<(File, T)> {
+    spawn_blocking(move || work(&mut file).map(|done| (file, done))).await?
+}
