@@ -47,11 +47,11 @@ def download(cluster, node, flag="--rdb"):
 
 def start_with_an_empty_node(cluster):
     """Three nodes with four shards, and a fourth without a replica."""
-    nodes = cluster.start_shards(3, 4)
+    cluster.start_shards(3, 4)
     cluster.set_balancer("off")
     empty = cluster.add_data_node()
     cluster.until("the new node serves", lambda: ask(empty, "DBSIZE") == 0)
-    return [*nodes, empty]
+    return list(cluster.nodes)
 
 
 def assert_each_file_has_each_job_once(cluster, writer, savers):
@@ -110,7 +110,7 @@ def test_a_file_that_is_being_sent_outlasts_writes_a_split_and_the_majority(clus
     client.ask_all([("SADD", "b", *listed[at : at + 1000]) for at in range(0, len(listed), 1000)])
     client.ask_all([("SET", "a", "before"), ("FUNCTION", "LOAD", "REPLACE", LIBRARY), ("SELECT", 3), ("SET", "d", 1, "PXAT", FAR_MS)])
     with loaded(cluster, download(cluster, node, "--functions-rdb")) as valkey:
-        assert valkey.ask("FCALL", "answer", 0) == 42
+        assert valkey.pipeline([("FCALL", "answer", 0), ("DBSIZE",)]) == [42, 0]
 
     replica = cluster.connect(node)
     assert replica.ask("REPLCONF", "capa", "eof", "rdb-only", 1) == OK

@@ -20,6 +20,7 @@ use quorate_duties::LocalNode;
 use quorate_engine::{AnyEngine, EngineOptions, Limits, LsmEngine, Resources};
 use quorate_members::LocalMember;
 use quorate_rdb::read::Payload;
+use quorate_rdb::write::Writer;
 use quorate_rdb::{Element, Kind};
 use quorate_redis_duties::{EventualWrites, ExportCut};
 use tempfile::TempDir;
@@ -123,6 +124,14 @@ impl RdbCut {
             eventual::write(&keys, &mut file, sink).await?;
         }
         sink.send(file.end()).await
+    }
+
+    /// Writes a file with the functions, and without keys.
+    pub(crate) async fn write_functions(&self, sink: &mut ExportSink<'_>) -> io::Result<()> {
+        let mut file = Writer::new(false);
+        let writing =
+            self.read(move |cut| shards::add_libraries(cut, &mut file).map(|()| file.end()));
+        sink.send(writing.await??).await
     }
 
     fn held(&self) -> &Arc<HeldCut> {

@@ -51,9 +51,7 @@ pub(super) fn write(cut: &ExportCut, chunks: Sender<Vec<u8>>) -> io::Result<Writ
     }
     let mut file = Writer::new(has_deadlines);
     file.aux(b"ctime", (cut.time.0 / 1000).to_string().as_bytes());
-    if let Some(first) = sections().next() {
-        first.libraries()?.iter().for_each(|code| file.library(code));
-    }
+    add_libraries(cut, &mut file)?;
     let mut selected = None;
     for section in sections() {
         section.any_key(None, &mut |key| {
@@ -72,13 +70,6 @@ impl Section<'_> {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         self.shard.read(&command.in_database(self.database)).map_err(io::Error::other)
-    }
-
-    /// The source code of each library of functions. The shard of the first slot has them.
-    fn libraries(self) -> io::Result<Vec<Bytes>> {
-        let reply = self.read(Script::Catalog { known: 0 }.into())?;
-        functions::sources_in(&reply)
-            .ok_or_else(|| io::Error::other("the catalog of functions cannot be read"))
     }
 
     fn has_field_deadline(self) -> io::Result<bool> {
@@ -145,6 +136,18 @@ impl Section<'_> {
             part = self.part(key, from)?;
         }
     }
+}
+
+/// Adds the libraries of functions. The shard of the first slot has them.
+pub(super) fn add_libraries(cut: &ExportCut, file: &mut Writer) -> io::Result<()> {
+    let Some(first) = cut.shards.first() else { return Ok(()) };
+    let reply = first.read(&Script::Catalog { known: 0 }.into()).map_err(io::Error::other)?;
+    let unreadable = || io::Error::other("the catalog of functions cannot be read");
+    functions::sources_in(&reply)
+        .ok_or_else(unreadable)?
+        .iter()
+        .for_each(|code| file.library(code));
+    Ok(())
 }
 
 fn unexpected(reply: &Reply) -> io::Error {

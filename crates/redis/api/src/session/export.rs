@@ -21,6 +21,9 @@ impl Wishes {
         for pair in request[1..].chunks(2) {
             let [option, value] = pair else { return Value::Error(SYNTAX) };
             match &option.to_ascii_lowercase()[..] {
+                b"rdb-filter-only" if value.eq_ignore_ascii_case(b"functions") => {
+                    self.wants_only_functions = true;
+                }
                 b"capa" => self.takes_mark |= value.eq_ignore_ascii_case(b"eof"),
                 b"rdb-only" => self.is_file_only = value == "1",
                 _ => {
@@ -74,6 +77,9 @@ async fn send_file(session: &Session, output: &mut Output) -> io::Result<()> {
     let mark: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
     let mut sink = ExportSink::Client(output);
     sink.send(format!("$EOF:{mark}\r\n").into()).await?;
-    cut.write(session.eventual_keys(), &mut sink).await?;
+    match session.wishes.wants_only_functions {
+        true => cut.write_functions(&mut sink).await?,
+        false => cut.write(session.eventual_keys(), &mut sink).await?,
+    }
     sink.send(mark.into()).await
 }

@@ -99,6 +99,8 @@ pub(crate) enum Chance {
 /// What a client has said with `REPLCONF`.
 #[derive(Debug, Default)]
 pub(crate) struct Wishes {
+    /// Whether it wants a file without keys.
+    pub(crate) wants_only_functions: bool,
     /// Whether it takes a file that ends with a mark.
     pub(crate) takes_mark: bool,
     /// Whether it wants the file alone. A replica would wait for the changes that follow.
