@@ -35,7 +35,8 @@ def loaded(cluster, file):
     port, copy = free_base_port(1), shutil.copy(file, cluster.directory / "loaded.rdb")
     place = ["--port", str(port), "--bind", "127.0.0.1", "--dir", str(cluster.directory), "--dbfilename", copy.name, "--save", ""]
     with running([valkey_program(), *place], port, cluster.directory / "valkey.log"), closing(Connection(port, WITHIN_S)) as client:
-        cluster.until("Valkey has loaded the file", lambda: b"loading:0" in client.ask("INFO", "persistence"))
+        # The check for readiness has written this key.
+        assert client.ask("DEL", "ready") == 1
         yield client
 
 
@@ -123,7 +124,8 @@ def test_a_file_that_is_being_sent_outlasts_writes_a_split_and_the_majority(clus
         other.kill()
     received += b"".join(iter(lambda: replica.socket.recv(1 << 20), b""))
     head, file = received.split(b"\r\n", 1)
-    assert file.endswith(mark := head.removeprefix(b"$EOF:"))
+    mark = head.removeprefix(b"$EOF:")
+    assert file.endswith(mark)
     (saved := cluster.directory / "sent.rdb").write_bytes(file.removesuffix(mark))
     with loaded(cluster, saved) as valkey:
         assert set(valkey.ask("SMEMBERS", "b")) == members
