@@ -91,7 +91,7 @@ impl Session {
                 reply
             }
             Local::Sentinel => sentinel::respond(self, request),
-            Local::Shutdown => shutdown::respond(self, &request[1..]),
+            Local::Shutdown => shutdown::respond(self, &request[1..]).await,
             Local::Subscribe(kind) | Local::Unsubscribe(kind) => {
                 let command = Subscription {
                     name: request.name,

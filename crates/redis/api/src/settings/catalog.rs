@@ -141,7 +141,6 @@ pub(crate) fn fixed() -> Vec<(&'static str, String)> {
         ("maxmemory-clients", "0".into()),
         ("stop-writes-on-bgsave-error", "no".into()),
         ("latency-tracking", "yes".into()),
-        ("save", String::new()),
     ]
 }
 

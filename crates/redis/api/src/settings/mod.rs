@@ -8,6 +8,7 @@
 //! | `idle.rs` | closes idle connections |
 //! | `output_limits.rs` | has `client-output-buffer-limit` |
 //! | `rewrite.rs` | writes the present settings into it |
+//! | `save_rules.rs` | parses and evaluates `save` |
 //! | `setting.rs` | parses the settings that can change while a node runs |
 //! | `sizes.rs` | limits values and requests |
 //! | `tuning.rs` | lists the settings that are kept without an effect |
@@ -18,6 +19,7 @@ pub mod file;
 mod idle;
 pub(crate) mod output_limits;
 pub(crate) mod rewrite;
+mod save_rules;
 mod setting;
 mod sizes;
 mod tuning;
@@ -39,6 +41,7 @@ pub use output_limits::OutputLimits;
 pub use quorate_redis::database::{DATABASES, DATABASES_MAX};
 pub use quorate_redis::large::LARGE_VALUE_BYTES_MAX;
 pub use rewrite::ConfigFile;
+pub use save_rules::SaveRules;
 pub(crate) use setting::policy_name;
 pub use setting::{Setting, bytes as memory_value, integer_in, one_of, switch};
 pub use tuning::Tuning;

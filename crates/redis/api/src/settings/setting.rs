@@ -8,6 +8,7 @@ use quorate_redis::large::LARGE_VALUE_BYTES_MAX;
 use quorate_redis::notification::Classes;
 use quorate_redis::number::parse_integer;
 
+use super::SaveRules;
 use super::file::Directive;
 use super::output_limits::OutputLimits;
 use super::tuning::Tuning;
@@ -36,6 +37,8 @@ pub enum Setting {
     Policy(Policy),
     /// `notify-keyspace-events`
     Notifications(Classes),
+    /// `save`
+    Save(SaveRules),
     /// `timeout`, in seconds.
     IdleTimeout(u64),
     /// `protected-mode`
@@ -71,6 +74,8 @@ impl Setting {
             Setting::MemoryLimit(0),
             Setting::Policy(Policy::NoEviction),
             Setting::Notifications(Classes::default()),
+            // Every write is on disk without an RDB file, so a node saves only if it is told to.
+            Setting::Save(SaveRules::default()),
             Setting::IdleTimeout(0),
             Setting::ProtectedMode(true),
             Setting::LoggedWords(command_log::SHOWN_WORDS),
@@ -99,6 +104,7 @@ impl Setting {
             Setting::MemoryLimit(_) => &["maxmemory"],
             Setting::Policy(_) => &["maxmemory-policy"],
             Setting::Notifications(_) => &["notify-keyspace-events"],
+            Setting::Save(_) => &["save"],
             Setting::IdleTimeout(_) => &["timeout"],
             Setting::ProtectedMode(_) => &["protected-mode"],
             Setting::LogThreshold(LogKind::Slow, _) => {
@@ -145,6 +151,7 @@ impl Setting {
             }
             Setting::Policy(_) => Setting::Policy(policy(text)?),
             Setting::Notifications(_) => Setting::Notifications(classes(text)?),
+            Setting::Save(_) => Setting::Save(SaveRules::default().followed_by(text)?),
             Setting::IdleTimeout(_) => Setting::IdleTimeout(count(i32::MAX.into())?),
             Setting::ProtectedMode(_) => Setting::ProtectedMode(switch(text)?),
             Setting::LogThreshold(log, _) => {
@@ -174,8 +181,14 @@ impl Setting {
     /// # Errors
     /// What is wrong with the line.
     pub fn after_line(self, line: &Directive) -> Result<Setting, String> {
-        let Setting::OutputLimits(earlier) = self else { return self.with_value(line.value()?) };
-        Ok(Setting::OutputLimits(OutputLimits::parse(&line.values.join(&b' '))?.after(earlier)))
+        let text = line.values.join(&b' ');
+        match self {
+            Setting::OutputLimits(earlier) => {
+                Ok(Setting::OutputLimits(OutputLimits::parse(&text)?.after(earlier)))
+            }
+            Setting::Save(earlier) => Ok(Setting::Save(earlier.followed_by(&text)?)),
+            _ => self.with_value(line.value()?),
+        }
     }
 
     /// Its value, as `CONFIG GET` tells it.
@@ -194,6 +207,7 @@ impl Setting {
             Setting::OutputLimits(limits) => limits.to_string(),
             Setting::Tuning(tuning) => tuning.text(),
             Setting::AllChannels(is_all) => CHANNELS[usize::from(!is_all)].into(),
+            Setting::Save(rules) => rules.words().join(" "),
             Setting::Policy(policy) => policy_name(policy).into(),
             Setting::Notifications(classes) => classes.to_string(),
             Setting::ProtectedMode(is_on) => if is_on { "yes" } else { "no" }.into(),
