@@ -41,7 +41,7 @@ NAMES = {
         incrby incrbyfloat keys lastsave latency|histogram latency|history latency|latest latency|reset lcs lindex linsert
         llen lmove lock.acquire lock.extend lock.info lock.release lock.set lpop lpos lpush lpushx lrange lrem lset ltrim
         memory|usage mget module|list monitor move mset msetnx object|encoding object|freq object|idletime persist pexpire
-        pexpireat pexpiretime pfadd pfcount pfmerge psetex psubscribe pttl publish pubsub|channels pubsub|shardchannels
+        pexpireat pexpiretime pfadd pfcount pfmerge psetex psubscribe psync pttl publish pubsub|channels pubsub|shardchannels
         randomkey rate.bucket rate.window rename renamenx replconf restore restore-asking rpop rpoplpush rpush rpushx sadd
         scan scard script|flush script|kill sdiff sdiffstore set setbit setex setnx setrange shutdown sinter sinterstore
         sismember slowlog|get slowlog|len slowlog|reset smembers smismember smove sort sort_ro spop spublish srandmember srem

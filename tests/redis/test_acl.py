@@ -109,7 +109,7 @@ def test_a_user_without_the_command_is_refused_for_every_command(shared):
 def test_a_user_without_the_key_is_refused_for_every_command(shared):
     client, checked = user(shared, "+@all ~other"), 0
     for name, arity, flags, key_specs in all_commands(shared.connect()):
-        if not key_specs and name not in ("sync", "import") or "pubsub" in flags:
+        if not key_specs and name not in ("sync", "psync", "import") or "pubsub" in flags:
             continue
         words = {"xread": "xread streams 1 0", "xreadgroup": "xreadgroup group g c streams 1 0"}.get(name, "").split()
         words = words or [*name.split("|"), *["1"] * 9][: arity + ("no_mandatory_keys" in flags)]

@@ -69,7 +69,7 @@ impl Access {
     }
 
     /// Whether the users that this node knows still permit the requests in flight.
-    fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let version = self.admission.version();
         if self.valid_at.load(Ordering::Relaxed) == version {
             return !self.admission.has_expired();

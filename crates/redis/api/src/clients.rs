@@ -75,6 +75,7 @@ pub(crate) struct About {
     /// Whether its shards know that it waits in a command like `BLPOP`.
     pub(crate) is_blocked: bool,
     pub(crate) is_paused: bool,
+    pub(crate) is_replica: bool,
     pub(crate) wait: Wait,
     pub(crate) modes: Modes,
 }
@@ -173,6 +174,7 @@ impl Clients {
             last_seen: now,
             is_blocked: false,
             is_paused: false,
+            is_replica: false,
             wait: Wait::None,
             modes: Modes::default(),
         };
@@ -299,6 +301,7 @@ impl Client {
         let modes = &about.modes;
         let flags = [
             ('O', modes.is_monitor),
+            ('S', about.is_replica),
             ('P', modes.is_subscribed()),
             ('x', modes.queued.is_some()),
             ('b', about.is_blocked || about.is_paused),

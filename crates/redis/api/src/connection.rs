@@ -30,6 +30,7 @@ use crate::commands::table;
 use crate::monitoring::pause::Pause;
 use crate::output::Output;
 use crate::quota::{self, ConnectionQuota};
+use crate::replicas::link;
 use crate::resp::request::{Limits, ProtocolError, RequestReader};
 use crate::resp::value::Value;
 use crate::service::Service;
@@ -182,6 +183,10 @@ impl Connection {
                 }
             }
             self.session.subscriber.last_change = None;
+            if self.session.wishes.is_replica {
+                let Connection { session, reader, output, stopped, .. } = &mut self;
+                return link::serve(session, reader, output, stopped.boxed()).boxed().await;
+            }
             let is_over = self.session.is_over || self.is_read;
             if is_over && self.output.is_done() {
                 return Box::pin(self.close()).await;

@@ -31,7 +31,7 @@ pub(crate) fn render(
         ("Memory", ""),
         ("Persistence", "loading:0\r\naof_enabled:1\r\naof_rewrite_in_progress:0\r\n"),
         ("Stats", ""),
-        ("Replication", "role:master\r\nconnected_slaves:0\r\n"),
+        ("Replication", "role:master\r\n"),
         ("CPU", ""),
         ("Modules", ""),
         ("Commandstats", ""),

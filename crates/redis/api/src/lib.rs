@@ -63,6 +63,7 @@ pub mod plugin;
 mod port;
 mod quota;
 mod rdb_file;
+mod replicas;
 mod resp;
 mod router;
 mod scripting;

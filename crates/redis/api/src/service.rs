@@ -28,6 +28,7 @@ use crate::messages::hub::Hub;
 use crate::messages::link;
 use crate::monitoring::Monitoring;
 use crate::rdb_file::SaveStatus;
+use crate::replicas::Replicas;
 use crate::router::LongKeys;
 use crate::scripting::registry::Registry;
 use crate::sentinel::Sentinel;
@@ -102,6 +103,7 @@ pub struct Service {
     /// `proto-max-bulk-len`
     pub(crate) bulk_bytes_max: AtomicUsize,
     pub(crate) sentinel: Sentinel,
+    pub(crate) replicas: Replicas,
     pub(crate) redirects: Notify,
     pub(crate) log_throttle: LogThrottle,
     pub(crate) failed_logins: LogThrottle,
@@ -153,6 +155,7 @@ impl Service {
             spans: None,
             settings: NodeSettings::default(),
             sentinel: Sentinel::default(),
+            replicas: Replicas::default(),
             redirects: Notify::new(),
             log_throttle: LogThrottle::default(),
             failed_logins: LogThrottle::default(),

@@ -40,7 +40,7 @@ pub enum Capture {
         shard: Slot,
         /// Rises with each change of the feeds.
         version: u64,
-        /// The outboxes of all others are dropped.
+        /// The outboxes of all other feeds are dropped.
         feeds: Vec<Wanted>,
     },
     /// Reads the oldest changes of an outbox. The reply is a [`Page`].
@@ -60,6 +60,30 @@ pub enum Capture {
         feed: u64,
         /// The number of the first change that is still needed.
         delivered: u64,
+    },
+    /// Begins the outbox of a [Redis replica](crate::replication), under a lease. The reply is as for [`Capture::Configure`], or
+    /// `Missing` if the shard has too many replicas. A shard that knows of eventual keys refuses.
+    Attach {
+        /// See above.
+        shard: Slot,
+        /// A random id that no feed has.
+        feed: u64,
+        /// See [`Wanted::bytes_max`].
+        bytes_max: u64,
+    },
+    /// Renews that lease. The reply is the shard's last slot, or `Missing` if the outbox is gone or has overflowed.
+    Renew {
+        /// See above.
+        shard: Slot,
+        /// The outbox's id.
+        feed: u64,
+    },
+    /// Drops the outbox of a replica. The reply is the shard's last slot.
+    Detach {
+        /// See above.
+        shard: Slot,
+        /// The outbox's id.
+        feed: u64,
     },
 }
 
@@ -107,6 +131,8 @@ pub struct Outbox {
 pub(crate) struct Captures {
     pub(crate) version: u64,
     pub(crate) outboxes: Vec<Outbox>,
+    /// The ids of the outboxes that belong to Redis replicas, and when their leases end.
+    pub(crate) leases: Vec<(u64, UnixMillis)>,
 }
 
 /// The rest of a large value, which a feed gets page by page.
@@ -128,7 +154,7 @@ pub struct Page {
     pub has_expired_keys: bool,
     /// None if the shard does not have the feed.
     pub outbox: Option<Outbox>,
-    /// Encoded [`Change`]s, from [`Outbox::first`] on.
+    /// Encoded [`Change`]s, or a replica's [items](crate::replication::Item), from [`Outbox::first`] on.
     pub changes: Vec<Bytes>,
 }
 
@@ -144,7 +170,7 @@ pub struct Change {
 }
 
 /// What has made a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     /// The key was there before the feed reached it.
     Contents,
@@ -299,7 +325,10 @@ impl Capture {
     pub fn shard(&self) -> Slot {
         let (Capture::Configure { shard, .. }
         | Capture::Read { shard, .. }
-        | Capture::Advance { shard, .. }) = self;
+        | Capture::Advance { shard, .. }
+        | Capture::Attach { shard, .. }
+        | Capture::Renew { shard, .. }
+        | Capture::Detach { shard, .. }) = self;
         *shard
     }
 }
@@ -332,7 +361,12 @@ impl Captures {
             has_predecessor: true,
             ..outbox.clone()
         };
-        Captures { version: self.version, outboxes: self.outboxes.iter().map(empty).collect() }
+        Captures { outboxes: self.outboxes.iter().map(empty).collect(), ..self.clone() }
+    }
+
+    /// Whether an outbox belongs to a Redis replica.
+    pub(crate) fn is_replica(&self, outbox: &Outbox) -> bool {
+        self.leases.iter().any(|(id, _)| *id == outbox.id)
     }
 }
 

@@ -49,7 +49,9 @@ impl Footprint {
                     self.is_whole = true
                 }
                 // The first feed of a shard removes all expired keys, which no lock may hold back.
-                Extended::Capture(Capture::Configure { .. }) => self.is_whole = true,
+                Extended::Capture(Capture::Configure { .. } | Capture::Attach { .. }) => {
+                    self.is_whole = true
+                }
                 Extended::Sort(Sort::Elements(sorting)) => {
                     self.is_whole |= sorting
                         .by
@@ -98,7 +100,7 @@ impl Footprint {
 impl Command {
     /// Whether it starts or ends the change feeds of a shard. That waits for all locks, but changes no key that a client can see.
     pub fn configures_feeds(&self) -> bool {
-        matches!(self, Command::Extended(it) if matches!(**it, Extended::Capture(Capture::Configure { .. })))
+        matches!(self, Command::Extended(it) if matches!(**it, Extended::Capture(Capture::Configure { .. } | Capture::Attach { .. })))
     }
 
     /// Whether it is one step of `SCAN`, `KEYS`, `DBSIZE` or `INFO`. Those are not atomic, and need only see the

@@ -277,6 +277,9 @@ fn extended(command: &Extended) -> StoreLevel {
         Extended::Capture(
             Capture::Configure { .. } | Capture::Read { .. } | Capture::Advance { .. },
         ) => StoreLevel::Prefixes,
+        Extended::Capture(
+            Capture::Attach { .. } | Capture::Renew { .. } | Capture::Detach { .. },
+        ) => StoreLevel::Unbounded,
         Extended::Cardinality(command) => cardinality(command),
         Extended::CrossShard(CrossShard::Step { step: Step::Run(run), .. }) => {
             highest(StoreLevel::CrossShard, &run.commands)

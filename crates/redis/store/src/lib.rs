@@ -34,6 +34,7 @@ pub mod number;
 pub mod pattern;
 pub mod publish_order;
 pub mod rate_limit;
+pub mod replication;
 pub mod reply;
 pub mod reserved;
 pub mod score;

@@ -327,7 +327,7 @@ impl Selector {
         }
         match command.name {
             "import" if !self.has_all_keys(READ | WRITE) => Err(Denial::Key(b"*")),
-            "sync" if !self.has_all_keys(READ) => Err(Denial::Key(b"*")),
+            "sync" | "psync" if !self.has_all_keys(READ) => Err(Denial::Key(b"*")),
             "sort" | "sort_ro" if !self.has_all_keys(READ) => {
                 option_with_pattern(&words[2..]).map_or(Ok(()), |it| Err(Denial::SortOption(it)))
             }
@@ -405,7 +405,7 @@ fn databases_of(spec: &Spec, words: &[Bytes], selected: Database) -> Vec<Databas
     let parsed = |word: &Bytes| database(word).ok();
     let on_data = [AclCategory::Keyspace, AclCategory::Read, AclCategory::Write];
     match (spec.name, words) {
-        ("flushall" | "import" | "sync" | "monitor", _) => all_databases(),
+        ("flushall" | "import" | "sync" | "psync" | "monitor", _) => all_databases(),
         ("select" | "swapdb", [_, numbers @ ..]) => numbers.iter().filter_map(parsed).collect(),
         ("move", [_, _, number]) => parsed(number).into_iter().chain([selected]).collect(),
         ("copy", [_, _, _, options @ ..]) => {

@@ -95,7 +95,9 @@ fn a_user_without_the_key_is_refused_for_every_command() {
 
 #[test]
 fn commands_that_name_no_key_but_use_any_need_all_keys() {
-    for request in ["sync", "import a b c d e", "sort a by w*", "sort_ro a limit 0 1 get *->f"] {
+    for request in
+        ["sync", "psync ? -1", "import a b c d e", "sort a by w*", "sort_ro a limit 0 1 get *->f"]
+    {
         let words: Vec<Bytes> = request.split(' ').map(Bytes::from).collect();
         assert!(refusal("+@all ~a ~w* %W~*", &words).is_some(), "{request}");
         assert_eq!(refusal("+@all ~*", &words), None, "{request}");

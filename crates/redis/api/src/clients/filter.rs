@@ -23,8 +23,8 @@ pub(crate) struct Filter {
 
 enum Condition {
     Ids(SortedSet<u64>),
-    /// Whether the client is subscribed; none for the types of replication, which no client has.
-    Type(Option<bool>),
+    /// Whether the client is a replica, and whether it is subscribed; none for a primary, which no client is.
+    Type(Option<(bool, bool)>),
     Address(Bytes),
     LocalAddress(Bytes),
     Ip(Bytes),
@@ -106,9 +106,10 @@ impl Condition {
         let db = if is_negated { "NOT-DB" } else { "DB" };
         Ok(match name {
             b"type" => Condition::Type(match value.to_ascii_lowercase().as_slice() {
-                b"normal" => Some(false),
-                b"pubsub" => Some(true),
-                b"master" | b"primary" | b"replica" | b"slave" => None,
+                b"normal" => Some((false, false)),
+                b"pubsub" => Some((false, true)),
+                b"replica" | b"slave" => Some((true, false)),
+                b"master" | b"primary" => None,
                 _ => return Err(format!("ERR Unknown client type '{}'", quoted(value)).into()),
             }),
             b"addr" => Condition::Address(value.clone()),
@@ -136,7 +137,7 @@ impl Condition {
         let is = |own: &str, text: &Bytes| !own.is_empty() && text == own;
         match self {
             Condition::Ids(ids) => ids.contains(&client.id),
-            Condition::Type(subscribed) => *subscribed == Some(about.modes.is_subscribed()),
+            Condition::Type(kind) => *kind == Some((about.is_replica, about.modes.is_subscribed())),
             Condition::Address(address) => is(client.address(), address),
             Condition::LocalAddress(address) => is(&client.endpoints.local_address, address),
             Condition::Ip(ip) => client

@@ -199,13 +199,14 @@ pub(super) static SPECS: &[Spec] = table! {
         "module" -2 [] None, Strings, Reply(stateless::module), "LIST finds nothing: there are no modules";
         "monitor" 1 [Admin Loading NoMulti NoScript Stale] None, Strings, Session(Local::Monitor),
             "Streams the commands of this node's clients";
-        "psync" -3 [Admin NoAsyncLoading NoMulti NoScript] None, Strings, Refused, "replicas are placed by the cluster";
+        "psync" -3 [Admin NoAsyncLoading NoMulti NoScript] None, Unbounded, Session(Local::PSync),
+            "Lets a Valkey or Redis follow the cluster as a replica";
         "replconf" -1 [Admin AllowBusy Loading NoScript Stale] None, Strings, Session(Local::ReplConf),
-            "Takes the options that `redis-cli --rdb` sends";
+            "Takes the options that a replica and `redis-cli --rdb` send";
         "replicaof" 3 [Admin NoAsyncLoading NoScript Stale] None, Strings, Refused, "replicas are placed by the cluster";
         "restore-asking" -4 [Asking DenyOom Write] First, Extended, Keyed(dump::restore), "The same as RESTORE";
-        "role" 1 [Fast Loading NoScript Stale] None, Strings, Reply(stateless::role),
-            "Tells master, since every node takes writes";
+        "role" 1 [Fast Loading NoScript Stale] None, Strings, Session(Local::Role),
+            "Tells master, since every node takes writes, and lists this node's replicas";
         "save" 1 [Admin NoAsyncLoading NoMulti NoScript] None, Extended, Session(Local::Save),
             "Writes all keys to an RDB file on this node";
         "sentinel" -2 [] None, Strings, Session(Local::Sentinel), "Tells Sentinel clients of a live node";

@@ -19,11 +19,6 @@ pub(crate) fn accept(_: &Request) -> Parsed<Value> {
     Ok(Value::OK)
 }
 
-pub(crate) fn role(_: &Request) -> Parsed<Value> {
-    // Every node takes writes. The replicas of the shards are no replicas that a client could use.
-    Ok(Value::Array(vec![Value::bulk("master"), Value::Integer(0), EMPTY]))
-}
-
 pub(crate) fn module(request: &Request) -> Parsed<Value> {
     match (request[1].to_ascii_lowercase().as_slice(), &request[2..]) {
         (b"list", []) => Ok(EMPTY),

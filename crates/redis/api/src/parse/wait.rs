@@ -1,4 +1,4 @@
-//! `WAIT` and `WAITAOF`. An acknowledged write is durable already, so their arguments are only checked.
+//! `WAIT` and `WAITAOF`. An acknowledged write is durable already, so only `WAIT` may wait, for [replicas](crate::replicas).
 
 use super::words::{Parsed, Request, integer, positive, timeout_ms};
 use crate::operation::{Local, Operation, Wait};

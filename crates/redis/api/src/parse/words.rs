@@ -80,7 +80,7 @@ pub(crate) fn are_flush_options(words: &[Bytes]) -> bool {
     }
 }
 
-pub(super) fn timeout_ms(text: &[u8]) -> Parsed<Duration> {
+pub(crate) fn timeout_ms(text: &[u8]) -> Parsed<Duration> {
     let ms = parse_integer(text).ok_or("ERR timeout is not an integer or out of range")?;
     let ms = u64::try_from(ms).map_err(|_| "ERR timeout is negative")?;
     in_range(Duration::from_millis(ms))

@@ -81,6 +81,9 @@ impl Service {
                 Setting::ProtectedMode(_) => {
                     Setting::ProtectedMode(self.settings.is_protected.load(Ordering::Relaxed))
                 }
+                Setting::ReplicaBacklog(_) => {
+                    Setting::ReplicaBacklog(self.replicas.backlog_bytes_max.load(Ordering::Relaxed))
+                }
                 Setting::SlowerThan(_) => Setting::SlowerThan(self.slowlog_slower_than_us()),
                 Setting::SlowLogLength(_) => Setting::SlowLogLength(self.slowlog_max_len()),
                 Setting::LatencyThreshold(_) => {
@@ -131,6 +134,9 @@ impl Service {
                 }
                 Setting::ProtectedMode(is_on) => {
                     self.settings.is_protected.store(is_on, Ordering::Relaxed);
+                }
+                Setting::ReplicaBacklog(bytes) => {
+                    self.replicas.backlog_bytes_max.store(bytes, Ordering::Relaxed);
                 }
                 Setting::SlowerThan(micros) => self.set_slowlog_slower_than_us(micros),
                 Setting::SlowLogLength(length) => self.set_slowlog_max_len(length),

@@ -17,7 +17,7 @@ use crate::commands::spec::{Flag, Spec};
 use crate::commands::table;
 use crate::keyspace::Keyspace;
 use crate::monitoring::call::{Call, Known};
-use crate::operation::{Blocking, Keyed, Local, Operation};
+use crate::operation::{Blocking, Keyed, Local, Operation, Wait};
 use crate::output::Output;
 use crate::parse::words::{Parsed, Request, wrong_arity};
 use crate::port::Port;
@@ -369,6 +369,9 @@ impl Session {
                 let reply = self.walk(self.selection.database(), walk).await;
                 self.invalidate_before_reply(Vec::new(), output).await?;
                 reply
+            }
+            Operation::Local(Local::Wait(Wait::Replicated)) => {
+                self.wait_for_replicas(request).await
             }
             Operation::Local(local) => {
                 let reply = self.execute_local(local, request, output).await?;

@@ -60,6 +60,10 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
         memory: asks_for("memory") || asks_for("stats"),
     };
     let shards = ShardFigures::ask(session, &topology, wanted).await;
+    let replication = match asks_for("replication") {
+        true => service.replicas.survey(&*service.keyspace).await.info_lines(),
+        false => String::new(),
+    };
     let process = (asks_for("memory") || asks_for("cpu")).then(ProcessStats::read);
     let figures = |section: &str| {
         let mut lines = Lines::default();
@@ -69,7 +73,7 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
             ("Memory", Some(process)) => memory(session, &shards, process, &mut lines),
             ("Persistence", _) => return super::save::info_lines(service),
             ("Stats", _) => stats(service, &shards, &mut lines),
-            ("Replication", _) => return health_lines(&topology),
+            ("Replication", _) => return replication.clone() + &health_lines(&topology),
             ("CPU", Some(process)) => processor(process, &mut lines),
             ("Commandstats", _) => command_stats(service, &mut lines),
             ("Errorstats", _) => error_stats(service, &mut lines),

@@ -69,6 +69,7 @@ impl Session {
             }
             Local::ListEventual => prefixes::list(&self.service),
             Local::Monitor => self.monitor(),
+            Local::PSync => self.become_replica(request),
             Local::PubSub => pubsub::respond(&*self.access, request).await,
             Local::Quit => {
                 self.is_over = true;
@@ -76,6 +77,7 @@ impl Session {
             }
             Local::ReplConf => self.wishes.take(request),
             Local::Reset => self.reset().await,
+            Local::Role => self.service.replicas.survey(&*self.service.keyspace).await.role(),
             Local::Save => save::respond(self, request).await,
             Local::Script => self.with_access(scripts::respond(registry, request)).await,
             Local::Select => {

@@ -29,6 +29,7 @@ mod memory_limit;
 mod notifications;
 mod observer;
 mod queue;
+mod replication;
 mod rights;
 mod save;
 mod scripts;

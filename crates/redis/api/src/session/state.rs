@@ -103,6 +103,13 @@ pub(crate) struct Wishes {
     pub(crate) takes_mark: bool,
     /// Whether it wants the file alone. A replica would wait for the changes that follow.
     pub(crate) is_file_only: bool,
+    /// Where a replica serves its own clients. Without a host, it is that of the connection.
+    pub(crate) host: Option<String>,
+    pub(crate) port: u16,
+    /// The major version of a Valkey. Redis tells none.
+    pub(crate) valkey_version: Option<u32>,
+    /// Whether its `PSYNC` was accepted, so that the connection becomes a [link](crate::replicas::link).
+    pub(crate) is_replica: bool,
 }
 
 impl Replies {

@@ -41,6 +41,6 @@ impl Service {
 fn is_waiting(client: &Client) -> bool {
     let about = client.about();
     let modes = about.modes;
-    let listens = modes.is_monitor || modes.is_subscribed();
+    let listens = modes.is_monitor || modes.is_subscribed() || about.is_replica;
     listens || about.is_paused || !matches!(about.wait, Wait::None) || client.is_writing()
 }

@@ -8,6 +8,7 @@ use quorate_redis::large::LARGE_VALUE_BYTES_MAX;
 use quorate_redis::notification::Classes;
 use quorate_redis::number::parse_integer;
 
+use crate::replicas::BACKLOG_BYTES;
 use crate::scripting::registry::TIME_LIMIT_MS;
 
 const POLICIES: [(&str, Policy); 8] = [
@@ -36,6 +37,8 @@ pub enum Setting {
     IdleTimeout(u64),
     /// `protected-mode`
     ProtectedMode(bool),
+    /// `replica-backlog-max`, in bytes. Redis does not have it.
+    ReplicaBacklog(u64),
     /// `slowlog-log-slower-than`, in microseconds.
     SlowerThan(i64),
     /// `slowlog-max-len`
@@ -61,6 +64,7 @@ impl Setting {
             Setting::Notifications(Classes::default()),
             Setting::IdleTimeout(0),
             Setting::ProtectedMode(true),
+            Setting::ReplicaBacklog(BACKLOG_BYTES),
             Setting::SlowerThan(10_000),
             Setting::SlowLogLength(128),
             Setting::LatencyThreshold(0),
@@ -84,6 +88,7 @@ impl Setting {
             Setting::Notifications(_) => &["notify-keyspace-events"],
             Setting::IdleTimeout(_) => &["timeout"],
             Setting::ProtectedMode(_) => &["protected-mode"],
+            Setting::ReplicaBacklog(_) => &["replica-backlog-max"],
             Setting::SlowerThan(_) => {
                 &["slowlog-log-slower-than", "commandlog-execution-slower-than"]
             }
@@ -120,6 +125,9 @@ impl Setting {
             Setting::Notifications(_) => Setting::Notifications(classes(text)?),
             Setting::IdleTimeout(_) => Setting::IdleTimeout(count(i32::MAX.into())?),
             Setting::ProtectedMode(_) => Setting::ProtectedMode(switch(text)?),
+            Setting::ReplicaBacklog(_) => Setting::ReplicaBacklog(
+                bytes(text).filter(|it| *it >= 1 << 20).ok_or("argument must be 1mb or more")?,
+            ),
             Setting::SlowerThan(_) => Setting::SlowerThan(integer_in(text, -1..=i64::MAX)?),
             Setting::SlowLogLength(_) => Setting::SlowLogLength(count(i64::MAX)?),
             Setting::LatencyThreshold(_) => Setting::LatencyThreshold(count(i64::MAX)?),
@@ -137,6 +145,7 @@ impl Setting {
         let text = match self {
             Setting::MemoryLimit(number)
             | Setting::IdleTimeout(number)
+            | Setting::ReplicaBacklog(number)
             | Setting::SlowLogLength(number)
             | Setting::LatencyThreshold(number)
             | Setting::ScriptTimeLimit(number)

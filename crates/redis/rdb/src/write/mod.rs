@@ -1,7 +1,7 @@
 //! Writes files and payloads in plain encodings of version 10, which Redis 7.0 and all later servers load.
 //!
 //! That version has no fields that expire, and Redis and Valkey have each added their own encoding. A hash with such fields is
-//! written as Valkey 9 does. Other servers refuse it.
+//! written as Valkey 9 does, unless a file is for [Redis](Dialect). Other servers refuse it.
 
 mod spans;
 mod stream;
@@ -164,6 +164,22 @@ impl Shape {
     }
 }
 
+/// The servers that a file with fields that expire is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    /// Valkey 9 and later.
+    Valkey,
+    /// Redis 7.4 and later.
+    Redis,
+}
+
+impl Dialect {
+    /// The nearest deadline of a field that the server takes. Those of Redis end in the year 4199.
+    pub fn field_deadline(self, deadline: u64) -> u64 {
+        if self == Dialect::Redis { deadline.clamp(1, (1 << 46) - 1) } else { deadline }
+    }
+}
+
 /// Writes a file. The caller takes the bytes away as they come.
 #[derive(Debug)]
 pub struct Writer {
@@ -172,27 +188,34 @@ pub struct Writer {
     checksum: u64,
     /// How far the present value is written, if it comes as spans.
     string_offset: u64,
-    has_deadlines: bool,
+    /// None if the file has no fields that expire.
+    dialect: Option<Dialect>,
 }
 
 impl Writer {
     /// Begins a file. If it is to have fields that expire, it gets the version of Valkey 9.
     pub fn new(has_deadlines: bool) -> Self {
-        let header = match has_deadlines {
-            true => format!("VALKEY{VERSION_VALKEY:03}"),
-            false => format!("REDIS{VERSION_PLAIN:04}"),
+        Writer::in_dialect(has_deadlines.then_some(Dialect::Valkey))
+    }
+
+    /// Begins a file. Without a dialect, it can't have fields that expire.
+    pub fn in_dialect(dialect: Option<Dialect>) -> Self {
+        let header = match dialect {
+            Some(Dialect::Valkey) => format!("VALKEY{VERSION_VALKEY:03}"),
+            Some(Dialect::Redis) => format!("REDIS{:04}", VERSIONS_REDIS_ONLY.start()),
+            None => format!("REDIS{VERSION_PLAIN:04}"),
         };
         Writer {
             bytes: [header.as_bytes(), &[DATABASE, 0]].concat(),
             checksum: 0,
             string_offset: 0,
-            has_deadlines,
+            dialect,
         }
     }
 
     /// Whether the version of the file has an encoding for a value.
     pub fn takes(&self, shape: &Shape) -> bool {
-        self.has_deadlines || !shape.has_deadlines
+        self.dialect.is_some() || !shape.has_deadlines
     }
 
     /// Puts the keys that follow into a database. A file begins in database 0.
@@ -221,14 +244,22 @@ impl Writer {
             self.bytes.push(DEADLINE_MS);
             self.bytes.extend(deadline.min(i64::MAX as u64).to_le_bytes());
         }
-        self.bytes.push(shape.encoding());
+        let is_redis_hash = self.is_redis_hash(shape);
+        self.bytes.push(if is_redis_hash { REDIS_HASH_EXPIRING } else { shape.encoding() });
         put_string(&mut self.bytes, name);
+        if is_redis_hash {
+            // Deadlines count from one before this time, and 0 stands for none.
+            self.bytes.extend(1u64.to_le_bytes());
+        }
         shape.put_head(&mut self.bytes);
         self.string_offset = 0;
     }
 
     /// Adds a part of a value. The last part of a stream has its counters and all its groups.
     pub fn part(&mut self, shape: &Shape, part: &[Element], is_last: bool) {
+        if self.is_redis_hash(shape) {
+            return put_redis_fields(part, &mut self.bytes);
+        }
         shape.put_part(part, &mut self.string_offset, &mut self.bytes);
         if is_last {
             shape.put_tail(part, &mut self.bytes);
@@ -252,6 +283,20 @@ impl Writer {
         let mut bytes = self.take();
         bytes.extend(self.checksum.to_le_bytes());
         bytes
+    }
+
+    /// Whether a value needs Redis' encoding of fields that expire.
+    fn is_redis_hash(&self, shape: &Shape) -> bool {
+        shape.has_deadlines && self.dialect == Some(Dialect::Redis)
+    }
+}
+
+fn put_redis_fields(fields: &[Element], into: &mut Vec<u8>) {
+    for field in fields {
+        let Element::Field { name, value, deadline } = field else { continue };
+        put_number(into, deadline.map_or(0, |it| Dialect::Redis.field_deadline(it)));
+        put_string(into, name);
+        put_string(into, value);
     }
 }
 

@@ -87,7 +87,10 @@ impl Store {
             && self.next_flushed().is_none()
             && !self.is_counting_expiring()
         {
-            true => self.deadlines.in_order.first().map(|(deadline, _)| *deadline),
+            true => {
+                let deadline = self.deadlines.in_order.first().map(|(deadline, _)| *deadline);
+                deadline.into_iter().chain(self.next_lease_end()).min()
+            }
             false => Some(self.meta.now),
         }
     }
@@ -162,7 +165,7 @@ impl Store {
         self.deadlines.given_up = given_up;
         self.counts.give_up_bytes(&self.deadlines.given_up);
         self.watches.retain(|slot| is_owned(&slot));
-        self.note_split();
+        self.note_split(&slots);
         self.meta.slots = slots;
         self.is_meta_stale = true;
         Ok(())

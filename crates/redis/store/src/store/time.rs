@@ -34,6 +34,7 @@ impl Store {
             self.dispatch_events();
         }
         self.meta.now = to;
+        self.rewind_leases();
         self.is_meta_stale = true;
         Ok(())
     }

@@ -15,6 +15,9 @@ variants!(Capture, "kind of command on an outbox" {
     1 => Configure { shard, version, feeds },
     2 => Read { shard, feed, bytes_max },
     3 => Advance { shard, feed, delivered },
+    16 => Attach { shard, feed, bytes_max },
+    17 => Renew { shard, feed },
+    18 => Detach { shard, feed },
 });
 
 variants!(Origin, "origin of a change" {
@@ -50,7 +53,6 @@ variants!(Part, "part of a change" {
 });
 
 fields!(Wanted { id, prefix, bytes_max, has_contents, may_begin });
-fields!(Captures { version, outboxes });
 fields!(Job { origin, database_id, key, cursor });
 fields!(Page { slots, has_expired_keys, outbox, changes });
 fields!(Change { origin, at, effect });
@@ -71,6 +73,26 @@ fields!(Outbox {
 });
 
 stored!(Captures, Change, Job, Page);
+
+/// Precedes the leases. Only a store of level 21 has some.
+const LEASES: u8 = 1;
+
+impl Field for Captures {
+    fn put(&self, into: &mut BytesMut) {
+        self.version.put(into);
+        self.outboxes.put(into);
+        if !self.leases.is_empty() {
+            into.put_u8(LEASES);
+            self.leases.put(into);
+        }
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, WireError> {
+        let (version, outboxes) = Field::take(reader)?;
+        let leases = if reader.skip(LEASES) { Field::take(reader)? } else { Vec::new() };
+        Ok(Captures { version, outboxes, leases })
+    }
+}
 
 impl Captures {
     /// Adds them to the store's record about itself, after their length.

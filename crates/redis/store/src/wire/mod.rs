@@ -23,6 +23,7 @@ mod geo;
 mod lock;
 mod message;
 mod rate_limit;
+mod replication;
 mod reply;
 mod script;
 mod sort;

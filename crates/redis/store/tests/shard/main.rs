@@ -14,6 +14,7 @@ mod limits;
 mod lock;
 mod message;
 mod packed;
+mod replication;
 mod script;
 mod statistics;
 mod store;

@@ -182,7 +182,11 @@ impl<'a> Commands<'a> {
             }
             (Local::Command, _) => describe::respond(request),
             (Local::Info, _) => {
-                info_text::render(self.call.scope == Scope::Slot, |_| String::new(), request)
+                let figures = |section: &str| match section {
+                    "Replication" => "connected_slaves:0\r\n".into(),
+                    _ => String::new(),
+                };
+                info_text::render(self.call.scope == Scope::Slot, figures, request)
             }
             (Local::PubSub, _) => match message::query(request) {
                 Ok(query) => self.pubsub(query)?,

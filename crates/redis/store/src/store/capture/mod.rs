@@ -11,11 +11,14 @@
 //! | `parts.rs` | reads the changed parts of a value, or a page of all |
 //! | `contents.rs` | adds the keys that were there before, and large values, in steps |
 //! | `expiry.rs` | removes expired keys in an order that is the same on all replicas |
+//! | `replicas.rs`, `edits.rs` | fill the outboxes of Redis replicas |
 
 mod contents;
+mod edits;
 mod expiry;
 mod outbox;
 mod parts;
+mod replicas;
 
 use bytes::Bytes;
 use quorate_core::SortedMap;
@@ -39,7 +42,7 @@ pub(super) struct Capturing {
     /// Set in a fork. Its writes are tentative, but a long read of an outbox may run there.
     pub(super) is_off: bool,
     /// The keys of feeds that the present command has written.
-    touched: SortedMap<(DatabaseId, Bytes), Touched>,
+    touched: TouchedKeys,
     /// The changes of the list whose record is written next.
     pub(super) splices: Option<Vec<Splice>>,
     /// The transaction across shards whose writes are being applied.
@@ -53,6 +56,8 @@ pub(super) struct Capturing {
     replaced: Option<Captures>,
     moved: Vec<Partition>,
 }
+
+type TouchedKeys = SortedMap<(DatabaseId, Bytes), Touched>;
 
 /// A key that the present command has written.
 #[derive(Debug)]
@@ -181,7 +186,12 @@ impl Store {
         written.sort_unstable();
         written.dedup();
         self.uncharged(|store| {
-            for ((id, key), touched) in std::mem::take(&mut store.capturing.touched) {
+            let touched = std::mem::take(&mut store.capturing.touched);
+            if store.has_replicas() {
+                store.replicate_keys(&touched, &written, command)?;
+            }
+            let has_topics = !store.feed_places().is_empty();
+            for ((id, key), touched) in touched.into_iter().filter(|_| has_topics) {
                 store.change_in(id, |store| store.capture_key(&key, touched, &written, command))?;
             }
             Ok(())
@@ -205,12 +215,19 @@ impl Store {
         if effects.len() >= DATABASES {
             effects = vec![Effect::Flush { database: None, slots }];
         }
-        for place in 0..self.meta.captures.outboxes.len() {
+        for place in self.feed_places() {
             for effect in &effects {
                 let Some(origin) = self.origin_in(place) else { break };
                 self.append(place, origin, effect.clone());
             }
         }
+    }
+
+    /// The places of the outboxes that belong to no Redis replica.
+    fn feed_places(&self) -> Vec<usize> {
+        let captures = &self.meta.captures;
+        let is_feed = |place: &usize| !captures.is_replica(&captures.outboxes[*place]);
+        (0..captures.outboxes.len()).filter(is_feed).collect()
     }
 
     /// Runs work that is no part of the command's own.
@@ -241,7 +258,7 @@ impl Store {
             None if !was_stored && value.is_none() => return Ok(()),
             None => None,
         };
-        for place in 0..self.meta.captures.outboxes.len() {
+        for place in self.feed_places() {
             let takes = self.meta.captures.outboxes[place].takes(self.selected_id(), key);
             let Some(origin) = takes.then(|| self.origin_in(place)).flatten() else { continue };
             if let Some((parts, value)) = update.as_ref().zip(value.as_ref()) {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use quorate_engine::EngineError;
 
 use crate::capture::{Capture, Captures, Change, Effect, Origin, Outbox, Page, Wanted};
+use crate::replication::Item;
 use crate::reply::{Refusal, Reply};
 use crate::slot::{Slot, SlotRange};
 use crate::store::Store;
@@ -73,12 +74,26 @@ impl Store {
                 })?;
                 Ok(Reply::Done)
             }
+            Capture::Attach { feed, bytes_max, .. } => {
+                self.attach_replica(*feed, *bytes_max, slots)
+            }
+            Capture::Renew { feed, .. } => Ok(self.renew_lease(*feed, slots)),
+            Capture::Detach { feed, .. } => {
+                self.drop_replicas(|id, _| id == *feed)?;
+                Ok(Reply::Integer(slots.last.number().into()))
+            }
             Capture::Read { .. } => Err(Refusal::Unsupported.into()),
         }
     }
 
     /// Notes that the changes so far may have keys of slots that the store gives up.
-    pub(in crate::store) fn note_split(&mut self) {
+    pub(in crate::store) fn note_split(&mut self, kept: &[SlotRange]) {
+        let behind = kept.first().and_then(|slots| slots.last.next());
+        if let Some(shard) = behind.filter(|slot| self.meta.owns(*slot)) {
+            // The split is no part of an entry's transaction, and the replicas of the shard remember different ones.
+            self.capturing.begin_transaction();
+            self.tell_replicas(&|_| Item::Split { shard });
+        }
         self.meta.captures.outboxes.iter_mut().for_each(|it| it.split_at = it.next);
     }
 
@@ -91,7 +106,10 @@ impl Store {
     }
 
     pub(super) fn append(&mut self, place: usize, origin: Origin, effect: Effect) {
-        let change = Change { origin, at: self.meta.now, effect }.encode();
+        self.append_encoded(place, &Change { origin, at: self.meta.now, effect }.encode());
+    }
+
+    pub(super) fn append_encoded(&mut self, place: usize, change: &[u8]) {
         let outbox = self.outbox_mut(place);
         let (feed, number) = (outbox.id, outbox.next);
         (outbox.next, outbox.bytes) = (number + 1, outbox.bytes + change.len() as u64);
@@ -121,8 +139,15 @@ impl Store {
                 })
             })
         };
-        let outboxes: Vec<Outbox> = feeds.iter().filter_map(outbox).collect();
-        if !self.has_feeds() && !outboxes.is_empty() {
+        let captures = &self.meta.captures;
+        let of_replicas = captures.outboxes.iter().filter(|it| captures.is_replica(it)).cloned();
+        let outboxes = feeds.iter().filter_map(outbox).chain(of_replicas).collect();
+        self.replace_captures(Captures { version, outboxes, leases: captures.leases.clone() })
+    }
+
+    /// Begins and drops outboxes. Returns false if the first one cannot begin now.
+    pub(super) fn replace_captures(&mut self, captures: Captures) -> Result<bool, EngineError> {
+        if !self.has_feeds() && !captures.outboxes.is_empty() {
             // Each replica has removed other expired keys so far, perhaps up to the store's time.
             if self.capturing.horizon < self.meta.now {
                 return Ok(false);
@@ -130,11 +155,11 @@ impl Store {
             self.expire_in_order(u64::MAX)?;
         }
         for old in self.meta.captures.outboxes.clone() {
-            if outboxes.iter().all(|it| it.id != old.id) {
+            if captures.outboxes.iter().all(|it| it.id != old.id) {
                 self.drop_outbox(&old)?;
             }
         }
-        let before = std::mem::replace(&mut self.meta.captures, Captures { version, outboxes });
+        let before = std::mem::replace(&mut self.meta.captures, captures);
         self.capturing.replaced.get_or_insert(before);
         // Both name outboxes by their places. The command is alone in its entry, so neither has anything to keep.
         self.capturing.undo.clear();

@@ -17,6 +17,7 @@ use quorate_engine::{EngineError, View};
 use crate::command::UnixMillis;
 use crate::cross_shard::{Record, TransactionId, Verdict, WriteSet};
 use crate::level::StoreLevel;
+use crate::replication::Item;
 use crate::reply::Reply;
 use crate::slot::Slot;
 use crate::store::Store;
@@ -154,6 +155,11 @@ impl Store {
         if !last.writes.is_empty() {
             self.prepare(last);
         }
+        self.tell_replicas(&|_| Item::Decided { id, peers: peers.clone() });
+        if self.journal.write_set(id).is_none() {
+            let decider = self.first_slot();
+            self.tell_replicas(&|_| Item::Applied { id, decider });
+        }
         let decision = Record::Decide {
             last: WriteSet { id, at, ..WriteSet::default() },
             peers: peers.clone(),
@@ -178,6 +184,8 @@ impl Store {
                     [applied as u64, prepared.set.numbers].map(u64::to_le_bytes).concat();
                 self.set_journal_record(PROGRESS, &[&id.0.to_be_bytes()], Some(progress.into()));
             } else {
+                let decider = prepared.set.decider;
+                self.tell_replicas(&|_| Item::Applied { id, decider });
                 self.discard(id);
             }
         }

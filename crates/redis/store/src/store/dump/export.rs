@@ -32,6 +32,10 @@ pub(in crate::store) struct Page {
 }
 
 impl PageLimit {
+    pub(in crate::store) fn of_bytes(bytes: usize) -> Self {
+        PageLimit { elements: usize::MAX, bytes }
+    }
+
     pub(in crate::store) fn is_filled_by(self, elements: usize, bytes: usize) -> bool {
         elements >= self.elements || bytes >= self.bytes
     }

@@ -22,6 +22,7 @@ use super::Store;
 use super::elements::Outcome;
 use super::layout::{self, damaged};
 use crate::command::{KEY_BYTES_MAX, UnixMillis};
+use crate::replication::Item;
 use crate::reply::{Refusal, Reply};
 use crate::script::{REMEMBERED_MAX, Script};
 use crate::slot::Slot;
@@ -95,6 +96,7 @@ impl Store {
                 }
                 self.set_registry_number(VERSION, replaces.wrapping_add(1));
                 self.pending.set(key(CATALOG, &[]), Some(catalog.clone()));
+                self.tell_replicas(&|origin| Item::Functions { origin, catalog: catalog.clone() });
             }
             _ => return Err(Refusal::Unsupported.into()),
         }

@@ -13,8 +13,10 @@
 //! | `lag.rs` | counts how far a group has come |
 //! | `info.rs` | describes streams and groups |
 //! | `transfer.rs` | exports and imports whole streams |
+//! | `edits.rs` | describes changes for Redis replicas |
 
 mod delivery;
+mod edits;
 mod entries;
 mod events;
 mod groups;

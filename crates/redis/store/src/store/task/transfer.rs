@@ -6,12 +6,15 @@
 use bytes::Bytes;
 use quorate_rdb::{self as rdb, Element};
 
+use super::queue::{Queue, TASKS};
 use crate::command::Kind;
 use crate::level::StoreLevel;
+use crate::replication::Edit;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
 use crate::store::dump::{Page, PageLimit};
 use crate::store::elements::{Elements, Outcome};
+use crate::store::layout::ELEMENT_PREFIX_BYTES;
 use crate::store::value::Value;
 use crate::task::records::{Exported, Record};
 use crate::task::{
@@ -76,28 +79,61 @@ impl Store {
             page.elements.push(Element::Field { name, value, deadline: None });
         }
         for task in self.tasks_from(&queue, from) {
-            let (id, mut record) = task?;
-            // So the first field tells which level all of them need.
-            record.life.is_managed |= queue.head.is_managed;
+            let (id, record) = task?;
             if room.is_filled_by(page.elements.len(), bytes) {
                 page.next = Some(id);
                 break;
             }
-            let results = (0..=record.life.plan.last_step()).map(|step| {
-                match record.life.has_result_of(step) {
-                    true => self.load_text(&queue.result_key(&id, step)),
-                    false => Ok(Bytes::new()),
-                }
-            });
-            let results = results.collect::<Result<_, _>>()?;
-            let payload = self.load_text(&queue.payload_key(&id))?;
-            let task = Exported { last_token: queue.head.last_token, record, payload, results };
-            let name = [MARK, &id].concat().into();
-            let field = Element::Field { name, value: task.encode(), deadline: None };
+            let value = self.export_task(&queue, &id, record)?;
+            let field = Element::Field { name: field_name(&id), value, deadline: None };
             bytes += field.bytes();
             page.elements.push(field);
         }
         Ok(page)
+    }
+
+    /// The edits of a Redis replica's hash: for the tasks whose records a command has written, or else for all.
+    pub(in crate::store) fn queue_edits(
+        &self,
+        elements: &Elements,
+        written: Option<&[Bytes]>,
+    ) -> Outcome<Vec<Edit>> {
+        let queue = self.load_queue(elements.clone())?;
+        let edit = |name, value| match value {
+            Some(value) => Edit::Field { name, value, deadline: None },
+            None => Edit::Remove { kind: Kind::Hash, name },
+        };
+        let ids: Vec<Bytes> = match written {
+            Some(written) => {
+                let tasks = written.iter().filter(|raw| raw[ELEMENT_PREFIX_BYTES - 1] == TASKS);
+                tasks.map(|raw| raw.slice(ELEMENT_PREFIX_BYTES..)).collect()
+            }
+            None => {
+                let ids = self.tasks_from(&queue, &[]).map(|task| task.map(|(id, _)| id));
+                ids.collect::<Result<_, _>>()?
+            }
+        };
+        let limits = queue.head.management.limiter.limits;
+        let mut edits = vec![edit(LIMITS.into(), limits.restricts().then(|| limits.encode()))];
+        for id in ids {
+            let task = self.load_task(&queue, &id)?.map(|it| self.export_task(&queue, &id, it));
+            edits.push(edit(field_name(&id), task.transpose()?));
+        }
+        Ok(edits)
+    }
+
+    /// The value of a task's field.
+    fn export_task(&self, queue: &Queue, id: &[u8], mut record: Record) -> Outcome<Bytes> {
+        // So the first field tells which level all of them need.
+        record.life.is_managed |= queue.head.is_managed;
+        let results =
+            (0..=record.life.plan.last_step()).map(|step| match record.life.has_result_of(step) {
+                true => self.load_text(&queue.result_key(id, step)),
+                false => Ok(Bytes::new()),
+            });
+        let results = results.collect::<Result<_, _>>()?;
+        let payload = self.load_text(&queue.payload_key(id))?;
+        Ok(Exported { last_token: queue.head.last_token, record, payload, results }.encode())
     }
 
     /// The tasks in the elements of a payload, if it is a part of a queue. `extended` is the value that gets the elements.
@@ -145,6 +181,10 @@ impl Store {
 /// The level that an element of a payload needs, if it is a field of an exported queue.
 pub(in crate::store) fn level_of_queue_field(element: &Element) -> Option<StoreLevel> {
     QueuePart::of(std::slice::from_ref(element)).map(|part| part.level())
+}
+
+fn field_name(id: &[u8]) -> Bytes {
+    [MARK, id].concat().into()
 }
 
 fn task_in(element: &Element) -> Option<(Bytes, Exported)> {
