@@ -251,7 +251,7 @@ fn replicas_are_few_and_neither_disturb_feeds_nor_follow_eventual_keys() {
 fn a_change_of_a_large_list_costs_its_own_size() {
     let mut store = Store::in_memory();
     let (from, to) = (Bytes::from("list"), Bytes::from("renamed"));
-    let list = |action| Command::from(Collection::List { key: from.clone(), action });
+    let list = |action| Command::Collection(Collection::List { key: from.clone(), action });
     let values = (0..5_000).map(key).collect();
     apply(&mut store, list(ListAction::Push { values, to: End::Last, only_if_exists: false }));
     attach(&mut store, REPLICA, u64::MAX);
