@@ -28,7 +28,7 @@ use super::outboxes::{Cursor, Outboxes};
 use super::{Replica, Stage};
 use crate::access::{Access, REVOKED};
 use crate::clients::Client;
-use crate::export::{ExportSink, RdbCut, ReplicaFile};
+use crate::export::{ExportSink, RdbCut, ReplicaFile, random_name};
 use crate::output::Output;
 use crate::resp::request::{Limits, RequestReader};
 use crate::resp::value::{Resp, Value};
@@ -341,13 +341,6 @@ async fn killed(client: &Client) {
         client.inbox.clear();
         timeout(KEEP_ALIVE_EVERY, client.inbox.news()).await.ok();
     }
-}
-
-/// 40 hexadecimal digits.
-pub(crate) fn random_name() -> io::Result<String> {
-    let mut random = [0; 20];
-    getrandom::fill(&mut random).map_err(other)?;
-    Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 fn gap(Gap(why): Gap) -> io::Error {

@@ -59,11 +59,16 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
         keys: asks_for("keyspace") || asks_for("stats"),
         memory: asks_for("memory") || asks_for("stats"),
     };
-    let shards = ShardFigures::ask(session, &topology, wanted).await;
-    let replication = match asks_for("replication") {
-        true => service.replicas.survey(&*service.keyspace).await.info_lines(),
-        false => String::new(),
+    let replication = async {
+        match asks_for("replication") {
+            true => service.replicas.survey(&*service.keyspace).await.info_lines(),
+            false => String::new(),
+        }
     };
+    let changes =
+        async { if asks_for("persistence") { service.unsaved_changes().await.0 } else { 0 } };
+    let (shards, changes, replication) =
+        tokio::join!(ShardFigures::ask(session, &topology, wanted), changes, replication);
     let process = (asks_for("memory") || asks_for("cpu")).then(ProcessStats::read);
     let figures = |section: &str| {
         let mut lines = Lines::default();
@@ -71,7 +76,7 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
             ("Server", _) => server(session, &mut lines),
             ("Clients", _) => clients(service, &mut lines),
             ("Memory", Some(process)) => memory(session, &shards, process, &mut lines),
-            ("Persistence", _) => return super::save::info_lines(service),
+            ("Persistence", _) => return service.save_info(changes),
             ("Stats", _) => stats(service, &shards, &mut lines),
             ("Replication", _) => return replication.clone() + &health_lines(&topology),
             ("CPU", Some(process)) => processor(process, &mut lines),

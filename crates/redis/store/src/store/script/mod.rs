@@ -95,6 +95,7 @@ impl Store {
                     return Ok(Reply::Missing);
                 }
                 self.set_registry_number(VERSION, replaces.wrapping_add(1));
+                self.changed += 1;
                 self.pending.set(key(CATALOG, &[]), Some(catalog.clone()));
                 self.tell_replicas(&|origin| Item::Functions { origin, catalog: catalog.clone() });
             }
