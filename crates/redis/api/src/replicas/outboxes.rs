@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select_all};
 use quorate_redis::capture::{Capture, Glance, Outbox, Page};
 use quorate_redis::replication::{LEASE_MS, REPLICAS_MAX};
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
@@ -66,16 +66,10 @@ impl Outboxes<'_> {
 
     /// Renews the leases until an outbox is lost, and returns why.
     pub(super) async fn keep_leases(self) -> String {
-        let renew = async |slots| loop {
-            sleep(RENEW_EVERY).await;
-            if let Err(why) = self.visit_range(slots, Visit::Renew).await {
-                return why;
-            }
-        };
         // Each range has its own pace, so that a shard without a leader costs the others no lease.
         let ranges = self.keyspace.topology().slot_ranges();
-        let renewals = ranges.into_iter().map(|slots| Box::pin(renew(slots)));
-        futures_util::future::select_all(renewals).await.0
+        let renewals = ranges.into_iter().map(|slots| Box::pin(self.keep_leases_in(slots)));
+        select_all(renewals).await.0
     }
 
     /// Drops the outboxes. A shard that does not answer drops its own when the lease ends.
@@ -113,6 +107,15 @@ impl Outboxes<'_> {
                 _ => return Err(CUT_OFF.into()),
             }
             while self.ask(Glance::AtNews.at(shard, feed)).await? == Reply::Missing {}
+        }
+    }
+
+    async fn keep_leases_in(self, slots: SlotRange) -> String {
+        loop {
+            sleep(RENEW_EVERY).await;
+            if let Err(why) = self.visit_range(slots, Visit::Renew).await {
+                return why;
+            }
         }
     }
 
