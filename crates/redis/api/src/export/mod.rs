@@ -128,6 +128,14 @@ impl RdbCut {
         sink.send(file.end()).await
     }
 
+    /// Writes a file with the functions, and without keys.
+    pub(crate) async fn write_functions(&self, sink: &mut ExportSink<'_>) -> io::Result<()> {
+        let mut file = Writer::new(false);
+        let writing =
+            self.read(move |cut| shards::add_libraries(cut, &mut file).map(|()| file.end()));
+        sink.send(writing.await??).await
+    }
+
     /// Writes the whole file for a replica. Its first bytes need not wait for a search of all hashes.
     pub(crate) async fn write_for_replica(
         &self,

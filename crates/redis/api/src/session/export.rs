@@ -51,6 +51,9 @@ async fn send_file(session: &Session, output: &mut Output) -> io::Result<()> {
     let mark = random_name()?;
     let mut sink = ExportSink::Client(output);
     sink.send(format!("$EOF:{mark}\r\n").into()).await?;
-    cut.write(session.eventual_keys(), &mut sink).await?;
+    match session.wishes.wants_only_functions {
+        true => cut.write_functions(&mut sink).await?,
+        false => cut.write(session.eventual_keys(), &mut sink).await?,
+    }
     sink.send(mark.into()).await
 }

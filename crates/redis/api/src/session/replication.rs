@@ -21,6 +21,9 @@ impl Wishes {
             match &option.to_ascii_lowercase()[..] {
                 b"capa" => self.takes_mark |= value.eq_ignore_ascii_case(b"eof"),
                 b"rdb-only" => self.is_file_only = value == "1",
+                b"rdb-filter-only" if value.eq_ignore_ascii_case(b"functions") => {
+                    self.wants_only_functions = true;
+                }
                 b"listening-port" => match text.parse() {
                     Ok(port) => self.port = port,
                     Err(_) => return Value::Error(NOT_AN_INTEGER),
@@ -51,7 +54,7 @@ impl Session {
             "ERR PSYNC sends the keys of all shards; use the port for plain clients"
         } else if request.len() > 3 {
             "ERR PSYNC FAILOVER is refused: the cluster elects its leaders by itself"
-        } else if !wishes.takes_mark || wishes.is_file_only {
+        } else if !wishes.takes_mark || wishes.is_file_only || wishes.wants_only_functions {
             "ERR PSYNC is for replicas that have sent REPLCONF capa eof; for the file alone, use `redis-cli --rdb`"
         } else if wishes.valkey_version.is_some_and(|major| major < VALKEY_VERSION_MIN) {
             "ERR a replica must be Valkey 9, Redis 7.4 or later, because fields of hashes can expire here"
