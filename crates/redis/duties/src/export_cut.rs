@@ -121,6 +121,11 @@ impl CutShard {
         lock(&self.fork).read(command).map_err(text)
     }
 
+    /// Lets later reads also find the expired keys and fields that the shard has not removed yet.
+    pub fn keep_expired(&self) {
+        lock(&self.fork).keep_expired();
+    }
+
     async fn copy(
         node: &LocalNode,
         view: &MemberView,

@@ -20,7 +20,7 @@ use quorate_duties::LocalNode;
 use quorate_engine::{AnyEngine, EngineOptions, Limits, LsmEngine, Resources};
 use quorate_members::LocalMember;
 use quorate_rdb::read::Payload;
-use quorate_rdb::write::Writer;
+use quorate_rdb::write::{Dialect, Writer};
 use quorate_rdb::{Element, Kind};
 use quorate_redis_duties::{EventualWrites, ExportCut};
 use tempfile::TempDir;
@@ -60,6 +60,13 @@ struct Scratch {
     parent: PathBuf,
     opened: AtomicU64,
     place: OnceLock<io::Result<(Resources, TempDir)>>,
+}
+
+/// What a replica must be able to load, whether the keys need it yet or not.
+#[derive(Clone, Copy)]
+pub(crate) struct ReplicaFile {
+    pub(crate) dialect: Dialect,
+    pub(crate) last_database: u8,
 }
 
 /// The destination of an RDB file.
@@ -114,12 +121,7 @@ impl RdbCut {
         eventual: Option<EventualKeys>,
         sink: &mut ExportSink<'_>,
     ) -> io::Result<()> {
-        let (chunks, mut written) = mpsc::channel(1);
-        let writing = self.read(move |cut| shards::write(cut, chunks));
-        while let Some(chunk) = written.recv().await {
-            sink.send(chunk).await?;
-        }
-        let mut file = writing.await??;
+        let mut file = self.write_shards(None, sink).await?;
         if let Some(keys) = eventual {
             eventual::write(&keys, &mut file, sink).await?;
         }
@@ -132,6 +134,29 @@ impl RdbCut {
         let writing =
             self.read(move |cut| shards::add_libraries(cut, &mut file).map(|()| file.end()));
         sink.send(writing.await??).await
+    }
+
+    /// Writes the whole file for a replica. Its first bytes need not wait for a search of all hashes.
+    pub(crate) async fn write_for_replica(
+        &self,
+        replica: ReplicaFile,
+        sink: &mut ExportSink<'_>,
+    ) -> io::Result<()> {
+        let file = self.write_shards(Some(replica), sink).await?;
+        sink.send(file.end()).await
+    }
+
+    async fn write_shards(
+        &self,
+        replica: Option<ReplicaFile>,
+        sink: &mut ExportSink<'_>,
+    ) -> io::Result<Writer> {
+        let (chunks, mut written) = mpsc::channel(1);
+        let writing = self.read(move |cut| shards::write(cut, replica, chunks));
+        while let Some(chunk) = written.recv().await {
+            sink.send(chunk).await?;
+        }
+        writing.await?
     }
 
     fn held(&self) -> &Arc<HeldCut> {
@@ -183,6 +208,13 @@ impl ExportSink<'_> {
             }
         }
     }
+}
+
+/// 40 random hexadecimal digits, as in the mark at both ends of a file.
+pub(crate) fn random_name() -> io::Result<String> {
+    let mut random = [0; 20];
+    getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 fn elements(payload: &[u8]) -> io::Result<(Kind, Vec<Element>)> {

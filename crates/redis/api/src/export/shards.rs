@@ -16,7 +16,7 @@ use quorate_redis::{Command, Reply};
 use quorate_redis_duties::{CutShard, ExportCut};
 use tokio::sync::mpsc::Sender;
 
-use super::{CHUNK_BYTES, elements};
+use super::{CHUNK_BYTES, ReplicaFile, elements};
 use crate::scripting::functions;
 
 /// How many keys are listed together.
@@ -39,17 +39,25 @@ struct Part {
 }
 
 /// Sends the file in chunks, and returns it without its end. It fails soon after the receiver is dropped.
-pub(super) fn write(cut: &ExportCut, chunks: Sender<Vec<u8>>) -> io::Result<Writer> {
+pub(super) fn write(
+    cut: &ExportCut,
+    replica: Option<ReplicaFile>,
+    chunks: Sender<Vec<u8>>,
+) -> io::Result<Writer> {
     let section = |database, shard| Section { shard, database, chunks: &chunks };
     let sections = || {
         Database::all().flat_map(|database| cut.shards.iter().map(move |it| section(database, it)))
     };
     // A field that expires decides on the version of the file, which is in its first bytes.
     let mut has_deadlines = false;
-    for section in sections() {
+    for section in sections().filter(|_| replica.is_none()) {
         has_deadlines = has_deadlines || section.has_field_deadline()?;
     }
     let mut file = Writer::new(has_deadlines);
+    if let Some(ReplicaFile { dialect, last_database }) = replica {
+        file = Writer::in_dialect(Some(dialect));
+        file.database(last_database.into());
+    }
     file.aux(b"ctime", (cut.time.0 / 1000).to_string().as_bytes());
     add_libraries(cut, &mut file)?;
     let mut selected = None;

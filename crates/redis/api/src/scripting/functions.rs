@@ -45,6 +45,11 @@ pub(super) async fn refresh(registry: &Registry) -> Result<Catalog, ErrorText> {
 pub(crate) fn sources_in(reply: &Reply) -> Option<Vec<Bytes>> {
     let Reply::List(told) = reply else { return (*reply == Reply::Missing).then(Vec::new) };
     let [_, Reply::Value(record)] = &told[..] else { return None };
+    sources_of(record)
+}
+
+/// The same in the catalog's record.
+pub(crate) fn sources_of(record: &Bytes) -> Option<Vec<Bytes>> {
     Some(decode(record)?.into_iter().map(|library| library.source).collect())
 }
 

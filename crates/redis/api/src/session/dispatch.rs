@@ -19,7 +19,7 @@ use crate::commands::spec::{Flag, Spec};
 use crate::commands::table;
 use crate::keyspace::Keyspace;
 use crate::monitoring::call::{Call, Known};
-use crate::operation::{Blocking, Keyed, Local, Operation};
+use crate::operation::{Blocking, Keyed, Local, Operation, Wait};
 use crate::output::Output;
 use crate::parse::limits::limit_length;
 use crate::parse::words::{Parsed, Request, wrong_arity};
@@ -395,6 +395,9 @@ impl Session {
                 let reply = self.walk(self.selection.database(), walk).await;
                 self.invalidate_before_reply(Vec::new(), output).await?;
                 reply
+            }
+            Operation::Local(Local::Wait(Wait::Replicated)) => {
+                self.wait_for_replicas(request).await
             }
             Operation::Local(local) => {
                 let reply = self.execute_local(local, request, output).await?;

@@ -5,43 +5,19 @@
 
 use std::io;
 
-use bytes::Bytes;
-
-use super::state::{Session, Wishes};
+use super::state::Session;
 use crate::access::REVOKED;
-use crate::export::{ExportSink, RdbCut};
+use crate::export::{ExportSink, RdbCut, random_name};
 use crate::output::Output;
-use crate::parse::words::SYNTAX;
 use crate::port::Port;
 use crate::resp::value::Value;
-
-impl Wishes {
-    /// Answers `REPLCONF`.
-    pub(crate) fn take(&mut self, request: &[Bytes]) -> Value {
-        for pair in request[1..].chunks(2) {
-            let [option, value] = pair else { return Value::Error(SYNTAX) };
-            match &option.to_ascii_lowercase()[..] {
-                b"rdb-filter-only" if value.eq_ignore_ascii_case(b"functions") => {
-                    self.wants_only_functions = true;
-                }
-                b"capa" => self.takes_mark |= value.eq_ignore_ascii_case(b"eof"),
-                b"rdb-only" => self.is_file_only = value == "1",
-                _ => {
-                    let option = String::from_utf8_lossy(&option[..option.len().min(128)]);
-                    return Value::error(format!("ERR Unrecognized REPLCONF option: {option}"));
-                }
-            }
-        }
-        Value::OK
-    }
-}
 
 /// Answers `SYNC`. The connection ends with the file.
 pub(crate) async fn sync(session: &mut Session, output: &mut Output) -> io::Result<()> {
     let service = session.service.clone();
     let permit = service.exports.try_acquire();
     let refusal = if !session.wishes.takes_mark || !session.wishes.is_file_only {
-        "ERR SYNC is for `redis-cli --rdb` from version 6.2 on; a replica can't follow this server"
+        "ERR SYNC is for `redis-cli --rdb` from version 6.2 on; a replica needs PSYNC"
     } else if session.port == Port::Cluster {
         "ERR SYNC sends the keys of all shards; use the port for plain clients"
     } else if permit.is_err() {
@@ -72,9 +48,7 @@ async fn send_file(session: &Session, output: &mut Output) -> io::Result<()> {
     if let Err(error) = session.access.confirm().await {
         return output.put(&crate::answer::unavailable(&error), session.resp).await;
     }
-    let mut random = [0; 20];
-    getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
-    let mark: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+    let mark = random_name()?;
     let mut sink = ExportSink::Client(output);
     sink.send(format!("$EOF:{mark}\r\n").into()).await?;
     match session.wishes.wants_only_functions {

@@ -59,9 +59,16 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
         keys: asks_for("keyspace") || asks_for("stats"),
         memory: asks_for("memory") || asks_for("stats"),
     };
+    let replication = async {
+        match asks_for("replication") {
+            true => service.replicas.survey(&*service.keyspace).await.info_lines(),
+            false => String::new(),
+        }
+    };
     let changes =
         async { if asks_for("persistence") { service.unsaved_changes().await.0 } else { 0 } };
-    let (shards, changes) = tokio::join!(ShardFigures::ask(session, &topology, wanted), changes);
+    let (shards, changes, replication) =
+        tokio::join!(ShardFigures::ask(session, &topology, wanted), changes, replication);
     let process = (asks_for("memory") || asks_for("cpu")).then(ProcessStats::read);
     let figures = |section: &str| {
         let mut lines = Lines::default();
@@ -71,7 +78,7 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
             ("Memory", Some(process)) => memory(session, &shards, process, &mut lines),
             ("Persistence", _) => return service.save_info(changes),
             ("Stats", _) => stats(service, &shards, &mut lines),
-            ("Replication", _) => return health_lines(&topology),
+            ("Replication", _) => return replication.clone() + &health_lines(&topology),
             ("CPU", Some(process)) => processor(process, &mut lines),
             ("Commandstats", _) => command_stats(service, &mut lines),
             ("Errorstats", _) => error_stats(service, &mut lines),

@@ -30,6 +30,7 @@ mod memory_limit;
 mod notifications;
 mod observer;
 mod queue;
+mod replication;
 mod rights;
 mod save;
 mod scripts;

@@ -15,6 +15,7 @@ mod lock;
 mod long_names;
 mod message;
 mod packed;
+mod replication;
 mod script;
 mod statistics;
 mod store;

@@ -138,6 +138,11 @@ impl Fork {
         self.store.changed
     }
 
+    /// Moves its time before all deadlines, so that reads find all that is stored.
+    pub fn keep_expired(&mut self) {
+        self.store.meta.now = UnixMillis(0);
+    }
+
     /// Moves its time forward. To be called before the first command.
     pub fn advance(&mut self, at: UnixMillis) {
         self.store.meta.now = at.max(self.now());
