@@ -19,8 +19,7 @@ use quorate_redis::capture::{Capture, Page};
 use quorate_redis::number::parse_integer;
 use quorate_redis::replication::{Gap, Item, Sequencer};
 use quorate_redis_duties::ExportCut;
-use quorate_tls::Stream;
-use tokio::io::{AsyncReadExt, ReadHalf};
+use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::commands::{self, Commands};
@@ -35,6 +34,7 @@ use crate::resp::value::{Resp, Value};
 use crate::service::Service;
 use crate::session::state::Session;
 use crate::settings::dialect;
+use crate::socket::Socket;
 
 /// The pause between two newlines while the file is prepared, and between two `PING`s after it.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(1);
@@ -85,7 +85,7 @@ impl Drop for Listed<'_> {
 /// Serves a replica until the link ends. `stopped` ends when the node stops.
 pub(crate) async fn serve(
     session: &Session,
-    reader: &mut ReadHalf<Stream>,
+    reader: &mut Socket,
     output: &mut Output,
     stopped: BoxFuture<'_, ()>,
 ) -> io::Result<()> {
@@ -289,7 +289,7 @@ fn begin_at(cut: &ExportCut, feed: u64) -> Result<Vec<(Slot, u64)>, String> {
 }
 
 async fn take_acknowledgements(
-    reader: &mut ReadHalf<Stream>,
+    reader: &mut Socket,
     replica: &Replica,
     client: &Client,
 ) -> io::Result<Infallible> {
