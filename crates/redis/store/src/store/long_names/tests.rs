@@ -144,7 +144,7 @@ fn pop(from: End, count: u64) -> Command {
 }
 
 fn popped(members: Vec<Scored>) -> Reply {
-    Reply::List([Reply::Value(KEY)].into_iter().chain(tell(members)).collect())
+    Reply::List(vec![Reply::Value(KEY), Reply::List(tell(members))])
 }
 
 /// The sets begin at a level that has only short members, in a skip list or in a tree.
