@@ -167,14 +167,14 @@ def a_wrong_file_writes_nothing(setup: Setup) -> None:
 
 
 def a_command_that_is_refused_ends_following(setup: Setup) -> None:
-    with setup.source("refused.rdb", "--repl-diskless-sync", "no") as source:
+    with setup.source("refused.rdb", "--repl-diskless-sync", "no", "--proto-max-bulk-len", "512mb") as source:
         here = setup.cluster()
         source.ask("SET", "gone", 1)
         with following(setup) as (follower, log):
             wait_until(setup.nodes, "the snapshot is imported", lambda: "lag: 0 " in log.read_text())
             send(source, [("FLUSHALL",), ("SET", "a", 1, "PXAT", FAR_MS)])
             wait_until(setup.nodes, "all is acknowledged", lambda: source.ask("WAIT", 1, 1000) == 1)
-            source.ask("SETRANGE", "a", 200_000_000, "x")
+            source.ask("SETRANGE", "a", 140_000_000, "x")
             assert follower.wait(WITHIN_S) == 1 and "`SETRANGE a` is refused" in log.read_text(), log.read_text()
         assert here.ask("KEYS", "*") == [b"a"] and here.ask("PEXPIRETIME", "a") == FAR_MS
 

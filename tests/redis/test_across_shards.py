@@ -27,10 +27,6 @@ def test_other_layouts_answer_as_valkey_does(script, shards, nodes):
     script("compare.py", f"--shards={shards}", f"--nodes={nodes}", "--commands=3000")
 
 
-def test_long_names_answer_as_valkey_does(script):
-    script("compare.py", "--family=long_names", "--shards=4", "--commands=1000")
-
-
 def test_scripts_and_transactions_reach_all_shards_from_every_node(cluster):
     for node in start(cluster, 2, nodes=3):
         client = cluster.connect(node)

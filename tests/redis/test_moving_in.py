@@ -16,7 +16,7 @@ from wire import Connection, Error
 
 SKIP = "--skip-unsupported-keys"
 LONG_KEY = "k" * 40_000
-# With this, a member is too long for a payload, and a string too long for `SETRANGE`.
+# A member that is too long for a payload, and arguments of `SETRANGE` that make too long a string.
 ADD_ODD_MEMBER = "redis.call('SADD', KEYS[1], string.rep(string.rep('m', 2^20), 128))"
 FAR = "140000000 x"
 
@@ -192,11 +192,11 @@ def test_a_key_is_skipped_if_its_command_is_refused_when_it_runs(cluster):
     INCR {{a}}n; SETRANGE flushed {FAR}; SWAPDB 0 1; SWAPDB 0 1; EXEC; SETRANGE {{a}}odd 0 h; DEL flushed; INCR {{a}}n
     """
     with closing(Connection(port)) as source:
-        send(source, [("FLUSHALL",)])
+        send(source, [("FLUSHALL",), ("CONFIG", "SET", "proto-max-bulk-len", "512mb")])
         with following(cluster, port, SKIP) as ended:
             send(source, requests(text))
         assert ended[0] == 0, ended[1]
-        assert re.findall("missing: key `(.*?)`", ended[1]) == ["far", "{a}copy", "{a}odd"]
+        assert re.findall("missing: key `(.*?)`", ended[1]) == ["far", "{a}copy", "{a}odd"], ended[1]
         assert contents(ours) == {b"{a}n": (-1, b"4"), b"{a}healed": (-1, [b"1"]), b"{a}set": (-1, b"1")}
 
 
