@@ -82,7 +82,7 @@ impl Store {
         }
         self.is_meta_stale = true;
         self.capture_databases(&before);
-        self.replicate_all_keys(command);
+        self.replicate_all_keys(command, before.with_id(self.selected_id()));
         let has_changed = |id| before.with_id(id) != self.meta.databases.with_id(id);
         if self.feed.has_listeners() && self.counts.ids().any(has_changed) {
             self.feed.stage(Event::Cleared);

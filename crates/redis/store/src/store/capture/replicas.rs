@@ -5,6 +5,7 @@ use quorate_engine::EngineError;
 use crate::all_keys::AllKeys;
 use crate::capture::{Origin, Outbox};
 use crate::command::UnixMillis;
+use crate::database::Database;
 use crate::level::StoreLevel;
 use crate::replication::{DatabaseChange, Item, LEASE_MS, REPLICAS_MAX};
 use crate::reply::{Refusal, Reply};
@@ -60,17 +61,19 @@ impl Store {
         }
     }
 
-    /// Adds a command on all keys that was executed.
-    pub(in crate::store) fn replicate_all_keys(&mut self, command: &AllKeys) {
+    /// Adds a command on all keys that was executed in a database. After a flush, the selected id is no longer that database's.
+    pub(in crate::store) fn replicate_all_keys(
+        &mut self,
+        command: &AllKeys,
+        database: Option<Database>,
+    ) {
         let Some(slots) = self.meta.slots.first().copied().filter(|_| self.has_replicas()) else {
             return;
         };
         let change = match *command {
             _ if !self.meta.reserved.prefixes.is_empty() => return self.cut_off_replicas(),
             AllKeys::Clear | AllKeys::ClearUnreserved { in_all_databases: false } => {
-                DatabaseChange::Flush {
-                    database: Some(self.selected_database().unwrap_or_default()),
-                }
+                DatabaseChange::Flush { database: Some(database.unwrap_or_default()) }
             }
             AllKeys::ClearAll | AllKeys::ClearUnreserved { in_all_databases: true } => {
                 DatabaseChange::Flush { database: None }
