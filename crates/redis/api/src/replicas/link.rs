@@ -164,7 +164,7 @@ impl Sender<'_> {
             Ok((cut, positions.map_err(|error| error.to_string())??))
         };
         let (cut, positions) = self.prepare(taking.boxed()).await?;
-        self.access.confirm().await.map_err(other)?;
+        confirm_rights(self.access).await?;
         // No other link has this id, so the replica never asks to go on with another link's stream.
         let (history, mark, offset) = (random_name()?, random_name()?, self.offset);
         self.write(format!("+FULLRESYNC {history} {offset}\r\n").into()).await?;
@@ -247,7 +247,7 @@ impl Sender<'_> {
         }
         if !round.is_empty() {
             // The changes were read before this check, so none that follows a revocation is sent.
-            self.access.confirm().await.map_err(other)?;
+            confirm_rights(self.access).await?;
             self.commands.add(&[b"MULTI"]);
             for item in round {
                 self.commands.add_item(&item).ok_or_else(|| other("a change cannot be read"))?;
@@ -322,6 +322,18 @@ async fn take_acknowledgements(
             }
         });
     }
+}
+
+/// Waits until the node knows that the user still has its rights. That takes a while if root has lost its leader.
+async fn confirm_rights(access: &Access) -> io::Result<()> {
+    let began = Instant::now();
+    while let Err(error) = access.confirm().await {
+        if began.elapsed() > SILENCE_MAX {
+            return Err(other(error));
+        }
+        sleep(KEEP_ALIVE_EVERY).await;
+    }
+    Ok(())
 }
 
 /// Ends when the user has lost a right that it had at `PSYNC`.
