@@ -48,7 +48,9 @@ class Replica:
     def is_current(self):
         """The check that the manual gives for a switch."""
         figures = info(self.primary)
-        lines = [dict(it.split("=") for it in line.split(",")) for name, line in figures.items() if name.startswith("slave")]
+        lines = [
+            dict(it.split("=") for it in line.split(",")) for name, line in figures.items() if name.startswith("slave")
+        ]
         return any((it["port"], it["offset"]) == (str(self.port), figures["master_repl_offset"]) for it in lines)
 
     def catch_up(self):
@@ -75,7 +77,9 @@ def contents(server, database, helper=None):
     for key in server.ask("KEYS", "*"):
         if key == b"queue":
             names = server.ask("HKEYS", key)
-            found[key] = sorted(names) if helper is None else [b"quorate-queue-1", b"quorate-task-1:a", b"quorate-task-1:c"]
+            found[key] = (
+                sorted(names) if helper is None else [b"quorate-queue-1", b"quorate-task-1:a", b"quorate-task-1:c"]
+            )
         elif key == b"log":
             found[key] = server.ask("XRANGE", key, "-", "+")
         else:
@@ -124,7 +128,9 @@ def transfer(client, number):
 
 
 def audit(client, _):
-    balances, todo, done = client.pipeline([("MULTI",), ("MGET", *ACCOUNTS), ("LLEN", "todo"), ("LLEN", "done"), ("EXEC",)])[-1]
+    balances, todo, done = client.pipeline(
+        [("MULTI",), ("MGET", *ACCOUNTS), ("LLEN", "todo"), ("LLEN", "done"), ("EXEC",)]
+    )[-1]
     assert (sum(map(int, balances)), todo + done) == (0, 10)
     return tuple(balances)
 
@@ -139,13 +145,17 @@ def test_a_valkey_follows_transactions_through_a_split_and_the_death_of_a_leader
 
             def go_on():
                 done, known = sum(one) + sum(other), len(set(seen))
-                cluster.until("transfers arrive", lambda: sum(one) + sum(other) > done + 40 and len(set(seen)) > known + 1)
+                cluster.until(
+                    "transfers arrive", lambda: sum(one) + sum(other) > done + 40 and len(set(seen)) > known + 1
+                )
 
             go_on()
             for slot in 2048, 14000:
                 split(cluster, slot)
                 go_on()
-            cluster.until("another node leads", lambda: {it["leader"] for it in first.shards()} - {0, first.member_id()})
+            cluster.until(
+                "another node leads", lambda: {it["leader"] for it in first.shards()} - {0, first.member_id()}
+            )
             leaders = {it["leader"] for it in first.shards()}
             max(others, key=lambda it: it.member_id() in leaders).kill()
             go_on()
@@ -172,15 +182,25 @@ def test_all_types_arrive_in_the_stream_and_in_the_file(cluster, name):
     client, replica = cluster.connect(), Replica(cluster, name)
     replica.catch_up()
     large = [("SADD", "large", *range(3000)), ("RENAME", "large", "larger"), ("MOVE", "larger", 2)]
-    functions = [("FUNCTION", "LOAD", library("kept")), ("FUNCTION", "LOAD", library("gone")), ("FUNCTION", "DELETE", "gone")]
+    functions = [
+        ("FUNCTION", "LOAD", library("kept")),
+        ("FUNCTION", "LOAD", library("gone")),
+        ("FUNCTION", "DELETE", "gone"),
+    ]
     send(client, [*requests(COMMON), *requests(OWN), *large, *functions])
-    cluster.until("a key and a field expire", lambda: client.pipeline([("EXISTS", "brief"), ("HLEN", "fields")]) == [0, 1])
+    cluster.until(
+        "a key and a field expire", lambda: client.pipeline([("EXISTS", "brief"), ("HLEN", "fields")]) == [0, 1]
+    )
     for files in 1, 2:
         replica.assert_same((0, 2, 3))
         assert libraries(replica.client) == libraries(client) != []
         assert client.ask("RESTORE", "copy", 0, replica.client.ask("DUMP", "queue")) == OK
         assert client.ask("TASK.INFO", "copy", "a") == client.ask("TASK.INFO", "queue", "a")
-        assert (replica.files(), client.ask("DEL", "copy"), client.ask("CLIENT", "KILL", "TYPE", "replica")) == (files, 1, 1)
+        assert (replica.files(), client.ask("DEL", "copy"), client.ask("CLIENT", "KILL", "TYPE", "replica")) == (
+            files,
+            1,
+            1,
+        )
         cluster.until("the replica gets a new file", lambda files=files: replica.files() > files)
     replica.catch_up()
     send(client, requests("CONFIG SET maxmemory-policy allkeys-random maxmemory 1"))
@@ -196,7 +216,9 @@ def test_random_commands_leave_the_same_data(cluster, seed):
     for _ in range(4):
         drawn = [grammar.random.choice([*families, *[None] * 4]) for _ in range(500)]
         commands = [it.draw(grammar.random) if it else grammar.draw() for it in drawn]
-        client.pipeline([words for words in commands if "BLOCK" not in words and not words[0].startswith(("BL", "BR", "BZ"))])
+        client.pipeline(
+            [words for words in commands if "BLOCK" not in words and not words[0].startswith(("BL", "BR", "BZ"))]
+        )
         replica.assert_same((0, 1))
     assert replica.files() == 1
 
@@ -256,3 +278,12 @@ def test_what_cannot_follow_is_refused_with_the_reason(cluster):
     assert cluster.connect().ask("EVENTUAL.DECLARE", "cart:", "N", 1, "R", 1, "W", 1) == OK
     cluster.until("the replica is told", lambda: "can't follow eventual keys" in replica.log.read_text())
     assert info(replica.client)["master_link_status"] == "down"
+
+
+def test_a_replica_with_too_few_databases_stops_instead_of_mixing_them(cluster):
+    cluster.start(1, (*FOUR_SHARDS, "--redis-databases", "64"))
+    replica = Replica(cluster)
+    replica.catch_up()
+    send(cluster.connect(), requests("SELECT 20; SET a 1"))
+    cluster.until("the replica refuses the file", lambda: "more than 16 databases" in replica.log.read_text())
+    assert "CRITICAL" not in replica.log.read_text()
