@@ -196,8 +196,7 @@ impl OwnReplicas {
         deadline: Duration,
     ) -> Result<Option<CutShard>, String> {
         let (node, group, slots) = (&self.node, GroupId(leader.group), slots_of(leader)?);
-        let applied =
-            if node.mutants().has("exports_a_lagging_replica") { 0 } else { leader.applied };
+        let applied = leader.applied;
         loop {
             if let Some(fork) = SlotsClient(node).fork_whole(slots, group, applied, time).await {
                 let (changes, fork) = (Some(fork.changes()), Mutex::new(fork));

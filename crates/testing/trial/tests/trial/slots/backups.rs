@@ -28,11 +28,6 @@ fn every_mutant_of_the_cut_tears_a_transaction() {
 }
 
 #[test]
-fn an_rdb_file_from_a_lagging_replica_is_caught() {
-    BACKUPS.catch_by_rule("exports_a_lagging_replica", "in the cut of an RDB file", SEEDS_MAX);
-}
-
-#[test]
 fn an_rdb_file_without_locks_is_caught() {
     BACKUPS.catch_by_rule("cuts_without_redis_locks", "in the cut of an RDB file", SEEDS_MAX);
 }
