@@ -1,6 +1,6 @@
 //! The cut of an RDB file: all Redis shards at one moment, as stores that this node can read.
 //!
-//! It is the [cut of a backup](crate::freeze), without the other keyspaces. The leaders' views are only streams of chunks, also at
+//! It is the [cut of a backup](crate::freeze), without the other keyspaces. The leaders' views are streams of chunks, also at
 //! earlier versions. So while the locks are held, this node forks each of its own replicas that has applied as much as the
 //! leader's view. It copies the other shards from their views into engines of its own. After that, the cut needs no other member.
 

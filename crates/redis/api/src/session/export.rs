@@ -1,6 +1,6 @@
 //! `SYNC`: sends an [RDB file](crate::export), which is how `redis-cli --rdb` takes a backup.
 //!
-//! The length of the file is not known at first. It is sent between two copies of a random mark, as in Redis' diskless replication.
+//! The length of the file is not known. It is sent between two copies of a random mark, as in Redis' diskless replication.
 //! If the export fails after that, the connection is closed without the second mark, and the client reports an error.
 
 use std::io;
