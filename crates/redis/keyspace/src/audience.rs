@@ -1,14 +1,14 @@
 //! Keeps subscribers through failovers and splits.
 //!
-//! The leader writes the nodes that listen into the shard's state, as its [`Audience`]. While there are some, every replica keeps a
-//! backlog of events. The next leader, and the leader of a shard that is split off, replay it to a listener that registers.
+//! The leader writes the nodes that listen into the shard's state, as its [`Audience`]. While there are some, every replica keeps
+//! a backlog of events. The next leader, and the leader of a shard that is split off, replay it to a listener that registers.
 //!
 //! A replayed message must arrive before its publisher's next one, which may go through another shard. So:
 //!
 //! - A new leader awaits the audience for a short time. Meanwhile it refuses `PUBLISH`, which the sender repeats, and holds the
 //!   answers of other requests that have published. It does not await a node that it knows to be gone.
-//! - If the leader fails during a request, another replica may give the reply. The publisher's node then keeps that reply until the
-//!   next leader awaits no listener.
+//! - If the leader fails during a request, another replica may give the reply. The publisher's node then keeps that reply until
+//!   the next leader awaits no listener.
 //!
 //! No guarantee depends on these waits: a node [checks the order](quorate_redis::publish_order) itself.
 

@@ -3,9 +3,9 @@
 //! A *listener* is a node whose clients subscribe to something. It registers at the shard's leader with its topics, and then asks
 //! for events again and again ([`Listen`]). Each request says how many events it has received, so none is lost or repeated.
 //!
-//! The listeners are in the leader's memory. Another leader has none, and they register again, as does a listener that was dropped
-//! because it left too much unreceived. The leader then replays what the listener lacks from the backlog (`feed/backlog.rs`), which
-//! every replica keeps in memory while the shard has an [`Audience`].
+//! The listeners are in the leader's memory. Another leader has none, and they register again, as does a listener that was
+//! dropped because it left too much unreceived. The leader then replays what the listener lacks from the backlog
+//! (`feed/backlog.rs`), which every replica keeps in memory while the shard has an [`Audience`].
 //!
 //! Below feature level 21 there is no backlog. Every replica remembers the last entry of the log that had a message, so the new
 //! leader can tell whether a listener may have missed one.

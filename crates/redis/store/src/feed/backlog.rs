@@ -1,7 +1,7 @@
 //! The latest events of a shard, which every replica keeps while the shard has an [`Audience`].
 //!
-//! A listener that registers again is sent the events behind its [`Cursor`]. The backlog also remembers the channels of the events
-//! that it has dropped, so that only their subscribers are closed.
+//! A listener that registers again is sent the events behind its [`Cursor`]. The backlog also remembers the channels of the
+//! events that it has dropped, so that only their subscribers are closed.
 
 use std::collections::VecDeque;
 
