@@ -268,9 +268,11 @@ fn transaction(
     let (mut bytes, mut passed, mut elements) = (0, 0, 0);
     let is_bounded = level >= StoreLevel::Bounded;
     for command in commands {
-        let reply = if !is_bounded && bytes > BATCH_BYTES && command.gives_values() {
-            Reply::Refused(Refusal::AnswerTooLong)
-        } else if is_free_read && is_too_long_to_go_on(bytes, elements, answer_bytes_max) {
+        let is_full = match is_bounded {
+            true => is_free_read && is_too_long_to_go_on(bytes, elements, answer_bytes_max),
+            false => bytes > BATCH_BYTES && command.gives_values(),
+        };
+        let reply = if is_full {
             Reply::Refused(Refusal::AnswerTooLong)
         } else if !is_free_read && passed > ELEMENTS_MAX && command.level() > StoreLevel::Strings {
             Reply::Refused(match level {
