@@ -226,7 +226,7 @@ def test_random_commands_leave_the_same_data(cluster, seed):
 def test_a_stalled_replica_holds_up_no_write_and_begins_again(cluster):
     cluster.start(1, FOUR_SHARDS)
     client = cluster.connect()
-    assert client.ask("CONFIG", "SET", "replica-backlog-max", "1mb") == OK
+    assert client.ask("CONFIG", "SET", "client-output-buffer-limit", "replica 1mb 0 0") == OK
     replica = Replica(cluster)
     replica.catch_up()
     assert client.pipeline([("SET", "a", 1), ("WAIT", 1, 0)]) == [OK, 1]

@@ -34,6 +34,7 @@ use crate::resp::value::{Resp, Value};
 use crate::service::Service;
 use crate::session::state::Session;
 use crate::settings::dialect;
+use crate::settings::output_limits::ClientClass;
 use crate::socket::Socket;
 
 /// The pause between two newlines while the file is prepared, and between two `PING`s after it.
@@ -125,7 +126,8 @@ impl Sender<'_> {
         let Ok(permit) = service.exports.try_acquire() else {
             return self.refuse("this node is sending two RDB files already".into()).await;
         };
-        let bytes_max = service.replicas.backlog_bytes_max.load(Ordering::Relaxed);
+        let limit = service.hub.limits.output.get().of(ClientClass::Replica);
+        let bytes_max = if limit.hard_bytes == 0 { u64::MAX } else { limit.hard_bytes };
         self.prepare(outboxes.attach(bytes_max).boxed()).await?;
         let following = async {
             let positions = self.send_file(dialect).await?;

@@ -29,16 +29,13 @@ use crate::mutex::lock;
 use crate::resp::value::Value;
 use outboxes::Outboxes;
 
-/// The default of `replica-backlog-max`.
-pub(crate) const BACKLOG_BYTES: u64 = 256 << 20;
 /// For how long `INFO` and `ROLE` wait for the shards.
 const SURVEY_WITHIN: Duration = Duration::from_secs(1);
 
 /// The replicas of one node.
+#[derive(Default)]
 pub(crate) struct Replicas {
     links: Mutex<Vec<Arc<Replica>>>,
-    /// `replica-backlog-max`: how many bytes of changes each shard keeps for a replica.
-    pub(crate) backlog_bytes_max: AtomicU64,
     /// The highest database that a replica is expected to have. Each file names it, so a replica with fewer refuses the file.
     last_database: AtomicU8,
 }
@@ -78,16 +75,6 @@ enum Stage {
 pub(crate) struct Survey {
     offset: u64,
     replicas: Vec<(Arc<Replica>, u64)>,
-}
-
-impl Default for Replicas {
-    fn default() -> Self {
-        Replicas {
-            links: Mutex::default(),
-            backlog_bytes_max: AtomicU64::new(BACKLOG_BYTES),
-            last_database: AtomicU8::new(0),
-        }
-    }
 }
 
 impl Replicas {

@@ -83,9 +83,6 @@ impl Service {
                 Setting::ProtectedMode(_) => {
                     Setting::ProtectedMode(self.settings.is_protected.load(Ordering::Relaxed))
                 }
-                Setting::ReplicaBacklog(_) => {
-                    Setting::ReplicaBacklog(self.replicas.backlog_bytes_max.load(Ordering::Relaxed))
-                }
                 Setting::LogThreshold(log, _) => {
                     Setting::LogThreshold(*log, logs.of(*log).threshold.load(Ordering::Relaxed))
                 }
@@ -151,9 +148,6 @@ impl Service {
                 }
                 Setting::ProtectedMode(is_on) => {
                     self.settings.is_protected.store(is_on, Ordering::Relaxed);
-                }
-                Setting::ReplicaBacklog(bytes) => {
-                    self.replicas.backlog_bytes_max.store(bytes, Ordering::Relaxed);
                 }
                 Setting::LogThreshold(log, it) => {
                     logs.of(log).threshold.store(it, Ordering::Relaxed)

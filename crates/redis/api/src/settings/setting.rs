@@ -13,7 +13,6 @@ use super::file::Directive;
 use super::output_limits::OutputLimits;
 use super::tuning::Tuning;
 use crate::monitoring::command_log::{self, LogKind};
-use crate::replicas::BACKLOG_BYTES;
 use crate::scripting::registry::TIME_LIMIT_MS;
 
 const POLICIES: [(&str, Policy); 8] = [
@@ -44,8 +43,6 @@ pub enum Setting {
     IdleTimeout(u64),
     /// `protected-mode`
     ProtectedMode(bool),
-    /// `replica-backlog-max`, in bytes. Redis does not have it.
-    ReplicaBacklog(u64),
     /// `slowlog-log-slower-than`, or the like for another log.
     LogThreshold(LogKind, i64),
     /// `slowlog-max-len`, or the like.
@@ -81,7 +78,6 @@ impl Setting {
             Setting::Save(SaveRules::default()),
             Setting::IdleTimeout(0),
             Setting::ProtectedMode(true),
-            Setting::ReplicaBacklog(BACKLOG_BYTES),
             Setting::LoggedWords(command_log::SHOWN_WORDS),
             Setting::LoggedWordBytes(command_log::SHOWN_WORD_BYTES),
             Setting::OutputLimits(OutputLimits::DEFAULT),
@@ -111,7 +107,6 @@ impl Setting {
             Setting::Save(_) => &["save"],
             Setting::IdleTimeout(_) => &["timeout"],
             Setting::ProtectedMode(_) => &["protected-mode"],
-            Setting::ReplicaBacklog(_) => &["replica-backlog-max"],
             Setting::LogThreshold(LogKind::Slow, _) => {
                 &["slowlog-log-slower-than", "commandlog-execution-slower-than"]
             }
@@ -159,9 +154,6 @@ impl Setting {
             Setting::Save(_) => Setting::Save(SaveRules::default().followed_by(text)?),
             Setting::IdleTimeout(_) => Setting::IdleTimeout(count(i32::MAX.into())?),
             Setting::ProtectedMode(_) => Setting::ProtectedMode(switch(text)?),
-            Setting::ReplicaBacklog(_) => Setting::ReplicaBacklog(
-                bytes(text).filter(|it| *it >= 1 << 20).ok_or("argument must be 1mb or more")?,
-            ),
             Setting::LogThreshold(log, _) => {
                 Setting::LogThreshold(log, integer_in(text, -1..=i64::MAX)?)
             }
@@ -204,7 +196,6 @@ impl Setting {
         let text = match self {
             Setting::MemoryLimit(number)
             | Setting::IdleTimeout(number)
-            | Setting::ReplicaBacklog(number)
             | Setting::LogLength(_, number)
             | Setting::LoggedWords(number)
             | Setting::LoggedWordBytes(number)
