@@ -12,7 +12,7 @@ pub(crate) mod link;
 mod outboxes;
 
 use std::fmt::Write;
-use std::sync::atomic::{AtomicU8, AtomicU64};
+use std::sync::atomic::AtomicU8;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
