@@ -64,8 +64,8 @@ impl Session {
         })
     }
 
-    /// Answers `WAIT` outside a transaction. Some clients ask for as many copies as `INFO` shows replicas, so replicas count if the
-    /// cluster's own copies are too few.
+    /// Answers `WAIT` outside a transaction. Some clients ask for as many copies as `INFO` shows replicas, so replicas count
+    /// if the cluster's own copies are too few.
     pub(super) async fn wait_for_replicas(&self, request: &[Bytes]) -> Value {
         let (service, own) = (&self.service, self.guaranteed_replicas());
         let wanted = integer(&request[1]).map_or(0, |it| usize::try_from(it).unwrap_or(0));
