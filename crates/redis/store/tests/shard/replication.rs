@@ -19,12 +19,14 @@ use crate::limits::{apply, reopen, set};
 const REPLICA: u64 = 1 << 63;
 const KEYS: usize = 12;
 
+type Steps = Vec<(Slot, Record)>;
+
 /// Shards under two-phase commit, and a replica that reads them at random.
 struct Run {
     random: TestRng,
     shards: BTreeMap<Slot, Store>,
     /// The steps that each transaction has left, last first, and the keys that it has locked.
-    open: Vec<(Vec<(Slot, Record)>, Vec<Bytes>)>,
+    open: Vec<(Steps, Vec<Bytes>)>,
     /// The keys of each transaction by its number; none for a flush.
     written: Vec<Vec<Bytes>>,
     /// The number of each key's last transaction, in the shards and in the replica.
