@@ -65,6 +65,8 @@ pub(crate) struct Plan {
     /// Whether the request ends with [`Command::NO_TOUCH`]. Then each run does.
     pub(crate) is_no_touch: bool,
     pub(crate) has_restarted: bool,
+    /// Whether a shard has refused a long key, as it does below feature level 21. Then no such key exists.
+    pub(crate) has_only_short_keys: bool,
     pub(crate) author: u64,
     pub(crate) deadline: Duration,
     limits: WaitLimits,
@@ -139,6 +141,12 @@ pub async fn execute_unless(
             {
                 plan.mispredictions = MISPREDICTIONS_MAX
             }
+            // A pattern of `SORT` may have made that key.
+            Err(Stop::Reply(reply) | Stop::Script(_, reply))
+                if reply == Reply::Refused(Refusal::KeyTooLong) && !plan.has_only_short_keys =>
+            {
+                plan.has_only_short_keys = true
+            }
             Err(Stop::Reply(reply)) => break reply,
             Err(Stop::Script(place, reply)) => match request {
                 Command::Batch(_) => plan.aborted.extend([(place, reply)]),
@@ -193,6 +201,7 @@ impl Plan {
                 && !request.has_call(),
             is_no_touch: request.commands().last() == Some(&Command::NO_TOUCH),
             has_restarted: false,
+            has_only_short_keys: false,
             author,
             deadline: deadline + calls.map(Call::extra_time).sum::<Duration>(),
             limits: WaitLimits::default(),

@@ -8,7 +8,7 @@ use quorate_core::{SortedSet, UnixMillis};
 use quorate_redis::collection::{
     AddCondition, Collection, Combine, How, Named, Part, Range, SortedAction, Span,
 };
-use quorate_redis::command::{Kind, WRITTEN_BYTES_MAX};
+use quorate_redis::command::{KEY_BYTES_MAX, Kind, WRITTEN_BYTES_MAX};
 use quorate_redis::database::Database;
 use quorate_redis::export::{COPY_TO, Export, RENAME_TO, destination, renamed_from};
 use quorate_redis::extended::Extended;
@@ -230,7 +230,9 @@ impl<C: Cluster> Attempt<'_, C> {
             for element in strings(&elements) {
                 let key = [&prefix[..], &element, suffix].concat();
                 spend(&mut bytes, key.len() + size_of::<Export>())?;
-                keys.insert(key.into());
+                if key.len() <= KEY_BYTES_MAX || !self.plan.has_only_short_keys {
+                    keys.insert(key.into());
+                }
             }
         }
         Ok(keys)
