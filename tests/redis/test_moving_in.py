@@ -214,3 +214,14 @@ def test_the_types_of_redis_8_are_skipped_and_its_streams_arrive(cluster):
         assert re.findall("missing: key `(.*?)`", ended[1]) == ["array", "copy", "later", "ring", "vectors"]
         assert ours.ask("KEYS", "*") == [b"s"]
         assert [(it[0], it[1], it[3]) for it in ours.ask("XPENDING", "s", "g", "-", "+", 9)] == [(b"1-0", b"", 4)]
+
+
+@pytest.mark.full
+def test_no_other_key_is_given_up_for_a_command_that_writes_too_much(cluster):
+    port = cluster.start_valkey()
+    text = "MULTI; SET {a}fine 1; SETBIT {a}bits 2200000000 1; BITOP NOT {a}not {a}bits; EXEC"
+    with closing(Connection(port, WITHIN_S)) as source:
+        source.ask("FLUSHALL")
+        with following(cluster, port, SKIP) as ended:
+            send(source, requests(text))
+    assert "key `{a}fine`" not in ended[1], ended[1]

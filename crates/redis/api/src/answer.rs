@@ -308,7 +308,10 @@ pub fn is_about_size(error: &str) -> bool {
         Refusal::AnswerTooLong,
         Refusal::Stream(StreamRefusal::EntryTooLong),
     ];
-    refusals.into_iter().any(|refusal| error.starts_with(refused(refusal, Form::Plain)))
+    // A node of an earlier version does not mention the upgrade.
+    let upgrade = " until the cluster has finished its upgrade";
+    let text = |refusal| refused(refusal, Form::Plain).trim_end_matches(upgrade);
+    refusals.into_iter().any(|refusal| error.starts_with(text(refusal)))
 }
 
 /// What a client is told of a transaction that a limit has aborted.

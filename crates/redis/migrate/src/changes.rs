@@ -121,13 +121,17 @@ impl<'a> Changes<'a> {
         let (mut lost, mut first) = (Skipped::default(), Some(why));
         for (database, command) in commands {
             let name = String::from_utf8_lossy(&command[0]).to_ascii_lowercase();
+            // A deletion is refused only for the length of its key, so there is no such key. It must not be sent again.
+            if name == "del" && first.take().is_some() {
+                continue;
+            }
             let keys = keys::known(&name, &command, database).unwrap_or_default();
             self.target.database = database;
             if let Some(key) = replaced_key(&name, &command) {
                 lost.forget(database, key);
             }
             let Some(why) =
-                first.take().or_else(|| obstacle_in(&lost, &name, &command, &keys, database))
+                first.take().or_else(|| obstacle_in(&lost, &name, &command, &keys, &self.target))
             else {
                 self.target.push(command)?;
                 continue;
@@ -275,19 +279,20 @@ impl<'a> Changes<'a> {
         if slot == Ok(None) {
             self.settle()?;
         }
-        let why =
-            match obstacle_in(&self.skipped, name, &command, &keys, database).map_or(slot, Err) {
-                Ok(Some(slot)) => {
-                    self.is_unsettled = true;
-                    self.target.push_to(slot, command);
-                    return Ok(());
-                }
-                Ok(None) => {
-                    let names: Words = keys.iter().map(|key| key.name.clone()).collect();
-                    self.target.ask_once(&command, &names)?
-                }
-                Err(why) => Some(why),
-            };
+        let why = match obstacle_in(&self.skipped, name, &command, &keys, &self.target)
+            .map_or(slot, Err)
+        {
+            Ok(Some(slot)) => {
+                self.is_unsettled = true;
+                self.target.push_to(slot, command);
+                return Ok(());
+            }
+            Ok(None) => {
+                let names: Words = keys.iter().map(|key| key.name.clone()).collect();
+                self.target.ask_once(&command, &names)?
+            }
+            Err(why) => Some(why),
+        };
         why.map_or(Ok(()), |why| self.skip(&command, keys, &why))
     }
 
@@ -329,7 +334,8 @@ impl<'a> Changes<'a> {
 
     fn delete(&mut self, key: &Bytes) -> Result<(), MigrateError> {
         // The cluster has no key with too long a name.
-        check_name(key).map_or(Ok(()), |()| self.target.push(vec!["DEL".into(), key.clone()]))
+        check_name(key, self.target.name_bytes_max)
+            .map_or(Ok(()), |()| self.target.push(vec!["DEL".into(), key.clone()]))
     }
 
     fn set_each(&mut self, pairs: &[Bytes], options: &[Bytes]) -> Result<(), MigrateError> {
@@ -347,7 +353,7 @@ impl<'a> Changes<'a> {
         let deadline = (time > 0).then(|| time.saturating_add(since));
         let database = self.target.database;
         self.skipped.forget(database, name);
-        let payload = match usable(name, payload) {
+        let payload = match usable(name, payload, self.target.name_bytes_max) {
             Ok(payload) => payload,
             Err(why) => {
                 let key = UsedKey { database, name: name.clone(), is_written: true };
@@ -409,26 +415,30 @@ fn obstacle_in(
     name: &str,
     command: &Words,
     keys: &[UsedKey],
-    database: Database,
+    target: &Target,
 ) -> Option<String> {
     let of_key = |key: &UsedKey| match skipped.has(key.database, &key.name) {
         true => Some(format!("it uses the skipped key `{}`", shown(&key.name))),
-        false => check_name(&key.name).err().map(|error| error.to_string()),
+        false => check_name(&key.name, target.name_bytes_max).err().map(|error| error.to_string()),
     };
     keys.iter().find_map(of_key).or_else(|| {
         let patterns = command.get(2..).filter(|_| name == "sort")?.iter();
         let mut prefixes =
             patterns.filter_map(|it| Some(&it[..it.iter().position(|byte| *byte == b'*')?]));
-        let is_skipped = prefixes.any(|prefix| skipped.has_prefix(database, prefix));
+        let is_skipped = prefixes.any(|prefix| skipped.has_prefix(target.database, prefix));
         is_skipped.then(|| "a pattern may name a skipped key".into())
     })
 }
 
 /// The value in a payload, or why the cluster can't take it.
-fn usable<'a>(key: &Bytes, payload: &'a [u8]) -> Result<Payload<'a>, String> {
+fn usable<'a>(
+    key: &Bytes,
+    payload: &'a [u8],
+    name_bytes_max: usize,
+) -> Result<Payload<'a>, String> {
     let payload =
         Payload::open(payload).map_err(|why| why.to_string())?.with_spans_above(VALUE_BYTES_MAX);
-    let found = obstacle(key, |visit| payload.elements(STRING_BYTES_MAX, visit));
+    let found = obstacle(key, name_bytes_max, |visit| payload.elements(STRING_BYTES_MAX, visit));
     found.map_err(|why| why.to_string())?.map_or(Ok(payload), Err)
 }
 

@@ -32,6 +32,7 @@ pub fn run(source: &Server, mut target: Target, choice: &Choice) -> Result<(), M
     let began = Instant::now();
     let lost = |error: io::Error| MigrateError::NotDone(format!("{}: {error}", source.address));
     source.connect().and_then(|mut link| offset_at(&mut link)).map_err(lost)?;
+    target.learn_name_limit()?;
     print(&format!("receiving the snapshot of {}\n", source.address))?;
     let (mut replica, file) = Replica::begin(source).map_err(lost)?;
     let start = replica.offset;
@@ -45,7 +46,7 @@ pub fn run(source: &Server, mut target: Target, choice: &Choice) -> Result<(), M
             backlog.close();
             received
         });
-        let checked = snapshot::check(&file, "the snapshot", choice)
+        let checked = snapshot::check_within(&file, "the snapshot", choice, target.name_bytes_max)
             .and_then(|contents| contents.check_databases(&target).map(|()| contents));
         let copied = checked.map(|contents| {
             let unguarded = |error: &io::Error| complain(&format!("{UNGUARDED}: {error}"));

@@ -36,6 +36,7 @@ use std::fs::File;
 
 use quorate_api_redis::settings::dialect::set_database_count;
 use quorate_quoting as quoting;
+use quorate_redis::command::KEY_BYTES_MAX;
 use quorate_redis::database::DATABASES;
 use quorate_terminal::print;
 
@@ -71,11 +72,23 @@ pub fn import(
     choice: &Choice,
 ) -> Result<(), MigrateError> {
     contents.check_databases(&target)?;
-    let loaded =
-        Loader::new(&mut target, None).file(file, choice, &contents.skipped).map_err(|error| {
-            let advice = "Some keys may have been written. Import the file again with --replace.";
-            MigrateError::NotDone(format!("{error}\n{advice}"))
-        })?;
+    if contents.has_long_names {
+        target.learn_name_limit()?;
+    }
+    let mut skipped = &contents.skipped;
+    let rechecked;
+    if target.name_bytes_max == KEY_BYTES_MAX {
+        let name = "the file, until the cluster has finished its upgrade";
+        rechecked = snapshot::check_within(file, name, choice, KEY_BYTES_MAX)?;
+        for line in rechecked.skipped.lines().filter(|it| !skipped.has(it.database, it.key)) {
+            print(&format!("skipped: {line}\n"))?;
+        }
+        skipped = &rechecked.skipped;
+    }
+    let loaded = Loader::new(&mut target, None).file(file, choice, skipped).map_err(|error| {
+        let advice = "Some keys may have been written. Import the file again with --replace.";
+        MigrateError::NotDone(format!("{error}\n{advice}"))
+    })?;
     Ok(print(&format!("{loaded}\n"))?)
 }
 

@@ -68,6 +68,8 @@ pub struct Contents {
     libraries: u64,
     notes: Vec<String>,
     pub(crate) skipped: Skipped,
+    /// Whether a key, field or member needs feature level 21.
+    pub(crate) has_long_names: bool,
     /// The database of the commands that follow the file, until one is selected.
     pub(crate) selected: u64,
 }
@@ -123,6 +125,16 @@ impl Choice {
 
 /// Reads a whole file, and refuses it if it is damaged or has something that can't be imported. `name` is for the message.
 pub fn check(file: &File, name: &str, choice: &Choice) -> Result<Contents, MigrateError> {
+    check_within(file, name, choice, LARGE_VALUE_BYTES_MAX)
+}
+
+/// The same for a cluster whose keys, fields and members have at most so many bytes.
+pub(crate) fn check_within(
+    file: &File,
+    name: &str,
+    choice: &Choice,
+    name_bytes_max: usize,
+) -> Result<Contents, MigrateError> {
     let refuse =
         |why: String| MigrateError::NotDone(format!("{name}: {why}\nNothing was written."));
     let mut reader = open(file).map_err(|error| refuse(error.to_string()))?;
@@ -132,7 +144,7 @@ pub fn check(file: &File, name: &str, choice: &Choice) -> Result<Contents, Migra
         progress.show(|| format!("{} MiB checked", reader.offset() >> 20));
         let noted = match reader.record() {
             Ok(None) => break,
-            Ok(Some(record)) => contents.add(record, &mut reader, choice),
+            Ok(Some(record)) => contents.add(record, &mut reader, choice, name_bytes_max),
             Err(ref error @ quorate_rdb::Error::UnknownKey { ref key, .. }) => {
                 Err(MigrateError::NotDone(format!("key `{}`: {error}", shown(key))))
             }
@@ -172,11 +184,19 @@ impl Contents {
         record: Record,
         reader: &mut Reader,
         choice: &Choice,
+        name_bytes_max: usize,
     ) -> Result<(), MigrateError> {
         match record {
             Record::Key(Key { database, name, kind, .. }) => {
                 let Some(database) = self.destination(database, choice)? else { return Ok(()) };
-                let why = obstacle(&name, |visit| reader.elements(visit));
+                let mut longest = name.len();
+                let why = obstacle(&name, name_bytes_max, |visit| {
+                    reader.elements(&mut |element| {
+                        longest = longest.max(element.name().map_or(0, Bytes::len));
+                        visit(element)
+                    })
+                });
+                self.has_long_names |= longest > KEY_BYTES_MAX;
                 match why.map_err(|error| {
                     MigrateError::NotDone(format!("key `{}`: {error}", shown(&name)))
                 })? {
@@ -235,11 +255,12 @@ fn no_such_database(number: u64, count: usize) -> MigrateError {
 /// Reads a value to its end, and returns why the cluster can't take it or its key, if so.
 pub(crate) fn obstacle(
     key: &Bytes,
+    name_bytes_max: usize,
     read: impl FnOnce(Visit<quorate_rdb::Error>) -> Result<(), quorate_rdb::Error>,
 ) -> Result<Option<String>, quorate_rdb::Error> {
-    let mut first = check_name(key).err();
+    let mut first = check_name(key, name_bytes_max).err();
     let read = read(&mut |element| {
-        first = first.take().or_else(|| check_size(element).err());
+        first = first.take().or_else(|| check_size(element, name_bytes_max).err());
         Ok(())
     });
     match read {
@@ -250,11 +271,12 @@ pub(crate) fn obstacle(
     }
 }
 
-pub(crate) fn check_name(name: &Bytes) -> Result<(), MigrateError> {
-    check_length("a key", name.len(), LARGE_VALUE_BYTES_MAX)
+pub(crate) fn check_name(name: &Bytes, bytes_max: usize) -> Result<(), MigrateError> {
+    check_length("a key or name", name.len(), bytes_max)
 }
 
-fn check_size(element: Element) -> Result<(), MigrateError> {
+fn check_size(element: Element, name_bytes_max: usize) -> Result<(), MigrateError> {
+    element.name().map_or(Ok(()), |name| check_name(name, name_bytes_max))?;
     match &element {
         Element::String(text) => check_length("a string", text.len(), VALUE_BYTES_MAX),
         Element::Length(bytes) => check_length(

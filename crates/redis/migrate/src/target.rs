@@ -10,6 +10,7 @@ use bytes::Bytes;
 use quorate_api_redis::{is_about_size, slot_of_imported};
 use quorate_quoting as quoting;
 use quorate_redis::Slot;
+use quorate_redis::command::KEY_BYTES_MAX;
 use quorate_redis::database::Database;
 use quorate_redis::extended::BEFORE_UPGRADE;
 use quorate_redis::large::{LARGE_TOTAL_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
@@ -33,6 +34,9 @@ const ALONE_BYTES: usize = 1 << 20;
 /// What a node takes in a request, less the words of `IMPORT` itself.
 const COMMAND_BYTES_MAX: usize = LARGE_TOTAL_BYTES_MAX - 1024;
 const COMMAND_WORDS_MAX: usize = (1 << 20) - 8;
+/// How the errors begin for a request that writes too much, and for a long key below feature level 21.
+const WRITES_TOO_MUCH: &str = "ERR the request would write";
+const KEY_TOO_LONG: &str = "ERR a key has at most";
 
 /// The cluster that is written to.
 pub struct Target {
@@ -53,6 +57,8 @@ pub struct Target {
     pub(crate) repeated: u64,
     /// How many databases [`Target::sizes`] has found.
     pub(crate) databases: usize,
+    /// The longest key, field or member, as far as [`Target::learn_name_limit`] has found.
+    pub(crate) name_bytes_max: usize,
     /// It is told each slot before the first write to that slot.
     pub(crate) guard: Option<DeadlineGuard>,
 }
@@ -84,6 +90,7 @@ impl Target {
                         queued_commands: 0,
                         repeated: 0,
                         databases: 0,
+                        name_bytes_max: LARGE_VALUE_BYTES_MAX,
                         guard: None,
                     });
                 }
@@ -212,6 +219,18 @@ impl Target {
             self.databases = usize::from(database.number()) + 1;
         }
         Ok(sizes)
+    }
+
+    /// Finds out whether the cluster refuses long names, as it does below feature level 21.
+    pub(crate) fn learn_name_limit(&mut self) -> Result<(), MigrateError> {
+        // This changes nothing. Unlike a read, it waits until its shard follows the cluster's level.
+        let key = Bytes::from(vec![b'k'; KEY_BYTES_MAX + 1]);
+        let request = vec!["RENAMENX".into(), key.clone(), key];
+        let reply = self.ask_in(Database::FIRST, vec![request])?.remove(0);
+        if matches!(&reply, RespValue::Error(why) if why.starts_with(KEY_TOO_LONG)) {
+            self.name_bytes_max = KEY_BYTES_MAX;
+        }
+        Ok(())
     }
 
     /// Sends a request that must not happen twice, after all commands that wait. It fails if the outcome stays unknown.
@@ -380,8 +399,10 @@ impl Target {
                 [RespValue::Integer(count), RespValue::Error(why)] => (*count, Some(why)),
                 _ => return Err(unexpected()),
             },
-            // The node has a lower limit, and has skipped the request.
-            RespValue::Error(why) if is_about_size(why) => (self.counts[&slot] as i64, Some(why)),
+            // The node has a lower limit, and has skipped the request. Any command of it may have passed the limit on writes.
+            RespValue::Error(why) if is_about_size(why) && !why.starts_with(WRITES_TOO_MUCH) => {
+                (self.counts[&slot] as i64, Some(why))
+            }
             RespValue::Error(why) => return Err(refused(&self.queues[&slot][0].1, why)),
             _ => return Err(unexpected()),
         };
