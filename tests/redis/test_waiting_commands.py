@@ -12,6 +12,9 @@ from wire import Error, Status, encode
 
 ABANDONED = Error("TRYAGAIN the connection's input has ended while a command was waiting; the command did not happen")
 BUSY = Error("BUSY a slow script has the keys, and SCRIPT KILL or FUNCTION KILL stops it; the command did not happen")
+# It has its keys for so many seconds, and then counts in each.
+SLOW = """local done = os.clock() + ARGV[1] while os.clock() < done do end
+    for _, key in ipairs(KEYS) do redis.call('incr', key) end"""
 # The last command of each needs the key a. The tags a, b and c are in different shards.
 REQUESTS = [
     [["INCR", "a"]],
@@ -49,6 +52,10 @@ def send(cluster, node, commands, then_ends=False):
     if then_ends:
         client.socket.shutdown(socket.SHUT_WR)
     return client
+
+
+def attempts(node):
+    return int(re.findall(rb"transaction_attempts:(\d+)", ask(node, "INFO", "stats"))[0])
 
 
 def replies(client, commands):
@@ -109,19 +116,69 @@ def test_commands_that_need_the_keys_of_a_slow_script_get_busy_but_blocking_ones
 
 def test_a_wait_for_another_lock_than_that_of_a_script_ends_with_tryagain(cluster):
     (node,) = cluster.start(1, FOUR_SHARDS)
-    runner = lock_a(cluster, 0)
-
-    def attempts():
-        return int(re.findall(rb"transaction_attempts:(\d+)", ask(node, "INFO", "stats"))[0])
-
-    before = attempts()
+    runner, before = lock_a(cluster, 0), attempts(node)
     first = send(cluster, node, [["MSET", "a", 1, "{a}wanted", 1, "b", 1]])
-    cluster.until("the first transaction waits for its keys", lambda: attempts() >= before + 2)
+    cluster.until("the first transaction waits for its keys", lambda: attempts(node) >= before + 2)
     refused = Error("TRYAGAIN a transaction or a backup has had the keys for too long; the command did not happen")
     assert ask(node, "MSET", "{a}wanted", 2, "c", 2) == refused
     kill(cluster, runner)
     assert first.read() == Status("OK")
     assert ask(node, "MGET", "{a}wanted", "c") == [b"1", None]
+
+
+@pytest.mark.full
+def test_a_raised_threshold_holds_for_a_command_that_a_script_delays_through_another_transaction(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    runner, before = lock_a(cluster, 60_000), attempts(node)
+    first = send(cluster, node, [["MSET", "a", 1, "{a}wanted", 1, "b", 1]])
+    cluster.until("the first transaction waits for its keys", lambda: attempts(node) >= before + 2)
+    second = send(cluster, node, [["MSET", "{a}wanted", 2, "c", 2]])
+    assert not has_reply(second, 5.5)
+    kill(cluster, runner)
+    assert [first.read(), second.read()] == [Status("OK")] * 2
+
+
+def test_no_transaction_runs_without_a_watch_that_was_refused_in_its_pipeline(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    runner, client = lock_a(cluster, 1), cluster.connect()
+    told = client.pipeline([["WATCH", "a"], ["MULTI"], ["SET", "b", 1], ["EXEC"]])
+    assert told[0] == BUSY and isinstance(told[-1], Error)
+    kill(cluster, runner)
+    assert ask(node, "EXISTS", "b") == 0
+
+
+def test_the_lock_of_its_own_slow_command_costs_a_client_that_has_closed_no_later_command(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    for count, key in enumerate("abc", 1):
+        commands = [["EVAL", SLOW, 3, "a", "b", "c", 0.5], ["PING"], ["INCR", key]]
+        assert replies(send(cluster, node, commands, True), commands) == [None, Status("PONG"), count + 1]
+
+
+def test_transactions_that_share_a_round_are_all_refused_when_their_clients_have_left(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    runner, request = lock_a(cluster, 0), [["MULTI"], ["INCR", "b"], ["INCR", "a"], ["EXEC"]]
+    # A round takes 64 of them.
+    clients = [send(cluster, node, request) for _ in range(200)]
+    before = attempts(node)
+    cluster.until("a further round has begun", lambda: attempts(node) >= before + 3)
+    for client in clients:
+        client.socket.shutdown(socket.SHUT_WR)
+    kill(cluster, runner)
+    assert [replies(client, request)[-1] for client in clients] == [ABANDONED] * len(clients)
+    assert ask(node, "DBSIZE") == 0
+
+
+def test_a_pipeline_needs_only_one_turn_between_slow_scripts(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    set_threshold(cluster, 0)
+    scripts = [["EVAL", SLOW, 2, "a", "{a}turns", 0.5], ["PING"]] * 20
+    before = attempts(node)
+    runners = [send(cluster, node, scripts) for _ in range(2)]
+    cluster.until("scripts take turns", lambda: attempts(node) >= before + 2)
+    turns = cluster.connect().pipeline([["INCRBY", "{a}turns", 0]] * 16)
+    assert len(set(turns)) <= 2, turns
+    for runner in runners:
+        runner.close()
 
 
 def test_a_command_does_not_wait_for_a_leader_after_the_end_of_the_input(cluster):

@@ -493,7 +493,9 @@ impl Pipeline {
             }
             // A shorter batch needs fewer keys to be free at one time.
             Ok(Reply::Refused(Refusal::Locked)) => {
-                self.batch_max = parts.len().div_ceil(2);
+                if self.waiting.should_divide() {
+                    self.batch_max = parts.len().div_ceil(2);
+                }
                 self.waiting.note_returned(&parts);
                 (None, Vec::new())
             }

@@ -104,7 +104,7 @@ pub(crate) struct Parked {
 }
 
 impl Parked {
-    /// Whether its node sends it again as it is. A batch without a script is divided.
+    /// Whether its node sends it again as it is. A batch without a script may be divided.
     pub(crate) fn returns_whole(&self) -> bool {
         self.command.parts().len() == 1 || self.command.has_call()
     }
@@ -299,9 +299,7 @@ impl Locks {
         let mut free: Vec<Parked> =
             self.parked.extract_if(.., |parked| !self.held.exclude(&parked.footprint)).collect();
         for parked in free.extract_if(.., |parked| sends_back(parked)) {
-            if parked.returns_whole() {
-                self.keep_place(Parked { ticks: parked.ticks.max(1), ..parked });
-            }
+            self.keep_place(Parked { ticks: parked.ticks.max(1), ..parked });
         }
         self.promised = Claims::default();
         let returning = self.returning.iter().map(|(parked, _)| parked);

@@ -227,8 +227,12 @@ impl Plan {
         if cluster.mutants().has("runs_an_abandoned_transaction") {
             return Ok(());
         }
-        let mut waits = self.limits.waits.iter();
-        waits.try_for_each(|wait| wait.check_delay(cluster.uptime())).map_err(Stop::Failed)
+        // Each wait must be checked, because the clients of a failed request go on alone, with a new grace.
+        let mut checked = Ok(());
+        for wait in &self.limits.waits {
+            checked = checked.and(wait.check_delay(cluster.uptime()));
+        }
+        checked.map_err(Stop::Failed)
     }
 
     /// As [`Plan::check_departures`], after a wait with the locks that has begun at some time.

@@ -18,6 +18,8 @@ use crate::unavailable::{ABANDONED, BUSY, LOCKED};
 const WAIT_MAX: Duration = Duration::from_secs(4);
 /// The same if the leader may be of an earlier version, which holds a request for 1.6 s each time.
 const EARLIER_WAIT_MAX: Duration = Duration::from_secs(3);
+/// The usual `busy-reply-threshold`. A higher one replaces both limits, because any lock may be waiting for a script.
+const USUAL_THRESHOLD: Duration = Duration::from_secs(5);
 /// A shorter delay is no wait. Some clients send their commands and close, and expect the commands to run.
 const GRACE: Duration = Duration::from_millis(300);
 /// The same for a delay that may be due to other clients' requests.
@@ -133,14 +135,16 @@ impl Wait {
         self.patience.check_departure()?;
         let round = ms(now).saturating_sub(self.counted_upto_ms.swap(ms(now), Relaxed));
         let waited = self.waited_ms.fetch_add(round, Relaxed) + round;
+        let threshold = self.patience.busy_after_ms.load(Relaxed);
+        let limit = |usual| if threshold > ms(USUAL_THRESHOLD) { threshold } else { ms(usual) };
         let (is_over, why) = match holder {
             Holder::Script(age) => {
                 // When the script ends, its waiters wait briefly for each other.
                 self.waited_ms.store(0, Relaxed);
-                ((1..=ms(age)).contains(&self.patience.busy_after_ms.load(Relaxed)), BUSY)
+                ((1..=ms(age)).contains(&threshold), BUSY)
             }
-            Holder::Other => (waited >= ms(WAIT_MAX), LOCKED),
-            Holder::Unknown => (waited >= ms(EARLIER_WAIT_MAX), LOCKED),
+            Holder::Other => (waited >= limit(WAIT_MAX), LOCKED),
+            Holder::Unknown => (waited >= limit(EARLIER_WAIT_MAX), LOCKED),
         };
         if is_over { Err(Unavailable::NotDone(why.into())) } else { Ok(()) }
     }
@@ -188,6 +192,15 @@ mod tests {
         assert_eq!(code(&after_script, Holder::Other, 12_900), None);
         assert_eq!(code(&after_script, Holder::Other, 13_000), Some("TRYAGAIN"));
         assert_eq!(code(&wait(0), Holder::Unknown, 3_200), Some("TRYAGAIN"));
+    }
+
+    #[test]
+    fn a_raised_threshold_holds_for_all_locks() {
+        for holder in [Holder::Other, Holder::Unknown] {
+            assert_eq!(code(&wait(5_000), holder, 4_000), Some("TRYAGAIN"));
+            assert_eq!(code(&wait(60_000), holder, 59_000), None);
+            assert_eq!(code(&wait(60_000), holder, 60_000), Some("TRYAGAIN"));
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Decides whether a pipeline goes on after a leader has given some of its commands back because of a lock.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorate_redis::Slot;
 use quorate_redis::cross_shard::CrossShard;
@@ -11,11 +11,18 @@ use quorate_redis_transaction::{Holder, Wait};
 use super::{Part, Pipeline};
 use crate::keyspace::{Keyspace, Unavailable, uptime_at};
 
+/// After so long a wait, a batch is halved. Each part may have to wait for another lock, so this must not happen at each return.
+const DIVIDED_AFTER: Duration = Duration::from_millis(1_500);
+
 /// What a pipeline knows of its wait. Most pipelines never wait, and have only the time.
 pub(super) struct Waiting {
     /// Since when the next commands have been on their way.
     pub(super) since: Instant,
     wait: Option<Arc<Wait>>,
+    /// How long batches have waited since one was last halved.
+    undivided: Duration,
+    /// The place of the last command that was sent again although its client had left.
+    repeated: Option<usize>,
     /// The first batch that the last round has brought back.
     returned: Option<Box<Returned>>,
     /// The reason why the remaining commands are not sent.
@@ -30,6 +37,8 @@ struct Returned {
     slot: Slot,
     keys: Footprint,
     is_alone: bool,
+    /// The place of its first command in the pipeline.
+    place: usize,
 }
 
 impl Waiting {
@@ -37,11 +46,23 @@ impl Waiting {
         Waiting {
             since: Instant::now(),
             wait: None,
+            undivided: Duration::ZERO,
+            repeated: None,
             returned: None,
             refusal: None,
             has_seen_client: false,
             is_blocking: false,
         }
+    }
+
+    /// Counts the wait of a batch that has come back. Returns whether to halve it.
+    pub(super) fn should_divide(&mut self) -> bool {
+        self.undivided += self.since.elapsed();
+        let is_due = self.undivided >= DIVIDED_AFTER;
+        if is_due {
+            self.undivided = Duration::ZERO;
+        }
+        is_due
     }
 
     pub(super) fn note_returned(&mut self, parts: &[Part]) {
@@ -50,7 +71,8 @@ impl Waiting {
             let mut keys = Footprint { writes, ..Footprint::default() };
             parts.iter().for_each(|part| keys.add(&part.command));
             let slot = parts.iter().find_map(|part| part.command.slot()).unwrap_or(Slot::FIRST);
-            Box::new(Returned { slot, keys, is_alone: parts.len() == 1 })
+            let place = parts.first().map_or(0, |part| part.place);
+            Box::new(Returned { slot, keys, is_alone: parts.len() == 1, place })
         });
     }
 
@@ -96,7 +118,7 @@ impl Pipeline {
     /// A batch is divided before it is refused, because its first commands may need no locked key.
     async fn check_returned(
         &mut self,
-        Returned { slot, keys, is_alone }: Returned,
+        Returned { slot, keys, is_alone, place }: Returned,
         keyspace: &dyn Keyspace,
     ) -> Result<(), Unavailable> {
         let (Some(patience), Some(wait)) = (keyspace.patience(), self.waiting.of_round(keyspace))
@@ -108,6 +130,14 @@ impl Pipeline {
         if has_left && !is_alone && !self.waiting.has_seen_client {
             self.batch_max = 1;
             return Ok(());
+        }
+        // A leader gives a command back at the end of a long lock, which may be that of the client's previous command.
+        if has_left
+            && !self.waiting.has_seen_client
+            && !self.waiting.is_blocking
+            && self.waiting.repeated.replace(place) != Some(place)
+        {
+            return patience.check_delay(self.waiting.since.elapsed());
         }
         self.waiting.has_seen_client = true;
         if has_left || self.waiting.is_blocking {

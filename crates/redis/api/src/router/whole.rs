@@ -76,7 +76,13 @@ pub(crate) async fn watch(keyspace: &dyn Keyspace, watches: Vec<Keyed>) -> Value
                 pipeline = Pipeline::new(watches[versions.len()..].to_vec())
             }
             outcome => match told(outcome, Form::Plain) {
-                error @ Value::Error(_) => return error,
+                error @ Value::Error(_) => {
+                    // A transaction that has arrived behind the watch must not run without it.
+                    if pipeline.has_failed_write {
+                        keyspace.break_pipeline();
+                    }
+                    return error;
+                }
                 version => versions.push(version),
             },
         }
