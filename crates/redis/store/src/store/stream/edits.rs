@@ -13,6 +13,7 @@ use crate::store::Store;
 use crate::store::dump::PageLimit;
 use crate::store::elements::{Elements, Outcome};
 use crate::store::layout::ELEMENT_PREFIX_BYTES;
+use crate::store::names::Name;
 use crate::stream::{GroupAction, Stream};
 
 /// The most bytes of a stream that a replica gets in one piece.
@@ -77,7 +78,8 @@ impl Store {
         // A command that changes a consumer or a pending entry also writes the group.
         let mut names = SortedMap::new();
         for raw in of_family(written, GROUPS) {
-            let name = raw.slice(ELEMENT_PREFIX_BYTES..);
+            let name = self.name_of_record(raw, raw.slice(ELEMENT_PREFIX_BYTES..))?;
+            let Some(name) = name else { return Ok(false) };
             let Some(is_new) = creates_group(command) else { return Ok(false) };
             let Some(group) = self.load_group(stream, &name)? else {
                 edits.push(Edit::RemoveGroup { name });
@@ -93,8 +95,9 @@ impl Store {
             let Some(group) = names.get(number).cloned() else { return Ok(false) };
             match (kind, self.get(raw)?) {
                 (b'c', record) => {
-                    let (name, exists) = (raw.slice_ref(rest), record.is_some());
-                    edits.push(Edit::Consumer { group, name, exists });
+                    let name = self.name_of_record(raw, raw.slice_ref(rest))?;
+                    let Some(name) = name else { return Ok(false) };
+                    edits.push(Edit::Consumer { group, name, exists: record.is_some() });
                 }
                 (b'p', None) => edits.push(Edit::Acknowledge { group, id: id_in(raw)? }),
                 (b'p', Some(record)) => {
@@ -110,6 +113,17 @@ impl Store {
             }
         }
         Ok(true)
+    }
+
+    /// The whole name of a group or a consumer. None if it is long, and was removed with its record.
+    fn name_of_record(&self, raw: &Bytes, padded: Bytes) -> Result<Option<Bytes>, EngineError> {
+        match Name::from_padded(padded) {
+            Name::Short(name) => Ok(Some(name)),
+            long => match self.get(raw)? {
+                Some(record) => Ok(Some(long.split_record(record)?.0)),
+                None => Ok(None),
+            },
+        }
     }
 }
 
