@@ -398,13 +398,16 @@ def test_bgsave_writes_a_file_that_a_restart_ignores_and_a_new_server_loads(clus
     assert isinstance(client.ask("SAVE"), Error) and client.ask("LASTSAVE") == 0
     assert b"rdb_last_bgsave_status:err" in client.ask("INFO", "persistence")
     obstacle.rmdir()
-    assert client.ask("BGSAVE", "SCHEDULE") == Status("Background saving started")
+    assert client.pipeline([("BGSAVE", "SCHEDULE"), ("SET", "next", "afterwards")]) == [Status("Background saving started"), OK]
     wait_until([server], "the file is saved", lambda: client.ask("LASTSAVE") > 0)
+    assert b"afterwards" not in (server.dir / "dump.rdb").read_bytes()
     assert b"rdb_bgsave_in_progress:0" in client.ask("INFO", "persistence")
     assert client.pipeline([["SAVE"], ["SET", "k", "later"]]) == [OK, OK]
     saved_at = client.ask("LASTSAVE")
     server.shut_down(client)
-    assert server.start().pipeline([["GET", "k"], ["LASTSAVE"]]) == [b"later", saved_at]
+    client = server.start()
+    assert client.pipeline([["GET", "k"], ["LASTSAVE"]]) == [b"later", saved_at]
+    assert b"rdb_changes_since_last_save:0\r\n" not in client.ask("INFO", "persistence")
     (server.dir / "dump.rdb").rename(other.dir / "dump.rdb")
     assert other.start().ask("GET", "k") == b"saved"
 

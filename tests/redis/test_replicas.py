@@ -7,10 +7,11 @@ import signal
 import threading
 from contextlib import closing, contextmanager
 from itertools import count
+from random import Random
 
 import pytest
 from clusters import FOUR_SHARDS
-from families import bitmap, field_expiry, stream
+from families import bitmap, field_expiry, long_names, stream
 from grammar import Grammar
 from migration import assert_same, library, pairs, value
 from nodes import WITHIN_S, PatientConnection
@@ -220,6 +221,26 @@ def test_random_commands_leave_the_same_data(cluster, seed):
             [words for words in commands if "BLOCK" not in words and not words[0].startswith(("BL", "BR", "BZ"))]
         )
         replica.assert_same((0, 1))
+    assert replica.files() == 1
+
+
+def test_long_names_arrive_whole(cluster):
+    cluster.start(1, FOUR_SHARDS)
+    client, replica, random = cluster.connect(), Replica(cluster), Random(1)
+    replica.catch_up()
+    one, other = long_names.ONE, long_names.OTHER
+    for commands in (
+        f"XADD x 1 f v; XADD x 2 f v; XGROUP CREATE x short 0; XGROUP CREATE x {one} 0",
+        f"XREADGROUP GROUP short {one} STREAMS x >; XGROUP CREATECONSUMER x short {other}",
+        f"XREADGROUP GROUP {one} {other} STREAMS x >; XACK x {one} 1; XGROUP SETID x {one} 1",
+        f"XGROUP DELCONSUMER x short {one}",
+        f"XGROUP DESTROY x {one}",
+    ):
+        send(client, [command.split() for command in commands.split(";")])
+        replica.assert_same()
+    for words in (long_names.draw(random) for _ in range(200)):
+        client.ask(*words)
+    replica.assert_same()
     assert replica.files() == 1
 
 

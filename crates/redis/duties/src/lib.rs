@@ -17,8 +17,8 @@ pub mod waiting;
 
 pub use changes::{ChangeCounts, EventualWrites};
 pub use client::{
-    ClientCommand, CopyReplica, CreateSlots, ForkWhole, ListQueues, ListSlotShards, SlotCommand, SlotsClient,
-    SplitSlots,
+    ClientCommand, CopyReplica, CreateSlots, ForkWhole, ListQueues, ListSlotShards, SlotCommand,
+    SlotsClient, SplitSlots,
 };
 pub use export_cut::{CutShard, ExportCut, ScratchEngines};
 pub use freeze::RedisBackup;

@@ -108,7 +108,15 @@ impl Slots {
         let departure =
             departure.filter(|_| !self.config.mutants().has("routes_an_abandoned_request"));
         let sent_at_tick = self.shards.ticks();
-        let mut client = Client { id, slot, has_moved: false, is_poll, publishing: None, departure, sent_at_tick };
+        let mut client = Client {
+            id,
+            slot,
+            has_moved: false,
+            is_poll,
+            publishing: None,
+            departure,
+            sent_at_tick,
+        };
         client.publishing = self.begin_publishing(&client, &command, cx.host);
         self.shards.send(
             client,

@@ -19,7 +19,8 @@ use quorate_redis::Slot;
 use quorate_redis_duties::key_counts::{AwaitQuestions, ReportCounts};
 use quorate_redis_duties::orphans::GetOrphans;
 use quorate_redis_duties::{
-    ClientCommand, CopyReplica, CreateSlots, ForkWhole, ListQueues, ListSlotShards, SlotCommand, SplitSlots,
+    ClientCommand, CopyReplica, CreateSlots, ForkWhole, ListQueues, ListSlotShards, SlotCommand,
+    SplitSlots,
 };
 use quorate_root::error::Error;
 use quorate_root::{Admitted, Answer, OWN_REQUESTS, Root, Status};

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use quorate_redis_duties::ChangeCounts;
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{Notify, OwnedMutexGuard};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -26,6 +26,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct Saves {
     pub(crate) status: Mutex<SaveStatus>,
+    /// Tells that a save has its cut, so that its file lacks all later writes.
+    pub(crate) has_cut: Notify,
     /// Held during a save.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -115,7 +117,7 @@ impl Service {
     pub(crate) async fn save_at_stop(self: Arc<Self>) {
         let Some(place) = self.settings.startup.rdb_file.clone() else { return };
         let is_optional = matches!(lock(&self.saves.status).at_stop, StopSave::IfChanged);
-        if is_optional && self.unsaved_changes().await == (0, false) {
+        if is_optional && self.unsaved_changes().await == 0 {
             return;
         }
         tracing::info!("Saving the final RDB snapshot before exiting");
@@ -127,11 +129,11 @@ impl Service {
         self.export_source.iter().for_each(|source| source.eventual_writes.add());
     }
 
-    /// The changes in the cluster since the last file, and whether there may be others.
-    pub(crate) async fn unsaved_changes(&self) -> (u64, bool) {
+    /// The changes in the cluster since the last file. It is 0 only if the file is known to have all.
+    pub(crate) async fn unsaved_changes(&self) -> u64 {
         let counts = self.change_counts().await;
         let status = lock(&self.saves.status);
-        (counts.since(&status.saved_counts), counts.is_partial || status.may_be_behind)
+        counts.since(&status.saved_counts).max(u64::from(counts.is_partial || status.may_be_behind))
     }
 
     /// The lines of `INFO persistence`.
@@ -157,8 +159,7 @@ impl Service {
             status.rules.changes_min(age).filter(|_| may_try)
         };
         let Some(changes_min) = changes_min else { return false };
-        let (changes, may_be_more) = self.unsaved_changes().await;
-        changes.max(may_be_more.into()) >= changes_min
+        self.unsaved_changes().await >= changes_min
     }
 
     async fn change_counts(&self) -> ChangeCounts {
@@ -188,6 +189,7 @@ impl Service {
         let file = spawn_blocking(move || next.begin()).await??;
         let mut counts = self.change_counts().await;
         let cut = RdbCut::take(self).await.map_err(io::Error::other)?;
+        self.saves.has_cut.notify_waiters();
         self.export_source.iter().for_each(|it| counts.advance_to(cut.cut(), it.node().me()));
         // No client gets the data, so the save needs no login.
         let client = self.eventual.clone().filter(|_| self.has_eventual_keys());

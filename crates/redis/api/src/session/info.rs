@@ -66,7 +66,7 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
         }
     };
     let changes =
-        async { if asks_for("persistence") { service.unsaved_changes().await.0 } else { 0 } };
+        async { if asks_for("persistence") { service.unsaved_changes().await } else { 0 } };
     let (shards, changes, replication) =
         tokio::join!(ShardFigures::ask(session, &topology, wanted), changes, replication);
     let process = (asks_for("memory") || asks_for("cpu")).then(ProcessStats::read);

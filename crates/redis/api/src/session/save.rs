@@ -1,6 +1,9 @@
 //! `SAVE`, `BGSAVE` and `LASTSAVE`: the [export](crate::export) of all keys, into a file on this node.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use tokio::time::sleep;
 
 use super::state::Session;
 use crate::answer;
@@ -8,6 +11,9 @@ use crate::mutex::lock;
 use crate::parse::words::{Request, SYNTAX};
 use crate::resp::value::Value;
 use crate::service::Service;
+
+/// For how long `BGSAVE` waits for the cut. Many clients give up after 5 s.
+const CUT_AWAITED_MAX: Duration = Duration::from_secs(4);
 
 /// `SAVE`, and `BGSAVE [SCHEDULE]`. No rewrite of an append-only file can delay a save, so the option changes nothing.
 pub(super) async fn respond(session: &Session, request: &Request<'_>) -> Value {
@@ -24,8 +30,15 @@ pub(super) async fn respond(session: &Session, request: &Request<'_>) -> Value {
     let Some(turn) = session.service.try_save_turn() else {
         return Value::error("ERR Background save already in progress");
     };
+    let has_cut = session.service.saves.has_cut.notified();
     let saving = session.service.save(turn, place);
     if request.name == "bgsave" {
+        // As in Redis, the file lacks what the client does next, such as a risky migration.
+        tokio::select! {
+            () = has_cut => {}
+            _ = saving => {}
+            () = sleep(CUT_AWAITED_MAX) => {}
+        }
         return Value::Simple("Background saving started");
     }
     match saving.await {
