@@ -11,7 +11,7 @@ impl Raft {
         &mut self,
         config: &Config,
         from: NodeId,
-        append: Append,
+        mut append: Append,
         out: &mut Out<'_, Self>,
     ) {
         let round = append.round;
@@ -20,6 +20,9 @@ impl Raft {
             let outcome = Outcome::Stale;
             out.send(from, Message::Appended { term: self.term, round, outcome, handshake });
             return;
+        }
+        if self.log.term_at(append.previous_index) == Some(append.previous_term) {
+            self.early.continue_message(&mut append);
         }
         if !terms_rise(&append) {
             self.nonsense += 1;
@@ -59,6 +62,9 @@ impl Raft {
         } else if config.mutants.has("acknowledges_conflicts") {
             Outcome::Matched(previous)
         } else {
+            if config.early_bytes_max > 0 && previous > self.log.last_index() {
+                self.early.keep(append, config.early_bytes_max);
+            }
             self.conflict_at(previous)
         };
         let handshake = self.handshake_for(from);

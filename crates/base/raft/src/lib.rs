@@ -14,6 +14,7 @@
 //! time or by joint consensus, whichever does ([`changes`]). A snapshot travels in pieces, which the application makes and
 //! takes ([`transfer`]); nothing of it is held here. A member whose state is damaged gets one too.
 //! An idle group sends nothing ([`sleep`], off unless asked for), and a busy one sends less ([`thrift`], likewise).
+//! A follower may keep entries that have overtaken earlier ones (`early.rs`), instead of waiting for them to be sent again.
 //! Omitted: catching up from another follower; what became of own proposals in a part of the log that a snapshot stands
 //! for (their outcome is unknown).
 //! Cost: 2 message delays and 2(n − 1) messages a batch at the leader; a read 2 delays, or none with a lease ([`lease`],
@@ -40,6 +41,7 @@ pub mod thrift;
 pub mod transfer;
 pub mod words;
 
+mod early;
 mod election;
 mod follower;
 mod own_disk;
@@ -68,6 +70,7 @@ pub use snapshot::{KeptRoom, Needed, Snapshot};
 pub use transfer::{Chunk, ChunkWanted, Incoming};
 
 use changes::Changes;
+use early::EarlyEntries;
 use membership::Memberships;
 use memory::Memory;
 use own_disk::OwnDisk;
@@ -76,6 +79,9 @@ use reads::{LeaderReads, Reads};
 use replication::Progress;
 use sleep::Rest;
 use transfer::Receipt;
+
+/// What servers set [`Config::early_bytes_max`] to.
+pub const EARLY_BYTES: usize = 256 << 10;
 
 /// The switch for deliberate bugs in `quorate-raft`. `quorate-flawed` compiles this source again, and has another at its root.
 pub type MutantSwitch = quorate_core::Mutants;
@@ -160,6 +166,8 @@ pub struct Config {
     pub bytes_in_flight_max: usize,
     /// The number of entries sent to a follower and not yet acknowledged, at most.
     pub entries_in_flight_max: u64,
+    /// The memory for entries that have overtaken earlier ones, which a follower keeps until those arrive.
+    pub early_bytes_max: usize,
     /// The size of the pieces of a snapshot sent to a follower and not yet acknowledged at which no more are sent.
     pub chunk_bytes_in_flight_max: usize,
     /// The number of entries that compaction keeps for followers that are a little behind, at most.
@@ -210,6 +218,7 @@ impl Config {
             append_bytes_max: 1 << 20,
             bytes_in_flight_max: 8 << 20,
             entries_in_flight_max: 1 << 14,
+            early_bytes_max: 0,
             chunk_bytes_in_flight_max: 4 << 20,
             entries_kept: 10_000,
             bytes_kept: 16 << 20,
@@ -288,6 +297,7 @@ pub struct Raft {
     unreleased: Option<u64>,
     /// The record that says which run this is, until it is durable.
     unsynced_run: Option<u64>,
+    early: EarlyEntries,
     /// A snapshot that is coming in.
     receipt: Option<Receipt>,
     /// Whether the application's state is of no use until a snapshot is installed.
@@ -381,6 +391,7 @@ impl Raft {
             needed: Needed::default(),
             unreleased: None,
             unsynced_run: None,
+            early: EarlyEntries::default(),
             receipt: None,
             needs_snapshot: false,
             role: Role::Follower { leader: None },

@@ -27,6 +27,7 @@ pub(crate) fn restrict(plan: &mut Plan) {
 
 pub(crate) fn configure(plan: &Plan, raft: &mut Config) {
     let seed = plan.replay.seed;
+    raft.early_bytes_max = if seed >= THRIFTY_READS_FROM { quorate_raft::EARLY_BYTES } else { 0 };
     raft.is_thrifty_with_reads = raft.is_thrifty && seed >= THRIFTY_READS_FROM;
     raft.stream_batches = is_sparing(seed).then_some(1);
     if has_leases(seed) {

@@ -3,7 +3,7 @@
 //! Sizes and speeds are a thousandth of those that are meant: values of 10 MB over connections of 20 MB/s.
 
 use quorate_core::{Input, Mutants, NodeId};
-use quorate_raft::Index;
+use quorate_raft::{EARLY_BYTES, Index};
 
 use crate::member::Member;
 use crate::replica::PADDING;
@@ -103,6 +103,34 @@ fn a_large_proposal_is_submitted_once() {
     };
     assert_eq!(sent_for_one(Mutants::NONE), 3 * bytes);
     assert!(sent_for_one(Mutants::only(MUTANT_REPEATS)) > 3 * bytes, "the bug goes unnoticed");
+}
+
+#[test]
+fn a_follower_catches_up_in_a_few_rounds_though_messages_overtake_each_other() {
+    const MISSED: usize = 100;
+    let sent_with = |early_bytes_max| {
+        let mut cluster = Cluster::start(u64::MAX, |config| {
+            config.append_bytes_max = 1;
+            config.early_bytes_max = early_bytes_max;
+        });
+        let leader = cluster.leader().expect("there is one");
+        let follower = (1..=MEMBERS).map(NodeId).find(|id| *id != leader).expect("others");
+        cluster.crash(follower);
+        (0..MISSED).for_each(|_| cluster.propose(leader, 1));
+        cluster.run(100);
+        let (last, sent, began) = (cluster.raft(leader).commit(), cluster.bytes_sent, cluster.now);
+        cluster.act(follower, Member::boot);
+        while cluster.raft(follower).commit() < last {
+            assert!(cluster.now < began + 5_000, "it does not catch up");
+            cluster.run(1);
+            let connection = cluster.connections.entry((leader, follower, true)).or_default();
+            connection.messages.make_contiguous().reverse();
+        }
+        cluster.bytes_sent - sent
+    };
+    assert!(sent_with(EARLY_BYTES) <= 2 * MISSED);
+    let (with_little_room, with_none) = (sent_with(EARLY_BYTES / 256), sent_with(0));
+    assert!(2 * MISSED < with_little_room && with_little_room < with_none / 2);
 }
 
 /// A cluster, its leader, and a follower that is down and lacks entries that the leader has compacted.

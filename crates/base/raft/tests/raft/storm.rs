@@ -16,7 +16,8 @@ use bytes::Bytes;
 use quorate_core::{Input, Mutants, NodeId, RequestId, Visible};
 use quorate_raft::properties::Properties;
 use quorate_raft::{
-    Config, Index, Lease, MUTANTS, Message, Origin, Raft, Refusal, Request, Response, Timer,
+    Config, EARLY_BYTES, Index, Lease, MUTANTS, Message, Origin, Raft, Refusal, Request, Response,
+    Timer,
 };
 
 use crate::dice::Dice;
@@ -103,6 +104,8 @@ impl Storm {
             config.is_thrifty = seed >= THRIFTY && !(seed + me).is_multiple_of(7);
             config.append_bytes_max = [8, 64, 1 << 20][dice.below(3)];
             config.entries_in_flight_max = [2, 8, 1 << 14][dice.below(3)];
+            config.early_bytes_max =
+                if seed >= THRIFTY { [0, 300, EARLY_BYTES][seed as usize / 2 % 3] } else { 0 };
             config.entries_kept = [0, 0, 3, 1000][dice.below(4)];
             config.backlog_bytes_max = if seed % 5 == 4 { 300 } else { 1 << 30 };
             config.states_promises = seed >= THRIFTY && seed % 8 == 7;

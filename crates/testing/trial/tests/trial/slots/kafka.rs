@@ -135,6 +135,7 @@ fn seeds_with_rare_orders_of_events_break_no_rule() {
         (433_680_652_318, "a partition is created while two of four voters are silent"),
         (731_000_001_023, "a node starts without a majority, beside a clock that is a day behind"),
         (731_000_001_621, "the same, and the node has no record that shows which clock is wrong"),
+        (2_249_124_738_704, "a follower is far behind, and single entries overtake each other"),
     ] {
         KAFKA.run(Mutants::NONE, seed).result.unwrap_or_else(|it| panic!("{what}: {it}"));
     }
