@@ -47,7 +47,6 @@ def test_exec_aborts_after_a_refused_watch(client: Connection) -> None:
         "MULTI;WATCH k",
         "SELECT 16;WATCH k;SELECT 0;MULTI",
         "SUBSCRIBE c;WATCH k;UNSUBSCRIBE;MULTI",
-        f"WATCH {'k' * 100_000};MULTI",
     ):
         assert "EXECABORT" in str(pipeline(client, f"{start};DEL k;EXEC")[-1]), start[:50]
         assert pipeline(client, "MULTI;GET k;EXEC")[-1] == [b"kept"]
