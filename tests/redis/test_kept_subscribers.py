@@ -91,3 +91,23 @@ def test_only_the_subscribers_of_a_missed_message_are_closed(cluster):
     assert payloads(small, 2) == [b"before", b"after"]
     with pytest.raises(ConnectionError):
         large.read()
+
+
+def test_a_replay_gives_a_new_subscriber_no_earlier_message(cluster):
+    cluster.start(3, [*FOUR_SHARDS, *NO_ELECTIONS])
+    leader, paused, _ = first_leader(cluster)
+    publisher, old = cluster.connect(leader), subscriber_at(cluster, paused, ("SUBSCRIBE", "news"))
+    new = {channel: subscriber_at(cluster, paused) for channel in ("news", "other")}
+    paused.process.send_signal(signal.SIGSTOP)
+    assert publisher.ask("PUBLISH", "news", "first") == 1
+    # The replay needs two deliveries.
+    earlier = [("news", "x" * 4_500_000), ("news", "earlier"), ("other", "earlier")]
+    assert publisher.pipeline([("PUBLISH", *words) for words in earlier]) == [0, 0, 0]
+    for channel, subscriber in new.items():
+        subscriber.send("SUBSCRIBE", channel)
+    paused.process.send_signal(signal.SIGCONT)
+    for channel, subscriber in new.items():
+        assert subscriber.read().words[0] == b"subscribe"
+        assert publisher.ask("PUBLISH", channel, "later") > 0
+        assert subscriber.read().words[-1][:9] == b"later"
+    assert [it[:9] for it in payloads(old, 4)] == [b"first", b"x" * 9, b"earlier", b"later"]

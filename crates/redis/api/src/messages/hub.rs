@@ -2,6 +2,7 @@
 //!
 //! Each shard has a link, which runs while a topic needs it. A change of the subscriptions gets a *version*. It is confirmed once
 //! every shard that it concerns has taken it in; only then is the client told that it has subscribed.
+//! A subscription gets no message that a shard had before that version, not even in a replay.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
@@ -10,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{SortedMap, SortedSet};
 use quorate_frontend::memory::{MemoryPool, NodeMemory, Reservation, SMALL_BYTES};
-use quorate_redis::message::{Event, Gap, Listen, Publication, TOPICS_BYTES_MAX, Topic, TopicKind};
+use quorate_redis::message::{Event, Gap, Publication, TOPICS_BYTES_MAX, Topic, TopicKind};
 use quorate_redis::publish_order::PublishOrder;
 use quorate_redis::{Slot, SlotRange};
 use tokio::sync::{Notify, watch};
@@ -40,8 +41,8 @@ const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
 /// The channel on which clients of RESP2 get redirected invalidations. These do not come from a shard.
 pub(crate) const INVALIDATIONS: &str = "__redis__:invalidate";
 
-/// Starts the task of a link. The arguments are its first slot, the signal for changed subscriptions, and the last entry whose
-/// messages the clients have.
+/// Starts the task of a link. The arguments are its first slot, the signal for changed subscriptions, and after a split the
+/// version of the subscriptions that need all events of the new shard.
 type SpawnLink = fn(Arc<Hub>, Slot, Arc<Notify>, Option<u64>);
 
 /// See the module.
@@ -65,7 +66,7 @@ pub(crate) struct Hub {
 struct Table {
     memory: Reservation,
     /// The clients of each topic, by their numbers.
-    topics: SortedMap<Topic, SortedMap<u64, Arc<Client>>>,
+    topics: SortedMap<Topic, SortedMap<u64, Subscription>>,
     /// Of the topics, each counted once.
     bytes: usize,
     /// The same, each counted for each of its clients.
@@ -75,6 +76,12 @@ struct Table {
     /// By their first slots. Together they have all slots.
     links: SortedMap<Slot, Link>,
     order: PublishOrder,
+}
+
+struct Subscription {
+    client: Arc<Client>,
+    /// The first version that has it.
+    version: u64,
 }
 
 struct Link {
@@ -179,7 +186,8 @@ impl Hub {
         }
         (table.bytes, table.subscriptions_bytes, table.patterns) = (bytes, all, patterns);
         for topic in topics {
-            table.topics.entry(topic.clone()).or_default().insert(client.id, client.clone());
+            let subscription = Subscription { client: client.clone(), version: table.version + 1 };
+            table.topics.entry(topic.clone()).or_default().insert(client.id, subscription);
         }
         table.split_idle_links(&self.keyspace.topology());
         let version = table.note_changes(topics);
@@ -255,11 +263,11 @@ impl Hub {
     }
 
     /// Starts the task of a link, unless it runs.
-    fn start(self: &Arc<Self>, link: &mut Link, complete_upto: Option<u64>) {
+    fn start(self: &Arc<Self>, link: &mut Link, served: Option<u64>) {
         if link.task.is_none() {
             let changes = link.task.insert(Arc::default()).clone();
             self.catch_ups.finish(link.slots.first, 0);
-            (self.spawn_link)(self.clone(), link.slots.first, changes, complete_upto);
+            (self.spawn_link)(self.clone(), link.slots.first, changes, served);
         }
     }
 
@@ -307,13 +315,13 @@ impl Hub {
     }
 
     /// A link's shard has confirmed a version, and ends with the slot `last`. If it was split, the rest gets another link.
-    /// `has_listened` says whether clients have relied on the link before.
+    /// `served` is the version of the subscriptions that have relied on the link, if it has listened before.
     pub(crate) fn confirm(
         self: &Arc<Self>,
         first: Slot,
         version: u64,
         last: Slot,
-        has_listened: bool,
+        served: Option<u64>,
     ) {
         let mut table = lock(&self.table);
         let Some(link) = table.links.get_mut(&first) else { return };
@@ -324,7 +332,7 @@ impl Hub {
         }
         if let Some(rest) = link.cut_after(last) {
             let mut link = Link { unconfirmed, ..Link::new(rest) };
-            self.start(&mut link, has_listened.then_some(Listen::FIRST_ENTRY));
+            self.start(&mut link, served);
             table.links.insert(rest.first, link);
         }
         if unconfirmed.is_some() {
@@ -332,30 +340,32 @@ impl Hub {
         }
     }
 
-    /// Gives events to the clients that want them.
-    pub(crate) fn fan_out(&self, events: Vec<Event>) {
+    /// Gives events to the clients that want them. Messages are only for the subscriptions up to a version.
+    pub(crate) fn fan_out(&self, events: Vec<Event>, version: u64) {
         for event in events {
             match event {
-                Event::Published(message) | Event::Notified(message) => self.publish(&message),
+                Event::Published(message) | Event::Notified(message) => {
+                    self.publish(&message, version)
+                }
                 Event::Changed { key, author } => {
                     lock(&self.readers).change(&key, author, &self.limits)
                 }
                 Event::Cleared => lock(&self.readers).flush(&self.limits),
-                Event::Missed(topic) => self.close_subscribers(&topic),
+                Event::Missed(topic) => self.close_subscribers(&topic, version),
             }
         }
     }
 
     /// Closes the subscribers of a topic that lacks a message.
-    fn close_subscribers(&self, topic: &Topic) {
+    fn close_subscribers(&self, topic: &Topic, version: u64) {
         if let Some(clients) = lock(&self.table).topics.get(topic)
             && topic.name != INVALIDATIONS
         {
-            clients.values().for_each(|client| client.inbox.end_with_gap());
+            clients_upto(clients, version).for_each(|client| client.inbox.end_with_gap());
         }
     }
 
-    fn publish(&self, message: &Publication) {
+    fn publish(&self, message: &Publication, version: u64) {
         // Copies, so that a client that does not read keeps no other messages in memory.
         let [channel, payload] =
             [&message.channel, &message.payload].map(|bytes| Bytes::copy_from_slice(bytes));
@@ -371,11 +381,11 @@ impl Hub {
         let is_in_order = table.order.admit(message);
         for (topic, clients) in message.receivers(&table.topics) {
             if !is_in_order {
-                clients.values().for_each(|client| client.inbox.end_with_gap());
+                clients_upto(clients, version).for_each(|client| client.inbox.end_with_gap());
                 continue;
             }
             let pattern = (topic.kind == TopicKind::Pattern).then_some(&topic.name);
-            for client in clients.values() {
+            for client in clients_upto(clients, version) {
                 let push = Push::Message(shared.clone(), pattern.cloned());
                 client.inbox.add(push, &self.limits);
             }
@@ -388,9 +398,9 @@ impl Hub {
         let shared = Arc::new(Shared { message: message.clone(), _reservation: reservation });
         for (topic, clients) in message.receivers(&lock(&self.table).topics) {
             let pattern = (topic.kind == TopicKind::Pattern).then_some(&topic.name);
-            for client in clients.values().filter(|_| reaches_patterns || pattern.is_none()) {
+            for it in clients.values().filter(|_| reaches_patterns || pattern.is_none()) {
                 let push = Push::Message(shared.clone(), pattern.cloned());
-                client.inbox.add(push, &self.limits);
+                it.client.inbox.add(push, &self.limits);
             }
         }
     }
@@ -407,7 +417,7 @@ impl Hub {
             is_channel && is_missed && link.has(topic)
         };
         for (_, clients) in table.topics.iter().filter(|(topic, _)| is_affected(topic)) {
-            clients.values().for_each(|client| client.inbox.end_with_gap());
+            clients.values().for_each(|it| it.client.inbox.end_with_gap());
         }
     }
 }
@@ -442,6 +452,11 @@ impl Table {
         }
         self.version
     }
+}
+
+/// The clients of the subscriptions that a version has.
+fn clients_upto(all: &SortedMap<u64, Subscription>, version: u64) -> impl Iterator<Item = &Client> {
+    all.values().filter(move |it| it.version <= version).map(|it| &*it.client)
 }
 
 fn unconfirmed() -> Unavailable {

@@ -24,13 +24,23 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 const FAILURES_MIN: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Follows the shard that begins with the slot `first`, until no topic needs it. `changes` tells of changed subscriptions.
-pub(crate) fn spawn(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Option<u64>) {
-    tasks::spawn_unsupervised(run(hub, first, changes, complete_upto));
+/// Which subscriptions get a link's messages.
+struct Served {
+    /// Their version. Later subscriptions have had no message from the link.
+    version: u64,
+    /// Whether the next events may be replayed ones. Those may be older than the later subscriptions.
+    is_replaying: bool,
 }
 
-async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Option<u64>) {
-    let mut request = Listen::new(hub.name, first, complete_upto);
+/// Follows the shard that begins with the slot `first`, until no topic needs it. `changes` tells of changed subscriptions.
+/// The subscriptions up to the version `inherited` get all events of a shard that was split off.
+pub(crate) fn spawn(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, inherited: Option<u64>) {
+    tasks::spawn_unsupervised(run(hub, first, changes, inherited));
+}
+
+async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, inherited: Option<u64>) {
+    let mut request = Listen::new(hub.name, first, inherited.map(|_| Listen::FIRST_ENTRY));
+    let mut served = Served { version: inherited.unwrap_or(0), is_replaying: false };
     let (mut heard, mut flushed, mut failures) = (Instant::now(), Instant::now(), 0_u32);
     // The number of the last catch-up that has ended, and of the catch-up in flight.
     let (mut asked, mut caught_up, mut in_flight) = (hub.catch_ups.asked(), 0, None::<u64>);
@@ -74,7 +84,7 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Op
         }
         if let Some(delivery) = delivery {
             let is_complete = delivery.complete_upto > 0;
-            take(&hub, &mut request, version, delivery);
+            take(&hub, &mut request, &mut served, version, delivery);
             if let Some(number) = in_flight.take_if(|_| is_complete) {
                 caught_up = number;
                 hub.catch_ups.finish(first, number);
@@ -98,11 +108,26 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Op
 }
 
 /// Passes on what the shard has answered to a request with a version of the subscriptions, and prepares the next request.
-fn take(hub: &Arc<Hub>, request: &mut Listen, version: u64, delivery: Delivery) {
+fn take(
+    hub: &Arc<Hub>,
+    request: &mut Listen,
+    served: &mut Served,
+    version: u64,
+    delivery: Delivery,
+) {
     let has_listened = request.complete_upto.is_some();
+    if request.registration.is_none() {
+        served.is_replaying = request.cursor.is_some();
+    }
     if let Some(gap) = request.advance(&delivery) {
         hub.report(request.slot, gap);
     }
-    hub.fan_out(delivery.events);
-    hub.confirm(request.slot, version, delivery.last, has_listened);
+    let receivers = if served.is_replaying { served.version } else { version };
+    hub.fan_out(delivery.events, receivers);
+    // A new subscription is confirmed only when the replay is over, because it gets no message until then.
+    served.is_replaying &= delivery.complete_upto == 0;
+    if !served.is_replaying {
+        served.version = version;
+    }
+    hub.confirm(request.slot, served.version, delivery.last, has_listened.then_some(receivers));
 }
