@@ -19,6 +19,8 @@ from test_moving_in import COMMON, requests, send
 from wire import Connection, Error, Status
 
 OK = Status("OK")
+QUOTA = 64 << 20
+USED_BYTES = 'quorate_keyspace_size_bytes{keyspace="redis"}'
 ACCOUNTS = [f"account:{number}" for number in range(8)]
 TRANSFER = "redis.call('DECRBY', KEYS[1], 7) redis.call('INCRBY', KEYS[2], 7) return redis.call('LMOVE', KEYS[3], KEYS[4], 'LEFT', 'RIGHT')"
 # What the commands of `test_moving_in.py` leave out: Quorate's own types, and what the stream must spell out.
@@ -270,6 +272,40 @@ def test_a_stalled_replica_holds_up_no_write_and_begins_again(cluster):
         os.kill(process, signal.SIGCONT)
     replica.assert_same()
     assert replica.files() == 2
+
+
+def test_a_stalled_replica_is_dropped_before_its_changes_use_up_the_quota(cluster):
+    (node,) = cluster.start(1, (*FOUR_SHARDS, "--redis-quota-bytes", str(QUOTA)))
+    client, replica, random = cluster.connect(), Replica(cluster), Random(1)
+
+    def write(keys):
+        assert {client.ask("SET", key, random.randbytes(QUOTA // 64)) for key in keys} == {OK}
+
+    replica.catch_up()
+    process = int(info(replica.client, "server")["process_id"])
+    os.kill(process, signal.SIGSTOP)
+    try:
+        # The values take almost half of the quota, and their changes as much again.
+        write(range(30))
+        cluster.until("the link is closed", lambda: "room in a node's quota" in node.log.read_text())
+        cluster.until("the space of the changes is free", lambda: node.metric(USED_BYTES) < QUOTA * 5 // 8)
+        write(range(30, 48))
+    finally:
+        os.kill(process, signal.SIGCONT)
+    replica.assert_same()
+    assert replica.files() == 2
+
+
+def test_a_long_key_is_not_repeated_for_each_element(cluster):
+    cluster.start(1, FOUR_SHARDS)
+    client, replica, key = cluster.connect(), Replica(cluster), "k" * 100_000
+    replica.catch_up()
+    numbers = range(1000)
+    for name, adds, removes in (("s", "SADD", "SREM"), ("z", "ZADD", "ZREM"), ("h", "HSET", "HDEL")):
+        send(client, [(adds, key + name, *numbers), (removes, key + name, *numbers[:500])])
+    send(client, [("LPUSH", key, *numbers), ("RPUSH", key, *numbers)])
+    replica.assert_same()
+    assert int(info(client)["master_repl_offset"]) < 30 * len(key)
 
 
 def test_a_replica_needs_the_right_to_read_all_keys(cluster):

@@ -13,6 +13,7 @@ mod freeze;
 pub mod key_counts;
 mod member;
 pub mod orphans;
+pub mod slow_replicas;
 pub mod waiting;
 
 pub use changes::{ChangeCounts, EventualWrites};

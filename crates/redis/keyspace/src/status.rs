@@ -33,6 +33,8 @@ pub struct ShardStatus {
     pub commands: u64,
     /// How many changes this node's replica has applied since then; none without a usable replica.
     pub changes: Option<u64>,
+    /// What this node's replica keeps for the Redis servers that follow the cluster: the id and the bytes of each outbox.
+    pub backlogs: Vec<(u64, u64)>,
     /// Whether it is to be split.
     pub is_being_split: bool,
     /// Whether a replica of it is being added, removed or moved.
@@ -76,6 +78,7 @@ impl Slots {
                 changes: replica
                     .filter(|replica| replica.why_unusable().is_none())
                     .map(|replica| replica.state.store.changes()),
+                backlogs: replica.map_or(Vec::new(), |it| it.state.store.replica_backlogs()),
                 is_being_split: shard.plan().is_some(),
                 is_moving: shard.is_moving(),
                 leaving: shard.leaving().collect(),

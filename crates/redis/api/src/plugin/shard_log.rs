@@ -87,6 +87,7 @@ mod tests {
             bytes: 0,
             commands: 0,
             changes: None,
+            backlogs: Vec::new(),
             is_being_split: false,
             is_moving,
             leaving: Vec::new(),

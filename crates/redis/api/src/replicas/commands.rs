@@ -1,5 +1,6 @@
 //! Turns the changes of the shards into the commands of a replication stream. Valkey 9 and Redis 8 know them all.
 
+use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::Write;
 
@@ -34,13 +35,42 @@ impl Commands {
         }
     }
 
-    /// Adds the commands for an item. None if it cannot be read.
+    /// Adds the commands for one of the [`runs`] of a key's edits.
+    pub(super) fn add_run(&mut self, database: Database, key: &[u8], run: &[Edit]) {
+        self.select(database);
+        let Some(verb) = run.first().and_then(verb_of) else {
+            return run.iter().for_each(|edit| self.add_edit(key, edit));
+        };
+        let mut words = vec![Cow::from(verb), key.into()];
+        for edit in run {
+            match edit {
+                Edit::Field { name, value, .. } => {
+                    words.extend([name, value].map(|it| it[..].into()))
+                }
+                Edit::Scored { name, score } => {
+                    words.extend([
+                        format!("{:?}", score.get()).into_bytes().into(),
+                        name[..].into(),
+                    ]);
+                }
+                Edit::Member { name }
+                | Edit::Remove { name, .. }
+                | Edit::Push { item: name, .. } => {
+                    words.push(name[..].into());
+                }
+                _ => {}
+            }
+        }
+        self.add(&words.iter().map(|word| &word[..]).collect::<Vec<_>>());
+        if let [.., Edit::Field { name, deadline: Some(at), .. }] = run {
+            let at = text(self.dialect.field_deadline(at.0));
+            self.add(&[b"HPEXPIREAT", key, &at, b"FIELDS", b"1", name]);
+        }
+    }
+
+    /// Adds the commands for an item that names no key. None if it cannot be read.
     pub(super) fn add_item(&mut self, item: &Item) -> Option<()> {
         match item {
-            Item::Key { database, key, edits, .. } => {
-                self.select(*database);
-                edits.iter().for_each(|edit| self.add_edit(key, edit));
-            }
             Item::Databases { change, .. } => match *change {
                 DatabaseChange::Flush { database: None } => self.add(&[b"FLUSHALL", b"ASYNC"]),
                 DatabaseChange::Flush { database: Some(database) } => {
@@ -57,7 +87,8 @@ impl Commands {
                     self.add(&[b"FUNCTION", b"LOAD", &source]);
                 }
             }
-            Item::Decided { .. } | Item::Applied { .. } | Item::Split { .. } => {}
+            Item::Key { .. } | Item::Decided { .. } | Item::Applied { .. } | Item::Split { .. } => {
+            }
         }
         Some(())
     }
@@ -77,22 +108,12 @@ impl Commands {
             Edit::Deadline { at: None } => self.add(&[b"PERSIST", key]),
             Edit::String { value } => self.add(&[b"SET", key, value]),
             Edit::Span { offset, bytes } => self.add(&[b"SETRANGE", key, &text(offset), bytes]),
-            Edit::Field { name, value, deadline } => {
-                self.add(&[b"HSET", key, name, value]);
-                if let Some(at) = deadline {
-                    let at = text(self.dialect.field_deadline(at.0));
-                    self.add(&[b"HPEXPIREAT", key, &at, b"FIELDS", b"1", name]);
-                }
-            }
-            Edit::Member { name } => self.add(&[b"SADD", key, name]),
-            Edit::Scored { name, score } => {
-                self.add(&[b"ZADD", key, format!("{:?}", score.get()).as_bytes(), name]);
-            }
-            Edit::Remove { kind: Kind::Set, name } => self.add(&[b"SREM", key, name]),
-            Edit::Remove { kind: Kind::SortedSet, name } => self.add(&[b"ZREM", key, name]),
-            Edit::Remove { name, .. } => self.add(&[b"HDEL", key, name]),
-            Edit::Push { to: End::First, item } => self.add(&[b"LPUSH", key, item]),
-            Edit::Push { to: End::Last, item } => self.add(&[b"RPUSH", key, item]),
+            // They have a verb.
+            Edit::Field { .. }
+            | Edit::Member { .. }
+            | Edit::Scored { .. }
+            | Edit::Remove { .. }
+            | Edit::Push { .. } => {}
             Edit::Cut { from: End::First, count } => {
                 self.add(&[b"LTRIM", key, &text(count), b"-1"])
             }
@@ -145,6 +166,29 @@ impl Commands {
             Edit::Acknowledge { group, id } => self.add(&[b"XACK", key, group, &text(id)]),
         }
     }
+}
+
+/// Divides edits into those that share a command. A key may be long, and must not be repeated for each element.
+pub(super) fn runs(edits: &[Edit]) -> impl Iterator<Item = &[Edit]> {
+    edits.chunk_by(|one, next| {
+        verb_of(one).is_some_and(|verb| Some(verb) == verb_of(next))
+            && !matches!(one, Edit::Field { deadline: Some(_), .. })
+    })
+}
+
+/// The name of an edit's command, if that takes any number of elements.
+fn verb_of(edit: &Edit) -> Option<&'static [u8]> {
+    Some(match edit {
+        Edit::Field { .. } => b"HSET",
+        Edit::Member { .. } => b"SADD",
+        Edit::Scored { .. } => b"ZADD",
+        Edit::Remove { kind: Kind::Set, .. } => b"SREM",
+        Edit::Remove { kind: Kind::SortedSet, .. } => b"ZREM",
+        Edit::Remove { .. } => b"HDEL",
+        Edit::Push { to: End::First, .. } => b"LPUSH",
+        Edit::Push { to: End::Last, .. } => b"RPUSH",
+        _ => return None,
+    })
 }
 
 /// The highest database that an item names.

@@ -252,14 +252,28 @@ impl Sender<'_> {
             confirm_rights(self.access).await?;
             self.commands.add(&[b"MULTI"]);
             for item in round {
-                self.commands.add_item(&item).ok_or_else(|| other("a change cannot be read"))?;
-                if self.commands.bytes.len() >= CHUNK_BYTES {
-                    self.flush().await?;
-                }
+                self.send_item(&item).await?;
             }
             self.commands.add(&[b"EXEC"]);
         }
         self.flush().await
+    }
+
+    async fn send_item(&mut self, item: &Item) -> io::Result<()> {
+        let Item::Key { database, key, edits, .. } = item else {
+            self.commands.add_item(item).ok_or_else(|| other("a change cannot be read"))?;
+            return self.flush_chunk().await;
+        };
+        // Each command has the key, so all together may be far longer than the item.
+        for run in commands::runs(edits) {
+            self.commands.add_run(*database, key, run);
+            self.flush_chunk().await?;
+        }
+        Ok(())
+    }
+
+    async fn flush_chunk(&mut self) -> io::Result<()> {
+        if self.commands.bytes.len() < CHUNK_BYTES { Ok(()) } else { self.flush().await }
     }
 
     async fn flush(&mut self) -> io::Result<()> {

@@ -23,8 +23,8 @@ const TICKS_MAX: usize = 256;
 const TOO_EARLY: &str =
     "a replica can follow only once all members are upgraded (feature level 21)";
 const HAS_EVENTUAL_KEYS: &str = "a replica can't follow eventual keys; move them to ordinary keys, and undeclare their prefixes";
-const CUT_OFF: &str = "a shard has stopped keeping the replica's changes: they passed client-output-buffer-limit, \
-    eventual keys were declared, or a stream was too large for one command";
+const CUT_OFF: &str = "a shard has stopped keeping the replica's changes: they passed client-output-buffer-limit \
+    or the room in a node's quota or disk, eventual keys were declared, or a stream was too large for one command";
 
 /// The outboxes with one id.
 #[derive(Clone, Copy)]

@@ -15,6 +15,13 @@ use crate::store::elements::Outcome;
 use crate::wire::Stored;
 
 impl Store {
+    /// The id of each replica's outbox, and the bytes of its changes.
+    pub fn replica_backlogs(&self) -> Vec<(u64, u64)> {
+        let captures = &self.meta.captures;
+        let outboxes = captures.outboxes.iter().filter(|it| captures.is_replica(it));
+        outboxes.map(|it| (it.id, it.bytes)).collect()
+    }
+
     /// Whether some replica takes the store's changes.
     pub(in crate::store) fn has_replicas(&self) -> bool {
         !self.meta.captures.leases.is_empty()
@@ -27,7 +34,8 @@ impl Store {
         self.meta.captures.leases.iter().map(|(_, until)| *until).min()
     }
 
-    /// Drops the outboxes whose leases have ended. It must come first in its entry.
+    /// Drops the outboxes whose leases have ended. It must come first in its entry, and draws numbers. So it
+    /// has no place in a round of scripts, whose writes must get the tokens that they got when they were evaluated.
     pub(in crate::store) fn end_leases(&mut self) -> Result<(), EngineError> {
         let now = self.meta.now;
         match self.next_lease_end() {
