@@ -78,7 +78,7 @@ pub(crate) async fn run_within(
         Walk::Count => {
             walker.count().await.map(|keys| Value::Integer(i64::try_from(keys).unwrap_or(i64::MAX)))
         }
-        Walk::Clear => walker.clear().await,
+        Walk::Clear => walker.clear(false).await,
         Walk::ClearAll => walker.clear_all().await,
         Walk::CountIn(slot) => {
             let reply = walker.ask(slot, Command::Count { from: slot, upto: slot }).await;
@@ -366,17 +366,24 @@ impl Walker<'_> {
     }
 
     async fn clear_all(&self) -> Result<Value, Unavailable> {
+        let mut has_begun = false;
         for database in self.sizes().await?.into_keys() {
-            Walker { database, ..*self }.clear().await?;
+            Walker { database, ..*self }.clear(has_begun).await?;
+            has_begun = true;
         }
         Ok(Value::OK)
     }
 
-    async fn clear(&self) -> Result<Value, Unavailable> {
+    /// Flushes in steps. Once the command `has_begun`, no error may say that it did not happen.
+    async fn clear(&self, mut has_begun: bool) -> Result<Value, Unavailable> {
         let mut from = Position::START;
         while let Some((place, upto)) = self.enter(from) {
             let command = Command::Clear { from: place, upto, limit: STEP };
-            let reply = self.ask(place.slot(), command).await?;
+            let reply = match self.ask(place.slot(), command).await {
+                Err(Unavailable::NotDone(why)) if has_begun => Err(Unavailable::Unknown(why)),
+                reply => reply,
+            }?;
+            has_begun = true;
             let Reply::Counted { next, .. } = reply else {
                 return Err(Unavailable::Unknown(format!(
                     "a shard answered a flush with {reply:?}"

@@ -480,6 +480,34 @@ impl Keyspace for HalfDown {
     }
 }
 
+/// Shards without transactions, of which only the first can be flushed.
+struct HalfFlushed(MemoryKeyspace);
+
+impl Keyspace for HalfFlushed {
+    fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
+        let why = match command {
+            Command::Clear { .. } if slot != Slot::FIRST => "there is no leader",
+            _ if command.as_cross_shard().is_some() => BEFORE_UPGRADE,
+            _ => return self.0.ask(slot, command),
+        };
+        Box::pin(async move { Err(Unavailable::NotDone(why.into())) })
+    }
+
+    fn topology(&self) -> Arc<Topology> {
+        self.0.topology()
+    }
+}
+
+#[tokio::test]
+async fn a_flush_that_has_failed_after_its_first_step_may_have_happened() {
+    for flush in ["FLUSHDB", "FLUSHALL"] {
+        let keyspace = Arc::new(HalfFlushed(MemoryKeyspace::new(2, vec![member(1)])));
+        let replies = exchange(keyspace, &format!("SET b 1\n{flush}\nEXISTS b\n")).await;
+        let error = "-ERR there is no leader; the command may have happened";
+        assert_eq!(Vec::from_iter(replies.lines()), ["+OK", error, ":0", "+OK"]);
+    }
+}
+
 /// The replies of a new server to some requests and a final `QUIT`.
 async fn exchange(keyspace: Arc<dyn Keyspace>, requests: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback works");
