@@ -387,7 +387,9 @@ impl Store {
         let removals = if let Command::Tick = command { removal::AT_A_TICK } else { 0 };
         self.apply_entry(at, locked_since, removals, |store| {
             store.capturing.horizon = store.horizon(locked_since);
-            store.end_leases()?;
+            if command == Command::Tick {
+                store.end_leases()?;
+            }
             let reply = store.execute(&command)?;
             store.expire_for_feeds(&command)?;
             store.meter().map(|()| reply)

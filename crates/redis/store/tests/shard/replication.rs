@@ -1,6 +1,7 @@
 //! The outboxes of Redis replicas, and their merge into one sequence. `tests/redis/test_replicas.py` checks the edits.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use proptest::prelude::Rng;
@@ -10,11 +11,14 @@ use quorate_redis::capture::{Capture, Page, Wanted};
 use quorate_redis::collection::{Collection, End, ListAction};
 use quorate_redis::command::{Expiry, UnixMillis};
 use quorate_redis::cross_shard::{Record, TransactionId, WriteSet};
+use quorate_redis::extended::Extended;
+use quorate_redis::lock::Lock;
 use quorate_redis::replication::{Edit, Item, LEASE_MS, REPLICAS_MAX, Sequencer};
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, Store};
 
 use crate::eviction::copy_of;
 use crate::limits::{apply, reopen, set};
+use crate::script::Counter;
 
 const REPLICA: u64 = 1 << 63;
 const KEYS: usize = 12;
@@ -217,6 +221,19 @@ fn an_outbox_that_is_not_renewed_leaves_nothing_behind() {
     store.apply(UnixMillis(2 * LEASE_MS), Command::Tick).unwrap();
     assert_eq!((apply(&mut store, renew), store.next_removal()), (Reply::Missing, None));
     assert!(store.snapshot(4 << 20).unwrap().read().unwrap().unwrap().len() < 1_000);
+}
+
+#[test]
+fn the_end_of_a_lease_does_not_change_the_token_that_a_round_has_seen() {
+    let mut store = Store::in_memory();
+    attach(&mut store, REPLICA, u64::MAX);
+    apply(&mut store, set(0, 1, Expiry::Never));
+    let acquire = Lock::Acquire { key: key(1), owner: "me".into(), ms: 10 };
+    let requests = [Extended::Lock(acquire).into()];
+    let round =
+        store.evaluate(UnixMillis(2 * LEASE_MS), &requests, &Counter, Duration::MAX).unwrap();
+    let applied = store.apply(round.at, Command::Transaction(round.writes));
+    assert_eq!(applied, Ok(Reply::List(round.replies)));
 }
 
 #[test]

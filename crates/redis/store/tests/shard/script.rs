@@ -12,7 +12,7 @@ const NOW: UnixMillis = UnixMillis(1_000);
 
 /// Its one script adds 1 to its key. It is aborted afterwards if it has an argument.
 #[derive(Debug)]
-struct Counter;
+pub(crate) struct Counter;
 
 impl Evaluator for Counter {
     fn evaluate(&self, call: &Call, data: &mut dyn Data, _: Duration) -> Evaluation {
