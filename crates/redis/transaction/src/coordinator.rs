@@ -123,7 +123,7 @@ pub async fn execute_unless(
         for wait in &plan.limits.waits {
             match outcome {
                 Err(Stop::Busy(_) | Stop::Moved) => {}
-                Err(Stop::LockLost) => wait.skip(cluster.uptime()),
+                Err(Stop::LockLost | Stop::Failed(_)) => wait.skip(cluster.uptime()),
                 _ => wait.restart(cluster.uptime()),
             }
         }
@@ -343,4 +343,96 @@ pub(crate) fn keys_of(command: &Command) -> Vec<Bytes> {
     let mut keys = Vec::new();
     command.for_each_key(&mut |key| keys.push(key.clone()));
     keys
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::pending;
+    use std::pin::pin;
+    use std::sync::Arc;
+    use std::task::{Context, Poll, Waker};
+
+    use quorate_core::UnixMillis;
+    use quorate_redis::cross_shard::{Grant, Granted};
+    use quorate_redis::script::{self, Evaluation};
+
+    use super::*;
+    use crate::{ExpectedKeys, Patience, Script, ScriptEvent, Transport, Wait};
+
+    /// Two shards. Scripts are expected to need the second, which is silent until the client has left.
+    #[derive(Default)]
+    struct SilentShard {
+        patience: Arc<Patience>,
+        uptime: Cell<Duration>,
+    }
+
+    struct EmptyScript;
+
+    impl Script for EmptyScript {
+        async fn next(&mut self, _: &mut Predictor) -> ScriptEvent {
+            let (reply, spent) = (Reply::Done, Duration::ZERO);
+            ScriptEvent::Done(Evaluation { reply, spent, is_aborted: false })
+        }
+
+        fn reply(&mut self, _: Reply) {}
+    }
+
+    impl Transport for SilentShard {
+        async fn ask(&self, slot: Slot, _: Command) -> Result<Reply, String> {
+            if slot != Slot::FIRST {
+                self.uptime.set(Duration::from_secs(5));
+                self.patience.departure.cancel();
+                return Err("it has no leader".into());
+            }
+            let (grant, now, awaited, shares) = (Grant::default(), UnixMillis(1), vec![], vec![]);
+            Ok(Granted { grant, now, has_listeners: false, awaited, shares }.to_reply())
+        }
+    }
+
+    impl Cluster for SilentShard {
+        type Script = EmptyScript;
+
+        fn shards(&self) -> Vec<SlotRange> {
+            let second = SlotRange { first: Slot::FIRST.next().unwrap(), last: Slot::LAST };
+            vec![SlotRange { first: Slot::FIRST, last: Slot::FIRST }, second]
+        }
+
+        fn tell(&self, _: Slot, _: Command) {}
+
+        async fn sleep(&self, _: Duration) {
+            pending().await
+        }
+
+        fn uptime(&self) -> Duration {
+            self.uptime.get()
+        }
+
+        fn random(&self) -> u64 {
+            1
+        }
+
+        async fn compute<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
+            Some(work())
+        }
+
+        fn expect_keys(&self, _: &Call) -> ExpectedKeys {
+            ExpectedKeys { keys: Vec::new(), needs_all_shards: true }
+        }
+
+        fn start(&self, _: &Call, _: UnixMillis, _: bool) -> EmptyScript {
+            EmptyScript
+        }
+    }
+
+    #[test]
+    fn a_script_does_not_run_after_its_client_has_left_during_the_wait_for_an_expected_shard() {
+        let cluster = SilentShard::default();
+        let waits = vec![Wait::new(cluster.patience.clone(), Duration::ZERO)];
+        let limits = WaitLimits { waits, ..WaitLimits::default() };
+        let request = script::Script::Call(Call::default()).into();
+        let executing = pin!(execute_unless(&cluster, &request, ScriptSite::Coordinator, limits));
+        let outcome = executing.poll(&mut Context::from_waker(Waker::noop()));
+        assert!(matches!(&outcome, Poll::Ready(Err(it)) if it.is_abandoned()), "{outcome:?}");
+    }
 }
