@@ -18,7 +18,8 @@ use crate::slot::{Slot, SlotRange};
 /// The version of everything that the store writes to its engine: 1 before it first held a value with elements, 2 since then,
 /// 3 once the memory limit or its policy was set, 4 once keyspace notifications were, 5 once its level was raised,
 /// 6 once it may have other databases, 7 once it may have packed collections, tasks and event logs, 8 once it counts
-/// the keys that expire, 9 once it knows special prefixes, 10 once it follows the rules of level 19, and 11 with those of level 21.
+/// the keys that expire, 9 once it knows special prefixes, 10 once it follows the rules of level 19, and 11 with those
+/// of level 21.
 const FORMAT: u16 = 11;
 const FORMAT_OF_LARGE_VALUES: u16 = 10;
 const FORMAT_OF_PREFIXES: u16 = 9;

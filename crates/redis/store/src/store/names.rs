@@ -1,7 +1,7 @@
 //! How the name of a key, field, member, group or consumer is written in a key of the engine, whose length is bounded.
 //!
-//! A name of more than [`KEY_BYTES_MAX`] is *long*. From [`StoreLevel::Unbounded`] on, its checksum and its *digest* stand for it.
-//! The digest is the SHA-256 of the SHA-256 of each *piece* of [`PIECE_BYTES`].
+//! A name of more than [`KEY_BYTES_MAX`] is *long*. From [`StoreLevel::Unbounded`] on, its checksum and its *digest* stand
+//! for it. The digest is the SHA-256 of the SHA-256 of each *piece* of [`PIECE_BYTES`].
 //!
 //! | form | short name | long name | used for |
 //! |---|---|---|---|

@@ -15,8 +15,8 @@
 //! A *place* is what the key of a member ends with in the order of the set: its score and its name. Places that are shorter
 //! stand between members.
 //!
-//! A long field has its padded form here (`names.rs`), since fields with one deadline may have any order. A sorted set gets a tree
-//! with its first long member.
+//! A long field has its padded form here (`names.rs`), since fields with one deadline may have any order. A sorted set gets
+//! a tree with its first long member.
 
 use std::ops::Bound;
 
@@ -239,7 +239,8 @@ impl Store {
         Ok(())
     }
 
-    /// Moves the order of a sorted set from a skip list into a tree. That is not charged, so a set of any size takes a long member.
+    /// Moves the order of a sorted set from a skip list into a tree. That is not charged, so a set of any size takes
+    /// a long member.
     pub(super) fn replace_skip_list(&mut self, set: &mut Elements) -> Result<(), EngineError> {
         self.uncharged(|store| {
             let mut keys = Vec::new();

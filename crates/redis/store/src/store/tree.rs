@@ -14,8 +14,8 @@
 //! short as it can be. That of a node's first entry means nothing.
 //!
 //! Next to a long member with the same score, a separator could be as long as that member. So it is implied: it is the first
-//! member below its child, whichever that is at the time. Where the bytes of a node do not decide an order, a binary search compares
-//! with whole members (`long_names.rs`).
+//! member below its child, whichever that is at the time. Where the bytes of a node do not decide an order, a binary search
+//! compares with whole members (`long_names.rs`).
 //!
 //! A node that has grown too large is split in half. One that has become small is joined with a neighbour if they fit together.
 
@@ -73,13 +73,13 @@ struct Child<'a> {
 #[derive(Clone, Copy)]
 enum Target<'a> {
     /// The members from this place on.
-    At(Place<'a>),
+    At(SortKey<'a>),
     Rank(u64),
 }
 
 /// A score, or less than one, and a name.
 #[derive(Clone, Copy)]
-struct Place<'a> {
+struct SortKey<'a> {
     score: &'a [u8],
     name: &'a WholeName<'a>,
 }
@@ -109,7 +109,7 @@ impl Elements {
     }
 }
 
-impl Place<'_> {
+impl SortKey<'_> {
     /// The order of a leaf's entry and this place, unless it depends on the rest of a long member.
     fn order_of(self, (name, value): Entry) -> Option<Ordering> {
         let (score, long) = split_value(value);
@@ -223,7 +223,7 @@ impl Store {
     /// How many members are before a place.
     pub(super) fn tree_rank(&self, set: &Elements, place: &[u8]) -> Result<u64, EngineError> {
         let (score, name) = place.split_at(place.len().min(size_of::<Score>()));
-        let place = Place { score, name: &WholeName::new(name) };
+        let place = SortKey { score, name: &WholeName::new(name) };
         let Path { leaf, before, .. } = self.descend(set, Target::At(place))?;
         let rank = before.saturating_add(self.rank_in_leaf(set, &leaf, place)? as u64);
         if rank > set.length { Err(damaged_node()) } else { Ok(rank) }
@@ -275,7 +275,7 @@ impl Store {
         is_added: bool,
     ) -> Result<(), EngineError> {
         let score = score.to_be_bytes();
-        let place = Place { score: &score, name };
+        let place = SortKey { score: &score, name };
         let mut path = self.descend(set, Target::At(place))?;
         let index = self.rank_in_leaf(set, &path.leaf, place)?;
         let long_value;
@@ -367,7 +367,7 @@ impl Store {
         &self,
         set: &Elements,
         leaf: &Node,
-        place: Place,
+        place: SortKey,
     ) -> Result<usize, EngineError> {
         let mut open = 0..0;
         for (index, entry) in leaf.pack.entries().enumerate() {
@@ -387,7 +387,7 @@ impl Store {
         &self,
         set: &Elements,
         entry: Entry,
-        place: Place,
+        place: SortKey,
     ) -> Result<Ordering, EngineError> {
         match place.order_of(entry) {
             Some(order) => Ok(order),

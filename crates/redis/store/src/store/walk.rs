@@ -12,7 +12,8 @@ use crate::pattern;
 use crate::reply::Reply;
 use crate::slot::{Position, Slot, SlotRange};
 
-/// Once a step of a flush has found so many keys, or the bytes of so many short ones, it leaves further expired ones to the background.
+/// Once a step of a flush has found so many keys, or the bytes of so many short ones, it leaves further expired ones
+/// to the background.
 const FOUND_MAX: usize = 1 << 14;
 
 impl Store {
