@@ -45,6 +45,15 @@ pub enum CrossShard {
     },
     /// Writes one shard's part of a command whose other keys are elsewhere.
     Install(Install),
+    /// Removes members of a sorted set without a keyspace notification. It is a step of a long removal, other than the last.
+    RemoveRanks {
+        /// The sorted set.
+        key: Bytes,
+        /// The rank of the first member.
+        start: i64,
+        /// The rank of the last member.
+        end: i64,
+    },
 }
 
 /// A request to a participant. It may arrive twice, or late.
@@ -322,7 +331,7 @@ impl Command {
 impl Family for CrossShard {
     /// A step may be sent any number of times, to any leader. So it is routed as a read.
     fn is_read(&self) -> bool {
-        !matches!(self, CrossShard::Install(_))
+        !matches!(self, CrossShard::Install(_) | CrossShard::RemoveRanks { .. })
     }
 
     fn gives_values(&self) -> bool {
@@ -340,8 +349,9 @@ impl Family for CrossShard {
     }
 
     fn for_each_key(&self, visit: &mut dyn FnMut(&Bytes)) {
-        if let CrossShard::Install(install) = self {
-            visit(&install.key);
+        if let CrossShard::Install(Install { key, .. }) | CrossShard::RemoveRanks { key, .. } = self
+        {
+            visit(key);
         }
     }
 

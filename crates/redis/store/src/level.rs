@@ -322,7 +322,9 @@ fn extended(command: &Extended) -> StoreLevel {
         Extended::CrossShard(
             CrossShard::Step { .. } | CrossShard::Kill | CrossShard::Install(_),
         ) => StoreLevel::CrossShard,
-        Extended::CrossShard(CrossShard::ScriptAge { .. }) => StoreLevel::Unbounded,
+        Extended::CrossShard(CrossShard::ScriptAge { .. } | CrossShard::RemoveRanks { .. }) => {
+            StoreLevel::Unbounded
+        }
         Extended::Dump(command) => dump(command),
         Extended::Eviction(command) => eviction(command),
         Extended::FieldExpiry(command) => field_expiry(command),

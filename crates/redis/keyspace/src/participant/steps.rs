@@ -60,7 +60,7 @@ impl Slots {
                 let age = self.shards.get(group).map(|it| it.state.script_age(&keys, self.now));
                 return self.shards.answer(group, origin, age.ok_or(Failure::Unavailable), cx);
             }
-            CrossShard::Install(_) => {
+            CrossShard::Install(_) | CrossShard::RemoveRanks { .. } => {
                 return self.shards.answer(
                     group,
                     origin,

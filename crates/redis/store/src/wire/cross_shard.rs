@@ -17,6 +17,7 @@ variants!(CrossShard, "kind of command across shards" {
     1 => Step { shard, id, step },
     2 => Kill {},
     10 => ScriptAge { keys },
+    11 => RemoveRanks { key, start, end },
     = 3 => Install(install),
 });
 

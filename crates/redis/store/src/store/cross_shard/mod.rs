@@ -12,6 +12,7 @@ mod steps;
 
 use super::Store;
 use super::elements::Outcome;
+use crate::collection::{SortedAction, Span};
 use crate::command::Command;
 use crate::cross_shard::{CrossShard, Install};
 use crate::dump::{Dump, Existing};
@@ -22,6 +23,10 @@ pub(super) use steps::{is_divisible, is_long_deletion};
 
 impl Store {
     pub(super) fn change_cross_shard(&mut self, command: &CrossShard) -> Outcome {
+        if let CrossShard::RemoveRanks { ref key, start, end } = *command {
+            let span = Span::Ranks { start, end };
+            return self.change_sorted(key, &SortedAction::Remove { span });
+        }
         let CrossShard::Install(Install { key, payload, extends, expiry, .. }) = command.clone()
         else {
             return Err(Refusal::Unsupported.into());

@@ -16,6 +16,7 @@ use quorate_engine::EngineError;
 use super::Fork;
 use crate::collection::{Collection, SortedAction, Span};
 use crate::command::{Command, Kind};
+use crate::cross_shard::CrossShard;
 use crate::database::Database;
 use crate::dump::Dump;
 use crate::export::{COPY_TO, Export, RENAME_TO, destination, renamed_from};
@@ -75,19 +76,20 @@ impl Fork {
             store.row_of(&set, span, false)
         })?;
         let start = row.first as i64;
-        let ranks = |count: u64| Span::Ranks { start, end: start + count as i64 - 1 };
+        let end = |count: u64| start + count as i64 - 1;
         let whole_steps = row.count.saturating_sub(1) / REMOVED_PER_STEP;
-        let mut spans = vec![ranks(REMOVED_PER_STEP); whole_steps as usize];
+        let step = CrossShard::RemoveRanks { key: key.clone(), start, end: end(REMOVED_PER_STEP) };
+        let mut steps = vec![Command::from(step); whole_steps as usize];
         // The last step has the notification of the command.
-        spans.push(match span {
-            Span::Ranks { .. } => ranks(row.count - whole_steps * REMOVED_PER_STEP),
+        let span = match span {
+            Span::Ranks { .. } => {
+                Span::Ranks { start, end: end(row.count - whole_steps * REMOVED_PER_STEP) }
+            }
             _ => span.clone(),
-        });
-        let step = |span| {
-            let action = SortedAction::Remove { span };
-            Command::Collection(Collection::Sorted { key: key.clone(), action })
         };
-        self.take_steps(database, spans.into_iter().map(step).collect()).map(Reply::Integer)
+        let action = SortedAction::Remove { span };
+        steps.push(Command::Collection(Collection::Sorted { key: key.clone(), action }));
+        self.take_steps(database, steps).map(Reply::Integer)
     }
 
     fn install_in_steps(&mut self, request: &Command) -> Outcome {
@@ -149,12 +151,18 @@ fn restored_key(command: &Command) -> Option<&Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::NodeId;
+
     use super::*;
     use crate::collection::{Aggregate, Combine, Edge, How, Range, Then};
     use crate::command::{ExpireCondition, Expiry, UnixMillis};
     use crate::dump::{Existing, PART_ELEMENTS};
+    use crate::message::{Audience, Delivery, Listen, Message, Topic, TopicKind};
+    use crate::notification::{Classes, Setting};
     use crate::score::Score;
+    use crate::slot::Slot;
     use crate::store::Store;
+    use crate::wire::{decode_command, encode_command};
 
     const NOW: UnixMillis = UnixMillis(1);
     const MEMBERS: u32 = PART_ELEMENTS as u32 + 10;
@@ -220,5 +228,37 @@ mod tests {
             assert!(divided.writes() > 1);
             assert!(contents(&divided, databases) == contents(&whole, databases));
         }
+    }
+
+    #[test]
+    fn a_removal_in_steps_has_one_notification() {
+        let mut store = Store::in_memory();
+        let members = (0..11_000).map(|it| (score(it), it.to_string().into())).collect();
+        let add =
+            SortedAction::Add { members, condition: Default::default(), counts_changed: false };
+        let offer = Some(Setting { version: 1, classes: Classes::parse(b"Kz").unwrap() });
+        let audience = Audience::of(&[(NodeId(1), false)].into());
+        for command in [
+            sorted("from", add),
+            Message::Notify { slot: Slot::FIRST, offer }.into(),
+            Message::Enroll { audience }.into(),
+        ] {
+            store.apply(NOW, command).unwrap();
+        }
+        let edge = |at| Edge { at: score(at), is_excluded: false };
+        let span = Span::Scores { min: edge(1), max: edge(20_000) };
+        let mut fork = store.fork(NOW, false);
+        fork.in_steps(&sorted("from", SortedAction::Remove { span })).unwrap();
+        assert_eq!(fork.writes(), 3);
+        for (index, step) in (1..).zip(fork.write_set(0).writes) {
+            store.feed_mut().begin_entry(index);
+            store.apply(NOW, decode_command(encode_command(&step)).unwrap()).unwrap();
+        }
+        let topics = vec![(Topic { kind: TopicKind::Pattern, name: "*".into() }, 1)];
+        let request = Listen { topics, ..Listen::new(1, Slot::FIRST, Some(0)) };
+        let Some(Reply::Value(delivery)) = store.listen(&request) else { panic!("it is due") };
+        let events = Delivery::decode(delivery).unwrap().events;
+        let names: Vec<_> = events.iter().map(|it| &it.publication().unwrap().payload).collect();
+        assert_eq!(names, ["zremrangebyscore"]);
     }
 }
