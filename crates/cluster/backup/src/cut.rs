@@ -9,7 +9,7 @@ use quorate_duties::LocalNode;
 use quorate_duties::peers::PeerServices;
 use quorate_kv::request::Level;
 use quorate_members::LocalMember;
-use quorate_multiraft::directory::ArchiveOmissions;
+use quorate_multiraft::directory::{ArchiveOmissions, Kind};
 use quorate_root::backup::Backup;
 use tokio::sync::mpsc::Sender;
 
@@ -18,7 +18,7 @@ use crate::salvage::SalvageReason;
 use crate::session::states_of;
 use crate::{
     BackupPart, BackupSession, BackupStep, CutPart, KeptViews, Manifest, MemberView, directory_of,
-    parse_omissions, text,
+    text,
 };
 
 /// For how long a cut is tried, and the pause between two attempts, in which clients can write.
@@ -139,7 +139,8 @@ impl BackupService {
             if root.level() < level {
                 return Err("the cluster's feature level is too low; complete the upgrade".into());
             }
-            let service = self.clone().leaving_out(parse_omissions(&["kafka".into()])?);
+            let kinds = [Kind::TOPIC, Kind::COORDINATORS].map(|it| u32::from(it.0)).to_vec();
+            let service = self.clone().leaving_out(ArchiveOmissions { kinds, topics: Vec::new() });
             Ok(service.cut(&root, parts).await?.views)
         })
     }
