@@ -11,7 +11,7 @@ pub(crate) mod saves;
 mod shards;
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -34,7 +34,7 @@ use crate::service::Service;
 
 /// How many bytes are collected before they are sent.
 const CHUNK_BYTES: usize = 256 << 10;
-/// The folder in the data directory for the copies of other nodes' shards.
+/// The folder in the data directory for the copies of other nodes' shards, and for each [`SpooledFile`].
 const SCRATCH_DIR: &str = "rdb-scratch";
 /// The memory for reading those copies, and for writing one.
 const SCRATCH_BYTES: u64 = 8 << 20;
@@ -52,7 +52,7 @@ pub(crate) struct RdbCut(Option<Arc<HeldCut>>);
 struct HeldCut {
     cut: ExportCut,
     /// Declared last, so that it is removed after its engines are closed.
-    _scratch: Arc<Scratch>,
+    scratch: Arc<Scratch>,
 }
 
 /// The engines for one cut's copies. The first copy creates their folder.
@@ -67,6 +67,12 @@ struct Scratch {
 pub(crate) struct ReplicaFile {
     pub(crate) dialect: Dialect,
     pub(crate) last_database: u8,
+}
+
+/// A whole RDB file on this node's disk. It has no name, so even a crash leaves nothing behind.
+pub(crate) struct SpooledFile {
+    file: File,
+    pub(crate) bytes: u64,
 }
 
 /// The destination of an RDB file.
@@ -98,7 +104,7 @@ impl RdbCut {
         let scratch = Arc::new(Scratch { parent, opened, place: OnceLock::new() });
         let engines = scratch.clone();
         let cut = ExportCut::take(&source.member, Arc::new(move || engines.open())).await?;
-        Ok(RdbCut(Some(Arc::new(HeldCut { cut, _scratch: scratch }))))
+        Ok(RdbCut(Some(Arc::new(HeldCut { cut, scratch }))))
     }
 
     /// Runs `read` on another thread. It gets the cut's time, and its shards with their slots and views.
@@ -146,6 +152,17 @@ impl RdbCut {
         sink.send(file.end()).await
     }
 
+    /// Writes that file to the disk, for a replica that needs its length first.
+    pub(crate) async fn spool_for_replica(&self, replica: ReplicaFile) -> io::Result<SpooledFile> {
+        let dir = self.held().scratch.parent.clone();
+        let creating = move || fs::create_dir_all(&dir).and_then(|()| tempfile::tempfile_in(&dir));
+        let file = spawn_blocking(creating).await??;
+        self.write_for_replica(replica, &mut ExportSink::File(&file)).await?;
+        let rewinding = |file: &mut File| file.rewind().and_then(|()| file.metadata());
+        let (file, metadata) = on_disk(file, rewinding).await?;
+        Ok(SpooledFile { file, bytes: metadata.len() })
+    }
+
     async fn write_shards(
         &self,
         replica: Option<ReplicaFile>,
@@ -189,6 +206,26 @@ impl Scratch {
         let dir = dir.path().join(self.opened.fetch_add(1, Ordering::Relaxed).to_string());
         let options = EngineOptions { resources: resources.clone(), ..EngineOptions::default() };
         LsmEngine::open(dir, options).map(AnyEngine::from).map_err(|error| error.to_string())
+    }
+}
+
+impl SpooledFile {
+    pub(crate) async fn send_to(self, sink: &mut ExportSink<'_>) -> io::Result<()> {
+        let (chunks, mut read) = mpsc::channel(1);
+        // That thread also closes the file, which takes long if it is large.
+        let reading = spawn_blocking(move || {
+            loop {
+                let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+                (&self.file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
+                if chunk.is_empty() || chunks.blocking_send(chunk).is_err() {
+                    return Ok(());
+                }
+            }
+        });
+        while let Some(chunk) = read.recv().await {
+            sink.send(chunk).await?;
+        }
+        reading.await?
     }
 }
 

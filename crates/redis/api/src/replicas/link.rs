@@ -72,6 +72,8 @@ struct Sender<'a> {
     offset: u64,
     /// The highest database that the file has named.
     last_database: u8,
+    /// Whether the replica takes a file that ends with a mark. Otherwise it needs the file's length first.
+    takes_mark: bool,
 }
 
 /// A replica in the node's list. Dropping it takes the replica off the list, also if the task is aborted.
@@ -103,8 +105,17 @@ pub(crate) async fn serve(
     let dialect = if wishes.valkey_version.is_some() { Dialect::Valkey } else { Dialect::Redis };
     let commands = Commands::new(dialect);
     let last_database = service.replicas.last_database.load(Ordering::Relaxed);
-    let mut sender =
-        Sender { service, access, replica, outboxes, output, commands, offset, last_database };
+    let mut sender = Sender {
+        service,
+        access,
+        replica,
+        outboxes,
+        output,
+        commands,
+        offset,
+        last_database,
+        takes_mark: wishes.takes_mark,
+    };
     let Err(why) = tokio::select! {
         ended = sender.run(dialect).boxed() => ended,
         ended = take_acknowledgements(reader, replica, client).boxed() => ended,
@@ -157,7 +168,7 @@ impl Sender<'_> {
         Err(other(why))
     }
 
-    /// Returns where the outboxes stood at the file's cut, once the replica has loaded the file.
+    /// Returns where the outboxes stood at the file's cut, once the changes may follow.
     async fn send_file(&mut self, dialect: Dialect) -> io::Result<Vec<(Slot, u64)>> {
         let (service, id) = (self.service, self.replica.id);
         let taking = async move {
@@ -166,28 +177,45 @@ impl Sender<'_> {
             Ok((cut, positions.map_err(|error| error.to_string())??))
         };
         let (cut, positions) = self.prepare(taking.boxed()).await?;
-        confirm_rights(self.access).await?;
-        // No other link has this id, so the replica never asks to go on with another link's stream.
-        let (history, mark, offset) = (random_name()?, random_name()?, self.offset);
-        self.write(format!("+FULLRESYNC {history} {offset}\r\n").into()).await?;
-        self.replica.progress.send_modify(|it| it.stage = Stage::Sending);
-        self.write(format!("$EOF:{mark}\r\n").into()).await?;
-        let mut sink = ExportSink::Client(self.output);
-        cut.write_for_replica(
-            ReplicaFile { dialect, last_database: self.last_database },
-            &mut sink,
-        )
-        .await?;
+        let file = ReplicaFile { dialect, last_database: self.last_database };
+        if !self.takes_mark {
+            let spooling = async move {
+                let spooled = cut.spool_for_replica(file).await;
+                spooled.map_err(|error| format!("the RDB file cannot be written to disk: {error}"))
+            };
+            let spooled = self.prepare(spooling.boxed()).await?;
+            self.announce_file(&spooled.bytes.to_string()).await?;
+            spooled.send_to(&mut ExportSink::Client(self.output)).await?;
+            self.note_file_sent(&positions);
+            return Ok(positions);
+        }
+        let mark = random_name()?;
+        self.announce_file(&format!("EOF:{mark}")).await?;
+        cut.write_for_replica(file, &mut ExportSink::Client(self.output)).await?;
         drop(cut);
-        self.replica.progress.send_modify(|it| {
-            (it.stage, it.heard_at) = (Stage::Loading, Instant::now());
-            it.positions = positions.iter().copied().collect();
-        });
+        self.note_file_sent(&positions);
         self.write(mark.into()).await?;
         // The replica finds the mark only at the end of a read, so nothing may follow it until the first acknowledgement.
         let mut progress = self.replica.progress.subscribe();
         progress.wait_for(|it| it.stage == Stage::Online).await.map_err(other)?;
         Ok(positions)
+    }
+
+    /// Sends the reply to `PSYNC`, and the line that tells where the file ends.
+    async fn announce_file(&mut self, end: &str) -> io::Result<()> {
+        confirm_rights(self.access).await?;
+        // No other link has this id, so the replica never asks to go on with another link's stream.
+        let (history, offset) = (random_name()?, self.offset);
+        self.write(format!("+FULLRESYNC {history} {offset}\r\n").into()).await?;
+        self.replica.progress.send_modify(|it| it.stage = Stage::Sending);
+        self.write(format!("${end}\r\n").into()).await
+    }
+
+    fn note_file_sent(&self, positions: &[(Slot, u64)]) {
+        self.replica.progress.send_modify(|it| {
+            (it.stage, it.heard_at) = (Stage::Loading, Instant::now());
+            it.positions = positions.iter().copied().collect();
+        });
     }
 
     async fn send_changes(&mut self, positions: &[(Slot, u64)]) -> io::Result<Infallible> {

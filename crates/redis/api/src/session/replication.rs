@@ -54,8 +54,8 @@ impl Session {
             "ERR PSYNC sends the keys of all shards; use the port for plain clients"
         } else if request.len() > 3 {
             "ERR PSYNC FAILOVER is refused: the cluster elects its leaders by itself"
-        } else if !wishes.takes_mark || wishes.is_file_only || wishes.wants_only_functions {
-            "ERR PSYNC is for replicas that have sent REPLCONF capa eof; for the file alone, use `redis-cli --rdb`"
+        } else if wishes.is_file_only || wishes.wants_only_functions {
+            "ERR PSYNC sends all keys and their changes; for the file alone, use `redis-cli --rdb`"
         } else if wishes.valkey_version.is_some_and(|major| major < VALKEY_VERSION_MIN) {
             "ERR a replica must be Valkey 9, Redis 7.4 or later, because fields of hashes can expire here"
         } else {
