@@ -104,6 +104,18 @@ def test_one_busy_script_does_not_restart_its_pipeline_for_each_other_script(clu
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("keys", ["ad", "ab"])
+def test_a_script_that_writes_much_has_more_time(cluster, keys):
+    """BullMQ's `drain` and Laravel's `pop` move a whole queue in one script. Rolled back, they would fail in each further try."""
+    cluster.start(1, TWO_SHARDS)
+    script = f"""local began = os.clock()
+        for i = 1, 20000 do redis.call('incr', KEYS[1 + i % 2]) end
+        while os.clock() < began + {LIMIT_S + 1} do end
+        return redis.call('mget', KEYS[1], KEYS[2])"""
+    assert cluster.connect().ask("EVAL", script, 2, *keys) == [b"10000", b"10000"]
+
+
+@pytest.mark.full
 def test_an_endless_script_is_stopped_at_its_limit(cluster):
     cluster.start(3)
     client, began = cluster.connect(), time.monotonic()

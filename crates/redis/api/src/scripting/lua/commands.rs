@@ -263,6 +263,9 @@ impl<'a> Commands<'a> {
                 return Ok(Value::Error(error));
             }
         }
+        if !command.is_read() {
+            self.meter.count_write();
+        }
         let form = crate::parse::task::form_in_script(&command, form);
         Ok(answer::value(self.ask(command)?, form))
     }

@@ -14,11 +14,16 @@ use crate::resp::value::ErrorText;
 
 /// How many small steps of a library are made between two looks at the clock.
 const STEPS_PER_CHECK: usize = 1024;
+/// A script that writes makes progress, so each write extends its time. Job libraries move or remove a whole queue in one script.
+const TIME_PER_WRITE: Duration = Duration::from_millis(1);
+const EXTENSION_MAX: Duration = Duration::from_secs(600);
 
 /// Why a script was stopped. Its writes are taken back.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Abort {
-    #[error("the script ran for longer than its limit of 30 s, or lua-time-limit if that is more")]
+    #[error(
+        "the script ran for longer than its limit of 30 s, or lua-time-limit if that is more, and 1 ms for each write"
+    )]
     Time,
     #[error(
         "the script needs more memory than its limit of 96 MiB, or 16 MiB for one string{}",
@@ -71,6 +76,8 @@ pub(super) enum Width {
 pub(super) struct Meter {
     began: Cell<Instant>,
     time_max: Cell<Duration>,
+    /// The time that its writes have added to that.
+    extension: Cell<Duration>,
     cancellation: RefCell<Option<Cancellation>>,
     steps: Cell<usize>,
     /// See [`Meter::string_bytes_max`].
@@ -84,6 +91,7 @@ impl Meter {
         Meter {
             began: Cell::new(Instant::now()),
             time_max: Cell::new(Duration::MAX),
+            extension: Cell::new(Duration::ZERO),
             cancellation: RefCell::new(None),
             steps: Cell::new(0),
             string_bytes_max: Cell::new(VALUE_BYTES_MAX),
@@ -104,7 +112,15 @@ impl Meter {
         self.width.set(width);
         self.began.set(Instant::now());
         self.time_max.set(time_max);
+        self.extension.set(Duration::ZERO);
         self.abort.replace(None);
+    }
+
+    /// Gives the script more time, unless it runs on an event loop. Only there can it not be cancelled.
+    pub(super) fn count_write(&self) {
+        if self.cancellation.borrow().is_some() {
+            self.extension.update(|before| EXTENSION_MAX.min(before + TIME_PER_WRITE));
+        }
     }
 
     /// The longest argument of a command, reply of the script, or string that a library makes.
@@ -144,7 +160,8 @@ impl Meter {
 
     /// Fails if the script is stopped, or has used its time.
     pub(super) fn check(&self) -> mlua::Result<()> {
-        let is_late = self.began.get().elapsed() > self.time_max.get()
+        let is_late = self.began.get().elapsed()
+            > self.time_max.get().saturating_add(self.extension.get())
             || self.cancellation.borrow().as_ref().is_some_and(Cancellation::is_cancelled);
         if is_late || self.abort.borrow().is_some() { Err(self.abort(Abort::Time)) } else { Ok(()) }
     }
@@ -157,5 +174,24 @@ impl Meter {
         }
         self.steps.set(0);
         self.check()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_extend_only_the_time_of_a_script_off_the_event_loop() {
+        let meter = Meter::new();
+        let extension = |cancellation, writes| {
+            meter.start(Duration::ZERO, Width::Narrow, cancellation);
+            (0..writes).for_each(|_| meter.count_write());
+            meter.extension.get()
+        };
+        assert_eq!(extension(Some(Cancellation::default()), 1_000_000), EXTENSION_MAX);
+        assert!(meter.check().is_ok());
+        assert_eq!(extension(Some(Cancellation::default()), 2000), Duration::from_secs(2));
+        assert_eq!(extension(None, 2000), Duration::ZERO);
     }
 }
