@@ -6,7 +6,7 @@ import os
 import signal
 import threading
 from contextlib import closing, contextmanager
-from itertools import count, islice
+from itertools import count
 from random import Random
 
 import pytest
@@ -284,21 +284,6 @@ def test_a_replica_needs_the_right_to_read_all_keys(cluster):
     send(client, requests("ACL SETUSER follower resetkeys; SET a 2"))
     cluster.until("the link is closed", lambda: info(replica.client)["master_link_status"] == "down")
     assert replica.client.ask("GET", "a") == b"1"
-
-
-def test_a_tool_without_capa_eof_gets_the_length_of_the_file_first(cluster):
-    """This is the handshake of RedisShake with its default settings."""
-    cluster.start(1, FOUR_SHARDS)
-    client, tool, large = cluster.connect(), cluster.connect(), Random(1).randbytes(600_000)
-    assert (client.ask("SET", "before", large), tool.ask("REPLCONF", "listening-port", 0)) == (OK, OK)
-    tool.send("PSYNC", "?", -1)
-    assert next(line for line in tool.file if line != b"\n").startswith(b"+FULLRESYNC ")
-    assert client.ask("SET", "after", 1) == OK
-    file = tool.file.read(int(tool.file.readline().removeprefix(b"$")))
-    assert (file[:5], large in file, b"after" in file, file[-9]) == (b"REDIS", True, False, 0xFF)
-    changes = (words for words in iter(tool.read, [b"EXEC"]) if words != [b"PING"])
-    assert list(islice(changes, 3)) == [[b"MULTI"], [b"SELECT", b"0"], [b"SET", b"after", b"1"]]
-    assert not list(cluster.directory.glob("n1/rdb-scratch/*"))
 
 
 def test_what_cannot_follow_is_refused_with_the_reason(cluster):

@@ -100,6 +100,11 @@ impl Output {
         Output { client: Some(client), limits: Some(limits), ..self }
     }
 
+    /// Changes the time within which the client has to read something.
+    pub(crate) fn set_patience(&mut self, patience: Duration) {
+        self.patience = patience;
+    }
+
     /// For how long replies have waited for the client since the previous call.
     pub(crate) fn take_wait(&mut self) -> Duration {
         std::mem::take(&mut self.waited)

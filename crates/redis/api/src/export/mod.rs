@@ -143,17 +143,21 @@ impl RdbCut {
     }
 
     /// Writes the whole file for a replica. Its first bytes need not wait for a search of all hashes.
+    /// Without a [`ReplicaFile`] they do, and the file has the version that most servers load.
     pub(crate) async fn write_for_replica(
         &self,
-        replica: ReplicaFile,
+        replica: Option<ReplicaFile>,
         sink: &mut ExportSink<'_>,
     ) -> io::Result<()> {
-        let file = self.write_shards(Some(replica), sink).await?;
+        let file = self.write_shards(replica, sink).await?;
         sink.send(file.end()).await
     }
 
     /// Writes that file to the disk, for a replica that needs its length first.
-    pub(crate) async fn spool_for_replica(&self, replica: ReplicaFile) -> io::Result<SpooledFile> {
+    pub(crate) async fn spool_for_replica(
+        &self,
+        replica: Option<ReplicaFile>,
+    ) -> io::Result<SpooledFile> {
         let dir = self.held().scratch.parent.clone();
         let creating = move || fs::create_dir_all(&dir).and_then(|()| tempfile::tempfile_in(&dir));
         let file = spawn_blocking(creating).await??;

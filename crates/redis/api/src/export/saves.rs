@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use quorate_redis_duties::ChangeCounts;
-use tokio::sync::{Notify, OwnedMutexGuard};
+use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -44,6 +44,8 @@ pub(crate) struct SaveStatus {
     /// Whether the file may lack changes from before this node's restart, which no counter has.
     pub(crate) may_be_behind: bool,
     running_since: Option<Instant>,
+    /// Dropping it cancels the save in progress. The save takes it before it replaces the file.
+    canceller: Option<oneshot::Sender<()>>,
     succeeded_at: Option<Instant>,
     /// When the last save has ended, if it has failed.
     failed_at: Option<Instant>,
@@ -85,8 +87,15 @@ impl Service {
         turn: SaveTurn,
         place: RdbFile,
     ) -> impl Future<Output = io::Result<()>> + use<> {
-        let saving = tokio::spawn(self.clone().save_and_record(turn, place));
+        let (canceller, cancelled) = oneshot::channel();
+        lock(&self.saves.status).canceller = Some(canceller);
+        let saving = tokio::spawn(self.clone().save_and_record(turn, place, cancelled));
         async { saving.await? }
+    }
+
+    /// Returns whether a save was in progress, and will now leave the earlier file in place.
+    pub(crate) fn cancel_save(&self) -> bool {
+        lock(&self.saves.status).canceller.take().is_some()
     }
 
     /// Saves whenever a rule of `save` asks for it. It never ends.
@@ -167,15 +176,24 @@ impl Service {
         ChangeCounts::read(source.node(), self.has_eventual_keys()).await
     }
 
-    async fn save_and_record(self: Arc<Self>, _turn: SaveTurn, place: RdbFile) -> io::Result<()> {
-        let written = self.write_file(place.clone()).await;
+    async fn save_and_record(
+        self: Arc<Self>,
+        _turn: SaveTurn,
+        place: RdbFile,
+        cancelled: oneshot::Receiver<()>,
+    ) -> io::Result<()> {
+        let written = self.write_file(place.clone(), cancelled).await;
         if let Err(error) = &written {
             tracing::warn!(%error, "cannot save the RDB file");
             spawn_blocking(move || place.discard()).await.ok();
         }
         let mut status = lock(&self.saves.status);
         status.last_duration = status.running_since.take().map(|it| it.elapsed());
-        status.failed_at = written.is_err().then(Instant::now);
+        status.canceller = None;
+        // As in Valkey, a cancelled save is no failure.
+        if !written.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::Interrupted) {
+            status.failed_at = written.is_err().then(Instant::now);
+        }
         (status.saved_at_s, status.saved_counts) = written?;
         (status.succeeded_at, status.may_be_behind) = (Some(Instant::now()), false);
         status.count += 1;
@@ -184,7 +202,11 @@ impl Service {
     }
 
     /// Returns the time of the new file, and the counters at its cut.
-    async fn write_file(&self, place: RdbFile) -> io::Result<(u64, ChangeCounts)> {
+    async fn write_file(
+        &self,
+        place: RdbFile,
+        cancelled: oneshot::Receiver<()>,
+    ) -> io::Result<(u64, ChangeCounts)> {
         let next = place.clone();
         let file = spawn_blocking(move || next.begin()).await??;
         let mut counts = self.change_counts().await;
@@ -198,7 +220,14 @@ impl Service {
             access: Arc::new(Access::new(self.keyspace.clone(), None, None)),
             reply_bytes_max: self.reply_bytes_max(),
         });
-        cut.write(eventual, &mut ExportSink::File(&file)).await?;
+        let mut sink = ExportSink::File(&file);
+        tokio::select! {
+            written = cut.write(eventual, &mut sink) => written?,
+            _ = cancelled => {}
+        }
+        if lock(&self.saves.status).canceller.take().is_none() {
+            return Err(io::Error::new(io::ErrorKind::Interrupted, "BGSAVE CANCEL has ended it"));
+        }
         spawn_blocking(move || place.finish(&file).map(|()| (place.saved_at_s(), counts))).await?
     }
 }

@@ -1,4 +1,4 @@
-//! The connection of one replica, from `PSYNC` on.
+//! The connection of one replica, from `PSYNC` or `SYNC` on.
 //!
 //! The outboxes begin before the cut of the file, and the cut tells where each stood. So the file and the stream have each
 //! change exactly once. Whatever goes wrong closes the connection, and the replica asks for a new file.
@@ -32,7 +32,7 @@ use crate::output::Output;
 use crate::resp::request::{Limits, RequestReader};
 use crate::resp::value::{Resp, Value};
 use crate::service::Service;
-use crate::session::state::Session;
+use crate::session::state::{Session, Wishes};
 use crate::settings::dialect;
 use crate::settings::output_limits::ClientClass;
 use crate::socket::Socket;
@@ -40,8 +40,8 @@ use crate::socket::Socket;
 /// The pause between two newlines while the file is prepared, and between two `PING`s after it.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(1);
 const PING_EVERY: Duration = Duration::from_secs(10);
-/// For how long a replica that has the file may be silent. It acknowledges each second.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// For how long the user's rights may be unknown.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(60);
 /// For how long the end of a link waits for the shards to drop the outboxes.
 const DETACH_WITHIN: Duration = Duration::from_secs(10);
 /// The most bytes of a page, the fewest, and those of one page of each shard together.
@@ -72,8 +72,7 @@ struct Sender<'a> {
     offset: u64,
     /// The highest database that the file has named.
     last_database: u8,
-    /// Whether the replica takes a file that ends with a mark. Otherwise it needs the file's length first.
-    takes_mark: bool,
+    wishes: &'a Wishes,
 }
 
 /// A replica in the node's list. Dropping it takes the replica off the list, also if the task is aborted.
@@ -105,6 +104,8 @@ pub(crate) async fn serve(
     let dialect = if wishes.valkey_version.is_some() { Dialect::Valkey } else { Dialect::Redis };
     let commands = Commands::new(dialect);
     let last_database = service.replicas.last_database.load(Ordering::Relaxed);
+    let patience = service.settings.replica_timeout();
+    output.set_patience(patience);
     let mut sender = Sender {
         service,
         access,
@@ -114,11 +115,11 @@ pub(crate) async fn serve(
         commands,
         offset,
         last_database,
-        takes_mark: wishes.takes_mark,
+        wishes,
     };
     let Err(why) = tokio::select! {
         ended = sender.run(dialect).boxed() => ended,
-        ended = take_acknowledgements(reader, replica, client).boxed() => ended,
+        ended = take_acknowledgements(reader, replica, session, patience).boxed() => ended,
         ended = watch_rights(access).boxed() => ended,
         () = killed(client) => Err(other("the client was killed")),
         () = stopped => Err(other("the node stops")),
@@ -177,8 +178,10 @@ impl Sender<'_> {
             Ok((cut, positions.map_err(|error| error.to_string())??))
         };
         let (cut, positions) = self.prepare(taking.boxed()).await?;
-        let file = ReplicaFile { dialect, last_database: self.last_database };
-        if !self.takes_mark {
+        // No server sends `SYNC` any more. Its file is mostly a backup, which any server should load.
+        let file = (!self.wishes.is_sync)
+            .then_some(ReplicaFile { dialect, last_database: self.last_database });
+        if !self.wishes.takes_mark {
             let spooling = async move {
                 let spooled = cut.spool_for_replica(file).await;
                 spooled.map_err(|error| format!("the RDB file cannot be written to disk: {error}"))
@@ -204,16 +207,20 @@ impl Sender<'_> {
     /// Sends the reply to `PSYNC`, and the line that tells where the file ends.
     async fn announce_file(&mut self, end: &str) -> io::Result<()> {
         confirm_rights(self.access).await?;
-        // No other link has this id, so the replica never asks to go on with another link's stream.
-        let (history, offset) = (random_name()?, self.offset);
-        self.write(format!("+FULLRESYNC {history} {offset}\r\n").into()).await?;
+        if !self.wishes.is_sync {
+            // No other link has this id, so the replica never asks to go on with another link's stream.
+            let (history, offset) = (random_name()?, self.offset);
+            self.write(format!("+FULLRESYNC {history} {offset}\r\n").into()).await?;
+        }
         self.replica.progress.send_modify(|it| it.stage = Stage::Sending);
         self.write(format!("${end}\r\n").into()).await
     }
 
     fn note_file_sent(&self, positions: &[(Slot, u64)]) {
+        let is_never_acknowledged = self.wishes.is_sync && !self.wishes.takes_mark;
+        let stage = if is_never_acknowledged { Stage::Online } else { Stage::Loading };
         self.replica.progress.send_modify(|it| {
-            (it.stage, it.heard_at) = (Stage::Loading, Instant::now());
+            (it.stage, it.heard_at) = (stage, Instant::now());
             it.positions = positions.iter().copied().collect();
         });
     }
@@ -267,7 +274,8 @@ impl Sender<'_> {
 
     /// Sends the commands that wait, and then a round as one transaction.
     async fn send_round(&mut self, round: Vec<Item>) -> io::Result<()> {
-        let last = round.iter().filter_map(commands::last_database).max();
+        let last =
+            round.iter().filter_map(commands::last_database).max().filter(|_| !self.wishes.is_sync);
         if let Some(last) = last.filter(|it| it.is_further() && it.number() > self.last_database) {
             // A replica ignores a `SELECT` that fails, and would write to another database.
             let configured = u8::try_from(dialect::database_count() - 1).unwrap_or(u8::MAX);
@@ -321,16 +329,18 @@ fn begin_at(cut: &ExportCut, feed: u64) -> Result<Vec<(Slot, u64)>, String> {
 async fn take_acknowledgements(
     reader: &mut Socket,
     replica: &Replica,
-    client: &Client,
+    Session { client, wishes, .. }: &Session,
+    patience: Duration,
 ) -> io::Result<Infallible> {
     let (mut input, mut requests) = (BytesMut::new(), RequestReader::default());
     loop {
         input.reserve(ACK_LIMITS.request_bytes_max);
         let Ok(read) = timeout(KEEP_ALIVE_EVERY, reader.read_buf(&mut input)).await else {
             let progress = replica.progress.borrow();
-            let has_file = matches!(progress.stage, Stage::Loading | Stage::Online);
-            if has_file && progress.heard_at.elapsed() > SILENCE_MAX {
-                return Err(other("the replica is silent"));
+            let owes_ack = progress.stage == Stage::Loading
+                || (progress.stage == Stage::Online && !wishes.is_sync);
+            if owes_ack && progress.heard_at.elapsed() > patience {
+                return Err(other("the replica is silent for longer than repl-timeout"));
             }
             continue;
         };
@@ -358,7 +368,7 @@ async fn take_acknowledgements(
 async fn confirm_rights(access: &Access) -> io::Result<()> {
     let began = Instant::now();
     while let Err(error) = access.confirm().await {
-        if began.elapsed() > SILENCE_MAX {
+        if began.elapsed() > CONFIRM_WITHIN {
             return Err(other(error));
         }
         sleep(KEEP_ALIVE_EVERY).await;

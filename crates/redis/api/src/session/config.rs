@@ -80,6 +80,9 @@ impl Service {
                 Setting::IdleTimeout(_) => {
                     Setting::IdleTimeout(self.settings.idle_timeout_s.load(Ordering::Relaxed))
                 }
+                Setting::ReplicaTimeout(_) => {
+                    Setting::ReplicaTimeout(self.settings.replica_timeout().as_secs())
+                }
                 Setting::ProtectedMode(_) => {
                     Setting::ProtectedMode(self.settings.is_protected.load(Ordering::Relaxed))
                 }
@@ -145,6 +148,9 @@ impl Service {
                 Setting::Save(rules) => lock(&self.saves.status).rules = rules,
                 Setting::IdleTimeout(seconds) => {
                     self.settings.idle_timeout_s.store(seconds, Ordering::Relaxed);
+                }
+                Setting::ReplicaTimeout(seconds) => {
+                    self.settings.replica_timeout_s.store(seconds, Ordering::Relaxed);
                 }
                 Setting::ProtectedMode(is_on) => {
                     self.settings.is_protected.store(is_on, Ordering::Relaxed);

@@ -12,18 +12,19 @@ use crate::output::Output;
 use crate::port::Port;
 use crate::resp::value::Value;
 
-/// Answers `SYNC`. The connection ends with the file.
+/// Answers `SYNC` after `REPLCONF rdb-only 1`. The connection ends with the file.
 pub(crate) async fn sync(session: &mut Session, output: &mut Output) -> io::Result<()> {
     let service = session.service.clone();
     let permit = service.exports.try_acquire();
-    let refusal = if !session.wishes.takes_mark || !session.wishes.is_file_only {
-        "ERR SYNC is for `redis-cli --rdb` from version 6.2 on; a replica needs PSYNC"
+    let refusal = if !session.wishes.takes_mark {
+        "ERR REPLCONF rdb-only needs REPLCONF capa eof"
     } else if session.port == Port::Cluster {
         "ERR SYNC sends the keys of all shards; use the port for plain clients"
     } else if permit.is_err() {
         "ERR this node is sending two RDB files already; try again later"
     } else {
         session.is_over = true;
+        output.set_patience(service.settings.replica_timeout());
         let exported = tokio::select! {
             biased;
             () = session.access.revoked() => Err(io::Error::other(REVOKED)),

@@ -102,6 +102,7 @@ impl Session {
                 };
                 self.change_subscriptions(command, &request[1..]).await
             }
+            Local::Sync if !self.wishes.is_file_only => self.become_replica(request),
             Local::Sync => {
                 export::sync(self, output).await?;
                 Value::Raw(Bytes::new())

@@ -1,4 +1,4 @@
-//! `REPLCONF`, `PSYNC` and `WAIT`: the commands about [replicas](crate::replicas).
+//! `REPLCONF`, `PSYNC`, `SYNC` with changes, and `WAIT`: the commands about [replicas](crate::replicas).
 
 use bytes::Bytes;
 
@@ -24,6 +24,8 @@ impl Wishes {
                 b"rdb-filter-only" if value.eq_ignore_ascii_case(b"functions") => {
                     self.wants_only_functions = true;
                 }
+                // `redis-cli --replica` discards the file, so a whole one serves it too.
+                b"rdb-filter-only" if value.is_empty() => {}
                 b"listening-port" => match text.parse() {
                     Ok(port) => self.port = port,
                     Err(_) => return Value::Error(NOT_AN_INTEGER),
@@ -47,18 +49,19 @@ impl Wishes {
 }
 
 impl Session {
-    /// Answers `PSYNC` with a refusal, or else with nothing: the link sends the reply.
+    /// Answers `PSYNC` or `SYNC` with a refusal, or else with nothing: the link sends the reply.
     pub(super) fn become_replica(&mut self, request: &[Bytes]) -> Value {
         let wishes = &self.wishes;
         Value::error(if self.port == Port::Cluster {
-            "ERR PSYNC sends the keys of all shards; use the port for plain clients"
+            "ERR SYNC and PSYNC send the keys of all shards; use the port for plain clients"
         } else if request.len() > 3 {
             "ERR PSYNC FAILOVER is refused: the cluster elects its leaders by itself"
         } else if wishes.is_file_only || wishes.wants_only_functions {
-            "ERR PSYNC sends all keys and their changes; for the file alone, use `redis-cli --rdb`"
+            "ERR a replica gets all keys and their changes; for the file alone, use `redis-cli --rdb`"
         } else if wishes.valkey_version.is_some_and(|major| major < VALKEY_VERSION_MIN) {
             "ERR a replica must be Valkey 9, Redis 7.4 or later, because fields of hashes can expire here"
         } else {
+            self.wishes.is_sync = request.len() == 1;
             (self.wishes.is_replica, self.is_over) = (true, true);
             return Value::Raw(Bytes::new());
         })

@@ -15,17 +15,28 @@ use crate::service::Service;
 /// For how long `BGSAVE` waits for the cut. Many clients give up after 5 s.
 const CUT_AWAITED_MAX: Duration = Duration::from_secs(4);
 
-/// `SAVE`, and `BGSAVE [SCHEDULE]`. No rewrite of an append-only file can delay a save, so the option changes nothing.
+/// `SAVE`, and `BGSAVE [SCHEDULE | CANCEL]`. No rewrite of an append-only file can delay a save, so `SCHEDULE` changes nothing.
 pub(super) async fn respond(session: &Session, request: &Request<'_>) -> Value {
     let options: &[Bytes] = &request.words[1..];
-    if options.len() > 1 || options.iter().any(|it| !it.eq_ignore_ascii_case(b"schedule")) {
-        return Value::Error(SYNTAX);
-    }
+    let cancels = match options {
+        [] => false,
+        [option] if option.eq_ignore_ascii_case(b"schedule") => false,
+        [option] if option.eq_ignore_ascii_case(b"cancel") => true,
+        _ => return Value::Error(SYNTAX),
+    };
     let Some(place) = session.service.settings.startup.rdb_file.clone() else {
         return Value::error("ERR nothing was saved, because dbfilename is empty");
     };
     if let Err(error) = session.access.confirm().await {
         return answer::unavailable(&error);
+    }
+    if cancels {
+        return match session.service.cancel_save() {
+            true => Value::Simple("Background saving cancelled"),
+            false => {
+                Value::error("ERR Background saving is currently not in progress or scheduled")
+            }
+        };
     }
     let Some(turn) = session.service.try_save_turn() else {
         return Value::error("ERR Background save already in progress");

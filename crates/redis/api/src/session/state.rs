@@ -110,8 +110,10 @@ pub(crate) struct Wishes {
     pub(crate) port: u16,
     /// The major version of a Valkey. Redis tells none.
     pub(crate) valkey_version: Option<u32>,
-    /// Whether its `PSYNC` was accepted, so that the connection becomes a [link](crate::replicas::link).
+    /// Whether its `PSYNC` or `SYNC` was accepted, so that the connection becomes a [link](crate::replicas::link).
     pub(crate) is_replica: bool,
+    /// Whether that was `SYNC`. Such a client knows no offsets, and does not acknowledge changes.
+    pub(crate) is_sync: bool,
 }
 
 impl Replies {

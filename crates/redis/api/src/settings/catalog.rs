@@ -73,9 +73,9 @@ const MEANINGLESS: &[(&str, &str)] = &[
     (
         "Raft replicates the data",
         "dual-channel-replication-enabled masterauth masteruser primaryauth primaryuser min-replicas-max-lag min-slaves-max-lag \
-         propagation-error-behavior repl-backlog-size repl-backlog-ttl repl-disable-tcp-nodelay repl-diskless-load \
+         propagation-error-behavior repl-diskless-load \
          repl-diskless-sync-max-replicas repl-mptcp repl-ping-replica-period repl-ping-slave-period repl-rdb-channel \
-         repl-timeout replica-announced replica-full-sync-buffer-limit replica-ignore-disk-write-errors \
+         replica-announced replica-full-sync-buffer-limit replica-ignore-disk-write-errors \
          replica-ignore-maxmemory slave-ignore-maxmemory bind-source-addr",
     ),
     (

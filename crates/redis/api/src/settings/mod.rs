@@ -31,6 +31,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use quorate_core::SortedMap;
 
@@ -69,6 +70,8 @@ pub(crate) struct NodeSettings {
     pub(crate) startup: Startup,
     /// `timeout`; 0 for none.
     pub(crate) idle_timeout_s: AtomicU64,
+    /// `repl-timeout`; 0 for the default.
+    pub(crate) replica_timeout_s: AtomicU64,
     /// `protected-mode`
     pub(crate) is_protected: AtomicBool,
     /// The tunings that were given a value, by their places.
@@ -100,6 +103,14 @@ impl NodeSettings {
     /// The absolute path of the node's `redis.conf`, if it has one.
     pub(crate) fn config_file(&self) -> Option<&Path> {
         self.startup.file.as_ref().map(|file| &*file.path)
+    }
+
+    /// For how long a replica may be silent, and a receiver of an RDB file may read nothing.
+    pub(crate) fn replica_timeout(&self) -> Duration {
+        Duration::from_secs(match self.replica_timeout_s.load(Ordering::Relaxed) {
+            0 => setting::REPLICA_TIMEOUT_S,
+            seconds => seconds,
+        })
     }
 
     /// Whether protected mode keeps a client at this address out while no login is needed.

@@ -27,6 +27,8 @@ const POLICIES: [(&str, Policy); 8] = [
 ];
 
 const CHANNELS: [&str; 2] = ["allchannels", "resetchannels"];
+/// The default of `repl-timeout`.
+pub(super) const REPLICA_TIMEOUT_S: u64 = 60;
 
 /// A setting with its value. The first three are stored in the cluster, and the others hold on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +43,8 @@ pub enum Setting {
     Save(SaveRules),
     /// `timeout`, in seconds.
     IdleTimeout(u64),
+    /// `repl-timeout`, in seconds.
+    ReplicaTimeout(u64),
     /// `protected-mode`
     ProtectedMode(bool),
     /// `slowlog-log-slower-than`, or the like for another log.
@@ -77,6 +81,7 @@ impl Setting {
             // Every write is on disk without an RDB file, so a node saves only if it is told to.
             Setting::Save(SaveRules::default()),
             Setting::IdleTimeout(0),
+            Setting::ReplicaTimeout(REPLICA_TIMEOUT_S),
             Setting::ProtectedMode(true),
             Setting::LoggedWords(command_log::SHOWN_WORDS),
             Setting::LoggedWordBytes(command_log::SHOWN_WORD_BYTES),
@@ -106,6 +111,7 @@ impl Setting {
             Setting::Notifications(_) => &["notify-keyspace-events"],
             Setting::Save(_) => &["save"],
             Setting::IdleTimeout(_) => &["timeout"],
+            Setting::ReplicaTimeout(_) => &["repl-timeout"],
             Setting::ProtectedMode(_) => &["protected-mode"],
             Setting::LogThreshold(LogKind::Slow, _) => {
                 &["slowlog-log-slower-than", "commandlog-execution-slower-than"]
@@ -153,6 +159,9 @@ impl Setting {
             Setting::Notifications(_) => Setting::Notifications(classes(text)?),
             Setting::Save(_) => Setting::Save(SaveRules::default().followed_by(text)?),
             Setting::IdleTimeout(_) => Setting::IdleTimeout(count(i32::MAX.into())?),
+            Setting::ReplicaTimeout(_) => {
+                Setting::ReplicaTimeout(integer_in(text, 1..=i32::MAX.into())?.unsigned_abs())
+            }
             Setting::ProtectedMode(_) => Setting::ProtectedMode(switch(text)?),
             Setting::LogThreshold(log, _) => {
                 Setting::LogThreshold(log, integer_in(text, -1..=i64::MAX)?)
@@ -196,6 +205,7 @@ impl Setting {
         let text = match self {
             Setting::MemoryLimit(number)
             | Setting::IdleTimeout(number)
+            | Setting::ReplicaTimeout(number)
             | Setting::LogLength(_, number)
             | Setting::LoggedWords(number)
             | Setting::LoggedWordBytes(number)

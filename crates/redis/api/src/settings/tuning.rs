@@ -15,7 +15,8 @@ const ALL: &str = "active-defrag-cycle-max=25 active-defrag-cycle-min=1 active-d
     lazyfree-lazy-server-del=yes lazyfree-lazy-user-del=yes lazyfree-lazy-user-flush=yes list-compress-depth=0 \
     list-max-listpack-size|list-max-ziplist-size=-2 lookahead=16 max-new-connections-per-cycle=10 \
     max-new-tls-connections-per-cycle=1 maxmemory-eviction-tenacity=10 maxmemory-samples=5 no-appendfsync-on-rewrite=no \
-    prefetch-batch-max-size=16 rdb-save-incremental-fsync=yes rdbcompression=yes repl-diskless-sync=yes \
+    prefetch-batch-max-size=16 rdb-save-incremental-fsync=yes rdbcompression=yes repl-backlog-size=10485760 \
+    repl-backlog-ttl=3600 repl-disable-tcp-nodelay=no repl-diskless-sync=yes \
     repl-diskless-sync-delay=5 replica-lazy-flush|slave-lazy-flush=yes replica-priority|slave-priority=100 \
     replica-read-only|slave-read-only=yes replica-serve-stale-data|slave-serve-stale-data=yes set-max-intset-entries=512 \
     set-max-listpack-entries=128 set-max-listpack-value=64 stream-node-max-bytes=4096 stream-node-max-entries=100 \
