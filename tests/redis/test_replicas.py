@@ -328,7 +328,7 @@ def test_what_cannot_follow_is_refused_with_the_reason(cluster):
     def refusal(options):
         return cluster.connect().pipeline(requests(f"REPLCONF {options}; PSYNC ? -1"))[-1].text
 
-    assert "capa eof" in refusal("listening-port 1")
+    assert "--rdb" in refusal("rdb-only 1")
     assert "Valkey 9" in refusal("capa eof version 8.1.0")
     replica = Replica(cluster)
     replica.catch_up()
