@@ -79,6 +79,7 @@ mod options;
 mod pool;
 mod record;
 mod recovery;
+mod salvage;
 mod segment;
 
 use std::collections::VecDeque;
@@ -93,6 +94,7 @@ pub use error::{LogError, Result};
 pub use options::LogOptions;
 pub use record::{LogId, RECORD_BYTES_MAX, RECORD_OVERHEAD_BYTES_MAX, Sequence};
 pub use recovery::Recovered;
+pub use salvage::{LogRemains, RecordRemains};
 
 use blobs::Blobs;
 use buffer::{Buffer, Part};

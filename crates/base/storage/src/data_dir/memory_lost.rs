@@ -8,9 +8,12 @@
 //! ```
 //!
 //! The log's id is that of the new log.
+//!
+//! A log that was [salvaged](DataDir::replace_log) is set aside in the same steps, without a mark. The name of its replacement,
+//! `salvaged-ID`, stands for the mark until the last step.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::{
     Attempt, DataDir, LOG_NAME, Result, checked_lines, read_small, with_checksum, write_identity,
@@ -23,6 +26,7 @@ use crate::vfs::Vfs;
 const MARK_NAME: &str = "MEMORY_LOST";
 const MARK_TEMPORARY_NAME: &str = "MEMORY_LOST.tmp";
 const TITLE: &str = "quorate memory lost";
+const SALVAGED_PREFIX: &str = "salvaged-";
 const ASIDE_PREFIX: &str = "corrupt-";
 /// How much of a reason is kept.
 const WHY_CHARS_MAX: usize = 1000;
@@ -61,6 +65,27 @@ impl<V: Vfs> DataDir<V> {
         Ok(aside.or(moved))
     }
 
+    /// Puts a complete, closed log in the place of this one, which is set aside. `new` is a name in this directory. Returns where
+    /// the old log is now.
+    ///
+    /// When this fails, or is cut short, either nothing has happened or the next [`DataDir::open`] finishes it.
+    pub fn replace_log(&mut self, vfs: &V, new: &Path, log_id: LogId) -> Result<Option<PathBuf>> {
+        vfs.rename(new, &self.salvaged_path(log_id)).attempt("rename", new)?;
+        vfs.sync_dir(&self.path).attempt("sync directory", &self.path)?;
+        self.finish_replacement(vfs, log_id)
+    }
+
+    fn finish_replacement(&mut self, vfs: &V, log_id: LogId) -> Result<Option<PathBuf>> {
+        let (aside, new) = (self.begin_anew(vfs, log_id)?, self.salvaged_path(log_id));
+        vfs.rename(&new, &self.log_dir()).attempt("rename", &new)?;
+        vfs.sync_dir(&self.path).attempt("sync directory", &self.path)?;
+        Ok(aside)
+    }
+
+    fn salvaged_path(&self, log_id: LogId) -> PathBuf {
+        self.path.join(format!("{SALVAGED_PREFIX}{log_id}"))
+    }
+
     /// Takes the mark away: this node knows again what it has to know. Durable when this returns.
     pub fn regain_memory(&mut self, vfs: &V) -> Result<()> {
         if self.memory_lost.is_some() {
@@ -78,7 +103,13 @@ impl<V: Vfs> DataDir<V> {
 
     /// Looks for the mark, and finishes what was begun when it was made.
     pub(super) fn remember_loss(&mut self, vfs: &V) -> Result<()> {
-        if !vfs.list(&self.path).attempt("list", &self.path)?.iter().any(|name| name == MARK_NAME) {
+        let names = vfs.list(&self.path).attempt("list", &self.path)?;
+        let id_in =
+            |name: &String| u128::from_str_radix(name.strip_prefix(SALVAGED_PREFIX)?, 16).ok();
+        if let Some(id) = names.iter().find_map(id_in) {
+            self.finish_replacement(vfs, LogId(id))?;
+        }
+        if !names.iter().any(|name| name == MARK_NAME) {
             return Ok(());
         }
         let bytes = read_small(vfs, &self.path.join(MARK_NAME))?;

@@ -75,10 +75,10 @@ pub(super) struct Tail<F> {
 
 /// The log's directory, sorted by what its names stand for.
 #[derive(Default)]
-struct Listing {
-    segments: Vec<Index>,
+pub(super) struct Listing {
+    pub(super) segments: Vec<Index>,
     free: Vec<Index>,
-    blobs: Blobs,
+    pub(super) blobs: Blobs,
     /// The names of files that were going to become segments.
     preparing: Vec<String>,
     has_high_water_mark: bool,
@@ -196,7 +196,7 @@ pub(super) fn recover<V: Vfs>(
 }
 
 impl Listing {
-    fn read<V: Vfs>(vfs: &V, dir: &Path) -> Result<Self> {
+    pub(super) fn read<V: Vfs>(vfs: &V, dir: &Path) -> Result<Self> {
         let mut listing = Self::default();
         for name in vfs.list(dir).attempt("list", dir)? {
             match Name::parse(&name) {
@@ -214,7 +214,7 @@ impl Listing {
         Ok(listing)
     }
 
-    fn read_high_water_mark<V: Vfs>(
+    pub(super) fn read_high_water_mark<V: Vfs>(
         &self,
         vfs: &V,
         dir: &Path,
@@ -243,13 +243,7 @@ impl<F: VfsFile> Segment<F> {
             return Err(missing(dir, previous.header.index.next(), place));
         }
         let path = index.path(dir);
-        let (file, mut bytes) = twice(&path, || {
-            let file = vfs.open(&path)?;
-            let length = usize::try_from(file.len()?).expect("a segment fits into memory");
-            let mut bytes = vec![0; length];
-            file.read_at(&mut bytes, 0)?;
-            Ok((file, bytes))
-        })?;
+        let (file, mut bytes) = read_segment(vfs, &path)?;
         let header = Header::decode(&path, &bytes, (options.log_id, index, place))?;
         let log_first = place.readable_from.unwrap_or(header.first);
         if previous.is_some_and(|previous| previous.header.epoch >= header.epoch) {
@@ -386,8 +380,19 @@ fn missing(dir: &Path, index: Index, place: Intact) -> LogError {
     LogError::Missing { file: index.path(dir), sequence, readable_from }
 }
 
+/// Opens a segment's file, and reads all of it.
+pub(super) fn read_segment<V: Vfs>(vfs: &V, path: &Path) -> Result<(V::File, Vec<u8>)> {
+    twice(path, || {
+        let file = vfs.open(path)?;
+        let length = usize::try_from(file.len()?).expect("a segment fits into memory");
+        let mut bytes = vec![0; length];
+        file.read_at(&mut bytes, 0)?;
+        Ok((file, bytes))
+    })
+}
+
 /// Reads a file, and tries again if that fails: some failures pass, and the data is checked.
-fn twice<T>(file: &Path, mut read: impl FnMut() -> io::Result<T>) -> Result<T> {
+pub(super) fn twice<T>(file: &Path, mut read: impl FnMut() -> io::Result<T>) -> Result<T> {
     let unreadable = |source| LogError::Unreadable { file: file.to_owned(), source };
     read().or_else(|_| read()).map_err(unreadable)
 }

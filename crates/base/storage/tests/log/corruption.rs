@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_storage::log::Result as LogResult;
+use quorate_storage::log::{LogRemains, RecordRemains, Result as LogResult};
 use quorate_storage::{
     Log, LogError, LogId, LogOptions, MemoryVfs, Mutant, Sequence, Vfs, VfsFile,
 };
@@ -382,4 +382,30 @@ fn opening_and_closing_an_idle_log_does_not_make_it_grow() {
         log.close().expect("the disk is healthy");
     }
     assert!(files(&vfs) == before);
+}
+
+#[test]
+fn the_remains_of_a_log_lack_only_the_record_with_the_rotten_byte() {
+    let (vfs, log, records) = written();
+    log.close().expect("the disk is healthy");
+    let mut lost_in_all = 0;
+    for (path, bytes) in files(&vfs) {
+        for offset in 0..bytes.len() as u64 {
+            let disk = vfs.duplicate();
+            disk.corrupt(&path, offset, 0x40);
+            let place = format!("{} at {offset}", path.display());
+            let remains = LogRemains::read(&disk, Path::new(DIR), &options()).expect(&place);
+            assert_eq!(remains.is_damaged(), open(&disk).is_err(), "{place}");
+            assert_eq!(remains.records.len(), records.len(), "{place}");
+            let lost = remains.records.iter().zip(&records).filter(|(found, (_, written))| {
+                let RecordRemains::Sound(found) = found else { return true };
+                assert_eq!(found, written, "{place}");
+                false
+            });
+            let lost = lost.count();
+            assert!(lost <= 1, "{place}");
+            lost_in_all += lost;
+        }
+    }
+    assert!(lost_in_all > records.len());
 }

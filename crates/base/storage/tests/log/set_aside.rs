@@ -167,3 +167,30 @@ fn a_node_that_forgets_its_loss_is_caught() {
         assert!(error.contains("the loss is forgotten"), "{mutant:?}: {error}");
     }
 }
+
+#[test]
+fn a_crash_at_any_step_of_a_replacement_leaves_the_old_log_or_the_new_one() {
+    let mut replaced = 0;
+    for changes in 0..20 {
+        let (vfs, new) = (rotten(), Path::new("node/new"));
+        let mut data_dir = open(&vfs, Path::new(PATH)).expect("it is ours");
+        let (mut log, _) = Log::open(vfs.clone(), new, options(NEW), |_, _| {}).expect("it is new");
+        log.append(b"saved").expect("it fits");
+        log.close().expect("the disk is healthy");
+        vfs.stop_after(changes);
+        let is_done = data_dir.replace_log(&vfs, new, NEW).is_ok();
+        drop(data_dir);
+        vfs.crash(&mut |bound| changes % bound);
+        let data_dir = open(&vfs, Path::new(PATH)).expect("it is ours");
+        assert_eq!(data_dir.memory_lost(), None);
+        match open_log(&vfs, &data_dir) {
+            Ok((_, found)) => {
+                assert_eq!(found, [b"saved".to_vec()]);
+                assert!(vfs.list(Path::new("node/corrupt-1")).is_ok(), "the old log is kept");
+                replaced += 1;
+            }
+            Err(error) => assert!(!is_done && error.is_damage() && data_dir.log_id() == OLD),
+        }
+    }
+    assert!((1..20).contains(&replaced));
+}
