@@ -95,7 +95,7 @@ def test_a_single_node_names_the_damage_and_serves_its_other_shards(cluster):
     connection = cluster.connect()
     replies = {key: connection.ask("GET", key) for key in VALUES}
     errors = [reply.text for key, reply in replies.items() if reply != VALUES[key]]
-    assert 0 < len(errors) < len(VALUES) / 2
+    assert 0 < len(errors) < len(VALUES) / 8
     assert all(error.startswith("ERR data is damaged and has no other copy") for error in errors), errors[0]
     failed = next(key for key, reply in replies.items() if isinstance(reply, Error))
     assert connection.ask("SET", failed, "v").text.startswith("ERR data is damaged")

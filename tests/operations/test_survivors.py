@@ -190,11 +190,11 @@ def test_recovery_names_a_damaged_replica_or_log_and_keeps_the_rest(cluster):
     assert node.command("defrag")
     flip_a_bit(max(in_loops(data_dir(node), "engine/*/*/tables/*"), key=lambda table: table.stat().st_size), 200_000)
     said = run(cluster, "snapshot", "save", cluster.directory / "backup", "--salvage", *at(node))
-    assert "redis: 1 keys" in said.stdout and "that data is missing" in said.stderr
+    assert "redis: 1 keys" in said.stdout and "is missing: the keys of hash slot 3300" in said.stderr
     redis(cluster, node).ask_all([("SET", "c", "to be damaged"), ("SET", "d", 1)])
     node.kill()
     recover = ["recover", "--data-dir", data_dir(node)]
-    assert "is damaged, and is left out" in run(cluster, *recover).stdout
+    assert "is missing: the keys of hash slot 3300" in run(cluster, *recover).stdout
 
     [log] = [file for file in in_loops(data_dir(node), "log/*") if b"to be damaged" in file.read_bytes()]
     flip_a_bit(log, log.read_bytes().index(b"to be damaged"))

@@ -169,6 +169,10 @@ impl Engine for AnyEngine {
         with_writable!(self, |engine| engine.poll())
     }
 
+    fn poll_despite_damage(&mut self) -> Result<BatchNumber> {
+        with_writable!(self, |engine| engine.poll_despite_damage())
+    }
+
     fn size(&self) -> Size {
         match self {
             AnyEngine::Lsm(engine) => engine.size(),

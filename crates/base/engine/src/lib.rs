@@ -42,6 +42,9 @@ pub use reclaim::{Effort, Reclaim};
 /// The longest key; the shortest has one byte. What a client names a thing is checked before it comes here.
 pub const KEY_BYTES_MAX: usize = 65_535;
 
+/// The end of the text of [lost](EngineError::is_lost) data.
+pub const NO_OTHER_COPY: &str = "and there is no other copy";
+
 /// The place of a batch among all that were given to an engine since it was opened, counted from 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BatchNumber(pub u64);
@@ -79,6 +82,22 @@ impl EngineError {
     /// Whether what was written is lost here. Every other error may pass, and says nothing against the data.
     pub fn is_damage(&self) -> bool {
         matches!(self, EngineError::Corrupt { .. })
+    }
+
+    /// Whether this is damage that no replica can repair, so that no repeated request will succeed.
+    pub fn is_lost(&self) -> bool {
+        matches!(self, EngineError::Corrupt { why, .. } if why.ends_with(NO_OTHER_COPY))
+    }
+
+    /// The same error in the only copy of the data: damage is then [lost](EngineError::is_lost).
+    #[must_use]
+    pub fn in_only_copy(self) -> Self {
+        match self {
+            EngineError::Corrupt { what, why } if !why.ends_with(NO_OTHER_COPY) => {
+                EngineError::Corrupt { what, why: format!("{why}, {NO_OTHER_COPY}") }
+            }
+            other => other,
+        }
     }
 }
 
@@ -185,6 +204,11 @@ pub trait Engine: View + Sized + 'static {
     /// not the end: what is visible stays so, and what failed is tried again, and reported until it has succeeded. Damage that
     /// a reader of a view has found is reported too, until another map is adopted.
     fn poll(&mut self) -> Result<BatchNumber>;
+
+    /// As [`Engine::poll`], for a map that has no other copy. It reports damage only if the engine can take no more writes.
+    fn poll_despite_damage(&mut self) -> Result<BatchNumber> {
+        self.poll()
+    }
 
     /// How much it holds.
     fn size(&self) -> Size;

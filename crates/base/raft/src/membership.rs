@@ -87,6 +87,12 @@ impl Membership {
             || self.members.get(&node).is_some_and(|member| member.standing == Standing::Voter)
     }
 
+    /// Whether a node's vote is the only one that counts.
+    pub fn is_only_voter(&self, node: NodeId) -> bool {
+        let mut voters = voters_of(&self.members).chain(self.outgoing.keys().copied());
+        self.is_voter(node) && voters.all(|it| it == node)
+    }
+
     /// Whether those that have something are a majority; while there are two majorities to win, of both. All counting
     /// goes through here and [`Membership::reached_by_majority`].
     pub fn has_majority(&self, has: impl Fn(NodeId) -> bool) -> bool {

@@ -13,10 +13,13 @@ use std::sync::Arc;
 
 use quorate_core::Out;
 
-use super::log::{Entry, Index, Term};
+use super::log::{Entry, Index, Term, bytes_of};
 use super::membership::Membership;
 use super::replication::Progress;
 use super::{Config, Durable, Raft, Record, Role, changes};
+
+/// The most bytes that a [withdrawal](Raft::withdraw) writes again.
+const WITHDRAWAL_BYTES_MAX: usize = 128 << 20;
 
 /// The memory that a host grants for the entries that compaction keeps.
 #[derive(Clone, Copy, Debug)]
@@ -188,6 +191,30 @@ impl Raft {
             self.persist_entries(base, entries, out);
         }
         self.sum_up(config, true, out);
+        true
+    }
+
+    /// Empties an own proposal of this run that the application cannot apply, and so has told no client of. That is safe only
+    /// in a group without another member, because no other log has the entry. Returns whether it was done; the entry is then
+    /// not [durable](Raft::durable_index) until its new record is.
+    pub fn withdraw(&mut self, config: &Config, index: Index, out: &mut Out<'_, Self>) -> bool {
+        let is_own = |it: &Entry| it.origin.is_some_and(|it| it.boot == self.boot);
+        let is_alone = self.memberships.newest().nodes().into_iter().all(|it| it == config.me);
+        if !is_alone || !self.log.get(index).is_some_and(is_own) {
+            return false;
+        }
+        let mut entries = self.log.slice(index..=self.log.last_index()).to_vec();
+        (entries[0].origin, entries[0].payload) = (None, Default::default());
+        // As in `write_again`, one record must hold them all.
+        if bytes_of(&entries) > WITHDRAWAL_BYTES_MAX {
+            return false;
+        }
+        let before = index.previous();
+        self.log.truncate_after(before);
+        entries.iter().for_each(|it| self.log.push(it.clone()));
+        self.durable = self.durable.min(before);
+        self.unsynced.iter_mut().for_each(|(_, last)| *last = before.min(*last));
+        self.persist_entries(before, entries, out);
         true
     }
 

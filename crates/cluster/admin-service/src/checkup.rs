@@ -1,6 +1,7 @@
 //! A node's checks of itself, for `quorate doctor`. They need no majority. The checks across members are in the command.
 
 pub(crate) mod bundle;
+mod losses;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
@@ -31,6 +32,7 @@ pub(crate) async fn run(endpoints: &Endpoints, status: &Status) -> Result<Checku
     let (mut findings, mut connected) = (Vec::new(), Vec::new());
     findings.extend(membership(endpoints, status));
     findings.extend(disk(endpoints, status));
+    findings.extend(losses::find(endpoints).await);
     findings.extend(damage(endpoints));
     findings.extend(limits(endpoints, status));
     findings.extend(clock(endpoints));
@@ -138,12 +140,7 @@ fn disk(endpoints: &Endpoints, status: &Status) -> Vec<Finding> {
 
 fn damage(endpoints: &Endpoints) -> Option<Finding> {
     let integrity = endpoints.vitals.integrity.borrow();
-    let (problem, fix) = if !integrity.irreplaceable.is_empty() {
-        (
-            "the only replica of a shard is damaged",
-            "copy out the data that you need, and restore a backup",
-        )
-    } else if !integrity.disputed.is_empty() {
+    let (problem, fix) = if !integrity.disputed.is_empty() {
         (
             "the replicas of a shard differ, and no majority agrees",
             "start the shard's missing members; the log names the shard",
@@ -154,9 +151,9 @@ fn damage(endpoints: &Endpoints) -> Option<Finding> {
             "check the disk. The member fetches a new copy; if the shard has none, restore a backup",
         )
     } else {
-        let problem = "it has found and repaired damaged data since its start";
+        let problem = "it has found damaged data since its start, which is repaired or deleted";
         let fix = "check the disk and the memory; a restart of the member ends this warning";
-        return (integrity.damage_found > 0)
+        return (integrity.damage_found > 0 && integrity.irreplaceable.is_empty())
             .then(|| Finding::warning("damage-repaired", problem, fix));
     };
     Some(Finding::error("damage", problem, fix))

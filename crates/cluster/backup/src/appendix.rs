@@ -12,7 +12,7 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::SortedMap;
+use quorate_core::{GroupId, SortedMap};
 use quorate_engine::EngineError;
 use quorate_kv::request::{KeyRange, Level, RangeEnd};
 use quorate_multiraft::backup::{ChunkStream, StateInfo};
@@ -183,6 +183,14 @@ impl Manifest {
     /// The keys of which the backup has nothing although they were not left out, in words.
     pub fn missing(&self) -> impl Iterator<Item = String> {
         self.lost_ranges.iter().cloned().chain(self.directory.lost(&self.states, &self.left_out))
+    }
+
+    /// Adds a warning for each piece of damaged data that a state leaves out.
+    pub fn note_skipped(&mut self, group: u32, skipped: &[String]) {
+        for lost in skipped {
+            let name = self.directory.name_of(GroupId(group));
+            self.notes.push(format!("{name} is damaged, so this data is missing: {lost}"));
+        }
     }
 
     /// The feature level of the cluster.

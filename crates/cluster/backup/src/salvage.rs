@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 
-use quorate_core::{SortedMap, StableSort};
+use quorate_core::{GroupId, SortedMap, StableSort};
+use quorate_multiraft::directory::Kind;
 use quorate_root::backup::Backup;
 
 use crate::session::states_of;
@@ -33,7 +34,10 @@ impl BackupService {
         let views = newest_readable(views).await;
         let mut manifest = Manifest::salvaged(&root, &states_of(&views));
         manifest.left_out = self.left_out.clone();
-        let missing = manifest.missing().next();
+        let damaged = views.iter().find(|it| !it.skipped.is_empty());
+        let damaged = damaged.map(|it| manifest.directory.name_of(GroupId(it.info.group)));
+        views.iter().for_each(|view| manifest.note_skipped(view.info.group, &view.skipped));
+        let missing = manifest.missing().next().or(damaged);
         match (missing, reason) {
             (Some(what), SalvageReason::NoLeader) => {
                 return Err(format!(
@@ -51,24 +55,23 @@ impl BackupService {
     }
 }
 
-/// One view of each shard: the one that has applied most, of those that can be read to their end.
+/// One view of each shard: the one that has applied most, of those that can be read to their end. If all views of a shard are
+/// damaged, one may leave out its damaged data.
 async fn newest_readable(mut views: Vec<MemberView>) -> Vec<MemberView> {
     views.stable_sort_by_key(|view| Reverse(view.info.recency()));
     let mut by_group = SortedMap::new();
-    for view in views {
-        if !by_group.contains_key(&view.info.group) && is_readable(&view).await {
-            by_group.insert(view.info.group, view);
+    for skips_damage in [false, true] {
+        for mut view in std::mem::take(&mut views) {
+            if by_group.contains_key(&view.info.group) {
+                continue;
+            }
+            if view.check(skips_damage).await {
+                by_group.insert(view.info.group, view);
+            } else if [Kind::TOPIC, Kind::SLOTS].iter().any(|it| view.info.kind == u32::from(it.0))
+            {
+                views.push(view);
+            }
         }
     }
     by_group.into_values().collect()
-}
-
-async fn is_readable(view: &MemberView) -> bool {
-    let mut number = 0;
-    loop {
-        match view.read(number).await {
-            Ok(Some(_)) => number += 1,
-            end => return end.is_ok(),
-        }
-    }
 }

@@ -12,6 +12,7 @@ use quorate_duties::BoxFuture;
 use quorate_duties::peers::PeerError;
 use quorate_duties::service::Member;
 use quorate_duties::tickets::PeerTicket;
+use quorate_engine::NO_OTHER_COPY;
 use quorate_multiraft::backup::StateInfo;
 use quorate_root::backup::Backup;
 
@@ -32,6 +33,8 @@ pub struct BackupSession(Arc<MemberLeases>);
 pub struct MemberView {
     /// The state that the view shows.
     pub info: StateInfo,
+    /// The damaged data that its chunks leave out, in words.
+    pub(crate) skipped: Vec<String>,
     member: Arc<SessionMember>,
     _leases: Arc<MemberLeases>,
 }
@@ -136,8 +139,12 @@ impl BackupSession {
     ) -> FuturesUnordered<BoxFuture<'static, Vec<MemberView>>> {
         let export = |member: Arc<SessionMember>| {
             let (answer, leases) = (member.ask(Some(operation)), self.0.clone());
-            let view =
-                move |info| MemberView { info, member: member.clone(), _leases: leases.clone() };
+            let view = move |info| MemberView {
+                info,
+                skipped: Vec::new(),
+                member: member.clone(),
+                _leases: leases.clone(),
+            };
             answer
                 .map(|it| Vec::from_iter(it.unwrap_or_default().states.into_iter().map(view)))
                 .boxed()
@@ -154,18 +161,46 @@ impl MemberView {
 
     /// A chunk of the view; none after the last. Chunks must be read in order.
     pub async fn read(&self, number: u64) -> Result<Option<Bytes>, String> {
+        let answer = self.ask_for_chunk(number, !self.skipped.is_empty()).await?;
+        if answer.chunk.is_none() && answer.skipped != self.skipped {
+            let group = self.info.group;
+            return Err(format!("shard {group} is damaged in other places than before; try again"));
+        }
+        Ok(answer.chunk)
+    }
+
+    /// Whether the view can be read to its end. With `skips_damage` it may leave out damaged data from now on, and notes which.
+    pub(crate) async fn check(&mut self, skips_damage: bool) -> bool {
+        let mut number = 0;
+        while let Ok(answer) = self.ask_for_chunk(number, skips_damage).await {
+            if answer.chunk.is_none() {
+                self.skipped = answer.skipped;
+                self.info.description.keys = answer.keys_left.unwrap_or(self.info.description.keys);
+                return true;
+            }
+            number += 1;
+        }
+        false
+    }
+
+    async fn ask_for_chunk(&self, number: u64, skips_damage: bool) -> Result<ViewAnswer, String> {
         let (group, mut tries) = (self.info.group, 1);
+        let wanted = ViewOperation::Read(ChunkId { group, number, skips_damage });
         let why = loop {
-            match self.member.ask(Some(ViewOperation::Read(ChunkId { group, number }))).await {
-                Ok(ViewAnswer { failure: None, chunk, .. }) => return Ok(chunk),
+            match self.member.ask(Some(wanted)).await {
                 Ok(ViewAnswer { failure: Some(why), .. }) => break why,
+                Ok(answer) => return Ok(answer),
                 Err(why) if tries == READ_TRIES => break why,
                 Err(_) => self.member.local.node.sleep(READ_PAUSE).await,
             }
             tries += 1;
         };
         let name = &self.member.member.info.name;
-        Err(format!("shard {group} cannot be read from {name}: {why}; try again"))
+        let advice = match why.ends_with(NO_OTHER_COPY) {
+            true => "save what is left with --salvage",
+            false => "try again",
+        };
+        Err(format!("shard {group} cannot be read from {name}: {why}; {advice}"))
     }
 }
 

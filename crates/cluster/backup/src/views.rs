@@ -99,6 +99,9 @@ pub(crate) struct ChunkId {
     pub(crate) group: u32,
     #[prost(uint64, tag = "2")]
     pub(crate) number: u64,
+    /// Whether the view is to [leave out damaged data](Exported::skip_damage). An earlier version fails at the damage.
+    #[prost(bool, tag = "13")]
+    pub(crate) skips_damage: bool,
 }
 
 /// The answer to a [`BackupViewRequest`].
@@ -113,6 +116,12 @@ pub(crate) struct ViewAnswer {
     /// Why the chunk could not be read.
     #[prost(string, optional, tag = "3")]
     pub(crate) failure: Option<String>,
+    /// After the last chunk: what the chunks have left out, in words.
+    #[prost(string, repeated, tag = "14")]
+    pub(crate) skipped: Vec<String>,
+    /// And how many keys they have, if they have left some out.
+    #[prost(uint64, optional, tag = "15")]
+    pub(crate) keys_left: Option<u64>,
 }
 
 impl PeerCall for ViewCall {
@@ -158,7 +167,7 @@ impl KeptViews {
                     .await?;
             }
             Some(ViewOperation::Read(chunk)) => match self.read(request.number, chunk).await {
-                Ok(chunk) => answer.chunk = chunk,
+                Ok(read) => answer = read,
                 Err(why) => answer.failure = Some(why),
             },
             Some(ViewOperation::Close(())) | None => {}
@@ -226,7 +235,7 @@ impl KeptViews {
         Ok(self.node.call_loops(ExportShards(selection)).await?.concat())
     }
 
-    async fn read(&self, backup: u64, chunk: ChunkId) -> Result<Option<Bytes>, String> {
+    async fn read(&self, backup: u64, chunk: ChunkId) -> Result<ViewAnswer, String> {
         let view = self
             .backups
             .lock()
@@ -234,8 +243,18 @@ impl KeptViews {
             .get(&backup)
             .and_then(|held| held.views.get(&chunk.group).cloned());
         let view = view.ok_or("the member has restarted, or was cut off for too long")?;
-        let read = self.node.run_blocking(move || view.chunk(chunk.number)).await;
-        read.map_err(text)?.map_err(text)
+        let read = self.node.run_blocking(move || {
+            if chunk.skips_damage && chunk.number == 0 {
+                view.skip_damage();
+            }
+            let chunk = view.chunk(chunk.number).map_err(text)?;
+            let mut answer = ViewAnswer { chunk, ..ViewAnswer::default() };
+            if answer.chunk.is_none() {
+                (answer.skipped, answer.keys_left) = (view.skipped(), view.keys_left());
+            }
+            Ok(answer)
+        });
+        read.await.map_err(text)?
     }
 }
 

@@ -6,7 +6,8 @@
 //! | `scrub` | a wrong checksum anywhere in a file |
 //! | `comparison` | a replica of root or of a shard whose files are sound, and hold other data than the others |
 //!
-//! A damaged replica fetches a snapshot by itself. This file only reports that: in the log, in metrics, and with an alarm.
+//! A damaged replica fetches a snapshot by itself, or goes on beside the damage if it is the only copy. This file only reports
+//! that: in the log, in metrics, and with an alarm.
 
 mod comparison;
 mod digests;
@@ -22,7 +23,7 @@ use quorate_root::error::Error;
 use tracing::{error, info};
 
 use crate::LocalMember;
-use crate::vitals::Vitals;
+use crate::vitals::{IntegrityResults, Vitals};
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// For how long the alarm stays after a repair. A small replica is repaired before any monitor has asked.
@@ -43,9 +44,9 @@ async fn report(node: LocalNode, vitals: Vitals) -> Result<(), Error> {
     let mut known: SortedMap<GroupId, Damage> = SortedMap::new();
     loop {
         let (damaged, mut gone) = (node.disk_usage().await?.damage, Vec::new());
-        let suspects = {
+        let suspects: Vec<GroupId> = {
             let integrity = vitals.integrity.borrow();
-            &integrity.irreplaceable | &integrity.disputed
+            integrity.irreplaceable.keys().chain(&integrity.disputed).copied().collect()
         };
         for group in suspects {
             if node.replica(group).await?.is_none() {
@@ -53,26 +54,51 @@ async fn report(node: LocalNode, vitals: Vitals) -> Result<(), Error> {
             }
         }
         vitals.integrity.send_modify(|integrity| {
-            let is_here = |group: &GroupId| !gone.contains(group);
-            integrity.irreplaceable.retain(is_here);
-            integrity.disputed.retain(is_here);
+            integrity.irreplaceable.retain(|group, _| !gone.contains(group));
+            integrity.disputed.retain(|group| !gone.contains(group));
             let before = std::mem::replace(&mut known, damaged.into_iter().collect());
-            for (group, damage) in known.iter().filter(|(group, it)| before.get(group) != Some(it)) {
-                let new = damage.count.saturating_sub(before.get(group).map_or(0, |it| it.count));
-                integrity.damage_found += new;
-                if new > 0 {
-                    error!(
-                        shard = group.0, error = %damage.error,
-                        "a replica is damaged, and serves nothing until another replica has sent its data; check the disk"
-                    );
-                }
-                if damage.is_repaired {
-                    info!(shard = group.0, "a damaged replica is repaired");
-                }
+            for (group, damage) in known.iter().filter(|(group, it)| before.get(group) != Some(it))
+            {
+                note_change(*group, before.get(group), damage, integrity);
             }
-            integrity.unusable = known.iter().filter(|(_, it)| !it.is_repaired).map(|(group, _)| *group).collect();
+            let unusable = known.iter().filter(|(_, it)| !it.is_repaired && it.losses.is_empty());
+            integrity.unusable = unusable.map(|(group, _)| *group).collect();
         });
         node.next_round(CHECK_EVERY).await;
+    }
+}
+
+fn note_change(
+    group: GroupId,
+    before: Option<&Damage>,
+    damage: &Damage,
+    integrity: &mut IntegrityResults,
+) {
+    let new = damage.count.saturating_sub(before.map_or(0, |it| it.count));
+    integrity.damage_found += new;
+    if !damage.losses.is_empty() {
+        error!(
+            shard = group.0,
+            lost = damage.losses.join("; "),
+            "the only replica of a shard is damaged, and refuses the requests for that data; check the disk, and run quorate doctor"
+        );
+        integrity.irreplaceable.insert(group, damage.losses.clone());
+        return;
+    }
+    if new > 0 {
+        error!(
+            shard = group.0, error = %damage.error,
+            "a replica is damaged, and serves nothing until another replica has sent its data; check the disk"
+        );
+    }
+    let was_kept = before.is_some_and(|it| !it.losses.is_empty());
+    if was_kept {
+        integrity.irreplaceable.remove(&group);
+    }
+    if damage.is_repaired && was_kept && new == 0 {
+        info!(shard = group.0, "the damaged data of a shard is deleted");
+    } else if damage.is_repaired {
+        info!(shard = group.0, "a damaged replica is repaired");
     }
 }
 

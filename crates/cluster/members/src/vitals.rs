@@ -55,8 +55,8 @@ pub struct IntegrityResults {
     pub damage_found: u64,
     /// The replicas that have given their state up, and wait for another.
     pub unusable: SortedSet<GroupId>,
-    /// The replicas with a damaged file that go on, because no other replica can replace them.
-    pub irreplaceable: SortedSet<GroupId>,
+    /// The replicas that go on beside damage, because no other replica can replace them, each with what is lost in words.
+    pub irreplaceable: SortedMap<GroupId, Vec<String>>,
     /// The shards whose replicas differ, with no majority for one state.
     pub disputed: SortedSet<GroupId>,
     /// What the scrub has read.
@@ -72,7 +72,8 @@ pub struct IntegrityResults {
 impl IntegrityResults {
     /// How many replicas are damaged now, or may be.
     pub fn damaged(&self) -> usize {
-        (&(&self.unusable | &self.irreplaceable) | &self.disputed).len()
+        let others = &self.unusable | &self.disputed;
+        others.len() + self.irreplaceable.keys().filter(|it| !others.contains(it)).count()
     }
 }
 

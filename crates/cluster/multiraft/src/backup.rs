@@ -90,6 +90,8 @@ pub enum Selection {
 pub struct Exported {
     /// What it is a view of.
     pub info: StateInfo,
+    /// Whether no other replica has the state.
+    is_only_copy: bool,
     reader: Arc<Mutex<dyn Chunks>>,
 }
 
@@ -98,6 +100,9 @@ pub type ChunkStream<'a> = Box<dyn Iterator<Item = Result<Bytes, EngineError>> +
 
 trait Chunks: Send {
     fn chunk(&mut self, number: u64) -> Result<Option<Bytes>, EngineError>;
+    fn skip_damage(&mut self);
+    fn skipped(&self) -> Vec<String>;
+    fn keys_left(&self) -> Option<u64>;
 }
 
 struct Reader<X: Export> {
@@ -125,7 +130,7 @@ impl Exported {
     ) -> Self {
         let (start, previous) = (export.position(), export.position());
         let reader = Reader { export, start, previous, next: 0, _pin: pin };
-        Exported { info, reader: Arc::new(Mutex::new(reader)) }
+        Exported { info, is_only_copy: false, reader: Arc::new(Mutex::new(reader)) }
     }
 
     /// The first chunk, the next one, or the last one again; none after the end. It reads from the disk, so don't call it in an
@@ -134,7 +139,23 @@ impl Exported {
     /// # Errors
     /// If the storage could not be read, or the number is any other.
     pub fn chunk(&self, number: u64) -> Result<Option<Bytes>, EngineError> {
-        self.reader.lock().unwrap_or_else(PoisonError::into_inner).chunk(number)
+        let chunk = self.reader.lock().unwrap_or_else(PoisonError::into_inner).chunk(number);
+        chunk.map_err(|error| if self.is_only_copy { error.in_only_copy() } else { error })
+    }
+
+    /// See [`Export::skip_damage`].
+    pub fn skip_damage(&self) {
+        self.reader.lock().unwrap_or_else(PoisonError::into_inner).skip_damage();
+    }
+
+    /// See [`Export::skipped`].
+    pub fn skipped(&self) -> Vec<String> {
+        self.reader.lock().unwrap_or_else(PoisonError::into_inner).skipped()
+    }
+
+    /// See [`Export::keys_left`].
+    pub fn keys_left(&self) -> Option<u64> {
+        self.reader.lock().unwrap_or_else(PoisonError::into_inner).keys_left()
     }
 
     /// All chunks, from the first on.
@@ -156,6 +177,18 @@ impl<X: Export<Position: Send> + Send> Chunks for Reader<X> {
         self.next += 1;
         Ok(chunk.map(|(chunk, _)| chunk))
     }
+
+    fn skip_damage(&mut self) {
+        self.export.skip_damage();
+    }
+
+    fn skipped(&self) -> Vec<String> {
+        self.export.skipped()
+    }
+
+    fn keys_left(&self) -> Option<u64> {
+        self.export.keys_left()
+    }
 }
 
 impl<M: Model<Export: Export<Position: Send> + Send + 'static>> Shards<M> {
@@ -176,7 +209,10 @@ impl<M: Model<Export: Export<Position: Send> + Send + 'static>> Shards<M> {
         {
             // A replica at rest does not poll, so it has not heard of the damage that an earlier backup has met.
             let is_at_rest = !self.busy.contains(group) && !replica.state.is_retained();
-            if is_at_rest && replica.state.poll().is_err_and(|it| it.is_damage()) {
+            if is_at_rest
+                && !replica.is_only_copy()
+                && replica.state.poll().is_err_and(|it| it.is_damage())
+            {
                 self.busy.insert(*group);
             } else {
                 views.extend(export(replica).ok());
@@ -217,7 +253,8 @@ where
 {
     let export = replica.state.export(CHUNK_BYTES)?;
     let info = replica.state_info(M::KIND, replica.state.describe());
-    Ok(Exported::new(info, export, replica.pins.clone()))
+    let is_only_copy = replica.is_only_copy();
+    Ok(Exported { is_only_copy, ..Exported::new(info, export, replica.pins.clone()) })
 }
 
 /// Gives a volume the first state of a shard in a new cluster: an exported one, or else its replayed or empty one. All

@@ -90,8 +90,10 @@ pub struct Damage {
     pub count: u64,
     /// What it has found.
     pub error: EngineError,
-    /// Whether a snapshot has replaced the state.
+    /// Whether a snapshot has replaced the state, or the damaged data was deleted.
     pub is_repaired: bool,
+    /// What is lost, in words, if the replica is the only copy and serves the rest. Otherwise it is empty.
+    pub losses: Vec<String>,
 }
 
 /// One replica.
@@ -120,6 +122,13 @@ pub struct DiskUsage {
     pub refused: Vec<Option<Kind>>,
     /// The last damage of each replica that has had any.
     pub damage: Vec<(GroupId, Damage)>,
+}
+
+impl Damage {
+    /// Damage that was just found.
+    pub fn new(count: u64, error: EngineError) -> Self {
+        Damage { count, error, is_repaired: false, losses: Vec::new() }
+    }
 }
 
 impl DiskUsage {
@@ -187,7 +196,7 @@ impl<S: StateMachine> Replica<S> {
                 let why = "its data differs from that of the majority".into();
                 let error = EngineError::Corrupt { what: "the replica".into(), why };
                 self.state.distrust(&error);
-                self.fail(error, cx);
+                self.give_up_state(error, cx);
                 Answer::Done
             }
         }

@@ -60,6 +60,12 @@ pub trait StateMachine: Storage {
     /// Answers a read from the state as it is.
     fn query(&mut self, query: &Self::Query, raft: &Raft) -> Result<Self::Reply, EngineError>;
 
+    /// Whether the only copy may take an entry out of its log, if the entry meets damage. That is wrong for a write that another
+    /// group has committed.
+    fn may_withdraw(_payload: &Bytes) -> bool {
+        true
+    }
+
     /// Passes over an entry that has no command to apply.
     fn skip(&mut self, _index: Index) {}
 
@@ -94,6 +100,25 @@ pub trait Storage {
 
     /// The newest durable batch. The log before it is dropped.
     fn poll(&mut self) -> Result<BatchNumber, EngineError>;
+
+    /// As [`Storage::poll`], for a state that has no other copy. It reports damage only if the state cannot go on beside it.
+    fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
+        self.poll()
+    }
+
+    /// The only copy has found damage, and is about to be flushed: writes again from memory what the next start must read.
+    fn secure_next_start(&mut self) {}
+
+    /// After damage at the start: makes the rest of the state usable, if `is_only_copy` says so of its marker. Returns whether
+    /// it has.
+    fn open_despite_damage(&mut self, _is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
+        false
+    }
+
+    /// What the known damage has cost, in words; empty once that data is deleted. None if the model cannot tell.
+    fn losses(&self) -> Option<Vec<String>> {
+        None
+    }
 
     /// The space that the state occupies: for quotas, placement and the timing of flushes.
     fn size(&self) -> Size;
@@ -192,6 +217,19 @@ pub trait Export {
 
     /// The next chunk, and whether it is the last; none after that. An error leaves the position as it was.
     fn read(&mut self) -> Result<Option<(Bytes, bool)>, EngineError>;
+
+    /// Has all reads from the first chunk on leave out damaged data, if the model can give a valid state without it.
+    fn skip_damage(&mut self) {}
+
+    /// What the chunks before the position have left out, in words.
+    fn skipped(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// How many keys the chunks have, if they leave some out.
+    fn keys_left(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Takes the chunks of an [`Export`].

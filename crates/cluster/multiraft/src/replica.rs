@@ -102,10 +102,15 @@ impl<S: StateMachine> Replica<S> {
         group: GroupId,
         config: Arc<Config>,
         mut durable: raft::Durable,
-        Opened { state, mut stop }: Opened<S>,
+        Opened { mut state, mut stop }: Opened<S>,
         encode_reply: Option<fn(&S::Reply) -> Bytes>,
         cx: &mut Context<'_>,
     ) -> Self {
+        let is_usable = matches!(&stop, Some(Stop::Storage(error)) if error.is_damage())
+            && state.open_despite_damage(&|marker| {
+                let applied = decode_snapshot(Bytes::copy_from_slice(marker));
+                applied.is_ok_and(|it| it.membership.is_only_voter(config.raft.me))
+            });
         let applied = match Bytes::copy_from_slice(state.marker()) {
             none if none.is_empty() => Snapshot::default(),
             bytes => decode_snapshot(bytes).unwrap_or_else(|error| {
@@ -155,6 +160,9 @@ impl<S: StateMachine> Replica<S> {
             leader_changes: 0,
         };
         match stop {
+            Some(Stop::Storage(error)) if is_usable && replica.is_only_copy() => {
+                replica.keep_damage(error);
+            }
             Some(Stop::Storage(error)) => replica.give_up_state(error, cx),
             Some(Stop::Unknown(why)) => replica.halt(why),
             // A state that was moved aside at the start ends before its log.
@@ -360,10 +368,12 @@ impl<S: StateMachine> Replica<S> {
         self.with_raft(cx, |raft, _, out| raft.spread_commit(out));
     }
 
-    /// The storage could not be read. Damage costs this replica its state. Any other error may pass, and may strike all
-    /// replicas at one time: the state stays, and the next [`Replica::retry`] tries again.
+    /// The storage could not be read. Damage costs this replica its state, unless it is the only copy. Any other error may
+    /// pass, and may strike all replicas at one time: the state stays, and the next [`Replica::retry`] tries again.
     pub fn fail(&mut self, error: EngineError, cx: &mut Context<'_>) {
-        if error.is_damage() || self.config.mutants().has("gives_up_good_state") {
+        if error.is_damage() && self.is_only_copy() {
+            self.keep_damage(error);
+        } else if error.is_damage() || self.config.mutants().has("gives_up_good_state") {
             self.give_up_state(error, cx);
         } else {
             self.stalled = Some(error);
@@ -481,7 +491,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// From here on the replica only votes and acknowledges, until a snapshot replaces its state.
-    fn give_up_state(&mut self, error: EngineError, cx: &mut Context<'_>) {
+    pub(crate) fn give_up_state(&mut self, error: EngineError, cx: &mut Context<'_>) {
         if self.failed.is_none() {
             self.failed = Some(error);
             self.memory.suspend();

@@ -217,7 +217,7 @@ impl<M: Model> Shards<M> {
         {
             self.busy.insert(group);
         }
-        if replica.failure().is_some() {
+        if replica.failure().is_some() || replica.keeps_damage() {
             self.measured.stale.insert(group);
         }
         if self.halted.is_none() {

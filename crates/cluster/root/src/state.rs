@@ -248,6 +248,10 @@ impl Storage for State {
         self.store.poll()
     }
 
+    fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
+        self.store.poll_despite_damage()
+    }
+
     fn size(&self) -> Size {
         self.store.size()
     }

@@ -81,12 +81,27 @@ impl StateMachine for RangeState {
     type Reply = Reply;
 
     fn apply(&mut self, entry: Committed<'_>) -> Result<Reply, Stop> {
+        // Damage in the only copy must fail a write before root commits it.
+        let is_alone = entry.raft.membership().members.len() == 1;
+        let probe = |stages: &[Stage]| {
+            stages.iter().filter(|_| is_alone).try_for_each(|it| self.store.probe(it))
+        };
         match Entry::read(entry.payload).map_err(|error| Stop::Unknown(error.to_string()))? {
-            Entry::Stage(stage) => self.store.stage([stage])?,
-            Entry::Stages(all) => self.store.stage(all.stages)?,
+            Entry::Stage(stage) => {
+                probe(std::slice::from_ref(&stage))?;
+                self.store.stage([stage])?;
+            }
+            Entry::Stages(all) => {
+                probe(&all.stages)?;
+                self.store.stage(all.stages)?;
+            }
             Entry::Advance(advance) => self.store.advance(&advance)?,
         }
         Ok(Reply::default())
+    }
+
+    fn may_withdraw(payload: &Bytes) -> bool {
+        !matches!(Entry::read(payload.clone()), Ok(Entry::Advance(_)))
     }
 
     fn query(&mut self, (): &(), _: &Raft) -> Result<Reply, EngineError> {
@@ -115,6 +130,10 @@ impl Storage for RangeState {
 
     fn poll(&mut self) -> Result<BatchNumber, EngineError> {
         self.store.poll()
+    }
+
+    fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
+        self.store.poll_despite_damage()
     }
 
     fn size(&self) -> Size {

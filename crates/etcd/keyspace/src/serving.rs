@@ -202,8 +202,10 @@ impl Ranges {
                     Ok(Reply { is_compacted: true, replica, ..Reply::default() })
                 }
                 Some((Err(StoreError::Storage(error)), _)) => {
-                    self.shards.with(group, cx, |replica, cx| replica.fail(error, cx));
-                    Err(Failure::Unavailable)
+                    self.shards.with(group, cx, |replica, cx| replica.fail(error.clone(), cx));
+                    let is_lost = error.is_damage()
+                        && self.shards.get(group).is_some_and(|it| it.keeps_damage());
+                    Err(if is_lost { Failure::Storage(error) } else { Failure::Unavailable })
                 }
                 _ => Err(Failure::Unavailable),
             };

@@ -255,5 +255,6 @@ pub(crate) fn unreadable(cx: &Context, error: &EngineError) -> ErrorCode {
     if cx.session.service.log_throttle.is_news("unreadable") {
         tracing::warn!(%error, "cannot read the records of a partition");
     }
-    ErrorCode::KAFKA_STORAGE_ERROR
+    // Clients repeat a request after a storage error, and tell their application nothing.
+    if error.is_lost() { ErrorCode::CORRUPT_MESSAGE } else { ErrorCode::KAFKA_STORAGE_ERROR }
 }

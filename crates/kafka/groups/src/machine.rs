@@ -102,6 +102,10 @@ impl Storage for GroupState {
         self.store.table.poll()
     }
 
+    fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
+        self.store.table.engine.poll_despite_damage()
+    }
+
     fn size(&self) -> Size {
         self.store.table.engine.size()
     }

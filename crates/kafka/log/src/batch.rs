@@ -39,6 +39,16 @@ impl Aborted {
         [first_offset, stable_offset].map(i64::to_be_bytes).concat()
     }
 
+    /// The marker, in the place of a lost one.
+    pub(crate) fn to_marker(self) -> Vec<u8> {
+        let Aborted { producer_id, first_offset, marker_offset, stable_offset } = self;
+        let marker =
+            Marker { producer_id, producer_epoch: 0, commits: false, coordinator_epoch: 0 };
+        let mut bytes = marker.to_batch_with(-1, &Aborted::note(first_offset, stable_offset));
+        batch::assign(&mut bytes, marker_offset, -1).expect("a batch has a header");
+        bytes
+    }
+
     fn in_marker(bytes: &[u8], marker_offset: i64) -> Option<Self> {
         let records = Records::of(bytes).ok()?;
         let mut note = records.iter().next()?.ok()?.value?.get(Marker::NOTE_AT..)?;

@@ -36,7 +36,7 @@ mod waits;
 
 pub use batch::Aborted;
 pub use copies::Stretch;
-pub use entry::blobs_in;
+pub use entry::{blobs_in, without_records};
 pub use feeds::{Cursors, Delivery, Source};
 pub use partition::{Partition, Query};
 pub use partitions::Partitions;

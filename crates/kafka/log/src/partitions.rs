@@ -456,6 +456,7 @@ impl Partitions {
     fn after_step(&mut self, group: GroupId, cx: &mut Context<'_>) {
         let answers = self.shards.get_mut(group).map(|replica| {
             followers::spread_commit(replica, cx);
+            replica.state.volume.folder.set_only_copy(replica.is_only_copy());
             replica.state.volume.note_logged(replica.raft.durable_index());
             std::mem::take(&mut replica.answers)
         });

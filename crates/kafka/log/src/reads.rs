@@ -158,7 +158,8 @@ impl Records {
     /// returned however large it is.
     ///
     /// # Errors
-    /// If a file cannot be read, or the replica has left. The replica learns of damage, and fetches a snapshot.
+    /// If a file cannot be read, or the replica has left. The replica learns of damage, and fetches a snapshot. The
+    /// only replica gives the batches before the damage, and a [lost](EngineError::is_lost) error if there are none.
     pub fn read(&self, bytes_max: usize, at_least_one: bool) -> Result<Bytes, EngineError> {
         self.read_with_end(bytes_max, at_least_one).map(|(bytes, _)| bytes)
     }
@@ -189,11 +190,13 @@ impl Records {
         let View { segments, offset } = &self.view;
         for segment in segments.iter() {
             let mut reader = segment.noting(segment.read_near(*offset))?;
-            while let Some(length) = segment.noting(reader.next_length())? {
-                if length > LONG_BATCH_BYTES
-                    || segment.noting(reader.next())?.is_some_and(|it| it.end_offset > *offset)
-                {
+            while let Some(length) = reader.next_length_from(*offset)? {
+                if length > LONG_BATCH_BYTES {
                     return Ok(length);
+                }
+                if let Some(first) = reader.next_from(*offset)?.filter(|it| it.end_offset > *offset)
+                {
+                    return Ok(first.len());
                 }
             }
         }
@@ -206,9 +209,8 @@ impl Records {
         bytes_max: usize,
         at_least_one: bool,
     ) -> Result<(Bytes, i64), EngineError> {
-        let View { segments, offset } = &self.view;
         let mut output = Vec::with_capacity(bytes_max.min(self.bytes as usize));
-        let mut end = *offset;
+        let mut end = self.view.offset;
         for batch in &self.loose {
             let fits =
                 output.len() + batch.len() <= bytes_max || (at_least_one && output.is_empty());
@@ -217,27 +219,40 @@ impl Records {
             }
             output.extend_from_slice(batch);
         }
+        match self.read_segments((bytes_max, at_least_one), &mut output, &mut end) {
+            Err(error) if output.is_empty() || !error.is_lost() => Err(error),
+            _ => Ok((output.into(), end)),
+        }
+    }
+
+    /// Adds batches to the output, and moves the end behind them.
+    fn read_segments(
+        &self,
+        (bytes_max, at_least_one): (usize, bool),
+        output: &mut Vec<u8>,
+        end: &mut i64,
+    ) -> Result<(), EngineError> {
+        let View { segments, offset } = &self.view;
         for segment in segments.iter() {
             let mut reader = segment.noting(segment.read_near(*offset))?;
-            while let Some(length) = segment.noting(reader.next_length())? {
-                let fits =
-                    output.len() + length <= bytes_max || (at_least_one && output.is_empty());
-                if !fits && length > LONG_BATCH_BYTES {
-                    return Ok((output.into(), end));
+            while let Some(length) = reader.next_length_from(*offset)? {
+                let taken = output.len();
+                let fits = |length| taken + length <= bytes_max || (at_least_one && taken == 0);
+                if !fits(length) && length > LONG_BATCH_BYTES {
+                    return Ok(());
                 }
-                let Some(batch) =
-                    segment.noting(reader.next())?.filter(|it| it.end_offset > *offset)
+                let Some(batch) = reader.next_from(*offset)?.filter(|it| it.end_offset > *offset)
                 else {
                     continue;
                 };
-                if !fits || batch.base_offset >= self.upto {
-                    return Ok((output.into(), end));
+                if !fits(batch.len()) || batch.base_offset >= self.upto {
+                    return Ok(());
                 }
-                batch.write_to(&mut output);
-                end = batch.end_offset;
+                batch.write_to(output);
+                *end = batch.end_offset;
             }
         }
-        Ok((output.into(), end))
+        Ok(())
     }
 }
 
@@ -294,7 +309,7 @@ impl Search {
         }
         let mut reader = segment
             .read_from(|it| it.max_timestamp_before < from_time || it.base_offset <= start)?;
-        while let Some(batch) = reader.next()? {
+        while let Some(batch) = reader.next_from(start)? {
             if batch.max_timestamp < from_time || batch.end_offset <= start {
                 continue;
             }

@@ -60,6 +60,7 @@ pub struct Volume {
     pub(crate) mutants: Mutants,
     /// False until the checkpoint was read, and if it is damaged.
     is_loaded: bool,
+    is_suspected: bool,
     state: Marked,
     /// Whether the state has changed since the newest batch.
     is_changed: bool,
@@ -102,6 +103,7 @@ impl Volume {
             strays: Vec::new(),
             mutants: Mutants::NONE,
             is_loaded: false,
+            is_suspected: false,
             state: Marked::default(),
             is_changed: false,
             is_freeing: false,
@@ -130,11 +132,19 @@ impl Volume {
         self.fresh_bytes + self.flush.as_ref().map_or(0, |it| it.bytes)
     }
 
+    /// Has the newest records checked once the replica starts, because the write-ahead log's copy of some was damaged.
+    pub fn suspect_newest(&mut self) {
+        self.is_suspected = true;
+    }
+
     pub(crate) fn load(&mut self) -> Result<(), Stop> {
         if !self.is_loaded {
             // Damage is not read twice: the files of the received pieces must have one owner.
             self.error.clone().map_or(Ok(()), Err)?;
             self.read_folder()?;
+            if self.is_suspected {
+                self.folder.pool.submit(integrity::find_newest_gaps(self.log()));
+            }
             if self.mutants.has("forgets_a_pending_compaction") {
                 self.state.log.cleaned = self.state.log.goal;
             }
@@ -195,9 +205,12 @@ impl Volume {
         self.resume_flush_if(|it| it.until <= upto);
     }
 
-    /// The damage that a reader has found.
+    /// The damage that a reader has found. In the only copy, that of deleted records does not count.
     pub(crate) fn damage(&self) -> Option<&EngineError> {
-        self.state.log.segments.iter().find_map(|it| it.files.damage.get())
+        let Log { segments, start_offset, .. } = &self.state.log;
+        let counts =
+            |it: &Segment| !self.folder.is_only_copy() || !it.losses(*start_offset).is_empty();
+        segments.iter().find_map(|it| it.files.damage.get().filter(|_| counts(it)))
     }
 
     /// Reads the checkpoint and the received pieces. Damage in the checkpoint leaves the state empty.
@@ -338,13 +351,14 @@ impl Volume {
         Ok(())
     }
 
-    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
+    fn poll(&mut self, despite_damage: bool) -> Result<BatchNumber, EngineError> {
         self.resume_flush_if(|it| {
             it.polls += 1;
             it.polls > BLOB_POLLS_MAX
         });
         self.collect_flush();
-        if let Some(damage) = self.damage().or(self.error.as_ref().filter(|it| it.is_damage())) {
+        let damage = self.damage().filter(|_| !despite_damage);
+        if let Some(damage) = damage.or(self.error.as_ref().filter(|it| it.is_damage())) {
             return Err(damage.clone());
         }
         let log = &mut self.state.log;
@@ -416,7 +430,21 @@ impl Storage for Partition {
     }
 
     fn poll(&mut self) -> Result<BatchNumber, EngineError> {
-        self.volume.poll()
+        self.volume.poll(false)
+    }
+
+    fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
+        self.volume.poll(true)
+    }
+
+    fn open_despite_damage(&mut self, is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
+        self.volume.is_loaded && is_only_copy(self.marker())
+    }
+
+    fn losses(&self) -> Option<Vec<String>> {
+        let Log { segments, start_offset, .. } = self.volume.log();
+        let losses = segments.iter().flat_map(|it| it.losses(*start_offset));
+        self.volume.is_loaded.then(|| losses.collect())
     }
 
     fn size(&self) -> Size {
@@ -479,7 +507,7 @@ impl Storage for Partition {
     }
 
     fn scrub(&self, below: u64) -> Option<Scrub> {
-        integrity::scrub(self.volume.log(), below)
+        integrity::scrub(self.volume.log(), below, self.volume.folder.is_only_copy())
     }
 
     fn is_saturated(&self) -> bool {

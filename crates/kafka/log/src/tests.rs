@@ -3,6 +3,7 @@
 mod blobs;
 mod copies;
 mod long_batches;
+mod only_copy;
 mod space;
 mod transactions;
 mod transfers;

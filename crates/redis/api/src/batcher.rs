@@ -337,8 +337,8 @@ impl Batch {
                     Some(Reply::Moved(_) | Reply::Refused(Refusal::Slow)) => None,
                     reply => reply.map(Ok),
                 },
-                // One command that is too new for the cluster must not fail the others.
-                Err(error) if error.is_before_upgrade() => None,
+                // One command that is too new for the cluster, or meets damage, must not fail the others.
+                Err(error) if error.is_before_upgrade() || (error.is_damage() && !is_alone) => None,
                 Err(error) => Some(Err(error.clone())),
             };
             // Its connection may have ended.

@@ -304,6 +304,22 @@ impl Storage for SlotState {
         self.store.poll()
     }
 
+    fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
+        self.store.poll_despite_damage()
+    }
+
+    fn secure_next_start(&mut self) {
+        self.store.rewrite_counts();
+    }
+
+    fn open_despite_damage(&mut self, is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
+        self.store.open_despite_damage(is_only_copy)
+    }
+
+    fn losses(&self) -> Option<Vec<String>> {
+        self.store.losses()
+    }
+
     fn size(&self) -> Size {
         self.store.size()
     }
@@ -516,6 +532,18 @@ impl Export for Chunks<SnapshotReader> {
 
     fn read(&mut self) -> Result<Option<(Bytes, bool)>, EngineError> {
         Ok(self.0.read()?.map(|chunk| (chunk, self.0.is_over())))
+    }
+
+    fn skip_damage(&mut self) {
+        self.0.skip_damage();
+    }
+
+    fn skipped(&self) -> Vec<String> {
+        Vec::from_iter(self.0.skipped())
+    }
+
+    fn keys_left(&self) -> Option<u64> {
+        self.0.keys_left()
     }
 }
 

@@ -97,6 +97,11 @@ impl Unavailable {
         LASTING.iter().find(|(reason, _)| why.contains(reason)).map(|(_, code)| *code)
     }
 
+    /// Whether the command has met damage that no replica can repair.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Unavailable::NotDone(why) if why.contains(DAMAGED))
+    }
+
     /// Whether the command was refused because some member does not know it yet. Then no such command has ever happened.
     pub fn is_before_upgrade(&self) -> bool {
         matches!(self, Unavailable::NotDone(why) if why.contains(BEFORE_UPGRADE))

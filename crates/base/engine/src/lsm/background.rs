@@ -29,6 +29,8 @@ use crate::{BatchNumber, DiskSpace, Effort, EngineError, Reclaim, Result};
 
 /// How long after an error nothing is tried again.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The same after damage. The next attempt will probably write as much, and fail at the same block.
+const PAUSE_AFTER_DAMAGE: Duration = Duration::from_secs(60);
 
 /// How long the thread that frees a memtable leaves the allocator to others before it goes on.
 const PAUSE_BETWEEN_FREES: Duration = Duration::from_millis(1);
@@ -155,8 +157,9 @@ struct Attempts {
 
 impl Attempts {
     fn fail(&mut self, error: EngineError) {
+        let pause = if error.is_damage() { PAUSE_AFTER_DAMAGE } else { PAUSE };
         self.error = Some(error);
-        self.held_until = Some(Instant::now() + PAUSE);
+        self.held_until = Some(Instant::now() + pause);
     }
 
     fn is_held(&self) -> bool {
@@ -228,6 +231,9 @@ impl Background {
     pub(super) fn reclaim(&self, upto: BatchNumber, effort: Effort) -> Reclaim {
         let (reclaim, completion) = Reclaim::begin();
         let mut state = self.shared.state();
+        // The caller must not wait out the pause after damage.
+        let has_met_damage = state.merging.error.as_ref().is_some_and(EngineError::is_damage);
+        state.merging.held_until.take_if(|_| has_met_damage);
         state.wanted.push(Wanted { upto, effort, completion });
         self.shared.tree.orders.set_reclaiming(true);
         self.shared.schedule(&mut state);
@@ -249,7 +255,9 @@ impl Background {
         let error = found.or(flushing.error.as_ref()).or(merging.error.as_ref()).cloned();
         let is_merging = state.has_new_tables || merging.is_under_way || !state.wanted.is_empty();
         let reclaimed = std::mem::take(&mut state.reclaimed);
-        let delays_writes = is_merging && !self.shared.tree.resources.long_merges.awaits_writes();
+        let delays_writes = is_merging
+            && !error.as_ref().is_some_and(EngineError::is_damage)
+            && !self.shared.tree.resources.long_merges.awaits_writes();
         Progress {
             tables: state.tables.clone(),
             durable: state.durable,
@@ -258,6 +266,11 @@ impl Background {
             error,
             reclaimed,
         }
+    }
+
+    /// Why the last flush has failed, if it has.
+    pub(super) fn flush_error(&self) -> Option<EngineError> {
+        self.shared.state().flushing.error.clone()
     }
 
     /// Frees what is read no more, elsewhere.

@@ -90,6 +90,9 @@ const CHECK_GARBAGE_EVERY: Duration = Duration::from_secs(3);
 /// Up to how many sealed memtables a reclaim that is only tried adds one. They pile up on a full disk, and reads look into each.
 const SEALED_MAX: usize = 64;
 
+/// How many runs may pile up above a damaged table, which no merge can read. The library counts a level's runs in one byte.
+const UNMERGED_RUNS_MAX: usize = 200;
+
 /// How many keys a poll passes of a range that a view has asked to be cached: some tens of microseconds of work.
 const HINTED_KEYS_MAX: usize = 256;
 
@@ -395,6 +398,18 @@ impl Engine for LsmEngine {
         // A damaged engine fails every poll, and is still written to.
         picked_up.and(self.mend_pointer())?;
         Ok(self.durable)
+    }
+
+    fn poll_despite_damage(&mut self) -> Result<BatchNumber> {
+        match self.poll() {
+            Err(error)
+                if error.is_damage() && self.now.tables.newest_runs() < UNMERGED_RUNS_MAX =>
+            {
+                self.mend_pointer()?;
+                self.background.flush_error().map_or(Ok(self.durable), Err)
+            }
+            polled => polled,
+        }
     }
 
     fn size(&self) -> Size {

@@ -308,6 +308,14 @@ impl Store {
         self.engine.poll()
     }
 
+    /// See [`Engine::poll_despite_damage`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
+        self.engine.poll_despite_damage()
+    }
+
     /// See [`Engine::reclaim`].
     pub fn reclaim(&mut self, effort: Effort) -> Reclaim {
         self.engine.reclaim(effort)

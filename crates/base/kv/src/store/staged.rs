@@ -18,10 +18,10 @@ use quorate_engine::EngineError;
 
 use super::layout::{Bounds, damaged};
 use super::write::Step;
-use super::{Binding, Store};
+use super::{Allowance, Binding, Store};
 use crate::error::Error;
 use crate::ledger::{Advance, Due, Stage};
-use crate::request::{Command, LeaseId, Operation, Response, Revision};
+use crate::request::{Command, LeaseId, Operation, RangeEnd, Response, Revision};
 use crate::reserved::PrefixCompaction;
 use crate::wire;
 
@@ -58,6 +58,25 @@ impl Store {
             }
         }
         Ok(())
+    }
+
+    /// Reads the keys that a write would change: of a long range, those that one entry deletes.
+    ///
+    /// # Errors
+    /// What the engine could not read.
+    pub fn probe(&self, stage: &Stage) -> Result<(), EngineError> {
+        let Ok(Command::Txn(txn)) = wire::decode(stage.operations.clone()) else { return Ok(()) };
+        txn.success.iter().try_for_each(|operation| match operation {
+            Operation::Put(put) => self.map().newest(&put.key).map(drop),
+            Operation::DeleteRange(delete) if delete.range.end == RangeEnd::Single => {
+                self.map().newest(&delete.range.start).map(drop)
+            }
+            Operation::DeleteRange(delete) => {
+                let mut keys = self.map().pass_now(&delete.range).take(Allowance::IN_LOG.keys + 1);
+                keys.try_for_each(|it| it.map(drop))
+            }
+            Operation::Range(_) | Operation::Txn(_) => Ok(()),
+        })
     }
 
     /// Whether something is staged that can go at this floor.

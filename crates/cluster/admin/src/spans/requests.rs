@@ -275,6 +275,7 @@ fn error_of(outcome: &Outcome) -> Option<&'static str> {
         Outcome::NotNow => Some("not ready"),
         Outcome::Overloaded => Some("overloaded"),
         Outcome::NoSpace => Some("no space"),
+        Outcome::Damaged => Some("damaged"),
         Outcome::Unknown => Some("unknown outcome"),
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_duties::replicas::LocalReplica;
 use quorate_engine::{EngineError, Scrub};
+use quorate_multiraft::GUEST;
 use quorate_multiraft::care::{Answer, Task};
 use quorate_root::error::Error;
 use tracing::{error, warn};
@@ -39,9 +40,9 @@ async fn scrub(replica: &LocalReplica, local: &LocalMember) -> Result<(), Error>
             (_, Err(error)) => warn!(shard = group.0, %error, "the scrub cannot read a file"),
         }
     }
-    local.vitals.integrity.send_modify(|it| {
-        it.irreplaceable.remove(&group);
-    });
+    if group == GUEST {
+        local.vitals.integrity.send_modify(|it| drop(it.irreplaceable.remove(&group)));
+    }
     Ok(())
 }
 
@@ -66,18 +67,18 @@ async fn check(
 async fn on_damage(replica: &LocalReplica, file: Scrub, error: &EngineError, local: &LocalMember) {
     let group = replica.info.group;
     let Some(position) = replica.position().await else { return };
-    if position.voters.len() > 1 {
+    if position.voters.len() > 1 || group != GUEST {
         file.report(error);
         replica.ask(Task::Wake).await;
         return;
     }
-    // No snapshot would come, and the rest of the data can still be read.
+    // The guest would give up its damaged keys, though no other node has them and its caches may.
     error!(
         shard = group.0, %error,
         "the only replica of a shard is damaged, and serves until a request meets the damage; check the disk, and restore a backup"
     );
-    local
-        .vitals
-        .integrity
-        .send_modify(|it| it.damage_found += u64::from(it.irreplaceable.insert(group)));
+    local.vitals.integrity.send_modify(|it| {
+        let known = it.irreplaceable.insert(group, vec![error.to_string()]);
+        it.damage_found += u64::from(known.is_none());
+    });
 }

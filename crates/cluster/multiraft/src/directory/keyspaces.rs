@@ -78,6 +78,21 @@ impl ShardEntry {
 }
 
 impl Directory {
+    /// A group as an operator knows it.
+    pub fn name_of(&self, group: GroupId) -> String {
+        let named = self.keyspaces().find_map(|keyspace| {
+            let number = keyspace.shards.iter().position(|it| it.group() == group)?;
+            Some(match keyspace.kind {
+                Kind::SLOTS | Kind::RANGES => format!("shard {} of {}", group.0, keyspace.name),
+                _ => format!("partition {number} of {:?}", keyspace.name),
+            })
+        });
+        named.unwrap_or_else(|| match group {
+            crate::ROOT => "root".into(),
+            _ => format!("shard {}", group.0),
+        })
+    }
+
     /// All keyspaces, in the order of [`Directory::placed`].
     pub fn keyspaces(&self) -> impl Iterator<Item = KeyspaceRef<'_>> {
         self.built_in_and(self.partitioned())

@@ -36,12 +36,13 @@ impl<S: StateMachine> Replica<S> {
                     self.applied = index;
                     self.memory.add(bytes);
                     self.take_wanted_digest();
+                    let reply = reply.ok_or_else(|| self.take_refusal());
                     if let Some(id) = id {
                         self.committed.pop_front();
-                        self.answers.push((id, reply.ok_or(Failure::Unavailable)));
+                        self.answers.push((id, reply));
                     }
                 }
-                Err(Stop::Storage(error)) => self.fail(error, cx),
+                Err(Stop::Storage(error)) => self.fail_entry(index, error, cx),
                 Err(Stop::Unknown(why)) => self.halt(why),
             }
         }
@@ -60,7 +61,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn is_blocked(&self) -> bool {
-        self.failed.is_some() || self.is_stalled() || self.halted.is_some()
+        self.failed.is_some() || self.is_stalled() || self.halted.is_some() || self.is_withdrawing()
     }
 
     /// Applies one entry. There is no reply if it has no command, or one that has expired.

@@ -2,20 +2,30 @@
 //!
 //! Replicas are compared without an entry in the log. Each is asked for its digest at the same index, before it passes it.
 //! It takes a view of its state right after that entry.
+//!
+//! No snapshot repairs the only voter of a group. So that replica *keeps* its damage: it refuses the requests that meet the
+//! damage, and serves the others.
 
 use quorate_core::SortedMap;
-use quorate_engine::EngineError;
+use quorate_engine::{BatchNumber, EngineError};
 use quorate_raft::Index;
 
 use super::Replica;
-use crate::Failure;
 use crate::care::{Answer, Damage, Parcel};
 use crate::model::{Digest, StateMachine};
+use crate::router::sessions::Header;
 use crate::wire::encode_snapshot;
+use crate::{Context, Failure};
 
 #[derive(Default)]
 pub(super) struct Integrity {
     damage: Option<Damage>,
+    /// Whether the replica serves beside that damage.
+    is_kept: bool,
+    /// Whether it has been flushed since. After a crash, an entry that needs the damaged data could not be applied again.
+    is_secured: bool,
+    /// The entry that has met damage and was withdrawn, until the empty one in its place is applied.
+    withdrawn: Option<(Index, EngineError)>,
     /// The digests that were asked for; none until the entry is applied.
     digests: SortedMap<Index, Option<(Digest, Option<Digest>)>>,
 }
@@ -23,8 +33,82 @@ pub(super) struct Integrity {
 impl<S: StateMachine> Replica<S> {
     /// The last damage since the start, though it may be repaired.
     pub(crate) fn damage(&self) -> Option<Damage> {
-        let is_repaired = self.present_damage().is_none();
-        self.integrity.damage.clone().map(|damage| Damage { is_repaired, ..damage })
+        let damage = self.integrity.damage.clone()?;
+        let is_repaired = self.present_damage().is_none() && !self.keeps_damage();
+        let losses = self
+            .keeps_damage()
+            .then(|| self.state.losses().unwrap_or_else(|| vec![damage.error.to_string()]));
+        Some(Damage { is_repaired, losses: losses.unwrap_or_default(), ..damage })
+    }
+
+    /// Whether no other replica can repair this one.
+    pub fn is_only_copy(&self) -> bool {
+        self.raft.membership().is_only_voter(self.config.raft.me)
+    }
+
+    /// Whether the replica serves beside damage that no other replica can repair.
+    pub fn keeps_damage(&self) -> bool {
+        self.integrity.is_kept && self.failed.is_none()
+    }
+
+    /// Notes damage in the only copy.
+    pub(super) fn keep_damage(&mut self, error: EngineError) {
+        if self.failed.is_none() && !std::mem::replace(&mut self.integrity.is_kept, true) {
+            self.count_damage(error);
+        }
+    }
+
+    /// Polls the storage. The only copy goes on beside its damage for as long as its storage can.
+    pub(super) fn poll_state(&mut self) -> Result<BatchNumber, EngineError> {
+        if self.keeps_damage() && !std::mem::replace(&mut self.integrity.is_secured, true) {
+            self.state.secure_next_start();
+            self.flush();
+        }
+        match self.state.poll() {
+            Err(error) if error.is_damage() && self.is_only_copy() => {
+                self.keep_damage(error);
+                self.state.poll_despite_damage()
+            }
+            polled => {
+                if self.integrity.is_kept && self.state.losses().is_some_and(|it| it.is_empty()) {
+                    self.integrity.is_kept = false;
+                }
+                polled
+            }
+        }
+    }
+
+    /// An entry could not be applied. After damage, the only copy takes the entry out of its log. It must not just pass over
+    /// the entry, because a restart or a restore from the archive might apply it. An entry of an earlier run may have been
+    /// acknowledged, so it stays, and costs the replica its state.
+    pub(super) fn fail_entry(&mut self, index: Index, error: EngineError, cx: &mut Context<'_>) {
+        if !error.is_damage() {
+            self.fail(error, cx);
+        } else if self.may_withdraw(index)
+            && self.with_raft(cx, |raft, config, out| raft.withdraw(config, index, out))
+        {
+            self.keep_damage(error.clone());
+            self.integrity.withdrawn = Some((index, error));
+        } else {
+            self.give_up_state(error, cx);
+        }
+    }
+
+    fn may_withdraw(&self, index: Index) -> bool {
+        let Some(mut payload) = self.raft.log().get(index).map(|it| it.payload.clone()) else {
+            return false;
+        };
+        (self.sessions.is_none() || Header::take(&mut payload).is_ok()) && S::may_withdraw(&payload)
+    }
+
+    /// Whether a crash could bring a withdrawn entry back. Its client is not answered until then.
+    pub(super) fn is_withdrawing(&self) -> bool {
+        self.integrity.withdrawn.as_ref().is_some_and(|(at, _)| *at > self.raft.durable_index())
+    }
+
+    /// Why the entry that was just applied has had no effect.
+    pub(super) fn take_refusal(&mut self) -> Failure {
+        self.integrity.withdrawn.take().map_or(Failure::Unavailable, |it| Failure::Storage(it.1))
     }
 
     /// The digest of the state after an entry. It is given out once.
@@ -63,9 +147,14 @@ impl<S: StateMachine> Replica<S> {
     /// To be called when the state may have become unusable. A repair can be over before the process asks.
     pub(super) fn note_damage(&mut self) {
         if let Some(error) = self.present_damage() {
-            let count = self.integrity.damage.as_ref().map_or(0, |earlier| earlier.count) + 1;
-            self.integrity.damage = Some(Damage { count, error, is_repaired: false });
+            self.integrity.is_kept = false;
+            self.count_damage(error);
         }
+    }
+
+    fn count_damage(&mut self, error: EngineError) {
+        let count = self.integrity.damage.as_ref().map_or(0, |earlier| earlier.count) + 1;
+        self.integrity.damage = Some(Damage::new(count, error));
     }
 
     fn present_damage(&self) -> Option<EngineError> {

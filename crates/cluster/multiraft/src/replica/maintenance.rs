@@ -127,7 +127,7 @@ impl<S: StateMachine> Replica<S> {
             self.maintenance.is_staggered = true;
             self.state.flush();
         }
-        let polled = self.state.poll();
+        let polled = self.poll_state();
         if polled.is_err() {
             self.memory.suspend();
         }
@@ -147,7 +147,7 @@ impl<S: StateMachine> Replica<S> {
             // Nothing is lost: the log has it all, and the engine tries again.
             Err(EngineError::Full { .. }) => self.maintenance.is_full = true,
             Err(error) if error.is_damage() || self.config.mutants().has("gives_up_good_state") => {
-                self.fail(error, cx);
+                self.give_up_state(error, cx);
             }
             Err(error) => self.maintenance.unwritten = Some(error),
         }
@@ -207,7 +207,9 @@ impl<S: StateMachine> Replica<S> {
         let last = std::mem::replace(&mut self.maintenance.last_applied, self.applied);
         self.maintenance.quiet_for =
             if last == self.applied { self.maintenance.quiet_for + 1 } else { 0 };
-        if self.maintenance.quiet_for == QUIET_TICKS {
+        // Damage may stop an engine's merges, and it can then take only so many flushes.
+        let spares_flushes = self.keeps_damage() && !S::IS_INCREMENTAL;
+        if self.maintenance.quiet_for == QUIET_TICKS && !spares_flushes {
             self.state.flush();
         }
         let has_replies = self.sessions.as_mut().is_some_and(|it| it.tick(&self.config));

@@ -99,6 +99,8 @@ pub enum Outcome<R = Bytes> {
     Overloaded,
     /// It did not happen: there is no room for it.
     NoSpace,
+    /// It did not happen: it has met damage in the shard's only replica.
+    Damaged,
     /// It may have happened.
     Unknown,
 }
@@ -113,6 +115,7 @@ impl<R> Outcome<R> {
             Outcome::NotNow => Outcome::NotNow,
             Outcome::Overloaded => Outcome::Overloaded,
             Outcome::NoSpace => Outcome::NoSpace,
+            Outcome::Damaged => Outcome::Damaged,
             Outcome::Unknown => Outcome::Unknown,
         }
     }

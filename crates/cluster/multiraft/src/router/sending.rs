@@ -299,6 +299,11 @@ impl<M: Model> Shards<M> {
         match outcome {
             Outcome::Overloaded => self.end(id, Failure::Overloaded),
             Outcome::NoSpace => self.end(id, Failure::NoSpace),
+            Outcome::Damaged => {
+                let what = format!("the only replica of shard {}", group.0);
+                let why = "`quorate doctor` names the place".into();
+                self.end(id, Failure::Storage(EngineError::Corrupt { what, why }));
+            }
             _ if access == Access::AnyReplica => self.route_again(id, cx),
             Outcome::NotLeader { leader, term } => {
                 // Whether this node leads is for its replica to say.

@@ -16,6 +16,8 @@ const REPLY_BYTES_MAX: usize = 240 << 20;
 /// The same below [`LONG_REPLIES_LEVEL`], where a member may take only shorter messages.
 const EARLIER_REPLY_BYTES_MAX: usize = 60 << 20;
 const LONG_REPLIES_LEVEL: u64 = 19;
+/// The feature level from which on all members know [`Outcome::Damaged`].
+const DAMAGED_LEVEL: u64 = 21;
 
 type Answer<M> = Result<<M as StateMachine>::Reply, Failure>;
 
@@ -158,6 +160,14 @@ impl<M: Model> Shards<M> {
             Err(Failure::ReplyLost) => Outcome::ReplyLost,
             Err(Failure::Overloaded) => Outcome::Overloaded,
             Err(Failure::NoSpace) => Outcome::NoSpace,
+            Err(Failure::Storage(error))
+                if error.is_damage()
+                    && self.get(group).is_some_and(|it| it.keeps_damage())
+                    && (node == self.config.raft.me
+                        || u64::from(cx.host.root().level) >= DAMAGED_LEVEL) =>
+            {
+                Outcome::Damaged
+            }
             Err(_) if self.leads_in(group).is_some() => Outcome::NotNow,
             Err(_) => self.not_leader(group),
         };

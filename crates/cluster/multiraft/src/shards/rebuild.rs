@@ -223,7 +223,7 @@ impl<M: Model> Shards<M> {
     /// A damaged source says so in its reports, and the next decision takes another.
     fn on_unreadable(&mut self, recovery: &Recovery, error: EngineError, cx: &mut Context<'_>) {
         if let Some(from) = recovery.source().filter(|_| error.is_damage()) {
-            self.with(from, cx, |replica, cx| replica.fail(error, cx));
+            self.with(from, cx, |replica, cx| replica.give_up_state(error, cx));
         }
     }
 

@@ -93,6 +93,7 @@ const OVERLOADED: u32 = 2;
 const NO_SPACE: u32 = 3;
 const UNKNOWN: u32 = 4;
 const REPLY_LOST: u32 = 5;
+const DAMAGED: u32 = 16;
 
 impl From<&Relay> for WireRelay {
     fn from(relay: &Relay) -> Self {
@@ -120,6 +121,7 @@ impl From<&Relay> for WireRelay {
                     Outcome::NotNow => WireRelayOutcome::Other(NOT_NOW),
                     Outcome::Overloaded => WireRelayOutcome::Other(OVERLOADED),
                     Outcome::NoSpace => WireRelayOutcome::Other(NO_SPACE),
+                    Outcome::Damaged => WireRelayOutcome::Other(DAMAGED),
                     Outcome::Unknown => WireRelayOutcome::Other(UNKNOWN),
                     Outcome::ReplyLost => WireRelayOutcome::Other(REPLY_LOST),
                 };
@@ -161,6 +163,7 @@ pub(super) fn relay(relay: WireRelay) -> Option<Relay> {
                 WireRelayOutcome::Other(NOT_NOW) => Outcome::NotNow,
                 WireRelayOutcome::Other(OVERLOADED) => Outcome::Overloaded,
                 WireRelayOutcome::Other(NO_SPACE) => Outcome::NoSpace,
+                WireRelayOutcome::Other(DAMAGED) => Outcome::Damaged,
                 WireRelayOutcome::Other(UNKNOWN) => Outcome::Unknown,
                 WireRelayOutcome::Other(REPLY_LOST) => Outcome::ReplyLost,
                 WireRelayOutcome::Other(_) => return None,

@@ -176,6 +176,7 @@ fn relay() -> impl Strategy<Value = Relay> {
         Just(RelayOutcome::NotNow),
         Just(RelayOutcome::Overloaded),
         Just(RelayOutcome::NoSpace),
+        Just(RelayOutcome::Damaged),
         Just(RelayOutcome::Unknown),
         Just(RelayOutcome::ReplyLost),
     ];

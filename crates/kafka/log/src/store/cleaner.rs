@@ -17,7 +17,7 @@ use tracing::warn;
 
 use super::folder::Folder;
 use super::pool::{Job, Pool};
-use super::segment::{Aborts, Cursor, Segment, Span, Writer};
+use super::segment::{Aborts, Cursor, Item, Segment, Span, Writer};
 use crate::batch::Batch;
 use crate::entry::Clean;
 use crate::log::Log;
@@ -118,7 +118,16 @@ impl Pass {
         let (mut unchecked_bytes, mut sieve) = (0, self.aborts.sieve());
         for old in self.segments.iter().take_while(|it| it.span.base_offset < upto) {
             let mut reader = old.read(Cursor::default());
-            while let Some(batch) = old.noting(reader.next())? {
+            while let Some(item) = reader.next_item()? {
+                let batch = match item {
+                    Item::Batch(batch) => batch,
+                    Item::Gap(gap) if gap.offsets.end <= self.start_offset => continue,
+                    Item::Gap(gap) => {
+                        done.segments.extend(open.take().map(finish).transpose()?);
+                        done.segments.push(old.copy_gap(&gap)?);
+                        continue;
+                    }
+                };
                 if batch.end_offset <= self.start_offset
                     || (batch.base_offset < upto && sieve.is_aborted(&batch)?)
                 {
@@ -160,7 +169,7 @@ impl Pass {
             (self.aborts.sieve(), self.mutants.has("aborted_record_wins"));
         for segment in self.segments.iter().filter(|it| it.span.end_offset > first) {
             let mut reader = segment.noting(segment.read_near(first))?;
-            while let Some(batch) = segment.noting(reader.next())? {
+            while let Some(batch) = reader.next_sound()? {
                 if batch.end_offset <= first {
                     continue;
                 }

@@ -6,6 +6,9 @@
 //! state differ if a flush or a compaction came between them, so their chunks must not be mixed.
 //!
 //! A snapshot leaves out the beginning of each segment that the receiver [holds](super::received), and its checkpoint says so.
+//!
+//! Markers can take the place of damaged batches, so that all offsets stay: for a salvage, and in the only copy if the damaged
+//! records are deleted.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -49,12 +52,18 @@ pub struct Position {
     /// None before the segment's first batch that is sent.
     cursor: Option<Cursor>,
     checksum: u32,
+    /// The damaged records that were left out, in words.
+    skipped: Vec<String>,
 }
 
+#[derive(Clone)]
 struct Source {
     /// The segments that the receiver does not hold whole, each with the offset from which it is sent.
     segments: Vec<(Segment, i64)>,
     chunk_bytes: usize,
+    start_offset: i64,
+    is_only_copy: bool,
+    skips_damage: bool,
 }
 
 struct Chunk {
@@ -84,9 +93,15 @@ impl LogExport {
         let length = (checkpoint.encoded_len() as u32).to_be_bytes();
         let rest = [&length[..], &checkpoint.encode_to_vec()].concat().into();
         LogExport {
-            source: Arc::new(Source { segments, chunk_bytes: chunk_bytes.max(1) }),
+            source: Arc::new(Source {
+                segments,
+                chunk_bytes: chunk_bytes.max(1),
+                start_offset: log.start_offset,
+                is_only_copy: volume.folder.is_only_copy(),
+                skips_damage: false,
+            }),
             pool: volume.folder.pool.clone(),
-            position: Position { rest, segment: 0, cursor: None, checksum: 0 },
+            position: Position { rest, segment: 0, cursor: None, checksum: 0, skipped: Vec::new() },
             ahead: VecDeque::new(),
             job: None,
             error: None,
@@ -136,6 +151,14 @@ impl Export for LogExport {
         self.position = after;
         Ok(Some((bytes, self.position.rest.is_empty())))
     }
+
+    fn skip_damage(&mut self) {
+        Arc::make_mut(&mut self.source).skips_damage = true;
+    }
+
+    fn skipped(&self) -> Vec<String> {
+        self.position.skipped.clone()
+    }
 }
 
 impl Source {
@@ -164,12 +187,28 @@ impl Source {
                 Some(cursor) => segment.read(cursor),
                 None => segment.noting(segment.read_near(*first))?,
             };
-            while let Some(batch) = segment.noting(reader.next())? {
-                if batch.end_offset <= *first {
-                    continue;
+            loop {
+                match segment.noting(reader.next()) {
+                    Ok(None) => break,
+                    Ok(Some(batch)) if batch.end_offset <= *first => continue,
+                    Ok(Some(batch)) => {
+                        rest.put_u32(batch.len() as u32);
+                        batch.write_to(&mut rest);
+                    }
+                    Err(error) if error.is_damage() && (self.skips_damage || self.is_only_copy) => {
+                        let gap = reader.pass_gap(&error)?;
+                        let lost = gap.in_words(self.start_offset);
+                        if lost.is_some() && !self.skips_damage {
+                            return Err(error);
+                        }
+                        next.skipped.extend(lost);
+                        for marker in segment.fill(&gap)? {
+                            rest.put_u32(marker.len() as u32);
+                            rest.extend_from_slice(&marker);
+                        }
+                    }
+                    Err(error) => return Err(error),
                 }
-                rest.put_u32(batch.len() as u32);
-                batch.write_to(&mut rest);
                 if rest.len() > self.chunk_bytes {
                     return Ok(Position { rest: rest.into(), cursor: Some(reader.cursor), ..next });
                 }

@@ -90,6 +90,7 @@ pub(crate) struct Folder {
     last_number: AtomicU64,
     is_cached: AtomicBool,
     was_full: AtomicBool,
+    is_only_copy: AtomicBool,
 }
 
 /// An open file, whose errors name it.
@@ -109,6 +110,7 @@ impl Folder {
             last_number: AtomicU64::new(0),
             is_cached: AtomicBool::new(true),
             was_full: AtomicBool::new(false),
+            is_only_copy: AtomicBool::new(false),
         }
     }
 
@@ -138,6 +140,15 @@ impl Folder {
 
     pub(crate) fn set_cached(&self, is_cached: bool) {
         self.is_cached.store(is_cached, Ordering::Relaxed);
+    }
+
+    /// Whether no other replica can repair this one. Readers then go on behind damage.
+    pub(crate) fn is_only_copy(&self) -> bool {
+        self.is_only_copy.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_only_copy(&self, is_only_copy: bool) {
+        self.is_only_copy.store(is_only_copy, Ordering::Relaxed);
     }
 
     /// Creates the folder itself, durably.

@@ -13,6 +13,7 @@
 mod aborted;
 mod appender;
 mod blobs;
+mod gaps;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -25,6 +26,8 @@ use super::folder::{BLOBS_SUFFIX, File, Folder, VERSION};
 use crate::batch::Batch;
 pub(crate) use aborted::Aborts;
 use appender::Appender;
+use gaps::Gaps;
+pub(crate) use gaps::Item;
 
 const ABORTED_SUFFIX: &str = ".aborted";
 const FRAME_HEADER_BYTES: usize = 9;
@@ -88,6 +91,8 @@ pub(crate) struct Files {
     is_named: AtomicBool,
     /// What a reader has found.
     pub(crate) damage: OnceLock<EngineError>,
+    /// Where that damage is, as far as readers have gone on behind it.
+    gaps: Gaps,
     /// Whether a rebuild of the index is running.
     is_reindexing: AtomicBool,
     /// Whether the last one has failed. Only the scrub then tries again, because each attempt reads the whole segment.
@@ -113,6 +118,8 @@ pub(crate) struct Segment {
 pub(crate) struct Cursor {
     pub(crate) position: u64,
     in_tail: usize,
+    /// No later batch begins below this offset.
+    offset: i64,
 }
 
 /// An entry of the index.
@@ -202,6 +209,7 @@ impl Files {
             number,
             is_named,
             damage,
+            gaps: Gaps::default(),
             is_reindexing,
             has_failed_to_reindex,
             has_aborted_file,
@@ -296,7 +304,7 @@ impl Segment {
     pub(crate) fn read_near(&self, offset: i64) -> Result<Reader<'_>, EngineError> {
         match offset {
             _ if offset >= self.extent.end_offset => {
-                Ok(self.read(Cursor { position: self.extent.bytes, in_tail: 0 }))
+                Ok(self.read(Cursor { position: self.extent.bytes, ..Cursor::default() }))
             }
             _ if offset <= self.span.base_offset => Ok(self.read(Cursor::default())),
             _ => self.read_from(|landmark| landmark.base_offset <= offset),
@@ -308,7 +316,7 @@ impl Segment {
         &self,
         passes: impl Fn(&Landmark) -> bool,
     ) -> Result<Reader<'_>, EngineError> {
-        let (mut low, mut high, mut position) = (0, self.extent.index_entries, 0);
+        let (mut low, mut high, mut cursor) = (0, self.extent.index_entries, Cursor::default());
         let may_rebuild = !self.files.has_failed_to_reindex.load(Ordering::Acquire);
         let open = || self.files.folder.open(&self.files.index_name());
         if high > 0
@@ -317,12 +325,15 @@ impl Segment {
             while low < high {
                 let middle = low.midpoint(high);
                 match self.mending_index(self.landmark(&index, middle), may_rebuild)? {
-                    Some(it) if passes(&it) => (low, position) = (middle + 1, it.position),
+                    Some(it) if passes(&it) => {
+                        (low, cursor.position, cursor.offset) =
+                            (middle + 1, it.position, it.base_offset);
+                    }
                     _ => high = middle,
                 }
             }
         }
-        Ok(self.read(Cursor { position, in_tail: 0 }))
+        Ok(self.read(cursor))
     }
 
     /// Checks that the file is not shorter than the checkpoint says.
@@ -426,6 +437,7 @@ impl Reader<'_> {
         let batch =
             Batch::parse(bytes).filter(|_| version == VERSION).ok_or_else(|| self.damage())?;
         self.cursor.position += (FRAME_HEADER_BYTES + batch.len()) as u64;
+        self.cursor.offset = batch.end_offset;
         Ok(Some(batch))
     }
 

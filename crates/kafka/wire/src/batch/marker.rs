@@ -64,6 +64,26 @@ impl Marker {
         self.build((base_offset, last_delta), timestamp_ms, &[])
     }
 
+    /// A batch that takes the offsets of lost records, and has none for a consumer. It is no part of a transaction.
+    pub fn for_lost(base_offset: i64, last_delta: i32) -> Vec<u8> {
+        let marker =
+            Marker { producer_id: -1, producer_epoch: -1, commits: true, coordinator_epoch: 0 };
+        let mut batch = marker.spanning(base_offset, last_delta, -1);
+        // A consumer ignores this leader epoch.
+        super::assign(&mut batch, base_offset, -1).expect("a marker is a batch");
+        batch
+    }
+
+    /// The same for a batch that is yet to be appended. It keeps the producer's sequence, so that the next batch follows it.
+    pub fn in_place_of(lost: &super::BatchHeader) -> Vec<u8> {
+        let mut batch = Marker::for_lost(0, lost.last_offset_delta);
+        let mut header = super::BatchHeader::parse(&batch).expect("a marker is a batch");
+        (header.producer_id, header.producer_epoch) = (lost.producer_id, lost.producer_epoch);
+        header.base_sequence = lost.base_sequence;
+        header.seal(&mut batch);
+        batch
+    }
+
     fn build(
         self,
         (base_offset, last_delta): (i64, i32),

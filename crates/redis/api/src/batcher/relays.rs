@@ -106,8 +106,8 @@ impl Batcher {
     ) {
         match replies {
             Ok(replies) => relayed.relay.receive(replies),
-            // The command that is too new for the cluster may be another client's.
-            Err(error) if error.is_before_upgrade() => return relayed.end(),
+            // The command that is too new for the cluster, or meets damage, may be another client's.
+            Err(error) if error.is_before_upgrade() || error.is_damage() => return relayed.end(),
             Err(error) => relayed.relay.fail(error.clone(), Mutants::NONE),
         }
         if relayed.relay.legs().is_empty() || relayed.ended.is_closed() || !(relayed.may_go_on)() {

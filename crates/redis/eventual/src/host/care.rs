@@ -32,7 +32,7 @@ impl Damages {
                 why: "it was unreadable or incomplete".into(),
             });
             let count = self.last.as_ref().map_or(0, |it| it.count) + 1;
-            self.last = Some(Damage { count, error, is_repaired: false });
+            self.last = Some(Damage::new(count, error));
         }
         if let Some(last) = &mut self.last {
             last.is_repaired |= !self.is_damaged && stats.is_complete;

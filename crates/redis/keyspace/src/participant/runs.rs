@@ -31,6 +31,8 @@ pub(super) struct Workspace {
     /// The number of the last run, and its reply, for a repeated request.
     runs: u64,
     reply: Option<Reply>,
+    /// The damage that the last run has met.
+    damage: Option<EngineError>,
     /// The entry that brings the time of the next run: see `expiry.rs`.
     time_entry: Option<RequestId>,
     has_long_script: bool,
@@ -66,6 +68,7 @@ impl Workspace {
 
     /// A fork that could not be read is dropped, and the coordinator starts again. The engine reports damage by itself.
     fn end_run(&mut self, fork: Fork, result: Result<Reply, EngineError>) {
+        self.damage = result.as_ref().err().filter(|it| it.is_damage()).cloned();
         self.reply = result.ok();
         self.fork =
             matches!(self.reply, Some(Reply::List(_) | Reply::Refused(Refusal::OutOfMemory)))
@@ -117,7 +120,14 @@ impl Slots {
         }
         let killed =
             workspace.cancellation.is_cancelled().then_some(Reply::Refused(Refusal::Killed));
-        killed.or_else(|| workspace.reply.clone()).map(|reply| Next::Answer(Ok(reply)))
+        if let Some(reply) = killed.or_else(|| workspace.reply.clone()) {
+            return Some(Next::Answer(Ok(reply)));
+        }
+        // Without another replica, the coordinator's next attempt would meet the same damage.
+        let damage = workspace.damage.clone()?;
+        let replica = self.shards.get_mut(group).filter(|it| it.is_only_copy())?;
+        replica.fail(damage.clone(), cx);
+        Some(Next::Answer(Err(Failure::Storage(damage))))
     }
 
     /// A key that a transaction finds expired must stay so for later requests. None if the run can begin.

@@ -28,6 +28,7 @@ impl Store {
         self.require_all_slots()?;
         match command {
             AllKeys::Count => {
+                self.pending.lost.check(SlotRange::ALL)?;
                 let counts =
                     self.slots().iter().map(|slots| self.counts.of(self.selected_id(), *slots));
                 Ok(Reply::Counted { keys: counts.fold(0, u64::saturating_add), next: None })

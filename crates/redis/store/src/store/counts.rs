@@ -326,6 +326,9 @@ impl Counts {
     /// Adds the records that have changed to a batch. A slot with garbage keeps its record.
     pub(super) fn write(&mut self, garbage: &Garbage, pending: &mut Pending) {
         for slot in std::mem::take(&mut self.stale) {
+            if pending.lost.check(SlotRange { first: slot, last: slot }).is_err() {
+                continue;
+            }
             let (mut count, mut bytes, mut others) = (0, 0, Vec::new());
             let has_expiring = self.databases.values().any(|it| it.expiring.contains_key(&slot));
             let mut put = |numbers: [u64; 3]| {

@@ -45,6 +45,22 @@ impl Store {
     /// As [`Engine::poll`].
     pub fn poll(&mut self) -> Result<BatchNumber, EngineError> {
         let durable = self.engine.poll();
+        self.note_polled(durable)
+    }
+
+    /// See [`Engine::poll_despite_damage`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
+        let durable = self.engine.poll_despite_damage();
+        self.note_polled(durable)
+    }
+
+    fn note_polled(
+        &mut self,
+        durable: Result<BatchNumber, EngineError>,
+    ) -> Result<BatchNumber, EngineError> {
         // Waiting does not help an engine that cannot flush, and deletions must go on while its disk is full.
         self.unflushed_bytes = if durable.is_ok() { self.size().unflushed_bytes } else { 0 };
         durable
@@ -125,7 +141,7 @@ impl Store {
         self.pending = Pending::default();
         self.changed += 1;
         self.is_unread = true;
-        self.load()?;
+        self.load(false)?;
         self.is_meta_stale = false;
         self.is_unread = false;
         Ok(info)

@@ -44,6 +44,12 @@ fn prefix(slot: Slot, family: u8) -> [u8; PREFIX_BYTES] {
     [SLOT, high, low, family]
 }
 
+/// The slot of a record, or of a bound within a slot.
+pub(super) fn slot_of(raw: &[u8]) -> Option<Slot> {
+    let [SLOT, high, low, ..] = *raw else { return None };
+    Slot::new(u16::from_be_bytes([high, low]))
+}
+
 /// Begins a key of the family `KEY` or `DEADLINE`, with room for so many more bytes. An id that is spelled out selects the
 /// next family, and follows it as a varint.
 fn partition_prefix((DatabaseId(mut id), slot): Partition, family: u8, more: usize) -> Vec<u8> {

@@ -25,6 +25,7 @@ pub(super) fn get(
     key: &[u8],
 ) -> Result<Option<Bytes>, EngineError> {
     pending.budget.check()?;
+    pending.lost.check_record(key)?;
     let record = match pending.get(key) {
         Some(change) => change.clone(),
         None => view.get(key)?,
@@ -85,6 +86,11 @@ fn live_records<'a, I: Iterator<Item = Met<'a>>>(
 ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> {
     let mut scan = Some(open(bounds.clone()));
     std::iter::from_fn(move || {
+        if let Bound::Included(first) | Bound::Excluded(first) = &bounds.0
+            && let Err(damage) = pending.lost.check_record(first)
+        {
+            return scan.take().map(|_| Err(damage));
+        }
         let (mut run, mut length) = (None::<(Bytes, Bytes)>, 0);
         let record = loop {
             let key = match scan.as_mut().and_then(Iterator::next) {

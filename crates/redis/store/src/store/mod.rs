@@ -73,6 +73,7 @@ mod leases;
 mod lists;
 mod lock;
 mod long_names;
+mod lost;
 mod map;
 mod message;
 mod meta;
@@ -228,7 +229,7 @@ impl Store {
     /// another one was taken in.
     pub fn open_anyway(engine: AnyEngine) -> (Self, Option<EngineError>) {
         let mut store = Store::unloaded(engine);
-        let failed = store.load().err();
+        let failed = store.load(false).err();
         store.is_unread = failed.is_some();
         (store, failed)
     }
@@ -272,7 +273,7 @@ impl Store {
     }
 
     /// Reads what is held in memory too.
-    fn load(&mut self) -> Result<(), EngineError> {
+    fn load(&mut self, despite_damage: bool) -> Result<(), EngineError> {
         let (meta, applied) = read_meta(&self.engine)?;
         self.counts = Counts::default();
         self.deadlines = Deadlines::default();
@@ -283,18 +284,22 @@ impl Store {
         while let Some(first) = next {
             // Nothing but counts is read: each is the first record of its slot.
             let bounds = layout::slots(SlotRange { first, last: Slot::LAST });
-            let Some((key, record)) = self.engine.scan(bounds).next().transpose()? else { break };
+            let found = self.engine.scan(bounds).next();
+            let (key, record) = match found {
+                None => break,
+                Some(Err(error)) if despite_damage && error.is_damage() => {
+                    self.load_or_refuse(first, &meta)?;
+                    next = first.next();
+                    continue;
+                }
+                Some(found) => found?,
+            };
             let RecordKind::Count(slot) = layout::place(&key)? else {
                 return Err(damaged("a slot", "it has records, and none says how many keys"));
             };
-            if self.counts.load(slot, &record)? {
-                self.load_garbage(slot)?;
-            }
-            if self.counts.is_pinned(slot) && meta.owns(slot) {
-                self.load_watches(slot)?;
-                if meta.level >= StoreLevel::Packed {
-                    self.sweeps.expect(slot, UnixMillis(0));
-                }
+            match despite_damage {
+                true => self.load_or_refuse(slot, &meta)?,
+                false => self.load_slot(slot, &record, &meta)?,
             }
             next = slot.next();
         }
@@ -304,6 +309,19 @@ impl Store {
         (self.meta, self.applied) = (meta, applied.to_vec());
         self.find_given_up();
         self.load_journal()
+    }
+
+    fn load_slot(&mut self, slot: Slot, counts: &[u8], meta: &Meta) -> Result<(), EngineError> {
+        if self.counts.load(slot, counts)? {
+            self.load_garbage(slot)?;
+        }
+        if self.counts.is_pinned(slot) && meta.owns(slot) {
+            self.load_watches(slot)?;
+            if meta.level >= StoreLevel::Packed {
+                self.sweeps.expect(slot, UnixMillis(0));
+            }
+        }
+        Ok(())
     }
 
     /// Switches a deliberate bug on, in a build for tests.
@@ -480,7 +498,7 @@ impl Store {
                 self.read_in(self.id_of(*database), |store| store.answer(now, command))
             }
             Command::Scan(scan) => self.scan(now, scan),
-            Command::Count { from, upto } => Ok(self.count(*from, *upto)),
+            Command::Count { from, upto } => self.count(*from, *upto),
             Command::Describe { key } => self.describe(now, key),
             Command::Version { key } => {
                 Ok(self.version(now, key)?.map_or(Reply::Missing, Reply::Value))

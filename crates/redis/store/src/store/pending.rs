@@ -12,6 +12,7 @@ use quorate_core::SortedMap;
 use quorate_engine::Batch;
 
 use super::budget::{Budget, cost};
+use super::lost::LostSlots;
 use super::names::LongName;
 use super::tombstone_runs::TombstoneRuns;
 
@@ -45,6 +46,7 @@ pub(super) struct Pending {
     removed_names: SortedMap<LongName, Bytes>,
     pub(super) budget: Budget,
     pub(super) runs: TombstoneRuns,
+    pub(super) lost: LostSlots,
 }
 
 impl Pending {

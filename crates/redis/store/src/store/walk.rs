@@ -30,11 +30,12 @@ impl Store {
         Ok(Reply::Keys { keys, next })
     }
 
-    pub(super) fn count(&self, from: Slot, upto: Slot) -> Reply {
+    pub(super) fn count(&self, from: Slot, upto: Slot) -> Result<Reply, EngineError> {
         let last = self.last_in_a_row(from, upto);
-        let keys =
-            SlotRange::new(from, last).map_or(0, |slots| self.counts.of(self.selected_id(), slots));
-        Reply::Counted { keys, next: behind(last, upto) }
+        let slots = SlotRange::new(from, last);
+        slots.map_or(Ok(()), |slots| self.pending.lost.check(slots))?;
+        let keys = slots.map_or(0, |slots| self.counts.of(self.selected_id(), slots));
+        Ok(Reply::Counted { keys, next: behind(last, upto) })
     }
 
     pub(super) fn clear(
@@ -76,7 +77,9 @@ impl Store {
         let mut left = limit.max(1);
         let (mut previous, mut bytes) = (None, 0);
         let partitions = self.counts.partitions(self.selected_id(), from.slot());
-        for (id, slot) in partitions.take_while(|(_, slot)| *slot <= last) {
+        let lost = SlotRange::new(from.slot(), last).and_then(|it| self.pending.lost.first_in(it));
+        let is_reached = |slot| slot <= last && lost.as_ref().is_none_or(|(lost, _)| slot < *lost);
+        for (id, slot) in partitions.take_while(|(_, slot)| is_reached(*slot)) {
             let start = from.max(Position::before_slot(slot));
             for record in map::scan(&self.engine, &self.pending, layout::values_from(id, start)) {
                 let (raw, record) = record?;
@@ -96,7 +99,11 @@ impl Store {
                 previous = Some(position);
             }
         }
-        Ok(behind(last, upto))
+        match lost {
+            Some((slot, damage)) if slot == from.slot() => Err(damage),
+            Some((slot, _)) => Ok(Some(Position::before_slot(slot))),
+            None => Ok(behind(last, upto)),
+        }
     }
 
     /// The last slot up to `upto` that this store owns together with all those from `first` on.

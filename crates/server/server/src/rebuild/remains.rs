@@ -62,12 +62,29 @@ impl Survivors {
         }
         exported.stable_sort_by_key(|(_, view)| Reverse(view.info.recency()));
         let (mut by_group, mut chosen) = (SortedMap::new(), SortedMap::new());
+        let check = |view: &Exported| view.chunks().try_for_each(|chunk| chunk.map(drop));
+        let mut damaged = Vec::new();
         for (node, view) in exported {
-            let (group, check) =
-                (view.info.group, || view.chunks().try_for_each(|chunk| chunk.map(drop)));
-            if !by_group.contains_key(&group) && is_sound(group, check(), &mut notes)? {
+            let (group, mut said) = (view.info.group, Vec::new());
+            if by_group.contains_key(&group) {
+                continue;
+            }
+            if is_sound(group, check(&view), &mut said)? {
                 chosen.insert(group, (node, view.info));
                 by_group.insert(group, view);
+            } else {
+                damaged.push((node, view, said));
+            }
+        }
+        // Without a sound replica, the rest of a damaged one is better than nothing.
+        for (node, mut view, said) in damaged {
+            view.skip_damage();
+            view.info.description.keys = view.keys_left().unwrap_or(view.info.description.keys);
+            if !by_group.contains_key(&view.info.group) && check(&view).is_ok() {
+                chosen.insert(view.info.group, (node, view.info));
+                by_group.insert(view.info.group, view);
+            } else {
+                notes.extend(said);
             }
         }
         let mut views: Vec<Exported> = by_group.into_values().collect();
@@ -75,8 +92,7 @@ impl Survivors {
         let mut given = Vec::new();
         for node in &mut nodes {
             for view in node.export_unsharded() {
-                let read = view.chunks().try_for_each(|chunk| chunk.map(drop));
-                if is_sound(view.info.group, read, &mut notes)? {
+                if is_sound(view.info.group, check(&view), &mut notes)? {
                     given.push((node.id(), view.info));
                     views.push(view);
                 }
@@ -88,6 +104,7 @@ impl Survivors {
         let mut manifest = Manifest::salvaged(&root, &states);
         EventualBackup::note_gaps(&mut manifest, &given);
         manifest.notes.extend(notes);
+        views.iter().for_each(|view| manifest.note_skipped(view.info.group, &view.skipped()));
         let assessment = Assessment::of_salvage(&manifest, root.gaps(), &chosen);
         manifest.concerns = concerns(assessment, &mut nodes, committed.unwrap_or(&states));
         let summary = BackupSummary::of(&manifest, &|place| views[place].chunks());

@@ -140,6 +140,7 @@ impl Store {
 
     /// Adds the keys from a place on, in the order of the databases' ids and of their positions.
     fn scan_some(&mut self, place: usize, scan: (u64, u64)) -> Result<(), EngineError> {
+        self.pending.lost.check(SlotRange::ALL)?;
         let ids = Database::all().map(|it| self.id_of(it)).filter(|id| id.0 >= scan.0);
         let slots = self.meta.slots.first().copied();
         let has_keys = |id: &DatabaseId| slots.is_some_and(|slots| self.counts.of(*id, slots) > 0);

@@ -64,6 +64,7 @@ impl Store {
         let mut store = Box::new(Store::unloaded(AnyEngine::ReadOnly(self.engine.view())));
         store.meta = self.meta.clone();
         store.capturing.is_off = true;
+        store.pending.lost = self.pending.lost.clone();
         store.mutants = self.mutants;
         store.changed = self.changed;
         store.read_bytes_max = self.read_bytes_max;

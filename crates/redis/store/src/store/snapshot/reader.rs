@@ -6,14 +6,25 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_engine::{AnyView, EngineError, View};
 
 use super::{CHECKSUM_BYTES, HEAD_BYTES, SNAPSHOT_FORMAT, SnapshotInfo};
-use crate::store::layout;
+use crate::slot::{Slot, SlotRange};
+use crate::store::databases::Databases;
+use crate::store::layout::RecordKind;
 use crate::store::meta::Meta;
+use crate::store::{layout, lost};
 
 /// Cuts some slots of a view into chunks.
 #[derive(Clone, Debug)]
 pub struct SnapshotReader {
     view: AnyView,
     info: SnapshotInfo,
+    /// The slots whose records are read.
+    sources: Vec<SlotRange>,
+    /// The slots whose keys are left out; none unless that was asked for.
+    skipped: Option<Vec<Slot>>,
+    keys_left: Option<u64>,
+    databases: Databases,
+    /// The slot with the outboxes that the record about the store counts, if it has any.
+    outboxes_in: Option<Slot>,
     body_bytes_max: usize,
     at: SnapshotMark,
 }
@@ -46,12 +57,20 @@ impl SnapshotReader {
         chunk_bytes_max: usize,
     ) -> Self {
         let info = SnapshotInfo { now: meta.now, slots: meta.slots.clone(), applied };
+        let first_slot = meta.slots.first().map(|it| it.first);
+        let outboxes_in = first_slot.filter(|_| !meta.captures.outboxes.is_empty());
+        let databases = meta.databases.clone();
         let meta = meta.encode(&info.applied);
         let mut first = BytesMut::with_capacity(4 + meta.len());
         first.put_u32_le(meta.len() as u32);
         first.put_slice(&meta);
         SnapshotReader {
             view,
+            sources: info.slots.clone(),
+            skipped: None,
+            keys_left: None,
+            databases,
+            outboxes_in,
             info,
             body_bytes_max: chunk_bytes_max.saturating_sub(HEAD_BYTES + CHECKSUM_BYTES).max(1),
             at: SnapshotMark {
@@ -68,6 +87,46 @@ impl SnapshotReader {
     /// What the snapshot is of.
     pub fn info(&self) -> &SnapshotInfo {
         &self.info
+    }
+
+    /// Has the damaged slots be empty in the snapshot. It reads the whole view, and must come before the first chunk.
+    pub fn skip_damage(&mut self) {
+        if self.skipped.is_some() {
+            return;
+        }
+        let (mut sources, mut skipped, mut keys) = (Vec::new(), Vec::new(), 0);
+        for slot in self.info.slots.iter().flat_map(|it| it.iter()) {
+            let alone = SlotRange { first: slot, last: slot };
+            let read = self.count_keys(alone).map(|count| keys += count);
+            // A slot without counts has no records.
+            let is_empty = || self.view.get(&layout::count_key(slot)) == Ok(None);
+            match read.is_err_and(|it| it.is_damage()) {
+                true if is_empty() => {}
+                true if self.outboxes_in != Some(slot) => skipped.push(slot),
+                _ => sources.push(alone),
+            }
+        }
+        (self.sources, self.skipped, self.keys_left) = (sources, Some(skipped), Some(keys));
+    }
+
+    /// How many keys the snapshot has without the damaged slots, once those were looked for.
+    pub fn keys_left(&self) -> Option<u64> {
+        self.keys_left
+    }
+
+    fn count_keys(&self, slots: SlotRange) -> Result<u64, EngineError> {
+        self.view.scan(layout::slots(slots)).try_fold(0, |count, record| {
+            Ok(match layout::place(&record?.0)? {
+                RecordKind::Value(id, ..) if self.databases.with_id(id).is_some() => count + 1,
+                _ => count,
+            })
+        })
+    }
+
+    /// The keys that are left out, in words.
+    pub fn skipped(&self) -> Option<String> {
+        let slots = self.skipped.as_ref().filter(|it| !it.is_empty())?;
+        Some(lost::in_words(slots.iter().copied()))
     }
 
     /// Whether the last chunk was read.
@@ -118,7 +177,7 @@ impl SnapshotReader {
         };
         at.rest = put(at.rest.clone());
         while at.rest.is_empty() {
-            let Some(slots) = self.info.slots.get(at.range) else {
+            let Some(slots) = self.sources.get(at.range) else {
                 at.is_over = true;
                 return Ok(());
             };
