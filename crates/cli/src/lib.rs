@@ -45,6 +45,7 @@ mod mirror;
 mod process_title;
 mod recover;
 mod role;
+mod salvage;
 mod serve;
 mod service;
 mod shard_health;
@@ -107,7 +108,10 @@ const HELP_GROUPS: &[(&str, &[&str])] = &[
         "Maintain a cluster",
         &["member", "move-leader", "shards", "eventual", "upgrade", "compact", "defrag"],
     ),
-    ("Back up, restore and migrate", &["backup", "snapshot", "recover", "make-mirror", "redis"]),
+    (
+        "Back up, restore and migrate",
+        &["backup", "snapshot", "recover", "salvage", "make-mirror", "redis"],
+    ),
     ("Control access", &["auth", "user", "grant", "revoke", "role", "acl", "cert"]),
     ("Measure, test and learn", &["bench", "check", "torture", "simulate", "explore", "lab"]),
     ("Set up this tool", &["context", "completion", "version"]),
@@ -150,6 +154,7 @@ enum Command {
     Backup(Box<backup::BackupArgs>),
     Snapshot(Box<snapshot::SnapshotArgs>),
     Recover(Box<recover::RecoverArgs>),
+    Salvage(salvage::SalvageArgs),
     Upgrade(Box<upgrade::UpgradeArgs>),
     #[command(alias = "compaction")]
     Compact(Box<upkeep::CompactArgs>),
@@ -233,6 +238,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Backup(args) => backup::run(*args),
         Command::Snapshot(args) => snapshot::run(*args),
         Command::Recover(args) => recover::run(*args),
+        Command::Salvage(args) => salvage::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
         Command::Compact(args) => upkeep::compact(*args),
         Command::Alarm(args) => upkeep::alarm(*args),

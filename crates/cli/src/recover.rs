@@ -76,7 +76,7 @@ pub(crate) fn run(args: RecoverArgs) -> Result<(), CliError> {
 }
 
 /// `quorate up` keeps a node's data directory inside the folder that has the node's name.
-fn refuse_folder_of_up(folder: &Path) -> Result<(), CliError> {
+pub(crate) fn refuse_folder_of_up(folder: &Path) -> Result<(), CliError> {
     let has_data = |path: &Path| rebuild::has_data(path).unwrap_or(false);
     let inner = folder.join("data");
     if has_data(&inner) && !has_data(folder) {

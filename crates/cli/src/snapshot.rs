@@ -16,6 +16,7 @@ use clap::{Args, Subcommand};
 use quorate_backup::parse_omissions;
 use quorate_client::proto::backup::SelectiveSaveRequest;
 use quorate_client::{Client, ClientError, Snapshot};
+use quorate_node::NO_OTHER_COPY;
 use quorate_server::restore::{UnpackedPart, WantedPart};
 use quorate_terminal::Progress;
 
@@ -74,7 +75,7 @@ struct SaveArgs {
     /// Where to write it; a file that is there is replaced once the new one is whole
     file: PathBuf,
 
-    /// Save the newest replicas that can be reached, also of shards without a majority; it says what may be missing
+    /// Save the newest replicas in reach, also of shards without a majority or with damage; it says what may be missing
     #[arg(long)]
     salvage: bool,
 
@@ -167,6 +168,7 @@ async fn save(nodes: &Nodes, args: &SaveArgs) -> Result<(), CliError> {
         part::remove(&part);
         let said = error.to_string();
         let is_of_replica = matches!(error, CliError::Client(_))
+            && !said.contains(NO_OTHER_COPY)
             && UNREADABLE.iter().any(|words| said.contains(words));
         let has_broken_off =
             received > 0 && matches!(error, CliError::Client(ClientError::Uncertain { .. }));

@@ -18,5 +18,6 @@ pub mod driver;
 pub mod engines;
 pub mod memory;
 pub mod recovery;
+pub mod salvage;
 
 pub use codec::TICK_CATCH_UP;

@@ -3,12 +3,16 @@
 //! A damaged log may have had votes and acknowledgements on which other members rely. It is moved aside, never deleted, and
 //! the node starts as one that has lost its memory: it has no vote until the other members have added it again. In a cluster
 //! of one node, the log stays where it is, and the node refuses to start, because there is no other copy of its data.
+//!
+//! If the log needs none of its damaged records any more, and no other node has their partitions, it is
+//! [salvaged](crate::salvage) instead.
 
 use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::GroupId;
 use quorate_node::{self as node, Durable, Node, membership_in};
 use quorate_runtime::{DriverError, Metrics, Recovered};
 use quorate_storage::data_dir::{DataDir, DataDirError};
@@ -18,6 +22,7 @@ use tracing::{info, warn};
 
 use crate::codec::NodeCodec;
 use crate::engines::{self, EngineResources, EnginesError, NewEngines};
+use crate::salvage::{SalvageError, SalvagedLog};
 
 /// The name under which operators find and filter these lines of the log.
 const LOG_TARGET: &str = "quorate_server::recovery";
@@ -33,6 +38,14 @@ pub enum RecoveryError {
     /// The log cannot be read, or is damaged.
     #[error(transparent)]
     Driver(#[from] DriverError),
+    /// The log is damaged, and stays where it is, because no other node has a copy.
+    #[error("{damage}")]
+    OnlyCopy {
+        /// What was found.
+        damage: LogError,
+        /// The node's data directory.
+        data_dir: PathBuf,
+    },
     /// The engines could not be opened.
     #[error(transparent)]
     Engines(#[from] EnginesError),
@@ -64,8 +77,25 @@ pub fn recover(
 ) -> Result<Recovered<Node, DiskVfs>, RecoveryError> {
     let mut recovered = match open(data_dir, config, metrics, resources) {
         Err(RecoveryError::Driver(DriverError::Log(damage))) if damage.is_damage() => {
+            let event_loop = config.event_loop.0;
+            match salvage_without_loss(data_dir, event_loop, &damage, resources) {
+                Ok(None) => {}
+                Ok(Some(suspects)) => {
+                    let mut recovered = open(data_dir, config, metrics, resources)?;
+                    let partitions = recovered.durable.partitions.iter_mut();
+                    partitions
+                        .filter(|(group, _)| suspects.contains(group))
+                        .for_each(|(_, it)| it.suspect_newest());
+                    return Ok(recovered);
+                }
+                // The replacement may be half done. The next start finishes it.
+                Err(SalvageError::DataDir(error)) => return Err(error.into()),
+                Err(error) => warn!(target: LOG_TARGET, %error, "cannot salvage the damaged log"),
+            }
             if is_alone(data_dir)? {
-                return Err(DriverError::Log(damage).into());
+                let path = data_dir.path();
+                let top = path.parent().filter(|_| event_loop > 0).unwrap_or(path);
+                return Err(RecoveryError::OnlyCopy { damage, data_dir: top.into() });
             }
             let aside = data_dir.set_aside(&DiskVfs, draw_log_id(), &damage.to_string())?;
             let kept = aside.map_or_else(String::new, |path| path.display().to_string());
@@ -81,6 +111,31 @@ pub fn recover(
         info!(target: LOG_TARGET, "the log now records the loss of durable state; removing the marker file");
     }
     Ok(recovered)
+}
+
+/// Replaces a damaged log, if that loses nothing. Returns the partitions whose records were damaged.
+fn salvage_without_loss(
+    data_dir: &mut DataDir<DiskVfs>,
+    event_loop: u32,
+    damage: &LogError,
+    resources: &EngineResources,
+) -> Result<Option<Vec<GroupId>>, SalvageError> {
+    // Without a partition, the log need not be read again.
+    if data_dir.memory_lost().is_some()
+        || engines::open_partitions(data_dir.path()).map_err(EnginesError::from)?.1.is_empty()
+    {
+        return Ok(None);
+    }
+    let salvaged = SalvagedLog::read(data_dir, event_loop, resources)?;
+    if !salvaged.plan.is_harmless || salvaged.remains.is_cut {
+        return Ok(None);
+    }
+    let kept = salvaged.install(data_dir)?;
+    warn!(
+        target: LOG_TARGET, %damage, kept = %kept.display(),
+        "the log is salvaged, because it no longer needed its damaged records; check the disk, and run quorate doctor"
+    );
+    Ok(Some(salvaged.plan.suspects))
 }
 
 fn open(

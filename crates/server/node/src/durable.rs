@@ -3,13 +3,20 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use quorate_core::{GroupId, SortedMap};
+use bytes::Bytes;
+use quorate_core::{GroupId, Mutants, SortedMap};
 use quorate_engine::{AnyEngine, EngineError};
-use quorate_kafka_log::Volume;
+use quorate_kafka_groups::GroupState;
 pub use quorate_kafka_log::blobs_in;
+pub(crate) use quorate_kafka_log::without_records;
+use quorate_kafka_log::{Partition, Volume};
 use quorate_kv::store::applied_in;
-use quorate_multiraft::{Logs, NoVolumes, VolumeFactory, wire};
+use quorate_multiraft::directory::Kind;
+use quorate_multiraft::model::{Stop, Storage};
+use quorate_multiraft::{Logs, Model, NoVolumes, Opened, VolumeFactory, wire};
 use quorate_raft as raft;
+
+use crate::salvage::StoredState;
 
 /// What a node knows after a crash.
 pub struct Durable {
@@ -73,6 +80,43 @@ impl Durable {
     /// Nothing, with empty engines in memory.
     pub fn in_memory(groups: &[GroupId]) -> Self {
         Durable::new(groups.iter().map(|group| (*group, AnyEngine::in_memory())).collect())
+    }
+}
+
+impl Durable {
+    /// Opens and closes a group's volume, to find how far its state has come. `kind` is that of its engine, if that is noted.
+    /// None if there is no such volume, or its state is damaged.
+    pub(crate) fn take_state(
+        &mut self,
+        group: GroupId,
+        kind: Option<Kind>,
+    ) -> Result<Option<StoredState>, EngineError> {
+        let (marker, end_offset) = if let Some(volume) = self.partitions.remove(&group) {
+            let opened = Partition::open(volume, &Mutants::NONE);
+            let end_offset = opened.state.end_offset();
+            (marker_in(opened)?, Some(end_offset))
+        } else if let Some(engine) = self.engines.remove(&group) {
+            let marker = match kind {
+                _ if group == crate::DEFAULT_GROUP => applied_in(&engine)?,
+                Some(Kind::RANGES) => applied_in(&engine)?,
+                Some(Kind::COORDINATORS) => marker_in(GroupState::open(engine, &Mutants::NONE))?,
+                // Earlier versions had only these beside root, and noted no kind.
+                Some(Kind::SLOTS) | None => quorate_redis::store::applied_in(&engine)?,
+                Some(_) => return Ok(None),
+            };
+            (marker, None)
+        } else {
+            return Ok(None);
+        };
+        let applied = marker.map_or(Ok(raft::Snapshot::default()), wire::decode_snapshot);
+        Ok(applied.ok().map(|applied| StoredState { applied, end_offset }))
+    }
+}
+
+fn marker_in(Opened { state, stop }: Opened<impl Storage>) -> Result<Option<Bytes>, EngineError> {
+    match stop {
+        Some(Stop::Storage(error)) if !error.is_damage() => Err(error),
+        _ => Ok(Some(Bytes::copy_from_slice(state.marker())).filter(|it| !it.is_empty())),
     }
 }
 

@@ -15,9 +15,10 @@ pub mod exports;
 mod node;
 pub mod point;
 mod requests;
+pub mod salvage;
 
 pub use quorate_duties::{event_loops, service};
-pub use quorate_engine::{Effort, EngineError, Reclaim};
+pub use quorate_engine::{Effort, EngineError, NO_OTHER_COPY, Reclaim};
 pub use quorate_etcd_keyspace as ranges;
 pub use quorate_multiraft::host::{drain, handover, readiness};
 pub use quorate_multiraft::layout::LEVEL as LAYOUT_LEVEL;

@@ -26,6 +26,7 @@ pub mod node_identity;
 pub mod ownership;
 pub mod rebuild;
 pub mod restore;
+pub mod salvage;
 
 mod backup;
 mod behaviours;

@@ -9,6 +9,7 @@ use quorate_loops::recovery::RecoveryError;
 use quorate_quoting::shell_word;
 use quorate_runtime::DriverError;
 use quorate_storage::data_dir::DataDirError;
+use quorate_storage::log::LogError;
 use thiserror::Error;
 
 use crate::event_loops::EventLoopError;
@@ -104,6 +105,17 @@ pub enum ServerError {
     /// The log has failed, or has invalid contents.
     #[error(transparent)]
     Driver(#[from] DriverError),
+    /// The log is damaged, and no other node has a copy.
+    #[error(
+        "{damage}. No other node has this data: `quorate salvage --data-dir {}` says what is lost, and can save the rest",
+        shell_word(data_dir)
+    )]
+    OnlyLogDamaged {
+        /// What was found.
+        damage: LogError,
+        /// The data directory.
+        data_dir: String,
+    },
     /// An event loop beside the first could not start.
     #[error(transparent)]
     EventLoop(#[from] EventLoopError),
@@ -124,6 +136,9 @@ impl From<RecoveryError> for ServerError {
     fn from(error: RecoveryError) -> Self {
         match error {
             RecoveryError::Driver(error) => error.into(),
+            RecoveryError::OnlyCopy { damage, data_dir } => {
+                ServerError::OnlyLogDamaged { damage, data_dir: data_dir.display().to_string() }
+            }
             RecoveryError::Engines(error) => error.into(),
             RecoveryError::DataDir(error) => error.into(),
         }

@@ -20,7 +20,6 @@ use quorate_node::ranges::salvage::Source;
 use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node, Record, Timer};
 use quorate_raft as raft;
-use quorate_runtime::DriverError;
 use quorate_storage::data_dir::{self, DataDir};
 use quorate_storage::vfs::DiskVfs;
 
@@ -224,7 +223,7 @@ impl Loop {
         let keeps_log = |_: &DataDir<DiskVfs>| Ok(entries == Entries::Committed);
         let mut durable =
             match recovery::recover(data_dir, &config, &Arc::default(), resources, &keeps_log) {
-                Err(RecoveryError::Driver(DriverError::Log(damage))) if damage.is_damage() => {
+                Err(RecoveryError::OnlyCopy { damage, .. }) => {
                     return Err(RebuildError::DamagedLog {
                         dir: data_dir.path().into(),
                         why: damage.to_string(),

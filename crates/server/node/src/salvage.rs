@@ -1,0 +1,291 @@
+//! Plans a new log from the remains of a damaged one, for replicas that no other node has.
+//!
+//! The new log has all sound records. Each group that lacks an entry then gets further records, which override its log:
+//!
+//! | the lost entry | what becomes of it |
+//! |---|---|
+//! | is in the group's durable state | The log begins after that state, and nothing is lost. |
+//! | still shows a batch of a partition | A batch without records takes its offsets, so that later batches keep theirs. |
+//! | is any other | An empty entry takes its place, and the later entries stay. |
+//!
+//! A damaged record is *attributed* to a group only if its bytes decode exactly, and continue that group's log. Any other may
+//! have been the last write of any group.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
+use quorate_engine::EngineError;
+use quorate_multiraft::directory::Kind;
+use quorate_multiraft::wire::{self, WireError};
+use quorate_multiraft::{Logs, ROOT, Record, RecordBody};
+use quorate_raft::{self as raft, Entry, Index, Membership, Snapshot, Term};
+
+use crate::Durable;
+use crate::durable::without_records;
+
+/// Acknowledged writes that the new log lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// A batch of a partition. Its offsets stay unused.
+    Batch {
+        /// The partition.
+        group: GroupId,
+        /// How many records it had.
+        records: i32,
+        /// It began here or later.
+        offset_min: i64,
+    },
+    /// Entries whose contents are unknown.
+    Entries {
+        /// Their group.
+        group: GroupId,
+        /// How many they are.
+        count: u64,
+        /// How many later entries are applied without them.
+        later: u64,
+    },
+    /// So many records that could not be attributed. They include those of the other losses, and may have had further writes.
+    Records(u64),
+}
+
+/// What makes the sound records a whole log.
+#[derive(Debug, Default)]
+pub struct SalvagePlan {
+    /// The records that follow the sound ones.
+    pub records: Vec<Bytes>,
+    /// What is lost for good.
+    pub losses: Vec<Loss>,
+    /// The partitions that had a damaged record. Their own copy of its batch may be the same file.
+    pub suspects: Vec<GroupId>,
+    /// Whether each damaged record is of a partition that has it durably, and that has no other voter.
+    pub is_harmless: bool,
+    /// The newest members of root, if this log has root and they are known.
+    pub members: Option<Arc<Membership>>,
+}
+
+/// Takes the records of a damaged log in their order.
+#[derive(Default)]
+pub struct LogSalvage {
+    /// For all but the entries.
+    logs: Logs,
+    groups: SortedMap<GroupId, GroupRemains>,
+    unattributed: u64,
+}
+
+/// How far a group's volume has come.
+pub(crate) struct StoredState {
+    pub(crate) applied: Snapshot,
+    /// Only in a partition.
+    pub(crate) end_offset: Option<i64>,
+}
+
+/// A group's log, which may have gaps.
+#[derive(Default)]
+struct GroupRemains {
+    base: Snapshot,
+    entries: SortedMap<Index, Entry>,
+    /// The entries that come from damaged records.
+    doubtful: SortedSet<Index>,
+    has_damaged_record: bool,
+}
+
+impl LogSalvage {
+    /// Takes a record whose checksum is right.
+    ///
+    /// # Errors
+    /// If this version does not know it.
+    pub fn add_sound(&mut self, bytes: Bytes) -> Result<(), WireError> {
+        let record = wire::decode_record(bytes)?;
+        let RecordBody::Raft(body) = &record.record else { return Ok(()) };
+        let group = self.groups.entry(record.group).or_default();
+        match body {
+            raft::Record::Appended { after, entries, .. } => group.append(*after, entries, false),
+            raft::Record::Compacted { snapshot, keeps_tail, .. } => {
+                group.entries.retain(|index, _| *keeps_tail && *index > snapshot.index);
+                group.base = snapshot.clone();
+            }
+            _ => {}
+        }
+        self.logs.fold(1, record);
+        Ok(())
+    }
+
+    /// Takes the bytes in the place of a damaged record.
+    pub fn add_damaged(&mut self, bytes: &Bytes) {
+        if self.attribute(bytes).is_none() {
+            self.unattributed += 1;
+        }
+    }
+
+    /// Compares the logs with the volumes of a node. `kind_of` gives the noted kind of an engine.
+    ///
+    /// # Errors
+    /// If a volume cannot be read now.
+    pub fn plan(
+        mut self,
+        me: NodeId,
+        mut volumes: Durable,
+        kind_of: &dyn Fn(GroupId) -> Option<Kind>,
+    ) -> Result<SalvagePlan, EngineError> {
+        let mut plan =
+            SalvagePlan { is_harmless: self.unattributed == 0, ..SalvagePlan::default() };
+        // The damaged records that fit no sound record of their group.
+        let mut unclaimed = 0;
+        for (group, mut remains) in self.groups {
+            let mut durable = self.logs.groups.remove(&group).unwrap_or_default();
+            if remains.drop_unconfirmed(durable.commit) {
+                unclaimed += 1;
+            }
+            let last = remains.last_index().max(durable.commit);
+            let count = last.0.saturating_sub(remains.base.index.0);
+            let is_whole = !remains.has_damaged_record && remains.entries.len() as u64 == count;
+            if is_whole && self.unattributed == 0 && group != ROOT {
+                continue;
+            }
+            let Some(state) = volumes.take_state(group, kind_of(group))? else { continue };
+            if group == ROOT {
+                plan.members = remains.newest_members(&state.applied);
+            }
+            if self.unattributed > 0 {
+                // A lost record may have begun a run or a term. Neither number must be used twice.
+                let terms = remains.entries.values().map(|it| it.term).chain([state.applied.term]);
+                let term = Term(terms.fold(durable.term, Term::max).0 + self.unattributed);
+                (durable.term, durable.vote) = (term, None);
+                durable.boot += self.unattributed;
+                plan.add(group, raft::Record::Booted { boot: durable.boot, born: durable.born });
+                plan.add(group, raft::Record::Voted { term, vote: None });
+            }
+            if is_whole {
+                continue;
+            }
+            let is_partition = state.end_offset.is_some();
+            plan.suspects.extend(is_partition.then_some(group));
+            plan.is_harmless &= is_partition && state.applied.membership.is_only_voter(me);
+            // A state that ends before the log is lost, whatever becomes of the log.
+            if state.applied.index >= remains.base.index {
+                remains.base = state.applied;
+            }
+            plan.rewrite(group, remains, durable, (last, state.end_offset));
+        }
+        let unknown = self.unattributed + unclaimed;
+        plan.losses.extend((unknown > 0).then_some(Loss::Records(unknown)));
+        plan.is_harmless &= plan.losses.is_empty() && !plan.suspects.is_empty();
+        Ok(plan)
+    }
+
+    fn attribute(&mut self, bytes: &Bytes) -> Option<()> {
+        let (record, mut again) = (wire::decode_record(bytes.clone()).ok()?, Vec::new());
+        // Decoding passes over a field whose tag is damaged.
+        wire::encode_record(&record, &mut again);
+        let RecordBody::Raft(raft::Record::Appended { after, entries, .. }) = &record.record else {
+            return None;
+        };
+        // If the group's earlier records were released, its later ones must show that this one fits.
+        let last =
+            self.groups.get(&record.group).map(GroupRemains::last_index).filter(|it| it.0 > 0);
+        if again != *bytes || last.is_some_and(|it| it != *after) || after.0 > u64::MAX / 2 {
+            return None;
+        }
+        let group = self.groups.entry(record.group).or_default();
+        group.append(*after, entries, true);
+        Some(())
+    }
+}
+
+impl GroupRemains {
+    fn last_index(&self) -> Index {
+        self.entries.last_key_value().map_or(self.base.index, |(index, _)| *index)
+    }
+
+    fn append(&mut self, after: Index, entries: &[Entry], is_damaged: bool) {
+        while self.entries.last_key_value().is_some_and(|(index, _)| *index > after) {
+            self.entries.pop_last();
+        }
+        self.doubtful.retain(|index| *index <= after);
+        self.has_damaged_record |= is_damaged;
+        for (index, entry) in (after.0 + 1..).map(Index).zip(entries) {
+            self.entries.insert(index, entry.clone());
+            self.doubtful.extend(is_damaged.then_some(index));
+        }
+    }
+
+    /// Drops the entries if all come from damaged records, and follow no sound record. Returns whether it has.
+    fn drop_unconfirmed(&mut self, commit: Index) -> bool {
+        let first = self.entries.first_key_value().map(|(index, _)| *index);
+        let is_unconfirmed = first.is_some_and(|it| it > self.base.index.max(commit).next())
+            && self.entries.keys().all(|it| self.doubtful.contains(it));
+        if is_unconfirmed {
+            self.entries.clear();
+        }
+        is_unconfirmed
+    }
+
+    fn newest_members(&self, applied: &Snapshot) -> Option<Arc<Membership>> {
+        let sound = self.entries.iter().rev().filter(|(index, _)| !self.doubtful.contains(index));
+        let logged = sound.filter(|(index, _)| **index > applied.index);
+        let logged = logged.filter_map(|(_, it)| it.membership.as_ref());
+        let mut all = logged.chain([&applied.membership, &self.base.membership]);
+        all.find(|it| !it.members.is_empty()).cloned()
+    }
+}
+
+impl SalvagePlan {
+    fn add(&mut self, group: GroupId, record: raft::Record) {
+        let mut bytes = Vec::new();
+        wire::encode_record(&Record::of_raft(group, record), &mut bytes);
+        self.records.push(bytes.into());
+    }
+
+    /// Adds the records of a group's whole log from its base on, and notes what they lack.
+    fn rewrite(
+        &mut self,
+        group: GroupId,
+        GroupRemains { base, mut entries, doubtful, .. }: GroupRemains,
+        raft::Durable { incarnation, born, boot, known, term, vote, .. }: raft::Durable,
+        (last, end_offset): (Index, Option<i64>),
+    ) {
+        let (first, mut last_term, commit) = (base.index.next(), base.term, base.index);
+        let (snapshot, keeps_tail) = (base, false);
+        self.add(
+            group,
+            raft::Record::Compacted {
+                snapshot,
+                keeps_tail,
+                incarnation,
+                born,
+                boot,
+                known,
+                term,
+                vote,
+                commit,
+            },
+        );
+        let (mut count, mut later) = (0, 0);
+        for index in (first.0..=last.0).map(Index) {
+            let empty =
+                Entry { term: last_term, origin: None, payload: Bytes::new(), membership: None };
+            let entry = match entries.remove(&index) {
+                Some(sound) if !doubtful.contains(&index) => {
+                    later += u64::from(count > 0 && sound.origin.is_some());
+                    sound
+                }
+                found => {
+                    let batch = found.as_ref().and_then(|it| without_records(&it.payload));
+                    if let Some(((payload, records), offset_min)) = batch.zip(end_offset) {
+                        self.losses.push(Loss::Batch { group, records, offset_min });
+                        Entry { origin: found.and_then(|it| it.origin), payload, ..empty }
+                    } else {
+                        count += 1;
+                        empty
+                    }
+                }
+            };
+            last_term = entry.term;
+            // The only voter has committed all that it has synced.
+            let (after, entries) = (index.previous(), vec![entry]);
+            self.add(group, raft::Record::Appended { after, entries, commit: index });
+        }
+        self.losses.extend((count > 0).then_some(Loss::Entries { group, count, later }));
+    }
+}
