@@ -1,0 +1,299 @@
+"""Damage in data without another copy costs what was damaged, and is never passed over in silence."""
+
+import json
+import random
+import re
+from base64 import b64decode
+
+import pytest
+from clusters import http
+from disks import flip_a_bit, in_loops
+from doctor_findings import await_findings
+from kafka_protocol import batch, batches
+from nodes import ask
+from restoring import at, await_ranges, b64, etcd, etcd_keys, restore, run
+from tracked_topic import Topic
+from wire import Error, Status
+
+OK = Status("OK")
+CORRUPT_MESSAGE = 2
+DAMAGED = "ERR data is damaged and has no other copy"
+VALUES = {f"key:{number:03}": random.Random(number).randbytes(500).hex().encode() for number in range(400)}
+
+
+def data_dir(node):
+    return node.flags["--data-dir"]
+
+
+def damage(node, pattern, marker):
+    """Flips a bit of a marker in each file that has it."""
+    files = [it for it in in_loops(data_dir(node), pattern) if it.is_file() and marker in it.read_bytes()]
+    assert files
+    for file in files:
+        flip_a_bit(file, file.read_bytes().index(marker))
+
+
+def damage_the_largest_table(node):
+    table = max(in_loops(data_dir(node), "engine/*/*/tables/*"), key=lambda it: it.stat().st_size)
+    flip_a_bit(table, table.stat().st_size // 2)
+
+
+def start(cluster, node):
+    node.start()
+    cluster.await_ready(node)
+
+
+def losses(cluster, node):
+    """What `doctor` names."""
+    found = await_findings(cluster.binary, node, {"damage": [node]})
+    return json.dumps([it for it in found if it["kind"] == "damage"])
+
+
+def read_from(topic, offset):
+    """The offsets that fetches give as they were written, and the error that has ended them."""
+    found, written = [], topic.written[0]
+    while offset < len(written):
+        answer = topic.at_leader(0, lambda it, offset=offset: it.fetch(topic.name, offset), CORRUPT_MESSAGE)
+        if answer["ErrorCode"]:
+            return found, answer["ErrorCode"]
+        for base, covered in batches(answer["Records"]):
+            is_control = covered[1] & 0x20
+            assert is_control or covered == written[base]
+            found += [] if is_control else [base]
+            offset = base + 1
+    return found, 0
+
+
+def write_marked(topic, marker, size=100):
+    value = marker + bytes(size)
+    topic.write(records=batch(value, producer=topic.producer, epoch=0, sequence=len(topic.written[0])))
+
+
+def damaged_topic(cluster):
+    """A node whose topic has 10 records, of which the one at offset 4 is damaged in its segment."""
+    (node,) = cluster.start_kafka()
+    topic = Topic(cluster, "orders")
+    for offset in range(10):
+        write_marked(topic, b"record-%d-" % offset)
+    assert node.stop() == 0
+    damage(node, "partitions/*/*.log", b"record-4-")
+    start(cluster, node)
+    return node, topic
+
+
+def test_a_partition_refuses_its_damaged_offset_and_serves_the_rest(cluster):
+    node, topic = damaged_topic(cluster)
+    assert read_from(topic, 0) == ([0, 1, 2, 3], CORRUPT_MESSAGE)
+    assert 'partition 0 of \\"topic/orders\\": offset 4"' in losses(cluster, node)
+    topic.write()
+    assert read_from(topic, 5) == ([5, 6, 7, 8, 9, 10], 0)
+
+    whole, rest = cluster.directory / "whole", cluster.directory / "rest"
+    assert "--salvage" in run(cluster, "snapshot", "save", whole, *at(node), code=1).stderr
+    assert not whole.exists()
+    assert "this data is missing: offset 4" in run(cluster, "snapshot", "save", rest, "--salvage", *at(node)).stderr
+
+    run(cluster, "topic", "delete-records", "orders", "--partition=0", "--before-offset=5", *at(node))
+    cluster.until("the damage is gone", lambda: node.metric("quorate_replicas_damaged") == 0)
+    run(cluster, "snapshot", "save", whole, *at(node))
+    restore(cluster, whole, 1, node.arguments)
+    assert read_from(topic, 5) == ([5, 6, 7, 8, 9, 10], 0)
+    restore(cluster, rest, 1, node.arguments)
+    assert read_from(topic, 0) == ([0, 1, 2, 3, 5, 6, 7, 8, 9, 10], 0)
+
+
+@pytest.mark.full
+def test_a_partition_gets_more_replicas_once_its_damaged_records_are_deleted(cluster):
+    node, topic = damaged_topic(cluster)
+    assert read_from(topic, 0)[1] == CORRUPT_MESSAGE
+    run(cluster, "topic", "delete-records", "orders", "--partition=0", "--before-offset=5", *at(node))
+    other = cluster.add_data_node()
+    cluster.await_ready(other)
+    run(cluster, "shards", "drain", node.name, *at(node))
+    topic.await_leaders([other])
+    topic.write()
+    assert read_from(topic, 5) == ([5, 6, 7, 8, 9, 10], 0)
+
+
+def test_a_redis_shard_refuses_its_damaged_keys_and_serves_the_rest(cluster):
+    (node,) = cluster.start(1, ("--redis", "--redis-shards", "1"))
+    assert cluster.connect().pipeline([("SET", *pair) for pair in VALUES.items()]) == [OK] * len(VALUES)
+    assert node.stop() == 0
+    damage_the_largest_table(node)
+    start(cluster, node)
+
+    def refused(expected):
+        replies = dict(zip(expected, cluster.connect().pipeline([("GET", key) for key in expected])))
+        errors = {key: reply for key, reply in replies.items() if reply != expected[key]}
+        assert all(isinstance(it, Error) and it.text.startswith(DAMAGED) for it in errors.values()), errors
+        return set(errors)
+
+    lost = refused(VALUES)
+    assert 0 < len(lost) < len(VALUES) / 10
+    assert "hash slot" in losses(cluster, node)
+    assert ask(node, "DBSIZE").text.startswith(DAMAGED)
+    assert ask(node, "KEYS", "*").text.startswith(DAMAGED)
+    replies = cluster.connect().pipeline([("SET", key, "new") for key in VALUES])
+    assert {key for key, reply in zip(VALUES, replies) if reply != OK} == lost
+    newer = dict.fromkeys(VALUES, b"new")
+    node.kill()
+    start(cluster, node)
+    assert refused(newer) == lost
+
+    backup = cluster.directory / "backup"
+    assert "--salvage" in run(cluster, "snapshot", "save", backup, *at(node), code=1).stderr
+    assert "this data is missing: the keys of hash slot" in run(cluster, "snapshot", "save", backup, "--salvage", *at(node)).stderr
+    restore(cluster, backup, 1)
+    found = dict(zip(VALUES, cluster.connect().pipeline([("GET", key) for key in VALUES])))
+    missing = {key for key, value in found.items() if value is None}
+    assert lost <= missing and len(missing) < len(VALUES) / 10
+    assert set(found.values()) == {None, b"new"}
+    assert cluster.connect().ask("DBSIZE") == len(VALUES) - len(missing)
+
+
+@pytest.mark.full
+def test_another_node_passes_the_refusal_on_and_a_write_across_shards_is_refused_whole(cluster):
+    (node,) = cluster.start(1, ("--redis", "--redis-shards", "2"))
+    cluster.set_balancer("off")
+    run(cluster, "shards", "placement", "--replicas=1", *at(node))
+    assert cluster.connect().pipeline([("SET", *pair) for pair in VALUES.items()]) == [OK] * len(VALUES)
+    assert node.stop() == 0
+    damage_the_largest_table(node)
+    start(cluster, node)
+    other = cluster.add_data_node()
+    cluster.await_ready(other)
+    connection = cluster.connect(other)
+    replies = {key: connection.ask("GET", key) for key in VALUES}
+    lost = [key for key, reply in replies.items() if reply != VALUES[key]]
+    assert 0 < len(lost) < len(VALUES) / 10
+    assert all(replies[key].text.startswith(DAMAGED) for key in lost)
+    sound = [key for key in VALUES if key not in lost][:20]
+    assert connection.ask("MSET", *(word for key in [*sound, lost[0]] for word in (key, "new"))).text.startswith(DAMAGED)
+    assert connection.ask("MGET", *sound) == [VALUES[key] for key in sound]
+
+
+@pytest.mark.parametrize("flags", [(), ("--shards", "1")], ids=["root", "shards"])
+def test_etcds_store_refuses_its_damaged_keys_and_serves_the_rest(cluster, flags):
+    (node,) = cluster.start(1, flags)
+    if flags:
+        await_ranges(cluster, node, 1, 1)
+    values = dict(list(VALUES.items())[:100])
+    etcd(cluster, node, "kv/txn", success=[{"request_put": {"key": b64(key), "value": b64(it.decode())}} for key, it in values.items()])
+    etcd_keys(cluster, node)
+    assert node.stop() == 0
+    damage(node, "engine/*/*/tables/*", values["key:050"][:20])
+    start(cluster, node)
+
+    def answer(path, key, **more):
+        status, body = http(node, f"/v3/kv/{path}", json.dumps({"key": b64(key), **more}).encode())
+        assert status == 200 or json.loads(body)["code"] == 15, body
+        return json.loads(body) if status == 200 else None
+
+    def value_of(key):
+        found = answer("range", key)
+        return found and b64decode(found["kvs"][0]["value"])
+
+    etcd(cluster, node, "kv/put", key=b64("another"))
+    assert answer("put", "key:050", value=b64("new")) is None
+    lost = {key for key, value in values.items() if value_of(key) != value}
+    assert "key:050" in lost and len(lost) < len(values) / 2
+    assert answer("range", "key:", range_end=b64("key;")) is None
+    assert answer("put", "key:000", value=b64("new"))
+    assert "tables/" in losses(cluster, node)
+    node.kill()
+    start(cluster, node)
+    cluster.until("it serves", lambda: http(node, "/v3/kv/range", json.dumps({"key": b64("another")}).encode())[0] == 200)
+    assert (value_of("key:000"), value_of("key:050")) == (b"new", None)
+
+
+def refuses_to_start(node):
+    node.start()
+    assert node.process.wait(60) == 1
+    assert "quorate salvage --data-dir" in node.log.read_text()
+
+
+def salvage(cluster, node, *flags, code=0):
+    return run(cluster, "salvage", "--data-dir", data_dir(node), *flags, code=code)
+
+
+@pytest.mark.parametrize("size", [100, pytest.param(600_000, marks=pytest.mark.full)])
+def test_a_salvage_names_a_lost_batch_and_the_others_keep_their_offsets(cluster, size):
+    (node,) = cluster.start_kafka()
+    topic = Topic(cluster, "orders")
+    assert "in use" in salvage(cluster, node, code=1).stderr
+    for offset in range(3):
+        write_marked(topic, b"record-%d-" % offset, size)
+    node.kill()
+    assert "no log is damaged" in salvage(cluster, node, "--yes").stdout
+    if any(it.stat().st_size for it in in_loops(data_dir(node), "partitions/*/*.log")):
+        pytest.skip("the node has flushed the partition before it was killed")
+    damage(node, "log/*", b"record-1-")
+    refuses_to_start(node)
+    assert 'lost: partition 0 of "topic/orders": a batch of 1 record' in salvage(cluster, node).stdout
+    refuses_to_start(node)
+    assert json.loads(salvage(cluster, node, "--yes", "--json").stdout)["is_salvaged"]
+    start(cluster, node)
+    topic.write()
+    assert read_from(topic, 0) == ([0, 2, 3], 0)
+
+
+def test_a_node_starts_if_its_partition_has_what_the_damaged_log_has_lost(cluster):
+    (node,) = cluster.start_kafka()
+    topic = Topic(cluster, "orders")
+    for offset in range(3):
+        write_marked(topic, b"record-%d-" % offset)
+    assert node.stop() == 0
+    damage(node, "log/*", b"record-1-")
+    start(cluster, node)
+    assert "the log is salvaged" in node.log.read_text()
+    topic.write()
+    topic.check()
+
+
+@pytest.mark.full
+def test_a_bad_byte_in_a_long_batch_that_the_log_shares_costs_that_batch(cluster):
+    (node,) = cluster.start_kafka()
+    topic = Topic(cluster, "orders")
+    # The first 16 MiB of long batches are not shared.
+    for offset in range(30):
+        write_marked(topic, b"record-%d-" % offset, 900_000)
+    assert node.stop() == 0
+    shared = [it for it in in_loops(data_dir(node), "log/*.blob") if it.stat().st_nlink > 1]
+    if not shared:
+        pytest.skip("a disk with so little room gets no blobs")
+    lost = int(re.search(rb"record-(\d+)-", shared[0].read_bytes())[1])
+    flip_a_bit(shared[0], 400_000)
+    start(cluster, node)
+    assert f'offset {lost}"' in losses(cluster, node)
+    topic.write()
+    assert read_from(topic, 0) == (list(range(lost)), CORRUPT_MESSAGE)
+    assert read_from(topic, lost + 1) == (list(range(lost + 1, 31)), 0)
+
+
+@pytest.mark.parametrize("has_wal_dir", [False, pytest.param(True, marks=pytest.mark.full)])
+def test_a_salvage_names_the_lost_writes_of_keys_and_keeps_the_later_ones(cluster, has_wal_dir):
+    (node,) = cluster.start(1, ("--redis", *[f"--wal-dir={cluster.directory / 'wal'}"] * has_wal_dir))
+    for key in "abc":
+        etcd(cluster, node, "kv/put", key=b64(key), value=b64(f"etcd-{key}"))
+    for key in "abc":
+        assert ask(node, "SET", "{x}" + key, f"redis-{key}") == OK
+    node.kill()
+    damage(node, "log/*", b"etcd-b")
+    damage(node, "log/*", b"redis-b")
+    refuses_to_start(node)
+    said = salvage(cluster, node, "--yes").stdout
+    assert "lost: root: 1 write; 1 later write" in said and "given out twice" in said
+    start(cluster, node)
+    assert etcd_keys(cluster, node) == {"a": "etcd-a", "c": "etcd-c"}
+    assert ask(node, "MGET", "{x}a", "{x}b", "{x}c") == [b"redis-a", None, b"redis-c"]
+
+
+@pytest.mark.full
+def test_a_node_with_peers_is_not_salvaged(cluster):
+    node, _, _ = cluster.start(3, ())
+    for key in "abc":
+        etcd(cluster, node, "kv/put", key=b64(key), value=b64(f"etcd-{key}"))
+    assert node.stop() == 0
+    damage(node, "log/*", b"etcd-b")
+    assert "has other members, so nothing was changed" in salvage(cluster, node, "--yes", code=1).stderr
+    assert not in_loops(data_dir(node), "corrupt-*")
