@@ -44,7 +44,9 @@ pub use reads::{Records, Search};
 pub use request::{Command, Found, KnownProducer, Refusal, Reply, Request, Target};
 pub use retention::FarTimestamps;
 pub use routed::Routed;
-pub use store::{Folders, LogExport, LogImport, Position, Spawn, Volume};
+pub use store::{
+    CompactionTrouble, Folders, LogExport, LogImport, Measure, Position, Spawn, Volume,
+};
 
 /// The names of the deliberate bugs.
 pub const MUTANTS: &[&str] = &[
@@ -62,6 +64,7 @@ pub const MUTANTS: &[&str] = &[
     "follower_judges_the_range",
     "forgets_a_pending_compaction",
     "keeps_its_prefix_after_a_missed_compaction",
+    "takes_a_step_for_the_whole_pass",
     "builds_on_a_damaged_state",
     "transfer_restarts_from_zero",
     "ignores_the_last_stable_offset",

@@ -36,6 +36,8 @@ pub(crate) struct Log {
     pub(crate) compactions: Vec<Compacted>,
     /// The compaction that this replica's segments show. It follows the goal in the background.
     pub(crate) cleaned: Clean,
+    /// The later compaction that its first segments show already.
+    pub(crate) progress: Option<Progress>,
     /// In order; none is empty. Those from the goal on are the same on all replicas.
     pub(crate) segments: Vec<Segment>,
 }
@@ -54,6 +56,16 @@ pub(crate) struct Compacted {
     pub(crate) upto: i64,
     #[prost(uint64, tag = "2")]
     pub(crate) time_ms: u64,
+}
+
+/// How far a pass of compaction has come.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Progress {
+    #[prost(message, required, tag = "1")]
+    pub(crate) pass: Clean,
+    /// The segments that end up to here show the pass.
+    #[prost(int64, tag = "2")]
+    pub(crate) end_offset: i64,
 }
 
 /// How far committed entries have trimmed a partition.
@@ -223,8 +235,25 @@ impl Log {
 
     /// Whether the segments do not show the newest compaction yet.
     pub(crate) fn needs_cleaning(&self) -> bool {
-        self.cleaned.upto < self.goal.upto
-            || self.cleaned.tombstones_below < self.goal.tombstones_below
+        !self.shows(self.goal)
+    }
+
+    /// Whether all segments show this compaction or a later one.
+    pub(crate) fn shows(&self, goal: Clean) -> bool {
+        self.cleaned.upto >= goal.upto && self.cleaned.tombstones_below >= goal.tombstones_below
+    }
+
+    /// The compaction that the segment with this base offset shows.
+    pub(crate) fn cleaned_at(&self, base_offset: i64) -> Clean {
+        self.progress.filter(|it| base_offset < it.end_offset).map_or(self.cleaned, |it| it.pass)
+    }
+
+    /// The segments that the running pass has not reached, or else those of the next pass.
+    pub(crate) fn segments_to_clean(&self) -> &[Segment] {
+        let Progress { pass, end_offset } =
+            self.progress.unwrap_or(Progress { pass: self.goal, end_offset: 0 });
+        let segments = self.segments_from(end_offset);
+        &segments[..segments.partition_point(|it| it.span.base_offset < pass.upto)]
     }
 
     fn reply(&self, Appended { base_offset, append_time_ms, .. }: Appended) -> Reply {

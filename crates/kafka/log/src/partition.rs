@@ -15,7 +15,9 @@ use crate::batch::BLOB_BYTES_MIN;
 use crate::entry::{Change, Entry};
 use crate::followers::FollowerReads;
 use crate::log::Stamp;
-use crate::{Found, Records, Refusal, Reply, Routed, Search, Target, Volume, routed};
+use crate::{
+    CompactionTrouble, Found, Records, Refusal, Reply, Routed, Search, Target, Volume, routed,
+};
 
 /// The state of one replica of a partition.
 pub struct Partition {
@@ -61,6 +63,11 @@ impl Partition {
     /// The size of its record batches.
     pub fn record_bytes(&self) -> u64 {
         self.volume.log().segments.iter().map(|it| it.span.bytes).sum()
+    }
+
+    /// Why compaction does not free this replica's space.
+    pub fn compaction_trouble(&self) -> Option<CompactionTrouble> {
+        self.volume.compaction_trouble()
     }
 
     pub(crate) fn producers(&self) -> Reply {

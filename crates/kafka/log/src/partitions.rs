@@ -27,6 +27,7 @@ use crate::overdraft::Overdraft;
 use crate::partition::Question;
 use crate::replica_waits::ReplicaWaits;
 use crate::settings::Settings;
+use crate::store::{STEP_BYTES_MAX, STEPS_LEVEL};
 use crate::waits::Waits;
 use crate::{
     Command, FarTimestamps, Partition, Query, Refusal, Reply, Request, Routed, Volume, followers,
@@ -163,6 +164,11 @@ impl Partitions {
                             self.transacting.insert(group);
                         }
                     }
+                    if cx.host.root().level >= STEPS_LEVEL
+                        && let Some(replica) = self.shards.get_mut(group)
+                    {
+                        replica.state.volume.allow_steps();
+                    }
                 }
             }
         }
@@ -241,6 +247,9 @@ impl Partitions {
         let mut settings = self.settings(group, host)?;
         if self.shards.get(group)?.state.volume.log().segments.len() >= TIMED_SEGMENTS_MAX {
             settings.segment_ms = u64::MAX;
+        } else if settings.compaction.is_some() {
+            // A step of compaction needs room for a whole segment.
+            settings.segment_bytes = settings.segment_bytes.min(STEP_BYTES_MAX);
         }
         Some(settings)
     }
@@ -486,8 +495,11 @@ impl Partitions {
         if self.shards.get(group).is_some_and(|it| it.state.volume.damage().is_some()) {
             self.shards.wake(group);
         }
-        let Some(settings) = self.settings(group, cx.host) else { return };
+        let Some(mut settings) = self.settings(group, cx.host) else { return };
         let leader = self.leader(group).filter(|it| it.has_caught_up());
+        if let Some(rules) = &mut settings.compaction {
+            rules.is_urgent = leader.is_some_and(Replica::is_full);
+        }
         let idle = leader.filter(|_| !self.maintenance.contains_key(&group));
         match idle.and_then(|it| retention::due(it.state.volume.log(), &settings, far, now.0)) {
             Some(Change::Trim(trim))

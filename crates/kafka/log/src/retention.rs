@@ -3,7 +3,10 @@
 use crate::entry::{Change, Clean, Trim};
 use crate::log::Log;
 use crate::settings::Settings;
-use crate::store::Span;
+use crate::store::{STEP_BYTES_MAX, Span};
+
+/// A full partition is compacted for so many new bytes, whatever their ratio is.
+const URGENT_BYTES_MIN: u64 = STEP_BYTES_MAX / 128;
 
 /// What a timestamp in the far future means for retention and compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +66,12 @@ fn due_clean(log: &Log, settings: &Settings, far: FarTimestamps, now_ms: u64) ->
     let tombstones_below = expired.map_or(0, |it| it.upto);
     // A busy partition drops its tombstones along with other work.
     let is_idle = expired.is_some() && expired == log.compactions.last();
-    (is_dirty || is_overdue || is_idle).then_some(Clean { upto, tombstones_below, segment_bytes })
+    let is_urgent = rules.is_urgent && dirty_bytes >= URGENT_BYTES_MIN;
+    (is_dirty || is_overdue || is_idle || is_urgent).then_some(Clean {
+        upto,
+        tombstones_below,
+        segment_bytes,
+    })
 }
 
 fn spans(log: &Log) -> impl Iterator<Item = &Span> {

@@ -28,6 +28,8 @@ pub(crate) struct Compaction {
     pub(crate) lag_ms_min: u64,
     pub(crate) lag_ms_max: u64,
     pub(crate) tombstone_ms: u64,
+    /// Whether the partition refuses records for lack of space, so that it would never reach the ratio.
+    pub(crate) is_urgent: bool,
 }
 
 impl Settings {
@@ -46,6 +48,7 @@ impl Settings {
             lag_ms_min: parsed(text("min.compaction.lag.ms"), 0),
             lag_ms_max: parsed(text("max.compaction.lag.ms"), u64::MAX),
             tombstone_ms: parsed(text("delete.retention.ms"), DAY_MS),
+            is_urgent: false,
         });
         let segment_ms = parsed(text("segment.ms"), 7 * DAY_MS);
         Settings {

@@ -25,16 +25,17 @@ use quorate_raft::Index;
 use crate::Partition;
 use crate::log::{Log, Marked};
 use checkpoint::{Checkpoints, Flushed};
-use cleaner::Cleaner;
+pub use cleaner::CompactionTrouble;
+use cleaner::{Cleaner, Cleaners};
+pub(crate) use cleaner::{STEP_BYTES_MAX, STEPS_LEVEL};
 pub use export::{LogExport, Position};
-#[cfg(test)]
-pub(crate) use folder::Measure;
+pub use folder::Measure;
 pub(crate) use folder::{Folder, VERSION};
 pub use folders::Folders;
 pub use import::LogImport;
 pub(crate) use pool::Job;
 pub use pool::Spawn;
-use pool::{Pool, Work};
+use pool::Work;
 use received::{Held, Piece, Received};
 use segment::Files;
 pub(crate) use segment::{Aborts, Segment, Span};
@@ -94,7 +95,7 @@ struct Postponed {
 }
 
 impl Volume {
-    fn new(folder: Folder, cleaner: Pool) -> Self {
+    fn new(folder: Folder, cleaners: Cleaners) -> Self {
         Volume {
             folder: Arc::new(folder),
             checkpoints: Arc::default(),
@@ -112,7 +113,7 @@ impl Volume {
             error: None,
             fresh_bytes: 0,
             unlogged: None,
-            cleaner: Cleaner::new(cleaner),
+            cleaner: Cleaner::new(cleaners),
         }
     }
 
@@ -182,6 +183,16 @@ impl Volume {
         self.is_changed = true;
         self.discard_received(self.state.log.end_offset);
         result
+    }
+
+    /// Lets compactions stop between steps. That needs [`STEPS_LEVEL`].
+    pub(crate) fn allow_steps(&mut self) {
+        self.cleaner.has_steps = true;
+    }
+
+    /// Why compaction does not free this replica's space.
+    pub(crate) fn compaction_trouble(&self) -> Option<CompactionTrouble> {
+        self.cleaner.trouble(self.log())
     }
 
     /// Notes that an entry is being applied which may have a blob.
@@ -347,8 +358,11 @@ impl Volume {
         if let Some(damage) = self.damage().or(self.error.as_ref().filter(|it| it.is_damage())) {
             return Err(damage.clone());
         }
-        let log = &mut self.state.log;
-        if log.needs_cleaning() && self.cleaner.step(log, &self.folder, self.mutants) {
+        if self.error.is_some() {
+            self.cleaner.yield_turn();
+        }
+        let (log, batches) = (&mut self.state.log, (self.newest, self.durable));
+        if log.needs_cleaning() && self.cleaner.poll(log, &self.folder, batches, self.mutants) {
             self.newest.0 += 1;
             self.wanted = self.newest;
         }

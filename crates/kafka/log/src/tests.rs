@@ -1,6 +1,7 @@
 //! One replica without a cluster: reads against a plain list of records, crashes at each write, transfers, damage and compaction.
 
 mod blobs;
+mod compaction;
 mod copies;
 mod long_batches;
 mod space;

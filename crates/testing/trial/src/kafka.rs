@@ -73,6 +73,8 @@ pub enum Focus {
     Partitions,
     /// Partitions with large records, on disks of which one also rots.
     LargePartitions,
+    /// Compacted partitions, with and without transactions, on disks that fail and seem nearly full.
+    TightDisks,
     /// Partitions that are reassigned, also to a single broker, on sound disks.
     Reassignments,
     /// As [`Focus::Partitions`], and consumers also fetch from followers.
@@ -206,7 +208,9 @@ impl Focus {
         let (seed, setting) = (plan.replay.seed, self.setting());
         // Without faults, consumers get much more done.
         let is_calm = match self {
-            Focus::Partitions | Focus::LargePartitions | Focus::Followers => false,
+            Focus::Partitions | Focus::LargePartitions | Focus::Followers | Focus::TightDisks => {
+                false
+            }
             Focus::Reassignments | Focus::Churn | Focus::Migration | Focus::Transactions => {
                 seed % 4 == 3
             }
@@ -227,7 +231,8 @@ impl Focus {
                 .with_if(self == Focus::Migration, owners)
                 .with_if(self == Focus::Reassignments, Reassigner::default())
         };
-        testbed.run(parts, &|config| {
+        files::set_tight(self == Focus::TightDisks);
+        let outcome = testbed.run(parts, &|config| {
             let raft = &mut config.raft;
             raft.election_timeout = Duration::from_millis([500, 200][(seed % 2) as usize]);
             raft.heartbeat_interval = raft.election_timeout / 5;
@@ -239,7 +244,9 @@ impl Focus {
             crate::slots::limit_memory(seed, config);
             config.log_bytes_max = (32 << 10) * setting.scale as u64;
             setting.configure(config);
-        })
+        });
+        files::set_tight(false);
+        outcome
     }
 
     fn setting(self) -> Setting {
@@ -250,6 +257,9 @@ impl Focus {
             }
             Focus::LargePartitions => {
                 (vec![Policy::Compacted, Policy::ForAnHour], LARGE, Harm::Rot, None)
+            }
+            Focus::TightDisks => {
+                ([&[Policy::Compacted][..], &Policy::TRANSACTED].concat(), 1, Harm::Errors, None)
             }
             Focus::Reassignments => (vec![Policy::Compacted, Policy::BySize], 1, Harm::None, None),
             Focus::Churn => group(Scenario::Churn),

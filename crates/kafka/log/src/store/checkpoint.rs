@@ -22,7 +22,7 @@ use super::pool::lock;
 use super::segment::{Extent, Files, Segment, Span, Writer, unless_damaged};
 use crate::Cursors;
 use crate::entry::Clean;
-use crate::log::{Compacted, EpochStart, Log, Marked, Trimmed};
+use crate::log::{Compacted, EpochStart, Log, Marked, Progress, Trimmed};
 use crate::producers::{Producer, Producers};
 use crate::transactions::{Open, Transactions};
 
@@ -39,6 +39,9 @@ pub(super) struct Checkpoint {
     cleaned: Clean,
     #[prost(message, repeated, tag = "4")]
     pub(super) segments: Vec<SegmentRecord>,
+    /// From feature level 21 on.
+    #[prost(message, optional, tag = "20")]
+    progress: Option<Progress>,
 }
 
 /// The part that is the same on all replicas.
@@ -121,12 +124,13 @@ impl Checkpoint {
             transactions: log.transactions.to_vec(),
         };
         let segments = log.segments.iter().map(SegmentRecord::of).collect();
-        Checkpoint { marker: marker.clone(), summary, cleaned: log.cleaned, segments }
+        let Log { cleaned, progress, .. } = *log;
+        Checkpoint { marker: marker.clone(), summary, cleaned, segments, progress }
     }
 
     /// The state, with a segment for each record.
     pub(super) fn into_state(self, segment: impl FnMut(SegmentRecord) -> Segment) -> Marked {
-        let Checkpoint { marker, summary, cleaned, segments } = self;
+        let Checkpoint { marker, summary, cleaned, segments, progress } = self;
         let log = Log {
             start_offset: summary.start_offset,
             end_offset: summary.end_offset,
@@ -138,6 +142,7 @@ impl Checkpoint {
             compactions: summary.compactions,
             cursors: summary.cursors,
             cleaned,
+            progress,
             segments: segments.into_iter().map(segment).collect(),
         };
         // A copy, so that it does not keep the whole checkpoint in memory.

@@ -1,200 +1,226 @@
-//! Executes compactions in the background: it rewrites the segments below the goal, and then puts the new ones in their place.
+//! Executes compactions in the background, a few segments at a time.
 //!
-//! A pass maps the keys of the records that were never compacted to their last offsets. If there are too many keys, it stops
-//! early, and another pass follows.
+//! A *pass* maps the keys of the records that were never compacted to their last offsets. If there are too many keys, it stops
+//! early, and another pass follows. It then goes through the segments in [steps](step), from the oldest on. A step's result
+//! takes the place of its segments, and the next step waits for the checkpoint that frees those.
 //!
-//! The goal is never beyond the last stable offset. Aborted records are removed and replace no others. A marker goes when a
-//! tombstone in its place would.
+//! The order keeps each state between two steps sound: a tombstone goes only after the values that it deletes, and a marker
+//! only after the records that it aborts. The checkpoint has the pass's [`Progress`], so a restart or a snapshot goes on there.
+
+mod step;
+mod turns;
 
 use std::sync::Arc;
 use std::task::Poll;
 
-use quorate_core::{Mutants, SortedMap};
-use quorate_engine::EngineError;
-use quorate_kafka_wire::batch::{self, BatchHeader, Record, Records};
-use sha2::{Digest as _, Sha256};
+use quorate_core::Mutants;
+use quorate_engine::{BatchNumber, EngineError};
 use tracing::warn;
 
 use super::folder::Folder;
-use super::pool::{Job, Pool};
-use super::segment::{Aborts, Cursor, Segment, Span, Writer};
-use crate::batch::Batch;
+use super::pool::{Job, Pool, Spawn};
 use crate::entry::Clean;
-use crate::log::Log;
+use crate::log::{Log, Progress};
+use step::{Outcome, Rewritten, Room, Step};
+use turns::{Turn, Turns};
 
-/// About 50 MB of memory.
-const KEYS_MAX: usize = if cfg!(test) { 3 } else { 1 << 20 };
+/// The feature level from which on a checkpoint may have a [`Progress`]. Below it, a pass is a single step.
+pub(crate) const STEPS_LEVEL: u32 = 21;
+/// A step reads so many bytes of segments, or one longer segment.
+pub(crate) const STEP_BYTES_MAX: u64 = if cfg!(test) { 100 << 10 } else { 64 << 20 };
 /// For how many polls a partition is not compacted after an error. It doubles with each error in a row.
 const PAUSE_POLLS: u32 = 100;
 const DOUBLINGS_MAX: u32 = 8;
-/// After so many bytes a pass checks again that the disk has room.
-const ROOM_CHECK_BYTES: usize = 1 << 20;
+/// After how many polls a step that has found no room measures the disk again.
+const ROOM_POLLS: u32 = 10;
+/// A compaction is not called behind before it has taken so many polls, and producers have added so many bytes.
+const BEHIND_POLLS_MIN: u32 = 600;
+const BEHIND_BYTES_MIN: u64 = 4 * STEP_BYTES_MAX;
 
-/// A key's hash. It is cryptographic, because a collision would remove a record.
-type KeyHash = [u8; 16];
+/// Why a replica's compaction does not free its space.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CompactionTrouble {
+    /// The partition has doubled while one compaction was running.
+    Behind,
+    /// The next step waits for disk space.
+    NoRoom {
+        /// How many more bytes must be free.
+        missing_bytes: u64,
+    },
+    /// The last step has failed.
+    Failed(EngineError),
+}
+
+/// What the cleaners of an event loop share. A clone is a handle on the same.
+#[derive(Clone)]
+pub(super) struct Cleaners {
+    /// Runs one step at a time, which bounds the memory for keys.
+    pool: Pool,
+    turns: Turns,
+}
 
 /// The compaction of one replica.
 pub(super) struct Cleaner {
-    pool: Pool,
-    job: Option<Job<Rewritten>>,
+    shared: Cleaners,
+    /// Whether the cluster has reached [`STEPS_LEVEL`].
+    pub(super) has_steps: bool,
+    /// Each export holds a clone. It keeps the replaced segments on the disk, so a step frees nothing meanwhile.
+    pub(super) exports: Arc<()>,
+    job: Option<(Job<Outcome>, Attempt)>,
+    /// Only a pass that is longer than a step has one.
+    turn: Option<Turn>,
+    /// The batch that frees the segments of the last step, if its pass goes on.
+    freeing: BatchNumber,
+    /// The last attempt and the room that it needs, if it has found too little.
+    needed: Option<(Attempt, u64)>,
+    trouble: Option<CompactionTrouble>,
+    pending: Option<Pending>,
     pause: u32,
     doublings: u32,
 }
 
-struct Pass {
-    folder: Arc<Folder>,
-    segments: Vec<Segment>,
-    start_offset: i64,
-    cleaned: Clean,
+/// The oldest goal that the segments do not show yet.
+#[derive(Clone, Copy)]
+struct Pending {
     goal: Clean,
-    aborts: Aborts,
-    mutants: Mutants,
+    /// The end offset when the work on it began.
+    end_offset: i64,
+    polls: u32,
 }
 
-struct Rewritten {
-    cleaned: Clean,
-    /// The new segments replace all that end up to here.
-    end_offset: i64,
-    segments: Vec<Segment>,
+/// What the need for room depends on, while no step succeeds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Attempt {
+    goal: Clean,
+    start_offset: i64,
+    has_steps: bool,
+}
+
+impl Cleaners {
+    pub(super) fn new(spawn: Spawn) -> Self {
+        Cleaners { pool: Pool::new(spawn, 1), turns: Turns::default() }
+    }
 }
 
 impl Cleaner {
-    pub(super) fn new(pool: Pool) -> Self {
-        Cleaner { pool, job: None, pause: 0, doublings: 0 }
+    pub(super) fn new(shared: Cleaners) -> Self {
+        Cleaner {
+            shared,
+            has_steps: false,
+            exports: Arc::default(),
+            job: None,
+            turn: None,
+            freeing: BatchNumber(0),
+            needed: None,
+            trouble: None,
+            pending: None,
+            pause: 0,
+            doublings: 0,
+        }
     }
 
+    /// Forgets the work on a state that was replaced.
     pub(super) fn cancel(&mut self) {
-        self.job = None;
+        (self.job, self.turn, self.needed) = (None, None, None);
+        (self.trouble, self.pending) = (None, None);
     }
 
-    /// Starts a pass, or takes its result. Returns whether the log has changed.
-    pub(super) fn step(&mut self, log: &mut Log, folder: &Arc<Folder>, mutants: Mutants) -> bool {
-        let Some(job) = &self.job else {
+    pub(super) fn trouble(&self, log: &Log) -> Option<CompactionTrouble> {
+        let Pending { end_offset, polls, .. } = self.pending?;
+        let older = log.segments.len() - log.segments_from(end_offset).len();
+        let (old, new) = log.segments.split_at(older);
+        let [old, new] = [old, new].map(|it| it.iter().map(|it| it.span.bytes).sum::<u64>());
+        let is_behind = polls >= BEHIND_POLLS_MIN && new > old.max(BEHIND_BYTES_MIN);
+        self.trouble.clone().or(is_behind.then_some(CompactionTrouble::Behind))
+    }
+
+    /// Starts a step, or takes its result. Returns whether the log has changed: the caller then flushes the next batch.
+    pub(super) fn poll(
+        &mut self,
+        log: &mut Log,
+        folder: &Arc<Folder>,
+        (newest, durable): (BatchNumber, BatchNumber),
+        mutants: Mutants,
+    ) -> bool {
+        let begun = Pending { goal: log.goal, end_offset: log.end_offset, polls: 0 };
+        let pending = self.pending.get_or_insert(begun);
+        pending.polls = pending.polls.saturating_add(1);
+        let may_start = self.turn.as_mut().is_none_or(Turn::has_come) && durable >= self.freeing;
+        let Some((job, attempt)) = &self.job else {
             self.pause = self.pause.saturating_sub(1);
-            if self.pause == 0 {
-                let below =
-                    log.segments.iter().take_while(|it| it.span.base_offset < log.goal.upto);
-                let (segments, folder) = (below.cloned().collect(), folder.clone());
-                let Log { start_offset, cleaned, goal, .. } = *log;
-                let aborts = Aborts::of(&log.segments, 0..goal.upto);
-                let pass = Pass { folder, segments, start_offset, cleaned, goal, aborts, mutants };
-                self.job = Some(self.pool.start(move || pass.run()));
+            if self.pause == 0 && may_start {
+                self.start(log, folder, mutants);
             }
             return false;
         };
-        let Poll::Ready(result) = job.poll() else { return false };
-        self.job = None;
+        let (Poll::Ready(result), attempt) = (job.poll(), *attempt) else { return false };
+        (self.job, self.needed) = (None, None);
         match result {
-            Ok(Rewritten { cleaned, end_offset, mut segments }) => {
-                segments.retain(|it| it.span.end_offset > log.start_offset);
-                let replaced = log.segments.partition_point(|it| it.span.end_offset <= end_offset);
-                log.segments.splice(..replaced, segments);
-                (log.cleaned, self.doublings) = (cleaned, 0);
-                true
+            Ok(Outcome::Rewritten(mut done)) => {
+                done.keys.take_if(|_| mutants.has("takes_a_step_for_the_whole_pass"));
+                self.replace(log, done, BatchNumber(newest.0 + 1));
+                return true;
+            }
+            Ok(Outcome::NoRoom { needed_bytes, missing_bytes }) => {
+                if !matches!(self.trouble, Some(CompactionTrouble::NoRoom { .. })) {
+                    let path = folder.path().display();
+                    warn!(%path, missing_bytes, "the compaction of a partition waits for disk space");
+                }
+                self.trouble = Some(CompactionTrouble::NoRoom { missing_bytes });
+                (self.needed, self.pause) = (Some((attempt, needed_bytes)), ROOM_POLLS);
             }
             Err(error) => {
                 warn!(%error, "cannot compact a partition; this node goes on trying");
+                self.trouble = Some(CompactionTrouble::Failed(error));
                 self.pause = PAUSE_POLLS << self.doublings;
                 self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
-                false
             }
         }
+        self.turn = None;
+        false
     }
-}
 
-impl Pass {
-    fn run(self) -> Result<Rewritten, EngineError> {
-        let (last_offsets, upto) = self.map_keys()?;
-        let cleaned =
-            Clean { upto, tombstones_below: self.goal.tombstones_below.min(upto), ..self.goal };
-        let keeps = |record: &Record<'_>| {
-            record.key.is_none_or(|key| {
-                last_offsets.get(&hash(key)).is_none_or(|last| *last <= record.offset)
-                    && (record.value.is_some() || record.offset >= cleaned.tombstones_below)
-            })
+    /// Lets other partitions go first, because this one cannot be flushed.
+    pub(super) fn yield_turn(&mut self) {
+        self.turn = None;
+    }
+
+    fn start(&mut self, log: &Log, folder: &Arc<Folder>, mutants: Mutants) {
+        let segments = log.segments_to_clean();
+        let bytes: u64 = segments.iter().map(|it| it.span.bytes).sum();
+        if self.turn.is_none() && bytes > STEP_BYTES_MAX {
+            // The pass begins at a later poll. By then a replica that has just started also knows the feature level.
+            self.turn = Some(self.shared.turns.join());
+            return;
+        }
+        let has_steps = self.has_steps;
+        let attempt = Attempt { goal: log.goal, start_offset: log.start_offset, has_steps };
+        let room = Room {
+            has_steps,
+            may_use_reserve: has_steps && Arc::strong_count(&self.exports) == 1,
+            needed_bytes: self.needed.filter(|it| it.0 == attempt).map_or(0, |it| it.1),
         };
-        let mut done = Rewritten { cleaned, end_offset: 0, segments: Vec::new() };
-        let mut open: Option<(Segment, Writer)> = None;
-        let (mut unchecked_bytes, mut sieve) = (0, self.aborts.sieve());
-        for old in self.segments.iter().take_while(|it| it.span.base_offset < upto) {
-            let mut reader = old.read(Cursor::default());
-            while let Some(batch) = old.noting(reader.next())? {
-                if batch.end_offset <= self.start_offset
-                    || (batch.base_offset < upto && sieve.is_aborted(&batch)?)
-                {
-                    continue;
-                }
-                let kept = match batch.is_marker() {
-                    true => Some(batch).filter(|it| it.end_offset > cleaned.tombstones_below),
-                    false => thin(batch, keeps),
-                };
-                let Some(batch) = kept else { continue };
-                let is_full = |(it, _): &mut (Segment, _)| {
-                    it.span.bytes + batch.len() as u64 > self.goal.segment_bytes
-                };
-                done.segments.extend(open.take_if(is_full).map(finish).transpose()?);
-                let (new, writer) = open.get_or_insert_with(|| {
-                    let span = Span::beginning(batch.base_offset, old.span.first_time_ms);
-                    let new = Segment::new(&self.folder, span);
-                    let writer = Writer::new(&new);
-                    (new, writer)
-                });
-                new.span.add(&batch, old.span.last_time_ms);
-                unchecked_bytes += batch.len();
-                if unchecked_bytes >= ROOM_CHECK_BYTES {
-                    self.folder.check_room(2)?;
-                    unchecked_bytes = 0;
-                }
-                writer.push(&batch)?;
+        let (step, keys) =
+            (Step::new(log, folder, room, mutants), self.turn.as_ref().and_then(Turn::take_keys));
+        self.job = Some((self.shared.pool.start(move || step.run(keys)), attempt));
+    }
+
+    /// Puts a step's result in the place of its segments. A trim may have dropped some of them meanwhile.
+    fn replace(&mut self, log: &mut Log, done: Rewritten, batch: BatchNumber) {
+        let Rewritten { pass, keys, end_offset, mut segments } = done;
+        segments.retain(|it| it.span.end_offset > log.start_offset);
+        let [first, end] = [log.progress.map_or(0, |it| it.end_offset), end_offset]
+            .map(|offset| log.segments.partition_point(|it| it.span.end_offset <= offset));
+        log.segments.splice(first..end.max(first), segments);
+        if let Some(keys) = keys {
+            (log.progress, self.freeing) = (Some(Progress { pass, end_offset }), batch);
+            if let Some(turn) = &self.turn {
+                turn.keep(keys);
             }
-            done.end_offset = old.span.end_offset;
+        } else {
+            (log.cleaned, log.progress, self.turn) = (pass, None, None);
         }
-        done.segments.extend(open.map(finish).transpose()?);
-        Ok(done)
+        (self.trouble, self.doublings) = (None, 0);
+        self.pending.take_if(|it| log.shows(it.goal));
     }
-
-    /// The last offset of each key since the last pass, and up to which offset that is complete.
-    fn map_keys(&self) -> Result<(SortedMap<KeyHash, i64>, i64), EngineError> {
-        let (mut last_offsets, first) = (SortedMap::new(), self.cleaned.upto);
-        let (mut sieve, counts_aborted) =
-            (self.aborts.sieve(), self.mutants.has("aborted_record_wins"));
-        for segment in self.segments.iter().filter(|it| it.span.end_offset > first) {
-            let mut reader = segment.noting(segment.read_near(first))?;
-            while let Some(batch) = segment.noting(reader.next())? {
-                if batch.end_offset <= first {
-                    continue;
-                }
-                if last_offsets.len() >= KEYS_MAX {
-                    return Ok((last_offsets, batch.base_offset));
-                }
-                if batch.is_marker() || (sieve.is_aborted(&batch)? && !counts_aborted) {
-                    continue;
-                }
-                if let Ok(records) = Records::of(&batch.to_vec()) {
-                    let keyed =
-                        records.iter().flatten().filter_map(|it| Some((it.key?, it.offset)));
-                    last_offsets.extend(keyed.map(|(key, offset)| (hash(key), offset)));
-                }
-            }
-        }
-        Ok((last_offsets, self.goal.upto))
-    }
-}
-
-/// The batch with the records that stay; none if it has none. One that cannot be decoded stays whole.
-fn thin(batch: Batch, keeps: impl FnMut(&Record<'_>) -> bool) -> Option<Batch> {
-    let Ok(bytes) = batch::retain(&batch.to_vec(), keeps) else { return Some(batch) };
-    if BatchHeader::parse(&bytes).is_ok_and(|header| header.record_count == 0) {
-        return None;
-    }
-    Batch::parse(bytes.into()).or(Some(batch))
-}
-
-fn finish((segment, mut writer): (Segment, Writer)) -> Result<Segment, EngineError> {
-    Ok(Segment { extent: writer.sync()?, ..segment })
-}
-
-fn hash(key: &[u8]) -> KeyHash {
-    let digest = Sha256::digest(key);
-    std::array::from_fn(|at| digest[at])
 }

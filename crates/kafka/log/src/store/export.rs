@@ -55,6 +55,8 @@ struct Source {
     /// The segments that the receiver does not hold whole, each with the offset from which it is sent.
     segments: Vec<(Segment, i64)>,
     chunk_bytes: usize,
+    /// Tells the cleaner that these segments stay on the disk.
+    _pin: Arc<()>,
 }
 
 struct Chunk {
@@ -83,8 +85,9 @@ impl LogExport {
         }
         let length = (checkpoint.encoded_len() as u32).to_be_bytes();
         let rest = [&length[..], &checkpoint.encode_to_vec()].concat().into();
+        let (chunk_bytes, _pin) = (chunk_bytes.max(1), volume.cleaner.exports.clone());
         LogExport {
-            source: Arc::new(Source { segments, chunk_bytes: chunk_bytes.max(1) }),
+            source: Arc::new(Source { segments, chunk_bytes, _pin }),
             pool: volume.folder.pool.clone(),
             position: Position { rest, segment: 0, cursor: None, checksum: 0 },
             ahead: VecDeque::new(),

@@ -24,7 +24,7 @@ pub(crate) const VERSION: u8 = 1;
 pub(crate) const BLOBS_SUFFIX: &str = ".blobs";
 
 /// Tells the space of the disk that holds a path.
-pub(crate) type Measure = fn(&Path) -> Option<DiskSpace>;
+pub type Measure = fn(&Path) -> Option<DiskSpace>;
 
 type AnyFile = Box<dyn VfsFile + Send + Sync>;
 
@@ -252,14 +252,25 @@ impl Folder {
         self.pool.start(move || Ok(measure(&path)))
     }
 
-    /// Fails if less is free than so many times the disk's reserve, below which the node refuses writes.
-    pub(crate) fn check_room(&self, reserves: u64) -> Result<(), EngineError> {
-        match (self.measure)(&self.path) {
-            Some(disk) if disk.free_bytes < reserves * disk.reserve_bytes() => {
-                Err(EngineError::Full { what: self.path.display().to_string() })
-            }
+    /// Measures the disk on this thread.
+    pub(crate) fn disk_space(&self) -> Option<DiskSpace> {
+        (self.measure)(&self.path)
+    }
+
+    /// Fails if less is free than the disk's reserve, below which the node refuses writes.
+    pub(crate) fn check_room(&self) -> Result<(), EngineError> {
+        match self.disk_space() {
+            Some(disk) if disk.free_bytes < disk.reserve_bytes() => Err(self.full()),
             _ => Ok(()),
         }
+    }
+
+    pub(crate) fn full(&self) -> EngineError {
+        EngineError::Full { what: self.path.display().to_string() }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Reads what [`Folder::replace`] has written; none if a later version has written it.

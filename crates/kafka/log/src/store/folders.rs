@@ -15,6 +15,7 @@ use quorate_storage::vfs::{DiskVfs, Vfs};
 use tracing::warn;
 
 use super::Volume;
+use super::cleaner::Cleaners;
 use super::folder::{Folder, Measure};
 use super::pool::{Job, Pool, Spawn};
 
@@ -31,8 +32,7 @@ pub struct Folders {
     root: Folder,
     /// The version in the name of [`FOLLOWED`]. A node that never had a partition has no folder for them, and none.
     noted: Option<u64>,
-    /// Compacts one partition at a time, which bounds the memory for keys.
-    cleaner: Pool,
+    cleaners: Cleaners,
     creations: SortedMap<GroupId, Job<Volume>>,
     started: SortedSet<GroupId>,
     /// The names of each shard's tombstones.
@@ -75,7 +75,11 @@ impl Folders {
         Folders::find(DiskVfs, DiskSpace::at, dir, spawn)
     }
 
-    pub(crate) fn find(
+    /// As [`Folders::open`], on a disk whose space `measure` tells.
+    ///
+    /// # Errors
+    /// If the folder cannot be read.
+    pub fn find(
         vfs: impl Vfs<File: Send + Sync + 'static> + Send + Sync + 'static,
         measure: Measure,
         dir: &Path,
@@ -87,7 +91,7 @@ impl Folders {
         let mut folders = Folders {
             root,
             noted: None,
-            cleaner: Pool::new(spawn, 1),
+            cleaners: Cleaners::new(spawn),
             creations: SortedMap::new(),
             started: SortedSet::new(),
             tombstones: SortedMap::new(),
@@ -129,7 +133,7 @@ impl Folders {
     }
 
     fn volume(&self, group: GroupId) -> Volume {
-        Volume::new(self.root.child(&group.0.to_string()), self.cleaner.clone())
+        Volume::new(self.root.child(&group.0.to_string()), self.cleaners.clone())
     }
 
     /// Creates the folder of all partitions if it is missing, and notes the followed version in it.

@@ -262,6 +262,10 @@ impl Receiver {
         if self.is_snapshot {
             // This frees the pieces that are of no use.
             self.received.keep(self.round, &state.log);
+            // The list on the disk must not name bytes that this snapshot overwrites with others.
+            if Piece::have_rival_ends(&pieces) {
+                self.received.write(&self.folder)?;
+            }
         }
         self.state = Some(state);
         self.pass_complete();
@@ -296,7 +300,7 @@ impl Receiver {
             return Err(misplaced());
         }
         if self.writer.is_none() {
-            self.folder.check_room(1)?;
+            self.folder.check_room()?;
         }
         self.writer.get_or_insert_with(|| Writer::new(segment)).push(batch)?;
         self.end_offset = batch.end_offset;

@@ -87,8 +87,9 @@ impl Contents {
     /// The batches of a log's segment below an offset.
     pub(super) fn of(log: &Log, segment: &Segment, end_offset: i64) -> Self {
         let base_offset = segment.span.base_offset;
-        let (cleaned_upto, tombstones_below) = match base_offset < log.cleaned.upto {
-            true => (log.cleaned.upto, log.cleaned.tombstones_below),
+        let shown = log.cleaned_at(base_offset);
+        let (cleaned_upto, tombstones_below) = match base_offset < shown.upto {
+            true => (shown.upto, shown.tombstones_below),
             false => (0, 0),
         };
         let epoch_base = log.epoch_base;
@@ -121,6 +122,17 @@ impl Piece {
             segment: it.with_tail(&[]),
         };
         log.segments.iter().filter(|it| it.extent.bytes > 0).map(piece).collect()
+    }
+
+    /// Whether two of some sorted pieces show different compactions in one file. A compaction keeps a file that loses nothing,
+    /// also one that an unfinished snapshot has continued.
+    pub(super) fn have_rival_ends(pieces: &[Piece]) -> bool {
+        let shown = |it: &Piece| (it.contents.cleaned_upto, it.contents.tombstones_below);
+        let are_rivals = |one: &Piece, other: &Piece| {
+            one.segment.files.number == other.segment.files.number && shown(one) != shown(other)
+        };
+        let mut alike = pieces.chunk_by(|a, b| a.contents.base_offset == b.contents.base_offset);
+        alike.any(|all| all.iter().any(|one| all.iter().any(|other| are_rivals(one, other))))
     }
 }
 

@@ -23,7 +23,7 @@ use tracing::warn;
 
 use super::folder::{BLOBS_SUFFIX, File, Folder, VERSION};
 use crate::batch::Batch;
-pub(crate) use aborted::Aborts;
+pub(crate) use aborted::{Aborts, Sieve};
 use appender::Appender;
 
 const ABORTED_SUFFIX: &str = ".aborted";

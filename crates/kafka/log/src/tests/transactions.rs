@@ -8,13 +8,13 @@ use crate::{Refusal, routed};
 
 const STAMP: Stamp = Stamp { term: 2, time_ms: 0 };
 
-fn ticket(id: i64, number: u64) -> Ticket {
+pub(super) fn ticket(id: i64, number: u64) -> Ticket {
     Ticket { producer: Producer { id, epoch: number as i32 }, number, coordinator: 0 }
 }
 
 impl Replica {
     /// Appends the first batch of a transaction, which has one record.
-    fn write(&mut self, ticket: Ticket, segment_bytes: u64) -> Result<Reply, Refusal> {
+    pub(super) fn write(&mut self, ticket: Ticket, segment_bytes: u64) -> Result<Reply, Refusal> {
         let mut builder = Builder::default();
         builder.producer(ticket.producer.id, ticket.producer.epoch as i16, 0).transactional();
         let batch = builder.record(0, Some(b"k"), Some(b"v")).finish(Compression::None).into();
@@ -28,7 +28,7 @@ impl Replica {
         self.state.volume.change(|log, at| log.append(append, STAMP, at, Mutants::NONE))
     }
 
-    fn end(&mut self, ticket: Ticket, commits: bool, segment_bytes: u64) {
+    pub(super) fn end(&mut self, ticket: Ticket, commits: bool, segment_bytes: u64) {
         let settle = Settle {
             verdict: Verdict { ticket, commits, is_stored: true },
             segment_bytes,
@@ -39,7 +39,7 @@ impl Replica {
     }
 
     /// The producers and first offsets that a fetch of one batch names.
-    fn aborted_at(&self, offset: i64) -> Vec<(i64, i64)> {
+    pub(super) fn aborted_at(&self, offset: i64) -> Vec<(i64, i64)> {
         let (_, aborted) = self.state.records(offset, 1).stable().read_committed(1, true).unwrap();
         aborted.iter().map(|it| (it.producer_id, it.first_offset)).collect()
     }

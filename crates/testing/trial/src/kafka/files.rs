@@ -2,12 +2,13 @@
 //!
 //! A thread runs as a whole, some time after it was spawned. To crash in the middle of one, the disk stops after a few changes.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId, SortedMap};
+use quorate_engine::DiskSpace;
 use quorate_kafka_keyspace::log::Folders;
 use quorate_node::service::NodeResponse;
 use quorate_node::{Durable, EngineError, Failure, Node};
@@ -20,10 +21,14 @@ const FOLDER: &str = "partitions";
 /// The only machine whose files rot, so that each shard keeps sound replicas.
 const ROTTING: NodeId = NodeId(1);
 const RESTART_TAKES: Duration = Duration::from_millis(300);
+/// Only the reserve is free, so a step of compaction takes about two small segments.
+const TIGHT: DiskSpace = DiskSpace { free_bytes: 16_000, total_bytes: 64_000 };
 
 thread_local! {
     /// The threads of all nodes that have not run yet. A node spawns through a plain function, which has no other place for them.
     static THREADS: RefCell<VecDeque<Box<dyn FnOnce() + Send>>> = RefCell::default();
+    /// What the disks of this run say of their space. A node measures through a plain function too.
+    static SPACE: Cell<Option<DiskSpace>> = const { Cell::new(None) };
 }
 
 /// What happens to the files of partitions, beside crashes. Each includes those before it.
@@ -49,9 +54,14 @@ pub(super) struct FileFaults {
 pub(crate) fn open(disk: &MemoryVfs, durable: &mut Durable) {
     disk.relent();
     let spawn = |work| THREADS.with_borrow_mut(|threads| threads.push_back(work));
-    let (folders, found) =
-        Folders::open(disk.clone(), Path::new(FOLDER), spawn).expect("the disk works");
+    let (folders, found) = Folders::find(disk.clone(), |_| SPACE.get(), Path::new(FOLDER), spawn)
+        .expect("the disk works");
     (durable.partitions, durable.partition_factory) = (found, Box::new(folders));
+}
+
+/// Says whether the disks of this thread's nodes seem nearly full.
+pub(super) fn set_tight(is_tight: bool) {
+    SPACE.set(is_tight.then_some(TIGHT));
 }
 
 /// Mostly cuts the power. Otherwise only the process dies, and what it has not synced may be lost at the next crash.

@@ -39,6 +39,13 @@ const LARGE_PARTITIONS: Trial = Trial {
     bounds: Focus::bounds,
     judge: |mutants, plan| Focus::LargePartitions.judge(mutants, plan),
 };
+const TIGHT_DISKS: Trial = Trial {
+    prefix: "TIGHT_DISKS",
+    arguments: "--test trial kafka::a_compaction_in_steps",
+    seeds: 3,
+    bounds: Focus::bounds,
+    judge: |mutants, plan| Focus::TightDisks.judge(mutants, plan),
+};
 const REASSIGNMENTS: Trial = Trial {
     prefix: "REASSIGNMENTS",
     arguments: "--test trial kafka::reassignments",
@@ -98,6 +105,7 @@ const MUTANTS: &[(&str, &Trial, &str)] = &[
     ("follower_judges_the_range", &FOLLOWERS, "there is no offset"),
     ("forgets_a_pending_compaction", &PARTITIONS, "differ"),
     ("keeps_its_prefix_after_a_missed_compaction", &PARTITIONS, "has lost its last value"),
+    ("takes_a_step_for_the_whole_pass", &TIGHT_DISKS, "differ"),
     ("builds_on_a_damaged_state", &LARGE_PARTITIONS, "all has been well for long"),
     ("fences_only_before_proposing", &GROUP, "a fenced member has committed"),
     ("fetches_offsets_without_read_index", &GROUP, "a wrong offset"),
@@ -155,6 +163,12 @@ fn followers_serve_only_committed_records_and_reset_no_consumer() {
 fn reassignments_end_and_lose_no_record() {
     let Some(tallies) = REASSIGNMENTS.stand() else { return };
     assert!(tallies["assignments reached"] > 0);
+}
+
+#[test]
+fn a_compaction_in_steps_gives_all_replicas_the_same_records() {
+    let Some(tallies) = TIGHT_DISKS.stand() else { return };
+    assert!(tallies["Kafka records compacted"] > 0);
 }
 
 #[test]
