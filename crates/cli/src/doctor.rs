@@ -23,7 +23,8 @@ use facts::Facts;
 
 /// The kinds of findings, of this command and of the nodes.
 const KINDS: &str = "backup-late backup-trouble bootstrapping catching-up certificate-expired certificate-expires \
-    client-as-peer clock-wrong clocks-disagree corrupt damage damage-repaired disk-error disk-full \
+    client-as-peer clock-wrong clocks-disagree compaction-behind compaction-stuck \
+    corrupt damage damage-repaired disk-error disk-full \
     disk-low disk-slow dns feed-stopped few-replicas few-voters files-low learner link-down lost-state \
     member-down memory-low mixed-versions no-answer no-backup no-client-tls no-leader no-login \
     no-majority no-peer-authentication no-redis-password no-redis-tls not-checked quota-full quota-low \

@@ -1,6 +1,7 @@
 //! A node's checks of itself, for `quorate doctor`. They need no majority. The checks across members are in the command.
 
 pub(crate) mod bundle;
+pub(crate) mod space;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;

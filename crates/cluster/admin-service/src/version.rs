@@ -37,8 +37,11 @@ pub(crate) async fn version(
     } else {
         String::new()
     };
-    let checkup =
+    let mut checkup =
         if request.wants_checkup { Some(checkup::run(endpoints, &status).await?) } else { None };
+    if let Some(checkup) = &mut checkup {
+        checkup::space::add(endpoints, node, &mut checkup.findings).await;
+    }
     Ok(wire::VersionResponse {
         number: own.number.into(),
         commit: own.commit.into(),

@@ -8,6 +8,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 pub use quorate_backup::BackupPart;
 use quorate_core::GroupId;
 use quorate_duties::{BoxFuture, LocalNode};
+use quorate_frontend::node_client::NodeClient;
 use quorate_kv::request::Level;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::health::ShardHealth;
@@ -64,6 +65,16 @@ pub trait KeyspaceAdmin: fmt::Debug + Send + Sync {
     /// The text of `/readyz` while the node waits only for this group, if the group is this keyspace's and is no shard.
     fn why_not_ready(&self, _: GroupId) -> Option<&'static str> {
         None
+    }
+
+    /// Adds to a node's findings what takes this keyspace's disk space, and why space is not freed.
+    fn check_space<'a>(
+        &self,
+        _: &'a Endpoints,
+        _: &'a NodeClient,
+        _: &'a mut Vec<wire::Finding>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
     }
 
     /// The names in the directory that only root may see in listings, metrics and events.

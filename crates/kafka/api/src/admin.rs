@@ -4,6 +4,7 @@ mod console;
 mod feed_metrics;
 mod feeds;
 mod fetches;
+mod space;
 mod topic_metrics;
 mod transactions;
 
@@ -18,6 +19,7 @@ use quorate_admin::keyspace::{
 };
 use quorate_admin::{private_names, wire};
 use quorate_core::StableSort;
+use quorate_duties::BoxFuture;
 use quorate_feed::FeedSurvey;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_catalog::{FeedDirectory, TOPIC_PREFIX};
@@ -106,6 +108,15 @@ impl KeyspaceAdmin for KafkaAdmin {
             MetricsSection::Apis => feed_metrics::encode(&self.feeds.feeds(), encoder),
             MetricsSection::Readiness => Ok(()),
         }
+    }
+
+    fn check_space<'a>(
+        &self,
+        endpoints: &'a Endpoints,
+        node: &'a NodeClient,
+        findings: &'a mut Vec<wire::Finding>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(space::check(endpoints, node, findings))
     }
 
     fn private_names(&self) -> Option<PrivateNames> {

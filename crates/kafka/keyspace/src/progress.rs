@@ -11,7 +11,7 @@ use quorate_duties::{BoxFuture, LocalNode, calls};
 use quorate_root::error::Error;
 
 use crate::groups::{Coordinators, GroupProgress};
-use crate::log::Partitions;
+use crate::log::{CompactionTrouble, Partitions};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// How many partitions an event loop looks up in one step.
@@ -20,6 +20,8 @@ const PARTITIONS_PER_CALL: usize = 2_048;
 calls! {
     /// Asks an event loop for its replicas of some partitions.
     GetExtents(Vec<u32>) -> Vec<ReplicaExtent>;
+    /// Asks an event loop for the space of all its replicas of partitions.
+    GetSpace -> Vec<ReplicaSpace>;
     /// Asks an event loop for [`Coordinators::progress`].
     GetGroupProgress {
         /// The coordinator.
@@ -47,6 +49,17 @@ pub struct ReplicaExtent {
     /// The size of the record batches.
     #[prost(uint64, tag = "5")]
     pub bytes: u64,
+}
+
+/// The disk space of one replica of a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaSpace {
+    /// The shard.
+    pub group: GroupId,
+    /// The size of the record batches.
+    pub bytes: u64,
+    /// Why compaction does not free it.
+    pub trouble: Option<CompactionTrouble>,
 }
 
 /// How far a member is.
@@ -118,6 +131,14 @@ pub fn of_members(
 pub(crate) fn call(partitions: &Partitions, coordinators: &Coordinators, call: &mut Dispatch) {
     call.on(|GetGroupProgress { shard, after }| {
         Some(coordinators.progress(shard, after.as_deref()))
+    });
+    call.on(|GetSpace| {
+        let spaces = partitions.shards.iter().map(|(group, it)| ReplicaSpace {
+            group,
+            bytes: it.state.record_bytes(),
+            trouble: it.state.compaction_trouble(),
+        });
+        Some(spaces.collect())
     });
     call.on(|GetExtents(groups)| {
         let extent = |group| {
