@@ -2,6 +2,7 @@
 
 pub(crate) mod bundle;
 mod losses;
+pub(crate) mod space;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;

@@ -64,6 +64,8 @@ struct Source {
     start_offset: i64,
     is_only_copy: bool,
     skips_damage: bool,
+    /// Tells the cleaner that these segments stay on the disk.
+    _pin: Arc<()>,
 }
 
 struct Chunk {
@@ -92,13 +94,15 @@ impl LogExport {
         }
         let length = (checkpoint.encoded_len() as u32).to_be_bytes();
         let rest = [&length[..], &checkpoint.encode_to_vec()].concat().into();
+        let (chunk_bytes, _pin) = (chunk_bytes.max(1), volume.cleaner.exports.clone());
         LogExport {
             source: Arc::new(Source {
                 segments,
-                chunk_bytes: chunk_bytes.max(1),
+                chunk_bytes,
                 start_offset: log.start_offset,
                 is_only_copy: volume.folder.is_only_copy(),
                 skips_damage: false,
+                _pin,
             }),
             pool: volume.folder.pool.clone(),
             position: Position { rest, segment: 0, cursor: None, checksum: 0, skipped: Vec::new() },

@@ -24,7 +24,7 @@ use tracing::warn;
 
 use super::folder::{BLOBS_SUFFIX, File, Folder, VERSION};
 use crate::batch::Batch;
-pub(crate) use aborted::Aborts;
+pub(crate) use aborted::{Aborts, Sieve};
 use appender::Appender;
 use gaps::Gaps;
 pub(crate) use gaps::Item;
