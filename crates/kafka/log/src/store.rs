@@ -25,16 +25,17 @@ use quorate_raft::Index;
 use crate::Partition;
 use crate::log::{Log, Marked};
 use checkpoint::{Checkpoints, Flushed};
-use cleaner::Cleaner;
+pub use cleaner::CompactionTrouble;
+use cleaner::{Cleaner, Cleaners};
+pub(crate) use cleaner::{STEP_BYTES_MAX, STEPS_LEVEL};
 pub use export::{LogExport, Position};
-#[cfg(test)]
-pub(crate) use folder::Measure;
+pub use folder::Measure;
 pub(crate) use folder::{Folder, VERSION};
 pub use folders::Folders;
 pub use import::LogImport;
 pub(crate) use pool::Job;
 pub use pool::Spawn;
-use pool::{Pool, Work};
+use pool::Work;
 use received::{Held, Piece, Received};
 use segment::Files;
 pub(crate) use segment::{Aborts, Segment, Span};
@@ -60,6 +61,7 @@ pub struct Volume {
     pub(crate) mutants: Mutants,
     /// False until the checkpoint was read, and if it is damaged.
     is_loaded: bool,
+    is_suspected: bool,
     state: Marked,
     /// Whether the state has changed since the newest batch.
     is_changed: bool,
@@ -94,7 +96,7 @@ struct Postponed {
 }
 
 impl Volume {
-    fn new(folder: Folder, cleaner: Pool) -> Self {
+    fn new(folder: Folder, cleaners: Cleaners) -> Self {
         Volume {
             folder: Arc::new(folder),
             checkpoints: Arc::default(),
@@ -102,6 +104,7 @@ impl Volume {
             strays: Vec::new(),
             mutants: Mutants::NONE,
             is_loaded: false,
+            is_suspected: false,
             state: Marked::default(),
             is_changed: false,
             is_freeing: false,
@@ -112,7 +115,7 @@ impl Volume {
             error: None,
             fresh_bytes: 0,
             unlogged: None,
-            cleaner: Cleaner::new(cleaner),
+            cleaner: Cleaner::new(cleaners),
         }
     }
 
@@ -130,11 +133,19 @@ impl Volume {
         self.fresh_bytes + self.flush.as_ref().map_or(0, |it| it.bytes)
     }
 
+    /// Has the newest records checked once the replica starts, because the write-ahead log's copy of some was damaged.
+    pub fn suspect_newest(&mut self) {
+        self.is_suspected = true;
+    }
+
     pub(crate) fn load(&mut self) -> Result<(), Stop> {
         if !self.is_loaded {
             // Damage is not read twice: the files of the received pieces must have one owner.
             self.error.clone().map_or(Ok(()), Err)?;
             self.read_folder()?;
+            if self.is_suspected {
+                self.folder.pool.submit(integrity::find_newest_gaps(self.log()));
+            }
             if self.mutants.has("forgets_a_pending_compaction") {
                 self.state.log.cleaned = self.state.log.goal;
             }
@@ -184,6 +195,16 @@ impl Volume {
         result
     }
 
+    /// Lets compactions stop between steps. That needs [`STEPS_LEVEL`].
+    pub(crate) fn allow_steps(&mut self) {
+        self.cleaner.has_steps = true;
+    }
+
+    /// Why compaction does not free this replica's space.
+    pub(crate) fn compaction_trouble(&self) -> Option<CompactionTrouble> {
+        self.cleaner.trouble(self.log())
+    }
+
     /// Notes that an entry is being applied which may have a blob.
     pub(crate) fn expect_blob(&mut self, index: Index) {
         self.unlogged = Some(index);
@@ -195,9 +216,12 @@ impl Volume {
         self.resume_flush_if(|it| it.until <= upto);
     }
 
-    /// The damage that a reader has found.
+    /// The damage that a reader has found. In the only copy, that of deleted records does not count.
     pub(crate) fn damage(&self) -> Option<&EngineError> {
-        self.state.log.segments.iter().find_map(|it| it.files.damage.get())
+        let Log { segments, start_offset, .. } = &self.state.log;
+        let counts =
+            |it: &Segment| !self.folder.is_only_copy() || !it.losses(*start_offset).is_empty();
+        segments.iter().find_map(|it| it.files.damage.get().filter(|_| counts(it)))
     }
 
     /// Reads the checkpoint and the received pieces. Damage in the checkpoint leaves the state empty.
@@ -338,17 +362,21 @@ impl Volume {
         Ok(())
     }
 
-    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
+    fn poll(&mut self, despite_damage: bool) -> Result<BatchNumber, EngineError> {
         self.resume_flush_if(|it| {
             it.polls += 1;
             it.polls > BLOB_POLLS_MAX
         });
         self.collect_flush();
-        if let Some(damage) = self.damage().or(self.error.as_ref().filter(|it| it.is_damage())) {
+        let damage = self.damage().filter(|_| !despite_damage);
+        if let Some(damage) = damage.or(self.error.as_ref().filter(|it| it.is_damage())) {
             return Err(damage.clone());
         }
-        let log = &mut self.state.log;
-        if log.needs_cleaning() && self.cleaner.step(log, &self.folder, self.mutants) {
+        if self.error.is_some() {
+            self.cleaner.yield_turn();
+        }
+        let (log, batches) = (&mut self.state.log, (self.newest, self.durable));
+        if log.needs_cleaning() && self.cleaner.poll(log, &self.folder, batches, self.mutants) {
             self.newest.0 += 1;
             self.wanted = self.newest;
         }
@@ -416,7 +444,21 @@ impl Storage for Partition {
     }
 
     fn poll(&mut self) -> Result<BatchNumber, EngineError> {
-        self.volume.poll()
+        self.volume.poll(false)
+    }
+
+    fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
+        self.volume.poll(true)
+    }
+
+    fn open_despite_damage(&mut self, is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
+        self.volume.is_loaded && is_only_copy(self.marker())
+    }
+
+    fn losses(&self) -> Option<Vec<String>> {
+        let Log { segments, start_offset, .. } = self.volume.log();
+        let losses = segments.iter().flat_map(|it| it.losses(*start_offset));
+        self.volume.is_loaded.then(|| losses.collect())
     }
 
     fn size(&self) -> Size {
@@ -479,7 +521,7 @@ impl Storage for Partition {
     }
 
     fn scrub(&self, below: u64) -> Option<Scrub> {
-        integrity::scrub(self.volume.log(), below)
+        integrity::scrub(self.volume.log(), below, self.volume.folder.is_only_copy())
     }
 
     fn is_saturated(&self) -> bool {

@@ -24,7 +24,7 @@ pub(crate) const VERSION: u8 = 1;
 pub(crate) const BLOBS_SUFFIX: &str = ".blobs";
 
 /// Tells the space of the disk that holds a path.
-pub(crate) type Measure = fn(&Path) -> Option<DiskSpace>;
+pub type Measure = fn(&Path) -> Option<DiskSpace>;
 
 type AnyFile = Box<dyn VfsFile + Send + Sync>;
 
@@ -90,6 +90,7 @@ pub(crate) struct Folder {
     last_number: AtomicU64,
     is_cached: AtomicBool,
     was_full: AtomicBool,
+    is_only_copy: AtomicBool,
 }
 
 /// An open file, whose errors name it.
@@ -109,6 +110,7 @@ impl Folder {
             last_number: AtomicU64::new(0),
             is_cached: AtomicBool::new(true),
             was_full: AtomicBool::new(false),
+            is_only_copy: AtomicBool::new(false),
         }
     }
 
@@ -138,6 +140,15 @@ impl Folder {
 
     pub(crate) fn set_cached(&self, is_cached: bool) {
         self.is_cached.store(is_cached, Ordering::Relaxed);
+    }
+
+    /// Whether no other replica can repair this one. Readers then go on behind damage.
+    pub(crate) fn is_only_copy(&self) -> bool {
+        self.is_only_copy.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_only_copy(&self, is_only_copy: bool) {
+        self.is_only_copy.store(is_only_copy, Ordering::Relaxed);
     }
 
     /// Creates the folder itself, durably.
@@ -252,14 +263,25 @@ impl Folder {
         self.pool.start(move || Ok(measure(&path)))
     }
 
-    /// Fails if less is free than so many times the disk's reserve, below which the node refuses writes.
-    pub(crate) fn check_room(&self, reserves: u64) -> Result<(), EngineError> {
-        match (self.measure)(&self.path) {
-            Some(disk) if disk.free_bytes < reserves * disk.reserve_bytes() => {
-                Err(EngineError::Full { what: self.path.display().to_string() })
-            }
+    /// Measures the disk on this thread.
+    pub(crate) fn disk_space(&self) -> Option<DiskSpace> {
+        (self.measure)(&self.path)
+    }
+
+    /// Fails if less is free than the disk's reserve, below which the node refuses writes.
+    pub(crate) fn check_room(&self) -> Result<(), EngineError> {
+        match self.disk_space() {
+            Some(disk) if disk.free_bytes < disk.reserve_bytes() => Err(self.full()),
             _ => Ok(()),
         }
+    }
+
+    pub(crate) fn full(&self) -> EngineError {
+        EngineError::Full { what: self.path.display().to_string() }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Reads what [`Folder::replace`] has written; none if a later version has written it.
