@@ -6,6 +6,7 @@ import signal
 from contextlib import suppress
 
 import pytest
+from doctor_findings import await_findings
 from nodes import ask
 from wire import Status
 
@@ -38,6 +39,7 @@ def test_a_node_outlives_the_reader_of_its_log(cluster, collector):
     assert ask(node, "SET", "a", 1) == OK
     cluster.until("the line is dropped", lambda: dropped(node, "write_failed") > 0)
     assert ask(node, "SET", "a", 2) == OK
+    await_findings(cluster.binary, node, {"log-dropped": [node]})
     assert node.stop() == 0
 
 
@@ -55,6 +57,7 @@ def test_a_stalled_reader_holds_up_no_write_and_learns_what_it_has_missed(cluste
 
     cluster.until("the log names the loss", has_warning)
     assert KEYS[0].encode() in log and KEYS[-1].encode() not in log
+    await_findings(cluster.binary, node, {})
 
 
 @pytest.mark.full

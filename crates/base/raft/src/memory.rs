@@ -234,6 +234,11 @@ impl Raft {
             || leader.progress.get(&peer).is_some_and(|progress| progress.is_from_before(run))
     }
 
+    /// The newest run of this member that `peer` can have heard of, unless this member has forgotten something.
+    pub fn newest_run_known_to(&self, peer: NodeId) -> u64 {
+        self.memory.newest_run_known_to(peer)
+    }
+
     /// Whether this member would be reborn if `peer` said that it has heard of its run `known`.
     pub fn would_be_reborn(&self, peer: NodeId, known: u64) -> bool {
         known > self.memory.newest_run_known_to(peer)

@@ -47,6 +47,7 @@ pub use pace::Load;
 pub use peer::incoming::{Caller, GET_MEMBERS, PeerListener};
 pub use peer::port::PeerPort;
 pub use peer::routes::Routes;
+pub use peer::screen::{Badge, Screen};
 pub use recovered::Recovered;
 pub use rpc::{RpcError, enquire, enquire_timed};
 pub use shared_sync::Writer;

@@ -170,6 +170,11 @@ impl Writer {
     }
 }
 
+/// The lines that the outputs have dropped since each of them last worked.
+pub fn dropped_since_working() -> u64 {
+    lock(&OUTPUTS).iter().map(|output| lock(&output.0.queue).unreported).sum()
+}
+
 /// The length of the first lines that fit into one write, or of the first line if that is longer.
 fn piece_length(lines: &[u8]) -> usize {
     let is_end = |byte: &u8| *byte == b'\n';

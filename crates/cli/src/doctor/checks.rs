@@ -18,6 +18,7 @@ const DETAILS_MAX: usize = 10;
 pub(super) fn findings(facts: &Facts, is_strict: bool) -> Vec<Finding> {
     let is_production = is_strict || !is_on_loopback(facts);
     let mut all = Vec::from_iter(lost_majority(facts));
+    all.extend(super::lost_votes::finding(facts));
     for node in &facts.nodes {
         all.extend(lost_zone(facts, node));
         all.extend(silence(facts, node));

@@ -1,6 +1,7 @@
 //! A node's checks of itself, for `quorate doctor`. They need no majority. The checks across members are in the command.
 
 pub(crate) mod bundle;
+mod surroundings;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
@@ -61,6 +62,8 @@ pub(crate) async fn run(endpoints: &Endpoints, status: &Status) -> Result<Checku
     for member in &members {
         findings.extend(member.info.alarms().filter_map(|it| alarm(member, it)));
     }
+    findings.extend(surroundings::foreign_disks(endpoints, status, &members, &connected));
+    findings.extend(surroundings::dropped_log());
     Ok(Checkup { findings, connected })
 }
 

@@ -16,6 +16,7 @@
 //! | [`caches`] | the call that clears a cache at the other members |
 //! | [`levels`] | the call that asks the members about feature levels, and the consent to a cluster's first shards |
 //! | [`behaviours`] | the behaviours of earlier releases that the node keeps |
+//! | [`cluster_identity`] | the cluster that the node's disk belongs to, and the peers that it refuses |
 //! | [`replicas`] | this node's replicas, for duties that look after their disk |
 //!
 //! What must never live here: a call of one keyspace, or reading a clock, a socket, a file or randomness.
@@ -26,6 +27,7 @@ pub mod behaviours;
 pub mod busy_loops;
 pub mod caches;
 pub mod call;
+pub mod cluster_identity;
 pub mod disk_pressure;
 pub mod event_loops;
 pub mod levels;

@@ -4,6 +4,7 @@
 //! All calls share the other field numbers, and a number is never used again. An earlier version ignores the fields that it
 //! does not know, so a reply must tell whether its call was understood.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +18,7 @@ use quorate_root::error::Error;
 use quorate_root::members::{DATA_NODE_TOO_EARLY, TOO_MANY_DATA_NODES};
 
 use crate::LocalNode;
+use crate::cluster_identity::KnownDisks;
 use crate::service::Member;
 
 /// How long an answer may take. A change of the members takes a few seconds at most.
@@ -54,12 +56,18 @@ type Handler = Box<dyn Fn(Bytes) -> Option<Answering> + Send + Sync>;
 
 /// The handlers of the calls that a process answers.
 #[derive(Default)]
-pub struct PeerServices(SortedMap<u32, Handler>);
+pub struct PeerServices {
+    handlers: SortedMap<u32, Handler>,
+    disks: Arc<KnownDisks>,
+}
 
 #[derive(Message)]
 struct QuestionHead {
     #[prost(uint64, tag = "1")]
     cluster: u64,
+    /// The [identity](crate::cluster_identity) of that cluster; 0 if the sender names none.
+    #[prost(fixed64, tag = "264")]
+    identity: u64,
 }
 
 #[derive(Message)]
@@ -87,22 +95,31 @@ impl PeerServices {
         let handler = move |question| {
             Some(handler(C::decode(question).ok()?).map(|it| Ok(it?.encode_to_vec())).boxed())
         };
-        assert!(self.0.insert(C::FIELD, Box::new(handler)).is_none(), "a field marks one call");
+        assert!(
+            self.handlers.insert(C::FIELD, Box::new(handler)).is_none(),
+            "a field marks one call"
+        );
+    }
+
+    /// Answers no question that names another identity than this node has.
+    pub fn refuse_other_identities(&mut self, disks: Arc<KnownDisks>) {
+        self.disks = disks;
     }
 
     /// Begins to answer a question. Returns none if the question is invalid or unknown, or is not for `cluster`.
     pub fn answer(&self, cluster: u64, question: Bytes) -> Option<BoxFuture<'static, Bytes>> {
-        let named = QuestionHead::decode(&*question).ok()?.cluster;
+        let QuestionHead { cluster: named, identity } = QuestionHead::decode(&*question).ok()?;
         let (mut rest, mut mark) = (&*question, None);
         while !rest.is_empty() {
             let (field, wire_type) = decode_key(&mut rest).ok()?;
             skip_field(wire_type, field, &mut rest, DecodeContext::default()).ok()?;
-            mark = mark.max(self.0.contains_key(&field).then_some(field));
+            mark = mark.max(self.handlers.contains_key(&field).then_some(field));
         }
-        if named != cluster && (named != 0 || mark.is_some()) {
+        let is_other_cluster = named != cluster && (named != 0 || mark.is_some());
+        if is_other_cluster || self.disks.has_other_than(identity) {
             return None;
         }
-        let answering = self.0.get(&mark.unwrap_or(0))?(question)?;
+        let answering = self.handlers.get(&mark.unwrap_or(0))?(question)?;
         Some(Box::pin(async move {
             let outcome = answering.await;
             let error = outcome.as_ref().err().map_or(0, number_of);
@@ -142,8 +159,9 @@ impl LocalNode {
         address: &str,
         call: &C,
     ) -> Result<(C::Reply, Duration), PeerError> {
-        let cluster = self.cluster_id();
-        let question = with_head(cluster, call.encode_to_vec());
+        let (cluster, identity) = (self.cluster_id(), self.state::<KnownDisks>().identity());
+        let mut question = call.encode_to_vec();
+        question.extend(QuestionHead { cluster, identity }.encode_to_vec());
         let (answer, took) = self.ask_peer(address, question).await?;
         check_head(Some(cluster), &answer)?;
         Ok((C::Reply::decode(answer).map_err(|_| PeerError::invalid_answer())?, took))
@@ -152,7 +170,7 @@ impl LocalNode {
 
 /// Makes an encoded call a question to a member of `cluster`.
 pub fn with_head(cluster: u64, mut call: Vec<u8>) -> Vec<u8> {
-    call.extend(QuestionHead { cluster }.encode_to_vec());
+    call.extend(QuestionHead { cluster, identity: 0 }.encode_to_vec());
     call
 }
 

@@ -93,6 +93,8 @@ pub(crate) struct WireChange {
     run: u64,
     #[prost(string, tag = "9")]
     zone: String,
+    #[prost(fixed64, tag = "10")]
+    identity: u64,
 }
 
 impl PeerCall for ListMembers {
@@ -158,6 +160,10 @@ impl From<&MemberChange> for WireChange {
             MemberChange::Announce { node, level, run } => {
                 WireChange { level: level.0, run: *run, ..of(7, node) }
             }
+            MemberChange::DrawIdentity { identity } => {
+                WireChange { kind: 9, identity: *identity, ..Default::default() }
+            }
+            MemberChange::HoldIdentity { node } => of(10, node),
         }
     }
 }
@@ -169,7 +175,7 @@ impl TryFrom<WireChange> for MemberChange {
     type Error = UnknownChange;
 
     fn try_from(change: WireChange) -> Result<Self, UnknownChange> {
-        let WireChange { kind, node, urls, name, flag, alarm, level, run, zone } = change;
+        let WireChange { kind, node, urls, name, flag, alarm, level, run, zone, identity } = change;
         let node = NodeId(node);
         Ok(match kind {
             1 => MemberChange::Add { node, peer_urls: urls, is_learner: flag },
@@ -183,6 +189,8 @@ impl TryFrom<WireChange> for MemberChange {
             }
             7 => MemberChange::Announce { node, level: Level(level), run },
             8 => MemberChange::AddDataNode { node, peer_urls: urls },
+            9 => MemberChange::DrawIdentity { identity },
+            10 => MemberChange::HoldIdentity { node },
             _ => return Err(UnknownChange),
         })
     }
@@ -238,6 +246,8 @@ mod tests {
             MemberChange::Introduce { node, name: "n".into(), client_urls: urls, zone: "a".into() },
             MemberChange::SetAlarm { node, alarm: Alarm::Corrupt, is_raised: true },
             MemberChange::Announce { node, level: Level(2), run: 3 },
+            MemberChange::DrawIdentity { identity: 5 },
+            MemberChange::HoldIdentity { node },
         ];
         for change in changes {
             let sent = WireChange::from(&change).encode_to_vec();

@@ -136,7 +136,7 @@ impl LeaderLog {
                 Notice::Missing { lasts, silent } if silent.is_empty() => warn!(
                     seconds = lasts.as_secs(),
                     "no leader, though the other members answer: this node answers only serializable reads. If more than half of \
-                     the members have lost their data, no member may lead; restore a backup of a member that has it"
+                     the members have lost their votes, no member may lead; `quorate doctor` says how to get out"
                 ),
                 Notice::Missing { lasts, silent } => {
                     warn!(

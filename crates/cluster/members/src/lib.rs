@@ -12,6 +12,7 @@
 //! | [`readiness`], [`drain`] | follow the node's start and its planned stop |
 //! | [`zones`] | logs the zones that the cluster cannot afford to lose |
 //! | [`behaviours`] | finds out which behaviours of earlier releases the cluster keeps |
+//! | [`cluster_identity`] | draws the cluster's identity, and ends a node with the disk of another cluster |
 //! | [`vitals`] | keeps the results for probes and metrics |
 //! | [`calls`] | lists the members and reads clocks on the peer port |
 //!
@@ -22,6 +23,7 @@
 pub mod behaviours;
 pub mod calls;
 mod changes;
+pub mod cluster_identity;
 mod compactor;
 pub mod drain;
 mod founding;

@@ -38,6 +38,12 @@ pub struct MemberInfo {
     /// Whether it holds replicas although it is a learner in root. Since level 8.
     #[prost(bool, tag = "9")]
     pub is_data_node: bool,
+    /// The random identity of its cluster; 0 until that is drawn. All members have the same. Since level 21.
+    #[prost(fixed64, tag = "10")]
+    pub cluster_identity: u64,
+    /// Whether it has saved that identity on its disk. Since level 21.
+    #[prost(bool, tag = "11")]
+    pub holds_identity: bool,
 }
 
 impl MemberInfo {

@@ -64,7 +64,7 @@ use crate::{Config, Root};
 /// | 18 | direct grants and login names of users; the registry's policies and tokens; Kafka's further settings and records |
 /// | 19 | the archive; hosts in the registry; managed tasks and events; Redis' ordered pipelines and large values |
 /// | 20 | blobs: files that the write-ahead log shares with partitions |
-/// | 21 | the choice between the behaviours of earlier releases and those of this one |
+/// | 21 | the choice between the behaviours of earlier releases and those of this one; the identity of a cluster |
 pub const LEVEL: Level = Level(21);
 
 /// The level that a member asks for if it has, or wants, shards of any kind.
@@ -72,6 +72,9 @@ pub const WITH_SHARDS: Level = Level(21);
 
 /// The first level that all clusters rise to. From there on, the level says nothing about the flags of the members.
 pub const ALL_CLUSTERS: Level = Level(21);
+
+/// The level from which on root's membership may have the cluster's identity.
+pub const IDENTITY: Level = Level(21);
 
 /// The level from which on a node's logs and partitions may have blobs.
 pub const BLOBS: Level = Level(20);

@@ -106,6 +106,16 @@ pub enum MemberChange {
         /// Whether it is raised.
         is_raised: bool,
     },
+    /// Gives the cluster an identity, unless it has one. It needs the level [`IDENTITY`](crate::levels::IDENTITY).
+    DrawIdentity {
+        /// A random number other than 0.
+        identity: u64,
+    },
+    /// A member has saved the cluster's identity on its disk.
+    HoldIdentity {
+        /// The member.
+        node: NodeId,
+    },
 }
 
 impl MemberChange {
@@ -137,7 +147,7 @@ pub struct Members {
 }
 
 /// The members as they are seen from outside.
-pub(crate) fn listed(membership: &Membership) -> Vec<Member> {
+pub fn listed(membership: &Membership) -> Vec<Member> {
     let all = membership.members.iter().map(|(node, member)| Member {
         node: *node,
         is_learner: member.standing == Standing::Learner,
@@ -298,13 +308,16 @@ fn plan(config: &Config, raft: &Raft, change: MemberChange) -> Result<Option<Cha
     let named = |node: NodeId| {
         members.iter().find(|member| member.node == node).ok_or(Error::MemberNotFound)
     };
+    // Each member carries the identity, so that it outlasts any of them.
+    let cluster_identity = members.iter().map(|it| it.info.cluster_identity).max().unwrap_or(0);
+    let newcomer = MemberInfo { cluster_identity, ..Default::default() };
     match change {
         MemberChange::Add { node, peer_urls, is_learner } => {
-            let info = MemberInfo { peer_urls, awaits_vote: !is_learner, ..Default::default() };
+            let info = MemberInfo { peer_urls, awaits_vote: !is_learner, ..newcomer };
             add(config, &members, node, &info)
         }
         MemberChange::AddDataNode { node, peer_urls } => {
-            let info = MemberInfo { peer_urls, is_data_node: true, ..Default::default() };
+            let info = MemberInfo { peer_urls, is_data_node: true, ..newcomer };
             add(config, &members, node, &info)
         }
         MemberChange::Remove { node } => {
@@ -350,6 +363,14 @@ fn plan(config: &Config, raft: &Raft, change: MemberChange) -> Result<Option<Cha
             }
             let changes: Vec<Change> = members.iter().filter_map(set).collect();
             Ok((!changes.is_empty()).then_some(Change::All(changes)))
+        }
+        MemberChange::DrawIdentity { identity } => {
+            let draw = |member: &Member| update(member, |info| info.cluster_identity = identity);
+            let changes = members.iter().filter_map(draw).collect();
+            Ok((cluster_identity == 0).then_some(Change::All(changes)))
+        }
+        MemberChange::HoldIdentity { node } => {
+            Ok(update(named(node)?, |info| info.holds_identity = cluster_identity != 0))
         }
     }
 }

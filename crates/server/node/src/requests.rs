@@ -4,6 +4,7 @@ use quorate_archive::calls::{IsFilling, PauseCommits, ReportPositions};
 use quorate_core::{GroupId, RequestId};
 use quorate_duties::busy_loops::{AnnounceBusy, AnnounceStall, AwaitBusyMembers, ExcuseMembers};
 use quorate_duties::call::{CallPayload, Dispatch};
+use quorate_duties::cluster_identity::{GetRuns, Runs};
 use quorate_duties::disk_pressure::SetDiskPressure;
 use quorate_duties::levels::{GetLevels, MemberLevels, NoteEarlierMember};
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
@@ -279,6 +280,7 @@ impl Models {
     fn call_for_levels(&mut self, call: &mut Dispatch) {
         let Some(root) = self.roots.0.get_mut(&ROOT) else { return };
         call.on(|GetLevels| Some(MemberLevels::of(root)));
+        call.on(|GetRuns(peer)| Some(Runs::of(root, peer)));
         call.on(|NoteEarlierMember(members)| {
             root.note_earlier_member(members);
             Some(())

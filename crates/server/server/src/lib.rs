@@ -11,7 +11,7 @@
 //! 3. Find the node's identity ([`node_identity`]). A node that joins a cluster asks the members.
 //! 4. Lock the data directory, and compare it with that identity.
 //! 5. Move the replicas to other event loops, if that is due (`layout.rs`). Read the log,
-//!    and recover the database from it.
+//!    and recover the database from it. Ask the voters whether the data is of their cluster (`cluster_identity.rs`).
 //! 6. Serve peers and clients until a shutdown is requested, or the node was removed from its cluster. If the log fails, the
 //!    process must end, because the state of the disk is unknown.
 //!
@@ -31,6 +31,7 @@ mod backup;
 mod behaviours;
 mod callers;
 mod clocks;
+mod cluster_identity;
 mod disk_reserve;
 mod event_loops;
 mod founders;

@@ -11,12 +11,14 @@ use std::pin::Pin;
 use quorate_admin::spans::Exporter;
 use quorate_api_redis::plugin::Standalone;
 use quorate_loops::engines;
+use quorate_members::cluster_identity::Refusal;
 use quorate_members::drain;
 use quorate_runtime::{Routes, open_files};
 use quorate_storage::vfs::DiskVfs;
 use tokio::task::JoinError as TaskError;
 use tracing::{info, warn};
 
+use crate::cluster_identity::StartCheck;
 use crate::config::Config;
 use crate::keyspaces::Keyspaces;
 use crate::node_identity;
@@ -95,18 +97,21 @@ async fn run(
         config.spans.as_ref().map(|it| Exporter::start(it, &config.name, node_identity.node()));
     let exporter = exporter.transpose().map_err(ServerError::Exporter)?;
     let spans = exporter.as_ref().map(|exporter| exporter.spans().clone());
-    let (driver, mut threads, started) = startup::start(
+    let (driver, mut threads, mut started) = startup::start(
         &config,
         &mut keyspaces,
         &node_identity,
         &mut data_dir,
-        (std::mem::take(&mut ports.peers), routes),
+        (std::mem::take(&mut ports.peers), routes.clone()),
         spans,
         files_max,
     )?;
+    let check = StartCheck::new(started.client.local(), driver.node(), data_dir.path(), &routes);
+    let verdict = check.run(&mut started.peer_calls, &started.enquiries).await;
+    verdict.map_err(|refusal| ServerError::refused(&config, refusal))?;
     let (local, loop_failed) =
         (started.client.local(), threads.run(started.client.clone(), &mut data_dir));
-    let NodeTasks { mut listeners, last_save, stop, maintenance, wrong_guess, manager } =
+    let NodeTasks { mut listeners, last_save, stop, maintenance, wrong_guess, refused, manager } =
         wiring::start(&config, keyspaces, &node_identity, started, &mut ports);
     let removed = maintenance.run();
 
@@ -116,6 +121,7 @@ async fn run(
             () = &mut shutdown => {}
             () = removed => end = End::Removed,
             () = wrong_guess => end = End::WrongGuess,
+            refusal = refused => end = End::Refused(refusal),
             error = loop_failed => end = End::LoopFailed(error),
             // A listener ends before it is told to only if its port is lost.
             Some(ended) = listeners.join_next() => end = End::Lost(ended),
@@ -130,7 +136,7 @@ async fn run(
         drop(stop);
         // Answers first, then the log: requests in flight get a moment to finish while the node still runs. At a removed
         // member they can't, and clients are not to wait for them.
-        if !matches!(end, End::Removed) {
+        if !matches!(end, End::Removed | End::Refused(_)) {
             let are_clients_gone = || {
                 while listeners.try_join_next().is_some() {}
                 listeners.is_empty()
@@ -153,6 +159,8 @@ enum End {
     Asked,
     /// It is no member any more.
     Removed,
+    /// It has the disk of another cluster.
+    Refused(Refusal),
     /// It has not started with the behaviours that its cluster keeps.
     WrongGuess,
     /// A listener ended before it was told to.
@@ -167,6 +175,7 @@ fn why_it_ended(config: &Config, end: End) -> Result<(), ServerError> {
     match end {
         End::Asked => Ok(()),
         End::WrongGuess => Err(ServerError::MustStartAgain),
+        End::Refused(refusal) => Err(ServerError::refused(config, refusal)),
         End::LoopFailed(error) => Err(error),
         End::Removed => Err(ServerError::Removed {
             name: config.name.clone(),

@@ -269,6 +269,8 @@ fn subject(change: &MemberChange) -> NodeId {
         | MemberChange::Promote { node }
         | MemberChange::Introduce { node, .. }
         | MemberChange::Announce { node, .. }
+        | MemberChange::HoldIdentity { node }
         | MemberChange::SetAlarm { node, .. } => *node,
+        MemberChange::DrawIdentity { .. } => quorate_node::members::NO_MEMBER,
     }
 }

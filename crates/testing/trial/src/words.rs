@@ -208,6 +208,8 @@ fn change(change: &MemberChange) -> String {
         MemberChange::Update { node, .. } => format!("update {node}"),
         MemberChange::Promote { node } => format!("promote {node}"),
         MemberChange::Introduce { node, .. } => format!("introduce {node}"),
+        MemberChange::DrawIdentity { identity } => format!("draw the identity {identity:x}"),
+        MemberChange::HoldIdentity { node } => format!("{node} holds the identity"),
         MemberChange::Announce { node, level, run } => {
             format!("{node} knows level {} in run {run}", level.0)
         }

@@ -200,6 +200,7 @@ impl<M: Send + 'static> Connections<M> {
             address: if is_named { self.identity.address.clone() } else { String::new() },
             level: self.identity.level,
             event_loop: self.event_loop,
+            badge: Default::default(),
         };
         let is_former = Arc::<AtomicBool>::default();
         let (routes, former) = (self.routes.clone(), is_former.clone());

@@ -276,7 +276,8 @@ impl Dialling {
 
     async fn greet(&self, route: &Route) -> io::Result<Arc<Link>> {
         let mut stream = self.routes.open(route).await?;
-        stream.write_all(&self.hello.encode_as(Kind::Hello)).await?;
+        let badge = self.routes.screen().map(|it| it.badge_for(self.hello.to)).unwrap_or_default();
+        stream.write_all(&Hello { badge, ..self.hello.clone() }.encode_as(Kind::Hello)).await?;
         stream.flush().await?;
         let link = Link::of(stream).map(Arc::new);
         link.ok_or_else(|| io::Error::other("it was accepted, not dialled"))

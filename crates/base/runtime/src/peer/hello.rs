@@ -5,6 +5,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_core::NodeId;
 
 use super::frame::{self, Kind};
+use super::screen::Badge;
 
 const MAGIC: &[u8; 8] = b"QUORATE\x01";
 
@@ -23,6 +24,8 @@ pub(crate) struct Hello {
     pub(crate) level: u32,
     /// The number of the event loop that dials. Versions with one loop say nothing.
     pub(crate) event_loop: u32,
+    /// What it shows the receiver's [`Screen`](crate::Screen).
+    pub(crate) badge: Badge,
 }
 
 impl Hello {
@@ -37,6 +40,7 @@ impl Hello {
             buffer.put_slice(self.address.as_bytes());
             buffer.put_u32_le(self.level);
             buffer.put_u32_le(self.event_loop);
+            self.badge.iter().for_each(|word| buffer.put_u64_le(*word));
         });
         buffer
     }
@@ -57,7 +61,8 @@ impl Hello {
         let address = String::from_utf8(body.split_to(address_bytes).into()).ok()?;
         let level = body.try_get_u32_le().unwrap_or(0);
         let event_loop = body.try_get_u32_le().unwrap_or(0);
-        Some(Hello { cluster, from, to, address, level, event_loop })
+        let badge = Badge::default().map(|none| body.try_get_u64_le().unwrap_or(none));
+        Some(Hello { cluster, from, to, address, level, event_loop, badge })
     }
 
     /// Why the node `me`, of `cluster`, at the feature level `needed`, refuses the sender of this hello. Whether the other
@@ -101,6 +106,7 @@ mod tests {
             address: "there:2380".into(),
             level: 2,
             event_loop: 1,
+            badge: [5, 6],
         }
     }
 
@@ -117,8 +123,8 @@ mod tests {
         let body = body(&hello());
         assert_eq!(Hello::decode(body.clone()), Some(hello()));
         // Earlier versions end with the address.
-        let without_level = body.len() - 8;
-        let earlier = Hello { level: 0, event_loop: 0, ..hello() };
+        let without_level = body.len() - 24;
+        let earlier = Hello { level: 0, event_loop: 0, badge: [0, 0], ..hello() };
         assert_eq!(Hello::decode(body.slice(..without_level)), Some(earlier));
         for cut in 0..without_level {
             assert_eq!(Hello::decode(body.slice(..cut)), None, "{cut} bytes");

@@ -18,6 +18,7 @@ use super::PeerEvent;
 use super::frame::{self, Kind};
 use super::hello::Hello;
 use super::port::{Inbox, PeerPort};
+use super::screen::Badge;
 use super::unidentified::{Place, Unidentified};
 use crate::Identity;
 use crate::codec::Codec;
@@ -259,7 +260,7 @@ impl<M: Send + 'static> Acceptor<M> {
             greeted.unwrap_or_else(|_| Err("it did not say who it is in time".into())).flatten();
         let admitted = match greeting {
             Ok(FirstFrame::Hello(hello)) => match self.admit(&hello, certificate).await {
-                Ok(permit) => Ok(Admitted::Peer(permit, hello)),
+                Ok(permit) => self.screen(&hello).map(|()| Admitted::Peer(permit, hello)),
                 Err(objection) => Err(objection),
             },
             Ok(FirstFrame::Enquiry(question)) => Ok(Admitted::Enquirer(question)),
@@ -328,6 +329,12 @@ impl<M: Send + 'static> Acceptor<M> {
         Ok(permit)
     }
 
+    /// A relay does not screen a detour: its target does.
+    fn screen(&self, hello: &Hello) -> Result<(), String> {
+        let screen = self.port.routes.screen();
+        screen.and_then(|it| it.objection(hello.from, hello.badge)).map_or(Ok(()), Err)
+    }
+
     /// Takes a peer's messages until it hangs up.
     async fn converse<P, C>(
         &self,
@@ -339,13 +346,13 @@ impl<M: Send + 'static> Acceptor<M> {
         P: Protocol<Message = M> + 'static,
         C: Codec<P> + 'static,
     {
-        let Hello { from: peer, address: calls_from, .. } = hello;
+        let Hello { from: peer, address: calls_from, badge, .. } = hello;
         if self.log_throttle.is_news(&format!("{peer} connected")) {
             info!(%peer, %address, "peer connected");
         }
         // If the loop is gone, so will be this connection.
         let _ = self.events.send(PeerEvent::Called { peer, address: calls_from }).await;
-        if let Err(error) = self.read::<P, C>(peer, stream, buffer).await
+        if let Err(error) = self.read::<P, C>(peer, badge, stream, buffer).await
             && self.log_throttle.is_news(&format!("{peer} {error}"))
         {
             warn!(%peer, %address, error, "closed a peer's connection");
@@ -377,6 +384,7 @@ impl<M: Send + 'static> Acceptor<M> {
     async fn read<P, C>(
         &self,
         peer: NodeId,
+        badge: Badge,
         stream: &mut Stream,
         buffer: &mut BytesMut,
     ) -> Result<(), String>
@@ -386,6 +394,9 @@ impl<M: Send + 'static> Acceptor<M> {
     {
         let bytes = self.metrics.peer(peer);
         loop {
+            if self.port.routes.screen().is_some_and(|it| it.is_revoked(badge)) {
+                return Err("this node no longer accepts the peer's greeting".into());
+            }
             while let Some((kind, body)) =
                 frame::take(buffer, frame::MESSAGE_BYTES_MAX).map_err(|error| error.to_string())?
             {

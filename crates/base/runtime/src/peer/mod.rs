@@ -29,6 +29,7 @@ pub(crate) mod incoming;
 pub(crate) mod outgoing;
 pub(crate) mod port;
 pub(crate) mod routes;
+pub(crate) mod screen;
 mod unidentified;
 
 use std::io;

@@ -16,7 +16,7 @@
 //! that its protocol names.
 
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::BytesMut;
 use quorate_core::{NodeId, SortedMap};
@@ -29,6 +29,7 @@ use tokio::time::{Duration, Instant, timeout};
 use super::dialling::DIAL_TIMEOUT;
 use super::frame::{self, Kind};
 use super::hello::Hello;
+use super::screen::Screen;
 use super::{connect_tcp, secure};
 use crate::memory::{MemoryPool, NodeMemory};
 use crate::rpc::converse;
@@ -52,6 +53,7 @@ pub struct Routes {
     relayed: Arc<Semaphore>,
     /// The memory for the queues of all connections.
     pub(crate) queues: Arc<MemoryPool>,
+    screen: Arc<OnceLock<Arc<dyn Screen>>>,
 }
 
 /// A way to one peer.
@@ -90,12 +92,22 @@ impl Routes {
     pub fn new(dialer: Option<Dialer>) -> Self {
         let relayed = Arc::new(Semaphore::new(RELAYED_MAX));
         let queues = NodeMemory::default().peer_queues;
-        Routes { dialer, in_use: Arc::default(), members: Arc::default(), relayed, queues }
+        let (in_use, members, screen) = Default::default();
+        Routes { dialer, in_use, members, relayed, queues, screen }
     }
 
     /// The same routes, for a node with this memory budget.
     pub fn with_memory(self, memory: &NodeMemory) -> Self {
         Routes { queues: memory.peer_queues.clone(), ..self }
+    }
+
+    /// Has all connections between peers pass a screen, in both directions. Only the first call counts.
+    pub fn set_screen(&self, screen: Arc<dyn Screen>) {
+        self.screen.get_or_init(|| screen);
+    }
+
+    pub(crate) fn screen(&self) -> Option<&dyn Screen> {
+        self.screen.get().map(|it| &**it)
     }
 
     pub(crate) fn set_members(&self, members: SortedMap<NodeId, Vec<String>>) {

@@ -6,11 +6,13 @@ use quorate_api_etcd::plugin::TokenFlagError;
 use quorate_frontend::ports::PortError;
 use quorate_loops::engines::EnginesError;
 use quorate_loops::recovery::RecoveryError;
+use quorate_members::cluster_identity::Refusal;
 use quorate_quoting::shell_word;
 use quorate_runtime::DriverError;
 use quorate_storage::data_dir::DataDirError;
 use thiserror::Error;
 
+use crate::config::Config;
 use crate::event_loops::EventLoopError;
 use crate::member_dir;
 use crate::node_identity::{FindError, JoinError};
@@ -101,6 +103,18 @@ pub enum ServerError {
         /// Where the others reached it.
         peer_url: String,
     },
+    /// The data directory is not of the cluster that the other members form.
+    #[error(
+        "{data_dir} holds the data of another cluster that was set up with the same flags: {why}. Give this node its right \
+         volume, or move this directory away and start the node with --initial-cluster-state existing, so that it gets a copy \
+         from the others. If the others have the wrong disks, stop them instead"
+    )]
+    ForeignDisk {
+        /// Where the node's data is.
+        data_dir: String,
+        /// What the members have answered.
+        why: String,
+    },
     /// The log has failed, or has invalid contents.
     #[error(transparent)]
     Driver(#[from] DriverError),
@@ -118,6 +132,20 @@ pub enum ServerError {
     /// A client port was lost.
     #[error(transparent)]
     PortLost(quorate_api_etcd::Error),
+}
+
+impl ServerError {
+    pub(super) fn refused(config: &Config, refusal: Refusal) -> Self {
+        let why = match refusal {
+            Refusal::OtherIdentity(members) => {
+                format!("a majority of the voters does not have its identity ({members})")
+            }
+            Refusal::OtherHistory(members) => {
+                format!("it remembers starts that the working members never had ({members})")
+            }
+        };
+        ServerError::ForeignDisk { data_dir: config.data_dir.display().to_string(), why }
+    }
 }
 
 impl From<RecoveryError> for ServerError {

@@ -34,7 +34,7 @@ use crate::config::{Config, HttpUrl};
 use crate::event_loops::{Setup, Threads};
 use crate::keyspaces::Keyspaces;
 use crate::node_identity::NodeIdentity;
-use crate::{founders, layout, member_dir, private_dir, wal_dir};
+use crate::{cluster_identity, founders, layout, member_dir, private_dir, wal_dir};
 
 /// How long a removed member may still be told of its removal.
 const HANG_UP_AFTER: Duration = Duration::from_secs(5);
@@ -56,6 +56,8 @@ pub(super) struct StartedNode {
     pub(super) whereabouts: Whereabouts,
     /// The calls that arrive on the peer port.
     pub(super) peer_calls: UnboundedReceiver<Question<Bytes, Bytes>>,
+    /// Adds a call to those.
+    pub(super) enquiries: Handle<Bytes, Bytes>,
     /// The peers whose certificates are to be checked.
     pub(super) callers: UnboundedReceiver<Question<Caller, Result<(), String>>>,
 }
@@ -79,6 +81,7 @@ pub(super) fn open_data_dir(
     }
     member_dir::create(data_dir.path(), data_dir.identity());
     config.behaviours.keep_in(&data_dir)?;
+    cluster_identity::mark_if_blank(&data_dir)?;
     wal_dir::prepare(&data_dir, config.wal_dir.as_deref())?;
     Ok(data_dir)
 }
@@ -136,7 +139,7 @@ pub(super) fn start(
         addresses: node_identity.addresses.clone(),
         hang_up_after: HANG_UP_AFTER,
         loop_starts_within: LOOP_STARTS_WITHIN,
-        enquiries,
+        enquiries: enquiries.clone(),
         callers: admission,
         listeners,
         routes: routes.clone().with_memory(&budget),
@@ -176,6 +179,7 @@ pub(super) fn start(
         connections_max,
         whereabouts,
         peer_calls,
+        enquiries,
         callers,
     };
     Ok((driver, threads, started))

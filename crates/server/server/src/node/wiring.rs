@@ -17,6 +17,7 @@ use quorate_frontend::listener::BUDGET_BYTES_PER_CONNECTION;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_http::{HttpConfig, HttpPort};
+use quorate_members::cluster_identity::Refusal;
 use quorate_members::maintenance::MemberMaintenance;
 use quorate_members::vitals::Vitals;
 use quorate_members::{LocalMember, behaviours, integrity, levels, quotas, readiness, zones};
@@ -31,7 +32,7 @@ use crate::config::{Config, HttpUrl, StartBehaviours};
 use crate::keyspaces::Keyspaces;
 use crate::node_identity::NodeIdentity;
 use crate::ports::Ports;
-use crate::{backup, clocks, disk_reserve};
+use crate::{backup, clocks, cluster_identity, disk_reserve};
 
 /// The tasks that take part in the node's stop.
 pub(super) struct NodeTasks {
@@ -44,6 +45,8 @@ pub(super) struct NodeTasks {
     pub(super) maintenance: MemberMaintenance,
     /// The duty that ends if the node has started with the wrong behaviours. It has yet to run.
     pub(super) wrong_guess: BoxFuture<'static, ()>,
+    /// The duty that ends if the node has the disk of another cluster. It has yet to run.
+    pub(super) refused: BoxFuture<'static, Refusal>,
     pub(super) manager: Option<Arc<ServiceManager>>,
 }
 
@@ -59,6 +62,7 @@ pub(super) fn start(
     let (node, stop) = host(config, &mut keyspaces, identity, &started, ports, &mut parts);
     let PluginHost { client, member, metrics, .. } = &node;
     let wrong_guess = start_behaviours(config, client, &mut parts);
+    let refused = start_identity(config, member, &mut parts);
     quorate_duties::event_loops::start(client);
     let runtime = metrics.clone();
     let sample_busy = move || runtime.pulses.sample_busy(busy_loops::EXCUSED_MAX);
@@ -114,7 +118,7 @@ pub(super) fn start(
     }
     let maintenance = maintenance(config, node.member, node.metrics);
     let last_save = keyspaces.redis.take_last_save();
-    NodeTasks { listeners, last_save, stop, maintenance, wrong_guess, manager }
+    NodeTasks { listeners, last_save, stop, maintenance, wrong_guess, refused, manager }
 }
 
 fn start_behaviours(
@@ -127,6 +131,17 @@ fn start_behaviours(
     let state = client.state::<NodeBehaviours>();
     parts.pending.push(Box::new(move || state.kept().is_none()));
     behaviours::start(client, (kept, certainty), Arc::new(save), &mut parts.peer_services)
+}
+
+fn start_identity(
+    config: &Config,
+    member: &LocalMember,
+    parts: &mut NodeParts,
+) -> BoxFuture<'static, Refusal> {
+    let (saved, dir) = (cluster_identity::read(&config.data_dir), config.data_dir.clone());
+    let save = move |own| cluster_identity::write(&dir, own).map_err(|it| it.to_string());
+    let services = &mut parts.peer_services;
+    quorate_members::cluster_identity::start(member, (saved, Arc::new(save)), services)
 }
 
 /// Starts the node's copy of the users. Returns the node as its plug-ins see it, and the sender that stops their listeners.

@@ -25,7 +25,7 @@ pub(super) const OTHERS: &str = "RECOVERED_WITH";
 /// Has the report of the last attempt, which names keys.
 const REPORT: &str = "recovery-report.json";
 /// With the folders of the event loops, these are a node's data. Other files, such as certificates, stay where they are.
-const DATA: [&str; 13] = [
+const DATA: [&str; 14] = [
     IDENTITY,
     OTHERS,
     REPORT,
@@ -37,6 +37,7 @@ const DATA: [&str; 13] = [
     "partitions",
     "event-loops",
     crate::behaviours::NAME,
+    crate::cluster_identity::NAME,
     crate::member_dir::NAME,
     OLD_DATA,
 ];

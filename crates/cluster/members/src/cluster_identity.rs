@@ -1,0 +1,362 @@
+//! Gives a cluster its [identity](quorate_duties::cluster_identity), and ends a node whose disk is of another cluster.
+//!
+//! Root's leader draws the identity into the membership. Each member saves it, and then has root list it as a holder. Two nodes
+//! with disks of different clusters exchange no messages, but neither knows which of them is in the wrong place. So a node asks
+//! the voters, before it serves and whenever it has no leader. It ends only if a majority of them refuses it.
+//!
+//! Disks without an identity cannot be told apart. But Raft takes the vote of a member that has forgotten one of its runs, and
+//! an earlier cluster's disk remembers runs that the present members never had. So a node does not start if its first messages
+//! would leave a working cluster without a majority. That is as safe as if the node had stayed down.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::{join_all, pending};
+use futures_util::stream::FuturesUnordered;
+use prost::Message;
+use quorate_core::NodeId;
+use quorate_duties::cluster_identity::{Claim, DiskIdentity, GetRuns, KnownDisks, Runs};
+use quorate_duties::peers::{PeerCall, PeerServices, check_head, with_head};
+use quorate_duties::service::{Member, MemberChange, Status};
+use quorate_duties::{BoxFuture, LocalNode};
+use quorate_root::Root;
+use quorate_root::levels::IDENTITY;
+use quorate_root::members::listed;
+use tracing::{debug, info, warn};
+
+use crate::recent_lines::is_news;
+use crate::{LocalMember, founding, known_members};
+
+/// A node checks often for so long after its start, so that a new cluster soon has its identity.
+const EAGER_FOR: Duration = Duration::from_secs(10);
+const EAGER_EVERY: Duration = Duration::from_millis(20);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// How long a node waits for the voters. Only a silent one costs that time, and only if the others do not decide.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+
+/// Writes to the node's disk which cluster it belongs to, durably. The error is for the log.
+pub type SaveIdentity = Arc<dyn Fn(DiskIdentity) -> Result<(), String> + Send + Sync>;
+
+/// Why a node must not run with its disk. Each case has the names of the members that have answered so.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// A majority of the voters has the disks of another cluster.
+    OtherIdentity(String),
+    /// These voters work in a cluster, and this node would take their votes.
+    OtherHistory(String),
+}
+
+#[derive(Message)]
+struct CompareDisks {
+    #[prost(message, required, tag = "260")]
+    claim: Claim,
+    #[prost(uint64, tag = "261")]
+    from: u64,
+    /// Whether the sender ends, because it has found that its disk does not belong here.
+    #[prost(bool, tag = "262")]
+    is_refused: bool,
+}
+
+/// An earlier version sends none of the fields, which refuses nothing.
+#[derive(Message)]
+struct Comparison {
+    #[prost(bool, tag = "260")]
+    is_foreign: bool,
+    #[prost(fixed64, tag = "261")]
+    identity: u64,
+    /// None while the member starts.
+    #[prost(message, optional, tag = "262")]
+    runs: Option<Runs>,
+}
+
+impl PeerCall for CompareDisks {
+    const FIELD: u32 = 260;
+    type Reply = Comparison;
+}
+
+/// Notes what a recovered node knows, and returns the check that it must pass before it serves or sends a message. `saved` is
+/// what [`SaveIdentity`] has written last. Meanwhile, the node must answer its peers with [`serve_at_start`].
+pub fn check_at_start(
+    node: &LocalNode,
+    root: &Root,
+    saved: DiskIdentity,
+) -> BoxFuture<'static, Result<(), Refusal>> {
+    let (node, members) = (node.clone(), listed(root.raft().committed_membership()));
+    let disks = node.state::<KnownDisks>();
+    disks.set_mutants(node.mutants());
+    // The log may be ahead of the saved copy.
+    disks.set_own(identity_in(&members).unwrap_or(saved));
+    // A member asks to be listed only once it holds the identity, so that entry need not be committed.
+    note_members(&disks, &listed(root.raft().membership()));
+    let runs = Vec::from_iter(members.iter().map(|it| (it.node, Runs::of(root, it.node))));
+    Box::pin(async move { ask_voters(&node, &members, &runs).await })
+}
+
+/// Answers the checks of other members while this node's event loop does not run yet.
+pub fn serve_at_start(node: &LocalNode, services: &mut PeerServices) {
+    serve(node, false, services);
+}
+
+/// Answers the checks of other members, and refuses the other calls of another cluster. The returned duty keeps the identity,
+/// and ends only if the node must not go on.
+pub fn start(
+    member: &LocalMember,
+    (saved, save): (DiskIdentity, SaveIdentity),
+    services: &mut PeerServices,
+) -> BoxFuture<'static, Refusal> {
+    let disks = member.node.state::<KnownDisks>();
+    serve(&member.node, true, services);
+    services.refuse_other_identities(disks.clone());
+    Box::pin(Duty { member: member.clone(), disks, saved, save }.run())
+}
+
+fn serve(node: &LocalNode, is_running: bool, services: &mut PeerServices) {
+    let node = node.clone();
+    services.add(move |call: CompareDisks| {
+        let (node, peer) = (node.clone(), NodeId(call.from));
+        async move {
+            let disks = node.state::<KnownDisks>();
+            // The duty may not have seen the newest holders yet.
+            if is_running && call.claim.identity == 0 {
+                note_members(&disks, &known_members(&node).await);
+            }
+            let is_foreign = disks.is_foreign(peer, call.claim);
+            if is_foreign || call.is_refused {
+                disks.note(peer, true);
+            }
+            if call.is_refused && is_news(&node, &format!("foreign disk {peer}")) {
+                warn!(%peer, "a member has started with the disk of another cluster, and was refused");
+            }
+            let runs = match is_running && !is_foreign {
+                true => node.call(GetRuns(peer)).await.ok(),
+                false => None,
+            };
+            Ok(Comparison { is_foreign, identity: disks.identity(), runs })
+        }
+    });
+}
+
+struct Duty {
+    member: LocalMember,
+    disks: Arc<KnownDisks>,
+    saved: DiskIdentity,
+    save: SaveIdentity,
+}
+
+impl Duty {
+    async fn run(mut self) -> Refusal {
+        let node = self.member.node.clone();
+        let (began, mut asked_at) = (node.uptime(), node.uptime());
+        loop {
+            let Ok(status) = node.status().await else { return pending().await };
+            let members = known_members(&node).await;
+            self.keep(&status, &members).await;
+            note_members(&self.disks, &members);
+            if status.leader.is_some() {
+                self.record(&status, &members).await;
+            } else if node.uptime() - asked_at >= CHECK_EVERY / 2 {
+                // Raft has spoken by now, so only the identities are compared.
+                if let Err(refusal) = ask_voters(&node, &members, &[]).await {
+                    return refusal;
+                }
+                asked_at = node.uptime();
+            }
+            let is_settled =
+                status.leader.is_some() && members.iter().all(|it| it.info.holds_identity);
+            let is_eager = !is_settled && node.uptime() - began < EAGER_FOR;
+            node.next_round(if is_eager { EAGER_EVERY } else { CHECK_EVERY }).await;
+        }
+    }
+
+    /// Saves the identity of the committed membership, or that the node has caught up with a cluster that has none.
+    async fn keep(&mut self, status: &Status, members: &[Member]) {
+        let has_caught_up = status.is_counted && status.commit_index > 0;
+        let own = match identity_in(members) {
+            Some(identity) => identity,
+            None if self.disks.own() == DiskIdentity::Blank && has_caught_up => {
+                DiskIdentity::Missing
+            }
+            None => return,
+        };
+        if own == self.saved {
+            return;
+        }
+        let (node, save) = (&self.member.node, self.save.clone());
+        match node.run_blocking(move || save(own)).await {
+            Ok(Ok(())) => {
+                self.saved = own;
+                self.disks.set_own(own);
+            }
+            Ok(Err(error)) if is_news(node, &format!("identity {error}")) => {
+                warn!(error, "cannot save the cluster's identity; retrying until it succeeds");
+            }
+            _ => {}
+        }
+    }
+
+    /// Has root draw the identity if this node leads, or list this node as a holder.
+    async fn record(&self, status: &Status, members: &[Member]) {
+        let node = &self.member.node;
+        let Some(own) = members.iter().find(|it| it.node == node.me()) else { return };
+        let outcome = match identity_in(members) {
+            None if status.level >= IDENTITY && status.leader == Some(node.me()) => {
+                let identity = node.random().max(1);
+                let drawn = node.change_members(MemberChange::DrawIdentity { identity }).await;
+                drawn.inspect(|_| info!("the cluster has drawn its identity"))
+            }
+            Some(identity) if identity == self.saved && !own.info.holds_identity => {
+                let held = self.member.change(MemberChange::HoldIdentity { node: own.node }).await;
+                held.inspect(|_| info!("this node holds the cluster's identity"))
+            }
+            _ => return,
+        };
+        if let Err(error) = outcome {
+            debug!(%error, "could not record the cluster's identity yet");
+        }
+    }
+}
+
+/// Compares this node's disk with those of the other voters. `runs` has what this node remembers of them, if that counts.
+async fn ask_voters(
+    node: &LocalNode,
+    members: &[Member],
+    runs: &[(NodeId, Runs)],
+) -> Result<(), Refusal> {
+    if node.state::<KnownDisks>().own() == DiskIdentity::Blank {
+        return Ok(());
+    }
+    let voters = Vec::from_iter(members.iter().filter(|it| !it.is_learner));
+    let others = || voters.iter().filter(|it| it.node != node.me());
+    let mut tally = Tally::new(voters.len(), others().count() < voters.len());
+    let mut asked = FuturesUnordered::new();
+    for voter in others() {
+        asked.push(async move { (voter.node, compare(node, voter, false).await) });
+    }
+    let gather = async {
+        while !tally.is_accepted()
+            && let Some((voter, answer)) = asked.next().await
+        {
+            let ours = runs.iter().find(|(peer, _)| *peer == voter).map(|(_, runs)| *runs);
+            answer.into_iter().for_each(|answer| tally.add(voter, &answer, ours));
+        }
+    };
+    node.timeout(ANSWERS_WITHIN, gather).await;
+    let refusal = if let Some(refusers) = tally.foreign_majority() {
+        Refusal::OtherIdentity(founding::names(&refusers, members))
+    } else if tally.costs_the_majority() && !node.mutants().has("takes_the_votes_of_a_majority") {
+        Refusal::OtherHistory(founding::names(&tally.losing, members))
+    } else {
+        return Ok(());
+    };
+    // The others name this node in `quorate doctor`.
+    node.timeout(ANSWERS_WITHIN, join_all(others().map(|it| compare(node, it, true)))).await;
+    Err(refusal)
+}
+
+/// Unlike other calls, this one is answered across two identities.
+async fn compare(node: &LocalNode, voter: &Member, is_refused: bool) -> Option<Comparison> {
+    let claim = node.state::<KnownDisks>().claim_for(voter.node);
+    let call = CompareDisks { claim, from: node.me().0, is_refused };
+    let question = with_head(node.cluster_id(), call.encode_to_vec());
+    for address in node.peer_addresses(voter) {
+        if let Ok((answer, _)) = node.ask_peer(&address, question.clone()).await
+            && check_head(Some(node.cluster_id()), &answer).is_ok()
+        {
+            return Comparison::decode(answer).ok();
+        }
+    }
+    None
+}
+
+/// The answers of the voters.
+struct Tally {
+    voters: usize,
+    is_voter: bool,
+    /// How many other voters fit this node's disk.
+    accepting: usize,
+    /// The voters with disks of other clusters, each with its identity.
+    foreign: Vec<(NodeId, u64)>,
+    /// The voters with a leader that would lose their votes to this node's first message.
+    losing: Vec<NodeId>,
+    /// Whether this node would lose its own vote.
+    loses_own: bool,
+}
+
+impl Tally {
+    fn new(voters: usize, is_voter: bool) -> Self {
+        let (foreign, losing) = Default::default();
+        Tally { voters, is_voter, accepting: 0, foreign, losing, loses_own: false }
+    }
+
+    fn add(&mut self, voter: NodeId, answer: &Comparison, ours: Option<Runs>) {
+        if answer.is_foreign {
+            return self.foreign.push((voter, answer.identity));
+        }
+        let (loses, takes) = ours.zip(answer.runs).map_or((false, false), |(ours, theirs)| {
+            (theirs.has_leader && ours.takes_vote_of(theirs), theirs.takes_vote_of(ours))
+        });
+        self.losing.extend(loses.then_some(voter));
+        self.loses_own |= takes;
+        self.accepting += usize::from(!loses && !takes);
+    }
+
+    fn is_majority(&self, count: usize) -> bool {
+        count > self.voters / 2
+    }
+
+    fn is_accepted(&self) -> bool {
+        self.is_majority(self.accepting + usize::from(self.is_voter))
+    }
+
+    /// The voters of one other cluster, if they are a majority.
+    fn foreign_majority(&self) -> Option<Vec<NodeId>> {
+        let of = |identity| self.foreign.iter().filter(move |it| it.1 == identity).map(|it| it.0);
+        self.foreign.iter().map(|it| Vec::from_iter(of(it.1))).find(|it| self.is_majority(it.len()))
+    }
+
+    fn costs_the_majority(&self) -> bool {
+        let lost = self.losing.len() + usize::from(self.is_voter && self.loses_own);
+        !self.losing.is_empty() && !self.is_majority(self.voters - lost)
+    }
+}
+
+fn identity_in(members: &[Member]) -> Option<DiskIdentity> {
+    members.iter().find_map(|it| NonZeroU64::new(it.info.cluster_identity)).map(DiskIdentity::Of)
+}
+
+fn note_members(disks: &KnownDisks, members: &[Member]) {
+    disks.set_members(&Vec::from_iter(members.iter().map(|it| (it.node, it.info.holds_identity))));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DiskIdentity::{Blank, Missing, Of};
+    use super::*;
+
+    #[test]
+    fn two_nodes_agree_on_whether_their_disks_are_of_one_cluster() {
+        let (one, two) = (NodeId(1), NodeId(2));
+        let [first, second] = [NonZeroU64::MIN, NonZeroU64::MAX].map(Of);
+        for (own, theirs, is_holder, is_foreign) in [
+            (first, first, true, false),
+            (first, second, false, true),
+            (first, Missing, true, true),
+            (first, Missing, false, false),
+            (first, Blank, true, false),
+            (Missing, Missing, false, false),
+            (Missing, Blank, false, false),
+        ] {
+            let (here, there) = (KnownDisks::default(), KnownDisks::default());
+            here.set_own(own);
+            here.set_members(&[(two, is_holder)]);
+            there.set_own(theirs);
+            let verdicts = [
+                here.is_foreign(two, there.claim_for(one)),
+                there.is_foreign(one, here.claim_for(two)),
+            ];
+            assert_eq!(verdicts, [is_foreign; 2], "{own:?} meets {theirs:?}");
+        }
+    }
+}

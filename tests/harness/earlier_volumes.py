@@ -1,0 +1,59 @@
+"""Clusters that are set up again with the same flags, and the volumes that are left of them."""
+
+import shutil
+from pathlib import Path
+
+from nodes import WITHIN_S
+
+HOLDS_IDENTITY = "this node holds the cluster's identity"
+
+
+def await_identity(cluster, count=1):
+    """Waits until root has listed each node as a holder of the identity, in so many clusters."""
+    cluster.until("all hold the identity", lambda: all(it.log.read_text().count(HOLDS_IDENTITY) >= count for it in cluster.nodes))
+
+
+def restart_all(cluster, between=lambda: None):
+    for node in cluster.nodes:
+        node.kill()
+    between()
+    for node in cluster.nodes:
+        node.start()
+    for node in cluster.nodes:
+        cluster.await_ready(node)
+
+
+def set_up_again(cluster, fill=lambda: None):
+    """Starts all nodes with new disks, which `fill` may prepare. Returns the earlier volume of the last node."""
+    volume = cluster.directory / "earlier-volume"
+
+    def replace_disks():
+        Path(cluster.nodes[-1].flags["--data-dir"]).rename(volume)
+        for node in cluster.nodes[:-1]:
+            shutil.rmtree(node.flags["--data-dir"])
+        fill()
+
+    restart_all(cluster, replace_disks)
+    return volume
+
+
+def attach(node, volume):
+    """Gives a node that was stopped another volume."""
+    shutil.rmtree(node.flags["--data-dir"])
+    volume.rename(node.flags["--data-dir"])
+
+
+def await_refusal(node):
+    """Waits until a node has ended because of its disk. Returns its last words."""
+    assert node.process.wait(WITHIN_S) == 1
+    said = node.log.read_text().rpartition("node started")[2]
+    assert "holds the data of another cluster that was set up with the same flags" in said, said
+    return said
+
+
+def start_as_advised(cluster, node):
+    """Does what the refusal says."""
+    shutil.rmtree(node.flags["--data-dir"])
+    node.flags["--initial-cluster-state"] = "existing"
+    node.start()
+    cluster.await_ready(node)
