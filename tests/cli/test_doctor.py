@@ -18,7 +18,11 @@ def test_a_sound_cluster_has_no_findings_and_its_bundle_has_no_secrets_or_data(c
     await_findings(cluster.binary, node, {})
     silent = run(cluster, "doctor", IGNORE_THE_HOST, *at(node))
     assert silent.stdout + silent.stderr == ""
-    await_findings(cluster.binary, node, {"no-backup": [], "few-voters": [], "no-login": [node]}, "--strict")
+    strict = await_findings(cluster.binary, node, {"no-backup": [], "few-voters": [], "no-login": [node]}, "--strict")
+    # A job for etcd copies the folder `member`. Both doctor and that copy say that it is no backup.
+    (warning,) = (detail for it in strict if it["kind"] == "no-backup" for detail in it["details"])
+    (notice,) = (it.read_text() for it in (cluster.directory / node.name / "member").iterdir() if it.stat().st_size)
+    assert "`member`" in warning and all("holds no data" in it and "quorate snapshot save FILE" in it for it in (warning, notice))
 
     redis = cluster.connect(node)
     redis.ask("SET", "canary-key", "canary-value")
