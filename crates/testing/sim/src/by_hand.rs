@@ -26,7 +26,7 @@ impl<P: Protocol> Shared<P> {
     /// Counts a message that is sent, and says whether it is to be lost.
     #[inline]
     pub(crate) fn is_doomed(&mut self, from: NodeId, to: NodeId) -> bool {
-        let mut is_doomed = false;
+        let mut is_doomed = self.screen.as_ref().is_some_and(|passes| !passes(from, to));
         for doomed in self.drops.iter_mut().filter(|it| (it.from, it.to) == (from, to)) {
             is_doomed |= doomed.number == 1;
             doomed.number = doomed.number.saturating_sub(1);

@@ -76,6 +76,8 @@ pub(crate) struct Shared<P: Protocol> {
     pub(crate) trace: Option<Trace<P>>,
     /// None if messages are handed over as they are.
     pub(crate) wire: Option<Box<dyn Wire<P>>>,
+    /// Whether a node takes the messages of another; none if all do.
+    pub(crate) screen: Option<Box<dyn Fn(NodeId, NodeId) -> bool>>,
     /// Answers that the workload has yet to see.
     pub(crate) replies: VecDeque<(NodeId, RequestId, P::Response)>,
     /// The faults of the schedule, and behind them those that the workload has inflicted.

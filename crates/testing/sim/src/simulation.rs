@@ -106,6 +106,7 @@ where
             digest: Digest::default(),
             trace: None,
             wire: None,
+            screen: None,
             replies: VecDeque::new(),
             faults: plan.faults.clone(),
             inflicted: 0,

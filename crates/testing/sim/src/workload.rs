@@ -333,6 +333,11 @@ impl<P: Protocol> Clients<'_, P> {
         self.shared.ruined.are_all_spared = are_spared;
     }
 
+    /// From now on, a message is lost unless `passes` accepts its sender and its receiver, as a transport may refuse a peer.
+    pub fn screen(&mut self, passes: impl Fn(NodeId, NodeId) -> bool + 'static) {
+        self.shared.screen = Some(Box::new(passes));
+    }
+
     /// Stops a node for good: it does not boot again, not even once everything has healed. This is allowed at any time.
     pub fn retire(&mut self, node: NodeId) {
         if self.shared.retired.insert(node) {

@@ -37,6 +37,8 @@ struct Known {
     to_tell: SortedSet<NodeId>,
     /// The node whose disk was the last to lose the end of its log, if it has not been told.
     lost_end: Option<NodeId>,
+    /// The nodes that get their other disk at their next crash.
+    to_swap: SortedSet<NodeId>,
 }
 
 impl Word {
@@ -50,6 +52,11 @@ impl Word {
         self.0.borrow().lost_end == Some(node)
     }
 
+    /// At its next crash, the node's log and engines change places with a second set, which is empty at first. It is not told.
+    pub(crate) fn swap_disk_of(&self, node: NodeId) {
+        self.0.borrow_mut().to_swap.insert(node);
+    }
+
     fn take_for(&self, node: NodeId) -> bool {
         self.0.borrow_mut().to_tell.remove(&node)
     }
@@ -59,6 +66,9 @@ impl Word {
 pub(crate) struct NodeDisk {
     node: NodeId,
     log: LogDisk<Node, NodeRecords>,
+    /// The log and the engines that [`Word::swap_disk_of`] has taken out, or will put in.
+    spare_log: LogDisk<Node, NodeRecords>,
+    spare_engines: Option<Disks>,
     writer: Writer,
     versions: Versions,
     engines: Disks,
@@ -90,13 +100,16 @@ impl NodeDisk {
         word: Word,
         versions: Versions,
     ) -> Self {
-        let found = engines.clone();
         let writer = Writer::default();
-        let records = writer.records(versions.clone());
-        let log = LogDisk::with_options(records, options, move || found.base());
+        let [log, spare_log] = [options.clone(), options].map(|options| {
+            let found = engines.clone();
+            LogDisk::with_options(writer.records(versions.clone()), options, move || found.base())
+        });
         NodeDisk {
             node,
             log,
+            spare_log,
+            spare_engines: None,
             writer,
             versions,
             first_engines: engines.copy(),
@@ -157,6 +170,11 @@ impl SimDisk<Node> for NodeDisk {
     }
 
     fn crash(&mut self, rng: &mut Rng) -> Damage {
+        if self.word.0.borrow_mut().to_swap.remove(&self.node) {
+            std::mem::swap(&mut self.log, &mut self.spare_log);
+            let spare = self.spare_engines.replace(self.engines.copy());
+            self.engines_to_be = Some(spare.unwrap_or_else(|| self.first_engines.copy()));
+        }
         // The log opens again immediately, and so do the engines.
         if let Some(engines) = self.engines_to_be.take() {
             self.engines.replace_with(engines);

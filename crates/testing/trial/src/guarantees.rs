@@ -3,6 +3,7 @@
 mod archive;
 mod checks;
 mod fences;
+mod foreign_disks;
 mod script;
 
 use std::time::Duration;
@@ -26,6 +27,7 @@ use quorate_redis_eventual::{EventualPrefix, PrefixDirectory};
 
 use crate::members;
 pub use archive::ARCHIVE_SCENARIOS;
+pub use foreign_disks::FOREIGN_DISK_SCENARIOS;
 use script::{Stage, Step};
 
 /// A fault, and what must hold.
@@ -39,7 +41,7 @@ pub struct Scenario {
     steps: &'static [Step],
 }
 
-/// All scenarios but [those of the archiver](ARCHIVE_SCENARIOS).
+/// All scenarios but [those of the archiver](ARCHIVE_SCENARIOS) and [of foreign disks](FOREIGN_DISK_SCENARIOS).
 pub const SCENARIOS: [Scenario; 8] = [
     Scenario::of("leads_with_a_full_disk", 3, |_| {}, FULL_DISK),
     Scenario::of("is_ready_without_its_keys", 3, |it| it.eventual.page_elements = 1, NEW_DISK),

@@ -157,7 +157,7 @@ impl Part for MemberChecks {
     }
 }
 
-fn member_of(node: &LocalNode) -> LocalMember {
+pub(crate) fn member_of(node: &LocalNode) -> LocalMember {
     LocalMember {
         node: node.clone(),
         vitals: Vitals::clone(&node.state::<Vitals>()),

@@ -11,7 +11,9 @@ use quorate_node::{Config, DEFAULT_GROUP, Node};
 use quorate_raft::Membership;
 use quorate_sim::{Bounds, Clients, Cluster, Fault, Plan, Ruin, Workload};
 
+use super::foreign_disks::Identities;
 use crate::backups::archive::ArchiveTrial;
+use crate::disk::Word;
 use crate::engine_disks::Disks;
 use crate::kafka::files;
 use crate::member_checks::MemberChecks;
@@ -46,6 +48,9 @@ pub(super) struct Notes {
     pub(super) checks: Option<MemberChecks>,
     /// The archiver, once a step has started it. A script has either this or `checks`.
     pub(super) archive: Option<ArchiveTrial>,
+    /// The duties for the cluster's identity, once a step has started them. Such a script has no other duties.
+    pub(super) identities: Option<Identities>,
+    pub(super) word: Word,
     pub(super) step_began: Duration,
     /// How many restore points there were when the present step began.
     pub(super) points_before: u64,
@@ -72,7 +77,8 @@ pub(super) fn run(
     plan.mix.network.delay = 2 * POLL_EVERY..3 * POLL_EVERY;
     let mut testbed = Testbed::new(&plan, 1, LEVEL);
     testbed.add_partition_disks();
-    let notes = Notes { mutants, engines: testbed.engines(), ..Notes::default() };
+    let (engines, word) = (testbed.engines(), testbed.word.clone());
+    let notes = Notes { mutants, engines, word, ..Notes::default() };
     let script = Script { steps, notes, polls: 0 };
     let outcome = testbed.simulate(script, &|config| {
         (config.raft.mutants, config.eventual.mutants) = (mutants, mutants);
@@ -90,7 +96,7 @@ impl Notes {
         match (&mut self.checks, &mut self.archive) {
             (Some(checks), _) => Some(checks),
             (_, Some(archive)) => Some(archive),
-            (None, None) => None,
+            (None, None) => Some(&mut self.identities.as_mut()?.duties),
         }
     }
 }
@@ -188,7 +194,10 @@ impl Workload<Node> for Script {
     }
 
     fn booted(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
-        self.notes.duties().into_iter().for_each(|it| it.booted(node, clients));
+        match &mut self.notes.identities {
+            Some(identities) => identities.booted(node, clients),
+            None => self.notes.duties().into_iter().for_each(|it| it.booted(node, clients)),
+        }
     }
 
     fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {

@@ -1,7 +1,7 @@
 //! Single faults, each with the mutant that it catches.
 
 use quorate_core::Mutants;
-use quorate_trial::guarantees::{ARCHIVE_SCENARIOS, SCENARIOS, Scenario};
+use quorate_trial::guarantees::{ARCHIVE_SCENARIOS, FOREIGN_DISK_SCENARIOS, SCENARIOS, Scenario};
 
 #[test]
 fn each_scenario_holds_and_catches_its_mutant() {
@@ -12,6 +12,11 @@ fn each_scenario_holds_and_catches_its_mutant() {
 fn each_mutant_of_the_archiver_is_caught_by_its_rule() {
     assert_eq!(ARCHIVE_SCENARIOS.map(|it| it.mutant), quorate_archive::MUTANTS);
     check(&ARCHIVE_SCENARIOS);
+}
+
+#[test]
+fn a_disk_of_another_cluster_is_refused_and_harms_nobody() {
+    check(&FOREIGN_DISK_SCENARIOS);
 }
 
 fn check(scenarios: &[Scenario]) {
