@@ -1,19 +1,21 @@
 """Clusters that are set up again with the same flags, and the volumes that are left of them."""
 
 import shutil
+from collections.abc import Callable
 from pathlib import Path
 
-from nodes import WITHIN_S
+from clusters import Cluster
+from nodes import WITHIN_S, Node
 
 HOLDS_IDENTITY = "this node holds the cluster's identity"
 
 
-def await_identity(cluster, count=1):
+def await_identity(cluster: Cluster, count: int = 1) -> None:
     """Waits until root has listed each node as a holder of the identity, in so many clusters."""
     cluster.until("all hold the identity", lambda: all(it.log.read_text().count(HOLDS_IDENTITY) >= count for it in cluster.nodes))
 
 
-def restart_all(cluster, between=lambda: None):
+def restart_all(cluster: Cluster, between: Callable[[], None] = lambda: None) -> None:
     for node in cluster.nodes:
         node.kill()
     between()
@@ -23,11 +25,11 @@ def restart_all(cluster, between=lambda: None):
         cluster.await_ready(node)
 
 
-def set_up_again(cluster, fill=lambda: None):
+def set_up_again(cluster: Cluster, fill: Callable[[], None] = lambda: None) -> Path:
     """Starts all nodes with new disks, which `fill` may prepare. Returns the earlier volume of the last node."""
     volume = cluster.directory / "earlier-volume"
 
-    def replace_disks():
+    def replace_disks() -> None:
         Path(cluster.nodes[-1].flags["--data-dir"]).rename(volume)
         for node in cluster.nodes[:-1]:
             shutil.rmtree(node.flags["--data-dir"])
@@ -37,13 +39,13 @@ def set_up_again(cluster, fill=lambda: None):
     return volume
 
 
-def attach(node, volume):
+def attach(node: Node, volume: Path) -> None:
     """Gives a node that was stopped another volume."""
     shutil.rmtree(node.flags["--data-dir"])
     volume.rename(node.flags["--data-dir"])
 
 
-def await_refusal(node):
+def await_refusal(node: Node) -> str:
     """Waits until a node has ended because of its disk. Returns its last words."""
     assert node.process.wait(WITHIN_S) == 1
     said = node.log.read_text().rpartition("node started")[2]
@@ -51,7 +53,7 @@ def await_refusal(node):
     return said
 
 
-def start_as_advised(cluster, node):
+def start_as_advised(cluster: Cluster, node: Node) -> None:
     """Does what the refusal says."""
     shutil.rmtree(node.flags["--data-dir"])
     node.flags["--initial-cluster-state"] = "existing"
