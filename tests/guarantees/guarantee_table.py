@@ -6,6 +6,7 @@ import time
 from contextlib import closing, contextmanager
 
 from clusters import FOUR_SHARDS, broker_count, http
+from disks import open_deleted_files
 from doctor_findings import await_findings
 from guarantee_clients import Client, NotYet
 from guarantee_columns import COLUMNS, EtcdKeys, EtcdShards
@@ -136,6 +137,16 @@ class Table:
         """`quorate doctor` names these kinds of findings, each on its nodes. If none is expected, it is silent."""
         login = [f"--user={self.user}:{SECRET}"] if self.user else []
         return await_findings(self.binary, node, expected, *login, *(f"--ignore={kind}" for kind in ignored))
+
+    def await_no_deleted_file(self):
+        """No node keeps a deleted file open. A reader may hold one for a moment."""
+
+        def has_none(client):
+            if files := open_deleted_files(client.node):
+                raise NotYet(files)
+
+        for node in self.cluster.nodes:
+            self.ask(node, f"{node.name} has no deleted file open", has_none)
 
     def check_keyspaces(self, client):
         """Each keyspace that the cluster lists has a column."""

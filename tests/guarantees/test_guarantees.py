@@ -18,6 +18,7 @@ from disks import data_directory, flip_a_bit, free_space_as_documented, in_loops
 from guarantee_clients import FAILURES
 from guarantee_columns import DAY_S, ROOT, EventualKeys, Feeds, Topics
 from guarantee_floods import FLOODS, long_redis_commands, prepare
+from guarantee_surroundings import broken_log, foreign_disk
 from guarantee_table import ALL_APIS, LAYOUTS, Table
 from kafka_connection import SECRET
 from nodes import ask
@@ -398,6 +399,8 @@ ROWS = {
     "one-lost-zone": (one_lost_zone, None),
     "damage": (damage, None),
     "one-wrong-clock": (one_wrong_clock, None),
+    "broken-log": (broken_log, None),
+    "foreign-disk": (foreign_disk, None),
     "access": (access, None),
     "neighbours": (neighbours, None),
     "backup": (backup, None),
@@ -419,6 +422,7 @@ def test_the_guarantee_holds_for_all_columns(cluster, row, layout, request):
     row(table)
     table.serves(cluster.nodes)
     table.doctor_finds(cluster.nodes[0], {}, table.lasting_findings)
+    table.await_no_deleted_file()
 
 
 def test_the_clusters_of_the_table_serve_every_api(cluster):

@@ -5,6 +5,7 @@ import os
 import re
 import shutil
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -72,3 +73,12 @@ def flip_a_bit(path, offset):
         (byte,) = file.read(1)
         file.seek(offset)
         file.write(bytes([byte ^ 1]))
+
+
+def open_deleted_files(node):
+    """The deleted files that a running node has open. Their space is not free."""
+    paths = []
+    for descriptor in Path(f"/proc/{node.process.pid}/fd").iterdir():
+        with suppress(FileNotFoundError):
+            paths.append(os.readlink(descriptor))
+    return [path for path in paths if path.endswith(" (deleted)")]
