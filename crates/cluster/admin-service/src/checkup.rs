@@ -3,6 +3,7 @@
 pub(crate) mod bundle;
 mod losses;
 pub(crate) mod space;
+mod surroundings;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
@@ -64,6 +65,8 @@ pub(crate) async fn run(endpoints: &Endpoints, status: &Status) -> Result<Checku
     for member in &members {
         findings.extend(member.info.alarms().filter_map(|it| alarm(member, it)));
     }
+    findings.extend(surroundings::foreign_disks(endpoints, status, &members, &connected));
+    findings.extend(surroundings::dropped_log());
     Ok(Checkup { findings, connected })
 }
 
