@@ -26,6 +26,19 @@ tests:
             exp_annotations:
               summary: 2 members do not answer, and nothing can be written
               description: Start members until more than half of them run. If their disks are lost, restore a backup.
+  - name: a member is impaired
+    interval: 1m
+    input_series:
+      - {series: 'quorate_member_impaired{job="quorate", instance="n1", member="a1", cause="none"}', values: "0x10"}
+      - {series: 'quorate_member_impaired{job="quorate", instance="n1", member="b2", cause="link-slow"}', values: "1x10"}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: QuorateMemberImpaired
+        exp_alerts:
+          - exp_labels: {severity: warning, member: b2, cause: link-slow}
+            exp_annotations:
+              summary: "Member b2 works much worse than its peers: link-slow"
+              description: The other members lead in its place. `quorate doctor` says what to do.
   - name: a link is down
     interval: 1m
     input_series:

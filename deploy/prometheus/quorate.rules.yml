@@ -64,6 +64,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} waits {{ $value | humanizeDuration }} for its disk"
           description: "Each write waits for the disks of a majority. Give the node a disk of its own."
+      - alert: QuorateMemberImpaired
+        expr: max by (member, cause) (quorate_member_impaired{job="quorate"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.member }} works much worse than its peers: {{ $labels.cause }}"
+          description: "The other members lead in its place. `quorate doctor` says what to do."
       - alert: QuorateLinkDown
         expr: quorate_peer_detours{job="quorate"} > 0
         for: 5m

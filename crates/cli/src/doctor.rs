@@ -27,7 +27,8 @@ const KINDS: &str = "backup-late backup-trouble bootstrapping catching-up certif
     disk-low disk-slow dns feed-stopped few-replicas few-voters files-low learner link-down lost-state \
     member-down memory-low mixed-versions no-answer no-backup no-client-tls no-leader no-login \
     no-majority no-peer-authentication no-redis-password no-redis-tls not-checked quota-full quota-low \
-    shards-unavailable under-replicated unreachable upgrade-held zone-down zone-risk";
+    shards-unavailable under-replicated unreachable upgrade-held zone-down zone-risk \
+    disk-hung inodes-full inodes-low large-packets-lost link-slow log-disk-full member-pauses";
 
 /// Check members, versions, clocks, disks, certificates, replicas, zones, backups and open ports, and say what to do
 #[derive(Debug, Args)]

@@ -102,7 +102,13 @@ impl Cluster {
 }
 
 fn member(node: u64) -> Member {
-    Member { node: NodeId(node), health: Health::Up, is_draining: false, zone: None }
+    Member {
+        node: NodeId(node),
+        health: Health::Up,
+        is_draining: false,
+        is_impaired: false,
+        zone: None,
+    }
 }
 
 fn main() {

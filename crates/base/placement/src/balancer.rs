@@ -74,6 +74,8 @@ pub struct Member {
     pub health: Health,
     /// Whether it is to give up all its replicas.
     pub is_draining: bool,
+    /// Whether it answers, but works much worse than the others. It keeps its replicas, and should not lead.
+    pub is_impaired: bool,
     /// Its zone, if it has one.
     pub zone: Option<Zone>,
 }

@@ -328,6 +328,14 @@ impl Raft {
         self.hand_over(config, out);
     }
 
+    /// Leader: steps down without a transferee. The followers elect another leader when they miss this one.
+    pub fn resign(&mut self, config: &Config, out: &mut Out<'_, Self>) {
+        if self.is_leader() {
+            self.wake(config, None, out);
+            self.follow(config, self.term, None, out);
+        }
+    }
+
     /// Leader: once the receiver of a transfer has all we have, tells it to campaign.
     pub(super) fn hand_over(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         let Role::Leader(leader) = &self.role else { return };

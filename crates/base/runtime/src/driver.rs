@@ -272,7 +272,8 @@ where
         let on_done = self.world.journal.on_done();
         let mut log_is_back = pin!(on_done.notified());
         let (mut alarm, mut alarm_at) = (pin!(sleep_until(None)), None);
-        let has_turned = self.world.metrics.pulses.register();
+        let Metrics { pulses, watched_pulses, .. } = &*self.world.metrics;
+        let has_turned = [pulses.register(), watched_pulses.register()];
         let mut has_work = self.settle()?;
         loop {
             let paced_at = self.world.paced.as_ref().map(|_| self.pacer.due_at());
@@ -301,7 +302,7 @@ where
                 }
             }
             Metrics::count(&self.world.metrics.turns);
-            has_turned.store(true, Ordering::Relaxed);
+            has_turned.iter().for_each(|it| it.store(true, Ordering::Relaxed));
             if is_writing && questions.len() > 1 && intake.is_empty() {
                 gather(&mut self.questions, &mut questions, Instant::now() + GATHER_FOR).await;
             }

@@ -242,7 +242,7 @@ impl<V: Vfs> Journal<V> {
             Ok(Some(last)) => {
                 (self.durable, self.retry_at) = (last.0, None);
                 (self.last_sync, self.last_took) = (ended, ended - self.began);
-                self.metrics.syncs.add(self.last_took);
+                self.metrics.note_sync(self.last_took);
             }
             Ok(None) => {}
             Err(LogError::Full { .. }) if !matches!(job, Job::Sync) => {}

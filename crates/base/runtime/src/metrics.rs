@@ -95,6 +95,8 @@ pub struct Metrics {
     pub turns: AtomicU64,
     /// Shows whether a loop is in a long turn.
     pub pulses: LoopPulses,
+    /// The same for a second observer, which looks for loops that hang.
+    pub watched_pulses: LoopPulses,
     /// Connections on the peer port that were closed because the other side is not a peer of ours.
     pub strangers: AtomicU64,
     /// Connections with peers that were lost.
@@ -121,6 +123,8 @@ pub struct Metrics {
     pub is_first_log_full: AtomicBool,
     /// The syncs of the log.
     pub syncs: Durations,
+    /// The longest of them since the last [`Metrics::take_slowest_sync`].
+    slowest_sync_nanos: AtomicU64,
     /// The flushes of the stores to the disk.
     pub flushes: Durations,
 }
@@ -154,6 +158,17 @@ impl Metrics {
         } else {
             self.full_logs.fetch_sub(1, Ordering::Relaxed);
         }
+    }
+
+    /// The longest sync of any log that has ended since the last call, if one has.
+    pub fn take_slowest_sync(&self) -> Option<Duration> {
+        let nanos = self.slowest_sync_nanos.swap(0, Ordering::Relaxed);
+        (nanos > 0).then(|| Duration::from_nanos(nanos))
+    }
+
+    pub(crate) fn note_sync(&self, took: Duration) {
+        self.syncs.add(took);
+        self.slowest_sync_nanos.fetch_max(took.as_nanos() as u64, Ordering::Relaxed);
     }
 
     pub(crate) fn count(counter: &AtomicU64) {

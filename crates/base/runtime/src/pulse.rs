@@ -1,4 +1,4 @@
-//! Lets one thread see that the event loop of another thread is busy with a long turn.
+//! Lets one thread see that the event loop of another thread is busy with a long turn, or hangs.
 //!
 //! A loop that waits for its disk is just as silent, also in the middle of a step. Only the system can tell the two apart, so
 //! it is asked whether the thread uses a core. On systems without Linux's `/proc`, no loop counts as busy.
@@ -14,7 +14,10 @@ use std::time::{Duration, Instant};
 /// A loop that has neither ended a turn nor computed for so long has stalled. An idle loop has turns for its ticks.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// The progress of all event loops of a process.
+/// A thread that uses so many ticks of CPU time makes progress, although each sample may find it waiting for the disk.
+const PROGRESS_TICKS: u64 = 3;
+
+/// The progress of all event loops of a process, for one observer.
 #[derive(Debug, Default)]
 pub struct LoopPulses(Mutex<Vec<LoopPulse>>);
 
@@ -29,6 +32,8 @@ struct LoopPulse {
     worked_at: Instant,
     /// The thread's CPU time at the last sample of the present turn.
     cpu_ticks: Option<u64>,
+    /// For how long the thread has waited without progress, and its CPU time when that began.
+    blocked: Option<(Duration, u64)>,
 }
 
 impl LoopPulses {
@@ -43,6 +48,7 @@ impl LoopPulses {
                 turned_at: now,
                 worked_at: now,
                 cpu_ticks: None,
+                blocked: None,
             });
         }
         has_turned
@@ -61,9 +67,30 @@ impl LoopPulses {
                 .iter()
                 .all(|it| now < it.worked_at + STALLED_AFTER && now < it.turned_at + turn_max)
     }
+
+    /// The longest time for which a loop has waited in one turn without progress. Each call adds `step`, so a pause of the whole
+    /// process does not count. Neither does the wait for a core.
+    pub fn sample_blocked(&self, step: Duration) -> Duration {
+        let mut pulses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        pulses.retain(|it| Arc::strong_count(&it.has_turned) > 1);
+        pulses.iter_mut().filter_map(|it| it.sample_blocked(step)).max().unwrap_or_default()
+    }
 }
 
 impl LoopPulse {
+    fn sample_blocked(&mut self, step: Duration) -> Option<Duration> {
+        let before = self.blocked.take();
+        if self.has_turned.swap(false, Relaxed) {
+            return None;
+        }
+        let (is_runnable, ticks) = parse_stat(&fs::read_to_string(&self.stat_file).ok()?)?;
+        let (time, since) = match before {
+            Some((time, since)) if ticks < since + PROGRESS_TICKS => (time, since),
+            _ => (Duration::ZERO, ticks),
+        };
+        Some(self.blocked.insert((if is_runnable { time } else { time + step }, since)).0)
+    }
+
     fn sample_busy(&mut self, now: Instant) -> bool {
         if self.has_turned.swap(false, Relaxed) {
             (self.turned_at, self.worked_at, self.cpu_ticks) = (now, now, None);
@@ -111,5 +138,25 @@ mod tests {
             is_excused
         });
         assert!(!is_excused_beyond_the_bound);
+    }
+
+    #[test]
+    fn a_loop_is_blocked_from_its_last_turn_on_until_it_ends() {
+        let (pulses, step) = (LoopPulses::default(), Duration::from_secs(1));
+        let (flags, flag) = std::sync::mpsc::channel();
+        let end = std::sync::Barrier::new(2);
+        let after_a_turn = thread::scope(|scope| {
+            scope.spawn(|| {
+                flags.send(pulses.register()).unwrap();
+                end.wait();
+            });
+            let has_turned = flag.recv().unwrap();
+            while pulses.sample_blocked(step) < 5 * step {}
+            has_turned.store(true, Relaxed);
+            let after_a_turn = pulses.sample_blocked(step);
+            end.wait();
+            after_a_turn
+        });
+        assert_eq!([after_a_turn, pulses.sample_blocked(step)], [Duration::ZERO; 2]);
     }
 }

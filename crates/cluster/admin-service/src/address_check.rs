@@ -24,7 +24,7 @@ use tracing::warn;
 const LOG_TARGET: &str = "quorate_admin::address_check";
 /// Stands for what only the person who runs the node knows.
 const UNKNOWN: &str = "http://ADDRESS:PORT";
-const MEASURE_EVERY: Duration = Duration::from_secs(10);
+const CHECK_PEERS_EVERY: Duration = Duration::from_secs(10);
 /// How often a node checks whether it is at its own peer URL, until it is.
 const FIND_SELF_EVERY: Duration = Duration::from_secs(3);
 
@@ -73,7 +73,7 @@ pub fn start(
 ) {
     let log_throttle = LogThrottle::default();
     let check = Arc::new(AddressCheck { node: node.clone(), metrics, log_throttle });
-    node.spawn("round trips", check.clone().measure_round_trips());
+    node.spawn("peer addresses", check.clone().check_peers());
     // Without a listener, another program may have that port.
     if !whereabouts.listeners.is_empty() && peer_url.port != 0 {
         node.spawn("own address", check.find_self(whereabouts));
@@ -81,32 +81,31 @@ pub fn start(
 }
 
 impl AddressCheck {
-    /// Measures the round-trip time to the other members, for `/metrics`. Data nodes do not measure each other.
-    async fn measure_round_trips(self: Arc<Self>) {
-        while self.node.status().await.is_ok() {
-            let (me, mut members) = (self.node.me(), known_members(&self.node).await);
-            let is_data_node = members.iter().any(|it| it.node == me && it.info.is_data_node);
-            members.retain(|it| it.node != me && !(is_data_node && it.info.is_data_node));
-            for member in &members {
-                self.measure(member).await;
+    /// Root's leader checks the members that call it.
+    async fn check_peers(self: Arc<Self>) {
+        while let Ok(status) = self.node.status().await {
+            let me = self.node.me();
+            if status.leader == Some(me) {
+                for member in known_members(&self.node).await.iter().filter(|it| it.node != me) {
+                    self.check_peer(member).await;
+                }
             }
-            self.node.next_round(MEASURE_EVERY).await;
+            self.node.next_round(CHECK_PEERS_EVERY).await;
         }
     }
 
-    async fn measure(&self, member: &Member) {
-        let (node, peer) = (&self.node, || self.metrics.peer(member.node));
+    async fn check_peer(&self, member: &Member) {
         // A member that starts during the calls has not moved.
-        let mut is_away = peer().calls_from().is_some();
-        for address in node.peer_addresses(member) {
-            match node.call_address(&address, &ReadClock::CALL).await {
-                Ok((_, took)) => return peer().round_trips.add(took),
-                Err(error) => is_away &= matches!(error, PeerError::Unreachable(_)),
+        if self.metrics.peer(member.node).calls_from().is_none() {
+            return;
+        }
+        for address in self.node.peer_addresses(member) {
+            let answer = self.node.call_address(&address, &ReadClock::CALL).await;
+            if !matches!(answer, Err(PeerError::Unreachable(_))) {
+                return;
             }
         }
-        if is_away && node.status().await.is_ok_and(|it| it.leader == Some(node.me())) {
-            self.warn_of_unreachable(member);
-        }
+        self.warn_of_unreachable(member);
     }
 
     /// The node may have been started at another peer URL than the cluster knows, or that URL may have been changed.

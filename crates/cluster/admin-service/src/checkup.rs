@@ -1,6 +1,7 @@
 //! A node's checks of itself, for `quorate doctor`. They need no majority. The checks across members are in the command.
 
 pub(crate) mod bundle;
+pub(crate) mod progress;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
@@ -18,9 +19,6 @@ use crate::console::events::{alarm_text, name};
 const NEARLY_FULL_PERCENT: u64 = 90;
 const RENEW_WITHIN_DAYS: u64 = 14;
 const DAY_SECONDS: u64 = 86_400;
-/// A bound of the histogram of syncs. A disk is slow if more than a tenth of its syncs take longer.
-const SLOW_SYNC_SECONDS: f64 = 0.256;
-const SYNCS_JUDGED_MIN: u64 = 100;
 
 const FREE_THE_DISK: &str =
     "enlarge the disk, or delete data and run `quorate compact` and `quorate defrag`";
@@ -29,6 +27,7 @@ const RAISE_THE_QUOTA: &str = "delete data (for etcd's keys, also run `quorate c
 pub(crate) async fn run(endpoints: &Endpoints, status: &Status) -> Result<Checkup, Error> {
     let members = endpoints.node.members(false).await?.members;
     let (mut findings, mut connected) = (Vec::new(), Vec::new());
+    findings.extend(progress::findings(endpoints, &members));
     findings.extend(membership(endpoints, status));
     findings.extend(disk(endpoints, status));
     findings.extend(damage(endpoints));
@@ -54,7 +53,7 @@ pub(crate) async fn run(endpoints: &Endpoints, status: &Status) -> Result<Checku
             findings.push(Finding::warning(
                 "link-down",
                 &problem,
-                "repair the network or the firewall between the two peer ports",
+                "repair the network, its MTU or the firewall between the two peer ports",
             ));
         }
     }
@@ -118,20 +117,6 @@ fn disk(endpoints: &Endpoints, status: &Status) -> Vec<Finding> {
             Finding::error("disk-error", "it cannot read or write its store", fix)
                 .with_details(trouble),
         );
-    }
-    let (mut all, mut slow) = (0, 0);
-    for (bound, count) in endpoints.runtime.syncs.read().0 {
-        all += count;
-        slow += if bound > SLOW_SYNC_SECONDS { count } else { 0 };
-    }
-    if all >= SYNCS_JUDGED_MIN && slow > all / 10 {
-        let problem =
-            format!("{slow} of its {all} syncs have taken more than {SLOW_SYNC_SECONDS} s");
-        findings.push(Finding::warning(
-            "disk-slow",
-            &problem,
-            "give the member a faster disk, or a disk of its own",
-        ));
     }
     findings
 }

@@ -5,7 +5,7 @@
 //! | `/` | the console, a page for people |
 //! | `/health` | whether no alarm is raised and a linearizable read succeeds, in JSON; `?serializable=true` asks this replica alone, `?exclude=NOSPACE` ignores an alarm |
 //! | `/livez` | whether this replica answers at all |
-//! | `/readyz` | whether the cluster answers through this replica, and the node has regained its votes since its start |
+//! | `/readyz` | whether the cluster answers through this replica, and the node has regained its votes and makes progress |
 //! | `/readyz/NAME` | one of those checks, or [a keyspace's own](crate::keyspace::KeyspaceProbe) |
 //! | `/version` | the version of etcd whose behaviour the node has |
 //! | `/metrics` | counters and gauges, in Prometheus' text, or OpenMetrics if that is accepted |

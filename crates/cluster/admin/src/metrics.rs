@@ -13,6 +13,7 @@ mod memory;
 mod peers;
 pub mod probes;
 mod process;
+mod progress;
 pub mod requests;
 mod scrape;
 mod spans;
@@ -128,7 +129,9 @@ async fn collect(endpoints: &Endpoints) -> Result<String, Error> {
     let Endpoints { node, member, vitals, .. } = endpoints;
     let status = node.status().await?;
     let mut shards = Vec::new();
-    for keyspace in &endpoints.keyspaces {
+    // These wait for all event loops.
+    let is_hung = vitals.progress.lock().is_hung();
+    for keyspace in endpoints.keyspaces.iter().filter(|_| !is_hung) {
         if let Some(collecting) = keyspace.shard_metrics(endpoints, status.level) {
             shards.push(collecting.await);
         }
@@ -141,7 +144,9 @@ async fn collect(endpoints: &Endpoints) -> Result<String, Error> {
     let mut health = vitals.survey.borrow().health.clone();
     crate::private_names::hide(endpoints, node, &mut health.keyspaces, |it| &mut it.name).await;
     let members = node.members(false).await.map(|it| it.members).unwrap_or_default();
-    let members = members.iter().map(|member| member.node).collect();
+    let members = Vec::from_iter(members.iter().map(|member| member.node));
+    let progress =
+        progress::ProgressMetrics { me: *member, members: members.clone(), vitals: vitals.clone() };
     let peers = peers::PeerMetrics { me: *member, members, runtime: endpoints.runtime.clone() };
     let certificates = certificates::CertificateMetrics(endpoints.security.expiries().await);
     let archive = crate::archive::state(node, false).await.unwrap_or_default();
@@ -156,6 +161,7 @@ async fn collect(endpoints: &Endpoints) -> Result<String, Error> {
     registry.register_collector(Box::new(health::HealthMetrics(health)));
     registry.register_collector(Box::new(vitals::VitalsMetrics(endpoints.clone())));
     registry.register_collector(Box::new(storage::StorageMetrics(vitals.clone())));
+    registry.register_collector(Box::new(progress));
     registry.register_collector(Box::new(spans::SpanMetrics(node.spans().cloned())));
     let mut text = String::with_capacity(16 * 1024);
     text::encode(&mut text, &registry).expect("a string takes what is written to it");

@@ -25,6 +25,7 @@ pub(crate) enum Check {
     LinearizableRead,
     NonLearner,
     Votes,
+    Progress,
     Keyspace(KeyspaceProbe),
 }
 
@@ -36,6 +37,7 @@ impl Check {
         Check::LinearizableRead,
         Check::NonLearner,
         Check::Votes,
+        Check::Progress,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -45,6 +47,7 @@ impl Check {
             Check::LinearizableRead => "linearizable_read",
             Check::NonLearner => "non_learner",
             Check::Votes => "votes",
+            Check::Progress => "progress",
             Check::Keyspace(probe) => probe.name,
         }
     }
@@ -64,6 +67,9 @@ impl Check {
                 is_learner.then(|| "etcdserver: the node is a learner".to_owned())
             }
             Check::Votes => missing_votes(endpoints).await?,
+            Check::Progress => {
+                endpoints.vitals.progress.lock().why_unready().map(|it| it.text().into())
+            }
             Check::Keyspace(probe) => {
                 // The state that the check reads does not change while the node hangs.
                 let status =
@@ -132,6 +138,9 @@ async fn evaluate_health(
     let is_included = |alarm| !has(query, "exclude", name_of(alarm));
     if let Some(alarm) = raised(endpoints, is_included).await.map_err(failed)? {
         return Err(format!("ALARM {}", name_of(alarm)));
+    }
+    if let Some(cause) = endpoints.vitals.progress.lock().why_unready() {
+        return Err(format!("NO PROGRESS: {}", cause.text()));
     }
     let status = endpoints.node.status().await.map_err(failed)?;
     if status.leader.is_none() && !serializable {

@@ -148,7 +148,7 @@ async fn probes_are_terse_until_they_are_asked_for_more() {
     let live = "[+]serializable_read ok\nok\n".to_owned();
     assert_eq!(get(FakeNode::default(), "/livez?verbose").await, (200, live));
     let ready = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n\
-                 [+]non_learner ok\n[+]votes ok\nok\n";
+                 [+]non_learner ok\n[+]votes ok\n[+]progress ok\nok\n";
     assert_eq!(get(FakeNode::default(), "/readyz?verbose").await, (200, ready.to_owned()));
 }
 

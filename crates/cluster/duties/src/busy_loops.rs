@@ -18,6 +18,8 @@ calls! {
     AwaitBusyMembers -> Vec<NodeId>;
     /// Tells another loop of busy members.
     ExcuseMembers(Vec<NodeId>) -> ();
+    /// Tells a loop which members are impaired, and should not lead.
+    SetImpaired(Vec<NodeId>) -> ();
 }
 
 /// Starts the duties on root's thread. `sample_busy` says whether a loop has computed in one turn since its last call.

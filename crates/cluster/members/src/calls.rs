@@ -22,7 +22,7 @@ pub struct MemberList {
     members: Vec<WireMember>,
 }
 
-/// Reads the clock by which a node's tokens expire. The call needs no event loop, so it also measures round trips.
+/// Reads the clock by which a node's tokens expire. The call needs no event loop.
 #[derive(Message)]
 pub struct ReadClock {
     #[prost(bool, tag = "7")]

@@ -5,6 +5,7 @@
 //! | `changes` | changes the members through root's leader |
 //! | [`removal_check`] | refuses to remove a member that a keyspace needs |
 //! | `survey` | finds out the health of all shards |
+//! | [`progress`] | judges the member by its syncs, round trips and pauses, and ends it if its disk hangs |
 //! | [`integrity`] | compares replicas, scrubs files, and reports damage |
 //! | [`maintenance`] | introduces the node, promotes learners, compacts the history, and notices the node's removal |
 //! | [`levels`] | brings the cluster to this version's feature level |
@@ -30,6 +31,7 @@ mod leader_log;
 pub mod levels;
 pub mod maintenance;
 mod own_alarm;
+pub mod progress;
 pub mod quotas;
 pub mod readiness;
 mod recent_lines;

@@ -5,6 +5,7 @@ use quorate_multiraft::clock::ClockStatus;
 use quorate_multiraft::health::{Health, NodeReport};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::progress::SharedMeasure;
 use crate::version::BuildVersion;
 
 /// What each member says of its replicas.
@@ -27,6 +28,10 @@ pub struct Vitals {
     pub keyspaces: watch::Sender<SortedMap<&'static str, KeyspaceSize>>,
     /// The disk of the data directory.
     pub disk: watch::Sender<DiskCapacity>,
+    /// The inodes, and the disk of the log.
+    pub room: watch::Sender<DiskRoom>,
+    /// The progress of this member, and the verdicts of its peers.
+    pub progress: SharedMeasure,
     /// Whether the node has Redis ports, and they have begun to admit clients.
     pub admits_redis_clients: watch::Sender<bool>,
     /// What is known of damage on this node.
@@ -85,6 +90,27 @@ pub struct DiskCapacity {
     pub size_bytes: u64,
     /// Whether the node refuses writes that grow data.
     pub is_full: bool,
+}
+
+/// What else a node's disks may run out of. Each pair has the free and the whole amount.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskRoom {
+    /// The inodes of the data directory's disk or of the log's, whichever is fuller. None without a limit.
+    pub inodes: Option<(u64, u64)>,
+    /// The space of the log's disk. None unless the log has a separate disk.
+    pub log_bytes: Option<(u64, u64)>,
+}
+
+impl DiskRoom {
+    /// Whether the next few files may be refused.
+    pub fn lacks_inodes(&self) -> bool {
+        self.inodes.is_some_and(|(free, all)| free <= (all / 16).min(32))
+    }
+
+    /// Whether the next file of the log may be refused.
+    pub fn is_log_disk_full(&self) -> bool {
+        self.log_bytes.is_some_and(|(free, all)| free <= (all / 16).min(64 << 20))
+    }
 }
 
 /// The replicas of one keyspace on this node.

@@ -13,6 +13,7 @@ pub mod drain;
 mod effects;
 mod guest;
 pub mod handover;
+pub mod impaired;
 pub(crate) mod leaders;
 mod load;
 mod loops;
@@ -159,6 +160,7 @@ pub struct Host {
     layout: Option<LoopLayout>,
     siblings: Siblings,
     busy: busy::BusyNodes,
+    impaired: impaired::ImpairedMembers,
     /// The node's limit for repairs. A new host has none.
     pub repair_rate: Arc<RepairRate>,
     /// How often a replica of a shard has entered a new term. All event loops of the process share the counter.
@@ -237,6 +239,7 @@ impl Host {
             layout: Some(LoopLayout::Uniform),
             siblings: Siblings::default(),
             busy: busy::BusyNodes::default(),
+            impaired: impaired::ImpairedMembers::default(),
             repair_rate: Arc::default(),
             shard_elections: Arc::default(),
             guest_repair_turn: RepairTurn::default(),

@@ -355,6 +355,11 @@ impl<S: StateMachine> Replica<S> {
         self.control(LEADER_TRANSFER, raft::Request::Transfer(to), cx);
     }
 
+    /// See [`Raft::resign`].
+    pub fn resign(&mut self, cx: &mut Context<'_>) {
+        self.with_raft(cx, |raft, config, out| raft.resign(config, out));
+    }
+
     /// Has a leader tell its followers the commit index without waiting for a heartbeat.
     pub fn spread_commit(&mut self, cx: &mut Context<'_>) {
         self.with_raft(cx, |raft, _, out| raft.spread_commit(out));

@@ -304,6 +304,10 @@ impl<M: Model> Groups for Shards<M> {
         self.events.push_back(Event::Transfer(group, to));
     }
 
+    fn resign(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        self.with(group, cx, Replica::resign);
+    }
+
     fn continue_transfers(&mut self, group: GroupId, cx: &mut Context<'_>) {
         self.with(group, cx, Replica::transfer);
     }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{NodeId, SortedMap};
+use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_kv::request::Level;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::member::holders;
@@ -68,6 +68,8 @@ pub(crate) struct Balancing {
     led_for: Duration,
     /// For how long the members have been silent that are.
     silences: SortedMap<NodeId, Duration>,
+    /// The members that the host calls impaired.
+    pub(crate) impaired: SortedSet<NodeId>,
     /// When in its term the balancer last ran.
     ran_at: Duration,
     /// The state for which it had nothing to do.
@@ -203,8 +205,11 @@ impl Root {
     }
 
     fn holders(&self, root: &Membership) -> Vec<Member> {
-        let observed =
-            |it: Member| Member { health: it.health.max(self.health(it.node, root)), ..it };
+        let observed = |it: Member| Member {
+            health: it.health.max(self.health(it.node, root)),
+            is_impaired: self.balancing.impaired.contains(&it.node),
+            ..it
+        };
         holders(root).into_iter().map(observed).collect()
     }
 

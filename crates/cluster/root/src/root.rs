@@ -212,6 +212,7 @@ impl Root {
         self.count_time();
         self.revoke_overdue(cx);
         self.count_silences();
+        self.balancing.impaired.clone_from(cx.host.impaired());
         self.count_wait_for_registry();
         // Earlier versions refuse a disk with unwritten deletions.
         let has_written = self.failure().is_none() && !self.store().has_unwritten_deletions();
@@ -338,6 +339,10 @@ impl Groups for Roots {
 
     fn request_transfer(&mut self, group: GroupId, to: NodeId, cx: &mut Context<'_>) {
         self.with(group, cx, |root, cx| root.replica.transfer_leadership(to, cx));
+    }
+
+    fn resign(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        self.with(group, cx, |root, cx| root.replica.resign(cx));
     }
 
     fn signal(&mut self, signal: Signal, cx: &mut Context<'_>) {

@@ -2,7 +2,9 @@
 
 use quorate_archive::calls::{IsFilling, PauseCommits, ReportPositions};
 use quorate_core::{GroupId, RequestId};
-use quorate_duties::busy_loops::{AnnounceBusy, AnnounceStall, AwaitBusyMembers, ExcuseMembers};
+use quorate_duties::busy_loops::{
+    AnnounceBusy, AnnounceStall, AwaitBusyMembers, ExcuseMembers, SetImpaired,
+};
 use quorate_duties::call::{CallPayload, Dispatch};
 use quorate_duties::disk_pressure::SetDiskPressure;
 use quorate_duties::levels::{GetLevels, MemberLevels, NoteEarlierMember};
@@ -328,6 +330,7 @@ pub fn is_urgent(body: &RequestBody) -> bool {
             call.get::<AnnounceBusy>().is_some()
                 || call.get::<AwaitBusyMembers>().is_some()
                 || call.get::<ExcuseMembers>().is_some()
+                || call.get::<SetImpaired>().is_some()
                 || call.get::<SetDiskPressure>().is_some()
                 || call.get::<SetClocks>().is_some()
                 || call.get::<GetRoot>().is_some()
@@ -350,6 +353,10 @@ pub fn is_urgent(body: &RequestBody) -> bool {
 fn call_host(id: RequestId, call: &mut Dispatch, host: &mut Host) {
     call.on(|SetDiskPressure(pressure)| {
         host.disk_pressure = pressure;
+        Some(())
+    });
+    call.on(|SetImpaired(members)| {
+        host.set_impaired(members.into_iter().collect());
         Some(())
     });
     call.on(|AnnounceBusy| {

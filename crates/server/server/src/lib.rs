@@ -39,6 +39,7 @@ mod member_dir;
 mod mutant;
 mod ports;
 mod private_dir;
+mod progress;
 mod wal_dir;
 
 pub use config::{Config, ConfigError, Settings};

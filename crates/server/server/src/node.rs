@@ -18,6 +18,7 @@ use tokio::task::JoinError as TaskError;
 use tracing::{info, warn};
 
 use crate::config::Config;
+use crate::event_loops::EventLoopError;
 use crate::keyspaces::Keyspaces;
 use crate::node_identity;
 use crate::ports::Ports;
@@ -107,7 +108,8 @@ async fn run(
     let (local, loop_failed) =
         (started.client.local(), threads.run(started.client.clone(), &mut data_dir));
     let NodeTasks { mut listeners, last_save, stop, maintenance, wrong_guess, manager } =
-        wiring::start(&config, keyspaces, &node_identity, started, &mut ports);
+        wiring::start(&config, keyspaces, &node_identity, started, &mut ports)
+            .map_err(EventLoopError::Io)?;
     let removed = maintenance.run();
 
     let mut end = End::Asked;

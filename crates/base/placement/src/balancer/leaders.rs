@@ -7,7 +7,7 @@ use super::round::{Round, takes_replicas};
 
 impl Round<'_> {
     /// Gives each shard a leader, such that no other of its replicas is on a member that leads two shards fewer. A silent
-    /// member stays the choice: it gets its shards back when it returns.
+    /// member stays the choice: it gets its shards back when it returns. An impaired member is replaced as the choice.
     pub(super) fn spread_leaders(&mut self) {
         let chosen = self.shards.iter().map(|shard| {
             let stays = |node: &NodeId| !self.is_unwanted(*node) && shard.can_be_served_by(*node);
@@ -17,7 +17,7 @@ impl Round<'_> {
         let mut leaders = before.clone();
         let mut counts = vec![0_usize; self.members.len()];
         leaders.iter().flatten().for_each(|member| counts[*member] += 1);
-        // Each change gives a shard its first leader, or lowers the sum of the squares of the counts. So this ends.
+        // Each change gives a shard its first sound leader, or lowers the sum of the squares of the counts. So this ends.
         let mut has_changed = true;
         while std::mem::take(&mut has_changed) {
             for (shard, leader) in self.shards.iter().zip(&mut leaders) {
@@ -27,9 +27,11 @@ impl Round<'_> {
                 let settled = shard.nodes.iter().filter(|node| Some(**node) != shard.joining);
                 let servers = settled.filter(|node| shard.can_be_served_by(**node));
                 let members = servers.filter_map(|node| self.position(*node));
-                let fit = members.filter(|member| takes_replicas(&self.members[*member]));
+                let is_impaired = |member: usize| self.members[member].is_impaired;
+                let fit =
+                    members.filter(|it| takes_replicas(&self.members[*it]) && !is_impaired(*it));
                 let Some(best) = fit.min_by_key(|member| counts[*member]) else { continue };
-                if leader.is_none_or(|old| counts[old] > counts[best] + 1) {
+                if leader.is_none_or(|old| is_impaired(old) || counts[old] > counts[best] + 1) {
                     if let Some(old) = leader.replace(best) {
                         counts[old] -= 1;
                     }

@@ -25,6 +25,7 @@ impl Cluster {
             node: NodeId(node),
             health: Health::Up,
             is_draining: false,
+            is_impaired: false,
             zone: None,
         });
     }
@@ -296,4 +297,18 @@ fn the_spare_replica_of_an_assignment_moves_to_the_third_zone() {
     cluster.shards[0] = Shard { replicas: 3, nodes, assigned, is_pinned: true, ..Shard::default() };
     cluster.settle();
     assert_eq!(cluster.shards[0].nodes, [2, 3, 4].map(NodeId));
+}
+
+#[test]
+fn an_impaired_member_keeps_its_replicas_and_leads_again_when_it_is_sound() {
+    let mut cluster = Cluster::new(3, 12, 3);
+    let led = |cluster: &Cluster| {
+        [1, 2, 3].map(|it| {
+            cluster.shards.iter().filter(|shard| shard.leader == Some(NodeId(it))).count()
+        })
+    };
+    for (is_impaired, expected) in [(true, [0, 6, 6]), (false, [4, 4, 4])] {
+        cluster.member(1).is_impaired = is_impaired;
+        assert_eq!((cluster.settle(), led(&cluster)), (0, expected));
+    }
 }

@@ -239,8 +239,8 @@ impl Dialling {
 
     /// Waits until the peer answers only by a detour, although the direct connections stand. They may end at a proxy.
     ///
-    /// The peer is asked only if there is a doubt: the connections are new, it has not answered what was sent, or it has called
-    /// anew, perhaps by a detour of its own.
+    /// The peer is asked only if there is a doubt: the connections are new, it has not answered what was sent, the link loses
+    /// large packets, or it has called anew, perhaps by a detour of its own.
     async fn await_stall(&self, address: &str, traffic: &PeerBytes) -> (Route, Links) {
         let counters = [&traffic.sent, &traffic.received, &traffic.calls];
         let count = || counters.map(|it| it.load(Ordering::Relaxed));
@@ -251,6 +251,7 @@ impl Dialling {
             let now = count();
             let [has_sent, has_received, has_called] = [0, 1, 2].map(|it| now[it] > before[it]);
             is_in_doubt |= (has_sent && !has_received) || has_called;
+            is_in_doubt |= self.routes.is_link_lossy(self.hello.to);
             (before, turn) = (now, turn + 1);
             let detour = self.routes.detour(&self.hello, address, turn);
             let Some(detour) = detour.filter(|_| is_in_doubt) else { continue };

@@ -12,6 +12,8 @@
 //! The first two steps use TLS if the relay's port does. That session then ends, and the caller starts its own with the target.
 //! So the target checks the caller's certificate, and the relay can read nothing.
 //!
+//! A link that loses large packets counts as down, although connections over it stand.
+//!
 //! A node also calls back strangers, at the addresses that they announce. It relays only between members, and only to an address
 //! that its protocol names.
 
@@ -19,7 +21,7 @@ use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::BytesMut;
-use quorate_core::{NodeId, SortedMap};
+use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_tls::{Dialer, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy_buf};
 use tokio::net::TcpStream;
@@ -39,6 +41,10 @@ pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(1);
 const BUFFER_BYTES: usize = 16 << 10;
 /// How many connections a node relays at a time. Their buffers take 16 MiB together.
 const RELAYED_MAX: usize = (16 << 20) / (2 * BUFFER_BYTES);
+/// The start of a protocol buffer's field 266 with [`PROBE_BYTES`], which every version skips.
+const PROBE_HEAD: [u8; 4] = [0xd2, 0x10, 0x80, 0x50];
+/// More than a jumbo frame holds.
+const PROBE_BYTES: usize = 10 << 10;
 
 /// How a node connects to the peer ports of other nodes. Clones share what is known of the network.
 #[derive(Clone, Debug)]
@@ -48,10 +54,18 @@ pub struct Routes {
     in_use: Arc<Mutex<SortedMap<NodeId, Arc<Route>>>>,
     /// The members and their addresses, as the protocol of the first event loop names them.
     members: Arc<Mutex<SortedMap<NodeId, Vec<String>>>>,
+    doubts: Arc<Mutex<Doubts>>,
     /// A permit for each connection that this node relays.
     relayed: Arc<Semaphore>,
     /// The memory for the queues of all connections.
     pub(crate) queues: Arc<MemoryPool>,
+}
+
+/// What the process has measured.
+#[derive(Debug, Default)]
+struct Doubts {
+    impaired: SortedSet<NodeId>,
+    lossy_links: SortedSet<NodeId>,
 }
 
 /// A way to one peer.
@@ -90,12 +104,22 @@ impl Routes {
     pub fn new(dialer: Option<Dialer>) -> Self {
         let relayed = Arc::new(Semaphore::new(RELAYED_MAX));
         let queues = NodeMemory::default().peer_queues;
-        Routes { dialer, in_use: Arc::default(), members: Arc::default(), relayed, queues }
+        let (in_use, members, doubts) = Default::default();
+        Routes { dialer, in_use, members, doubts, relayed, queues }
     }
 
     /// The same routes, for a node with this memory budget.
     pub fn with_memory(self, memory: &NodeMemory) -> Self {
         Routes { queues: memory.peer_queues.clone(), ..self }
+    }
+
+    /// Names the members that should not relay, and the peers whose links lose large packets.
+    pub fn set_doubts(&self, impaired: SortedSet<NodeId>, lossy_links: SortedSet<NodeId>) {
+        *self.doubts() = Doubts { impaired, lossy_links };
+    }
+
+    pub(crate) fn is_link_lossy(&self, peer: NodeId) -> bool {
+        self.doubts().lossy_links.contains(&peer)
     }
 
     pub(crate) fn set_members(&self, members: SortedMap<NodeId, Vec<String>>) {
@@ -118,9 +142,10 @@ impl Routes {
     }
 
     /// Whether the peer itself answers by a route. A connection does not show that, because a proxy may have accepted it.
-    /// Every version answers the empty enquiry.
+    /// Every version answers the empty enquiry. It is padded, so the route must carry large packets.
     pub(crate) async fn answers(&self, route: &Route) -> bool {
-        let asked = async { converse(self.open(route).await.ok()?, &[]).await.ok() };
+        let probe = [&PROBE_HEAD[..], &vec![0; PROBE_BYTES]].concat();
+        let asked = async { converse(self.open(route).await.ok()?, &probe).await.ok() };
         matches!(timeout(DIAL_TIMEOUT, asked).await, Ok(Some(_)))
     }
 
@@ -131,6 +156,14 @@ impl Routes {
             .iter()
             .filter(|(peer, it)| **peer != hello.to && self.reaches_member(**peer, it));
         let relays = Vec::from_iter(relays);
+        let mut sound = relays.clone();
+        sound.retain(|(peer, _)| !self.doubts().impaired.contains(peer));
+        // The impaired members get every fourth turn, because the others may not reach the target.
+        let (relays, turn) = match turn % 4 {
+            _ if sound.is_empty() || sound.len() == relays.len() => (relays, turn),
+            0 => (relays, turn / 4),
+            _ => (sound, turn - turn / 4),
+        };
         let (relay, route) = *relays.get(turn % relays.len().max(1))?;
         let detour =
             Detour { relay: *relay, relay_address: route.address.clone(), request: hello.clone() };
@@ -190,6 +223,10 @@ impl Routes {
     /// Whether a route that is in use leads directly to a member, at one of that member's own addresses.
     fn reaches_member(&self, peer: NodeId, route: &Route) -> bool {
         route.is_proven() && self.members().get(&peer).is_some_and(|it| it.contains(&route.address))
+    }
+
+    fn doubts(&self) -> MutexGuard<'_, Doubts> {
+        self.doubts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn members(&self) -> MutexGuard<'_, SortedMap<NodeId, Vec<String>>> {

@@ -20,6 +20,7 @@ use quorate_root::error::Error;
 use serde_json::{Value, json};
 
 use super::{Console, events, lock};
+use crate::checkup::progress::own_causes;
 
 pub(super) async fn of(
     console: &Console,
@@ -99,7 +100,8 @@ fn troubles(console: &Console, status: &Status) -> Vec<String> {
         (vitals.integrity.borrow().damaged() > 0, "one of its replicas is damaged"),
     ];
     let known = known.into_iter().filter(|(is_so, _)| *is_so).map(|(_, text)| text.to_owned());
-    known.chain(status.store_trouble.clone()).collect()
+    let causes = Vec::from_iter(own_causes(&vitals.progress.lock()).map(|it| it.text().to_owned()));
+    known.chain(status.store_trouble.clone()).chain(causes).collect()
 }
 
 fn member(console: &Console, member: &Member, now: Instant) -> Value {
@@ -115,6 +117,7 @@ fn member(console: &Console, member: &Member, now: Instant) -> Value {
         "is_learner": member.is_learner,
         "is_data_node": member.info.is_data_node,
         "alarms": Vec::from_iter(member.info.alarms().map(events::alarm_text)),
+        "impaired": console.endpoints.vitals.progress.lock().cause_of(member.node).map(|it| it.text()),
         "heard_ms_ago": heard_ago.map(millis),
         "wrong_clock_ms": offset.filter(|it| it.exceeds_tolerance()).map(|it| it.ms),
     })

@@ -33,6 +33,9 @@ pub trait Groups {
     /// Begins a leader transfer, now or soon.
     fn request_transfer(&mut self, group: GroupId, to: NodeId, cx: &mut Context<'_>);
 
+    /// See [`Raft::resign`].
+    fn resign(&mut self, group: GroupId, cx: &mut Context<'_>);
+
     /// Goes on with the snapshots that have waited for a replica's storage.
     fn continue_transfers(&mut self, _group: GroupId, _cx: &mut Context<'_>) {}
 
@@ -181,6 +184,7 @@ impl Context<'_> {
                     self.host.repair_rate.grant(self.host.config.tick_interval);
                 }
                 self.signal(owners, &Signal::Tick);
+                self.shed_leadership(owners);
                 self.arm_once(Timer::Tick, self.host.config.tick_interval);
                 self.shorten_log(owners);
             }
@@ -217,6 +221,7 @@ impl Context<'_> {
             Some(owner)
                 if self.host.has_busy_member()
                     && owner.raft(group).is_some_and(|it| self.postpone(group, it, &input)) => {}
+            Some(_) if self.abstain(group, &input) => {}
             Some(owner) => owner.step(group, input, self),
             // These timers may outlive their replica.
             None if matches!(input, Input::Fire(raft::Timer::Lease(_) | raft::Timer::Promise)) => {}

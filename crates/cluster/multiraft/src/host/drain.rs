@@ -143,6 +143,7 @@ impl Context<'_> {
         let root = &self.host.root.members;
         let mut best = live.clone();
         best.retain(|node| members::can_take_over(config, raft, root, *node));
+        best.retain(|node| !self.host.impaired().contains(node));
         let candidates = if best.is_empty() || last.is_some() { live } else { best };
         let turn = last.map_or(group.0 as usize, |last| last.turn + 1);
         let to = self.host.transferee(raft, candidates[turn % candidates.len()]);

@@ -241,10 +241,9 @@ impl<M: Model> Shards<M> {
         if !is_balancing && !is_requested && shard.assigned_replicas().is_none() {
             return;
         }
-        let Some(to) = shard.preferred_leader().filter(|it| self.can_take_over(group, *it, host))
-        else {
-            return;
-        };
+        let is_sound = |node: &NodeId| !host.impaired().contains(node);
+        let preferred = shard.preferred_leader().filter(is_sound);
+        let Some(to) = preferred.filter(|it| self.can_take_over(group, *it, host)) else { return };
         let leadership = self.leadership.entry(group).or_default();
         if is_requested && leadership.requested_in != term {
             (leadership.requested_in, leadership.pause) = (term, 0);
@@ -258,12 +257,17 @@ impl<M: Model> Shards<M> {
         }
     }
 
-    /// The nodes that could take over, beginning with the preferred one.
+    /// The nodes that could take over, beginning with the preferred one. Impaired nodes are the last resort.
     fn transferees(&self, shard: &ShardEntry, host: &Host) -> impl Iterator<Item = NodeId> {
         let preferred = shard.preferred_leader();
         let others = shard.nodes().filter(move |node| Some(*node) != preferred);
         let nodes = preferred.into_iter().chain(others);
-        nodes.filter(move |node| self.can_take_over(shard.group(), *node, host))
+        let mut able =
+            Vec::from_iter(nodes.filter(|it| self.can_take_over(shard.group(), *it, host)));
+        if able.iter().any(|node| !host.impaired().contains(node)) {
+            able.retain(|node| !host.impaired().contains(node));
+        }
+        able.into_iter()
     }
 
     /// Whether clients can write at a node that leads. The clients of some APIs write nowhere else.

@@ -1,5 +1,6 @@
 //! Opens a node's data directory, recovers the node from its log, and opens its peer port.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,6 +51,8 @@ const SLOW_SYNC_PATIENCE: Duration = Duration::from_secs(2);
 pub(super) struct StartedNode {
     pub(super) client: NodeClient,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) routes: Routes,
+    pub(super) log_dir: PathBuf,
     pub(super) is_restart: bool,
     /// How many connections each API may have, beside those of the members that are known at the start.
     pub(super) connections_max: usize,
@@ -161,17 +164,21 @@ pub(super) fn start(
         spans: spans.clone(),
     });
     let early = if keyspaces.has_data_clients() { threads.spawn_early()? } else { Vec::new() };
+    let peering =
+        Peering { me, cluster_id: cluster, routes: routes.clone(), addresses: peer_addresses };
     let client = NodeClient::new(handle, DEFAULT_GROUP, StoreReaders::default(), metrics.clone())
         .with_event_loops(EventLoops::expected_on(early))
         .with_spans(spans)
         .with_memory(budget)
         .with_mutants(config.mutants)
-        .with_peers(Peering { me, cluster_id: cluster, routes, addresses: peer_addresses });
+        .with_peers(peering);
     client.set_repair_rate(driver.node().host().repair_rate.clone());
     client.set_shard_elections(driver.node().host().shard_elections.clone());
     let started = StartedNode {
         client,
         metrics,
+        routes,
+        log_dir: data_dir.log_dir(),
         is_restart,
         connections_max,
         whereabouts,

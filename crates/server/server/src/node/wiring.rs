@@ -31,7 +31,7 @@ use crate::config::{Config, HttpUrl, StartBehaviours};
 use crate::keyspaces::Keyspaces;
 use crate::node_identity::NodeIdentity;
 use crate::ports::Ports;
-use crate::{backup, clocks, disk_reserve};
+use crate::{backup, clocks, disk_reserve, progress};
 
 /// The tasks that take part in the node's stop.
 pub(super) struct NodeTasks {
@@ -53,7 +53,7 @@ pub(super) fn start(
     identity: &NodeIdentity,
     started: StartedNode,
     ports: &mut Ports,
-) -> NodeTasks {
+) -> io::Result<NodeTasks> {
     let mut parts =
         NodeParts { security: std::mem::take(&mut ports.security), ..NodeParts::default() };
     let (node, stop) = host(config, &mut keyspaces, identity, &started, ports, &mut parts);
@@ -66,6 +66,9 @@ pub(super) fn start(
     tasks::spawn("clock", clocks::run(client.local(), member.vitals.clone()));
     quorate_duties::tickets::serve(client, &mut parts.peer_services);
     member.start(config.corrupt_check_time, &mut parts.peer_services);
+    let (runtime, dirs) =
+        ((metrics.clone(), started.routes), [config.data_dir.clone(), started.log_dir]);
+    progress::start(member, runtime, dirs, &mut parts.peer_services)?;
     levels::start(member, &mut parts.peer_services);
     tasks::spawn("peer admission", callers(config, identity, client).serve(started.callers));
     tasks::spawn(
@@ -114,7 +117,7 @@ pub(super) fn start(
     }
     let maintenance = maintenance(config, node.member, node.metrics);
     let last_save = keyspaces.redis.take_last_save();
-    NodeTasks { listeners, last_save, stop, maintenance, wrong_guess, manager }
+    Ok(NodeTasks { listeners, last_save, stop, maintenance, wrong_guess, manager })
 }
 
 fn start_behaviours(

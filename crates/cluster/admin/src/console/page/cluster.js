@@ -112,9 +112,10 @@ function mayFail(members, health, ofWhom) {
 
 export function memberTroubles(members) {
   const hasLeader = Boolean(leaderOf(members));
-  return members.flatMap(({ name, alarms, wrong_clock_ms: wrongMs, report }) => [
+  return members.flatMap(({ name, alarms, impaired, wrong_clock_ms: wrongMs, report }) => [
     ...alarms.map((alarm) => ["bad", `Alarm on ${name}: ${alarm}.`]),
-    ...(report?.troubles ?? []).filter((it) => !alarms.includes(it)).map((it) => ["warning", `${name}: ${it}.`]),
+    impaired && ["warning", `${name}: ${impaired}, so it leaves leadership to the others.`],
+    ...(report?.troubles ?? []).filter((it) => !alarms.includes(it) && it !== impaired).map((it) => ["warning", `${name}: ${it}.`]),
     hasLeader && report && !report.leader && ["warning", `${name}: it knows no leader.`],
     wrongMs && ["warning", `${name}: its clock is ${duration(Math.abs(wrongMs))} ${wrongMs > 0 ? "ahead" : "behind"}.`],
   ]).filter(Boolean).map(([tone, text]) => ({ tone, text }));

@@ -51,7 +51,7 @@ const valueOf = (metrics, name, label) => metrics?.get(name)?.find((it) => !labe
 
 function summary(member, metrics) {
   const { report } = member;
-  const troubles = new Set([...member.alarms, ...report?.troubles ?? []]);
+  const troubles = new Set([...member.alarms, member.impaired ?? [], report?.troubles ?? []].flat());
   return h("section.card", [...troubles].map((it) => notice("bad", `${member.name}: ${it}.`)), facts([
     ["State", condition(member)], ["Role", role(member, leaderOf(state.members)?.member)], ["Zone", member.zone || absent("none")],
     ["Version", version(report)], ["Uptime", duration(report?.uptime_ms)], ["Id", BigInt(member.id).toString(16)],

@@ -1,0 +1,195 @@
+//! The measures of a cluster, with made-up machines and links.
+
+use quorate_core::Mutants;
+
+use super::*;
+
+const QUICK: Duration = Duration::from_millis(2);
+const SLOW: Duration = Duration::from_millis(600);
+
+struct Cluster {
+    now: Duration,
+    measures: Vec<Measure>,
+    /// The places of the members that have ever had a verdict.
+    blamed: SortedSet<usize>,
+    /// A member with pauses runs for two seconds, and then stands still for so many.
+    pause_seconds: u64,
+    /// The places of the members that answer late, but send promptly.
+    busy: &'static [usize],
+}
+
+impl Cluster {
+    fn new(voters: u64, learners: u64) -> Self {
+        let nodes = || (0..voters + learners).map(NodeId);
+        let measure = |me| {
+            let mut measure = Measure::new(me, Duration::from_millis(500), Mutants::NONE);
+            measure.set_members(nodes().map(|node| (node, node.0 < voters)).collect());
+            measure
+        };
+        let measures = nodes().map(measure).collect();
+        let (now, blamed) = Default::default();
+        let mut cluster = Cluster { now, measures, blamed, pause_seconds: 2, busy: &[] };
+        cluster.run(60, Cause::SlowDisk, &[]);
+        cluster
+    }
+
+    /// Runs for some seconds, in which the members at some places have a fault.
+    fn run(&mut self, seconds: u64, fault: Cause, struck: &[usize]) {
+        let has = |place: usize, cause| fault == cause && struck.contains(&place);
+        let (began, end) = (self.now, self.now + Duration::from_secs(seconds));
+        while self.now < end {
+            self.now += SAMPLE_EVERY;
+            let (now, since) = (self.now, self.now - began);
+            let is_in_pause = since.as_secs() % (2 + self.pause_seconds) >= 2;
+            let is_frozen = |place| has(place, Cause::Pauses) && is_in_pause;
+            for place in (0..self.measures.len()).filter(|it| !is_frozen(*it)) {
+                let sample = Sample {
+                    slowest_sync: Some(if has(place, Cause::SlowDisk) { SLOW } else { QUICK }),
+                    blocked: since * u32::from(has(place, Cause::HungDisk)),
+                    lacks_inodes: has(place, Cause::NoInodes),
+                    is_log_disk_full: has(place, Cause::FullLogDisk),
+                };
+                self.measures[place].on_sample(now, sample, false);
+                self.blamed.extend(self.measures[place].report().cause().map(|_| place));
+                for Probe { peer, is_large } in self.measures[place].take_due_probes(now) {
+                    let other = peer.0 as usize;
+                    let is_on_link = |cause| has(place, cause) || has(other, cause);
+                    let is_slow = is_on_link(Cause::SlowLink) || self.busy.contains(&other);
+                    let probed = Probed {
+                        took: if is_slow { SLOW / 2 } else { QUICK },
+                        has_large_arrived: is_large.then(|| !is_on_link(Cause::LargePackets)),
+                        report: Some(self.measures[other].report().clone()),
+                    };
+                    self.measures[place].on_probed(
+                        now,
+                        peer,
+                        (!is_frozen(other)).then_some(probed),
+                    );
+                }
+            }
+        }
+    }
+
+    /// Whether each member calls exactly these impaired.
+    fn agrees_on(&self, impaired: &[u64]) -> bool {
+        self.measures
+            .iter()
+            .all(|it| it.impaired().iter().map(|it| it.0).eq(impaired.iter().copied()))
+    }
+}
+
+#[test]
+fn all_members_learn_each_cause_of_one_member_and_its_end() {
+    for (voters, learners, struck) in [(3, 0, 0), (5, 0, 4), (3, 4, 1), (3, 4, 6), (1, 2, 0)] {
+        for cause in Cause::ALL {
+            let (mut cluster, case) = (Cluster::new(voters, learners), (cause, voters, struck));
+            cluster.run(21, cause, &[struck]);
+            assert!(cluster.agrees_on(&[struck as u64]), "{case:?}");
+            assert_eq!(
+                cluster.measures[0].cause_of(NodeId(struck as u64)),
+                Some(cause),
+                "{case:?}"
+            );
+            cluster.run(30, cause, &[]);
+            assert!(cluster.agrees_on(&[]) && cluster.blamed == [struck].into(), "{case:?}");
+        }
+    }
+}
+
+#[test]
+fn a_fault_of_half_of_the_members_or_more_blames_none() {
+    for (voters, struck) in
+        [(3, &[0, 1, 2][..]), (3, &[0, 1]), (5, &[0, 1, 2]), (2, &[0]), (1, &[0])]
+    {
+        for cause in Cause::ALL {
+            let mut cluster = Cluster::new(voters, 0);
+            cluster.run(120, cause, struck);
+            cluster.run(30, cause, &[]);
+            assert!(cluster.blamed.is_empty(), "{cause:?} on {struck:?}: {:?}", cluster.blamed);
+        }
+    }
+}
+
+#[test]
+fn a_member_is_not_blamed_for_its_busy_peers() {
+    let mut cluster = Cluster { busy: &[1, 2], ..Cluster::new(3, 0) };
+    cluster.run(60, Cause::SlowLink, &[]);
+    assert!(cluster.measures[0].has_symptom(Cause::SlowLink) && cluster.blamed.is_empty());
+}
+
+#[test]
+fn a_member_that_runs_only_briefly_between_long_pauses_is_blamed() {
+    for (struck, blamed) in [(&[0][..], &[0][..]), (&[0, 1, 2], &[])] {
+        let mut cluster = Cluster { pause_seconds: 10, ..Cluster::new(3, 0) };
+        cluster.run(70, Cause::Pauses, struck);
+        assert!(cluster.blamed.iter().eq(blamed), "{:?}", cluster.blamed);
+    }
+}
+
+#[test]
+fn a_hung_member_wants_to_end_only_beside_a_sound_majority() {
+    for (seconds, struck, wants) in [(19, &[0][..], false), (21, &[0], true), (60, &[0, 1], false)]
+    {
+        let mut cluster = Cluster::new(3, 0);
+        cluster.run(seconds, Cause::HungDisk, struck);
+        assert_eq!(cluster.measures[0].wants_to_end(), wants, "{struck:?} for {seconds} s");
+    }
+}
+
+#[test]
+fn a_short_trouble_blames_no_member() {
+    for cause in Cause::ALL {
+        let mut cluster = Cluster::new(3, 0);
+        cluster.run(2, cause, &[0]);
+        cluster.run(30, cause, &[]);
+        assert!(cluster.blamed.is_empty(), "{cause:?}");
+    }
+}
+
+#[test]
+fn a_verdict_lasts_longer_after_each_relapse() {
+    let mut cluster = Cluster::new(3, 0);
+    let lasts = [(); 3].map(|()| {
+        cluster.run(5, Cause::NoInodes, &[0]);
+        (0..).find(|_| {
+            cluster.run(1, Cause::NoInodes, &[]);
+            cluster.measures[0].report().cause().is_none()
+        })
+    });
+    assert_eq!(lasts, [9, 19, 39].map(Some));
+}
+
+#[test]
+fn a_verdict_lasts_while_a_replica_is_behind() {
+    let mut cluster = Cluster::new(3, 0);
+    cluster.run(5, Cause::NoInodes, &[0]);
+    let (later, measure) = (cluster.now + Duration::from_secs(60), &mut cluster.measures[0]);
+    let causes = [true, false].map(|is_behind| {
+        measure.on_sample(later, Sample::default(), is_behind);
+        measure.report().cause()
+    });
+    assert_eq!(causes, [Some(Cause::NoInodes), None]);
+}
+
+#[test]
+fn a_call_explains_only_a_member_that_is_silent() {
+    let (mut cluster, peer) = (Cluster::new(3, 0), NodeId(1));
+    let known = |it: &Measure| (it.cause_of(peer), it.has_ended(peer));
+    cluster.measures[0].on_hung_peer(peer, true);
+    assert_eq!(known(&cluster.measures[0]), (None, false));
+    for _ in 0..1_000 {
+        cluster.now += SAMPLE_EVERY;
+        cluster.measures[0].on_sample(cluster.now, Sample::default(), false);
+    }
+    assert_eq!(known(&cluster.measures[0]), (Some(Cause::HungDisk), true));
+    cluster.run(2, Cause::HungDisk, &[]);
+    assert_eq!(known(&cluster.measures[0]), (None, false));
+}
+
+#[test]
+fn a_probe_keeps_its_bytes_and_asks_an_earlier_version_for_its_clock() {
+    let caller = Caller { is_hung: true, ..Caller::default() };
+    let bytes =
+        prost::Message::encode_to_vec(&AskProgress { clock: true, caller, padding: vec![0] });
+    assert_eq!(bytes, b"\x38\x01\xca\x10\x02\x10\x01\xd2\x10\x01\0");
+}
