@@ -4,6 +4,7 @@ mod archive;
 mod checks;
 mod fences;
 mod script;
+mod slow_members;
 
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ pub struct Scenario {
 }
 
 /// All scenarios but [those of the archiver](ARCHIVE_SCENARIOS).
-pub const SCENARIOS: [Scenario; 8] = [
+pub const SCENARIOS: [Scenario; 12] = [
     Scenario::of("leads_with_a_full_disk", 3, |_| {}, FULL_DISK),
     Scenario::of("is_ready_without_its_keys", 3, |it| it.eventual.page_elements = 1, NEW_DISK),
     Scenario::of("keeps_the_given_replica_counts", 5, |it| it.placement.interval /= 4, TWO_OF_FIVE),
@@ -49,6 +50,10 @@ pub const SCENARIOS: [Scenario; 8] = [
     Scenario::of("repairs_no_shard_with_a_planned_split", 4, give_up_soon, DEATH_IN_A_SPLIT),
     Scenario::of("trusts_the_reads_before_a_removal", 5, |_| {}, checks::NEEDED_MEMBER),
     Scenario::of("trusts_its_own_digest", 3, |it| it.flush_entries = 1, checks::CHANGED_REPLICA),
+    Scenario::of("leads_while_impaired", 3, slow_members::be_patient, slow_members::FAR_LEADER),
+    Scenario::of("ignores_pauses", 3, slow_members::be_patient, slow_members::FREEZING_LEADER),
+    Scenario::of("blames_without_comparing", 3, slow_members::be_patient, slow_members::ALL_SLOW),
+    Scenario::of("ends_although_it_is_needed", 5, slow_members::be_patient, slow_members::NEEDED),
 ];
 
 /// The first shard of a cluster.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_duties::LocalNode;
+use quorate_duties::peers::PeerServices;
 use quorate_members::LocalMember;
 use quorate_members::vitals::Vitals;
 use quorate_node::error::Error;
@@ -42,11 +43,17 @@ pub(crate) struct MemberChecks {
 
 impl MemberChecks {
     pub(crate) fn new(mutants: Mutants) -> Self {
+        Self::with(mutants, |_, _| {})
+    }
+
+    /// The same, with more duties that each process starts.
+    pub(crate) fn with(mutants: Mutants, start_more: fn(&LocalMember, &mut PeerServices)) -> Self {
         let findings = Rc::<RefCell<Vec<Vitals>>>::default();
         let booted = findings.clone();
         let duties = Duties::new(mutants, move |node, services| {
             let local = member_of(node);
             local.start(Some(COMPARE_EVERY), services);
+            start_more(&local, services);
             booted.borrow_mut().push(local.vitals);
         });
         MemberChecks {
@@ -56,6 +63,11 @@ impl MemberChecks {
             duties,
             findings,
         }
+    }
+
+    /// The node of a machine that is up.
+    pub(crate) fn node(&self, machine: NodeId) -> Option<&LocalNode> {
+        self.duties.node(machine)
     }
 
     /// Asks a machine to remove a member, unless the machine is down.
