@@ -18,6 +18,7 @@ from disks import data_directory, flip_a_bit, free_space_as_documented, in_loops
 from guarantee_clients import FAILURES
 from guarantee_columns import DAY_S, ROOT, EventualKeys, Feeds, Topics
 from guarantee_floods import FLOODS, long_redis_commands, prepare
+from guarantee_half_broken import freezes, hung_loop, slow_link, wrong_mtu
 from guarantee_table import ALL_APIS, LAYOUTS, Table
 from kafka_connection import SECRET
 from nodes import ask
@@ -394,6 +395,10 @@ ROWS = {
     "one-cut-link": (one_cut_link, "shards"),
     "one-cut-link-from-the-leader": (partial(one_cut_link, to_leader=False), None),
     "one-cut-link-to-the-leader": (partial(one_cut_link, from_leader=False), None),
+    "half-broken-mtu": (wrong_mtu, None),
+    "half-broken-link": (slow_link, None),
+    "half-broken-freezes": (freezes, None),
+    "half-broken-disk": (hung_loop, None),
     "one-full-disk": (one_full_disk, "root"),
     "one-lost-zone": (one_lost_zone, None),
     "damage": (damage, None),

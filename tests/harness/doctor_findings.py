@@ -16,7 +16,8 @@ IGNORE_THE_HOST = "--ignore=disk-low,disk-slow"
 
 def await_findings(binary: str, node: Node, expected: Mapping[str, Sequence[Node]], *flags: str) -> list[dict[str, Any]]:
     """Waits until each expected kind is found on exactly its nodes. Without such kinds, it waits until nothing is found."""
-    command = [binary, "doctor", "--json", IGNORE_THE_HOST, f"--endpoints=127.0.0.1:{node.port}", *flags]
+    ignored = "--ignore=disk-low" if "disk-slow" in expected else IGNORE_THE_HOST
+    command = [binary, "doctor", "--json", ignored, f"--endpoints=127.0.0.1:{node.port}", *flags]
     wanted = {kind: {it.name for it in nodes} for kind, nodes in expected.items()}
     runs: list[subprocess.CompletedProcess[str]] = []
 

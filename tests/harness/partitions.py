@@ -1,4 +1,4 @@
-"""A network between the nodes of a test that can be split, or lose one link. Clients reach all nodes all the time.
+"""A network between the nodes of a test that can be split, lose one link, or have bad links. Clients reach all nodes all the time.
 
 Each node advertises a relay in place of its peer port. A split holds the bytes between its sides back, and they arrive late when
 it heals, as with TCP. A cut link closes connections instead, so the nodes notice it and take a detour through a third node.
@@ -12,8 +12,8 @@ import re
 import socket
 import struct
 import threading
-from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -22,6 +22,7 @@ from local_cluster import free_base_port
 from nodes import PORTS_PER_NODE, Node
 
 RELAY_PORT_OFFSET = 9
+MTU = 1400
 NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, INODE_OFFSET = 4, 20, 84
 
 
@@ -49,6 +50,9 @@ class Call:
     to_caller: asyncio.StreamWriter
     # The node that the first frame names. A single call names none.
     origin: Node | None = None
+    # The node that has connected, once a bad link has needed to know it.
+    caller: Node | None = None
+    has_lost_bytes: bool = False
 
     def is_from(self, node: Node) -> bool:
         """Whether this node's process has connected. On the second leg of a detour, that is not the origin."""
@@ -71,6 +75,8 @@ class Network:
         self.cuts = set[tuple[Node, Node]]()
         # The bytes per second that each connection carries to a node, if they are limited.
         self.rates = dict[Node, int]()
+        # The links that lose large packets, and the delay of each slow link. A link is the set of its ends.
+        self.narrow, self.delays_s = set[frozenset[Node]](), dict[frozenset[Node], float]()
         base = free_base_port(count)
         ports = [base + PORTS_PER_NODE * index for index in range(count)]
         is_listening, is_over = threading.Event(), threading.Event()
@@ -99,6 +105,31 @@ class Network:
 
         asyncio.run_coroutine_threadsafe(close_calls(), self.loop).result()
 
+    @contextmanager
+    def wrong_mtu(self, node: Node, *peers: Node) -> Iterator[None]:
+        """A node's links to some or all peers lose large packets. As with TCP, nothing behind such a packet arrives."""
+
+        async def repair() -> None:
+            self.narrow = set()
+            for call in self.calls:
+                if call.has_lost_bytes:
+                    call.to_caller.transport.abort()
+
+        self.narrow = {frozenset((node, peer)) for peer in peers or self.nodes if peer is not node}
+        try:
+            yield
+        finally:
+            asyncio.run_coroutine_threadsafe(repair(), self.loop).result()
+
+    @contextmanager
+    def distance(self, node: Node, seconds: float) -> Iterator[None]:
+        """All bytes to and from a node take at least so long."""
+        self.delays_s = {frozenset((node, peer)): seconds for peer in self.nodes if peer is not node}
+        try:
+            yield
+        finally:
+            self.delays_s = {}
+
     def heal(self) -> None:
         was_split, self.side, self.cuts = bool(self.side), set(), set()
         if was_split:
@@ -120,8 +151,12 @@ class Network:
                         await self.healed.wait()
                     if target is not to_caller and (rate := self.rates.get(call.target)):
                         await asyncio.sleep(len(data) / rate)
-                    target.write(data)
-                    await target.drain()
+                    if self.delays_s:
+                        await asyncio.sleep(self.delays_s.get(self.link_of(call), 0))
+                    call.has_lost_bytes |= bool(self.narrow) and len(data) > MTU and self.link_of(call) in self.narrow
+                    if not call.has_lost_bytes:
+                        target.write(data)
+                        await target.drain()
                     data = b""
             target.close()
 
@@ -138,6 +173,10 @@ class Network:
             await asyncio.gather(pass_on(from_caller, to_node, hello), pass_on(from_node, to_caller))
         self.calls.remove(call)
         to_caller.close()
+
+    def link_of(self, call: Call) -> frozenset[Node]:
+        call.caller = call.caller or next((it for it in self.nodes if call.is_from(it)), None)
+        return frozenset(filter(None, (call.caller, call.target)))
 
     def is_cut(self, call: Call) -> bool:
         return any(target is call.target and call.is_from(caller) for caller, target in self.cuts)

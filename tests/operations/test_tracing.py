@@ -6,12 +6,13 @@ import json
 import secrets
 import subprocess
 import time
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from urllib.request import Request, urlopen
 
 import pytest
 from clusters import http
+from half_broken import SlowDisks
 from kafka_protocol import batch
 from local_cluster import python_with
 from nodes import WITHIN_S, ask
@@ -87,26 +88,9 @@ class Collector:
         assert PRIVATE.encode() not in sent.lower() and encoded(PRIVATE)[:8].encode() not in sent
 
 
-class Disks:
-    def __init__(self, directory):
-        self.directory, self.library = directory, directory / "slow_disk.so"
-        options = ["-shared", "-fPIC", f"-DHOLD_MS={round(HOLD_S * 1000)}"]
-        subprocess.run(["cc", *options, "-o", self.library, HERE / "slow_disk.c"], check=True)
-
-    def environment(self, index):
-        return {"LD_PRELOAD": str(self.library), "SLOW_DISK": str(self.directory / f"n{index + 1}.slow")}
-
-    @contextmanager
-    def slow(self, node):
-        flag = Path(node.environment["SLOW_DISK"])
-        flag.touch()
-        yield
-        flag.unlink()
-
-
 @pytest.fixture
 def disks(tmp_path):
-    return Disks(tmp_path)
+    return SlowDisks(tmp_path)
 
 
 def encoded(text):
@@ -150,7 +134,7 @@ def assert_slow_follower_shows(collector, disks, name, write, entries=1):
 
     def shows():
         slow = next(turns)
-        with disks.slow(slow):
+        with disks.slow(slow, HOLD_S):
             trace = collector.await_spans(write, whole_trace) or []
         syncs = [span for span in trace if span["node"] == slow.name and span["name"] == "follower sync"]
         for sync in syncs:
@@ -217,7 +201,7 @@ def test_a_write_to_etcds_shards_shows_both_entries_and_a_sync_that_it_waited_fo
 
     def waits():
         slow = next(turns)
-        with disks.slow(slow):
+        with disks.slow(slow, HOLD_S):
             # The second write arrives while the first one holds the disk.
             other = last if slow is first else first
             found = collector.await_spans(lambda: (put(other, flags="00"), put(other)), earlier_syncs)
@@ -234,7 +218,7 @@ def test_a_write_to_etcds_shards_shows_both_entries_and_a_sync_that_it_waited_fo
 def test_a_slow_request_is_logged_with_its_trace_and_a_stop_sends_the_last_spans(cluster, disks):
     collector = Collector(cluster)
     (node,) = cluster.start(1, ["--redis", "--redis-shards", "1", *collector.flags, *SAMPLE_ALL], disks.environment)
-    with disks.slow(node):
+    with disks.slow(node, HOLD_S):
         trace = put(node)
     cluster.until("the request is logged", lambda: trace in node.log.read_text())
     (line,) = (line for line in node.log.read_text().splitlines() if trace in line)
