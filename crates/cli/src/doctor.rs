@@ -30,7 +30,8 @@ const KINDS: &str = "backup-late backup-trouble bootstrapping catching-up certif
     member-down memory-low mixed-versions no-answer no-backup no-client-tls no-leader no-login \
     no-majority no-peer-authentication no-redis-password no-redis-tls not-checked quota-full quota-low \
     shards-unavailable under-replicated unreachable upgrade-held zone-down zone-risk \
-    foreign-disk log-dropped votes-lost";
+    foreign-disk log-dropped votes-lost \
+    disk-hung inodes-full inodes-low large-packets-lost link-slow log-disk-full member-pauses";
 
 /// Check members, versions, clocks, disks, certificates, replicas, zones, backups and open ports, and say what to do
 #[derive(Debug, Args)]
