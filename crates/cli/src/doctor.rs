@@ -23,15 +23,14 @@ use crate::{counted, print};
 use facts::Facts;
 
 /// The kinds of findings, of this command and of the nodes.
-const KINDS: &str = "backup-late backup-trouble bootstrapping catching-up certificate-expired certificate-expires \
-    client-as-peer clock-wrong clocks-disagree compaction-behind compaction-stuck \
-    corrupt damage damage-repaired disk-error disk-full \
-    disk-low disk-slow dns feed-stopped few-replicas few-voters files-low learner link-down lost-state \
-    member-down memory-low mixed-versions no-answer no-backup no-client-tls no-leader no-login \
-    no-majority no-peer-authentication no-redis-password no-redis-tls not-checked quota-full quota-low \
-    shards-unavailable under-replicated unreachable upgrade-held zone-down zone-risk \
-    foreign-disk log-dropped votes-lost \
-    disk-hung inodes-full inodes-low large-packets-lost link-slow log-disk-full member-pauses";
+const KINDS: &str = "backup-late backup-trouble bootstrapping catching-up certificate-expired \
+    certificate-expires client-as-peer clock-wrong clocks-disagree compaction-behind compaction-stuck corrupt \
+    damage damage-repaired disk-error disk-full disk-hung disk-low disk-slow dns feed-stopped few-replicas \
+    few-voters files-low foreign-disk inodes-full inodes-low large-packets-lost learner link-down link-slow \
+    log-disk-full log-dropped lost-state member-down member-pauses memory-low mixed-versions no-answer \
+    no-backup no-client-tls no-leader no-login no-majority no-peer-authentication no-redis-password \
+    no-redis-tls not-checked quota-full quota-low shards-unavailable under-replicated unreachable upgrade-held \
+    votes-lost zone-down zone-risk";
 
 /// Check members, versions, clocks, disks, certificates, replicas, zones, backups and open ports, and say what to do
 #[derive(Debug, Args)]
