@@ -79,6 +79,7 @@ def test_a_node_whose_data_loop_hangs_fails_its_probes_and_ends(cluster, disks):
     with disks.slow(victim, HANGS, "/loop-1/"), writes(cluster, sound[0]):
         cluster.until("it is not ready", lambda: "[-]progress failed" in http(victim, "/readyz")[1])
         assert http(victim, "/health")[0] != 200
+        assert http(victim, "/health?serializable=true")[0] == 200
         await_takeover(member, sound, "disk-hung")
         assert victim.process.wait(WITHIN_S) == 1
     assert "an event loop hangs in its disk, and the other members can do without this one" in victim.log.read_text()

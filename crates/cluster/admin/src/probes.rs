@@ -139,7 +139,8 @@ async fn evaluate_health(
     if let Some(alarm) = raised(endpoints, is_included).await.map_err(failed)? {
         return Err(format!("ALARM {}", name_of(alarm)));
     }
-    if let Some(cause) = endpoints.vitals.progress.lock().why_unready() {
+    // The serializable check serves as a liveness probe, and must not have a node killed that a group needs.
+    if !serializable && let Some(cause) = endpoints.vitals.progress.lock().why_unready() {
         return Err(format!("NO PROGRESS: {}", cause.text()));
     }
     let status = endpoints.node.status().await.map_err(failed)?;
