@@ -172,14 +172,20 @@ impl LocalMember {
         if self.node.mutants().has("ends_although_it_is_needed") {
             return Ok(true);
         }
-        let reports = self.vitals.ask_members().await.ok_or(Error::NoLeader)?;
+        let mut reports = self.vitals.ask_members().await.ok_or(Error::NoLeader)?;
         let ClusterView { directory, members, .. } = self.node.cluster(true).await?;
         let works = |node: &&NodeId| {
             **node != member && matches!(reports.get(*node), Some(NodeReport::Replicas(_)))
         };
         let voters = members.voters();
-        Ok(2 * voters.iter().filter(works).count() > voters.len()
-            && can_do_without(member, &directory, &reports))
+        let has_root_majority = 2 * voters.iter().filter(works).count() > voters.len();
+        // Another silent member may hang too, and end at the same time. So the replicas of its sound loops do not count.
+        for (node, report) in reports.iter_mut() {
+            if *node != member && matches!(report, NodeReport::Late | NodeReport::Down) {
+                *report = NodeReport::Replicas(Vec::new());
+            }
+        }
+        Ok(has_root_majority && can_do_without(member, &directory, &reports))
     }
 
     async fn probe(&self, member: Member, small: AskProgress, large: Option<AskProgress>) -> Event {
