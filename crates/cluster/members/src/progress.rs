@@ -174,6 +174,11 @@ impl LocalMember {
         }
         let mut reports = self.vitals.ask_members().await.ok_or(Error::NoLeader)?;
         let ClusterView { directory, members, .. } = self.node.cluster(true).await?;
+        // The reports do not show a lost vote in root, so each member checks its own.
+        let status = self.node.status().await?;
+        if !status.is_counted && !status.is_learner {
+            return Ok(false);
+        }
         let works = |node: &&NodeId| {
             **node != member && matches!(reports.get(*node), Some(NodeReport::Replicas(_)))
         };
@@ -206,10 +211,11 @@ impl LocalMember {
         Event::Probed(member.node, None)
     }
 
-    /// Sends a question to some peers. Returns whether one of them lets this member end.
+    /// Sends a question to some peers. Returns whether those that let this member end are a majority without it.
     async fn ask_panel(&self, peers: Vec<Member>, question: AskProgress) -> bool {
         let answers = Vec::from_iter(peers.iter().map(|it| self.node.call_member(it, &question)));
-        join_all(answers).await.into_iter().any(|answer| answer.is_ok_and(|it| it.may_end))
+        let agreeing = join_all(answers).await.into_iter().flatten().filter(|it| it.may_end);
+        2 * agreeing.count() > peers.len() + 1
     }
 }
 
