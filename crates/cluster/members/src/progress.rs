@@ -201,9 +201,16 @@ impl LocalMember {
                     node.timeout(LARGE_WITHIN, node.call_address(&address, large.as_ref()?));
                 answer.await.map_or(Some(false), |answer| answer.ok().map(|_| true))
             };
-            let small = node.timeout(ANSWER_WITHIN, node.call_address(&address, &small));
-            if let (Some(Ok((reply, took))), has_arrived) = join(small, large).await {
-                let has_large_arrived = has_arrived.filter(|it| *it || took < LARGE_WITHIN / 3);
+            // The limit of the large probe includes the setup of its connection, and `took` does not.
+            let small = async {
+                let began = node.uptime();
+                let answer = node.timeout(ANSWER_WITHIN, node.call_address(&address, &small));
+                let answer = answer.await;
+                (answer, node.uptime().saturating_sub(began) < LARGE_WITHIN / 3)
+            };
+            let ((answer, was_quick), has_arrived) = join(small, large).await;
+            if let Some(Ok((reply, took))) = answer {
+                let has_large_arrived = has_arrived.filter(|it| *it || was_quick);
                 let probed = Probed { took, has_large_arrived, report: reply.report };
                 return Event::Probed(member.node, Some(probed));
             }
