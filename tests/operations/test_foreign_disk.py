@@ -81,6 +81,35 @@ def test_a_node_that_starts_before_the_majority_ends_once_that_is_back(cluster):
 
 
 @pytest.mark.full
+def test_a_node_starts_after_most_voters_were_replaced_at_their_addresses(cluster):
+    first, *replaced = start_with(cluster, cluster.binary)
+    await_identity(cluster)
+    late = cluster.add_data_node()
+    cluster.await_ready(late)
+    await_identity(cluster)
+    late.kill()
+
+    def replace(node):
+        url = node.flags["--listen-peer-urls"]
+
+        def is_listed_after(*words):
+            first.command("member", *words)
+            listed = first.command("member", "list")
+            return listed and url in listed
+
+        node.kill()
+        cluster.until("it is removed", lambda: is_listed_after("remove", node.name) is False)
+        cluster.until("it is added", lambda: is_listed_after("add", node.name, "--peer-urls", url))
+        start_as_advised(cluster, node)
+        cluster.until("it votes", lambda: node.metric("quorate_member_is_counted") == 1)
+
+    for node in replaced:
+        replace(node)
+    late.start()
+    cluster.await_ready(late)
+
+
+@pytest.mark.full
 def test_a_volume_of_the_last_release_is_refused(cluster, last_release):
     use(cluster.binary, start_with(cluster, last_release))
     volume = set_up_again(cluster)

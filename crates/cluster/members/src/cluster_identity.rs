@@ -57,6 +57,9 @@ struct CompareDisks {
     /// Whether the sender ends, because it has found that its disk does not belong here.
     #[prost(bool, tag = "262")]
     is_refused: bool,
+    /// The member that the sender means. Another member may have its address by now, and has runs of its own.
+    #[prost(uint64, tag = "263")]
+    to: u64,
 }
 
 /// An earlier version sends none of the fields, which refuses nothing.
@@ -66,7 +69,7 @@ struct Comparison {
     is_foreign: bool,
     #[prost(fixed64, tag = "261")]
     identity: u64,
-    /// None while the member starts.
+    /// None while the member starts, and if the sender means another member.
     #[prost(message, optional, tag = "262")]
     runs: Option<Runs>,
 }
@@ -129,7 +132,7 @@ fn serve(node: &LocalNode, is_running: bool, services: &mut PeerServices) {
             if call.is_refused && is_news(&node, &format!("foreign disk {peer}")) {
                 warn!(%peer, "a member has started with the disk of another cluster, and was refused");
             }
-            let runs = match is_running && !is_foreign {
+            let runs = match is_running && !is_foreign && call.to == node.me().0 {
                 true => node.call(GetRuns(peer)).await.ok(),
                 false => None,
             };
@@ -258,7 +261,7 @@ async fn ask_voters(
 /// Unlike other calls, this one is answered across two identities.
 async fn compare(node: &LocalNode, voter: &Member, is_refused: bool) -> Option<Comparison> {
     let claim = node.state::<KnownDisks>().claim_for(voter.node);
-    let call = CompareDisks { claim, from: node.me().0, is_refused };
+    let call = CompareDisks { claim, from: node.me().0, is_refused, to: voter.node.0 };
     let question = with_head(node.cluster_id(), call.encode_to_vec());
     for address in node.peer_addresses(voter) {
         if let Ok((answer, _)) = node.ask_peer(&address, question.clone()).await
