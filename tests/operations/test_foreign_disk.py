@@ -1,5 +1,6 @@
 """A cluster is set up again with the same flags, and a node then starts on its volume of the earlier cluster."""
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -157,6 +158,29 @@ def test_each_restore_draws_an_identity_and_a_member_that_was_down_learns_it(clu
     volume = set_up_again(cluster, restore_all)
     await_identity(cluster, 3)
     check_refusal(cluster, volume, ("old", "new"))
+
+
+@pytest.mark.full
+def test_a_member_of_a_restored_cluster_may_be_restored_again(cluster):
+    first, _, victim = nodes = start_with(cluster, cluster.binary)
+    await_identity(cluster)
+    backup = cluster.directory / "backup"
+    run(cluster, "snapshot", "save", backup, *at(first))
+
+    def restore(*chosen):
+        flags = ("--name", "--data-dir", "--initial-cluster", "--initial-advertise-peer-urls")
+        for node in chosen:
+            shutil.rmtree(node.flags["--data-dir"])
+            run(cluster, "snapshot", "restore", backup, *(word for flag in flags for word in (flag, node.flags[flag])))
+
+    restart_all(cluster, lambda: restore(*nodes))
+    await_identity(cluster, 2)
+    put(cluster, first, "new")
+    assert victim.stop() == 0
+    restore(victim)
+    victim.start()
+    cluster.await_ready(victim)
+    assert set(etcd_keys(cluster, victim)) == {"old", "new"}
 
 
 @pytest.mark.full

@@ -18,7 +18,7 @@ use crate::calls;
 /// The cluster that a disk belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DiskIdentity {
-    /// The disk was empty, and has not caught up with a cluster yet. It may join any.
+    /// The disk was empty or unused, and has not caught up with a cluster yet. It may join any.
     Blank,
     /// The disk has the data of a cluster, from before that cluster's draw.
     #[default]
@@ -87,6 +87,11 @@ impl Runs {
             told: raft.newest_run_known_to(peer),
             has_leader: raft.leader(&root.config().raft).is_some(),
         }
+    }
+
+    /// Whether this replica has heard from the peer, or may have and has forgotten it.
+    pub fn have_met(self) -> bool {
+        self.heard > 0 || self.told > 0
     }
 
     /// Whether the first message of this replica would take the vote of the peer, which remembers `theirs`.

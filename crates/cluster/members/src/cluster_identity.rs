@@ -175,13 +175,14 @@ impl Duty {
 
     /// Saves the identity of the committed membership, or that the node has caught up with a cluster that has none.
     async fn keep(&mut self, status: &Status, members: &[Member]) {
-        let has_caught_up = status.is_counted && status.commit_index > 0;
+        // A restored disk counts itself from the start. A leader tells it if it has run before, and so is behind.
+        let has_caught_up = status.is_counted && status.commit_index > 0 && status.leader.is_some();
         let own = match identity_in(members) {
             Some(identity) => identity,
             None if self.disks.own() == DiskIdentity::Blank && has_caught_up => {
                 DiskIdentity::Missing
             }
-            None => return,
+            None => self.disks.own(),
         };
         if own == self.saved {
             return;
@@ -247,6 +248,13 @@ async fn ask_voters(
     };
     node.timeout(ANSWERS_WITHIN, gather).await;
     let refusal = if let Some(refusers) = tally.foreign_majority() {
+        // A disk that has met no member has only the backup, with which every cluster of this id begins.
+        let disks = node.state::<KnownDisks>();
+        let is_unused = !runs.is_empty() && !runs.iter().any(|(_, it)| it.have_met());
+        if is_unused && disks.own() == DiskIdentity::Missing {
+            disks.set_own(DiskIdentity::Blank);
+            return Ok(());
+        }
         Refusal::OtherIdentity(founding::names(&refusers, members))
     } else if tally.costs_the_majority() && !node.mutants().has("takes_the_votes_of_a_majority") {
         Refusal::OtherHistory(founding::names(&tally.losing, members))
