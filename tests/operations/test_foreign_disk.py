@@ -1,5 +1,6 @@
 """A cluster is set up again with the same flags, and a node then starts on its volume of the earlier cluster."""
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -81,6 +82,35 @@ def test_a_node_that_starts_before_the_majority_ends_once_that_is_back(cluster):
 
 
 @pytest.mark.full
+def test_a_node_starts_after_most_voters_were_replaced_at_their_addresses(cluster):
+    first, *replaced = start_with(cluster, cluster.binary)
+    await_identity(cluster)
+    late = cluster.add_data_node()
+    cluster.await_ready(late)
+    await_identity(cluster)
+    late.kill()
+
+    def replace(node):
+        url = node.flags["--listen-peer-urls"]
+
+        def is_listed_after(*words):
+            first.command("member", *words)
+            listed = first.command("member", "list")
+            return listed and url in listed
+
+        node.kill()
+        cluster.until("it is removed", lambda: is_listed_after("remove", node.name) is False)
+        cluster.until("it is added", lambda: is_listed_after("add", node.name, "--peer-urls", url))
+        start_as_advised(cluster, node)
+        cluster.until("it votes", lambda: node.metric("quorate_member_is_counted") == 1)
+
+    for node in replaced:
+        replace(node)
+    late.start()
+    cluster.await_ready(late)
+
+
+@pytest.mark.full
 def test_a_volume_of_the_last_release_is_refused(cluster, last_release):
     use(cluster.binary, start_with(cluster, last_release))
     volume = set_up_again(cluster)
@@ -128,6 +158,29 @@ def test_each_restore_draws_an_identity_and_a_member_that_was_down_learns_it(clu
     volume = set_up_again(cluster, restore_all)
     await_identity(cluster, 3)
     check_refusal(cluster, volume, ("old", "new"))
+
+
+@pytest.mark.full
+def test_a_member_of_a_restored_cluster_may_be_restored_again(cluster):
+    first, _, victim = nodes = start_with(cluster, cluster.binary)
+    await_identity(cluster)
+    backup = cluster.directory / "backup"
+    run(cluster, "snapshot", "save", backup, *at(first))
+
+    def restore(*chosen):
+        flags = ("--name", "--data-dir", "--initial-cluster", "--initial-advertise-peer-urls")
+        for node in chosen:
+            shutil.rmtree(node.flags["--data-dir"])
+            run(cluster, "snapshot", "restore", backup, *(word for flag in flags for word in (flag, node.flags[flag])))
+
+    restart_all(cluster, lambda: restore(*nodes))
+    await_identity(cluster, 2)
+    put(cluster, first, "new")
+    assert victim.stop() == 0
+    restore(victim)
+    victim.start()
+    cluster.await_ready(victim)
+    assert set(etcd_keys(cluster, victim)) == {"old", "new"}
 
 
 @pytest.mark.full

@@ -57,6 +57,9 @@ struct CompareDisks {
     /// Whether the sender ends, because it has found that its disk does not belong here.
     #[prost(bool, tag = "262")]
     is_refused: bool,
+    /// The member that the sender means. Another member may have its address by now, and has runs of its own.
+    #[prost(uint64, tag = "263")]
+    to: u64,
 }
 
 /// An earlier version sends none of the fields, which refuses nothing.
@@ -66,7 +69,7 @@ struct Comparison {
     is_foreign: bool,
     #[prost(fixed64, tag = "261")]
     identity: u64,
-    /// None while the member starts.
+    /// None while the member starts, and if the sender means another member.
     #[prost(message, optional, tag = "262")]
     runs: Option<Runs>,
 }
@@ -129,7 +132,7 @@ fn serve(node: &LocalNode, is_running: bool, services: &mut PeerServices) {
             if call.is_refused && is_news(&node, &format!("foreign disk {peer}")) {
                 warn!(%peer, "a member has started with the disk of another cluster, and was refused");
             }
-            let runs = match is_running && !is_foreign {
+            let runs = match is_running && !is_foreign && call.to == node.me().0 {
                 true => node.call(GetRuns(peer)).await.ok(),
                 false => None,
             };
@@ -172,13 +175,14 @@ impl Duty {
 
     /// Saves the identity of the committed membership, or that the node has caught up with a cluster that has none.
     async fn keep(&mut self, status: &Status, members: &[Member]) {
-        let has_caught_up = status.is_counted && status.commit_index > 0;
+        // A restored disk counts itself from the start. A leader tells it if it has run before, and so is behind.
+        let has_caught_up = status.is_counted && status.commit_index > 0 && status.leader.is_some();
         let own = match identity_in(members) {
             Some(identity) => identity,
             None if self.disks.own() == DiskIdentity::Blank && has_caught_up => {
                 DiskIdentity::Missing
             }
-            None => return,
+            None => self.disks.own(),
         };
         if own == self.saved {
             return;
@@ -244,6 +248,13 @@ async fn ask_voters(
     };
     node.timeout(ANSWERS_WITHIN, gather).await;
     let refusal = if let Some(refusers) = tally.foreign_majority() {
+        // A disk that has met no member has only the backup, with which every cluster of this id begins.
+        let disks = node.state::<KnownDisks>();
+        let is_unused = !runs.is_empty() && !runs.iter().any(|(_, it)| it.have_met());
+        if is_unused && disks.own() == DiskIdentity::Missing {
+            disks.set_own(DiskIdentity::Blank);
+            return Ok(());
+        }
         Refusal::OtherIdentity(founding::names(&refusers, members))
     } else if tally.costs_the_majority() && !node.mutants().has("takes_the_votes_of_a_majority") {
         Refusal::OtherHistory(founding::names(&tally.losing, members))
@@ -258,7 +269,7 @@ async fn ask_voters(
 /// Unlike other calls, this one is answered across two identities.
 async fn compare(node: &LocalNode, voter: &Member, is_refused: bool) -> Option<Comparison> {
     let claim = node.state::<KnownDisks>().claim_for(voter.node);
-    let call = CompareDisks { claim, from: node.me().0, is_refused };
+    let call = CompareDisks { claim, from: node.me().0, is_refused, to: voter.node.0 };
     let question = with_head(node.cluster_id(), call.encode_to_vec());
     for address in node.peer_addresses(voter) {
         if let Ok((answer, _)) = node.ask_peer(&address, question.clone()).await
