@@ -161,7 +161,7 @@ impl LogSalvage {
             }
             let is_partition = state.end_offset.is_some();
             plan.suspects.extend(is_partition.then_some(group));
-            plan.is_harmless &= is_partition && state.applied.membership.is_only_voter(me);
+            plan.is_harmless &= is_partition && remains.has_only_voter(me, &state.applied);
             // A state that ends before the log is lost, whatever becomes of the log.
             if state.applied.index >= remains.base.index {
                 remains.base = state.applied;
@@ -219,6 +219,15 @@ impl GroupRemains {
             self.entries.clear();
         }
         is_unconfirmed
+    }
+
+    /// Whether no other vote has counted since a state. The log may have added voters that the state does not show yet.
+    fn has_only_voter(&self, me: NodeId, applied: &Snapshot) -> bool {
+        let later = self.entries.iter().filter(|(index, _)| **index > applied.index);
+        let mut logged = later.filter_map(|(_, it)| it.membership.as_ref());
+        applied.membership.is_only_voter(me)
+            && (self.base.index <= applied.index || self.base.membership.is_only_voter(me))
+            && logged.all(|it| it.is_only_voter(me))
     }
 
     fn newest_members(&self, applied: &Snapshot) -> Option<Arc<Membership>> {
