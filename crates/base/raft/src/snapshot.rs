@@ -198,12 +198,19 @@ impl Raft {
     /// in a group without another member, because no other log has the entry. Returns whether it was done; the entry is then
     /// not [durable](Raft::durable_index) until its new record is.
     pub fn withdraw(&mut self, config: &Config, index: Index, out: &mut Out<'_, Self>) -> bool {
-        let is_own = |it: &Entry| it.origin.is_some_and(|it| it.boot == self.boot);
-        let is_alone = self.memberships.newest().nodes().into_iter().all(|it| it == config.me);
+        let is_own =
+            |it: &Entry| it.origin.is_some_and(|it| it.node == config.me && it.boot == self.boot);
+        let has_only_me = |members: &Membership| members.nodes().iter().all(|it| *it == config.me);
+        // A member that was removed after the entry may have applied it, and may have answered its client.
+        let is_alone = has_only_me(self.memberships.newest())
+            && self.log.snapshot_at(index).is_some_and(|it| has_only_me(&it.membership));
         if !is_alone || !self.log.get(index).is_some_and(is_own) {
             return false;
         }
         let mut entries = self.log.slice(index..=self.log.last_index()).to_vec();
+        if !entries.iter().filter_map(|it| it.membership.as_deref()).all(has_only_me) {
+            return false;
+        }
         (entries[0].origin, entries[0].payload) = (None, Default::default());
         // As in `write_again`, one record must hold them all.
         if bytes_of(&entries) > WITHDRAWAL_BYTES_MAX {
