@@ -100,7 +100,10 @@ impl LogSalvage {
         let RecordBody::Raft(body) = &record.record else { return Ok(()) };
         let group = self.groups.entry(record.group).or_default();
         match body {
-            raft::Record::Appended { after, entries, .. } => group.append(*after, entries, false),
+            raft::Record::Appended { after, entries, .. } => {
+                self.unattributed += u64::from(group.is_contradicted(*after, entries));
+                group.append(*after, entries, false);
+            }
             raft::Record::Compacted { snapshot, keeps_tail, .. } => {
                 group.entries.retain(|index, _| *keeps_tail && *index > snapshot.index);
                 group.base = snapshot.clone();
@@ -208,6 +211,14 @@ impl GroupRemains {
             self.entries.insert(index, entry.clone());
             self.doubtful.extend(is_damaged.then_some(index));
         }
+    }
+
+    /// Whether sound entries have other proposals in the place of doubtful ones. Those may have been of another group.
+    fn is_contradicted(&self, after: Index, entries: &[Entry]) -> bool {
+        (after.0 + 1..).map(Index).zip(entries).any(|(index, sound)| {
+            self.doubtful.contains(&index)
+                && self.entries.get(&index).is_some_and(|it| it.origin != sound.origin)
+        })
     }
 
     /// Drops the entries if all come from damaged records, and follow no sound record. Returns whether it has.
