@@ -91,6 +91,8 @@ impl LogRemains {
             }
             // A damaged watermark loses no record.
             self.has_damaged_segment |= !follows;
+            // Without a sound header or record before the damage, nothing tells how many records it has taken.
+            self.is_cut |= !follows && self.next.is_none();
             let own = if stamp.kind == Kind::Data { stamp.sequence } else { stamp.sequence.next() };
             if self.next.is_some_and(|next| own < next) {
                 continue;
