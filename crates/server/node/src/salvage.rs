@@ -100,7 +100,10 @@ impl LogSalvage {
         let RecordBody::Raft(body) = &record.record else { return Ok(()) };
         let group = self.groups.entry(record.group).or_default();
         match body {
-            raft::Record::Appended { after, entries, .. } => group.append(*after, entries, false),
+            raft::Record::Appended { after, entries, .. } => {
+                self.unattributed += u64::from(group.is_contradicted(*after, entries));
+                group.append(*after, entries, false);
+            }
             raft::Record::Compacted { snapshot, keeps_tail, .. } => {
                 group.entries.retain(|index, _| *keeps_tail && *index > snapshot.index);
                 group.base = snapshot.clone();
@@ -161,7 +164,7 @@ impl LogSalvage {
             }
             let is_partition = state.end_offset.is_some();
             plan.suspects.extend(is_partition.then_some(group));
-            plan.is_harmless &= is_partition && state.applied.membership.is_only_voter(me);
+            plan.is_harmless &= is_partition && remains.has_only_voter(me, &state.applied);
             // A state that ends before the log is lost, whatever becomes of the log.
             if state.applied.index >= remains.base.index {
                 remains.base = state.applied;
@@ -210,6 +213,14 @@ impl GroupRemains {
         }
     }
 
+    /// Whether sound entries have other proposals in the place of doubtful ones. Those may have been of another group.
+    fn is_contradicted(&self, after: Index, entries: &[Entry]) -> bool {
+        (after.0 + 1..).map(Index).zip(entries).any(|(index, sound)| {
+            self.doubtful.contains(&index)
+                && self.entries.get(&index).is_some_and(|it| it.origin != sound.origin)
+        })
+    }
+
     /// Drops the entries if all come from damaged records, and follow no sound record. Returns whether it has.
     fn drop_unconfirmed(&mut self, commit: Index) -> bool {
         let first = self.entries.first_key_value().map(|(index, _)| *index);
@@ -219,6 +230,15 @@ impl GroupRemains {
             self.entries.clear();
         }
         is_unconfirmed
+    }
+
+    /// Whether no other vote has counted since a state. The log may have added voters that the state does not show yet.
+    fn has_only_voter(&self, me: NodeId, applied: &Snapshot) -> bool {
+        let later = self.entries.iter().filter(|(index, _)| **index > applied.index);
+        let mut logged = later.filter_map(|(_, it)| it.membership.as_ref());
+        applied.membership.is_only_voter(me)
+            && (self.base.index <= applied.index || self.base.membership.is_only_voter(me))
+            && logged.all(|it| it.is_only_voter(me))
     }
 
     fn newest_members(&self, applied: &Snapshot) -> Option<Arc<Membership>> {
