@@ -49,6 +49,8 @@ PEER_CALLS = {
     "AskLevels": (ANYONE, field(230, 1)),
     "ReadBehaviours": (ANYONE, field(240, 1)),
     "CountChanges": (ANYONE, field(255, 1)),
+    "CompareDisks": (ANYONE, field(260, b"")),
+    "AskProgress": (ANYONE, field(265, b"")),
     # The node reads its scripts again from their replicated registry.
     "ClearCache": (ANYONE, field(214, 1)),
     # This poll names no member as its sender. It has the field of a relayed call, which must not mark another call.
