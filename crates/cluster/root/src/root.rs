@@ -108,6 +108,11 @@ impl Root {
         self.replica.failure()
     }
 
+    /// See [`Replica::keeps_damage`].
+    pub fn keeps_damage(&self) -> bool {
+        self.replica.keeps_damage()
+    }
+
     /// See [`Replica::why_halted`].
     pub fn why_halted(&self) -> Option<String> {
         self.replica.why_halted()

@@ -506,9 +506,9 @@ fn what_a_transaction_reads_is_read_only_where_somebody_awaits_it() {
     let read = Operation::Range(RangeRequest::of(all()));
     let txn = TxnRequest { success: vec![read], ..TxnRequest::default() };
     let command = Command::Txn(txn);
-    let failure = |node: &Driven| {
+    let has_noticed = |node: &Driven| {
         let shard = node.host.state().shard(GROUPS[0]).expect("the shard is here");
-        shard.failure().is_some()
+        shard.failure().is_some() || shard.keeps_damage()
     };
     // Whoever reads from a disk that has rotted notices.
     let disk = disk_at(Revision(2));
@@ -517,8 +517,8 @@ fn what_a_transaction_reads_is_read_only_where_somebody_awaits_it() {
     lead(&mut asked);
     disk.rot();
     follower.hear(NodeId(2), GROUPS[0], append(0, &[wire::encode(&command)], 1));
-    assert!(!failure(&follower));
+    assert!(!has_noticed(&follower));
     asked.ask(1, NodeRequest::new(GROUPS[0], RequestBody::Command(command)));
     asked.settle();
-    assert!(failure(&asked));
+    assert!(has_noticed(&asked));
 }

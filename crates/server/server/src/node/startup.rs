@@ -135,8 +135,7 @@ pub(super) fn start(
     let address = node_identity.address(config, &known_urls);
     let whereabouts =
         Whereabouts { announced: address.clone(), listeners: config.listen_peer.clone() };
-    let (enquiries, peer_calls) = Handle::channel();
-    let (admission, callers) = Handle::channel();
+    let ((enquiries, peer_calls), (admission, callers)) = (Handle::channel(), Handle::channel());
     let options = Options {
         identity: Identity { cluster, me, address, level: node_config.level.0 },
         addresses: node_identity.addresses.clone(),
