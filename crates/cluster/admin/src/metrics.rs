@@ -28,6 +28,7 @@ use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry;
 use quorate_duties::BoxFuture;
 use quorate_frontend::request_stats::BUCKETS;
+use quorate_members::progress::SAMPLE_EVERY;
 use quorate_root::error::Error;
 use quorate_runtime::metrics::Durations;
 
@@ -129,11 +130,14 @@ async fn collect(endpoints: &Endpoints) -> Result<String, Error> {
     let Endpoints { node, member, vitals, .. } = endpoints;
     let status = node.status().await?;
     let mut shards = Vec::new();
-    // These wait for all event loops.
-    let is_hung = vitals.progress.lock().is_hung();
-    for keyspace in endpoints.keyspaces.iter().filter(|_| !is_hung) {
+    // These wait for all event loops. One may be found to hang only after the scrape has begun.
+    for keyspace in &endpoints.keyspaces {
         if let Some(collecting) = keyspace.shard_metrics(endpoints, status.level) {
-            shards.push(collecting.await);
+            tokio::select! {
+                biased;
+                () = until_a_loop_hangs(endpoints) => break,
+                collected = collecting => shards.push(collected),
+            }
         }
     }
     let critical_zones = match status.level >= quorate_root::levels::KEYSPACES {
@@ -166,6 +170,12 @@ async fn collect(endpoints: &Endpoints) -> Result<String, Error> {
     let mut text = String::with_capacity(16 * 1024);
     text::encode(&mut text, &registry).expect("a string takes what is written to it");
     Ok(text.lines().flat_map(|line| [with_bound_last(line), "\n".into()]).collect())
+}
+
+async fn until_a_loop_hangs(endpoints: &Endpoints) {
+    while !endpoints.vitals.progress.lock().is_hung() {
+        tokio::time::sleep(SAMPLE_EVERY).await;
+    }
 }
 
 /// Moves the label `le` of a histogram's line behind all other labels. Scripts that were written for etcd expect it there.
