@@ -65,17 +65,21 @@ def test_the_page_lists_all_metrics(cluster):
     cluster.until("the keys are in shards", lambda: node.metric("quorate_etcd_shards ") > 0)
     feed = "feed", "create", "--keyspace", "redis", "--prefix", "", "--topic", "changes"
     cluster.until("there is a feed", lambda: node.command(*feed) or "changes" in (node.command("feed", "list") or ""))
-    queues = []
-    cluster.until("a queue has metrics", lambda: queues.append(queue_metrics(cluster)) or queues[-1] != "")
+    # A family can be without a sample at any moment, so each is taken from a scrape in which it has one.
+    found, announced = {}, set()
+
+    def missing_from(text):
+        found.update(families(text))
+        announced.update(re.findall(r"^# HELP (\w+)", text, re.MULTILINE))
+        return sorted(announced - set(found))
+
+    cluster.until("each metric of a queue has a sample", lambda: not missing_from(queue_metrics(cluster)) and bool(found))
     cluster.until("there is an archive", lambda: node.metric("quorate_backup_interval_seconds") > 0)
     lost.kill()
-    cluster.until("a shard is unhealthy", lambda: node.metric("quorate_shard_unhealthy") > 0)
     cluster.until("a group has a lag", lambda: commit_in_many_groups(node))
-    texts, lags = [], ("quorate_feed_lag{", "quorate_kafka_group_lag{")
-    cluster.until("the lags are known", lambda: texts.append(http(node, "/metrics")[1]) or all(it in texts[-1] for it in lags))
-    text = queues[-1] + QUEUE_LINE.sub("", texts[-1])
-    found = families(text)
-    assert sorted(found) == sorted(re.findall(r"^# HELP (\w+)", text, re.MULTILINE)), "each family has a sample"
+    expected = {"quorate_shard_unhealthy", "quorate_feed_lag", "quorate_kafka_group_lag", "quorate_backup_age_seconds"}
+    announced.update(expected)
+    cluster.until("each family has a sample", lambda: not missing_from(QUEUE_LINE.sub("", http(node, "/metrics")[1])))
     assert [name for name in names_in_source() if not {name, f"{name}_total"} & set(found)] == []
 
     table = HEADER + "".join(f"| `{name}` | {' | '.join(row)} |\n" for name, row in sorted(found.items()))
