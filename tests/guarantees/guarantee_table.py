@@ -9,7 +9,7 @@ from clusters import FOUR_SHARDS, broker_count, http
 from disks import open_deleted_files
 from doctor_findings import await_findings
 from guarantee_clients import Client, NotYet
-from guarantee_columns import COLUMNS, EtcdKeys, EtcdShards
+from guarantee_columns import COLUMNS, EtcdKeys, EtcdShards, EventualKeys
 from kafka_connection import SECRET
 from nodes import KAFKA_PORT_OFFSET
 from steady_load import load
@@ -123,6 +123,9 @@ class Table:
             report = client.post("/console/api/report")
             if report["keyspaces"] is None:
                 raise NotYet("there is no survey")
+            # A new ring becomes complete only while all its members answer, so no row may begin before that.
+            if EventualKeys in self.columns and "eventual" not in {it["name"] for it in report["keyspaces"]}:
+                raise NotYet("the survey is older than the eventual keys")
             said = {"console": in_console(report), "status": in_status(client), "metrics": in_metrics(client.node)}
             if not said["console"] == said["status"] == said["metrics"] or any(state == "unavailable" for state, _ in said["status"]):
                 raise NotYet(said)
