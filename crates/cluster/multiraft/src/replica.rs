@@ -92,6 +92,8 @@ pub struct Replica<S: StateMachine> {
     pub(crate) catch_up: Option<Index>,
     /// See [`Replica::announced`]. The term is that of the leader.
     announced: (raft::Term, Index),
+    /// The term in which a leader last told this replica to take over.
+    offered_in: Option<raft::Term>,
     last_leader: Option<NodeId>,
     leader_changes: u64,
 }
@@ -156,6 +158,7 @@ impl<S: StateMachine> Replica<S> {
             pins: Arc::default(),
             catch_up: None,
             announced: (raft::Term(0), Index(0)),
+            offered_in: None,
             last_leader: None,
             leader_changes: 0,
         };
@@ -289,6 +292,9 @@ impl<S: StateMachine> Replica<S> {
             let newest = append.commit.max(append.previous_index);
             self.announced = self.announced.max((append.term, newest));
         }
+        if let Input::Deliver { message: raft::Message::TimeoutNow { term }, .. } = &input {
+            self.offered_in = self.offered_in.max(Some(*term));
+        }
         if let Input::Deliver { from, message: raft::Message::Append(append) } = &input
             && !append.entries.is_empty()
             && self.memory.is_overrun()
@@ -361,6 +367,11 @@ impl<S: StateMachine> Replica<S> {
     /// Begins a leader transfer.
     pub fn transfer_leadership(&mut self, to: NodeId, cx: &mut Context<'_>) {
         self.control(LEADER_TRANSFER, raft::Request::Transfer(to), cx);
+    }
+
+    /// Whether the leader of the term before has asked this replica to take over.
+    pub fn was_handed_over(&self) -> bool {
+        self.offered_in.is_some_and(|term| term.0.checked_add(1) == Some(self.raft.term().0))
     }
 
     /// See [`Raft::resign`].

@@ -6,7 +6,8 @@
 //! A replayed message must arrive before its publisher's next one, which may go through another shard. So:
 //!
 //! - A new leader awaits the audience for a short time. Meanwhile it refuses `PUBLISH`, which the sender repeats, and holds the
-//!   answers of other requests that have published. It does not await a node that it knows to be gone.
+//!   answers of other requests that have published. It does not await a node that it knows to be gone. After a
+//!   [transfer](crate::transfer), it awaits only the listeners that the last leader has named.
 //! - If the leader fails during a request, another replica may give the reply. The publisher's node then keeps that reply until
 //!   the next leader awaits no listener.
 //!
@@ -90,6 +91,11 @@ impl Slots {
         self.presence.gone.insert(peer, self.shards.ticks());
     }
 
+    /// Whether a request of a peer is a late one of a process that has stopped.
+    pub(crate) fn has_stopped(&self, peer: NodeId, peers: &Peers) -> bool {
+        peers.is_stopping(peer) && self.presence.gone.contains_key(&peer)
+    }
+
     /// Whether the leader here awaits a node of the audience.
     pub(crate) fn awaits_audience(&self, group: GroupId, peers: &Peers) -> bool {
         let Some(replica) = self.shards.get(group) else { return false };
@@ -104,6 +110,7 @@ impl Slots {
         };
         replica.state.store.audience().nodes().any(is_awaited)
             && replica.raft().is_leader()
+            && !replica.was_handed_over()
             && !self.config.mutants().has("awaits_no_listener")
     }
 

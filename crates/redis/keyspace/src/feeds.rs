@@ -154,6 +154,8 @@ impl Slots {
     ) -> bool {
         let Some(Message::Listen(request)) = command.as_message() else { return false };
         let (node, keeps_audience) = (self.sender_of(id), self.keeps_audience(cx.host));
+        // The next transfer would wait for such a listener in vain.
+        let has_stopped = node.is_some_and(|node| self.has_stopped(node, cx.host.peers()));
         let Some(replica) = self.shards.get_mut(group) else { return true };
         let request = &*mutate(request, replica.applied(), self.config.mutants());
         update_feed(replica);
@@ -162,7 +164,7 @@ impl Slots {
             && replica.raft.is_transferring_leadership()
             && !self.config.mutants().has("registers_during_a_transfer");
         // A new leader may have yet to apply messages that were published before this request.
-        let is_ready = replica.has_caught_up() && !is_late;
+        let is_ready = replica.has_caught_up() && !is_late && !has_stopped;
         if request.topics.iter().any(|(topic, _)| *topic == Topic::CHANGES) {
             let prepared = prepared(replica);
             replica.state.store.feed_mut().await_transactions(request.listener, prepared);

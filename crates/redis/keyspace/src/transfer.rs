@@ -42,11 +42,15 @@ impl Transfer {
 impl Slots {
     /// Begins to transfer the leadership of a shard.
     pub(crate) fn transfer_leadership(&mut self, group: GroupId, to: NodeId, cx: &mut Context<'_>) {
+        let awaits_audience = self.awaits_audience(group, cx.host.peers());
         let Some(replica) = self.shards.get_mut(group) else { return };
+        // Only the ticks of a leader that has caught up end its wait.
+        let awaits_audience = awaits_audience && replica.has_caught_up();
         match &mut replica.state.transfer {
             Some(Transfer { step: Step::Flushing { to: transferee }, .. }) => *transferee = to,
-            // The caller tries again.
+            // This leader cannot name all listeners yet. The caller tries again.
             Some(Transfer { step: Step::Awaiting { .. }, .. }) => return,
+            None if awaits_audience => return,
             _ if !replica.state.store.feed().has_listeners()
                 || self.config.mutants().has("transfers_without_listeners") =>
             {

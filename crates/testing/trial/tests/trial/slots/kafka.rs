@@ -251,3 +251,12 @@ fn a_seed_is_the_same_run_with_and_without_a_trace() {
     let digest = |is_traced| Suite::Kafka.run(&plan, is_traced).result.map(|report| report.digest);
     assert_eq!(digest(true), digest(false));
 }
+
+/// A stopped node has a late request for events, and another is in an audience without listening.
+#[test]
+fn planned_stops_in_a_row_do_not_hold_publishers_up() {
+    const REPLAY: &str = "2604017109963:calm=loss,duplicates,spikes,reordering,drift,stalls,hints,linger,wire:safety=11250000000ns";
+    let replay: quorate_sim::Replay = REPLAY.parse().expect("it is a replay");
+    let plan = Plan::of(&replay, &Suite::Kafka.bounds(replay.seed));
+    Suite::Kafka.run(&plan, false).result.unwrap_or_else(|failure| panic!("{failure}"));
+}
