@@ -6,7 +6,7 @@
 //! |---|---|
 //! | half of the limit | The replicas that hold most are flushed. |
 //! | the limit | A replica waits before it applies its own proposals. So their clients wait, and no thread does. |
-//! | three times the limit | Followers drop messages with entries. Their leaders send those again. |
+//! | about three times the limit | Followers drop messages with entries. Their leaders send those again. |
 //!
 //! The limit changes when an entry is applied, but never its effect. A replica that cannot flush neither counts nor waits,
 //! so each wait ends. Followers alone can keep the total above the limit, so a replica that holds very little still goes on.
@@ -223,10 +223,14 @@ impl MemoryAccount {
         used >= threshold && (is_starved || self.unflushed.bytes >= limit / 2 / self.holders())
     }
 
-    /// Whether a follower must take no entries until its flush has ended.
-    pub(crate) fn is_overrun(&self) -> bool {
+    /// Whether a follower must take no entry of this size until its flush has ended.
+    ///
+    /// A leader can exceed the limit by its unreported growth and one entry. A follower that took no more than its leader between
+    /// two flushes would never catch up.
+    pub(crate) fn is_overrun(&self, entry_bytes: usize) -> bool {
         let (used, limit) = self.unflushed.usage();
-        used / 3 > limit && self.wants_flush(true)
+        let excess = REPORT_BYTES + 2 * entry_bytes.min(LONG_ENTRY_BYTES);
+        used / 3 > limit.saturating_add(excess) && self.wants_flush(true)
     }
 
     /// The room for kept entries. Entries that no follower lacks get a small part, and those of idle replicas a smaller one.
@@ -272,10 +276,29 @@ mod tests {
     }
 
     #[test]
+    fn a_follower_takes_twice_as_many_entries_as_its_leader_between_two_flushes() {
+        for (limit, entry) in [(8 << 10, 1 << 10), (8 << 10, 24 << 10), (MIB, MIB), (16 * MIB, MIB)]
+        {
+            let count = |takes: &dyn Fn(&mut MemoryAccount) -> bool| {
+                let mut account = ReplicaMemory::new(limit, 0, 0).account();
+                (0..)
+                    .take_while(|_| takes(&mut account).then(|| account.add(entry)).is_some())
+                    .count()
+            };
+            let (led, followed) =
+                (count(&|it| it.admits(entry)), count(&|it| !it.is_overrun(entry)));
+            assert!(
+                followed >= 2 * led,
+                "{followed} and {led} entries of {entry} in {limit} bytes"
+            );
+        }
+    }
+
+    #[test]
     fn a_replica_that_cannot_flush_or_is_gone_makes_no_other_wait() {
         let (mut stuck, mut other) = two_accounts();
         stuck.add(30 * MIB);
-        assert!(stuck.is_overrun() && !other.is_overrun());
+        assert!(stuck.is_overrun(MIB) && !other.is_overrun(MIB));
         stuck.suspend();
         assert!(stuck.admits(MIB) && other.admits(MIB));
         stuck.measure(0, Size::default());

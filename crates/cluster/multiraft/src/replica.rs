@@ -296,8 +296,7 @@ impl<S: StateMachine> Replica<S> {
             self.offered_in = self.offered_in.max(Some(*term));
         }
         if let Input::Deliver { from, message: raft::Message::Append(append) } = &input
-            && !append.entries.is_empty()
-            && self.memory.is_overrun()
+            && append.entries.first().is_some_and(|it| self.memory.is_overrun(it.memory_bytes()))
             && (Some(*from), append.term) == (self.leader(), self.raft.term())
         {
             return self.keep_to_leader(cx);
