@@ -2,27 +2,50 @@
 
 import time
 from concurrent.futures import ThreadPoolExecutor
+from itertools import pairwise
 
 import pytest
-from clusters import FOUR_SHARDS
 from test_kept_subscribers import OK, payloads, subscriber_at
 
+SHARDS = 8
+# What one entry removes at most.
+STEP_KEYS = 4096
+# Each tag is in another shard.
+TAGS = [b"{%c}" % letter for letter in b"abcd0123"]
+KEYS = [b"%s%d" % (tag, number) for tag in TAGS for number in range(4500)]
 
-@pytest.mark.full
-def test_a_listener_gets_each_key_of_a_mass_expiry_once(cluster):
-    (node,) = cluster.start(1, FOUR_SHARDS)
-    client, keys, waits = cluster.connect(), [b"session:%d" % number for number in range(60_000)], []
-    for at in range(0, len(keys), 1000):
-        assert client.ask("MSET", *(word for key in keys[at : at + 1000] for word in (key, 1))) == OK
-    assert client.ask("CONFIG", "SET", "notify-keyspace-events", "Ex", "lua-time-limit", 600_000) == OK
-    listener = subscriber_at(cluster, node, ("SUBSCRIBE", "__keyevent@0__:expired"))
-    # Time stands still in a script, so all keys get one deadline.
-    assert client.ask("EVAL", f"for i = 0, {len(keys) - 1} do redis.call('pexpire', 'session:' .. i, 1) end", 0) is None
+
+def set_all(client, deadline_s):
+    """Gives all keys one deadline. The keys of a command share a shard."""
+    for tag in TAGS:
+        pairs = [word for key in KEYS if key.startswith(tag) for word in (key, 1)]
+        assert client.ask("MSETEX", len(pairs) // 2, *pairs, "PXAT", int(deadline_s * 1000)) == 1
+
+
+def expire_together(client):
+    """Returns shortly before the deadline. A first pass shows how long this host takes to set it."""
+    began = time.time()
+    set_all(client, began + 3600)
+    deadline_s = time.time() + 2 * (time.time() - began) + 1
+    set_all(client, deadline_s)
+    time.sleep(max(0, deadline_s - time.time() - 0.5))
+
+
+@pytest.mark.parametrize("is_heard", [True, pytest.param(False, marks=pytest.mark.full)])
+def test_few_removals_are_in_front_of_a_command_and_each_key_has_one_event(cluster, is_heard):
+    (node,) = cluster.start(1, ("--redis", "--redis-shards", str(SHARDS)))
+    client, removed = cluster.connect(), []
+    assert client.ask("CONFIG", "SET", "notify-keyspace-events", "Ex") == OK
+    listener = subscriber_at(cluster, node, ("SUBSCRIBE", "__keyevent@0__:expired")) if is_heard else None
+    expire_together(client)
     with ThreadPoolExecutor() as pool:
-        expired = pool.submit(payloads, listener, len(keys))
-        while not expired.done():
-            began = time.monotonic()
-            assert client.ask("INCR", "served") == len(waits) + 1
-            waits.append(time.monotonic() - began)
-    assert sorted(expired.result()) == sorted(keys)
-    print(f"{len(waits)} writes were served in {sum(waits):.1f} s, and the slowest took {max(waits, default=0):.1f} s")
+        events = pool.submit(payloads, listener, len(KEYS)) if is_heard else None
+        counts = [len(KEYS)]
+        while counts[-1] > 1:
+            # The node has the whole pipeline, so no delay of this client falls between two counts.
+            counts = client.pipeline([("INCR", "served"), ("DBSIZE",)] * 50)[1::2]
+            removed += [before - after for before, after in pairwise(counts)]
+        assert events is None or sorted(events.result()) == sorted(KEYS)
+    print(f"{len(removed)} writes were served, behind at most {max(removed)} removals")
+    # Without pacing, each shard takes a step at one tick. The margin is for a count that spans a rest.
+    assert max(removed) <= 3 * STEP_KEYS

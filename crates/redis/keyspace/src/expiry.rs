@@ -98,6 +98,8 @@ impl Slots {
         if !self.shards.can_serve(group, Access::Write) {
             return false;
         }
+        // Clients wait for this entry, and no pace holds it back. So it must not take a step of a long removal.
+        let is_behind = replica.state.store.was_step_long();
         let Ok((id, tick)) = self.accept(group, BACKGROUND, Command::Tick, cx) else {
             return false;
         };
@@ -105,7 +107,8 @@ impl Slots {
             replica.state.expiry.last_entry = Some((id, self.now));
         }
         *own = Some(id);
-        self.propose_command(group, id, &tick, cx);
+        let command = if is_behind { Command::Transaction(Vec::new()) } else { tick };
+        self.propose_command(group, id, &command, cx);
         true
     }
 }

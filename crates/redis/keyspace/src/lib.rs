@@ -23,6 +23,7 @@ mod machine;
 mod participant;
 mod reads;
 mod receivers;
+mod removals;
 mod requests;
 mod scripts;
 mod size;
@@ -181,6 +182,7 @@ pub struct Slots {
     /// The shards that were split off in another loop, and begin in this one.
     adopted: Vec<split::Child>,
     census: Censuses,
+    removals: removals::Removals,
     presence: audience::Presence,
     /// How many of the requests in flight are polls of blocked clients or of change feeds.
     polls: usize,
@@ -204,6 +206,7 @@ impl Slots {
             parents: SortedSet::new(),
             adopted: Vec::new(),
             census: Censuses::default(),
+            removals: removals::Removals::default(),
             presence: audience::Presence::default(),
             polls: 0,
             is_sweeping: false,
@@ -250,8 +253,9 @@ impl Slots {
         self.tick_census(cx);
         let is_survey = self.shards.ticks().is_multiple_of(SURVEY_TICKS);
         if is_survey || self.has_listeners() {
-            self.propose_removals(cx);
+            self.queue_removals();
         }
+        self.tick_removals(cx);
         if is_survey || self.is_sweeping {
             self.is_sweeping = self.propose_sweeps(cx);
         }

@@ -56,7 +56,9 @@ pub enum Purpose {
     Split,
     /// For what a round of scripts has written.
     Scripts,
-    /// To remove expired keys or decisions, to sweep, to evict, to rewind the shard's time, or to raise the store's level.
+    /// To remove expired keys and other garbage.
+    Removal,
+    /// To remove decisions, to sweep, to evict, to move the shard's time, or to raise the store's level.
     Background,
 }
 
@@ -263,17 +265,6 @@ impl Slots {
         self.shards.propose(group, id, entry, replies, cx);
     }
 
-    /// Has the shards that are led from here remove keys that have expired, where no other command does.
-    pub(crate) fn propose_removals(&mut self, cx: &mut Context<'_>) {
-        let is_due = |(group, replica): &(GroupId, &SlotShard)| {
-            replica.state.store.next_removal().is_some_and(|due| due <= self.now)
-                && self.shards.can_serve(*group, Access::Write)
-        };
-        for group in self.shards.iter().filter(is_due).map(|(group, _)| group).collect::<Vec<_>>() {
-            self.serve(group, BACKGROUND, Command::Tick, cx);
-        }
-    }
-
     /// Has the shards that are led from here sweep the queues of tasks that need it. Returns whether there may be some.
     pub(crate) fn propose_sweeps(&mut self, cx: &mut Context<'_>) -> bool {
         let now = self.now;
@@ -304,7 +295,7 @@ impl Slots {
             match self.shards.finish(id, answer, cx) {
                 Some((Purpose::Scripts, answer)) => self.end_round(group, answer, cx),
                 Some((Purpose::Split, _)) => self.shards.route_waiting(cx),
-                Some((Purpose::Background, _)) | None => {}
+                Some((Purpose::Removal | Purpose::Background, _)) | None => {}
             }
         }
         if may_need_room {

@@ -72,6 +72,14 @@ impl<M: Model> Shards<M> {
         self.router.accepted.get(&id).map(|(_, origin)| *origin)
     }
 
+    /// The purposes of the model's own requests that are accepted and not finished.
+    pub fn own_purposes(&self) -> impl Iterator<Item = M::Purpose> {
+        self.router.accepted.values().filter_map(|(_, origin)| match origin {
+            Origin::Own(purpose) => Some(*purpose),
+            Origin::Router(_) => None,
+        })
+    }
+
     /// Proposes an entry for an accepted request.
     pub fn propose(
         &mut self,

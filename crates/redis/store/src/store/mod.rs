@@ -131,6 +131,7 @@ use meta::Meta;
 pub use notifications::stored_event;
 use pending::Pending;
 use removal::Deadlines;
+pub use removal::{AT_A_TICK, LONG_STEP_RECORDS};
 pub use script::Leader;
 use task::Sweeps;
 use value::Value;
@@ -403,7 +404,8 @@ impl Store {
     ) -> Result<Reply, EngineError> {
         self.prefetch(&command, true);
         let removals = if let Command::Tick = command { removal::AT_A_TICK } else { 0 };
-        self.apply_entry(at, locked_since, removals, |store| {
+        let traffic = self.pending.budget.traffic();
+        let reply = self.apply_entry(at, locked_since, removals, |store| {
             store.capturing.horizon = store.horizon(locked_since);
             if command == Command::Tick {
                 store.end_leases()?;
@@ -411,7 +413,11 @@ impl Store {
             let reply = store.execute(&command)?;
             store.expire_for_feeds(&command)?;
             store.meter().map(|()| reply)
-        })
+        });
+        if command == Command::Tick {
+            self.deadlines.note_step(self.pending.budget.traffic() - traffic);
+        }
+        reply
     }
 
     /// Lets the store act at another time than its own.

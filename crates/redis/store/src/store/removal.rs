@@ -22,7 +22,13 @@ use crate::slot::{Position, Slot, SlotRange};
 /// never comes faster than it goes.
 pub(super) const AT_A_COMMAND: usize = 16;
 /// How many records a [`Command::Tick`] removes.
-pub(super) const AT_A_TICK: usize = 4096;
+pub const AT_A_TICK: usize = 4096;
+/// From so many records on, clients notice a step.
+pub const LONG_STEP_RECORDS: usize = AT_A_TICK / 4;
+/// About the bytes that the removal of a small key reads and writes.
+const TRAFFIC_OF_A_RECORD: u64 = 256;
+/// If the partitions that are due have no more keys, it is not worth a scan to find how many of them have expired.
+const UNCOUNTED_KEYS_MAX: u64 = 128;
 /// How many flushed keys are removed together. Each may take some dozen elements with it.
 const FLUSHED_KEYS_MAX: usize = 128;
 
@@ -40,6 +46,8 @@ pub(super) struct Deadlines {
     removed_upto: Option<(Slot, Bytes)>,
     /// Where the removal of each flushed database goes on, for the same reason.
     flushed_upto: SortedMap<DatabaseId, Position>,
+    /// The work of the last [`Command::Tick`], in records.
+    last_step_records: usize,
 }
 
 impl Deadlines {
@@ -70,6 +78,11 @@ impl Deadlines {
         self.of_partitions.get(&partition).copied().unwrap_or_default()
     }
 
+    /// Notes the bytes that a [`Command::Tick`] has read and written.
+    pub(super) fn note_step(&mut self, traffic: u64) {
+        self.last_step_records = (traffic / TRAFFIC_OF_A_RECORD).min(AT_A_TICK as u64) as usize;
+    }
+
     /// The next partition in which a key may have expired.
     pub(super) fn due(&self, now: UnixMillis) -> Option<Partition> {
         self.in_order
@@ -94,6 +107,37 @@ impl Store {
             }
             false => Some(self.meta.now),
         }
+    }
+
+    /// About how many records a [`Command::Tick`] at a time would remove, up to [`AT_A_TICK`]. Expired keys are counted. For
+    /// fields and garbage, the last step is the guide. Replicas differ in this.
+    pub fn expected_removals(&self, at: UnixMillis) -> usize {
+        let last = self.deadlines.last_step_records;
+        if last == AT_A_TICK {
+            return last;
+        }
+        let due = self.deadlines.in_order.iter().take_while(|(earliest, _)| *earliest <= at);
+        let due: Vec<_> = due.take(AT_A_TICK).copied().collect();
+        let keys_of =
+            |(id, slot): Partition| self.counts.of(id, SlotRange { first: slot, last: slot });
+        let keys: u64 = due.iter().map(|(_, partition)| keys_of(*partition)).sum();
+        if keys <= UNCOUNTED_KEYS_MAX {
+            return last.max(keys as usize);
+        }
+        let has_expired = |record: &Result<(Bytes, Bytes), EngineError>| {
+            let place = record.as_ref().ok().and_then(|(raw, _)| layout::place(raw).ok());
+            matches!(place, Some(RecordKind::Deadline(_, deadline, _)) if deadline <= at)
+        };
+        let expired = due.into_iter().flat_map(|(earliest, partition)| {
+            let bounds = layout::deadlines_from(partition, earliest);
+            map::scan(&self.engine, &self.pending, bounds).take_while(has_expired)
+        });
+        last.max(expired.take(AT_A_TICK).count())
+    }
+
+    /// Whether the last [`Command::Tick`] has removed so much that the next one will probably be long too.
+    pub fn was_step_long(&self) -> bool {
+        self.deadlines.last_step_records >= LONG_STEP_RECORDS
     }
 
     /// Whether a read at a time may find something expired that a command with an earlier time would still find.
