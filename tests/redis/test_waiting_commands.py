@@ -83,6 +83,20 @@ def test_the_end_of_the_input_refuses_a_waiting_command_and_all_behind_it(cluste
     assert ask(nodes[0], "CONFIG", "GET", "timeout") == [b"timeout", b"0"]
 
 
+def test_client_kill_refuses_a_waiting_command_and_all_behind_it(cluster):
+    cluster.start(1, FOUR_SHARDS)
+    runner, admin = lock_a(cluster, 0), cluster.connect()
+    for request in ([["INCR", "a"]], [["MSET", "a", 1, "b", 1]], REQUESTS[6]):
+        client, commands = cluster.connect(), [*request, ["SET", "{a}behind", 1], ["INCR", "a"]]
+        number = client.ask("CLIENT", "ID")
+        client.socket.sendall(b"".join(encode(*words) for words in commands))
+        cluster.until("the node has the request", lambda it=number: b"cmd=client" not in admin.ask("CLIENT", "LIST", "ID", it))
+        assert admin.ask("CLIENT", "KILL", "ID", number) == 1
+        assert replies(client, commands) == [ABANDONED] * 3
+    kill(cluster, runner)
+    assert admin.ask("KEYS", "*") == []
+
+
 def test_a_client_that_sends_and_closes_loses_no_command_before_the_one_that_waits(cluster):
     (node,) = cluster.start(1, FOUR_SHARDS)
     runner = lock_a(cluster, 0)

@@ -84,6 +84,13 @@ pub(crate) struct Batcher {
     paces: Mutex<[Pace; 2]>,
 }
 
+/// Ends the waits of one connection's commands for locks and leaders.
+#[derive(Clone)]
+pub(crate) struct Departure {
+    pub(crate) cancellation: Cancellation,
+    pub(crate) batcher: Arc<Batcher>,
+}
+
 /// Commands of one connection that wait for the next batch of their shard.
 enum Waiting {
     Request(Command, oneshot::Sender<Outcome>),
@@ -108,6 +115,14 @@ struct Batch {
     commands: Vec<Command>,
     recipients: Vec<Recipient>,
     written_bytes: usize,
+}
+
+impl Departure {
+    /// The client has left, or was killed. It must add no further commands to a batch.
+    pub(crate) fn announce(&self) {
+        self.cancellation.cancel();
+        std::mem::take(&mut *lock(&self.batcher.departure)).cancel();
+    }
 }
 
 impl Batchers {
@@ -139,11 +154,6 @@ impl Batcher {
 
     pub(crate) fn presence(&self) -> Presence {
         Presence { _counted: self.present.clone() }
-    }
-
-    /// A client has left while its commands were running. It must add no further ones.
-    pub(crate) fn note_departure(&self) {
-        std::mem::take(&mut *lock(&self.departure)).cancel();
     }
 
     /// How many clients wait for replies.

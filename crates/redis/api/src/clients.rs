@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use quorate_core::SortedMap;
@@ -14,6 +14,7 @@ use quorate_redis::database::Database;
 use quorate_tls::Stream;
 use tokio::sync::oneshot;
 
+use crate::batcher::Departure;
 use crate::inbox::Inbox;
 use crate::monitoring::counters::{Counters, ThreadCounters, Total};
 use crate::mutex::lock;
@@ -34,6 +35,8 @@ pub(crate) struct Client {
     /// By [`Gauge`]. Only the connection writes them.
     gauges: [AtomicU64; Gauge::Output as usize + 1],
     is_killed: AtomicBool,
+    /// Set by its connection. A session within the node has none.
+    pub(crate) departure: OnceLock<Departure>,
     is_writing: AtomicBool,
 }
 
@@ -191,6 +194,7 @@ impl Clients {
             counters,
             gauges: Default::default(),
             is_killed: AtomicBool::new(false),
+            departure: OnceLock::new(),
             is_writing: AtomicBool::new(false),
         });
         table.clients.insert(client.id, client.clone());
@@ -268,8 +272,10 @@ impl Client {
     }
 
     /// Has the connection closed. It still gets the replies to the commands in flight, so no popped element is lost.
+    /// Those that wait for a lock or a leader are refused.
     pub(crate) fn kill(&self) {
         self.is_killed.store(true, Ordering::Release);
+        self.departure.get().into_iter().for_each(Departure::announce);
         self.inbox.interrupt();
     }
 

@@ -22,14 +22,13 @@ use quorate_access::logins::sleep_until;
 use quorate_access::quotas::QuotaMeter;
 use quorate_frontend::memory::{MEMORY_WITHIN, MemoryRefusal, Reservation};
 use quorate_frontend::spans::{self, Attribute, OpenSpan, Operation};
-use quorate_redis::script::Cancellation;
 use quorate_tls::Stream;
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
 use tokio::time::{timeout, timeout_at};
 
-use crate::batcher::Batcher;
+use crate::batcher::Departure;
 use crate::clients::Gauge;
 use crate::commands::table;
 use crate::monitoring::pause::Pause;
@@ -101,21 +100,19 @@ pub(crate) struct Connection {
 
 struct Lookout {
     socket: Socket,
-    departure: Cancellation,
-    batcher: Arc<Batcher>,
+    departure: Departure,
 }
 
 impl Lookout {
     /// Runs commands to their end.
     async fn during<F: Future>(&self, mut commands: Pin<&mut F>) -> F::Output {
-        if !self.departure.is_cancelled() {
+        if !self.departure.cancellation.is_cancelled() {
             tokio::select! {
                 biased;
                 output = &mut commands => return output,
                 () = self.socket.input_ended() => {}
             }
-            self.departure.cancel();
-            self.batcher.note_departure();
+            self.departure.announce();
         }
         commands.await
     }
@@ -132,14 +129,13 @@ impl Connection {
         let stopped = async move { stopped.changed().await.unwrap_or_default() }.boxed().fuse();
         let socket = Socket::new(stream);
         let (config, client) = (&service.config, session.client.clone());
+        let cancellation = session.access.departure().clone();
+        let departure = Departure { cancellation, batcher: session.batcher.clone() };
+        client.departure.get_or_init(|| departure.clone());
         Connection {
             users_changed: FuturesUnordered::from_iter([session.access.next_change().boxed()]),
             quota: ConnectionQuota::new(&session),
-            lookout: Lookout {
-                socket: socket.clone(),
-                departure: session.access.departure().clone(),
-                batcher: session.batcher.clone(),
-            },
+            lookout: Lookout { socket: socket.clone(), departure },
             session,
             reader: socket.clone(),
             input: BytesMut::new(),
