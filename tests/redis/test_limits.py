@@ -33,15 +33,15 @@ def test_each_error_names_its_limit_wherever_the_command_runs(cluster):
     client.pipeline([("SADD", "{a}set", ""), ("SET", "{a}text", bytes(8 * MIB))])
     # The keys a and b are in different shards. A slow script leaves the event loop.
     scripts = ["", "redis.call('INCR', 'b')", "for _ = 1, 40000 do redis.call('EXISTS', 'a') end"]
-    for limit, words in [
-        ("144 MiB", ("SRANDMEMBER", "{a}set", -10_000_000)),
-        ("256 MiB of strings", ("BITOP", "OR", "{a}to", *["{a}text"] * 33)),
+    for limit, limit_in_script, words in [
+        ("144 MiB", "--memory", ("SRANDMEMBER", "{a}set", -100_000_000)),
+        ("256 MiB of strings", "256 MiB of strings", ("BITOP", "OR", "{a}to", *["{a}text"] * 33)),
     ]:
         replies = [client.ask(*words), transact(client, ("INCR", "a"), words), transact(client, ("INCR", "b"), words)]
+        assert [reply for reply in replies if limit not in reply.text] == []
         for before in scripts:
             call = ("EVAL", f"redis.call('INCR', 'a') {before} redis.pcall(unpack(ARGV))", 1, "a", *words)
-            replies += [client.ask(*call), transact(client, call)]
-        assert [reply for reply in replies if limit not in reply.text] == []
+            assert limit_in_script in client.ask(*call).text and limit_in_script in transact(client, call).text
     for limit, script in [
         ("96 MiB", "local text = string.rep('x', 2^24) while true do text = text .. text end"),
         ("16 MiB", "redis.call('SET', 'a', string.rep('x', 2^24) .. 'x')"),

@@ -48,6 +48,8 @@ pub struct NodeMemory {
     pub peer_queues: Arc<MemoryPool>,
     /// The heaps of script interpreters. They are large only briefly, so they use the part of the budget that is in no share.
     pub scripts: Arc<MemoryPool>,
+    /// The long replies and the writes of large scripts, which use that part too.
+    pub script_data: Arc<MemoryPool>,
     /// The tables of Pub/Sub subscriptions and of fetch sessions, which use that part too.
     pub subscriptions: Arc<MemoryPool>,
     /// The bytes in the storage engines' caches, as last measured.
@@ -80,6 +82,7 @@ impl NodeMemory {
             requests: pool("requests", MemoryShare::Requests),
             replies: pool("unread replies", MemoryShare::Replies),
             scripts: MemoryPool::new("scripts", bytes / 4, bytes),
+            script_data: MemoryPool::new("the data of large scripts", bytes / 4, bytes),
             subscriptions: MemoryPool::new("subscriptions", bytes / 16, bytes),
             peer_queues: MemoryPool::new(
                 "messages to peers",

@@ -277,12 +277,15 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
         Refusal::OverBudget => {
             "ERR the request would write or hold more than 256 MiB, or read and write more than 2 GiB; split it"
         }
+        Refusal::ScriptMemory => {
+            "ERR the script would get, write or return more than an eighth of --memory, or other large scripts have that memory"
+        }
         Refusal::TransactionTooLong => {
             "ERR the commands of a transaction pass at most 1048576 elements; split it"
         }
         Refusal::ScriptAborted => {
             "ERR a script passed its limit of time (30 s or lua-time-limit), memory (96 MiB), argument or reply (16 MiB), \
-             or needs a declared key to find its shard"
+             which grow with what it gets as far as --memory allows, or needs a declared key to find its shard"
         }
         Refusal::OtherShard => CROSS_SLOT,
         Refusal::Slow | Refusal::Locked | Refusal::LockLost => {

@@ -78,6 +78,15 @@ pub enum Step {
     },
     /// Evaluates commands under the lock.
     Run(Run),
+    /// Asks for the next bytes of a run's encoded reply, from level 21 on. The reply is a `Value`.
+    Page {
+        /// The lock.
+        grant: Grant,
+        /// The [number](Run::number) of the last run.
+        number: u64,
+        /// How many bytes the coordinator has.
+        offset: u64,
+    },
     /// Commits the transaction, with this shard's writes. The reply is as for [`Step::Commit`].
     Decide {
         /// The lock.
@@ -107,8 +116,9 @@ pub enum Step {
 
 /// Commands to be evaluated after those of the transaction's earlier runs.
 ///
-/// The reply is a list with one reply for each. Any other reply aborts the attempt: `Missing` if a watched key has changed,
-/// `Keys` with the keys that could not be added to the lock, a refusal, or the error of a script.
+/// The reply is a list with one reply for each, or the length of that list's encoding if it must be fetched in
+/// [pages](Step::Page). Any other reply aborts the attempt: `Missing` if a watched key has changed, `Keys` with the keys that
+/// could not be added to the lock, a refusal, or the error of a script.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Run {
     /// The lock.

@@ -320,11 +320,13 @@ fn extended(command: &Extended) -> StoreLevel {
             highest(StoreLevel::CrossShard, &run.commands)
         }
         Extended::CrossShard(
+            CrossShard::ScriptAge { .. }
+            | CrossShard::RemoveRanks { .. }
+            | CrossShard::Step { step: Step::Page { .. }, .. },
+        ) => StoreLevel::Unbounded,
+        Extended::CrossShard(
             CrossShard::Step { .. } | CrossShard::Kill | CrossShard::Install(_),
         ) => StoreLevel::CrossShard,
-        Extended::CrossShard(CrossShard::ScriptAge { .. } | CrossShard::RemoveRanks { .. }) => {
-            StoreLevel::Unbounded
-        }
         Extended::Dump(command) => dump(command),
         Extended::Eviction(command) => eviction(command),
         Extended::FieldExpiry(command) => field_expiry(command),

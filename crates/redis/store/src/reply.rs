@@ -155,6 +155,9 @@ pub enum Refusal {
     /// It needs keys of another shard, or a script has met a locked key. A transaction across shards can execute it.
     #[error("the keys are in several shards")]
     OtherShard,
+    /// From level 21 on: the data of a script exceeds its [memory](crate::script::ScriptMemory).
+    #[error("the script's data does not fit into the node's memory")]
+    ScriptMemory,
     /// A script, a long write, or a read beside a write, would hold up the event loop. A transaction can execute it.
     #[error("the command is too long for the event loop")]
     Slow,
@@ -192,6 +195,7 @@ impl Refusal {
             | Refusal::PayloadTooLong
             | Refusal::PayloadOfModule
             | Refusal::OverBudget
+            | Refusal::ScriptMemory
             | Refusal::TransactionTooLong
             | Refusal::OtherShard
             | Refusal::Slow

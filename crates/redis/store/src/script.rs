@@ -120,6 +120,21 @@ pub enum Scope {
 pub trait Evaluator: Debug + Sync {
     /// Runs a script, and stops it after `time_max`.
     fn evaluate(&self, call: &Call, data: &mut dyn Data, time_max: Duration) -> Evaluation;
+
+    /// An empty reservation for the data of a large script. Without one, scripts have the limits of commands.
+    fn memory(&self) -> Option<Box<dyn ScriptMemory>> {
+        None
+    }
+}
+
+/// Memory of this node for what a transaction with a script gets, writes or returns beyond the limits of a command.
+/// Dropping it releases the memory. No replica repeats a script, so nodes may differ in this.
+pub trait ScriptMemory: Send + Sync {
+    /// The most bytes of one reply, and of all writes in one shard.
+    fn bytes_max(&self) -> usize;
+
+    /// Sets the reserved bytes. Returns false, and changes nothing, if the node has no room.
+    fn resize(&mut self, bytes: usize) -> bool;
 }
 
 /// A shard as a script sees it.

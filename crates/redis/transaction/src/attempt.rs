@@ -1,6 +1,8 @@
 //! One attempt at a transaction: lock, evaluate, prepare, decide.
 
 use std::mem::take;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +10,7 @@ use quorate_core::{SortedMap, UnixMillis};
 use quorate_redis::blocking::Demand;
 use quorate_redis::cross_shard::{AfterRun, Grant, Granted, Run, Step, TransactionId, Verdict};
 use quorate_redis::footprint::Footprint;
+use quorate_redis::script::ScriptMemory;
 use quorate_redis::slot::Position;
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
 
@@ -20,8 +23,13 @@ use crate::{Cluster, Completion, FoundKeys, Permit, Predictor, Unavailable};
 const INQUIRE_FOR: Duration = Duration::from_secs(4);
 const INQUIRE_EVERY: Duration = Duration::from_millis(50);
 
-/// The most memory for the replies of all shards together.
+/// The most memory for the replies of all shards together. A script's [memory](ScriptMemory) comes on top.
 const HELD_BYTES_MAX: usize = 256 << 20;
+
+/// A shard that has logged a part of the writes gets so long for the next part, even after the transaction's deadline.
+const NEXT_PART_WITHIN: Duration = Duration::from_secs(30);
+/// The writes of a transaction are many if they take more than so many entries, of about a megabyte or more each.
+const FEW_PARTS_MAX: u32 = 8;
 
 /// How the locks are acquired. A transaction waits only while it holds no lock in a later shard, so there is no deadlock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +91,11 @@ pub(crate) struct Attempt<'a, C> {
     pub(crate) copies: Option<Permit>,
     /// The memory of the replies that are kept.
     held_bytes: usize,
+    /// The reservation for replies that come in pages, and its size. Only a transaction with a script has one.
+    pub(crate) memory: Option<Box<dyn ScriptMemory>>,
+    pub(crate) paged_bytes: usize,
+    /// How many entries with writes the participants have logged before their last ones.
+    logged_parts: AtomicU32,
     /// The participant that publishes. One shard keeps the messages in order.
     publisher: Option<usize>,
     last_ticket: Ticket,
@@ -146,6 +159,9 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             first_parts: None,
             copies: None,
             held_bytes: 0,
+            memory: plan.has_script.then(|| cluster.script_memory()).flatten(),
+            paged_bytes: 0,
+            logged_parts: AtomicU32::new(0),
             publisher: None,
             last_ticket: Ticket::default(),
             replies: SortedMap::new(),
@@ -315,11 +331,16 @@ impl<'a, C: Cluster> Attempt<'a, C> {
     /// Counts a reply that is kept.
     pub(crate) fn hold(&mut self, reply: &Reply) -> Result<(), Stop> {
         self.held_bytes += memory_of(reply);
-        if self.held_bytes > HELD_BYTES_MAX {
-            Err(Stop::Reply(Reply::Refused(Refusal::AnswerTooLong)))
-        } else {
-            Ok(())
-        }
+        let (bytes_max, refusal) = match &self.memory {
+            Some(memory) => (HELD_BYTES_MAX + memory.bytes_max(), Refusal::ScriptMemory),
+            None => (HELD_BYTES_MAX, Refusal::AnswerTooLong),
+        };
+        if self.held_bytes > bytes_max { Err(Stop::Reply(Reply::Refused(refusal))) } else { Ok(()) }
+    }
+
+    /// Whether the participants will take a while to apply the writes.
+    pub(crate) fn has_many_writes(&self) -> bool {
+        self.logged_parts.load(Relaxed) > FEW_PARTS_MAX
     }
 
     /// As [`Attempt::flush`], for writes that only move data. The memory limit does not stop them.
@@ -440,9 +461,14 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             steps.push((place, Step::Run(run)));
         }
 
-        for ((place, reply), (tickets, guessed)) in
+        for ((place, mut reply), (tickets, guessed)) in
             self.ask_all(steps).await?.into_iter().zip(tickets)
         {
+            if let Reply::Integer(bytes @ 1..) = reply {
+                let Participant { slots, grant, runs, .. } = self.participants[place];
+                reply =
+                    Box::pin(self.fetch_pages(slots.first, (grant, runs), bytes as usize)).await?;
+            }
             match reply {
                 Reply::List(replies) if replies.len() == tickets.len() => {
                     for (command, reply) in guessed.iter().zip(&replies) {
@@ -483,8 +509,9 @@ impl<'a, C: Cluster> Attempt<'a, C> {
     }
 
     /// Repeats a request while it is in progress. The leader holds each for a while, so this does not spin.
-    async fn ask(&self, shard: Slot, mut step: Step) -> Result<Reply, Stop> {
+    pub(crate) async fn ask(&self, shard: Slot, mut step: Step) -> Result<Reply, Stop> {
         let not_done = |why| Stop::Failed(Unavailable::NotDone(why));
+        let mut deadline = self.plan.deadline;
         loop {
             match self
                 .cluster
@@ -492,7 +519,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
                 .await
                 .map_err(not_done)?
             {
-                Reply::Refused(Refusal::Locked) if self.cluster.uptime() > self.plan.deadline => {
+                Reply::Refused(Refusal::Locked) if self.cluster.uptime() > deadline => {
                     return Err(not_done("the transaction has taken too long".into()));
                 }
                 Reply::Refused(Refusal::Locked) => {
@@ -501,6 +528,8 @@ impl<'a, C: Cluster> Attempt<'a, C> {
                     }
                 }
                 Reply::Done => {
+                    self.logged_parts.fetch_add(1, Relaxed);
+                    deadline = deadline.max(self.cluster.uptime() + NEXT_PART_WITHIN);
                     if let Step::Run(run) = &mut step {
                         (run.commands, run.versions) = Default::default();
                     }

@@ -322,8 +322,9 @@ async fn run(attempt: &mut Attempt<'_, impl Cluster>, request: &Command) -> Resu
     }
     let unsettled = attempt.unsettled();
     // A client's node has the messages and invalidations of a write before the client has the reply.
-    if let Some(completion) = completion.take_if(|_| attempt.has_listeners || !unsettled.is_empty())
-    {
+    // After many writes, the client's next command could wait for the locks until it is refused.
+    let must_wait = attempt.has_listeners || !unsettled.is_empty() || attempt.has_many_writes();
+    if let Some(completion) = completion.take_if(|_| must_wait) {
         completion.run(attempt.cluster).await;
         attempt.settle(&unsettled).await;
     }

@@ -23,6 +23,7 @@ mod completion;
 mod concurrency;
 mod coordinator;
 mod guesses;
+mod pages;
 mod patience;
 mod predictor;
 mod relay;
@@ -35,7 +36,7 @@ mod waiters;
 use std::time::Duration;
 
 use quorate_core::{Mutants, UnixMillis};
-use quorate_redis::script::{Call, Evaluation};
+use quorate_redis::script::{Call, Evaluation, ScriptMemory};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 
 pub use completion::{Completion, recover};
@@ -100,6 +101,11 @@ pub trait Cluster: Transport {
 
     /// Reserves memory for work that can be left undone. None if the node has little room.
     fn spare_memory(&self, _bytes: usize) -> Option<Permit> {
+        None
+    }
+
+    /// An empty reservation for the long replies to a script. Without one, they have the limits of commands.
+    fn script_memory(&self) -> Option<Box<dyn ScriptMemory>> {
         None
     }
 

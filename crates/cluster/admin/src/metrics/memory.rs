@@ -25,12 +25,14 @@ impl Collector for MemoryMetrics {
         let (help, bytes) =
             ("Applied writes that await their flush", self.0.buffered_bytes.load(Relaxed));
         gauge(&mut encoder, "quorate_memory_write_buffer_bytes", help, bytes as i64)?;
-        let labels = ["peer_queues", "replies", "requests", "scripts", "subscriptions"]
-            .map(|name| [("pool", name)]);
+        let labels =
+            ["peer_queues", "replies", "requests", "script_data", "scripts", "subscriptions"]
+                .map(|name| [("pool", name)]);
         let pools = [
             &self.0.peer_queues,
             &self.0.replies,
             &self.0.requests,
+            &self.0.script_data,
             &self.0.scripts,
             &self.0.subscriptions,
         ];

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorate_frontend::spans;
 use quorate_redis::command::UnixMillis;
-use quorate_redis::script::Call;
+use quorate_redis::script::{Call, Evaluator, ScriptMemory};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_transaction::{
     Cluster, Executed, ExpectedKeys, FoundKeys, Permit, ReplicaCopy, Resource, ScriptSite,
@@ -155,6 +155,10 @@ impl Cluster for Coordinator {
     fn spare_memory(&self, bytes: usize) -> Option<Permit> {
         let reservation = lua::spare_memory(bytes)?;
         Some(Box::new(reservation))
+    }
+
+    fn script_memory(&self) -> Option<Box<dyn ScriptMemory>> {
+        lua::LuaEvaluator.memory()
     }
 
     async fn copy_replica(&self, shard: Slot, at: UnixMillis) -> Option<ReplicaCopy> {

@@ -129,7 +129,9 @@ impl Value {
                 into.put_slice(text.as_bytes());
                 into.put_slice(b"\r\n");
             }
-            Value::Encoded(bytes) if resp == Resp::V2 => put_as_resp2(bytes, into, put),
+            Value::Encoded(bytes) if resp == Resp::V2 && !is_long_resp2(bytes) => {
+                put_as_resp2(bytes, into, put)
+            }
             Value::Encoded(bytes) => put(into, bytes),
             Value::Null => into.put_slice(if resp == Resp::V2 { b"$-1\r\n" } else { b"_\r\n" }),
             Value::NullArray => {
@@ -199,6 +201,12 @@ pub(crate) fn bulk(into: &mut BytesMut, bytes: &[u8]) {
     into.reserve(bytes.len() + 2);
     into.put_slice(bytes);
     into.put_slice(b"\r\n");
+}
+
+/// Whether a long reply in RESP3 has the same bytes in RESP2, so that it need not be copied.
+fn is_long_resp2(mut encoded: &[u8]) -> bool {
+    encoded.len() > SMALL_BYTES
+        && std::iter::from_fn(|| Token::take(&mut encoded)).all(|it| b"*$:+-".contains(&it.kind))
 }
 
 /// Adds a reply in RESP3 to the output, in the forms of RESP2.

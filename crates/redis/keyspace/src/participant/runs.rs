@@ -2,6 +2,7 @@
 
 use std::task::Poll;
 
+use bytes::Bytes;
 use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_engine::EngineError;
 use quorate_multiraft::clock::TOLERANCE_MS;
@@ -12,13 +13,21 @@ use quorate_redis::eviction::Eviction;
 use quorate_redis::footprint::Footprint;
 use quorate_redis::script::{self, Cancellation};
 use quorate_redis::store::{Fork, Scripting};
-use quorate_redis::{Command, Refusal, Reply};
+use quorate_redis::{Command, Refusal, Reply, wire};
 
 use super::steps::Next;
 use crate::jobs::Job;
-use crate::locks::Stage;
+use crate::locks::{LARGE_RUN_TICKS, Stage};
 use crate::requests::BACKGROUND;
 use crate::{SlotState, Slots};
+
+/// A script's coordinator on another node fetches a reply with more memory than this in pages. One long message would hold up
+/// the heartbeats behind it, or exceed the limit of a message.
+const PAGED_FROM_BYTES: usize = 16 << 20;
+const PAGE_BYTES: usize = 4 << 20;
+
+/// What a run on another thread leaves: the fork, the reply, and its pages if the reply only tells their length.
+type Ended = (Fork, Result<Reply, EngineError>, Bytes);
 
 /// A transaction's tentative state in one shard. Dropping it stops its script.
 #[derive(Default)]
@@ -27,10 +36,12 @@ pub(super) struct Workspace {
     pub(super) author: u64,
     /// None before the grant, during a job, and after a run has failed.
     pub(super) fork: Option<Fork>,
-    job: Option<Job<(Fork, Result<Reply, EngineError>)>>,
+    job: Option<Job<Ended>>,
     /// The number of the last run, and its reply, for a repeated request.
     runs: u64,
     reply: Option<Reply>,
+    /// The encoding of that reply, if it is fetched in pages.
+    pages: Bytes,
     /// The damage that the last run has met.
     damage: Option<EngineError>,
     /// The entry that brings the time of the next run: see `expiry.rs`.
@@ -52,6 +63,13 @@ impl Workspace {
         if self.cancellation.is_cancelled() { Reply::Refused(Refusal::Killed) } else { Reply::Done }
     }
 
+    /// See [`Step::Page`](quorate_redis::cross_shard::Step::Page). None if there is no such page.
+    pub(super) fn page(&self, number: u64, offset: u64) -> Option<Reply> {
+        let from = usize::try_from(offset).ok().filter(|from| *from < self.pages.len())?;
+        let page = self.pages.slice(from..self.pages.len().min(from + PAGE_BYTES));
+        (number == self.runs).then_some(Reply::Value(page))
+    }
+
     pub(super) fn is_killed(&self) -> bool {
         self.cancellation.is_cancelled()
     }
@@ -70,9 +88,9 @@ impl Workspace {
     fn end_run(&mut self, fork: Fork, result: Result<Reply, EngineError>) {
         self.damage = result.as_ref().err().filter(|it| it.is_damage()).cloned();
         self.reply = result.ok();
-        self.fork =
-            matches!(self.reply, Some(Reply::List(_) | Reply::Refused(Refusal::OutOfMemory)))
-                .then_some(fork);
+        let goes_on =
+            matches!(self.reply, Some(Reply::List(_) | Reply::Refused(Refusal::OutOfMemory)));
+        self.fork = (goes_on || !self.pages.is_empty()).then_some(fork);
     }
 }
 
@@ -111,11 +129,17 @@ impl Slots {
                 self.await_job(group, cx);
                 return Some(Next::Wait);
             };
-            let (mut fork, result) = ended?;
-            if let (Some(evictor), Ok(Reply::List(_))) = (&mut state.evictor, &result) {
+            let (mut fork, result, pages) = ended?;
+            if !pages.is_empty() {
+                // Renewals wait in the coordinator's event loop while that loop takes so much memory.
+                state.locks.get_mut(id)?.extra_ticks = LARGE_RUN_TICKS;
+            }
+            if let (Some(evictor), Ok(Reply::List(_) | Reply::Integer(_))) =
+                (&mut state.evictor, &result)
+            {
                 evictor.note_used(&state.store, self.now, fork.take_used());
             }
-            workspace.job = None;
+            (workspace.job, workspace.pages) = (None, pages);
             workspace.end_run(fork, result);
         }
         let killed =
@@ -214,21 +238,31 @@ impl Slots {
         }
         let workspace = state.participant.workspaces.get_mut(&id)?;
         (workspace.runs, workspace.author, workspace.reply) = (run.number, run.author, None);
+        workspace.pages = Bytes::new();
         if let Some(result) = result.transpose() {
             workspace.end_run(fork, result);
             return Some(());
         }
         let locked = state.locks.get(id)?.footprint();
+        // Any other end of a run may drop the workspace before its pages are fetched.
+        let allows_long_replies = fork.has_memory() && run.then == AfterRun::Stay;
+        let may_page = allows_long_replies && workspace.coordinator != Some(self.config.raft.me);
         let scripting = self.options.evaluator.map(|evaluator| Scripting {
             evaluator,
             time_max: script::TIME_MAX,
             locked: locked.clone(),
             is_out_of_memory: !run.has_written && state.store.is_out_of_memory(),
             cancellation: workspace.cancellation.clone(),
+            allows_long_replies,
         });
         workspace.job = Some(Job::start(self.options.spawn, move || {
-            let result = fork.run(admitted.commands(), scripting.as_ref());
-            (fork, result)
+            match fork.run(admitted.commands(), scripting.as_ref()) {
+                Ok(reply @ Reply::List(_)) if may_page && reply.memory() > PAGED_FROM_BYTES => {
+                    let pages = wire::encode_reply(&reply);
+                    (fork, Ok(Reply::Integer(pages.len() as i64)), pages)
+                }
+                result => (fork, result, Bytes::new()),
+            }
         }));
         Some(())
     }

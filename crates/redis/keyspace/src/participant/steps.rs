@@ -205,6 +205,15 @@ impl Slots {
                 let evaluated = self.evaluate_run(group, id, run, cx)?;
                 after_run(self.shards.get_mut(group)?, id, run.then, evaluated)?
             }
+            Step::Page { grant, number, offset } => {
+                check_grant(replica, id, *grant)?;
+                Next::Answer(Ok(replica
+                    .state
+                    .participant
+                    .workspaces
+                    .get(&id)?
+                    .page(*number, *offset)?))
+            }
             Step::Decide { grant, peers } => {
                 check_grant(replica, id, *grant)
                     .filter(|()| !replica.state.store.journal().is_decided(id))?;
@@ -270,7 +279,12 @@ impl Slots {
                     state.locks.release(id);
                     return moved.map(|slot| Next::Answer(Ok(Reply::Moved(slot))));
                 }
-                let fork = state.store.fork(self.now.max(lock.since), lock.footprint().is_whole);
+                let mut fork =
+                    state.store.fork(self.now.max(lock.since), lock.footprint().is_whole);
+                let evaluator = self.options.evaluator.filter(|_| lock.is_open());
+                if let Some(memory) = evaluator.and_then(|it| it.memory()) {
+                    fork.use_memory(memory);
+                }
                 state.participant.workspaces.get_mut(&id)?.fork = Some(fork);
                 lock.stage = Stage::Granted;
                 if !has_offer {

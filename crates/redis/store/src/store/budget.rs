@@ -39,6 +39,8 @@ pub(super) struct Budget {
     is_unlimited: Cell<bool>,
     /// The bytes that stay in memory until the next commit. A record counts once, with its largest size.
     written: Cell<u64>,
+    /// The part of those that a script's memory [covers](Budget::cover_written).
+    covered: Cell<u64>,
     /// The bytes of all reads and writes.
     work: Cell<u64>,
     /// The work of the earlier commands of a batch.
@@ -72,7 +74,10 @@ impl Store {
     /// The most bytes of values in the reply to the present command.
     pub(super) fn answer_bytes_max(&self) -> usize {
         let bytes = self.rules().answer_bytes_max();
-        if self.is_unlogged.get() { bytes.min(self.read_bytes_max) } else { bytes }
+        match self.is_unlogged.get() {
+            true => self.long_read_bytes.unwrap_or(bytes.min(self.read_bytes_max)),
+            false => bytes,
+        }
     }
 
     /// Whether its limits are on memory and replies, and no longer on the keys and elements that a command visits.
@@ -139,12 +144,22 @@ impl Budget {
     pub(super) fn renew(&self) {
         self.renew_work();
         self.written.set(0);
+        self.covered.set(0);
     }
 
     /// The same for the next command on a fork, which still holds all earlier writes.
     pub(super) fn renew_work(&self) {
         add(&self.earlier_work, self.work.take());
         add(&self.earlier_read_records, self.read_records.take());
+    }
+
+    /// Takes the writes so far out of the limit, which then bounds only the next command.
+    pub(super) fn cover_written(&self) {
+        self.covered.set(self.written.get());
+    }
+
+    fn has_written_too_much(&self) -> bool {
+        self.written.get().saturating_sub(self.covered.get()) > WRITTEN_BYTES_MAX
     }
 
     /// The bytes that are charged for writes, and for all work.
@@ -228,7 +243,7 @@ impl Budget {
 
     /// Fails if the present command has exceeded the budget.
     pub(super) fn check(&self) -> Result<(), EngineError> {
-        let is_spent = self.written.get() > WRITTEN_BYTES_MAX || self.work.get() > WORK_BYTES_MAX;
+        let is_spent = self.has_written_too_much() || self.work.get() > WORK_BYTES_MAX;
         let is_exceeded = (is_spent && !self.is_unlimited.get()) || self.is_read_slow();
         if (is_exceeded && self.is_charging()) || self.slice.get() == Some(0) {
             let why = Refusal::OverBudget.to_string();
@@ -239,7 +254,7 @@ impl Budget {
 
     /// Whether the limit of work is passed, and that of writes is not.
     pub(super) fn is_only_work_spent(&self) -> bool {
-        self.work.get() > WORK_BYTES_MAX && self.written.get() <= WRITTEN_BYTES_MAX
+        self.work.get() > WORK_BYTES_MAX && !self.has_written_too_much()
     }
 
     pub(super) fn charge_work(&self, bytes: u64) {

@@ -174,6 +174,8 @@ pub struct Store {
     passed: Cell<u64>,
     /// See [`Store::limit_reads`].
     read_bytes_max: usize,
+    /// Replaces the limits of a reply while a script's read has [memory](crate::script::ScriptMemory) for more.
+    long_read_bytes: Option<usize>,
     /// Whether the present command is a read that no other replica repeats.
     is_unlogged: Cell<bool>,
     /// Whether the present command is refused as slow if it is long, so that a fork divides it (`cross_shard/steps.rs`).
@@ -261,6 +263,7 @@ impl Store {
             selected: Cell::new(None),
             passed: Cell::new(0),
             read_bytes_max: usize::MAX,
+            long_read_bytes: None,
             is_unlogged: Cell::new(false),
             defers_long_write: false,
             applied: Vec::new(),

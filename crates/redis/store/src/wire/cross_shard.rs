@@ -30,6 +30,7 @@ variants!(Step, "step of a transaction" {
     6 => Renew {},
     7 => Running {},
     8 => Forget { is_acknowledged },
+    10 => Page { grant, number, offset },
     = 9 => Run(run),
 });
 

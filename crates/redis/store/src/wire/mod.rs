@@ -114,7 +114,9 @@ pub fn decode_record(bytes: Bytes) -> Result<Record, WireError> {
 
 /// The bytes of a reply.
 pub fn encode_reply(reply: &Reply) -> Bytes {
-    let mut bytes = BytesMut::new();
+    // A growing buffer would copy a long reply several times.
+    let memory = reply.memory();
+    let mut bytes = BytesMut::with_capacity(if memory > 1 << 20 { memory + 16 } else { 0 });
     reply::encode(reply, &mut bytes);
     bytes.freeze()
 }

@@ -28,7 +28,7 @@ const TASK_REFUSAL: u8 = 100;
 
 /// The refusals whose numbers do not follow those of [`REFUSALS`].
 const NUMBERED_REFUSALS: &[(u8, Refusal)] =
-    &[(59, Refusal::BeyondLength), (60, Refusal::TooLongToErase)];
+    &[(59, Refusal::BeyondLength), (60, Refusal::TooLongToErase), (70, Refusal::ScriptMemory)];
 
 /// The number of a refusal is its place here, counted from 1.
 const REFUSALS: &[Refusal] = &[

@@ -10,7 +10,8 @@ import { shardLists, shardsTable } from "./shards.js";
 import { UNKNOWN, count, duration, many, size } from "./text.js";
 
 const ROWS = 12;
-const POOLS = [["requests", "Requests"], ["replies", "Replies"], ["subscriptions", "Subscriptions"], ["scripts", "Scripts"], ["peer_queues", "Messages to peers"]];
+const POOLS = [["requests", "Requests"], ["replies", "Replies"], ["subscriptions", "Subscriptions"], ["scripts", "Scripts"], ["script_data", "Data of large scripts"],
+  ["peer_queues", "Messages to peers"]];
 /** For each counter of errors, a name for a series with some labels. A series of successes gets none. */
 const ERRORS = [
   ["grpc_server_handled_total", (it) => !["OK", "Canceled"].includes(it.grpc_code) && `etcd ${it.grpc_method}: ${it.grpc_code}`],

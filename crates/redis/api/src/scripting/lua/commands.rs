@@ -1,7 +1,8 @@
 //! `redis.call` and `redis.pcall`: a script's commands take the same way as a client's, from their words to their reply in RESP.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use mlua::Lua;
+use quorate_redis::large::LARGE_TOTAL_BYTES_MAX;
 use quorate_redis::message::{Message, Topic, TopicKind};
 use quorate_redis::script::{Call, Data, Scope};
 use quorate_redis::{Command, Refusal, Reply, Slot, StoreLevel};
@@ -10,7 +11,7 @@ use super::errors::coded;
 use super::heap::make_room;
 use super::meter::{Abort, Meter};
 use super::permissions::Permissions;
-use super::values;
+use super::{parts, values};
 use crate::answer::{self, Form};
 use crate::commands::selection::Selection;
 use crate::commands::spec::{Flag, Spec};
@@ -101,11 +102,8 @@ impl<'a> Commands<'a> {
         if let (Value::Error(error), true) = (&value, raises) {
             return Err(coded(error.clone()));
         }
-        let mut encoded = BytesMut::new();
-        value.encode(self.resp, &mut encoded);
-        drop(value);
-        make_room(lua, self.meter, encoded.len())?;
-        values::from_resp(lua, &mut &encoded[..], self.meter)
+        make_room(lua, self.meter, value.encoded_bytes_max())?;
+        values::from_reply(lua, value, self.resp, self.meter)
     }
 
     /// None if one is neither a string nor a number.
@@ -114,6 +112,7 @@ impl<'a> Commands<'a> {
         words: impl Iterator<Item = mlua::Result<mlua::Value>>,
     ) -> mlua::Result<Option<Vec<Bytes>>> {
         let (mut request, mut bytes) = (Vec::with_capacity(words.size_hint().0), 0);
+        let bytes_max = COMMAND_BYTES_MAX.max(self.meter.total_bytes_max());
         for word in words {
             let word = match word? {
                 mlua::Value::String(text) => Bytes::copy_from_slice(&text.as_bytes()),
@@ -122,8 +121,7 @@ impl<'a> Commands<'a> {
                 _ => return Ok(None),
             };
             bytes += word.len();
-            let longest = self.meter.string_bytes_max();
-            if bytes > COMMAND_BYTES_MAX.max(longest) || word.len() > longest {
+            if bytes > bytes_max || word.len() > self.meter.string_bytes_max() {
                 return Err(self.meter.abort(Abort::Arguments));
             }
             request.push(word);
@@ -263,11 +261,32 @@ impl<'a> Commands<'a> {
                 return Ok(Value::Error(error));
             }
         }
+        let bytes = command.bytes();
         if !command.is_read() {
-            self.meter.count_write();
+            self.meter.count_write(bytes);
         }
         let form = crate::parse::task::form_in_script(&command, form);
-        Ok(answer::value(self.ask(command)?, form))
+        let is_long = bytes > parts::WHOLE_BYTES_MAX && self.meter.may_be_large();
+        let reply = if is_long { self.ask_in_parts(command) } else { self.ask(command) };
+        Ok(answer::value(reply?, form))
+    }
+
+    /// As [`Commands::ask`], for a command with many bytes.
+    fn ask_in_parts(&mut self, command: Command) -> mlua::Result<Reply> {
+        let (is_summed, mut total) = (parts::is_summed(&command), None);
+        for part in parts::divide(command) {
+            if part.bytes() > LARGE_TOTAL_BYTES_MAX {
+                return Err(self.meter.abort(Abort::Arguments));
+            }
+            total = match (self.ask(part)?, total) {
+                (Reply::Integer(count), Some(before)) if is_summed => Some(before + count),
+                (Reply::Integer(count), _) => Some(count),
+                (reply, None) => return Ok(reply),
+                // The earlier parts must not stay alone.
+                (_, Some(_)) => return Err(self.meter.abort(Abort::Arguments)),
+            };
+        }
+        Ok(total.map_or(Reply::Missing, Reply::Integer))
     }
 
     /// The shard's reply to a command. Stops the script if the command needs another shard.

@@ -1,4 +1,4 @@
-//! Counts the heaps of all interpreters against the node's pool for scripts.
+//! Counts the heaps of all interpreters, and the data of large scripts, against the node's pools for them.
 //!
 //! Only one node evaluates a script, and a stopped script has no effect. So this limit may differ between nodes.
 
@@ -8,24 +8,45 @@ use std::sync::{Arc, OnceLock};
 use mlua::Lua;
 use quorate_frontend::memory::{MemoryPool, NodeMemory, Reservation};
 use quorate_redis::command::VALUE_BYTES_MAX;
-use quorate_redis::large::{LARGE_TOTAL_BYTES_MAX, MARGIN_BYTES};
+use quorate_redis::large::MARGIN_BYTES;
+use quorate_redis::script::ScriptMemory;
 
 use super::meter::{Abort, Meter};
 
 /// The memory of an interpreter, with its garbage.
 const BYTES_MAX: usize = 96 << 20;
-/// How many copies of a large value a script has room for beside that.
+/// How many copies of what it has got a large script has room for beside that.
 const LARGE_COPIES: usize = 3;
 /// An interpreter that has more after a script is dropped, with all that it has compiled.
 const KEPT_BYTES_MAX: usize = 32 << 20;
 /// A reservation changes in such steps. The first step is never refused, so small scripts run beside large ones.
 const STEP_BYTES: usize = 1 << 20;
 
-/// Interpreters belong to threads, so their pool belongs to the process.
-pub(super) static POOL: OnceLock<Arc<MemoryPool>> = OnceLock::new();
+/// Interpreters belong to threads, so their pools belong to the process.
+pub(super) static BUDGET: OnceLock<NodeMemory> = OnceLock::new();
 
 /// The reservation of one interpreter.
 pub(super) struct LuaHeap(RefCell<Reservation>);
+
+/// The reservation of one transaction for its long replies and its writes.
+pub(super) struct DataReservation(Reservation);
+
+impl DataReservation {
+    pub(super) fn new() -> Self {
+        DataReservation(budget().script_data.reservation())
+    }
+}
+
+impl ScriptMemory for DataReservation {
+    fn bytes_max(&self) -> usize {
+        data_bytes_max()
+    }
+
+    fn resize(&mut self, bytes: usize) -> bool {
+        self.0.shrink_to(bytes);
+        self.0.grow_to(bytes).is_ok()
+    }
+}
 
 impl LuaHeap {
     pub(super) fn new(lua: &Lua) -> mlua::Result<Self> {
@@ -53,23 +74,26 @@ impl LuaHeap {
     }
 }
 
-/// Raises the limits of a script that gets a large value, as an argument or in a reply. Other scripts cannot take so much memory.
+/// Raises the limits of a script that gets much data, as arguments or in replies. Other scripts cannot take so much memory.
 pub(super) fn make_room(lua: &Lua, meter: &Meter, bytes: usize) -> mlua::Result<()> {
-    if bytes > VALUE_BYTES_MAX {
-        meter.allow_strings((bytes + MARGIN_BYTES).min(LARGE_TOTAL_BYTES_MAX));
-        lua.set_memory_limit(
-            (BYTES_MAX + LARGE_COPIES * meter.string_bytes_max()).min(pool().bytes()),
-        )?;
+    let received = meter.receive(bytes);
+    if received > VALUE_BYTES_MAX {
+        let room = received.saturating_add(MARGIN_BYTES).min(pool().bytes());
+        meter.allow_bytes(received.saturating_add(MARGIN_BYTES));
+        lua.set_memory_limit((BYTES_MAX + LARGE_COPIES * room).min(pool().bytes()))?;
     }
     Ok(())
 }
 
-/// The words by which an error names the budget, if that has lowered the limit of one interpreter.
+/// The most bytes that a script gets in one reply, writes in one shard, or returns. A script that moves data has two of these
+/// at a time.
+pub(super) fn data_bytes_max() -> usize {
+    budget().script_data.bytes() / 2
+}
+
+/// The words by which an error names the budget.
 pub(super) fn budget_note() -> String {
-    match pool().bytes() {
-        BYTES_MAX.. => String::new(),
-        bytes => format!(" (--memory leaves {} MiB for scripts)", bytes >> 20),
-    }
+    format!("--memory leaves {} MiB for scripts", pool().bytes() >> 20)
 }
 
 /// Reserves memory that only makes a script faster. Half of the pool is left to the interpreters.
@@ -79,5 +103,9 @@ pub(crate) fn spare_memory(bytes: usize) -> Option<Reservation> {
 }
 
 fn pool() -> &'static Arc<MemoryPool> {
-    POOL.get_or_init(|| NodeMemory::default().scripts)
+    &budget().scripts
+}
+
+fn budget() -> &'static NodeMemory {
+    BUDGET.get_or_init(NodeMemory::default)
 }

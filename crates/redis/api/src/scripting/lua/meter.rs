@@ -5,17 +5,21 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_frontend::memory::MemoryRefusal;
-use quorate_redis::Refusal;
 use quorate_redis::command::VALUE_BYTES_MAX;
+use quorate_redis::large::LARGE_TOTAL_BYTES_MAX;
 use quorate_redis::script::Cancellation;
+use quorate_redis::{Refusal, StoreLevel};
 use thiserror::Error;
 
+use super::heap::data_bytes_max;
 use crate::resp::value::ErrorText;
 
 /// How many small steps of a library are made between two looks at the clock.
 const STEPS_PER_CHECK: usize = 1024;
 /// A script that writes makes progress, so each write extends its time. Job libraries move or remove a whole queue in one script.
 const TIME_PER_WRITE: Duration = Duration::from_millis(1);
+/// So many bytes that it gets or writes count as one more write.
+const BYTES_OF_A_WRITE: usize = 16 << 10;
 const EXTENSION_MAX: Duration = Duration::from_secs(600);
 
 /// Why a script was stopped. Its writes are taken back.
@@ -26,7 +30,7 @@ pub(super) enum Abort {
     )]
     Time,
     #[error(
-        "the script needs more memory than its limit of 96 MiB, or 16 MiB for one string{}",
+        "the script needs more memory than its limit of 96 MiB, or 16 MiB for one string, beyond what it got ({})",
         crate::scripting::lua::heap::budget_note()
     )]
     Memory,
@@ -34,7 +38,10 @@ pub(super) enum Abort {
     Pool(MemoryRefusal),
     #[error("the script writes more than 24 MiB of commands")]
     Writes,
-    #[error("a command of the script has more than 24 MiB, or an argument of more than 16 MiB")]
+    #[error(
+        "a command of the script has more than 24 MiB, or an argument more than 16 MiB, beyond what the script got; \
+         or it has more than 144 MiB and cannot be divided, or more than an eighth of --memory"
+    )]
     Arguments,
     /// A command has passed a limit of its shard.
     #[error(transparent)]
@@ -43,7 +50,7 @@ pub(super) enum Abort {
     #[error("{}", .0.trim_start_matches("ERR "))]
     Words(ErrorText),
     #[error(
-        "the reply of the script has more than 16 MiB beyond what it got, or more than 128 levels"
+        "the reply of the script has more than 16 MiB beyond what it got, an eighth of --memory, or 128 levels"
     )]
     Reply,
     #[error("{}", crate::scripting::source::TOO_MANY_JUMPS.trim_start_matches("ERR "))]
@@ -80,8 +87,11 @@ pub(super) struct Meter {
     extension: Cell<Duration>,
     cancellation: RefCell<Option<Cancellation>>,
     steps: Cell<usize>,
-    /// See [`Meter::string_bytes_max`].
-    string_bytes_max: Cell<usize>,
+    level: Cell<StoreLevel>,
+    /// See [`Meter::receive`].
+    received_bytes: Cell<usize>,
+    /// See [`Meter::allow_bytes`].
+    allowed_bytes: Cell<usize>,
     width: Cell<Width>,
     abort: RefCell<Option<Abort>>,
 }
@@ -94,7 +104,9 @@ impl Meter {
             extension: Cell::new(Duration::ZERO),
             cancellation: RefCell::new(None),
             steps: Cell::new(0),
-            string_bytes_max: Cell::new(VALUE_BYTES_MAX),
+            level: Cell::new(StoreLevel::Strings),
+            received_bytes: Cell::new(0),
+            allowed_bytes: Cell::new(VALUE_BYTES_MAX),
             width: Cell::new(Width::Narrow),
             abort: RefCell::new(None),
         }
@@ -108,7 +120,8 @@ impl Meter {
         cancellation: Option<Cancellation>,
     ) {
         self.cancellation.replace(cancellation);
-        self.string_bytes_max.set(VALUE_BYTES_MAX);
+        self.received_bytes.set(0);
+        self.allowed_bytes.set(VALUE_BYTES_MAX);
         self.width.set(width);
         self.began.set(Instant::now());
         self.time_max.set(time_max);
@@ -116,21 +129,59 @@ impl Meter {
         self.abort.replace(None);
     }
 
-    /// Gives the script more time, unless it runs on an event loop. Only there can it not be cancelled.
-    pub(super) fn count_write(&self) {
-        if self.cancellation.borrow().is_some() {
-            self.extension.update(|before| EXTENSION_MAX.min(before + TIME_PER_WRITE));
+    /// Sets the level of the script's shard.
+    pub(super) fn set_level(&self, level: StoreLevel) {
+        self.level.set(level);
+    }
+
+    /// Whether the script runs in a transaction. Only on an event loop can it not be cancelled.
+    fn is_off_loop(&self) -> bool {
+        self.cancellation.borrow().is_some()
+    }
+
+    /// Whether the script may write and return more than an entry of the log holds.
+    pub(super) fn may_be_large(&self) -> bool {
+        self.is_off_loop() && self.level.get() >= StoreLevel::Unbounded
+    }
+
+    /// Gives the script more time for a write of so many bytes.
+    pub(super) fn count_write(&self, bytes: usize) {
+        self.extend(1 + bytes / BYTES_OF_A_WRITE);
+    }
+
+    fn extend(&self, writes: usize) {
+        if self.is_off_loop() {
+            let more = TIME_PER_WRITE * u32::try_from(writes).unwrap_or(u32::MAX);
+            self.extension.update(|before| EXTENSION_MAX.min(before + more));
         }
     }
 
-    /// The longest argument of a command, reply of the script, or string that a library makes.
-    pub(super) fn string_bytes_max(&self) -> usize {
-        self.string_bytes_max.get()
+    /// Counts the bytes of arguments or of a reply. Returns those of all so far; below level 21, those of the longest.
+    pub(super) fn receive(&self, bytes: usize) -> usize {
+        if bytes > VALUE_BYTES_MAX {
+            self.extend(bytes / BYTES_OF_A_WRITE);
+        }
+        self.received_bytes.update(|before| match self.level.get() >= StoreLevel::Unbounded {
+            true => before.saturating_add(bytes),
+            false => before.max(bytes),
+        });
+        self.received_bytes.get()
     }
 
-    /// Raises that limit for the present script.
-    pub(super) fn allow_strings(&self, bytes: usize) {
-        self.string_bytes_max.update(|before| before.max(bytes));
+    /// Raises the two limits below for the present script.
+    pub(super) fn allow_bytes(&self, bytes: usize) {
+        self.allowed_bytes.update(|before| before.max(bytes));
+    }
+
+    /// The longest argument of a command, or string that a library makes.
+    pub(super) fn string_bytes_max(&self) -> usize {
+        self.allowed_bytes.get().min(LARGE_TOTAL_BYTES_MAX)
+    }
+
+    /// The most bytes of the script's reply, and of all arguments of a command.
+    pub(super) fn total_bytes_max(&self) -> usize {
+        let affordable = if self.may_be_large() { data_bytes_max() } else { 0 };
+        self.allowed_bytes.get().min(affordable.max(LARGE_TOTAL_BYTES_MAX))
     }
 
     pub(super) fn width(&self) -> Width {
@@ -186,7 +237,7 @@ mod tests {
         let meter = Meter::new();
         let extension = |cancellation, writes| {
             meter.start(Duration::ZERO, Width::Narrow, cancellation);
-            (0..writes).for_each(|_| meter.count_write());
+            (0..writes).for_each(|_| meter.count_write(0));
             meter.extension.get()
         };
         assert_eq!(extension(Some(Cancellation::default()), 1_000_000), EXTENSION_MAX);

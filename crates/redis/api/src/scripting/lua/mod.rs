@@ -5,6 +5,7 @@
 //! | `sandbox.rs`, `prelude.lua` | make the globals that a script sees, and run it |
 //! | `meter.rs`, `heap.rs`, `errors.rs` | stop a script at its limits, and word its errors |
 //! | `commands.rs`, `values.rs` | `redis.call`, and the conversion between replies and values of Lua |
+//! | `parts.rs` | divides a command with many bytes into short ones |
 //! | `permissions.rs` | applies the ACL rules of the calling user |
 //! | `register.rs` | `redis.register_function` |
 //! | `libraries/` | `redis`, `cjson`, `cmsgpack`, `bit`, `struct`, `os.clock`, and string patterns |
@@ -14,6 +15,7 @@ mod errors;
 mod heap;
 mod libraries;
 mod meter;
+mod parts;
 mod permissions;
 mod register;
 mod sandbox;
@@ -24,7 +26,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use quorate_frontend::memory::NodeMemory;
-use quorate_redis::script::{Call, Data, Evaluation, Evaluator};
+use quorate_redis::script::{Call, Data, Evaluation, Evaluator, ScriptMemory};
 use quorate_redis::{Refusal, Reply};
 use values::encoded_error;
 
@@ -50,7 +52,7 @@ pub struct LuaEvaluator;
 impl LuaEvaluator {
     /// Sets the budget for all interpreters of the process. Only a call before the first script counts.
     pub fn limit_memory(budget: &NodeMemory) {
-        heap::POOL.get_or_init(|| budget.scripts.clone());
+        heap::BUDGET.get_or_init(|| budget.clone());
     }
 }
 
@@ -76,6 +78,10 @@ impl Evaluator for LuaEvaluator {
             Err(abort) => Reply::Value(encoded_error(format!("ERR {abort}; it had no effect"))),
         };
         Evaluation { reply, is_aborted, spent: began.elapsed() }
+    }
+
+    fn memory(&self) -> Option<Box<dyn ScriptMemory>> {
+        Some(Box::new(heap::DataReservation::new()))
     }
 }
 

@@ -139,6 +139,7 @@ impl Sandbox {
     ) -> Result<Bytes, Abort> {
         let width = if data.has_restarted() { Width::Wide } else { Width::Narrow };
         self.meter.start(time_max, width, data.cancellation());
+        self.meter.set_level(data.level());
         let mut reply = self.reply(call, data);
         if self.meter.aborted() == Some(Abort::Narrow) {
             data.restart();

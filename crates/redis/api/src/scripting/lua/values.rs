@@ -2,10 +2,11 @@
 
 use bytes::{Bytes, BytesMut};
 use mlua::{IntoLua, Lua, Table, Value};
+use quorate_redis::command::VALUE_BYTES_MAX;
 
 use super::meter::{Abort, Meter};
 use crate::resp::encoded::Token;
-use crate::resp::value::{ErrorText, Resp, bulk, line};
+use crate::resp::value::{self as resp, ErrorText, Resp, bulk, line};
 
 /// How deep tables may lie in each other where Rust walks them.
 pub(super) const DEPTH_MAX: usize = 128;
@@ -35,8 +36,35 @@ pub(super) fn tagged(lua: &Lua, tag: &str, value: impl IntoLua) -> mlua::Result<
     lua.create_table_from([(tag, value)]).map(Value::Table)
 }
 
+/// A reply as a script gets it. Each element of an array is freed once Lua has its copy.
+pub(super) fn from_reply(
+    lua: &Lua,
+    reply: resp::Value,
+    resp: Resp,
+    meter: &Meter,
+) -> mlua::Result<Value> {
+    match reply {
+        resp::Value::Bulk(text) => {
+            meter.step(8).and_then(|()| lua.create_string(&text).map(Value::String))
+        }
+        resp::Value::Array(elements) => {
+            let table = lua.create_table_with_capacity(elements.len(), 0)?;
+            for (place, element) in (1_usize..).zip(elements) {
+                table.raw_set(place, from_reply(lua, element, resp, meter)?)?;
+            }
+            Ok(Value::Table(table))
+        }
+        reply => {
+            let mut encoded = BytesMut::new();
+            reply.encode(resp, &mut encoded);
+            drop(reply);
+            from_resp(lua, &mut &encoded[..], meter)
+        }
+    }
+}
+
 /// Takes a reply off bytes that this node has encoded.
-pub(super) fn from_resp(lua: &Lua, rest: &mut &[u8], meter: &Meter) -> mlua::Result<Value> {
+fn from_resp(lua: &Lua, rest: &mut &[u8], meter: &Meter) -> mlua::Result<Value> {
     meter.step(8)?;
     let token = Token::take(rest).ok_or_else(|| mlua::Error::runtime("a reply is cut short"))?;
     let number = || str::from_utf8(token.line).ok().and_then(|text| text.parse::<f64>().ok());
@@ -73,13 +101,16 @@ pub(super) fn from_resp(lua: &Lua, rest: &mut &[u8], meter: &Meter) -> mlua::Res
 
 /// What a script has returned, in RESP3. `resp` is the version that the script has chosen.
 pub(super) fn to_resp3(value: &Value, resp: Resp, meter: &Meter) -> mlua::Result<Bytes> {
-    let mut writer = Writer { into: BytesMut::new(), resp, meter };
+    // One string of the greatest length fits.
+    let bytes_max = meter.total_bytes_max() + 1024;
+    let mut writer = Writer { into: BytesMut::new(), bytes_max, resp, meter };
     writer.value(value, 0)?;
     Ok(writer.into.freeze())
 }
 
 struct Writer<'a> {
     into: BytesMut,
+    bytes_max: usize,
     resp: Resp,
     meter: &'a Meter,
 }
@@ -103,11 +134,13 @@ impl Writer<'_> {
             Value::Table(table) => self.table(table, depth + 1)?,
             _ => self.head(b'_', ""),
         }
-        // One string of the greatest length fits.
-        match self.into.len() > self.meter.string_bytes_max() + 1024 {
-            true => Err(self.meter.abort(Abort::Reply)),
-            false => Ok(()),
+        let room = self.bytes_max.checked_sub(self.into.len());
+        let room = room.ok_or_else(|| self.meter.abort(Abort::Reply))?;
+        if self.into.len() > VALUE_BYTES_MAX {
+            // Each growth would copy the reply. Pages that stay unused take no memory.
+            self.into.reserve(room);
         }
+        Ok(())
     }
 
     fn head(&mut self, kind: u8, text: impl ToString) {

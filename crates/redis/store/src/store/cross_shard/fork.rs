@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use quorate_engine::{AnyEngine, Engine, EngineError};
 
+use super::memory::LargeData;
 use super::steps::is_long_deletion;
-use crate::collection::ELEMENTS_MAX;
-use crate::command::{Command, UnixMillis, WRITTEN_BYTES_MAX};
+use crate::command::{Command, UnixMillis};
 use crate::cross_shard::WriteSet;
 use crate::feed::Feed;
 use crate::footprint::Footprint;
@@ -15,7 +15,7 @@ use crate::reply::{Refusal, Reply};
 use crate::script::{self, Call, Cancellation, Data, Evaluator};
 use crate::store::Store;
 use crate::store::eviction::UsedKeys;
-use crate::store::execute::{BATCH_BYTES, Savepoint, is_too_long_to_go_on};
+use crate::store::execute::Savepoint;
 use crate::wire;
 
 /// After how many bytes of commands the rest is left for another log entry.
@@ -28,6 +28,7 @@ pub struct Fork {
     /// The commands that have written, each with the encoded bytes of all up to it.
     writes: Vec<(Command, usize)>,
     used: UsedKeys,
+    pub(super) large: Option<LargeData>,
 }
 
 /// What a fork needs to run a script.
@@ -42,6 +43,8 @@ pub struct Scripting {
     pub is_out_of_memory: bool,
     /// Stops the script from outside.
     pub cancellation: Cancellation,
+    /// Whether the coordinator can get replies that are longer than those of commands.
+    pub allows_long_replies: bool,
 }
 
 /// A script that runs on a fork.
@@ -74,7 +77,8 @@ impl Store {
             store.counts = self.counts.clone();
         }
         store.begin();
-        Fork { store, numbers: self.meta.numbers, writes: Vec::new(), used: UsedKeys::default() }
+        let (writes, used) = (Vec::new(), UsedKeys::default());
+        Fork { store, numbers: self.meta.numbers, writes, used, large: None }
     }
 
     /// A fork for [`Fork::predict`]. It has the time of a transaction, even if the store's time has moved on since the grant.
@@ -174,16 +178,9 @@ impl Fork {
         self.store.participation = Some(0);
         let (mut replies, mut bytes) = (Vec::with_capacity(commands.len()), 0);
         let mut elements = 0;
-        let bytes_max = self.store.answer_bytes_max().min(self.store.read_bytes_max);
+        self.begin_replies(scripting.is_some_and(|it| it.allows_long_replies));
         self.used.begin(commands);
         for command in commands {
-            let is_full = match self.store.visits_any_number() {
-                true => is_too_long_to_go_on(bytes, elements, bytes_max),
-                false => elements > 2 * ELEMENTS_MAX,
-            };
-            if is_full {
-                return Ok(Reply::Refused(Refusal::AnswerTooLong));
-            }
             let (reply, is_aborted) = match command.as_call().zip(scripting) {
                 Some((call, scripting)) => self.call(call, scripting)?,
                 None => (self.single(command)?, false),
@@ -193,10 +190,12 @@ impl Fork {
             }
             bytes += reply.bytes();
             elements += reply.elements();
-            if bytes > BATCH_BYTES + bytes_max {
-                return Ok(Reply::Refused(Refusal::AnswerTooLong));
-            }
             replies.push(reply);
+            if let Err(refusal) =
+                self.admit_replies((bytes, elements), replies.len() < commands.len())
+            {
+                return Ok(Reply::Refused(refusal));
+            }
         }
         Ok(Reply::List(replies))
     }
@@ -212,7 +211,8 @@ impl Fork {
         let before = self.savepoint();
         self.store.pending.budget.begin_slice();
         let reply = self.run(commands, None);
-        if self.store.pending.budget.end_slice() {
+        let may_be_long = self.has_memory() && reply == Ok(Reply::Refused(Refusal::AnswerTooLong));
+        if self.store.pending.budget.end_slice() || may_be_long {
             self.roll_back_to(before);
             return Ok(None);
         }
@@ -318,11 +318,14 @@ impl Fork {
         self.store.roll_back_to(savepoint);
     }
 
-    fn evaluate(&mut self, command: &Command) -> Result<Reply, EngineError> {
+    pub(super) fn evaluate(&mut self, command: &Command) -> Result<Reply, EngineError> {
         self.store.passed.set(0);
         if self.store.visits_any_number() {
             // The replicas apply the writes one by one, with heartbeats in between.
             self.store.pending.budget.renew_work();
+        }
+        if self.has_memory() {
+            self.store.pending.budget.cover_written();
         }
         self.store.set_unlogged(command.is_read());
         let reply = self.store.execute_single(command);
@@ -343,14 +346,25 @@ impl Fork {
         {
             return self.in_steps(command);
         }
+        if let Some(reply) = self.remove_if_heavy(command)? {
+            return Ok(reply);
+        }
+        self.in_one_piece(command)
+    }
+
+    /// As [`Fork::single`], unless the store finds the command too long.
+    pub(super) fn in_one_piece(&mut self, command: &Command) -> Result<Reply, EngineError> {
         let reply = self.evaluate(command)?;
         if reply == Reply::Refused(Refusal::Slow) {
             return self.in_steps(command);
         }
-        if !command.is_read() {
+        if reply == Reply::Refused(Refusal::AnswerTooLong) && command.is_read() {
+            return self.read_with_memory(command);
+        }
+        if !command.is_read() && !reply.is_beyond_limit() {
             let bytes = self.written_bytes() + wire::encode_command(command).len();
-            if (bytes + size_of_val(&self.writes[..])) as u64 > WRITTEN_BYTES_MAX {
-                return Ok(Reply::Refused(Refusal::OverBudget));
+            if let Err(refusal) = self.admit_writes(bytes + size_of_val(&self.writes[..])) {
+                return Ok(Reply::Refused(refusal));
             }
             self.writes.push((command.clone(), bytes));
         }

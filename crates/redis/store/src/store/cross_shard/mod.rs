@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `fork.rs` | evaluates commands beside the store, without changing it |
 //! | `journal.rs` | keeps prepared writes and decisions, and applies the writes |
+//! | `memory.rs` | lets a script get, write and return as much as the node's memory holds |
 //! | `steps.rs` | divides a long write into short ones |
 
 mod fork;
 mod journal;
+mod memory;
 mod steps;
 
 use super::Store;

@@ -7,14 +7,14 @@
 //! | command | steps |
 //! |---|---|
 //! | one that makes a whole value, such as `SUNIONSTORE` or `RENAME` | the parts of the value that the fork has computed |
-//! | the removal of a range of a sorted set | removals by rank |
+//! | the removal of a range of a sorted set; in a script also of one with many bytes | removals by rank |
 //! | the deletion of many keys | deletions of fewer keys |
 
 use bytes::Bytes;
 use quorate_engine::EngineError;
 
 use super::Fork;
-use crate::collection::{Collection, SortedAction, Span};
+use crate::collection::{Collection, ELEMENTS_MAX, End, SortedAction, Span};
 use crate::command::{Command, Kind};
 use crate::cross_shard::CrossShard;
 use crate::database::Database;
@@ -23,10 +23,13 @@ use crate::export::{COPY_TO, Export, RENAME_TO, destination, renamed_from};
 use crate::extended::Extended;
 use crate::reply::{Refusal, Reply};
 use crate::store::elements::{Outcome, told};
-use crate::store::stored_event;
+use crate::store::{Store, stored_event};
 
 /// How many members one step removes from a sorted set.
 const REMOVED_PER_STEP: u64 = 5_000;
+/// The same if the members have more than [`HEAVY_BYTES`] together.
+const REMOVED_PER_HEAVY_STEP: u64 = 50;
+const HEAVY_BYTES: usize = 16 << 20;
 /// How many keys one step deletes. Their longest records together are within the limit of work.
 const DELETED_PER_STEP: usize = 100;
 
@@ -49,17 +52,39 @@ impl Fork {
             let steps = keys.chunks(DELETED_PER_STEP).map(|it| Command::Delete { keys: it.into() });
             self.take_steps(database, steps.collect()).map(Reply::Integer)
         } else if let Some((key, span)) = removed_span(command) {
-            self.remove_in_steps(database, key, span)
+            self.remove_in_steps(database, key, span, REMOVED_PER_STEP)
         } else {
             self.install_in_steps(request)
         })
+    }
+
+    /// Removes a range of a sorted set in steps if that is part of a script, and its members have many bytes. None otherwise.
+    pub(super) fn remove_if_heavy(
+        &mut self,
+        request: &Command,
+    ) -> Result<Option<Reply>, EngineError> {
+        let (database, command) = request.unwrapped();
+        let Some((key, span @ (Span::Ranks { .. } | Span::Scores { .. }))) = removed_span(command)
+        else {
+            return Ok(None);
+        };
+        if !self.has_memory() || self.store.refuse(request).is_some() {
+            return Ok(None);
+        }
+        match self.store.read_in(self.store.id_of(database), |store| store.is_heavy(key, span)) {
+            Ok(true) => {
+                told(self.remove_in_steps(database, key, span, REMOVED_PER_HEAVY_STEP)).map(Some)
+            }
+            // The command itself meets a refusal again.
+            outcome => told(outcome.map(|_| Reply::Done)).map(|_| None),
+        }
     }
 
     /// Returns the sum of the steps' replies.
     fn take_steps(&mut self, database: Database, steps: Vec<Command>) -> Outcome<i64> {
         let mut sum = 0;
         for step in steps {
-            match self.single(&step.in_database(database))? {
+            match self.in_one_piece(&step.in_database(database))? {
                 Reply::Integer(count) => sum += count,
                 Reply::Refused(refusal) if refusal.is_limit() => return Err(refusal.into()),
                 // The earlier steps must not be committed alone, so this refusal has to be a limit too.
@@ -70,20 +95,26 @@ impl Fork {
         Ok(sum)
     }
 
-    fn remove_in_steps(&mut self, database: Database, key: &Bytes, span: &Span) -> Outcome {
+    fn remove_in_steps(
+        &mut self,
+        database: Database,
+        key: &Bytes,
+        span: &Span,
+        per_step: u64,
+    ) -> Outcome {
         let row = self.store.read_in(self.store.id_of(database), |store| {
             let set = store.look(store.now(), Kind::SortedSet, key)?.ok_or(Refusal::NoSuchKey)?;
             store.row_of(&set, span, false)
         })?;
         let start = row.first as i64;
         let end = |count: u64| start + count as i64 - 1;
-        let whole_steps = row.count.saturating_sub(1) / REMOVED_PER_STEP;
-        let step = CrossShard::RemoveRanks { key: key.clone(), start, end: end(REMOVED_PER_STEP) };
+        let whole_steps = row.count.saturating_sub(1) / per_step;
+        let step = CrossShard::RemoveRanks { key: key.clone(), start, end: end(per_step) };
         let mut steps = vec![Command::from(step); whole_steps as usize];
         // The last step has the notification of the command.
         let span = match span {
             Span::Ranks { .. } => {
-                Span::Ranks { start, end: end(row.count - whole_steps * REMOVED_PER_STEP) }
+                Span::Ranks { start, end: end(row.count - whole_steps * per_step) }
             }
             _ => span.clone(),
         };
@@ -125,6 +156,27 @@ impl Fork {
     }
 }
 
+impl Store {
+    /// Whether the removal of a span would handle more than [`HEAVY_BYTES`] of members one by one.
+    fn is_heavy(&self, key: &Bytes, span: &Span) -> Outcome<bool> {
+        let Some(set) = self.look(self.now(), Kind::SortedSet, key)? else { return Ok(false) };
+        let row = self.row_of(&set, span, false)?;
+        if row.count <= REMOVED_PER_HEAVY_STEP || row.count == set.length {
+            return Ok(false);
+        }
+        let mut bytes = 0;
+        // A removal of more members is divided in any case.
+        for member in self.members_in(&set, row, End::First)?.take(ELEMENTS_MAX as usize) {
+            let (name, _) = member?;
+            bytes += name.as_ref().len() + self.long_name_bytes(&set, &name)?;
+            if bytes > HEAVY_BYTES {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
 fn removed_span(command: &Command) -> Option<(&Bytes, &Span)> {
     match command {
         Command::Collection(Collection::Sorted { key, action: SortedAction::Remove { span } }) => {
@@ -161,7 +213,6 @@ mod tests {
     use crate::notification::{Classes, Setting};
     use crate::score::Score;
     use crate::slot::Slot;
-    use crate::store::Store;
     use crate::wire::{decode_command, encode_command};
 
     const NOW: UnixMillis = UnixMillis(1);

@@ -341,10 +341,14 @@ impl Data for Evaluating<'_> {
         if command.takes_room() && !has_written && self.store.is_out_of_memory() {
             return Some(Reply::Refused(Refusal::OutOfMemory));
         }
+        // A fork has memory for a longer reply.
+        let may_read_more =
+            command.is_read() && self.is_free.is_some() && self.store.visits_any_number();
         let reply = self.single(command).map_err(|error| self.failure = Some(error)).ok()?;
         self.passed_limit = match reply {
             // No single value is too long, but the writes together are.
             Err(Refusal::ValueTooLong) => None,
+            Ok(Reply::Refused(Refusal::AnswerTooLong)) if may_read_more => Some(Refusal::Slow),
             Ok(Reply::Refused(refusal)) | Err(refusal) => Some(refusal).filter(|it| it.is_limit()),
             Ok(_) => None,
         };
