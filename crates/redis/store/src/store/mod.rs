@@ -131,6 +131,7 @@ use meta::Meta;
 pub use notifications::stored_event;
 use pending::Pending;
 use removal::Deadlines;
+pub use removal::{AT_A_TICK, LONG_STEP_RECORDS};
 pub use script::Leader;
 use task::Sweeps;
 use value::Value;
@@ -173,6 +174,8 @@ pub struct Store {
     passed: Cell<u64>,
     /// See [`Store::limit_reads`].
     read_bytes_max: usize,
+    /// Replaces the limits of a reply while a script's read has [memory](crate::script::ScriptMemory) for more.
+    long_read_bytes: Option<usize>,
     /// Whether the present command is a read that no other replica repeats.
     is_unlogged: Cell<bool>,
     /// Whether the present command is refused as slow if it is long, so that a fork divides it (`cross_shard/steps.rs`).
@@ -260,6 +263,7 @@ impl Store {
             selected: Cell::new(None),
             passed: Cell::new(0),
             read_bytes_max: usize::MAX,
+            long_read_bytes: None,
             is_unlogged: Cell::new(false),
             defers_long_write: false,
             applied: Vec::new(),
@@ -403,7 +407,8 @@ impl Store {
     ) -> Result<Reply, EngineError> {
         self.prefetch(&command, true);
         let removals = if let Command::Tick = command { removal::AT_A_TICK } else { 0 };
-        self.apply_entry(at, locked_since, removals, |store| {
+        let traffic = self.pending.budget.traffic();
+        let reply = self.apply_entry(at, locked_since, removals, |store| {
             store.capturing.horizon = store.horizon(locked_since);
             if command == Command::Tick {
                 store.end_leases()?;
@@ -411,7 +416,11 @@ impl Store {
             let reply = store.execute(&command)?;
             store.expire_for_feeds(&command)?;
             store.meter().map(|()| reply)
-        })
+        });
+        if command == Command::Tick {
+            self.deadlines.note_step(self.pending.budget.traffic() - traffic);
+        }
+        reply
     }
 
     /// Lets the store act at another time than its own.
