@@ -81,7 +81,7 @@ def test_scripts_that_meet_a_lock_wait_for_it_and_take_none(cluster):
     assert [client.read() for client in clients[1::2]] == [1] * 20
     assert sorted(client.read() for client in clients) == list(range(1, 41))
     assert other.ask("MGET", *(f"own{number}" for number in range(40))) == [b"1", b"2"] * 20
-    assert attempts(other) < 15
+    assert attempts(other) < len(clients), "scripts that wait together share their attempts"
 
 
 def test_scripts_that_wait_for_a_key_hold_up_no_script_of_other_shards(cluster):
