@@ -11,7 +11,9 @@ use bytes::Bytes;
 
 use crate::lsm::{LsmEngine, LsmImport, LsmView};
 use crate::memory::{MemoryEngine, MemoryImport, MemoryView};
-use crate::{Batch, BatchNumber, Effort, Engine, Import, Reclaim, Result, Scrub, Size, View};
+use crate::{
+    Batch, BatchNumber, Effort, Engine, Import, OnDamage, Reclaim, Result, Scrub, Size, View,
+};
 
 type Bounds = (Bound<Bytes>, Bound<Bytes>);
 type Pairs<'a> = Box<dyn DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> + 'a>;
@@ -97,6 +99,16 @@ impl AnyEngine {
     fn prefetch_all(&self, keys: &mut dyn Iterator<Item = Bytes>, will_write: bool) {
         if let AnyEngine::Lsm(engine) = self {
             engine.prefetch(keys, will_write);
+        }
+    }
+}
+
+impl AnyView {
+    /// As [`Engine::salvage`], and it tells of the damage that it passes. A view in memory fails there instead.
+    pub fn salvage<'a>(&'a self, from: Bytes, on_damage: OnDamage<'a>) -> Changes<'a> {
+        match self {
+            AnyView::Lsm(view) => Box::new(view.salvage(from, on_damage)),
+            AnyView::Memory(view) => Box::new(view.pass(from..)),
         }
     }
 }

@@ -239,6 +239,9 @@ pub trait Engine: View + Sized + 'static {
     fn adopt(&mut self, import: Self::Import) -> Result<()>;
 }
 
+/// Is told the first and the last key that a damaged part of a map may have had.
+pub type OnDamage<'a> = &'a dyn Fn(&[u8], &[u8]);
+
 /// The check of one file, in steps and on any thread. The file stays while this is held.
 pub type Scrub = Box<dyn FileCheck>;
 

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Table, ValueType};
 
-use super::fault;
 use super::garbage::{Garbage, TombstoneFilter};
 use super::long_merges::MergeTurn;
 use super::memtable::Memtable;
@@ -23,7 +22,7 @@ use super::scan::Merge;
 use super::steps::{Orders, Steps, stopped};
 use super::tables::Tables;
 use super::tree_dir::{self, TreeDir};
-use super::{FlushObserver, Resources};
+use super::{FlushObserver, Resources, damaged_tree, fault};
 use crate::reclaim::Completion;
 use crate::{BatchNumber, DiskSpace, Effort, EngineError, Reclaim, Result};
 
@@ -142,6 +141,16 @@ struct State {
     plan: Arc<MergePlan>,
     wanted: Vec<Wanted>,
     reclaimed: Vec<Completion>,
+    damage: KeptDamage,
+}
+
+/// Whether the merges go [around damage](damaged_tree).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeptDamage {
+    None,
+    Unlocated,
+    /// The first frozen level.
+    From(u8),
 }
 
 /// How a job fares with its work.
@@ -209,6 +218,10 @@ impl Background {
             plan: Arc::default(),
             wanted: Vec::new(),
             reclaimed: Vec::new(),
+            damage: match damaged_tree::has_moved_runs(&tree) {
+                true => KeptDamage::Unlocated,
+                false => KeptDamage::None,
+            },
         };
         let shared = Arc::new(Shared { tree, state: Mutex::new(state), changed: Condvar::new() });
         shared.schedule(&mut shared.state());
@@ -265,6 +278,16 @@ impl Background {
             merge_bytes: if delays_writes { state.plan.memory_bytes } else { 0 },
             error,
             reclaimed,
+        }
+    }
+
+    /// Has the merges go on around the damage, which no other map will replace.
+    pub(super) fn accept_damage(&self) {
+        let mut state = self.shared.state();
+        if matches!(state.damage, KeptDamage::None | KeptDamage::Unlocated) {
+            (state.damage, state.has_new_tables) = (KeptDamage::Unlocated, true);
+            state.merging.held_until = None;
+            self.shared.schedule(&mut state);
         }
     }
 
@@ -496,6 +519,13 @@ impl Shared {
         state.has_new_tables = false;
         let durable = state.durable;
         let due: Vec<Wanted> = state.wanted.extract_if(.., |it| it.upto <= durable).collect();
+        if due.is_empty() && state.damage != KeptDamage::None {
+            drop(state);
+            let outcome = self.merge_around_damage();
+            let mut state = self.state();
+            state.has_new_tables |= outcome.is_err();
+            return outcome.map(|()| state.merging.error = None);
+        }
         drop(state);
         let is_full = due.iter().any(|wanted| wanted.effort == Effort::Full);
         let outcome = self.plan_merge().and_then(|mut plan| {
@@ -525,6 +555,36 @@ impl Shared {
             Err(_) => state.has_new_tables = true,
         }
         outcome.map(drop)
+    }
+
+    fn merge_around_damage(&self) -> Result<()> {
+        let OpenTree { tree, tree_dir, orders, .. } = &self.tree;
+        let known = self.state().damage;
+        let frozen = match known {
+            KeptDamage::From(level) => level,
+            KeptDamage::None | KeptDamage::Unlocated => {
+                damaged_tree::find_frozen_level(&self.tree)?
+            }
+        };
+        self.state().damage = KeptDamage::From(frozen);
+        let Some((step, frozen)) = damaged_tree::next_step(&self.tree, frozen) else {
+            return Ok(());
+        };
+        orders.merge_from(tree.next_table_id());
+        let merge = || tree.compact(step, KEEP_NO_OLD_VERSIONS);
+        match fault::guarded("merge tables of", tree_dir.path(), merge) {
+            Ok(()) => {
+                self.publish().damage = KeptDamage::From(frozen);
+                Ok(())
+            }
+            Err(error) => {
+                if error.is_damage() {
+                    let frozen = damaged_tree::find_frozen_level(&self.tree)?;
+                    self.state().damage = KeptDamage::From(frozen);
+                }
+                Err(error)
+            }
+        }
     }
 
     fn plan_merge(&self) -> Result<Arc<MergePlan>> {

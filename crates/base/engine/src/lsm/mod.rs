@@ -29,7 +29,8 @@
 //!
 //! *Damage.* Every block of a table carries a checksum, the list of tables another, the pointer to the tree a third. The
 //! library that reads tables panics on some inconsistencies. These panics are caught and reported as damage. A scrub checks a
-//! whole table. The blocks around a damaged one can still be read (`salvage`).
+//! whole table. The blocks around a damaged one can still be read (`salvage`), and the newer tables are still merged
+//! (`damaged_tree`).
 //!
 //! Open first: this file, `background`, `tree_dir`.
 
@@ -37,6 +38,7 @@ mod background;
 mod budget;
 mod cursor;
 mod cut;
+mod damaged_tree;
 mod fault;
 mod garbage;
 mod import;
@@ -90,7 +92,7 @@ const CHECK_GARBAGE_EVERY: Duration = Duration::from_secs(3);
 /// Up to how many sealed memtables a reclaim that is only tried adds one. They pile up on a full disk, and reads look into each.
 const SEALED_MAX: usize = 64;
 
-/// How many runs may pile up above a damaged table, which no merge can read. The library counts a level's runs in one byte.
+/// How many runs may pile up if damage has left no level to merge them into. The library counts a level's runs in one byte.
 const UNMERGED_RUNS_MAX: usize = 200;
 
 /// How many keys a poll passes of a range that a view has asked to be cached: some tens of microseconds of work.
@@ -405,6 +407,7 @@ impl Engine for LsmEngine {
             Err(error)
                 if error.is_damage() && self.now.tables.newest_runs() < UNMERGED_RUNS_MAX =>
             {
+                self.background.accept_damage();
                 self.mend_pointer()?;
                 self.background.flush_error().map_or(Ok(self.durable), Err)
             }
@@ -436,7 +439,7 @@ impl Engine for LsmEngine {
     }
 
     fn salvage(&self, from: Bytes) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> {
-        self.now.salvage(from)
+        self.now.salvage(from, &|_, _| {})
     }
 
     fn import(&mut self) -> Result<LsmImport> {
@@ -487,6 +490,17 @@ pub struct LsmView {
 impl fmt::Debug for LsmView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LsmView").finish_non_exhaustive()
+    }
+}
+
+impl LsmView {
+    /// See [`AnyView::salvage`](crate::AnyView::salvage).
+    pub(crate) fn salvage<'a>(
+        &'a self,
+        from: Bytes,
+        on_damage: crate::OnDamage<'a>,
+    ) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> + 'a {
+        self.snapshot.salvage(from, on_damage)
     }
 }
 

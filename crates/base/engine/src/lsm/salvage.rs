@@ -13,14 +13,18 @@ use super::index;
 use super::memtable::Change;
 use super::scan::{Merge, Snapshot, Source};
 use super::tables::Tables;
-use crate::Result;
+use crate::{OnDamage, Result};
 
 /// The highest key of the damaged blocks that were passed.
 type Doubt = Rc<RefCell<Bytes>>;
 
 impl Snapshot {
     /// See [`Engine::salvage`](crate::Engine::salvage).
-    pub(super) fn salvage(&self, from: Bytes) -> impl Iterator<Item = Result<Change>> + '_ {
+    pub(super) fn salvage<'a>(
+        &'a self,
+        from: Bytes,
+        on_damage: OnDamage<'a>,
+    ) -> impl Iterator<Item = Result<Change>> + 'a {
         let range = (std::ops::Bound::Included(from.clone()), std::ops::Bound::Unbounded);
         let doubt = Doubt::default();
         let in_memory = self
@@ -30,7 +34,7 @@ impl Snapshot {
         let in_files = self.tables.runs().map(|run| -> Source<'_> {
             let (from, doubt) = (from.clone(), doubt.clone());
             Box::new(run.iter().flat_map(move |table| {
-                intact_changes(&self.tables, table, from.clone(), doubt.clone())
+                intact_changes(&self.tables, table, from.clone(), doubt.clone(), on_damage)
             }))
         });
         // A merge compares the next changes of all sources, so it has met a damaged block before it gives a key of its range.
@@ -53,6 +57,7 @@ fn intact_changes<'a>(
     table: &'a Table,
     mut from: Bytes,
     doubt: Doubt,
+    on_damage: OnDamage<'a>,
 ) -> impl Iterator<Item = Result<Change>> + 'a {
     let last_key = Bytes::copy_from_slice(table.metadata.key_range.max());
     let mut changes = None;
@@ -73,6 +78,7 @@ fn intact_changes<'a>(
                 Err(error) if !error.is_damage() => return Some(Err(error)),
                 Ok(None) | Err(_) => last_key.clone(),
             };
+            on_damage(from.as_ref().max(table.metadata.key_range.min().as_ref()), &end);
             (from, changes) = (successor(&end), None);
             doubt.replace_with(|known| end.max(known.clone()));
         }

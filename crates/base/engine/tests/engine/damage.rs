@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use quorate_engine::lsm::Compression;
 use quorate_engine::{
     Batch, Engine, EngineError, EngineOptions, Import, Limits, LsmEngine, Resources, View,
 };
@@ -276,4 +277,76 @@ fn damage_that_a_reader_of_a_view_has_found_is_reported_until_another_map_is_ado
     engine.adopt(import).expect("there is room");
     assert!(former.get(b"key").is_err_and(|error| error.is_damage()));
     engine.poll().expect("the damage has gone, whatever a view of the former map finds");
+}
+
+/// Writes a value to some keys, and waits for the flush and the merges.
+fn overwrite(engine: &mut LsmEngine, map: &mut Map, keys: impl Iterator<Item = u32>, value: &str) {
+    let mut batch = Batch::default();
+    for key in keys {
+        let (key, value) =
+            (Bytes::from(format!("key {key:05}")), Bytes::from(format!("{value} {key}")));
+        batch.put(key.clone(), value.clone());
+        map.insert(key, value);
+    }
+    let written = engine.write(&mut batch);
+    engine.flush();
+    while engine.poll_despite_damage().expect("it takes writes") < written
+        || engine.size().is_merging
+    {
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
+}
+
+#[test]
+fn an_only_copy_goes_on_merging_above_a_damaged_table_of_any_level() {
+    for is_newest in [false, true] {
+        let (dir, mut map) = (tempfile::tempdir().expect("a directory"), Map::new());
+        let open = || {
+            let options = EngineOptions {
+                memtable_bytes: 1 << 30,
+                compression: Compression::None,
+                ..options()
+            };
+            LsmEngine::open(dir.path(), options).expect("the engine opens")
+        };
+        let tables = || files(&dir.path().join("1/tables"));
+        let mut engine = open();
+        overwrite(&mut engine, &mut map, 0..8_000, "oldest");
+        overwrite(&mut engine, &mut map, (0..8_000).step_by(16), "second");
+        overwrite(&mut engine, &mut map, (0..8_000).step_by(32), "newest");
+        engine.close().expect("the disk is well");
+        let marker: &[u8] = if is_newest { b"second 4016" } else { b"oldest 4001" };
+        for path in tables() {
+            let mut bytes = fs::read(&path).expect("it is there");
+            if let Some(at) = bytes.windows(marker.len()).position(|it| it == marker) {
+                bytes[at] ^= 1;
+                fs::write(&path, &bytes).expect("it can be written");
+            }
+        }
+        let refused = |engine: &LsmEngine, map: &Map| {
+            let is_refused = |(key, value): &(&Bytes, &Bytes)| {
+                engine.get(key).map(|it| assert_eq!(it.as_ref(), Some(*value))).is_err()
+            };
+            Vec::from_iter(map.iter().filter(is_refused).map(|(key, _)| key.clone()))
+        };
+        let mut engine = open();
+        let lost = refused(&engine, &map);
+        assert!(!lost.is_empty());
+        for round in 0..24 {
+            if round == 12 {
+                drop(engine);
+                engine = open();
+            }
+            overwrite(
+                &mut engine,
+                &mut map,
+                [0, 16, 7_999 - round].into_iter(),
+                &round.to_string(),
+            );
+        }
+        assert_eq!(refused(&engine, &map), lost);
+        drop(engine);
+        drop(open());
+        assert!(tables().len() < 10, "{:?}", tables());
+    }
 }
