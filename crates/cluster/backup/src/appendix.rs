@@ -289,7 +289,7 @@ fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
 }
 
 fn notes_on(root: &Backup) -> Vec<String> {
-    let Gaps { stale, missing, .. } = root.gaps();
+    let Gaps { stale, missing, damaged, .. } = root.gaps();
     let early = missing.map(|(upto, newest)| {
         format!(
             "the etcd keys end at revision {} of {}, because a replica lacks later writes",
@@ -299,15 +299,29 @@ fn notes_on(root: &Backup) -> Vec<String> {
     let stale = stale.iter().map(|(keys, last)| {
         format!("{} lack the writes after revision {}: a later transaction may be in only some of its shards", in_words(keys), last.0)
     });
-    early.into_iter().chain(stale).collect()
+    let no_history = damaged.as_ref().map(|_| {
+        format!("the store of the etcd keys is damaged, so the history up to revision {} may be missing", root.revision().0)
+    });
+    let damaged = damaged
+        .iter()
+        .flatten()
+        .map(|keys| format!("damage may have taken any of {}", in_words(keys)));
+    early.into_iter().chain(stale).chain(no_history).chain(damaged).collect()
 }
 
 fn in_words(range: &KeyRange) -> String {
+    // A key with a zero byte added is the next key.
+    let bound = |key: &[u8], [as_it_is, of_previous]: [&str; 2]| match key.strip_suffix(&[0]) {
+        Some(previous) if !previous.is_empty() => {
+            format!("{of_previous} \"{}\"", previous.escape_ascii())
+        }
+        _ => format!("{as_it_is} \"{}\"", key.escape_ascii()),
+    };
     let end = match &range.end {
-        RangeEnd::Before(end) => format!("to before \"{}\"", end.escape_ascii()),
+        RangeEnd::Before(end) => bound(end, ["to before", "up to"]),
         _ => "on".into(),
     };
-    format!("the keys of {RANGE_KEYSPACE} from \"{}\" {end}", range.start.escape_ascii())
+    format!("the keys of {RANGE_KEYSPACE} {} {end}", bound(&range.start, ["from", "from after"]))
 }
 
 #[cfg(test)]

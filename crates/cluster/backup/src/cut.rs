@@ -158,7 +158,11 @@ impl BackupService {
         }
         let directory = directory_of(&root)?;
         if !root.is_sharded() && (is_etcd || directory.is_unused()) {
-            let manifest = (!is_confirmed).then(|| Manifest::salvaged(&root, &[]));
+            if scope == BackupScope::Salvage {
+                root = self.without_damage(root).await?;
+            }
+            let is_salvaged = !is_confirmed || root.gaps().damaged.is_some();
+            let manifest = is_salvaged.then(|| Manifest::salvaged(&root, &[]));
             return Ok(ClusterBackup { root, manifest, views: Vec::new(), _session: None });
         }
         if is_etcd {

@@ -30,6 +30,9 @@ impl BackupService {
         for part in self.parts {
             part.salvage(self.node(), &mut root).await?;
         }
+        if matches!(reason, SalvageReason::Asked) {
+            root = self.without_damage(root).await?;
+        }
         self.drop_omitted(&directory_of(&root)?, &mut views);
         let views = newest_readable(views).await;
         let mut manifest = Manifest::salvaged(&root, &states_of(&views));
@@ -37,6 +40,7 @@ impl BackupService {
         let damaged = views.iter().find(|it| !it.skipped.is_empty());
         let damaged = damaged.map(|it| manifest.directory.name_of(GroupId(it.info.group)));
         views.iter().for_each(|view| manifest.note_skipped(view.info.group, &view.skipped));
+        let damaged = damaged.or(root.gaps().damaged.as_ref().map(|_| "some etcd keys".into()));
         let missing = manifest.missing().next().or(damaged);
         match (missing, reason) {
             (Some(what), SalvageReason::NoLeader) => {
@@ -52,6 +56,11 @@ impl BackupService {
             return Err(format!("member {name} has newer users than this node; ask that member"));
         }
         Ok(ClusterBackup { root, manifest: Some(manifest), views, _session: Some(session) })
+    }
+
+    /// See [`Backup::without_damage`].
+    pub(crate) async fn without_damage(&self, root: Backup) -> Result<Backup, String> {
+        self.node().run_blocking(move || root.without_damage()).await.map_err(text)?.map_err(text)
     }
 }
 

@@ -23,7 +23,7 @@ pub struct Backup {
     level: Level,
     directory: Bytes,
     gaps: Gaps,
-    store: Arc<dyn Source>,
+    store: Arc<Dump>,
     is_sharded: bool,
     /// What reads the keys of root's shards.
     shards: Option<AddShards>,
@@ -38,6 +38,8 @@ pub struct Gaps {
     pub stale: Vec<(KeyRange, Revision)>,
     /// The revision at which users' keys end, and root's revision, if these differ.
     pub missing: Option<(Revision, Revision)>,
+    /// The ranges in which damage has taken keys, if there is damage. The backup then has no history.
+    pub damaged: Option<Vec<KeyRange>>,
 }
 
 /// Reads a backup. It reads from the disk, so don't call it in an event loop.
@@ -72,17 +74,6 @@ pub trait Contents: Send {
     /// # Errors
     /// What the engine could not read.
     fn next(&mut self, records_max: usize) -> Result<Dumped, EngineError>;
-}
-
-/// A dump of any engine.
-trait Source: Send + Sync {
-    fn contents(&self, memory_bytes: usize) -> Box<dyn Contents>;
-}
-
-impl Source for Dump {
-    fn contents(&self, memory_bytes: usize) -> Box<dyn Contents> {
-        Box::new(self.clone().within(memory_bytes))
-    }
 }
 
 impl Contents for Dump {
@@ -184,7 +175,21 @@ impl Backup {
     /// # Errors
     /// What the engine could not read.
     pub fn check_root(&self) -> Result<(), EngineError> {
-        read_through(self.store.contents(MEMORY_BYTES))
+        read_through(self.of_root(MEMORY_BYTES))
+    }
+
+    /// The same, without the keys that damage in root's own store has taken. Don't call this in an event loop.
+    ///
+    /// # Errors
+    /// What the engine could not read for another reason.
+    pub fn without_damage(mut self) -> Result<Self, EngineError> {
+        if !self.is_sharded
+            && let Some((dump, lost)) = self.store.without_damage()?
+        {
+            (self.compact_revision, self.gaps.damaged) = (dump.compact_revision, Some(lost));
+            self.store = Arc::new(dump);
+        }
+        Ok(self)
     }
 
     /// Whether its keys are in shards. Their pages are read in the event loop.
@@ -194,11 +199,15 @@ impl Backup {
 
     /// Begins to read it. `memory_bytes` is as in [`Dump::within`].
     pub fn contents(&self, memory_bytes: usize) -> Box<dyn Contents> {
-        let root = self.store.contents(memory_bytes);
+        let root = self.of_root(memory_bytes);
         match self.shards.clone() {
             Some(add) => add(root),
             None => root,
         }
+    }
+
+    fn of_root(&self, memory_bytes: usize) -> Box<dyn Contents> {
+        Box::new(Dump::clone(&self.store).within(memory_bytes))
     }
 }
 

@@ -85,10 +85,7 @@ async fn sources(node: &LocalNode, before: &Backup) -> Result<Vec<Source>, Strin
     for event_loop in node.loops() {
         sources.extend(node.call_loop(event_loop, GetSources).await.unwrap_or_default());
     }
-    let check = move || {
-        sources.retain(|source| source.check().is_ok());
-        sources
-    };
+    let check = move || Vec::from_iter(sources.into_iter().filter_map(Source::or_what_is_left));
     let mut sources = node.run_blocking(check).await.map_err(text)?;
     let (directory, mut probes) = (directory_of(before)?, Vec::new());
     for group in directory.ranges().iter().map(|shard| shard.group()) {

@@ -39,6 +39,10 @@ pub struct Source {
     applied: Revision,
     compacted: ReadPoint,
     open: Arc<dyn Fn(Wanted) -> Box<dyn Contents> + Send + Sync>,
+    /// What `open` reads, if that is the shard's only copy.
+    only_copy: Option<Arc<Dump>>,
+    /// The ranges in which damage has taken keys, if it goes around damage.
+    damaged: Option<Vec<KeyRange>>,
 }
 
 /// The versions that are read of a source. It may give more.
@@ -78,7 +82,8 @@ impl Source {
         let open = move |Wanted { keys, compacted, upto, memory_bytes }| -> Box<dyn Contents> {
             Box::new(Merged::of_range(keys, (compacted, upto), memory_bytes, fetch.clone()))
         };
-        Source { group, bytes: 0, applied: Revision::LAST, compacted, open: Arc::new(open) }
+        let (applied, open) = (Revision::LAST, Arc::new(open));
+        Source { group, bytes: 0, applied, compacted, open, only_copy: None, damaged: None }
     }
 
     fn local(group: GroupId, dump: Dump, bytes: u64) -> Self {
@@ -93,7 +98,25 @@ impl Source {
             dump.prefix_compaction = wanted.compacted.prefix_compaction;
             Box::new(dump)
         };
-        Source { group, bytes, applied, compacted, open: Arc::new(open) }
+        Source {
+            group,
+            bytes,
+            applied,
+            compacted,
+            open: Arc::new(open),
+            only_copy: None,
+            damaged: None,
+        }
+    }
+
+    /// This source if it is sound, or what is left of an only copy. Don't call this in an event loop.
+    pub(crate) fn or_what_is_left(self) -> Option<Self> {
+        if self.check().is_ok() {
+            return Some(self);
+        }
+        let (dump, lost) = self.only_copy?.without_damage().ok()??;
+        let left = Source { damaged: Some(lost), ..Source::local(self.group, dump, self.bytes) };
+        left.check().is_ok().then_some(left)
     }
 
     /// Reads all of it. Don't call this in an event loop.
@@ -118,8 +141,11 @@ impl Ranges {
         let source = |group| {
             let replica = self.shards.get_mut(group)?;
             let is_usable = replica.applied() >= FIRST_INDEX && replica.why_unusable().is_none();
-            is_usable
-                .then(|| Source::local(group, replica.state.store.dump(), replica.occupied_bytes()))
+            is_usable.then(|| {
+                let dump = replica.state.store.dump();
+                let only_copy = replica.is_only_copy().then(|| Arc::new(dump.clone()));
+                Source { only_copy, ..Source::local(group, dump, replica.occupied_bytes()) }
+            })
         };
         groups.into_iter().filter_map(source).collect()
     }
@@ -153,7 +179,11 @@ pub fn salvage(backup: Backup, root: &mut Root, sources: &[Source]) -> Backup {
     });
     let stale = stale.collect();
     let is_behind = upto < newest || parts.iter().any(|(_, settled, _)| *settled < end);
-    let gaps = Gaps { lost, stale, missing: (upto < newest).then_some((upto, newest)) };
+    let damaged = parts.iter().filter_map(|(keys, _, source)| {
+        Some(Vec::from_iter(source.damaged.as_ref()?.iter().filter_map(|it| it.within(keys))))
+    });
+    let damaged = damaged.reduce(|all, more| [all, more].concat());
+    let gaps = Gaps { lost, stale, missing: (upto < newest).then_some((upto, newest)), damaged };
     let contents = move |root| -> Box<dyn Contents> {
         let part = |(keys, _, source): &(KeyRange, Revision, Source)| {
             let wanted = Wanted { keys: keys.clone(), compacted, upto: end, memory_bytes };

@@ -8,6 +8,9 @@
 //! A dump reads from a view, on any thread, in steps of a bounded size. It does not wait for deletions that are still being
 //! written: for each key that a range tombstone hides, it makes the deletion that the store will write.
 
+mod salvage;
+
+use std::cell::Cell;
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 use std::vec::IntoIter;
@@ -20,7 +23,7 @@ use super::layout::{
     Place, damaged, is_live, key_of_history, key_of_live, live_key, split_history, versions_behind,
 };
 use super::leases::Leases;
-use super::map::Map;
+use super::map::{Map, Pair};
 use super::range_tombstones::RangeTombstone;
 use super::version::Version;
 use super::{AuthDump, AuthTable, Store};
@@ -57,6 +60,8 @@ pub struct Dump {
     is_first_pass: bool,
     found: Oldest,
     ready: IntoIter<Found>,
+    /// The damaged parts of the newest versions, if the dump [goes around](Dump::without_damage) damage.
+    damaged: Option<Vec<salvage::Damaged>>,
     is_over: bool,
 }
 
@@ -185,6 +190,7 @@ impl Store {
             is_first_pass: true,
             found: Oldest::default(),
             ready: IntoIter::default(),
+            damaged: None,
             is_over: false,
         }
     }
@@ -250,7 +256,21 @@ impl Dump {
         let map = Map::new(&self.view);
         let (mut records, mut bytes) = (0, 0);
         let mut arena = Arena::default();
-        for pair in map.scan(versions_behind(self.pass.behind.as_ref())) {
+        let has_new_damage = Cell::new(false);
+        let on_damage = |first: &[u8], last: &[u8]| {
+            let known = self.damaged.as_deref().unwrap_or_default();
+            has_new_damage.set(has_new_damage.get() || salvage::is_new(known, first, last));
+        };
+        let pairs: Box<dyn Iterator<Item = Pair> + '_> = match self.damaged {
+            None => Box::new(map.scan(versions_behind(self.pass.behind.as_ref()))),
+            Some(_) => Box::new(salvage::newest(&self.view, self.pass.behind.as_ref(), &on_damage)),
+        };
+        // Damage may also come after the last pair.
+        for pair in pairs.map(Some).chain([None]) {
+            if has_new_damage.get() {
+                return Err(damaged("the store", "it has more damage than before; try again"));
+            }
+            let Some(pair) = pair else { break };
             if records == records_max || bytes >= STEP_BYTES {
                 return Ok(());
             }
