@@ -101,7 +101,7 @@ pub struct Shard {
     pub leader: Option<NodeId>,
     /// Whether its replicas must not move for the sake of balance or zones. Lost replicas are still replaced.
     pub is_pinned: bool,
-    /// Whether it is being split. Its replicas do not change meanwhile.
+    /// Whether it is being split, or cannot be copied for another reason. Its replicas do not change meanwhile.
     pub is_splitting: bool,
     /// The only nodes that can serve its clients; empty if all can.
     pub servers: Vec<NodeId>,

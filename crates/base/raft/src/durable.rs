@@ -113,6 +113,21 @@ impl Hash for Durable {
 }
 
 impl Durable {
+    /// The record that repeats all but the entries, and begins an empty log behind a snapshot.
+    pub fn into_record_at(self, snapshot: Snapshot) -> Record {
+        Record::Compacted {
+            commit: snapshot.index,
+            snapshot,
+            keeps_tail: false,
+            incarnation: self.incarnation,
+            born: self.born,
+            boot: self.boot,
+            known: self.known,
+            term: self.term,
+            vote: self.vote,
+        }
+    }
+
     /// Takes in one more record, of this number.
     pub(super) fn fold(&mut self, number: u64, record: Record) {
         match record {

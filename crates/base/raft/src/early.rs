@@ -5,6 +5,7 @@
 //! So the follower also keeps what it has refused. A leader's log only grows within its term, so two pieces of it that meet are a
 //! message that the leader could have sent. That message is then checked like any other.
 
+use super::Raft;
 use super::log::{Entry, Index, Term};
 use super::message::Append;
 
@@ -15,6 +16,21 @@ pub(super) struct EarlyEntries {
     /// In the order of their indexes.
     entries: Vec<(Index, Entry)>,
     bytes: usize,
+}
+
+impl Raft {
+    /// The memory of the entries that have overtaken earlier ones.
+    pub fn early_bytes(&self) -> usize {
+        self.early.bytes
+    }
+
+    /// Drops those beyond so many bytes, for a host that shares its memory among groups. The leader sends them again.
+    pub fn limit_early_bytes(&mut self, bytes_max: usize) {
+        if self.early.bytes > bytes_max {
+            self.early.cut_to(bytes_max);
+            self.early.entries.shrink_to_fit();
+        }
+    }
 }
 
 impl EarlyEntries {
@@ -32,11 +48,7 @@ impl EarlyEntries {
             };
             self.bytes += size(&entry);
             self.entries.insert(at, (index, entry));
-            while self.bytes > bytes_max
-                && let Some((_, last)) = self.entries.pop()
-            {
-                self.bytes -= size(&last);
-            }
+            self.cut_to(bytes_max);
             if at >= self.entries.len() {
                 return;
             }
@@ -68,6 +80,14 @@ impl EarlyEntries {
         self.entries.drain(..used);
         if self.entries.is_empty() {
             self.forget();
+        }
+    }
+
+    fn cut_to(&mut self, bytes_max: usize) {
+        while self.bytes > bytes_max
+            && let Some((_, last)) = self.entries.pop()
+        {
+            self.bytes -= size(&last);
         }
     }
 

@@ -15,6 +15,7 @@
 //! takes ([`transfer`]); nothing of it is held here. A member whose state is damaged gets one too.
 //! An idle group sends nothing ([`sleep`], off unless asked for), and a busy one sends less ([`thrift`], likewise).
 //! A follower may keep entries that have overtaken earlier ones (`early.rs`), instead of waiting for them to be sent again.
+//! The only voter of a group may take back an entry that its application cannot apply ([`withdrawal`]).
 //! Omitted: catching up from another follower; what became of own proposals in a part of the log that a snapshot stands
 //! for (their outcome is unknown).
 //! Cost: 2 message delays and 2(n − 1) messages a batch at the leader; a read 2 delays, or none with a lease ([`lease`],
@@ -39,6 +40,7 @@ pub mod sleep;
 pub mod snapshot;
 pub mod thrift;
 pub mod transfer;
+pub mod withdrawal;
 pub mod words;
 
 mod early;
@@ -79,6 +81,7 @@ use reads::{LeaderReads, Reads};
 use replication::Progress;
 use sleep::Rest;
 use transfer::Receipt;
+use withdrawal::Withdrawals;
 
 /// What servers set [`Config::early_bytes_max`] to.
 pub const EARLY_BYTES: usize = 256 << 10;
@@ -190,6 +193,8 @@ pub struct Config {
     pub nap: Duration,
     /// Whether a leader takes in members that lost their memory by itself.
     pub readmit_members: bool,
+    /// Whether an only voter sends its learners only applied entries, so that it can still [withdraw](withdrawal) the others.
+    pub holds_back_from_learners: bool,
     /// Whether a new member waits until it has heard from all members of `bootstrap` ([`founding`]).
     pub awaits_founders: bool,
     /// Whether a busy group saves messages and syncs ([`thrift`]). Members may differ in this.
@@ -230,6 +235,7 @@ impl Config {
             sleeps_after: None,
             nap: Duration::from_secs(60),
             readmit_members: true,
+            holds_back_from_learners: false,
             awaits_founders: false,
             is_thrifty: false,
             is_thrifty_with_reads: false,
@@ -298,6 +304,7 @@ pub struct Raft {
     /// The record that says which run this is, until it is durable.
     unsynced_run: Option<u64>,
     early: EarlyEntries,
+    withdrawals: Withdrawals,
     /// A snapshot that is coming in.
     receipt: Option<Receipt>,
     /// Whether the application's state is of no use until a snapshot is installed.
@@ -392,6 +399,7 @@ impl Raft {
             unreleased: None,
             unsynced_run: None,
             early: EarlyEntries::default(),
+            withdrawals: Withdrawals::default(),
             receipt: None,
             needs_snapshot: false,
             role: Role::Follower { leader: None },

@@ -87,6 +87,11 @@ impl Membership {
             || self.members.get(&node).is_some_and(|member| member.standing == Standing::Voter)
     }
 
+    /// Whether a single vote decides.
+    pub fn has_one_voter(&self) -> bool {
+        voters_of(&self.members).next().is_some_and(|it| self.is_only_voter(it))
+    }
+
     /// Whether a node's vote is the only one that counts.
     pub fn is_only_voter(&self, node: NodeId) -> bool {
         let mut voters = voters_of(&self.members).chain(self.outgoing.keys().copied());

@@ -363,7 +363,8 @@ impl Raft {
         entries: Vec<Entry>,
         out: &mut Out<'_, Self>,
     ) {
-        let number = out.persist(Record::Appended { after, entries, commit: self.commit });
+        let commit = self.commit_to_write();
+        let number = out.persist(Record::Appended { after, entries, commit });
         self.unsynced.push_back((number, self.log.last_index()));
         self.needed.appended(number, self.log.last_index());
     }
@@ -387,6 +388,9 @@ impl Raft {
     /// Leader: sends every follower what it lacks, and a message without entries to those that are owed one.
     pub(super) fn replicate(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         self.look_after_transfers();
+        let members = self.memberships.newest();
+        let is_only_voter = members.is_only_voter(config.me)
+            && self.memberships.committed(self.commit).is_only_voter(config.me);
         let Role::Leader(leader) = &mut self.role else { return };
         let (round, is_term_open) = (leader.reads.round(), self.commit >= leader.opened_at);
         let log = &self.log;
@@ -414,7 +418,10 @@ impl Raft {
             if is_spare && !progress.owes_message {
                 continue;
             }
+            // A member that is being removed must hear of that before it is committed.
+            let is_held_back = is_only_voter && members.get(*peer).is_some();
             let newest = if is_spare { self.commit } else { self.log.last_index() };
+            let newest = self.withdrawals.limit_for(is_held_back, newest);
             if progress.owes_message && progress.is_congested(config) {
                 // A message that need not wait for what is under way ([`Message::is_bulk`]), so that the follower keeps to
                 // us, and we learn that it does. It asks for nothing that is under way.
@@ -533,6 +540,7 @@ impl Raft {
         }
         self.unsynced_run.take_if(|number| *number <= upto);
         self.memory.on_synced(upto);
+        self.withdrawals.on_synced(upto);
         self.release(upto, out);
         self.on_vote_synced(config, upto, out);
         self.advance_commit(config, out);

@@ -13,13 +13,10 @@ use std::sync::Arc;
 
 use quorate_core::Out;
 
-use super::log::{Entry, Index, Term, bytes_of};
+use super::log::{Entry, Index, Term};
 use super::membership::Membership;
 use super::replication::Progress;
 use super::{Config, Durable, Raft, Record, Role, changes};
-
-/// The most bytes that a [withdrawal](Raft::withdraw) writes again.
-const WITHDRAWAL_BYTES_MAX: usize = 128 << 20;
 
 /// The memory that a host grants for the entries that compaction keeps.
 #[derive(Clone, Copy, Debug)]
@@ -194,37 +191,6 @@ impl Raft {
         true
     }
 
-    /// Empties an own proposal of this run that the application cannot apply, and so has told no client of. That is safe only
-    /// in a group without another member, because no other log has the entry. Returns whether it was done; the entry is then
-    /// not [durable](Raft::durable_index) until its new record is.
-    pub fn withdraw(&mut self, config: &Config, index: Index, out: &mut Out<'_, Self>) -> bool {
-        let is_own =
-            |it: &Entry| it.origin.is_some_and(|it| it.node == config.me && it.boot == self.boot);
-        let has_only_me = |members: &Membership| members.nodes().iter().all(|it| *it == config.me);
-        // A member that was removed after the entry may have applied it, and may have answered its client.
-        let is_alone = has_only_me(self.memberships.newest())
-            && self.log.snapshot_at(index).is_some_and(|it| has_only_me(&it.membership));
-        if !is_alone || !self.log.get(index).is_some_and(is_own) {
-            return false;
-        }
-        let mut entries = self.log.slice(index..=self.log.last_index()).to_vec();
-        if !entries.iter().filter_map(|it| it.membership.as_deref()).all(has_only_me) {
-            return false;
-        }
-        (entries[0].origin, entries[0].payload) = (None, Default::default());
-        // As in `write_again`, one record must hold them all.
-        if bytes_of(&entries) > WITHDRAWAL_BYTES_MAX {
-            return false;
-        }
-        let before = index.previous();
-        self.log.truncate_after(before);
-        entries.iter().for_each(|it| self.log.push(it.clone()));
-        self.durable = self.durable.min(before);
-        self.unsynced.iter_mut().for_each(|(_, last)| *last = before.min(*last));
-        self.persist_entries(before, entries, out);
-        true
-    }
-
     /// The first entry up to `upto` that is kept for followers, and the memory of the kept entries.
     fn first_kept(&self, config: &Config, upto: Index, room: KeptRoom) -> (Index, usize) {
         let first = self.log.first_index();
@@ -271,7 +237,7 @@ impl Raft {
             known: self.memory.known.clone(),
             term: self.term,
             vote: self.vote,
-            commit: self.commit,
+            commit: self.commit_to_write(),
         };
         if let Record::Compacted { incarnation, known, vote, .. } = &mut record {
             if config.mutants.has("forgets_vote_when_compacting") {

@@ -95,7 +95,7 @@ impl Raft {
 
     /// Whether no commit waits for the entries that this member has yet to sync.
     pub fn may_sync_late(&self) -> bool {
-        self.commit == self.log.last_index()
+        self.commit == self.log.last_index() && !self.withdrawals.awaits_sync()
     }
 
     /// The newest round of reads that this member has opened, or has been asked to confirm.

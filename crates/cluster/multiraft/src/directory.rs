@@ -160,6 +160,9 @@ pub struct ShardEntry {
     /// The term whose leader a user has asked to yield to the preferred leader; else 0. Since level 18.
     #[prost(uint64, tag = "49")]
     yielding_term: u64,
+    /// Whether its only replica is damaged, and so cannot be copied. Since level 21.
+    #[prost(bool, tag = "62")]
+    is_damaged: bool,
 }
 
 /// A split that is to be made.
@@ -438,6 +441,9 @@ impl Directory {
     ) -> Result<Directory, &'static str> {
         let mut next = self.clone();
         let shard = self.idle_shard(group)?;
+        if shard.is_damaged {
+            return Err("a move of a shard whose only replica is damaged; see quorate doctor");
+        }
         if !shard.is_at(from) {
             return Err(
                 "a move from a member that has no replica of the shard; see quorate shards list",

@@ -11,7 +11,8 @@
 //! The limit changes when an entry is applied, but never its effect. A replica that cannot flush neither counts nor waits,
 //! so each wait ends. Followers alone can keep the total above the limit, so a replica that holds very little still goes on.
 //!
-//! After a flush, a replica *keeps* some entries for followers that are behind. Those have a second limit.
+//! After a flush, a replica *keeps* some entries for followers that are behind. Those have a second limit. The
+//! *early* entries of followers, which have overtaken others on their way, count towards it too.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -63,6 +64,7 @@ pub(crate) struct Part {
 pub(crate) struct MemoryAccount {
     unflushed: Part,
     kept: Part,
+    early: Part,
     /// The memory of all entries that were applied since the start.
     applied_bytes: u64,
     /// The growth that `unflushed` does not show yet.
@@ -106,6 +108,7 @@ impl ReplicaMemory {
         MemoryAccount {
             unflushed: Part { total: self.unflushed.clone(), bytes: 0 },
             kept: Part { total: self.kept.clone(), bytes: 0 },
+            early: Part { total: self.kept.clone(), bytes: 0 },
             applied_bytes: 0,
             unreported_bytes: 0,
             can_flush: true,
@@ -244,6 +247,15 @@ impl MemoryAccount {
         self.kept.set(bytes);
     }
 
+    /// Counts the early entries of a follower. Returns how many of their bytes it may keep: slow followers need the rest more.
+    pub(crate) fn grant_early(&mut self, bytes: usize) -> usize {
+        if bytes > 0 || self.early.bytes > 0 {
+            let room = (self.early.total.bytes_max / 2).saturating_sub(self.early.others());
+            self.early.set(bytes.min(room));
+        }
+        self.early.bytes
+    }
+
     /// Whether the replica keeps more than an idle one may.
     pub(crate) fn keeps_too_much(&self) -> bool {
         self.can_flush && self.kept.bytes > self.kept_room(true).spare_bytes
@@ -297,6 +309,15 @@ mod tests {
         assert!(leader.wants_flush(false));
         leader.measure(100, Size::default());
         assert!(leader.admits(MIB));
+    }
+
+    #[test]
+    fn the_early_entries_of_any_number_of_followers_are_bounded_together() {
+        let memory = ReplicaMemory::new(16 * MIB, 16 * MIB, 0);
+        let mut followers = Vec::from_iter((0..1_000).map(|_| memory.account()));
+        let granted: usize = followers.iter_mut().map(|it| it.grant_early(MIB / 4)).sum();
+        assert_eq!((granted, memory.account().kept_room(false).bytes), (8 * MIB, 8 * MIB));
+        assert_eq!([followers[0].grant_early(0), followers[999].grant_early(100)], [0, 100]);
     }
 
     #[test]

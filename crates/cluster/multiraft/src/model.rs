@@ -54,6 +54,9 @@ pub trait StateMachine: Storage {
     /// The result of an entry or a query.
     type Reply;
 
+    /// Whether applying an entry reads the storage, and so may meet damage.
+    const READS_TO_APPLY: bool = true;
+
     /// Applies an entry. After an error the state must be unchanged.
     fn apply(&mut self, entry: Committed<'_>) -> Result<Self::Reply, Stop>;
 
@@ -143,6 +146,12 @@ pub trait Storage {
     /// stored. It is asked between two imports.
     fn held(&mut self) -> Bytes {
         Bytes::new()
+    }
+
+    /// Drops the state, if the last snapshot has found no room beside it and cannot use all of it. Returns the reason if it has.
+    /// It is asked before [`Storage::held`].
+    fn yield_to_snapshot(&mut self) -> Option<EngineError> {
+        None
     }
 
     /// As [`Storage::export`], for a replica that [holds](Storage::held) a part of the state.

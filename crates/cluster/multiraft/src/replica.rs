@@ -23,7 +23,7 @@ use crate::model::{StateMachine, Stop};
 use crate::router::sessions::Sessions;
 use crate::wire::{SnapshotEncoder, decode_snapshot};
 use crate::{Config, Context, Failure, ROOT};
-use integrity::Integrity;
+use integrity::{Integrity, Unconfirmed};
 use maintenance::Maintenance;
 use transfers::Transfers;
 
@@ -86,6 +86,7 @@ pub struct Replica<S: StateMachine> {
     maintenance: Maintenance,
     pub(crate) memory: MemoryAccount,
     integrity: Integrity,
+    unconfirmed: Unconfirmed<S::Reply>,
     /// Each view for a [backup](crate::backup) holds a clone.
     pub(crate) pins: Arc<()>,
     /// The answer to [`CATCH_UP_READ`].
@@ -153,12 +154,14 @@ impl<S: StateMachine> Replica<S> {
             maintenance: Maintenance::beginning(applied.index),
             memory,
             integrity: Integrity::default(),
+            unconfirmed: VecDeque::new(),
             pins: Arc::default(),
             catch_up: None,
             announced: (raft::Term(0), Index(0)),
             last_leader: None,
             leader_changes: 0,
         };
+        replica.prepare_withdrawals(&applied, cx);
         match stop {
             Some(Stop::Storage(error)) if is_usable && replica.is_only_copy() => {
                 replica.keep_damage(error);
@@ -299,6 +302,7 @@ impl<S: StateMachine> Replica<S> {
         let round = self.raft.read_round();
         self.with_raft(cx, |raft, config, out| raft.step(config, input, out));
         cx.host.read_rounds += u64::from(self.raft.read_round() != round);
+        self.raft.limit_early_bytes(self.memory.grant_early(self.raft.early_bytes()));
         self.after_step(cx);
     }
 
@@ -315,6 +319,7 @@ impl<S: StateMachine> Replica<S> {
             self.last_leader = leader;
         }
         self.apply_committed(cx);
+        self.release_confirmed(cx);
         self.answer_queries(cx);
         self.transfer(cx);
         self.arm_overdue(cx);

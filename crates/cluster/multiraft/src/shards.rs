@@ -6,6 +6,7 @@
 //! Only *busy* replicas are ticked, so an idle shard costs almost nothing. A replica is busy from the moment that it applies an
 //! entry until its state is durable. A model that has more to do for it calls [`Shards::wake`].
 
+mod damaged;
 mod leadership;
 mod lifecycle;
 pub(crate) mod members;
@@ -75,6 +76,8 @@ pub struct Shards<M: Model> {
     leadership: SortedMap<GroupId, Leadership>,
     /// The shards whose size is far from that in the directory, and for how many surveys it has been.
     resized: SortedMap<GroupId, u32>,
+    /// The shards whose damage has come or gone since the directory has heard of it.
+    unreported_damage: Vec<GroupId>,
     /// The first replicas of recovered shards, while they are being made.
     rebuilds: SortedMap<GroupId, Rebuild<M>>,
     /// The groups that are kept only for a recovery. Their replicas hear no peer and serve no request.
@@ -113,6 +116,7 @@ impl<M: Model> Shards<M> {
             unstarted: SortedSet::new(),
             leadership: SortedMap::new(),
             resized: SortedMap::new(),
+            unreported_damage: Vec::new(),
             rebuilds: SortedMap::new(),
             replaced: SortedSet::new(),
             followed: Arc::default(),

@@ -36,7 +36,7 @@ use crate::host::{Record, RecordBody};
 use entries::WireEntry;
 use memory::{WireHandshake, WireKnown, born_in, handshake, known, wire_handshake, wire_known};
 use relay::WireRelay;
-pub(crate) use snapshot::SnapshotEncoder;
+pub(crate) use snapshot::{SnapshotEncoder, says_confirming};
 use snapshot::{WireChunksTaken, WireCompacted, WireInstallSnapshot, WireSnapshot};
 
 /// A longer message is mostly payloads.

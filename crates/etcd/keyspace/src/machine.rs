@@ -82,7 +82,7 @@ impl StateMachine for RangeState {
 
     fn apply(&mut self, entry: Committed<'_>) -> Result<Reply, Stop> {
         // Damage in the only copy must fail a write before root commits it.
-        let is_alone = entry.raft.membership().members.len() == 1;
+        let is_alone = entry.raft.membership().has_one_voter();
         let probe = |stages: &[Stage]| {
             stages.iter().filter(|_| is_alone).try_for_each(|it| self.store.probe(it))
         };

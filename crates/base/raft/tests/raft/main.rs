@@ -21,5 +21,6 @@ mod storm;
 mod thrift;
 mod timed;
 mod weather;
+mod withdrawal;
 
 const GOLDEN_FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/raft/golden");

@@ -240,6 +240,20 @@ impl Directory {
         next
     }
 
+    /// The next directory, which says whether the only replica of a shard is damaged. Damage cancels a copy of the shard.
+    pub(crate) fn with_damage(&self, group: GroupId, is_damaged: bool) -> Directory {
+        let mut next = self.clone();
+        next.change_shard(group, &mut |shard| {
+            shard.is_damaged = is_damaged;
+            if is_damaged && shard.joining_node.is_some() {
+                let stays = shard.leaving().next();
+                shard.begin(Step::Cancel { stays });
+            }
+        });
+        next.version += 1;
+        next
+    }
+
     /// The next directory, in which the balancer's steps have begun and only members are draining; none if nothing changes.
     pub fn begin_steps(&self, steps: &[(usize, Step)], root: &Membership) -> Option<Directory> {
         let mut next = self.clone();
@@ -275,6 +289,11 @@ impl ShardEntry {
         self.is_pinned || self.assignment.is_some()
     }
 
+    /// Whether its only replica is damaged, so that it gets no other.
+    pub fn is_damaged(&self) -> bool {
+        self.is_damaged
+    }
+
     /// The size of a replica, as its leader has last reported it. Small shards report none.
     pub fn bytes(&self) -> u64 {
         self.bytes
@@ -296,7 +315,8 @@ impl ShardEntry {
             is_splitting: self.plan.is_some()
                 || self.halves.is_some()
                 || self.parent != 0
-                || self.recovery.is_some(),
+                || self.recovery.is_some()
+                || self.is_damaged,
             servers: Vec::new(),
             assigned: self.assigned().collect(),
         }
@@ -358,6 +378,24 @@ mod tests {
             let unpinned = moving.change_placement(PlacementChange::Unpin(FIRST), &root(5));
             assert_eq!(unpinned.map(|it| it.shards[0].is_pinned), Ok(false));
         }
+    }
+
+    #[test]
+    fn a_damaged_shard_loses_its_planned_copy_and_gets_no_other() {
+        let sound = create_slots(1, 1).adopt();
+        let moving = sound.plan_move(FIRST, NodeId(1), NodeId(2)).expect("it moves");
+        let damaged = moving.with_damage(FIRST, true).complete_moves(&[FIRST].into());
+        assert_eq!(damaged.shards[0].nodes, [1]);
+        assert!(damaged.plan_move(FIRST, NodeId(1), NodeId(2)).is_err());
+        let is_copied = |it: &Directory| {
+            let mut shards = it.for_balancer();
+            shards.truncate(1);
+            shards[0].replicas = 3;
+            !balancer::next_steps(&holders(&root(3)), &shards, &balancer::Rules::DEFAULT).is_empty()
+        };
+        let unpin = |it: Directory| it.change_placement(PlacementChange::Unpin(FIRST), &root(1));
+        let damaged = unpin(damaged).expect("it is valid");
+        assert!(!is_copied(&damaged) && is_copied(&damaged.with_damage(FIRST, false)));
     }
 
     #[test]

@@ -39,16 +39,15 @@ impl<S: StateMachine> Replica<S> {
                     let reply = reply.ok_or_else(|| self.take_refusal());
                     if let Some(id) = id {
                         self.committed.pop_front();
-                        self.answers.push((id, reply));
+                        self.answer_entry(index, (id, reply));
                     }
                 }
                 Err(Stop::Storage(error)) => self.fail_entry(index, error, cx),
                 Err(Stop::Unknown(why)) => self.halt(why),
             }
         }
-        if let Some(snapshot) = self.applied_snapshot() {
-            self.state.commit(Some(self.marker.encode(snapshot)));
-        }
+        self.commit_state();
+        self.confirm_applied(cx);
         cx.host.keep_applied(self.group, self.raft.log(), before, self.applied);
         cx.host.tell(Activity::Applied(self.group, self.applied));
         assert!(
@@ -58,6 +57,14 @@ impl<S: StateMachine> Replica<S> {
                 || self.config.mutants().has("applies_twice_after_restart"),
             "a command was committed at an index that was applied before"
         );
+    }
+
+    /// Ends the state's batch with the marker of the applied entries. Returns false if the log cannot name them.
+    pub(super) fn commit_state(&mut self) -> bool {
+        let Some(snapshot) = self.applied_snapshot() else { return false };
+        let is_confirming = self.raft.confirmed().is_some() && self.is_only_copy();
+        self.state.commit(Some(self.marker.encode(snapshot, is_confirming)));
+        true
     }
 
     fn is_blocked(&self) -> bool {

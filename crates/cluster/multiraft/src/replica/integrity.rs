@@ -4,18 +4,26 @@
 //! It takes a view of its state right after that entry.
 //!
 //! No snapshot repairs the only voter of a group. So that replica *keeps* its damage: it refuses the requests that meet the
-//! damage, and serves the others.
+//! damage, and serves the others. An entry that meets the damage is [withdrawn](quorate_raft::withdrawal). So that this still
+//! works after a crash, the replica confirms its entries from then on, and the marker of its state says so.
 
-use quorate_core::SortedMap;
+use std::collections::VecDeque;
+
+use quorate_core::{RequestId, SortedMap};
 use quorate_engine::{BatchNumber, EngineError};
-use quorate_raft::Index;
+use quorate_raft::{Index, Snapshot};
 
 use super::Replica;
 use crate::care::{Answer, Damage, Parcel};
 use crate::model::{Digest, StateMachine};
 use crate::router::sessions::Header;
-use crate::wire::encode_snapshot;
-use crate::{Context, Failure};
+use crate::wire::says_confirming;
+use crate::{Context, DAMAGE_LEVEL, Failure};
+
+type EntryAnswer<R> = (RequestId, Result<R, Failure>);
+
+/// The answers that wait until their entries are confirmed, in the order of the log.
+pub(super) type Unconfirmed<R> = VecDeque<(Index, EntryAnswer<R>)>;
 
 #[derive(Default)]
 pub(super) struct Integrity {
@@ -59,7 +67,18 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Polls the storage. The only copy goes on beside its damage for as long as its storage can.
-    pub(super) fn poll_state(&mut self) -> Result<BatchNumber, EngineError> {
+    pub(super) fn poll_state(&mut self, cx: &Context<'_>) -> Result<BatchNumber, EngineError> {
+        // An entry of an earlier run that is not applied yet may have been answered without a confirmation.
+        if S::READS_TO_APPLY
+            && self.keeps_damage()
+            && self.raft.confirmed().is_none()
+            && self.has_caught_up()
+            && cx.host.root().level >= DAMAGE_LEVEL
+        {
+            self.raft.begin_confirming(self.applied);
+            self.commit_state();
+            self.integrity.is_secured = false;
+        }
         if self.keeps_damage() && !std::mem::replace(&mut self.integrity.is_secured, true) {
             self.state.secure_next_start();
             self.flush();
@@ -79,8 +98,8 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// An entry could not be applied. After damage, the only copy takes the entry out of its log. It must not just pass over
-    /// the entry, because a restart or a restore from the archive might apply it. An entry of an earlier run may have been
-    /// acknowledged, so it stays, and costs the replica its state.
+    /// the entry, because a restart or a restore from the archive might apply it. An entry that may have been
+    /// acknowledged stays, and costs the replica its state.
     pub(super) fn fail_entry(&mut self, index: Index, error: EngineError, cx: &mut Context<'_>) {
         if !error.is_damage() {
             self.fail(error, cx);
@@ -99,6 +118,50 @@ impl<S: StateMachine> Replica<S> {
             return false;
         };
         (self.sessions.is_none() || Header::take(&mut payload).is_ok()) && S::may_withdraw(&payload)
+    }
+
+    /// To be called before the first step, with what the state stands for.
+    pub(super) fn prepare_withdrawals(&mut self, state: &Snapshot, cx: &mut Context<'_>) {
+        let me = self.config.raft.me;
+        // A snapshot may have brought the marker of another member.
+        if says_confirming(self.state.marker()) && state.membership.is_only_voter(me) {
+            self.raft.resume_confirming(&self.config.raft, state.index);
+        }
+        self.release_to_learners(cx);
+    }
+
+    /// Answers the client of an entry that was just applied, or has it wait for the confirmation.
+    pub(super) fn answer_entry(&mut self, index: Index, answer: EntryAnswer<S::Reply>) {
+        match self.raft.confirmed() {
+            Some(_) => self.unconfirmed.push_back((index, answer)),
+            None => self.answers.push(answer),
+        }
+    }
+
+    /// To be called after entries were applied.
+    pub(super) fn confirm_applied(&mut self, cx: &mut Context<'_>) {
+        if self.raft.confirmed().is_some() {
+            let applied = self.applied;
+            self.with_raft(cx, |raft, _, out| raft.confirm(applied, out));
+        } else if self.is_only_copy() {
+            self.release_to_learners(cx);
+        }
+    }
+
+    /// Lets clients and learners know of the entries that are confirmed.
+    pub(super) fn release_confirmed(&mut self, cx: &mut Context<'_>) {
+        let Some(confirmed) = self.raft.confirmed() else { return };
+        while let Some((_, answer)) = self.unconfirmed.pop_front_if(|(at, _)| *at <= confirmed) {
+            self.answers.push(answer);
+        }
+        self.release_to_learners(cx);
+    }
+
+    fn release_to_learners(&mut self, cx: &mut Context<'_>) {
+        if S::READS_TO_APPLY && self.config.raft.holds_back_from_learners {
+            let upto = self.raft.confirmed().unwrap_or(self.applied).min(self.applied);
+            self.with_raft(cx, |raft, config, out| raft.release_to_learners(config, upto, out));
+        }
     }
 
     /// Whether a crash could bring a withdrawn entry back. Its client is not answered until then.
@@ -130,11 +193,8 @@ impl<S: StateMachine> Replica<S> {
 
     /// To be called after each entry.
     pub(super) fn take_wanted_digest(&mut self) {
-        if self.integrity.digests.contains_key(&self.applied)
-            && let Some(snapshot) = self.applied_snapshot()
-        {
-            // A digest ends the batch, and no batch may be without its marker.
-            self.state.commit(Some(&encode_snapshot(&snapshot)));
+        // A digest ends the batch, and no batch may be without its marker.
+        if self.integrity.digests.contains_key(&self.applied) && self.commit_state() {
             let digests = self.prepare_digests();
             self.integrity.digests.insert(self.applied, Some(digests));
         }

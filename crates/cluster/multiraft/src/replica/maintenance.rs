@@ -127,7 +127,7 @@ impl<S: StateMachine> Replica<S> {
             self.maintenance.is_staggered = true;
             self.state.flush();
         }
-        let polled = self.poll_state();
+        let polled = self.poll_state(cx);
         if polled.is_err() {
             self.memory.suspend();
         }
@@ -207,9 +207,7 @@ impl<S: StateMachine> Replica<S> {
         let last = std::mem::replace(&mut self.maintenance.last_applied, self.applied);
         self.maintenance.quiet_for =
             if last == self.applied { self.maintenance.quiet_for + 1 } else { 0 };
-        // Damage may stop an engine's merges, and it can then take only so many flushes.
-        let spares_flushes = self.keeps_damage() && !S::IS_INCREMENTAL;
-        if self.maintenance.quiet_for == QUIET_TICKS && !spares_flushes {
+        if self.maintenance.quiet_for == QUIET_TICKS {
             self.state.flush();
         }
         let has_replies = self.sessions.as_mut().is_some_and(|it| it.tick(&self.config));

@@ -168,6 +168,9 @@ impl<S: StateMachine> Replica<S> {
         let Some(leader) = self.transfers.inquirer else { return };
         if self.transfers.incoming.as_mut().is_none_or(|it| it.writer.is_settled()) {
             self.transfers.inquirer = None;
+            if let Some(why) = self.state.yield_to_snapshot() {
+                self.give_up_state(why, cx);
+            }
             cx.host.notify(leader, Notice::Holds { group: self.group, held: self.state.held() });
         } else {
             cx.arm_transfers(self.group);

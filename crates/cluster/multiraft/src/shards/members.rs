@@ -45,7 +45,8 @@ impl<M: Model> Shards<M> {
             .filter(is_done);
         let done: SortedSet<GroupId> = done.map(ShardEntry::group).collect();
         if done.is_empty() {
-            self.due_recoveries(directory).or_else(|| self.due_sizes(directory))
+            let next = self.due_recoveries(directory).or_else(|| self.due_damage(directory));
+            next.or_else(|| self.due_sizes(directory))
         } else {
             Some(directory.complete_moves(&done))
         }
@@ -76,7 +77,9 @@ impl<M: Model> Shards<M> {
         };
         let is_changing = !Arc::ptr_eq(raft.membership(), raft.committed_membership())
             || replica.controls.contains(&MEMBER_CHANGE);
-        if is_changing || replica.state.is_transferring() {
+        // The learner could not get the state.
+        let is_in_vain = matches!(change, Change::AddLearner { .. }) && replica.keeps_damage();
+        if is_changing || is_in_vain || replica.state.is_transferring() {
             return true;
         }
         let removal = Change::Remove { node: self.config.raft.me };

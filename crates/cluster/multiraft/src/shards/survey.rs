@@ -55,9 +55,11 @@ impl<M: Model> Shards<M> {
         let servers = host.directory().catalog().servers_of(M::KIND);
         let seen = (host.members_version(), host.leaders.losses, servers);
         self.survey.due.extend(self.busy.iter().chain(&self.unsettled).chain(self.resized.keys()));
+        self.survey.due.extend(&self.unreported_damage);
         let groups = self.survey.take_turn(host.directory(), M::KIND, self.survey.seen != seen);
         self.survey_leaders(&groups, host);
         self.survey_sizes(&groups, host);
+        self.survey_damage(&groups, host);
         for group in &groups {
             if let Some(replica) = self.replicas.get_mut(group) {
                 // The voters of a shard change.

@@ -21,6 +21,14 @@ pub(super) struct WireSnapshot {
     membership: Option<WireMembership>,
 }
 
+/// What the marker of a state may have after the fields of a [`WireSnapshot`].
+#[derive(Clone, PartialEq, prost::Message)]
+struct MarkerNotes {
+    /// Whether the replica [confirms](raft::withdrawal) the later entries. Since level 21.
+    #[prost(bool, tag = "16")]
+    is_confirming: bool,
+}
+
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct WireInstallSnapshot {
     #[prost(uint64, tag = "1")]
@@ -144,8 +152,13 @@ pub(crate) struct SnapshotEncoder {
     bytes: Vec<u8>,
 }
 
+/// Whether the replica that has written a marker confirms the later entries.
+pub(crate) fn says_confirming(marker: &[u8]) -> bool {
+    MarkerNotes::decode(marker).is_ok_and(|it| it.is_confirming)
+}
+
 impl SnapshotEncoder {
-    pub(crate) fn encode(&mut self, snapshot: raft::Snapshot) -> &[u8] {
+    pub(crate) fn encode(&mut self, snapshot: raft::Snapshot, is_confirming: bool) -> &[u8] {
         let raft::Snapshot { index, term, membership } = snapshot;
         if !self.membership.as_ref().is_some_and(|known| Arc::ptr_eq(known, &membership)) {
             self.membership = Some(membership.clone());
@@ -158,6 +171,7 @@ impl SnapshotEncoder {
         self.bytes.clear();
         WireSnapshot { index: index.0, term: term.0, membership: None }.encode_raw(&mut self.bytes);
         self.bytes.extend_from_slice(&self.tail);
+        MarkerNotes { is_confirming }.encode_raw(&mut self.bytes);
         &self.bytes
     }
 }
@@ -174,7 +188,10 @@ mod tests {
         let (three, mut encoder) = (of(3), SnapshotEncoder::default());
         for (index, membership) in [(0, of(0)), (1, three.clone()), (300, three), (301, of(4))] {
             let snapshot = Snapshot { index: Index(index), term: Term(index / 2), membership };
-            assert_eq!(encoder.encode(snapshot.clone()), crate::wire::encode_snapshot(&snapshot));
+            assert_eq!(
+                encoder.encode(snapshot.clone(), false),
+                crate::wire::encode_snapshot(&snapshot)
+            );
         }
     }
 }

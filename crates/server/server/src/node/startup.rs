@@ -204,6 +204,7 @@ fn node_config(
     raft.awaits_founders = !config.founds_with_majority;
     raft.lease = config.reads_by_lease.then_some(super::lease_reads::LEASE);
     raft.early_bytes_max = raft::EARLY_BYTES;
+    raft.holds_back_from_learners = true;
     raft.states_promises = true;
     raft.is_thrifty = true;
     raft.is_thrifty_with_reads = true;
