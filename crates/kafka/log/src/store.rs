@@ -62,6 +62,8 @@ pub struct Volume {
     /// False until the checkpoint was read, and if it is damaged.
     is_loaded: bool,
     is_suspected: bool,
+    /// Whether the state was dropped to make room for a snapshot.
+    has_yielded: bool,
     state: Marked,
     /// Whether the state has changed since the newest batch.
     is_changed: bool,
@@ -105,6 +107,7 @@ impl Volume {
             mutants: Mutants::NONE,
             is_loaded: false,
             is_suspected: false,
+            has_yielded: false,
             state: Marked::default(),
             is_changed: false,
             is_freeing: false,
@@ -285,11 +288,33 @@ impl Volume {
             if log.segments.len() < before {
                 self.newest.0 += 1;
             }
-            // A replica that waits for a snapshot may not be polled.
-            self.flush();
-            self.start_flush();
-            self.resume_flush_if(|_| true);
+            self.flush_without_poll();
         }
+    }
+
+    /// Drops the state, if a trim cannot make room for a snapshot because the leader has compacted the segments. The pieces that
+    /// the snapshot uses stay. The group does not rely on this state, which has fallen behind the leader's log.
+    fn yield_to_snapshot(&mut self) -> bool {
+        let segments = &self.state.log.segments;
+        let (is_crowded, before) = (self.received.is_crowded_by(segments), segments.len());
+        self.follow_trim();
+        let yields = is_crowded && self.state.log.segments.len() == before;
+        if yields {
+            (self.state, self.fresh_bytes, self.has_yielded) = (Marked::default(), 0, true);
+            self.newest.0 += 1;
+            self.cleaner.cancel();
+        }
+        if self.has_yielded && self.newest > self.durable {
+            self.flush_without_poll();
+        }
+        yields
+    }
+
+    /// A replica that waits for a snapshot may not be polled.
+    fn flush_without_poll(&mut self) {
+        self.flush();
+        self.start_flush();
+        self.resume_flush_if(|_| true);
     }
 
     fn commit(&mut self, marker: Option<&[u8]>) -> BatchNumber {
@@ -403,7 +428,7 @@ impl Volume {
         let is_installed = self.checkpoints.install(&self.folder, (&state, batch));
         if is_installed == Ok(false) {
             if is_snapshot {
-                self.received.note_trimmed(state.log.trimmed());
+                self.received.note_no_room(&state.log);
             }
             return is_installed;
         }
@@ -414,6 +439,7 @@ impl Volume {
         (self.state, self.is_loaded, self.is_changed) = (state, true, false);
         (self.wanted, self.durable) = (self.newest, self.newest);
         (self.flush, self.error, self.fresh_bytes) = (None, None, 0);
+        self.has_yielded = false;
         self.cleaner.cancel();
         Ok(true)
     }
@@ -493,6 +519,10 @@ impl Storage for Partition {
         pieces.dedup();
         pieces.truncate(HELD_PIECES_MAX);
         Held { pieces }.encode_to_vec().into()
+    }
+
+    fn yield_to_snapshot(&mut self) -> Option<EngineError> {
+        self.volume.yield_to_snapshot().then(|| self.volume.folder.full())
     }
 
     fn export_beyond(&mut self, held: Bytes, chunk_bytes: usize) -> Result<LogExport, EngineError> {

@@ -65,6 +65,8 @@ struct Receiver {
     end_offset: i64,
     /// Whether a file's name may not be durable.
     has_new_names: bool,
+    /// Whether files were deleted for this import. A file system may reuse their space only when that is durable.
+    has_removals: bool,
 }
 
 impl LogImport {
@@ -84,6 +86,7 @@ impl LogImport {
             end_offset: 0,
             // Those of a compaction's result.
             has_new_names: true,
+            has_removals: volume.has_yielded,
         };
         let (pool, stage) = (volume.folder.pool.clone(), Stage::Idle(Box::new(receiver)));
         LogImport { pool, checksum: 0, queue: Vec::new(), queued_bytes: 0, stage }
@@ -197,13 +200,16 @@ impl Receiver {
                 warn!(%error, "no room for the copy of a partition; free the disk, or delete records");
             }
             if self.is_snapshot {
-                self.received.note_trimmed(state.log.trimmed());
+                self.received.note_no_room(&state.log);
             }
         }
         result
     }
 
     fn write(&mut self, parts: &[Queued]) -> Result<(), EngineError> {
+        if std::mem::take(&mut self.has_removals) {
+            self.folder.sync()?;
+        }
         for part in parts {
             self.rest.extend_from_slice(&part.bytes);
             self.take_items()?;

@@ -9,7 +9,7 @@
 use std::sync::{Arc, Mutex};
 
 use prost::Message as _;
-use quorate_core::{Mutants, SortedMap, StableSort};
+use quorate_core::{Mutants, SortedMap, SortedSet, StableSort};
 use quorate_engine::EngineError;
 
 use super::checkpoint::SegmentRecord;
@@ -65,6 +65,8 @@ struct List {
     goal: Option<i64>,
     /// What the leader had trimmed, if the disk had no room for its snapshot.
     trimmed: Option<Trimmed>,
+    /// Whether that snapshot was of a compacted partition.
+    was_compacted: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -222,8 +224,20 @@ impl Received {
         is_reached
     }
 
-    pub(super) fn note_trimmed(&self, trimmed: Trimmed) {
-        lock(&self.0).trimmed = Some(trimmed);
+    /// The disk has had no room for the snapshot with this log.
+    pub(super) fn note_no_room(&self, log: &Log) {
+        let mut list = lock(&self.0);
+        (list.trimmed, list.was_compacted) = (Some(log.trimmed()), log.goal.upto > 0);
+    }
+
+    /// Whether a compacted snapshot has just found no room, and has no use for some of these segments.
+    pub(super) fn is_crowded_by(&self, segments: &[Segment]) -> bool {
+        let list = lock(&self.0);
+        let is_crowded = list.trimmed.is_some() && list.was_compacted;
+        is_crowded && {
+            let used = SortedSet::from_iter(list.pieces.iter().map(|it| it.segment.files.number));
+            segments.iter().any(|it| it.extent.bytes > 0 && !used.contains(&it.files.number))
+        }
     }
 
     pub(super) fn take_trimmed(&self) -> Option<Trimmed> {

@@ -276,3 +276,21 @@ fn a_full_partition_is_compacted_below_its_dirty_ratio() {
         assert_eq!(due.is_some(), is_urgent);
     }
 }
+
+#[test]
+fn a_follower_that_has_missed_a_compaction_drops_its_segments_if_the_snapshot_has_no_room() {
+    let disk = dirty(i64::MAX);
+    let mut leader = compacted_at_once(&disk);
+    for has_room in [true, false] {
+        let disk = disk.duplicate();
+        let mut follower = Replica::with(&disk, measure, |work| work());
+        leave_free(&disk, RESERVE_BYTES + if has_room { DISK_BYTES / 2 } else { 2_000 });
+        let chunks = leader.snapshot_for(&mut follower);
+        assert_eq!(follower.receive(&chunks), has_room);
+        assert_eq!(follower.state.yield_to_snapshot().is_none(), has_room);
+        assert_eq!(Replica::open(&disk.duplicate()).state.marker().is_empty(), !has_room);
+        let chunks = leader.snapshot_for(&mut follower);
+        assert!(follower.receive(&chunks));
+        assert_eq!(follower.stored(), leader.stored());
+    }
+}
