@@ -1,9 +1,10 @@
 //! `quorate salvage`: saves what is left of the damaged log of a node without peers.
 
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_server::salvage::{SalvageReport, salvage};
+use quorate_server::salvage::{SalvageReport, examine};
 use quorate_terminal::ProgressTimer;
 use serde_json::json;
 
@@ -39,12 +40,28 @@ pub(crate) struct SalvageArgs {
 pub(crate) fn run(args: &SalvageArgs) -> Result<(), CliError> {
     refuse_folder_of_up(&args.data_dir)?;
     let timer = ProgressTimer::begin("reading the logs");
-    let report = salvage(&args.data_dir, args.yes).map_err(CliError::not_done)?;
+    let mut salvage = examine(&args.data_dir).map_err(CliError::not_done)?;
     drop(timer);
-    let lines = describe(&report, args);
+    // A later run cannot name the losses of a log that was replaced. So they are printed first.
+    let found = describe_losses(&salvage.report, args);
     if !args.json {
-        return print(&(lines.join("\n") + "\n"));
+        print(&(found.join("\n") + "\n"))?;
+    } else if args.yes && !salvage.report.logs.is_empty() {
+        // The JSON object has them too, if the run gets that far.
+        let _ = writeln!(io::stderr(), "{}", found.join("\n"));
     }
+    if args.yes {
+        let _timer = ProgressTimer::begin("writing the logs");
+        salvage.replace_logs().map_err(CliError::not_done)?;
+    }
+    let report = &salvage.report;
+    let (mut lines, outcome) = (describe_losses(report, args), describe_outcome(report, args));
+    if !args.json {
+        let named =
+            lines.iter().filter(|it| !found.contains(it)).map(|it| format!("by name, {it}"));
+        return print(&String::from_iter(named.chain(outcome).map(|it| it + "\n")));
+    }
+    lines.extend(outcome);
     let shown = |paths: &[PathBuf]| Vec::from_iter(paths.iter().map(|it| it.display().to_string()));
     print_json(json!({
         "damaged_logs": shown(&report.logs),
@@ -55,8 +72,8 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<(), CliError> {
     }))
 }
 
-fn describe(report: &SalvageReport, args: &SalvageArgs) -> Vec<String> {
-    let SalvageReport { logs, losses, may_repeat_numbers, kept } = report;
+fn describe_losses(report: &SalvageReport, args: &SalvageArgs) -> Vec<String> {
+    let SalvageReport { logs, losses, may_repeat_numbers, .. } = report;
     if logs.is_empty() {
         return vec!["no log is damaged; nothing was changed".into()];
     }
@@ -75,13 +92,17 @@ fn describe(report: &SalvageReport, args: &SalvageArgs) -> Vec<String> {
             quoting::path(&args.data_dir)
         ));
     }
-    for path in kept {
-        lines
-            .push(format!("the old log is in {}; delete it when all is well", quoting::path(path)));
-    }
-    lines.push(match args.yes {
-        true => "start the node, and run `quorate doctor`".into(),
-        false => "nothing was changed; add --yes to go on with what is left".into(),
-    });
     lines
+}
+
+fn describe_outcome(report: &SalvageReport, args: &SalvageArgs) -> Vec<String> {
+    let kept = report
+        .kept
+        .iter()
+        .map(|it| format!("the old log is in {}; delete it when all is well", quoting::path(it)));
+    let next = match args.yes {
+        true => "start the node, and run `quorate doctor`",
+        false => "nothing was changed; add --yes to go on with what is left",
+    };
+    kept.chain((!report.logs.is_empty()).then(|| next.into())).collect()
 }

@@ -5,7 +5,6 @@ use std::ops::Range;
 use bytes::{Buf, Bytes};
 use prost::Message as _;
 use quorate_kafka_groups::transactions::{Ticket, Verdict};
-use quorate_kafka_wire::batch::Marker;
 
 use crate::batch::{BLOB_BYTES_MIN, Batch};
 use crate::feeds::Deliver;
@@ -126,16 +125,4 @@ pub fn blobs_in(payload: &Bytes) -> Vec<Range<usize>> {
     };
     let blobs = batches.iter().filter(|it| is_long(it) && Batch::header_of(it).is_some());
     blobs.filter_map(range_of).collect()
-}
-
-/// For a payload from a damaged record of the write-ahead log: one that takes the same offsets and has no records, and how many
-/// offsets those are. None unless the payload still shows an append with a plausible header.
-pub fn without_records(payload: &Bytes) -> Option<(Bytes, i32)> {
-    let (time_ms, Change::Append(append)) = Entry::read(payload.clone())? else { return None };
-    let header = Batch::header_of(&append.batch)?;
-    if header.last_offset_delta.checked_add(1) != Some(header.record_count) {
-        return None;
-    }
-    let append = Append { batch: Marker::in_place_of(&header).into(), ..append };
-    Some((Entry { time_ms, change: Some(Change::Append(append)) }.to_bytes(), header.record_count))
 }

@@ -27,6 +27,7 @@ mod replica_waits;
 mod request;
 mod retention;
 mod routed;
+mod salvage;
 mod settings;
 mod store;
 #[cfg(test)]
@@ -36,7 +37,7 @@ mod waits;
 
 pub use batch::Aborted;
 pub use copies::Stretch;
-pub use entry::{blobs_in, without_records};
+pub use entry::blobs_in;
 pub use feeds::{Cursors, Delivery, Source};
 pub use partition::{Partition, Query};
 pub use partitions::Partitions;
@@ -44,6 +45,7 @@ pub use reads::{Records, Search};
 pub use request::{Command, Found, KnownProducer, Refusal, Reply, Request, Target};
 pub use retention::FarTimestamps;
 pub use routed::Routed;
+pub use salvage::{EntryRemains, Filler, MendedLog, PartitionReplay};
 pub use store::{
     CompactionTrouble, Folders, LogExport, LogImport, Measure, Position, Spawn, Volume,
 };

@@ -7,7 +7,7 @@ use quorate_core::Mutants;
 use quorate_kafka_wire::batch::BatchHeader;
 
 use crate::batch::Batch;
-use crate::entry::{Append, Clean};
+use crate::entry::{Append, Change, Clean};
 use crate::producers::{Appended, Claim, Producers};
 use crate::store::{Folder, Segment, Span};
 use crate::transactions::Transactions;
@@ -119,6 +119,28 @@ impl Log {
     /// The segments from the one that has an offset on, or from the next after a hole.
     pub(crate) fn segments_from(&self, offset: i64) -> &[Segment] {
         &self.segments[self.segments.partition_point(|it| it.span.end_offset <= offset)..]
+    }
+
+    /// Applies the change of an entry. A compaction has no result.
+    pub(crate) fn apply(
+        &mut self,
+        change: Change,
+        stamp: Stamp,
+        folder: &Arc<Folder>,
+        mutants: Mutants,
+    ) -> Option<Result<Reply, Refusal>> {
+        Some(match change {
+            Change::Append(append) => self.append(append, stamp, folder, mutants),
+            Change::Copy(copied) => self.copy(copied, stamp, folder, mutants),
+            Change::Settle(settle) => Ok(self.settle(settle, stamp, folder, mutants)),
+            Change::Recall(ticket) => Ok(Reply::Recalled(self.producers.recall(ticket))),
+            Change::Deliver(deliver) => Ok(self.deliver(deliver, stamp, folder, mutants)),
+            Change::Trim(trim) => self.trim(trim.offset),
+            Change::Clean(clean) => {
+                self.clean(clean, stamp.time_ms);
+                return None;
+            }
+        })
     }
 
     pub(crate) fn append(

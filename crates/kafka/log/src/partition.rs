@@ -12,7 +12,7 @@ use quorate_multiraft::{Model, Opened, Shards};
 use quorate_raft::{Raft, Term};
 
 use crate::batch::BLOB_BYTES_MIN;
-use crate::entry::{Change, Entry};
+use crate::entry::Entry;
 use crate::followers::FollowerReads;
 use crate::log::Stamp;
 use crate::{
@@ -141,6 +141,8 @@ impl StateMachine for Partition {
     /// None for a compaction, and for a read whose leader has lost its term.
     type Reply = Option<Reply>;
 
+    const READS_TO_APPLY: bool = false;
+
     fn apply(&mut self, entry: Committed<'_>) -> Result<Option<Reply>, Stop> {
         let unknown = || Stop::Unknown("this version does not know the partition's entry".into());
         if entry.payload.len() >= BLOB_BYTES_MIN && entry.index > entry.raft.durable_index() {
@@ -148,18 +150,7 @@ impl StateMachine for Partition {
         }
         let (time_ms, change) = Entry::read(entry.payload).ok_or_else(unknown)?;
         let (stamp, mutants) = (Stamp { term: entry.term.0, time_ms }, self.volume.mutants);
-        let result = self.volume.change(|log, folder| match change {
-            Change::Append(append) => Some(log.append(append, stamp, folder, mutants)),
-            Change::Copy(copied) => Some(log.copy(copied, stamp, folder, mutants)),
-            Change::Settle(settle) => Some(Ok(log.settle(settle, stamp, folder, mutants))),
-            Change::Recall(ticket) => Some(Ok(Reply::Recalled(log.producers.recall(ticket)))),
-            Change::Deliver(deliver) => Some(Ok(log.deliver(deliver, stamp, folder, mutants))),
-            Change::Trim(trim) => Some(log.trim(trim.offset)),
-            Change::Clean(clean) => {
-                log.clean(clean, time_ms);
-                None
-            }
-        });
+        let result = self.volume.change(|log, folder| log.apply(change, stamp, folder, mutants));
         Ok(result.map(|it| it.unwrap_or_else(Reply::Refused)))
     }
 

@@ -132,6 +132,13 @@ impl Producers {
         self.by_time.insert((time_ms, id));
     }
 
+    /// The sequence number with which a producer's next batch of an epoch must begin.
+    pub(crate) fn next_sequence(&self, id: i64, epoch: i32) -> i32 {
+        let last =
+            self.by_id.get(&id).filter(|it| it.epoch == epoch).and_then(|it| it.batches.last());
+        last.map_or(0, |it| Claim::sequence_after(it.last_sequence, 1))
+    }
+
     /// Whether a batch may be appended. Returns its first copy if it is a retry.
     pub(crate) fn check(
         &self,

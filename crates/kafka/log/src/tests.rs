@@ -5,6 +5,7 @@ mod compaction;
 mod copies;
 mod long_batches;
 mod only_copy;
+mod salvage;
 mod space;
 mod transactions;
 mod transfers;

@@ -8,7 +8,7 @@ use quorate_core::{GroupId, Mutants, SortedMap};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_kafka_groups::GroupState;
 pub use quorate_kafka_log::blobs_in;
-pub(crate) use quorate_kafka_log::without_records;
+pub(crate) use quorate_kafka_log::{EntryRemains, PartitionReplay};
 use quorate_kafka_log::{Partition, Volume};
 use quorate_kv::store::applied_in;
 use quorate_multiraft::directory::Kind;
@@ -91,10 +91,10 @@ impl Durable {
         group: GroupId,
         kind: Option<Kind>,
     ) -> Result<Option<StoredState>, EngineError> {
-        let (marker, end_offset) = if let Some(volume) = self.partitions.remove(&group) {
+        let (marker, partition) = if let Some(volume) = self.partitions.remove(&group) {
             let opened = Partition::open(volume, &Mutants::NONE);
-            let end_offset = opened.state.end_offset();
-            (marker_in(opened)?, Some(end_offset))
+            let replay = PartitionReplay::of(&opened.state);
+            (marker_in(opened)?, Some(replay))
         } else if let Some(engine) = self.engines.remove(&group) {
             let marker = match kind {
                 _ if group == crate::DEFAULT_GROUP => applied_in(&engine)?,
@@ -109,7 +109,7 @@ impl Durable {
             return Ok(None);
         };
         let applied = marker.map_or(Ok(raft::Snapshot::default()), wire::decode_snapshot);
-        Ok(applied.ok().map(|applied| StoredState { applied, end_offset }))
+        Ok(applied.ok().map(|applied| StoredState { applied, partition }))
     }
 }
 

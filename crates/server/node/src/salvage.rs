@@ -5,24 +5,27 @@
 //! | the lost entry | what becomes of it |
 //! |---|---|
 //! | is in the group's durable state | The log begins after that state, and nothing is lost. |
-//! | still shows a batch of a partition | A batch without records takes its offsets, so that later batches keep theirs. |
+//! | was a batch, as its header or a gap in its producer's sequence shows | A batch without records takes its offsets. |
 //! | is any other | An empty entry takes its place, and the later entries stay. |
 //!
 //! A damaged record is *attributed* to a group only if its bytes decode exactly, and continue that group's log. Any other may
 //! have been the last write of any group.
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
+use quorate_core::{GroupId, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_engine::EngineError;
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::wire::{self, WireError};
 use quorate_multiraft::{Logs, ROOT, Record, RecordBody};
-use quorate_raft::{self as raft, Entry, Index, Membership, Snapshot, Term};
+use quorate_raft::{self as raft, Entry, Index, Membership, Origin, Snapshot, Term};
 
 use crate::Durable;
-use crate::durable::without_records;
+use crate::durable::{EntryRemains, PartitionReplay};
 
 /// Acknowledged writes that the new log lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +38,15 @@ pub enum Loss {
         records: i32,
         /// It began here or later.
         offset_min: i64,
+    },
+    /// Sound batches that the partition refuses without a lost entry, for example without the end of an earlier transaction.
+    Refused {
+        /// The partition.
+        group: GroupId,
+        /// Their producer's id; -1 if they have none.
+        producer: i64,
+        /// How many they are.
+        batches: u64,
     },
     /// Entries whose contents are unknown.
     Entries {
@@ -77,7 +89,7 @@ pub struct LogSalvage {
 pub(crate) struct StoredState {
     pub(crate) applied: Snapshot,
     /// Only in a partition.
-    pub(crate) end_offset: Option<i64>,
+    pub(crate) partition: Option<PartitionReplay>,
 }
 
 /// A group's log, which may have gaps.
@@ -162,14 +174,14 @@ impl LogSalvage {
             if is_whole {
                 continue;
             }
-            let is_partition = state.end_offset.is_some();
+            let is_partition = state.partition.is_some();
             plan.suspects.extend(is_partition.then_some(group));
             plan.is_harmless &= is_partition && remains.has_only_voter(me, &state.applied);
             // A state that ends before the log is lost, whatever becomes of the log.
             if state.applied.index >= remains.base.index {
                 remains.base = state.applied;
             }
-            plan.rewrite(group, remains, durable, (last, state.end_offset));
+            plan.rewrite((me, group), remains, durable, (last, state.partition));
         }
         let unknown = self.unattributed + unclaimed;
         plan.losses.extend((unknown > 0).then_some(Loss::Records(unknown)));
@@ -260,29 +272,22 @@ impl SalvagePlan {
     /// Adds the records of a group's whole log from its base on, and notes what they lack.
     fn rewrite(
         &mut self,
-        group: GroupId,
+        (me, group): (NodeId, GroupId),
         GroupRemains { base, mut entries, doubtful, .. }: GroupRemains,
-        raft::Durable { incarnation, born, boot, known, term, vote, .. }: raft::Durable,
-        (last, end_offset): (Index, Option<i64>),
+        durable: raft::Durable,
+        (last, partition): (Index, Option<PartitionReplay>),
     ) {
-        let (first, mut last_term, commit) = (base.index.next(), base.term, base.index);
-        let (snapshot, keeps_tail) = (base, false);
-        self.add(
-            group,
-            raft::Record::Compacted {
-                snapshot,
-                keeps_tail,
-                incarnation,
-                born,
-                boot,
-                known,
-                term,
-                vote,
-                commit,
-            },
-        );
+        let (indexes, mut last_term) = (base.index.0 + 1..=last.0, base.term);
+        // An entry without an origin is not applied.
+        let origin = Some(Origin { node: me, boot: durable.boot, request: RequestId(0) });
+        self.add(group, durable.into_record_at(base));
+        let remains = indexes.clone().map(Index).map(|index| match entries.get(&index) {
+            Some(it) if !doubtful.contains(&index) => EntryRemains::Sound(it.payload.clone()),
+            found => EntryRemains::Damaged(found.map(|it| it.payload.clone()).unwrap_or_default()),
+        });
+        let mut mended = partition.map(|it| it.mend(remains.collect())).unwrap_or_default();
         let (mut count, mut later) = (0, 0);
-        for index in (first.0..=last.0).map(Index) {
+        for (at, index) in indexes.map(Index).enumerate() {
             let empty =
                 Entry { term: last_term, origin: None, payload: Bytes::new(), membership: None };
             let entry = match entries.remove(&index) {
@@ -290,11 +295,11 @@ impl SalvagePlan {
                     later += u64::from(count > 0 && sound.origin.is_some());
                     sound
                 }
-                found => {
-                    let batch = found.as_ref().and_then(|it| without_records(&it.payload));
-                    if let Some(((payload, records), offset_min)) = batch.zip(end_offset) {
+                _ => {
+                    if let Some(filler) = mended.fillers.remove(&at) {
+                        let (records, offset_min) = (filler.records, filler.offset);
                         self.losses.push(Loss::Batch { group, records, offset_min });
-                        Entry { origin: found.and_then(|it| it.origin), payload, ..empty }
+                        Entry { origin, payload: filler.payload, ..empty }
                     } else {
                         count += 1;
                         empty
@@ -307,5 +312,11 @@ impl SalvagePlan {
             self.add(group, raft::Record::Appended { after, entries, commit: index });
         }
         self.losses.extend((count > 0).then_some(Loss::Entries { group, count, later }));
+        let refused = mended.refused.into_iter();
+        self.losses.extend(refused.map(|(producer, batches)| Loss::Refused {
+            group,
+            producer,
+            batches,
+        }));
     }
 }

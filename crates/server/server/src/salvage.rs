@@ -61,11 +61,57 @@ pub struct SalvageReport {
     pub kept: Vec<PathBuf>,
 }
 
-/// Finds what is lost in the logs of a node. With `replaces`, the damaged logs are replaced by what is left of them.
+/// The logs of a node, read and compared with its replicas. It holds the locks of the data directories.
+pub struct NodeSalvage {
+    /// What has been found and done so far.
+    pub report: SalvageReport,
+    data_dirs: Vec<DataDir<DiskVfs>>,
+    /// The damaged logs, each with the number of its event loop.
+    damaged: Vec<(usize, SalvagedLog)>,
+    resources: EngineResources,
+}
+
+impl NodeSalvage {
+    /// Replaces the damaged logs by what is left of them. The losses may then name shards that had only numbers.
+    ///
+    /// # Errors
+    /// If a file cannot be written. A further salvage does not name the losses of the logs that were replaced.
+    pub fn replace_logs(&mut self) -> Result<(), NodeSalvageError> {
+        for (number, log) in &self.damaged {
+            self.report.kept.push(log.install(&mut self.data_dirs[*number])?);
+        }
+        self.name_losses();
+        Ok(())
+    }
+
+    fn name_losses(&mut self) {
+        let (report, root_dir) = (&mut self.report, &self.data_dirs[0]);
+        let cut = self.damaged.iter().zip(&report.logs).filter(|((_, log), _)| log.remains.is_cut);
+        report.losses = Vec::from_iter(cut.map(|(_, place)| {
+            format!(
+                "the end of {} may be gone, with an unknown number of its last writes",
+                place.display()
+            )
+        }));
+        let losses = Vec::from_iter(self.damaged.iter().flat_map(|(_, log)| &log.plan.losses));
+        report.may_repeat_numbers =
+            !report.losses.is_empty() || losses.iter().any(|it| !matches!(it, Loss::Batch { .. }));
+        if !losses.is_empty() {
+            // While root's log is damaged, the shards have only their numbers.
+            let me = NodeId(root_dir.identity().node_id);
+            let config = node::Config::new(vec![DEFAULT_GROUP], raft::Config::new(me, Vec::new()));
+            let root = replay_root(root_dir, config, &self.resources);
+            let directory = root.map(|it| it.directory).unwrap_or_default();
+            report.losses.extend(losses.into_iter().map(|it| in_words(*it, &directory)));
+        }
+    }
+}
+
+/// Finds what is lost in the logs of a node, and replaces none.
 ///
 /// # Errors
-/// If the node runs or has peers, or its files cannot be read or written. The call can be repeated.
-pub fn salvage(path: &Path, replaces: bool) -> Result<SalvageReport, NodeSalvageError> {
+/// If the node runs or has peers, or its files cannot be read.
+pub fn examine(path: &Path) -> Result<NodeSalvage, NodeSalvageError> {
     let identity = data_dir::identity_at(&DiskVfs, path)?;
     let identity = identity.ok_or_else(|| NodeSalvageError::Empty(path.into()))?;
     if rebuild::is_unfinished(path) {
@@ -79,9 +125,9 @@ pub fn salvage(path: &Path, replaces: bool) -> Result<SalvageReport, NodeSalvage
         }
         data_dirs.push(DataDir::open(&DiskVfs, &path, &identity, draw_log_id())?);
     }
-    let (me, resources) =
-        (NodeId(identity.node_id), EngineResources::new(&Arc::default(), &Default::default(), 0));
-    let (mut report, mut losses) = (SalvageReport::default(), Vec::new());
+    let resources = EngineResources::new(&Arc::default(), &Default::default(), 0);
+    let (me, mut report, mut damaged) =
+        (NodeId(identity.node_id), SalvageReport::default(), Vec::new());
     for (number, data_dir) in (0..).zip(&mut data_dirs) {
         wal_dir::prepare(data_dir, None).map_err(ServerError::from)?;
         let log = SalvagedLog::read(data_dir, number, &resources)?;
@@ -91,32 +137,14 @@ pub fn salvage(path: &Path, replaces: bool) -> Result<SalvageReport, NodeSalvage
                 return Err(NodeSalvageError::HasPeers);
             }
         }
-        if !log.remains.is_damaged() {
-            continue;
-        }
-        report.logs.push(data_dir.log_dir());
-        if log.remains.is_cut {
-            let place = data_dir.log_dir();
-            report.losses.push(format!(
-                "the end of {} may be gone, with an unknown number of its last writes",
-                place.display()
-            ));
-            report.may_repeat_numbers = true;
-        }
-        losses.extend(&log.plan.losses);
-        if replaces {
-            report.kept.push(log.install(data_dir)?);
+        if log.remains.is_damaged() {
+            report.logs.push(data_dir.log_dir());
+            damaged.push((number as usize, log));
         }
     }
-    if !losses.is_empty() {
-        // While root's log is damaged, the shards have only their numbers.
-        let config = node::Config::new(vec![DEFAULT_GROUP], raft::Config::new(me, Vec::new()));
-        let root = replay_root(&data_dirs[0], config, &resources);
-        let directory = root.map(|it| it.directory).unwrap_or_default();
-        report.may_repeat_numbers |= losses.iter().any(|it| !matches!(it, Loss::Batch { .. }));
-        report.losses.extend(losses.into_iter().map(|it| in_words(it, &directory)));
-    }
-    Ok(report)
+    let mut salvage = NodeSalvage { report, data_dirs, damaged, resources };
+    salvage.name_losses();
+    Ok(salvage)
 }
 
 fn in_words(loss: Loss, directory: &Directory) -> String {
@@ -127,6 +155,11 @@ fn in_words(loss: Loss, directory: &Directory) -> String {
             "{}: a batch of {}, at offset {offset_min} or later; consumers pass over its offsets",
             directory.name_of(group),
             counted(records.unsigned_abs().into(), "record")
+        ),
+        Loss::Refused { group, producer, batches } => format!(
+            "{}: {} of producer {producer}, which the partition refuses without the lost write",
+            directory.name_of(group),
+            counted(batches, "later write")
         ),
         Loss::Entries { group, count, later: 0 } => {
             format!("{}: its last {}", directory.name_of(group), counted(count, "write"))

@@ -409,3 +409,16 @@ fn the_remains_of_a_log_lack_only_the_record_with_the_rotten_byte() {
     }
     assert!(lost_in_all > records.len());
 }
+
+#[test]
+fn the_remains_of_a_log_are_cut_if_its_first_header_and_record_are_rotten() {
+    let (vfs, log, records) = written();
+    log.close().expect("the disk is healthy");
+    let (path, bytes) = files(&vfs).into_iter().next().expect("there is a segment");
+    let first = bytes.windows(records[0].1.len()).position(|it| it == records[0].1);
+    for offset in [0, first.expect("the first record is there") as u64] {
+        vfs.corrupt(&path, offset, 0x40);
+    }
+    let remains = LogRemains::read(&vfs, Path::new(DIR), &options()).expect("it can be read");
+    assert!(remains.is_cut && remains.records.len() == records.len() - 1);
+}
