@@ -119,6 +119,40 @@ def test_a_volume_of_the_last_release_is_refused(cluster, last_release):
 
 
 @pytest.mark.full
+def test_a_majority_of_volumes_of_the_last_release_does_not_outvote_a_running_member(cluster, last_release):
+    sound, *victims = nodes = start_with(cluster, last_release)
+    use(cluster.binary, nodes)
+    volumes = [cluster.directory / f"{it.name}-before" for it in nodes]
+    restart_all(cluster, lambda: [Path(it.flags["--data-dir"]).rename(volume) for it, volume in zip(nodes, volumes)])
+    await_identity(cluster)
+    put(cluster, sound, "new")
+    for victim, volume in zip(victims, volumes[1:]):
+        victim.kill()
+        Path(victim.flags["--data-dir"]).rename(cluster.directory / victim.name.upper())
+        volume.rename(victim.flags["--data-dir"])
+    for victim in victims:
+        victim.start()
+    assert all("a later disk of this member (n1 " in await_refusal(it) for it in victims)
+    attach(victims[0], cluster.directory / victims[0].name.upper())
+    victims[0].start()
+    assert set(etcd_keys(cluster, sound)) == {"new"}
+
+
+def test_of_two_voters_the_one_that_comes_back_with_another_volume_is_named(cluster):
+    sound, victim = cluster.start(2, NO_SHARDS)
+    await_identity(cluster)
+    volume = set_up_again(cluster)
+    await_identity(cluster, 2)
+    victim.kill()
+    attach(victim, volume)
+    victim.start()
+    assert "a later disk of this member (n1 " in await_refusal(victim)
+    advice = "use neither this disk nor a backup of it"
+    cluster.until("doctor warns", lambda: advice in str(await_findings(cluster.binary, sound, {"foreign-disk": [victim]})))
+    assert "a member has started with the disk of another cluster" in sound.log.read_text()
+
+
+@pytest.mark.full
 def test_below_the_level_a_volume_takes_no_votes_and_the_upgrade_draws_an_identity(cluster, last_release):
     nodes = start_with(cluster, last_release)
     for _ in range(3):

@@ -23,6 +23,8 @@ pub enum DiskIdentity {
     /// The disk has the data of a cluster, from before that cluster's draw.
     #[default]
     Missing,
+    /// As `Missing`, but the disk does not say so: it was just restored, or only earlier versions have worked with it.
+    Unmarked,
     /// The disk has the data of the cluster with this identity.
     Of(NonZeroU64),
 }
@@ -70,6 +72,7 @@ struct Known {
     /// The members whose disks were last found to be of another cluster.
     foreign: SortedSet<NodeId>,
     members: SortedSet<NodeId>,
+    has_served: bool,
     mutants: Mutants,
 }
 
@@ -120,6 +123,16 @@ impl KnownDisks {
     pub fn set_own(&self, own: DiskIdentity) {
         self.known().own = own;
         self.identity.store(if let DiskIdentity::Of(it) = own { it.get() } else { 0 }, Relaxed);
+    }
+
+    /// Notes that this node knows a leader.
+    pub fn note_leader(&self) {
+        self.known().has_served = true;
+    }
+
+    /// Whether this node has known a leader in this run. Its disk then was that of a working cluster, and has not changed since.
+    pub fn has_served(&self) -> bool {
+        self.known().has_served
     }
 
     /// Notes the members, each with whether it is a holder.

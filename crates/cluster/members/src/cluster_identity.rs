@@ -2,7 +2,12 @@
 //!
 //! Root's leader draws the identity into the membership. Each member saves it, and then has root list it as a holder. Two nodes
 //! with disks of different clusters exchange no messages, but neither knows which of them is in the wrong place. So a node asks
-//! the voters, before it serves and whenever it has no leader. It ends only if a majority of them refuses it.
+//! the voters, before it serves and whenever it has no leader. It ends if a majority of them refuses it.
+//!
+//! Fewer voters stop a node that has not served in this run, if they show that its disk is the older one:
+//!
+//! - Only earlier versions have worked with the disk, and a voter lists this member as a holder of an identity.
+//! - The node has no majority without voters that have served in their present runs, as in a cluster of two.
 //!
 //! Disks without an identity cannot be told apart. But Raft takes the vote of a member that has forgotten one of its runs, and
 //! an earlier cluster's disk remembers runs that the present members never had. So a node does not start if its first messages
@@ -46,6 +51,8 @@ pub enum Refusal {
     OtherIdentity(String),
     /// These voters work in a cluster, and this node would take their votes.
     OtherHistory(String),
+    /// These voters have worked with another disk of this member, and later than this one was used.
+    Superseded(String),
 }
 
 #[derive(Message)]
@@ -72,6 +79,12 @@ struct Comparison {
     /// None while the member starts, and if the sender means another member.
     #[prost(message, optional, tag = "262")]
     runs: Option<Runs>,
+    /// See [`KnownDisks::has_served`].
+    #[prost(bool, tag = "276")]
+    has_served: bool,
+    /// Whether its disk is [unmarked](DiskIdentity::Unmarked).
+    #[prost(bool, tag = "277")]
+    is_unmarked: bool,
 }
 
 impl PeerCall for CompareDisks {
@@ -89,11 +102,13 @@ pub fn check_at_start(
     let (node, members) = (node.clone(), listed(root.raft().committed_membership()));
     let disks = node.state::<KnownDisks>();
     disks.set_mutants(node.mutants());
+    let runs = Vec::from_iter(members.iter().map(|it| (it.node, Runs::of(root, it.node))));
+    let is_restored = saved == DiskIdentity::Unmarked && is_unused(&runs);
+    let saved = if is_restored { DiskIdentity::Missing } else { saved };
     // The log may be ahead of the saved copy.
     disks.set_own(identity_in(&members).unwrap_or(saved));
     // A member asks to be listed only once it holds the identity, so that entry need not be committed.
     note_members(&disks, &listed(root.raft().membership()));
-    let runs = Vec::from_iter(members.iter().map(|it| (it.node, Runs::of(root, it.node))));
     Box::pin(async move { ask_voters(&node, &members, &runs).await })
 }
 
@@ -136,7 +151,8 @@ fn serve(node: &LocalNode, is_running: bool, services: &mut PeerServices) {
                 true => node.call(GetRuns(peer)).await.ok(),
                 false => None,
             };
-            Ok(Comparison { is_foreign, identity: disks.identity(), runs })
+            let (has_served, is_unmarked) = (disks.has_served(), disks.own() == DiskIdentity::Unmarked);
+            Ok(Comparison { is_foreign, identity: disks.identity(), runs, has_served, is_unmarked })
         }
     });
 }
@@ -158,6 +174,7 @@ impl Duty {
             self.keep(&status, &members).await;
             note_members(&self.disks, &members);
             if status.leader.is_some() {
+                self.disks.note_leader();
                 self.record(&status, &members).await;
             } else if node.uptime() - asked_at >= CHECK_EVERY / 2 {
                 // Raft has spoken by now, so only the identities are compared.
@@ -177,12 +194,11 @@ impl Duty {
     async fn keep(&mut self, status: &Status, members: &[Member]) {
         // A restored disk counts itself from the start. A leader tells it if it has run before, and so is behind.
         let has_caught_up = status.is_counted && status.commit_index > 0 && status.leader.is_some();
-        let own = match identity_in(members) {
-            Some(identity) => identity,
-            None if self.disks.own() == DiskIdentity::Blank && has_caught_up => {
-                DiskIdentity::Missing
-            }
-            None => self.disks.own(),
+        let own = match (identity_in(members), self.disks.own()) {
+            (Some(identity), _) => identity,
+            (None, DiskIdentity::Blank) if has_caught_up => DiskIdentity::Missing,
+            (None, DiskIdentity::Unmarked) if status.leader.is_some() => DiskIdentity::Missing,
+            (None, own) => own,
         };
         if own == self.saved {
             return;
@@ -228,9 +244,11 @@ async fn ask_voters(
     members: &[Member],
     runs: &[(NodeId, Runs)],
 ) -> Result<(), Refusal> {
-    if node.state::<KnownDisks>().own() == DiskIdentity::Blank {
+    let disks = node.state::<KnownDisks>();
+    if disks.own() == DiskIdentity::Blank {
         return Ok(());
     }
+    let is_unmarked = disks.own() == DiskIdentity::Unmarked;
     let voters = Vec::from_iter(members.iter().filter(|it| !it.is_learner));
     let others = || voters.iter().filter(|it| it.node != node.me());
     let mut tally = Tally::new(voters.len(), others().count() < voters.len());
@@ -239,7 +257,8 @@ async fn ask_voters(
         asked.push(async move { (voter.node, compare(node, voter, false).await) });
     }
     let gather = async {
-        while !tally.is_accepted()
+        // A majority of unmarked disks may be of an earlier cluster, so each voter is heard.
+        while (is_unmarked || !tally.is_accepted())
             && let Some((voter, answer)) = asked.next().await
         {
             let ours = runs.iter().find(|(peer, _)| *peer == voter).map(|(_, runs)| *runs);
@@ -249,13 +268,15 @@ async fn ask_voters(
     node.timeout(ANSWERS_WITHIN, gather).await;
     let refusal = if let Some(refusers) = tally.foreign_majority() {
         // A disk that has met no member has only the backup, with which every cluster of this id begins.
-        let disks = node.state::<KnownDisks>();
-        let is_unused = !runs.is_empty() && !runs.iter().any(|(_, it)| it.have_met());
-        if is_unused && disks.own() == DiskIdentity::Missing {
+        if is_unused(runs) && disks.own() == DiskIdentity::Missing {
             disks.set_own(DiskIdentity::Blank);
             return Ok(());
         }
         Refusal::OtherIdentity(founding::names(&refusers, members))
+    } else if let Some(later) =
+        tally.later_disks(is_unmarked).filter(|_| !disks.has_served() && !is_unused(runs))
+    {
+        Refusal::Superseded(founding::names(&later, members))
     } else if tally.costs_the_majority() && !node.mutants().has("takes_the_votes_of_a_majority") {
         Refusal::OtherHistory(founding::names(&tally.losing, members))
     } else {
@@ -289,7 +310,9 @@ struct Tally {
     accepting: usize,
     /// The voters with disks of other clusters, each with its identity.
     foreign: Vec<(NodeId, u64)>,
-    /// The voters with a leader that would lose their votes to this node's first message.
+    /// Those of them that have served in their present runs.
+    served: Vec<NodeId>,
+    /// The voters of a working cluster that would lose their votes to this node's first message.
     losing: Vec<NodeId>,
     /// Whether this node would lose its own vote.
     loses_own: bool,
@@ -297,16 +320,19 @@ struct Tally {
 
 impl Tally {
     fn new(voters: usize, is_voter: bool) -> Self {
-        let (foreign, losing) = Default::default();
-        Tally { voters, is_voter, accepting: 0, foreign, losing, loses_own: false }
+        let (foreign, served, losing) = Default::default();
+        Tally { voters, is_voter, accepting: 0, foreign, served, losing, loses_own: false }
     }
 
     fn add(&mut self, voter: NodeId, answer: &Comparison, ours: Option<Runs>) {
         if answer.is_foreign {
-            return self.foreign.push((voter, answer.identity));
+            self.served.extend(answer.has_served.then_some(voter));
+            // An unmarked disk is older than any identity that lists its member, and its node ends.
+            return self.foreign.extend((!answer.is_unmarked).then_some((voter, answer.identity)));
         }
         let (loses, takes) = ours.zip(answer.runs).map_or((false, false), |(ours, theirs)| {
-            (theirs.has_leader && ours.takes_vote_of(theirs), theirs.takes_vote_of(ours))
+            let works = theirs.has_leader || answer.has_served;
+            (works && ours.takes_vote_of(theirs), theirs.takes_vote_of(ours))
         });
         self.losing.extend(loses.then_some(voter));
         self.loses_own |= takes;
@@ -327,10 +353,24 @@ impl Tally {
         self.foreign.iter().map(|it| Vec::from_iter(of(it.1))).find(|it| self.is_majority(it.len()))
     }
 
+    /// The voters that show that this node's disk is the older one.
+    fn later_disks(&self, is_unmarked: bool) -> Option<Vec<NodeId>> {
+        if is_unmarked && !self.foreign.is_empty() {
+            return Some(self.foreign.iter().map(|it| it.0).collect());
+        }
+        (!self.served.is_empty() && !self.is_majority(self.voters - self.served.len()))
+            .then(|| self.served.clone())
+    }
+
     fn costs_the_majority(&self) -> bool {
         let lost = self.losing.len() + usize::from(self.is_voter && self.loses_own);
         !self.losing.is_empty() && !self.is_majority(self.voters - lost)
     }
+}
+
+/// Whether a node that starts has never met a member.
+fn is_unused(runs: &[(NodeId, Runs)]) -> bool {
+    !runs.is_empty() && !runs.iter().any(|(_, it)| it.have_met())
 }
 
 fn identity_in(members: &[Member]) -> Option<DiskIdentity> {
@@ -345,6 +385,32 @@ fn note_members(disks: &KnownDisks, members: &[Member]) {
 mod tests {
     use super::DiskIdentity::{Blank, Missing, Of};
     use super::*;
+
+    /// The answers of the voters from 2 on, each with its identity, whether it has served, and whether it is unmarked.
+    fn refused_by(voters: usize, answers: &[(u64, bool, bool)]) -> Tally {
+        let mut tally = Tally::new(voters, true);
+        for (voter, &(identity, has_served, is_unmarked)) in (2..).map(NodeId).zip(answers) {
+            let answer =
+                Comparison { is_foreign: true, identity, runs: None, has_served, is_unmarked };
+            tally.add(voter, &answer, None);
+        }
+        tally
+    }
+
+    #[test]
+    fn unmarked_disks_outvote_no_identity_and_one_identity_stops_them() {
+        assert_eq!(refused_by(3, &[(0, false, true); 2]).foreign_majority(), None);
+        assert!(refused_by(3, &[(0, false, false); 2]).foreign_majority().is_some());
+        let one = refused_by(3, &[(9, false, false)]);
+        assert_eq!([true, false].map(|it| one.later_disks(it)), [Some(vec![NodeId(2)]), None]);
+    }
+
+    #[test]
+    fn a_voter_that_has_served_stops_a_node_only_if_that_has_no_majority_without_it() {
+        assert_eq!(refused_by(2, &[(9, true, false)]).later_disks(false), Some(vec![NodeId(2)]));
+        assert_eq!(refused_by(2, &[(9, false, false)]).later_disks(false), None);
+        assert_eq!(refused_by(3, &[(9, true, false)]).later_disks(false), None);
+    }
 
     #[test]
     fn two_nodes_agree_on_whether_their_disks_are_of_one_cluster() {

@@ -110,7 +110,7 @@ pub(crate) fn mark_if_blank(data_dir: &DataDir<DiskVfs>) -> Result<(), DataDirEr
 /// What the directory says. A damaged file is no reason to refuse a member: root's log has the identity too.
 pub(crate) fn read(dir: &Path) -> DiskIdentity {
     match fs::read_to_string(dir.join(NAME)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => DiskIdentity::Missing,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => DiskIdentity::Unmarked,
         text => text.ok().and_then(|it| decode(&it)).unwrap_or(DiskIdentity::Blank),
     }
 }
@@ -128,7 +128,7 @@ pub(crate) fn write(dir: &Path, own: DiskIdentity) -> io::Result<()> {
 fn encode(own: DiskIdentity) -> String {
     match own {
         DiskIdentity::Blank => "blank\n".into(),
-        DiskIdentity::Missing => "none\n".into(),
+        DiskIdentity::Missing | DiskIdentity::Unmarked => "none\n".into(),
         DiskIdentity::Of(identity) => format!("{identity:016x} {:016x}\n", !identity.get()),
     }
 }

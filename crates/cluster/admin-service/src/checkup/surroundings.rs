@@ -17,8 +17,12 @@ pub(super) fn foreign_disks(
 ) -> Vec<Finding> {
     let disks = endpoints.node.state::<KnownDisks>();
     let is_foreign = |it: &&Member| disks.was_foreign(it.node) && !connected.contains(&it.node.0);
-    // Without a leader, this node may be the one with the wrong disk.
-    let finding = if status.leader.is_some() { refused } else { undecided };
+    // If it has never had a leader, this node may be the one with the wrong disk.
+    let finding = match status.leader {
+        Some(_) => refused,
+        None if disks.has_served() => refused_and_needed,
+        None => undecided,
+    };
     members.iter().filter(is_foreign).map(|it| finding(&name(it))).collect()
 }
 
@@ -28,10 +32,17 @@ fn refused(member: &str) -> Finding {
     Finding::error("foreign-disk", problem, fix).on(member)
 }
 
+fn refused_and_needed(member: &str) -> Finding {
+    let fix = "give it its right volume. If that is lost and no majority is left, run `quorate recover` on another member; use \
+               neither this disk nor a backup of it";
+    Finding { fix: fix.into(), ..refused(member) }
+}
+
 fn undecided(member: &str) -> Finding {
     let problem =
         format!("its disk and that of {member} are of different clusters with the same flags");
-    let fix = "start the other members, whose majority decides; or stop the member that has the wrong volume";
+    let fix = "start the other members, whose majority decides; or stop the member that has the wrong volume, and \
+               give it the right one";
     Finding::error("foreign-disk", &problem, fix)
 }
 

@@ -152,6 +152,9 @@ impl ServerError {
             Refusal::OtherIdentity(members) => {
                 format!("a majority of the voters does not have its identity ({members})")
             }
+            Refusal::Superseded(members) => {
+                format!("other voters have worked with a later disk of this member ({members})")
+            }
             Refusal::OtherHistory(members) => {
                 format!("it remembers starts that the working members never had ({members})")
             }
