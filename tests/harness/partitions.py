@@ -11,11 +11,13 @@ import os
 import re
 import socket
 import struct
+import subprocess
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
 from clusters import Cluster
 from local_cluster import free_base_port
@@ -185,6 +187,17 @@ class Network:
         """A split holds back all single calls. Both legs of a detour name its origin, so a detour does not cross a split."""
         side = self.side
         return bool(side) and (call.origin is None or (call.origin in side) != (call.target in side))
+
+
+def peer_certificates(directory: Path) -> list[str]:
+    """The flags with which peers use TLS and must show a certificate. Their handshakes have packets above `MTU`."""
+    request = "openssl req -x509 -newkey rsa:2048 -nodes"
+    signed = "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
+    for name, more in (("ca", ""), ("peer", signed)):
+        command = f"{request} -subj /CN={name} -out {name}.crt -keyout {name}.key {more}"
+        subprocess.run(command.split(), cwd=directory, check=True, capture_output=True)
+    files = {"--peer-cert-file": "peer.crt", "--peer-key-file": "peer.key", "--peer-trusted-ca-file": "ca.crt"}
+    return ["--peer-client-cert-auth", *(word for flag, file in files.items() for word in (flag, str(directory / file)))]
 
 
 def is_named_in(first_frame: bytes, node: Node) -> bool:

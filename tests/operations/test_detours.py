@@ -1,23 +1,11 @@
 """Detours around a cut link. `tests/guarantees` runs all keyspaces over one without TLS."""
 
-import subprocess
 import time
 
 from clusters import NO_ELECTIONS
-from partitions import Network
+from partitions import Network, peer_certificates
 
 WARNS_AGAIN_AFTER_S = 60
-
-
-def peer_certificates(directory):
-    """The flags with which peers use TLS and must show a certificate."""
-    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
-    signed = "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
-    for name, more in (("ca", ""), ("peer", signed)):
-        command = f"{request} -subj /CN={name} -out {name}.crt -keyout {name}.key {more}"
-        subprocess.run(command.split(), cwd=directory, check=True, capture_output=True)
-    files = {"--peer-cert-file": "peer.crt", "--peer-key-file": "peer.key", "--peer-trusted-ca-file": "ca.crt"}
-    return ["--peer-client-cert-auth", *(word for flag, file in files.items() for word in (flag, str(directory / file)))]
 
 
 def test_a_flapping_link_with_tls_is_bypassed_and_logged_once_a_minute(cluster):

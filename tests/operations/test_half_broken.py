@@ -11,7 +11,7 @@ from clusters import FOUR_SHARDS, http
 from doctor_findings import await_findings
 from half_broken import HANGS, SlowDisks, impaired, leaders
 from nodes import WITHIN_S, ask, wait_until
-from partitions import Network
+from partitions import Network, peer_certificates
 from restoring import b64
 from steady_load import TAGS, load
 
@@ -126,6 +126,18 @@ def test_leadership_stays_while_all_disks_are_slow(cluster, disks):
         cluster.until("more syncs are slow", lambda: nodes[0].metric("etcd_disk_wal_fsync_duration_seconds_count") > syncs + 20)
     assert not any(map(was_blamed, nodes))
     assert [it.metric("quorate_raft_term") for it in nodes] == terms
+
+
+@pytest.mark.full
+def test_a_wrong_mtu_is_found_although_it_stops_all_handshakes_of_tls(cluster):
+    network = Network(cluster, 3, peer_certificates(cluster.directory))
+    victim, *sound = nodes = cluster.nodes
+    member = victim.member_id()
+    lead_root(cluster, victim)
+    cluster.until("all probe each other", lambda: all(http(it, "/metrics")[1].count("quorate_member_blocked_seconds{") == 3 for it in nodes))
+    with network.wrong_mtu(victim):
+        await_takeover(member, sound, "large-packets-lost")
+        cluster.until("a large put works", lambda: put(sound[0], "v" * 4000))
 
 
 @pytest.mark.full

@@ -46,6 +46,7 @@ pub use metrics::Metrics;
 pub use pace::Load;
 pub use peer::incoming::{Caller, GET_MEMBERS, PeerListener};
 pub use peer::port::PeerPort;
+pub use peer::probes::ProbeConnections;
 pub use peer::routes::Routes;
 pub use peer::screen::{Badge, Screen};
 pub use recovered::Recovered;

@@ -1,4 +1,5 @@
 //! Requests to a node from a process that is no peer of it, or not yet one: one request and one answer for each connection.
+//! Only [probes](crate::ProbeConnections) use a connection again.
 //!
 //! The runtime does not know their content. A node that joins the cluster uses them to ask for its identity, and a follower
 //! uses them to have the leader change the membership.
@@ -67,16 +68,16 @@ pub async fn enquire_timed(
     question: &[u8],
     within: Duration,
 ) -> Result<(Bytes, Duration), RpcError> {
-    let stream = match timeout(within.min(DIAL_TIMEOUT), routes.connect(address)).await {
+    let mut stream = match timeout(within.min(DIAL_TIMEOUT), routes.connect(address)).await {
         Ok(connected) => connected.map_err(RpcError::Unreachable)?,
         Err(_) => return Err(RpcError::Unreachable(io::ErrorKind::TimedOut.into())),
     };
     let began = Instant::now();
-    let answer = timeout(within, converse(stream, question)).await;
+    let answer = timeout(within, converse(&mut stream, question)).await;
     Ok((answer.unwrap_or(Err(RpcError::Late))?, began.elapsed()))
 }
 
-pub(crate) async fn converse(mut stream: Stream, question: &[u8]) -> Result<Bytes, RpcError> {
+pub(crate) async fn converse(stream: &mut Stream, question: &[u8]) -> Result<Bytes, RpcError> {
     let mut buffer = BytesMut::new();
     frame::put(&mut buffer, Kind::Enquiry, |buffer| buffer.extend_from_slice(question));
     stream.write_all(&buffer).await?;

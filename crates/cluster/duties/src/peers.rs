@@ -159,12 +159,33 @@ impl LocalNode {
         address: &str,
         call: &C,
     ) -> Result<(C::Reply, Duration), PeerError> {
+        let (answer, took) = self.ask_peer(address, self.question_of(call.encode_to_vec())).await?;
+        Ok((self.reply_in::<C>(answer)?, took))
+    }
+
+    /// As [`LocalNode::call_address`], by [`Process::probe_peer`](crate::Process::probe_peer).
+    ///
+    /// # Errors
+    /// See [`PeerError`].
+    pub async fn probe_address<C: PeerCall>(
+        &self,
+        lane: (&str, bool),
+        call: &C,
+        within: Duration,
+    ) -> Result<Option<(C::Reply, Duration)>, PeerError> {
+        let answer = self.probe_peer(lane, self.question_of(call.encode_to_vec()), within).await?;
+        answer.map(|(answer, took)| Ok((self.reply_in::<C>(answer)?, took))).transpose()
+    }
+
+    fn question_of(&self, mut call: Vec<u8>) -> Vec<u8> {
         let (cluster, identity) = (self.cluster_id(), self.state::<KnownDisks>().identity());
-        let mut question = call.encode_to_vec();
-        question.extend(QuestionHead { cluster, identity }.encode_to_vec());
-        let (answer, took) = self.ask_peer(address, question).await?;
-        check_head(Some(cluster), &answer)?;
-        Ok((C::Reply::decode(answer).map_err(|_| PeerError::invalid_answer())?, took))
+        call.extend(QuestionHead { cluster, identity }.encode_to_vec());
+        call
+    }
+
+    fn reply_in<C: PeerCall>(&self, answer: Bytes) -> Result<C::Reply, PeerError> {
+        check_head(Some(self.cluster_id()), &answer)?;
+        C::Reply::decode(answer).map_err(|_| PeerError::invalid_answer())
     }
 }
 

@@ -53,6 +53,19 @@ pub trait Process: Debug + Send + Sync {
         question: Vec<u8>,
     ) -> BoxFuture<'a, Result<(Bytes, Duration), PeerError>>;
 
+    /// As [`Process::ask_peer`], for a question that measures a link and may be asked twice. The lane is an address, and whether
+    /// the question is large. Returns none if the peer takes longer than `within`; the time to find it does not count.
+    fn probe_peer<'a>(
+        &'a self,
+        (address, _is_large): (&'a str, bool),
+        question: Vec<u8>,
+        within: Duration,
+    ) -> BoxFuture<'a, Result<Option<(Bytes, Duration)>, PeerError>> {
+        Box::pin(async move {
+            until(self.sleep(within), self.ask_peer(address, question)).await.transpose()
+        })
+    }
+
     /// The monotonic time since some moment in this run.
     fn uptime(&self) -> Duration;
 

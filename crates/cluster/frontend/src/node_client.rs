@@ -15,7 +15,9 @@ use quorate_kv::auth::Principal;
 use quorate_multiraft::EventLoop;
 use quorate_root::error::Error;
 use quorate_runtime::memory::NodeMemory;
-use quorate_runtime::{Handle, Metrics, Routes, beat, enquire_timed, tasks};
+use quorate_runtime::{
+    Handle, Metrics, ProbeConnections, Routes, RpcError, beat, enquire_timed, tasks,
+};
 use ring::rand::{self, SystemRandom};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -53,6 +55,7 @@ struct TokioProcess {
     runtime: Arc<Metrics>,
     spans: Option<Arc<Spans>>,
     peering: Option<Peering>,
+    probes: Arc<ProbeConnections>,
     mutants: Mutants,
     memory: NodeMemory,
     whole_answers: WholeAnswers,
@@ -69,6 +72,7 @@ impl NodeClient {
         let (loops, spans, peering, mutants) = (EventLoops::default(), None, None, Mutants::NONE);
         let memory = NodeMemory::default();
         let process = Arc::new(TokioProcess {
+            probes: Arc::default(),
             first_loop,
             loops,
             shard,
@@ -165,6 +169,20 @@ impl Deref for NodeClient {
     }
 }
 
+impl TokioProcess {
+    fn routes(&self) -> Result<&Routes, PeerError> {
+        let routes = self.peering.as_ref().map(|it| &it.routes);
+        routes.ok_or_else(|| PeerError::Unreachable("this node has no peers".into()))
+    }
+}
+
+fn peer_error(error: RpcError) -> PeerError {
+    match error.did_not_happen() {
+        true => PeerError::Unreachable(error.to_string()),
+        false => PeerError::Unanswered(error.to_string()),
+    }
+}
+
 impl Process for TokioProcess {
     fn me(&self) -> NodeId {
         self.peering.as_ref().map_or(NodeId(0), |it| it.me)
@@ -213,14 +231,23 @@ impl Process for TokioProcess {
         question: Vec<u8>,
     ) -> BoxFuture<'a, Result<(Bytes, Duration), PeerError>> {
         Box::pin(async move {
-            let Some(Peering { routes, .. }) = &self.peering else {
-                return Err(PeerError::Unreachable("this node has no peers".into()));
-            };
-            let answer = enquire_timed(address, routes, &question, ANSWER_WITHIN).await;
-            answer.map_err(|error| match error.did_not_happen() {
-                true => PeerError::Unreachable(error.to_string()),
-                false => PeerError::Unanswered(error.to_string()),
-            })
+            enquire_timed(address, self.routes()?, &question, ANSWER_WITHIN)
+                .await
+                .map_err(peer_error)
+        })
+    }
+
+    fn probe_peer<'a>(
+        &'a self,
+        lane: (&'a str, bool),
+        question: Vec<u8>,
+        within: Duration,
+    ) -> BoxFuture<'a, Result<Option<(Bytes, Duration)>, PeerError>> {
+        Box::pin(async move {
+            match self.probes.enquire(lane, self.routes()?, &question, within).await {
+                Err(RpcError::Late) => Ok(None),
+                answer => answer.map(Some).map_err(peer_error),
+            }
         })
     }
 

@@ -24,11 +24,13 @@ use quorate_duties::busy_loops::SetImpaired;
 use quorate_duties::event_loops::ClusterView;
 use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_duties::service::Member;
+use quorate_multiraft::directory::Directory;
 use quorate_multiraft::health::{NodeReport, can_do_without};
 use quorate_root::error::Error;
 use tracing::{info, warn};
 
 use crate::LocalMember;
+use crate::vitals::Reports;
 pub use measure::{Measure, Sample};
 use measure::{Probe, Probed};
 pub use report::{Cause, Report};
@@ -38,7 +40,7 @@ pub const SAMPLE_EVERY: Duration = Duration::from_millis(250);
 const LIST_MEMBERS_EVERY: Duration = Duration::from_secs(1);
 const ASK_TO_END_EVERY: Duration = Duration::from_secs(2);
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-/// A large probe is lost if it takes so long, while a small one beside it takes less than a third of that.
+/// A large probe is lost if it or its handshake of TLS takes so long, while a small one beside it takes under a third of that.
 const LARGE_WITHIN: Duration = Duration::from_millis(1500);
 /// More than a jumbo frame holds, and less than TCP sends in its first round trip.
 const LARGE_BYTES: usize = 10 << 10;
@@ -172,45 +174,27 @@ impl LocalMember {
         if self.node.mutants().has("ends_although_it_is_needed") {
             return Ok(true);
         }
-        let mut reports = self.vitals.ask_members().await.ok_or(Error::NoLeader)?;
+        let reports = self.vitals.ask_members().await.ok_or(Error::NoLeader)?;
         let ClusterView { directory, members, .. } = self.node.cluster(true).await?;
         // The reports do not show a lost vote in root, so each member checks its own.
         let status = self.node.status().await?;
         if !status.is_counted && !status.is_learner {
             return Ok(false);
         }
-        let works = |node: &&NodeId| {
-            **node != member && matches!(reports.get(*node), Some(NodeReport::Replicas(_)))
-        };
-        let voters = members.voters();
-        let has_root_majority = 2 * voters.iter().filter(works).count() > voters.len();
-        // Another silent member may hang too, and end at the same time. So the replicas of its sound loops do not count.
-        for (node, report) in reports.iter_mut() {
-            if *node != member && matches!(report, NodeReport::Late | NodeReport::Down) {
-                *report = NodeReport::Replicas(Vec::new());
-            }
-        }
-        Ok(has_root_majority && can_do_without(member, &directory, &reports))
+        Ok(is_dispensable(member, &members.voters(), &directory, reports))
     }
 
     async fn probe(&self, member: Member, small: AskProgress, large: Option<AskProgress>) -> Event {
         let node = &self.node;
         for address in node.peer_addresses(&member) {
             let large = async {
-                let answer =
-                    node.timeout(LARGE_WITHIN, node.call_address(&address, large.as_ref()?));
-                answer.await.map_or(Some(false), |answer| answer.ok().map(|_| true))
+                let answer = node.probe_address((&address, true), large.as_ref()?, LARGE_WITHIN);
+                answer.await.ok().map(|it| it.is_some())
             };
-            // The limit of the large probe includes the setup of its connection, and `took` does not.
-            let small = async {
-                let began = node.uptime();
-                let answer = node.timeout(ANSWER_WITHIN, node.call_address(&address, &small));
-                let answer = answer.await;
-                (answer, node.uptime().saturating_sub(began) < LARGE_WITHIN / 3)
-            };
-            let ((answer, was_quick), has_arrived) = join(small, large).await;
-            if let Some(Ok((reply, took))) = answer {
-                let has_large_arrived = has_arrived.filter(|it| *it || was_quick);
+            let small = node.probe_address((&address, false), &small, ANSWER_WITHIN);
+            let (answer, has_arrived) = join(small, large).await;
+            if let Ok(Some((reply, took))) = answer {
+                let has_large_arrived = has_arrived.filter(|it| *it || took < LARGE_WITHIN / 3);
                 let probed = Probed { took, has_large_arrived, report: reply.report };
                 return Event::Probed(member.node, Some(probed));
             }
@@ -222,7 +206,7 @@ impl LocalMember {
     async fn ask_panel(&self, peers: Vec<Member>, question: AskProgress) -> bool {
         let answers = Vec::from_iter(peers.iter().map(|it| self.node.call_member(it, &question)));
         let agreeing = join_all(answers).await.into_iter().flatten().filter(|it| it.may_end);
-        2 * agreeing.count() > peers.len() + 1
+        is_majority_without_me(agreeing.count(), peers.len())
     }
 }
 
@@ -325,6 +309,30 @@ impl Duty<'_> {
         let measure = self.local.vitals.progress.lock();
         self.members.iter().filter(|it| measure.is_on_panel(it.node)).cloned().collect()
     }
+}
+
+/// Whether root and each shard have a working majority without a member, by the reports of all members.
+fn is_dispensable(
+    member: NodeId,
+    voters: &SortedSet<NodeId>,
+    directory: &Directory,
+    mut reports: Reports,
+) -> bool {
+    let works = |node: &&NodeId| {
+        **node != member && matches!(reports.get(*node), Some(NodeReport::Replicas(_)))
+    };
+    let has_root_majority = 2 * voters.iter().filter(works).count() > voters.len();
+    // Another silent member may hang too, and end at the same time. So the replicas of its sound loops do not count.
+    for (node, report) in reports.iter_mut() {
+        if *node != member && matches!(report, NodeReport::Late | NodeReport::Down) {
+            *report = NodeReport::Replicas(Vec::new());
+        }
+    }
+    has_root_majority && can_do_without(member, directory, &reports)
+}
+
+fn is_majority_without_me(count: usize, peers: usize) -> bool {
+    2 * count > peers + 1
 }
 
 fn log_change(before: Option<Cause>, now: Option<Cause>) {

@@ -9,8 +9,8 @@ use quorate_core::{NodeId, Protocol};
 use quorate_tls::{Accepted, Certificate, LogThrottle, Refusal, Stream, looks_like_tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::mpsc::Sender;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Duration, timeout};
 use tracing::{debug, info, warn};
 
@@ -18,6 +18,7 @@ use super::PeerEvent;
 use super::frame::{self, Kind};
 use super::hello::Hello;
 use super::port::{Inbox, PeerPort};
+use super::probes::{KEEP_OPEN, KEPT_FOR};
 use super::screen::Badge;
 use super::unidentified::{Place, Unidentified};
 use crate::Identity;
@@ -32,6 +33,9 @@ const ENQUIRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most connections from peers for each event loop. There must be a limit, because any process that knows the cluster's id
 /// may connect. It is far above the number of members that a cluster can have.
 pub(crate) const CALLS_MAX: usize = 256;
+
+/// A permit for each connection that waits for a further [probe](super::probes). Beyond them, none is kept.
+static KEPT_CONNECTIONS: Semaphore = Semaphore::const_new(2 * CALLS_MAX);
 
 /// The start of the only HTTP request that a peer port takes. It is passed on as an enquiry with these bytes, and the answer is
 /// sent without a frame. No frame begins so, and no protocol buffer.
@@ -288,7 +292,10 @@ impl<M: Send + 'static> Acceptor<M> {
                     acceptor.converse::<P, C>(hello, address, &mut stream, &mut buffer).await;
                 });
             }
-            Ok(Admitted::Enquirer(question)) => self.answer(question, stream, address).await,
+            Ok(Admitted::Enquirer(question)) => {
+                drop(buffer);
+                self.answer_all(question, stream, address).await;
+            }
             Ok(Admitted::Relayed { from, target }) => {
                 drop(buffer);
                 let relayed = async {
@@ -360,11 +367,31 @@ impl<M: Send + 'static> Acceptor<M> {
         let _ = self.events.send(PeerEvent::HungUp { peer }).await;
     }
 
-    async fn answer(&self, question: Bytes, mut stream: Stream, address: SocketAddr) {
+    /// Answers an enquiry, and further ones for as long as they ask for that.
+    async fn answer_all(&self, mut question: Bytes, mut stream: Stream, address: SocketAddr) {
+        while question.starts_with(&KEEP_OPEN) {
+            let is_answered =
+                self.answer(question.split_off(KEEP_OPEN.len()), &mut stream, address).await;
+            let Some(_permit) = KEPT_CONNECTIONS.try_acquire().ok().filter(|_| is_answered) else {
+                return;
+            };
+            let mut buffer = BytesMut::new();
+            let next = tokio::select! {
+                next = timeout(KEPT_FOR, greet(&mut stream, &mut buffer)) => next,
+                () = self.events.closed() => return,
+            };
+            let Ok(Ok(FirstFrame::Enquiry(next))) = next else { return };
+            question = next;
+        }
+        self.answer(question, &mut stream, address).await;
+    }
+
+    /// Returns whether the answer was sent.
+    async fn answer(&self, question: Bytes, stream: &mut Stream, address: SocketAddr) -> bool {
         let is_http = question == GET_MEMBERS;
         let answer = timeout(ENQUIRY_TIMEOUT, self.enquiries.ask(question)).await;
         // Closing the connection is enough: the caller then asks another node.
-        let Ok(Ok(answer)) = answer else { return };
+        let Ok(Ok(answer)) = answer else { return false };
         let mut reply = BytesMut::new();
         if is_http {
             reply.extend_from_slice(&answer);
@@ -375,10 +402,12 @@ impl<M: Send + 'static> Acceptor<M> {
             Ok(()) => stream.flush().await,
             Err(error) => Err(error),
         };
-        if let Err(error) = written {
-            // The caller has given up, and asks again.
-            debug!(%address, %error, "the answer to an enquiry could not be sent");
-        }
+        // After an error the caller has given up, and asks again.
+        written
+            .inspect_err(
+                |error| debug!(%address, %error, "the answer to an enquiry could not be sent"),
+            )
+            .is_ok()
     }
 
     async fn read<P, C>(

@@ -28,6 +28,7 @@ pub(crate) mod hello;
 pub(crate) mod incoming;
 pub(crate) mod outgoing;
 pub(crate) mod port;
+pub(crate) mod probes;
 pub(crate) mod routes;
 pub(crate) mod screen;
 mod unidentified;

@@ -139,16 +139,30 @@ impl Routes {
 
     /// Connects to a peer port: at `host:port`, or in TLS at `https://host:port`. It takes the detour that is in use, if any.
     pub(crate) async fn connect(&self, address: &str) -> io::Result<Stream> {
+        self.open(&self.route_to(address)).await
+    }
+
+    /// The route that the first event loop uses to an address, or else the direct one.
+    pub(super) fn route_to(&self, address: &str) -> Arc<Route> {
         let known = self.lock().values().find(|it| it.address == address).cloned();
-        self.open(&known.unwrap_or_else(|| Arc::new(Route::direct(address)))).await
+        known.unwrap_or_else(|| Arc::new(Route::direct(address)))
     }
 
     /// Connects by one route.
     pub(crate) async fn open(&self, route: &Route) -> io::Result<Stream> {
-        let tcp = match &route.detour {
-            Some(detour) => self.ask_relay(detour).await?,
-            None => connect_tcp(&route.address).await?,
-        };
+        self.secure(self.dial(route).await?, route).await
+    }
+
+    /// The first half of [`Routes::open`].
+    pub(super) async fn dial(&self, route: &Route) -> io::Result<TcpStream> {
+        match &route.detour {
+            Some(detour) => self.ask_relay(detour).await,
+            None => connect_tcp(&route.address).await,
+        }
+    }
+
+    /// The second half: the handshake of TLS, if the route's target uses it.
+    pub(super) async fn secure(&self, tcp: TcpStream, route: &Route) -> io::Result<Stream> {
         secure(tcp, &route.address, self.dialer.as_ref()).await
     }
 
@@ -156,7 +170,7 @@ impl Routes {
     /// Every version answers the empty enquiry. It is padded, so the route must carry large packets.
     pub(crate) async fn answers(&self, route: &Route) -> bool {
         let probe = [&PROBE_HEAD[..], &vec![0; PROBE_BYTES]].concat();
-        let asked = async { converse(self.open(route).await.ok()?, &probe).await.ok() };
+        let asked = async { converse(&mut self.open(route).await.ok()?, &probe).await.ok() };
         matches!(timeout(DIAL_TIMEOUT, asked).await, Ok(Some(_)))
     }
 

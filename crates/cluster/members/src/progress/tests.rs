@@ -1,6 +1,9 @@
 //! The measures of a cluster, with made-up machines and links.
 
+use prost::Message as _;
 use quorate_core::Mutants;
+use quorate_multiraft::health::ReplicaReport;
+use quorate_raft::Membership;
 
 use super::*;
 
@@ -192,4 +195,48 @@ fn a_probe_keeps_its_bytes_and_asks_an_earlier_version_for_its_clock() {
     let bytes =
         prost::Message::encode_to_vec(&AskProgress { clock: true, caller, padding: vec![0] });
     assert_eq!(bytes, b"\x38\x01\xca\x10\x02\x10\x01\xd2\x10\x01\0");
+}
+
+/// The field of a leader's report that names the followers which it hears.
+#[derive(prost::Message)]
+struct Heard {
+    #[prost(fixed64, repeated, tag = "6")]
+    followers: Vec<u64>,
+}
+
+#[test]
+fn a_hung_member_is_needed_if_another_replica_of_its_shard_is_silent() {
+    let root = Membership::of_voters((1..=5).map(NodeId));
+    let directory = Directory::default().with_placement(3).create_slots(1, 3, &root);
+    let shard = &directory.shards()[0];
+    let [leader, hung, other] = Vec::from_iter(shard.nodes())[..] else {
+        panic!("it has three replicas")
+    };
+    let mut follows = ReplicaReport::default();
+    (follows.group, follows.is_sound) = (shard.group().0, true);
+    let mut leads = follows.clone();
+    leads.is_serving = true;
+    let heard = Heard { followers: vec![leader.0, hung.0, other.0] };
+    leads.merge(&heard.encode_to_vec()[..]).expect("it is a part of a report");
+    for (report, expected) in
+        [(NodeReport::Replicas(vec![follows]), true), (NodeReport::Late, false)]
+    {
+        let mut reports = Reports::from_iter(
+            root.voters().into_iter().map(|it| (it, NodeReport::Replicas(Vec::new()))),
+        );
+        reports.extend([
+            (leader, NodeReport::Replicas(vec![leads.clone()])),
+            (hung, NodeReport::Late),
+            (other, report),
+        ]);
+        assert_eq!(is_dispensable(hung, &root.voters(), &directory, reports), expected);
+    }
+}
+
+#[test]
+fn a_hung_member_ends_only_on_the_word_of_a_majority() {
+    assert_eq!(
+        [(1, 2), (2, 2), (2, 4), (3, 4)].map(|it| is_majority_without_me(it.0, it.1)),
+        [false, true, false, true]
+    );
 }
