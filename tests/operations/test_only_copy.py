@@ -4,19 +4,24 @@ import json
 import random
 import re
 from base64 import b64decode
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 from clusters import http
 from disks import flip_a_bit, in_loops
 from doctor_findings import await_findings
+from earlier_volumes import HOLDS_IDENTITY
+from half_broken import HANGS, SlowDisks
 from kafka_protocol import batch, batches
 from nodes import ask
-from restoring import at, await_ranges, b64, etcd, etcd_keys, restore, run
+from restoring import at, await_ranges, b64, etcd, etcd_keys, restore, run, try_etcd
 from tracked_topic import Topic
 from wire import Error, Status
 
 OK = Status("OK")
 CORRUPT_MESSAGE = 2
+DATA_LOSS = 15
 DAMAGED = "ERR data is damaged and has no other copy"
 VALUES = {f"key:{number:03}": random.Random(number).randbytes(500).hex().encode() for number in range(400)}
 
@@ -172,9 +177,9 @@ def test_another_node_passes_the_refusal_on_and_a_write_across_shards_is_refused
     assert connection.ask("MGET", *sound) == [VALUES[key] for key in sound]
 
 
-@pytest.mark.parametrize("flags", [(), ("--shards", "1")], ids=["root", "shards"])
-def test_etcds_store_refuses_its_damaged_keys_and_serves_the_rest(cluster, flags):
-    (node,) = cluster.start(1, flags)
+def damaged_etcd_keys(cluster, flags=(), environment=lambda _: {}):
+    """A node whose store is damaged around key:050, and the values that it was given."""
+    (node,) = cluster.start(1, flags, environment)
     if flags:
         await_ranges(cluster, node, 1, 1)
     values = dict(list(VALUES.items())[:100])
@@ -183,10 +188,22 @@ def test_etcds_store_refuses_its_damaged_keys_and_serves_the_rest(cluster, flags
     assert node.stop() == 0
     damage(node, "engine/*/*/tables/*", values["key:050"][:20])
     start(cluster, node)
+    return node, values
+
+
+def put_code(node, key, value="new"):
+    """0, or the code of gRPC's error."""
+    status, body = http(node, "/v3/kv/put", json.dumps({"key": b64(key), "value": b64(value)}).encode())
+    return 0 if status == 200 else json.loads(body)["code"]
+
+
+@pytest.mark.parametrize("flags", [(), ("--shards", "1")], ids=["root", "shards"])
+def test_etcds_store_refuses_its_damaged_keys_and_serves_the_rest(cluster, flags):
+    node, values = damaged_etcd_keys(cluster, flags)
 
     def answer(path, key, **more):
         status, body = http(node, f"/v3/kv/{path}", json.dumps({"key": b64(key), **more}).encode())
-        assert status == 200 or json.loads(body)["code"] == 15, body
+        assert status == 200 or json.loads(body)["code"] == DATA_LOSS, body
         return json.loads(body) if status == 200 else None
 
     def value_of(key):
@@ -204,6 +221,71 @@ def test_etcds_store_refuses_its_damaged_keys_and_serves_the_rest(cluster, flags
     start(cluster, node)
     cluster.until("it serves", lambda: http(node, "/v3/kv/range", json.dumps({"key": b64("another")}).encode())[0] == 200)
     assert (value_of("key:000"), value_of("key:050")) == (b"new", None)
+
+    backup = cluster.directory / "backup"
+    run(cluster, "snapshot", "save", backup, *at(node), code=1)
+    said = run(cluster, "snapshot", "save", backup, "--salvage", *at(node)).stderr
+    ((after, last),) = re.findall(r'damage may have taken any of the keys of \w+ from after "(.+)" up to "(.+)"', said)
+    assert lost == {key for key in values if after < key <= last}
+    (node,) = restore(cluster, backup, 1, flags)
+    left = {key: value.decode() for key, value in values.items() if key not in lost}
+    assert etcd_keys(cluster, node) == {**left, "key:000": "new", "another": ""}
+
+
+def test_a_crash_before_the_withdrawal_of_a_write_costs_only_that_write(cluster, tmp_path):
+    disks = SlowDisks(tmp_path)
+    node, _ = damaged_etcd_keys(cluster, environment=disks.environment)
+    cluster.until("the level has risen", lambda: HOLDS_IDENTITY in node.log.read_text())
+    cluster.until("the damage is met", lambda: put_code(node, "key:050") == DATA_LOSS)
+    assert put_code(node, "later", VALUES["key:399"].decode()) == 0
+    cluster.until("the store is flushed since", lambda: has_flushed(node, VALUES["key:399"][:20]))
+    assert put_code(node, "key:000") == 0
+    with ThreadPoolExecutor() as pool, disks.slow(node, HANGS, "/log/"):
+        pool.submit(put_code, node, "key:050", "in flight")
+        cluster.until("the log has the write", lambda: any(b"in flight" in it.read_bytes() for it in in_loops(data_dir(node), "log/*")))
+        node.kill()
+    start(cluster, node)
+    assert etcd(cluster, node, "kv/range", key=b64("key:000"))["kvs"][0]["value"] == b64("new")
+    assert [put_code(node, key) for key in ("key:050", "key:001")] == [DATA_LOSS, 0]
+
+
+def has_flushed(node, marker):
+    """Whether a table has a marker, and the list of tables is newer."""
+    with suppress(FileNotFoundError):
+        tables = [it for it in in_loops(data_dir(node), "engine/*/*/tables/*") if marker in it.read_bytes()]
+        lists = in_loops(data_dir(node), "engine/*/*/current")
+        return any(it.stat().st_mtime_ns >= table.stat().st_mtime_ns for table in tables for it in lists)
+    return False
+
+
+@pytest.mark.full
+def test_root_keeps_its_state_beside_a_data_node(cluster):
+    (node,) = cluster.start(1, ())
+    other = cluster.add_data_node()
+    cluster.await_ready(other)
+    values = dict(list(VALUES.items())[:100])
+    etcd(cluster, node, "kv/txn", success=[{"request_put": {"key": b64(key), "value": b64(it.decode())}} for key, it in values.items()])
+    assert node.stop() == 0
+    damage(node, "engine/*/*/tables/*", values["key:050"][:20])
+    start(cluster, node)
+    etcd(cluster, other, "kv/put", key=b64("before"))
+    assert put_code(node, "key:050") == DATA_LOSS
+    assert try_etcd(other, "kv/put", key=b64("key:050")) is None
+    etcd(cluster, other, "kv/put", key=b64("after"))
+    assert etcd_keys(cluster, other) == {**{key: it.decode() for key, it in values.items()}, "before": "", "after": ""}
+
+
+def test_a_damaged_shard_gets_no_further_replica_and_stays_available(cluster):
+    (node,) = cluster.start(1, ("--redis", "--redis-shards", "1"))
+    assert cluster.connect().pipeline([("SET", *pair) for pair in VALUES.items()]) == [OK] * len(VALUES)
+    assert node.stop() == 0
+    damage_the_largest_table(node)
+    start(cluster, node)
+    cluster.await_ready(cluster.add_data_node())
+    cluster.until("doctor says why", lambda: "gets no other replica" in losses(cluster, node))
+    replies = cluster.connect(node).pipeline([("SET", key, "new") for key in VALUES])
+    assert 0 < len(VALUES) - replies.count(OK) < len(VALUES) / 10
+    cluster.until("no copy is planned", lambda: [(len(it["members"]), it["is_moving"]) for it in node.shards()] == [(1, False)])
 
 
 def refuses_to_start(node):
@@ -232,6 +314,27 @@ def test_a_salvage_names_a_lost_batch_and_the_others_keep_their_offsets(cluster,
     assert 'lost: partition 0 of "topic/orders": a batch of 1 record' in salvage(cluster, node).stdout
     refuses_to_start(node)
     assert json.loads(salvage(cluster, node, "--yes", "--json").stdout)["is_salvaged"]
+    start(cluster, node)
+    topic.write()
+    assert read_from(topic, 0) == ([0, 2, 3], 0)
+
+
+def test_a_salvage_keeps_the_later_batches_of_a_producer_and_names_its_losses_first(cluster):
+    (node,) = cluster.start_kafka()
+    topic = Topic(cluster, "orders")
+    for offset in range(3):
+        write_marked(topic, b"record-%d-" % offset)
+    node.kill()
+    if any(it.stat().st_size for it in in_loops(data_dir(node), "partitions/*/*.log")):
+        pytest.skip("the node has flushed the partition before it was killed")
+    # This is the top of the batch's count of records, so its header is implausible.
+    (log,) = (it for it in in_loops(data_dir(node), "log/*") if b"record-1-" in it.read_bytes())
+    flip_a_bit(log, log.read_bytes().rindex(b"\0\0\0\1\0\0\0\1", 0, log.read_bytes().index(b"record-1-")) + 4)
+    obstacle = log.parent.with_name("log.unfinished")
+    obstacle.touch()
+    assert "a batch of 1 record, at offset 1" in salvage(cluster, node, "--yes", code=1).stdout
+    obstacle.unlink()
+    salvage(cluster, node, "--yes")
     start(cluster, node)
     topic.write()
     assert read_from(topic, 0) == ([0, 2, 3], 0)
