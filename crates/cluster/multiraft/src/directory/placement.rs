@@ -391,7 +391,9 @@ mod tests {
             let mut shards = it.for_balancer();
             shards.truncate(1);
             shards[0].replicas = 3;
-            !balancer::next_steps(&holders(&root(3)), &shards, &balancer::Rules::DEFAULT).is_empty()
+            let steps =
+                balancer::next_steps(&holders(&root(3)), &shards, &balancer::Rules::DEFAULT);
+            steps.iter().any(|(_, step)| matches!(step, Step::Add(_)))
         };
         let unpin = |it: Directory| it.change_placement(PlacementChange::Unpin(FIRST), &root(1));
         let damaged = unpin(damaged).expect("it is valid");
