@@ -326,8 +326,17 @@ tests:
       - {series: 'quorate_backup_age_seconds{job="quorate", instance="n2"}', values: "3x10 63+60x9"}
       - {series: 'quorate_backup_interval_seconds{job="quorate", instance="n2"}', values: "5x20"}
       - {series: 'quorate_backup_warnings{job="quorate", instance="n2"}', values: "1x20"}
+      - {series: 'quorate_backup_diverged{job="quorate", instance="n2"}', values: "0x10 1x9"}
     alert_rule_test:
       - {eval_time: 10m, alertname: QuorateBackupLate, exp_alerts: []}
+      - {eval_time: 10m, alertname: QuorateBackupDiverged, exp_alerts: []}
+      - eval_time: 13m
+        alertname: QuorateBackupDiverged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate}
+            exp_annotations:
+              summary: Archiving has stopped, because the archive has another history
+              description: "Disks went back, or a copy of the cluster has written there. See `quorate backup status`."
       - eval_time: 15m
         alertname: QuorateBackupLate
         exp_alerts:

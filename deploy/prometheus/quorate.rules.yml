@@ -241,6 +241,13 @@ groups:
         annotations:
           summary: The archive has no recent restore point
           description: "New writes are in no backup. `quorate backup status` names the cause."
+      - alert: QuorateBackupDiverged
+        expr: max by (job) (quorate_backup_diverged{job="quorate"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Archiving has stopped, because the archive has another history
+          description: "Disks went back, or a copy of the cluster has written there. See `quorate backup status`."
       - alert: QuorateBackupWarnings
         expr: max by (job) (quorate_backup_warnings{job="quorate"}) > 0
         for: 15m

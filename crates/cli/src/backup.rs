@@ -1,6 +1,6 @@
 //! `quorate backup`: the continuous backup.
 //!
-//! `set`, `stop` and `status` ask the cluster, and `restore-part` writes to it. The others work after the cluster is lost.
+//! `list`, `verify`, `prune` and `restore` work after the cluster is lost. `restore-part` writes to a cluster.
 
 mod etcd_keys;
 mod part;
@@ -9,6 +9,7 @@ mod restore;
 mod settings;
 pub(crate) mod status;
 mod store;
+mod timeline;
 
 use std::path::PathBuf;
 
@@ -35,6 +36,15 @@ enum BackupCommand {
     #[command(after_help = "Example:\n  quorate backup stop")]
     Stop(Box<EndpointArgs>),
     Status(Box<status::StatusArgs>),
+    /// Go on in a new timeline of the archive, after the disks went back to an earlier state
+    ///
+    /// All shards are uploaded whole. The earlier timelines stay restorable with --timeline, and are no longer pruned. On a
+    /// copy of a cluster that is still running, use `quorate backup stop` instead.
+    #[command(after_help = "Example:\n  quorate backup new-timeline")]
+    NewTimeline(Box<settings::ActionArgs>),
+    /// Upload all shards whole, so that later restore points need no object that the store has now
+    #[command(after_help = "Example:\n  quorate backup rebase")]
+    Rebase(Box<settings::ActionArgs>),
     List(Box<store::ListArgs>),
     Restore(Box<restore::RestoreArgs>),
     RestorePart(Box<part::PartArgs>),
@@ -54,6 +64,8 @@ pub(crate) fn run(args: BackupArgs) -> Result<(), CliError> {
         BackupCommand::Set(args) => settings::set(&args),
         BackupCommand::Stop(endpoints) => settings::stop(&endpoints),
         BackupCommand::Status(args) => status::run(&args),
+        BackupCommand::NewTimeline(args) => settings::new_timeline(&args),
+        BackupCommand::Rebase(args) => settings::rebase(&args),
         BackupCommand::List(args) => store::list(&args),
         BackupCommand::Restore(args) => restore::run(&args),
         BackupCommand::RestorePart(args) => part::run(*args),

@@ -24,10 +24,21 @@ impl Client {
 
     /// The state of the archive, as one node knows it. It is off at an etcd, and at a node of an earlier release.
     pub fn archive(&self) -> BoxFuture<'_, Result<ArchiveResponse, ClientError>> {
+        self.ask_archive(ArchiveRequest { check: false })
+    }
+
+    /// The same, after the node has checked the newest point against the store. That may take 50 s, so allow a longer timeout.
+    pub fn check_archive(&self) -> BoxFuture<'_, Result<ArchiveResponse, ClientError>> {
+        self.ask_archive(ArchiveRequest { check: true })
+    }
+
+    fn ask_archive(
+        &self,
+        request: ArchiveRequest,
+    ) -> BoxFuture<'_, Result<ArchiveResponse, ClientError>> {
         Box::pin(async move {
-            let call = |connection| async move {
-                ShardsClient::new(connection).archive(ArchiveRequest {}).await
-            };
+            let call =
+                |connection| async move { ShardsClient::new(connection).archive(request).await };
             match self.ask(call).await {
                 Err(ClientError::Refused { code: Code::Unimplemented, .. }) => {
                     Ok(ArchiveResponse::default())

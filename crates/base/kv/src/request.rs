@@ -422,6 +422,17 @@ pub struct SetDirectoryRequest {
     pub records: Vec<DirectoryRecord>,
 }
 
+/// Replaces root's record of the newest restore points. It changes neither the revision nor the directory. Since level 21.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct RecordPointsRequest {
+    /// The term of the leader that proposes it. Root refuses an entry of another term.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// The record, which only the archiver can read.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub record: Bytes,
+}
+
 /// A change of one record of the directory.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct DirectoryRecord {
@@ -462,6 +473,8 @@ pub enum Command {
     SetDirectory(SetDirectoryRequest),
     /// The ledger of a sharded keyspace is changed. Only nodes propose this.
     Ledger(LedgerCommand),
+    /// A restore point is about to be written to the archive. Only nodes propose this.
+    RecordPoints(RecordPointsRequest),
 }
 
 /// What changes nothing, and so is answered from the store of one replica.

@@ -67,6 +67,7 @@ pub fn validate<'a>(request: impl Into<Request<'a>>, operations_max: usize) -> R
             | Command::LeaseRenew(_)
             | Command::Tick(_)
             | Command::RaiseLevel(_)
+            | Command::RecordPoints(_)
             | Command::SetDirectory(_)
             | Command::Ledger(_),
         )

@@ -4,10 +4,9 @@ use std::path::Path;
 
 use clap::Args;
 use quorate_age::Identity;
-use quorate_archive::{
-    Archive, ArchiveError, PointHead, PointReader, RestorePoint, StoreError, StoreOpener,
-};
+use quorate_archive::{Archive, ArchiveError, PointHead, PointReader, RestorePoint, StoreError};
 
+use super::timeline::TimelineArgs;
 use crate::encryption::IdentityArgs;
 use crate::error::CliError;
 use crate::{numbers, quoting};
@@ -24,6 +23,9 @@ pub(crate) struct PointArgs {
     /// Take the restore point with this number
     #[arg(long, value_name = "NUMBER", conflicts_with = "at")]
     point: Option<u64>,
+
+    #[command(flatten)]
+    timeline: TimelineArgs,
 
     #[command(flatten)]
     pub(super) identities: IdentityArgs,
@@ -47,10 +49,13 @@ impl PointArgs {
     /// The snapshot file that stands in the place of an archive, if any. A missing path counts as a file.
     pub(super) fn snapshot_file(&self) -> Result<Option<&Path>, CliError> {
         let path = Path::new(&self.url);
-        let names_point = self.at.is_some() || self.point.is_some() || self.from_cluster.is_some();
+        let names_point = self.at.is_some()
+            || self.point.is_some()
+            || self.from_cluster.is_some()
+            || self.timeline.is_given();
         if names_point && path.is_file() {
             return Err(CliError::misuse(
-                "a snapshot file has one moment; leave out --at, --point and --from-cluster",
+                "a snapshot file has one moment; leave out --at, --point, --timeline and --from-cluster",
             ));
         }
         Ok((!names_point && !self.url.contains("://") && !path.is_dir()).then_some(path))
@@ -81,7 +86,7 @@ impl PointArgs {
         cluster: Option<u64>,
         identities: &[Identity],
     ) -> Result<ChosenPoint, ArchiveError> {
-        let archive = Archive::open(quorate_bucket::Opener.open(&self.url)?).await?;
+        let archive = self.timeline.open(&self.url).await?.archive;
         let point = match self.point {
             Some(number) if head_of(&archive, number).await?.is_none() => {
                 let why = format!(

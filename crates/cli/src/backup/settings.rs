@@ -1,4 +1,4 @@
-//! `quorate backup set` and `stop`.
+//! `quorate backup set`, `stop`, `new-timeline` and `rebase`.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::print;
 
 /// The node waits for the store, and then for the feature level.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Start archiving, or change its settings; a setting that is not named stays as it is
 ///
@@ -54,18 +54,28 @@ pub(super) struct SetArgs {
     endpoints: EndpointArgs,
 }
 
+#[derive(Debug, Args)]
+pub(super) struct ActionArgs {
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoints: EndpointArgs,
+}
+
 pub(super) fn set(args: &SetArgs) -> Result<(), CliError> {
     if args.url.as_deref() == Some("") {
         return Err(CliError::misuse("the URL is empty; write s3://BUCKET/PREFIX or /FOLDER"));
     }
     let request = SetArchiveRequest {
-        stop: false,
         url: args.url.clone().unwrap_or_default(),
         retention_ms: args.retention.unwrap_or(0),
         interval_ms: args.interval.unwrap_or(0),
         recipients: args.recipients.keys()?.iter().map(ToString::to_string).collect(),
         no_encryption: args.no_encryption,
         excluded: args.exclude.clone(),
+        ..SetArchiveRequest::default()
     };
     status::show(&send(&args.endpoints, request)?, args.json)
 }
@@ -73,6 +83,42 @@ pub(super) fn set(args: &SetArgs) -> Result<(), CliError> {
 pub(super) fn stop(endpoints: &EndpointArgs) -> Result<(), CliError> {
     send(endpoints, SetArchiveRequest { stop: true, ..SetArchiveRequest::default() })?;
     print("Archiving is off. No restore point was deleted.\n")
+}
+
+pub(super) fn new_timeline(args: &ActionArgs) -> Result<(), CliError> {
+    let state =
+        act(args, SetArchiveRequest { new_timeline: true, ..SetArchiveRequest::default() })?;
+    report(
+        args,
+        &state,
+        &format!(
+            "Timeline {} has begun. Its first restore point follows once all shards are uploaded.\n",
+            state.timeline
+        ),
+    )
+}
+
+pub(super) fn rebase(args: &ActionArgs) -> Result<(), CliError> {
+    let state = act(args, SetArchiveRequest { rebase: true, ..SetArchiveRequest::default() })?;
+    report(
+        args,
+        &state,
+        "All shards are being uploaded. The next restore point follows after that.\n",
+    )
+}
+
+/// A node of an earlier version takes the request for one that changes no setting.
+fn act(args: &ActionArgs, request: SetArchiveRequest) -> Result<ArchiveResponse, CliError> {
+    match send(&args.endpoints, request)? {
+        state if state.timeline > 0 => Ok(state),
+        _ => Err(CliError::not_done(
+            "the node's version does not know this command; upgrade all members",
+        )),
+    }
+}
+
+fn report(args: &ActionArgs, state: &ArchiveResponse, text: &str) -> Result<(), CliError> {
+    if args.json { status::show(state, true) } else { print(text) }
 }
 
 fn send(endpoints: &EndpointArgs, request: SetArchiveRequest) -> Result<ArchiveResponse, CliError> {

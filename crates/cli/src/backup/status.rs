@@ -1,9 +1,11 @@
 //! `quorate backup status`, and the archive's lines in `quorate status`.
 
 use clap::Args;
+use quorate_client::Options;
 use quorate_client::proto::shards::ArchiveResponse;
 use serde_json::{Value, json};
 
+use super::settings::DEFAULT_TIMEOUT;
 use super::utc;
 use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
@@ -12,12 +14,14 @@ use crate::quoting::printable;
 use crate::{counted, print};
 
 const OFF: &str = "archiving is off; `quorate backup set URL` starts it";
+pub(crate) const AFTER_DIVERGENCE: &str = "run `quorate backup new-timeline` to go on; if this cluster is a copy of another \
+                                           one, run `quorate backup stop` or set another URL";
 
 /// Show the archive's settings and the age of its newest restore point
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  quorate backup status --check")]
 pub(super) struct StatusArgs {
-    /// Fail unless there is a recent restore point and no warning
+    /// Fail unless the newest restore point is recent, is whole in the store, is this cluster's, and has no warning
     #[arg(long)]
     check: bool,
 
@@ -30,15 +34,28 @@ pub(super) struct StatusArgs {
 }
 
 pub(super) fn run(args: &StatusArgs) -> Result<(), CliError> {
-    let state = ask(&args.endpoints)?;
+    let state = if args.check { check(&args.endpoints)? } else { ask(&args.endpoints)? };
     show(&state, args.json)?;
-    if args.check && (state.newest == 0 || state.is_late) {
+    if args.check && state.has_diverged {
+        Err(CliError::not_done("the archive has another history than the cluster"))
+    } else if args.check && (state.newest == 0 || state.is_late) {
         Err(CliError::not_done("the cluster has no recent restore point"))
+    } else if !state.check_error.is_empty() {
+        let why = printable(&state.check_error);
+        Err(CliError::NotDone(format!("the newest restore point has failed its check: {why}")))
     } else if args.check && !state.warnings.is_empty() {
         Err(CliError::not_done("the archive has warnings"))
     } else {
         Ok(())
     }
+}
+
+fn check(endpoints: &EndpointArgs) -> Result<ArchiveResponse, CliError> {
+    let timeout = endpoints.given_timeout().unwrap_or(DEFAULT_TIMEOUT);
+    endpoints.inspect(async |nodes| {
+        let client = nodes.client_of(&nodes.endpoints, Options { timeout, ..nodes.options })?;
+        Ok(client.check_archive().await?)
+    })
 }
 
 pub(super) fn ask(endpoints: &EndpointArgs) -> Result<ArchiveResponse, CliError> {
@@ -54,6 +71,7 @@ pub(super) fn show(state: &ArchiveResponse, is_json: bool) -> Result<(), CliErro
     let (is_set, has_point) = (state.interval_ms > 0, state.newest > 0);
     let rows = [
         (true, "archive", state.url.clone()),
+        (state.timeline > 1, "timeline", state.timeline.to_string()),
         (is_set, "retention", with_units(state.retention_ms)),
         (is_set, "interval", with_units(state.interval_ms)),
         (is_set, "encrypted", String::from(if state.is_encrypted { "yes" } else { "no" })),
@@ -84,6 +102,7 @@ pub(crate) fn lines(state: &ArchiveResponse) -> String {
     let age = with_units(state.age_ms / 1000 * 1000);
     let title = if state.is_late { "backup is late" } else { "backup" };
     let mut lines = match state.newest {
+        _ if state.has_diverged => format!("backup has stopped: {AFTER_DIVERGENCE}\n"),
         0 => format!("{title}: no restore point is known after {age}\n"),
         _ => format!("{title}: the newest restore point is {age} old\n"),
     };
@@ -116,6 +135,9 @@ pub(crate) fn as_json(state: &ArchiveResponse) -> Value {
         "pending_bases": state.pending_bases,
         "error": state.error,
         "warnings": state.warnings,
+        "timeline": state.timeline,
+        "has_diverged": state.has_diverged,
+        "check_error": state.check_error,
     })
 }
 

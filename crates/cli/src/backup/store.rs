@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_archive::{Archive, PointHead, Pruned, StoreOpener, Verified};
+use quorate_archive::{PointHead, Pruned, Verified};
 use quorate_terminal::Progress;
 use serde_json::{Value, json};
 
+use super::timeline::{ChosenTimeline, TimelineArgs};
 use super::{positive_ms, status, utc};
 use crate::encryption::IdentityArgs;
 use crate::endpoints::EndpointArgs;
@@ -22,6 +23,9 @@ const FAULTS_SHOWN_MAX: usize = 20;
 struct StoreArgs {
     /// s3://BUCKET/PREFIX or /FOLDER [default: the archive of the cluster at --endpoints]
     url: Option<String>,
+
+    #[command(flatten)]
+    timeline: TimelineArgs,
 
     /// Print a JSON object
     #[arg(long)]
@@ -85,6 +89,10 @@ pub(super) struct PruneArgs {
 }
 
 impl StoreArgs {
+    async fn open(&self, url: &str) -> Result<ChosenTimeline, CliError> {
+        self.timeline.open(url).await.map_err(CliError::not_done)
+    }
+
     fn url(&self) -> Result<String, CliError> {
         if let Some(url) = &self.url {
             return Ok(url.clone());
@@ -105,21 +113,24 @@ impl StoreArgs {
 pub(super) fn list(args: &ListArgs) -> Result<(), CliError> {
     let url = args.store.url()?;
     let limit = if args.limit == 0 { usize::MAX } else { args.limit };
-    let (points, periods) = wait_for(async {
-        let archive = open(&url).await?;
+    let (points, periods, timeline, timelines) = wait_for(async {
+        let ChosenTimeline { archive, number, all } = args.store.open(&url).await?;
         let points = archive
             .heads(args.before.map(i64::cast_unsigned), limit)
             .await
             .map_err(CliError::not_done)?;
-        Ok((points, archive.periods().await.map_err(CliError::not_done)?))
+        Ok((points, archive.periods().await.map_err(CliError::not_done)?, number, all))
     })?;
     if args.store.json {
         let periods = periods
             .iter()
             .map(|(first, last)| json!({ "first": as_json(first), "last": as_json(last) }));
-        return print_json(
-            json!({ "points": Value::from_iter(points.iter().map(as_json)), "periods": Value::from_iter(periods) }),
-        );
+        return print_json(json!({
+            "points": Value::from_iter(points.iter().map(as_json)),
+            "periods": Value::from_iter(periods),
+            "timeline": timeline,
+            "timelines": timelines,
+        }));
     } else if periods.is_empty() {
         return print("the archive has no restore point yet\n");
     }
@@ -145,7 +156,7 @@ pub(super) fn list(args: &ListArgs) -> Result<(), CliError> {
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), CliError> {
     let (identities, url) = (args.identities.keys()?, args.store.url()?);
     let verified = wait_for(async {
-        let (archive, mut progress) = (open(&url).await?, Progress::begin());
+        let (archive, mut progress) = (args.store.open(&url).await?.archive, Progress::begin());
         let only = match args.newest || args.at.is_some() {
             true => Some(
                 archive.find(args.at.map(i64::cast_unsigned)).await.map_err(CliError::not_done)?,
@@ -177,7 +188,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), CliError> {
     match faults.len() as u64 {
         0 => Ok(()),
         count => Err(CliError::NotDone(format!(
-            "found {}. If objects are lost, begin a new archive with `quorate backup set` and another URL",
+            "found {}. After `quorate backup rebase`, new restore points need none of these objects",
             counted(count, "fault")
         ))),
     }
@@ -191,7 +202,8 @@ pub(super) fn prune(args: &PruneArgs) -> Result<(), CliError> {
     }
     let url = args.store.url()?;
     let Pruned { points, objects, bytes, oldest_ms } = wait_for(async {
-        let (archive, mut progress, began) = (open(&url).await?, Progress::begin(), Instant::now());
+        let (archive, mut progress, began) =
+            (args.store.open(&url).await?.archive, Progress::begin(), Instant::now());
         let mut pruning = archive.prune(args.retention, Default::default());
         loop {
             match tokio::time::timeout(Duration::from_secs(1), &mut pruning).await {
@@ -211,12 +223,6 @@ pub(super) fn prune(args: &PruneArgs) -> Result<(), CliError> {
         String::new()
     };
     print(&format!("deleted {}{oldest}\n", amounts(points, objects, bytes)))
-}
-
-/// Opens an archive with the credentials of this process.
-async fn open(url: &str) -> Result<Archive, CliError> {
-    let store = quorate_bucket::Opener.open(url).map_err(CliError::not_done)?;
-    Archive::open(store).await.map_err(CliError::not_done)
 }
 
 fn amounts(points: u64, objects: u64, size: u64) -> String {

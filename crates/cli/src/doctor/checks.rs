@@ -181,6 +181,9 @@ fn backups(facts: &Facts, is_production: bool) -> Option<Finding> {
         let copies = "a copy of the folder `member` is no backup, because it holds no data; use `quorate snapshot save FILE`";
         let finding = Finding::warning("no-backup", "the cluster has no continuous backup", fix);
         return is_production.then(|| finding.with_details(copies));
+    } else if archive.has_diverged {
+        let what = "archiving has stopped, because the archive has another history";
+        Finding::error("backup-diverged", what, backup::status::AFTER_DIVERGENCE)
     } else if archive.is_late {
         Finding::error("backup-late", "the backup has no recent restore point", fix)
     } else if !archive.error.is_empty() || !archive.warnings.is_empty() {

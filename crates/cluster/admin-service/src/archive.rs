@@ -5,14 +5,15 @@ mod flags;
 use std::time::Duration;
 
 use quorate_access::level::{await_level, demand_level};
-use quorate_admin::archive::state;
+use quorate_admin::archive::{HIDDEN_CAUSE, state};
 use quorate_admin::audit::part;
 use quorate_admin::command::CommandError;
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::wire;
 use quorate_archive::{
     ArchiveError, ArchiveOmissions, ArchiveSettings, DEFAULT_INTERVAL_MS, DEFAULT_RETENTION_MS,
-    StoreError, check_archive, check_settings, set_archive, stop_archive,
+    StoreError, begin_timeline, check_archive, check_newest_point, check_settings, request_bases,
+    set_archive, stop_archive,
 };
 use quorate_duties::LocalNode;
 use quorate_frontend::access::OpenTo;
@@ -25,6 +26,8 @@ pub use flags::{ArchiveFlags, follow_flags};
 const LOG_TARGET: &str = "quorate_admin::archive";
 /// `quorate backup set` waits longer than this, and so learns that nothing has changed.
 const STORE_ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+/// Users other than root share a check for so long, because each check costs requests to the store.
+const CHECK_SHARED_FOR: Duration = Duration::from_secs(10);
 
 pub(crate) async fn set(
     endpoints: &Endpoints,
@@ -36,6 +39,16 @@ pub(crate) async fn set(
         stop_archive(node).await?;
         tracing::info!(target: LOG_TARGET, "archiving is stopped");
         return Ok(wire::ArchiveResponse::default());
+    }
+    if request.new_timeline {
+        begin_timeline(node).await?;
+        tracing::info!(target: LOG_TARGET, "the archive has a new timeline");
+        return Ok(state(&endpoints.node, true).await?);
+    }
+    if request.rebase {
+        request_bases(node).await?;
+        tracing::info!(target: LOG_TARGET, "the archive gets new bases");
+        return Ok(state(&endpoints.node, true).await?);
     }
     let present = node.cluster(true).await?.directory.catalog().archive.as_deref().cloned();
     let wanted = changed(present.unwrap_or_default(), request).map_err(CommandError::Invalid)?;
@@ -57,10 +70,17 @@ pub(crate) async fn set(
 pub(crate) async fn show(
     endpoints: &Endpoints,
     node: &NodeClient,
-    _: wire::ArchiveRequest,
+    request: wire::ArchiveRequest,
 ) -> Result<wire::ArchiveResponse, CommandError> {
     let is_root = OpenTo::Root.check(node).await.is_ok();
-    Ok(state(&endpoints.node, is_root).await?)
+    let mut state = state(&endpoints.node, is_root).await?;
+    let age_max = if is_root { Duration::ZERO } else { CHECK_SHARED_FOR };
+    if request.check
+        && let Err(error) = check_newest_point(&endpoints.node, age_max).await
+    {
+        state.check_error = if is_root { error.to_string() } else { HIDDEN_CAUSE.into() };
+    }
+    Ok(state)
 }
 
 /// The subject in the audit log. It leaves out the parts of a request that may hold a secret by mistake.
@@ -73,9 +93,12 @@ pub(crate) fn subject(request: &wire::SetArchiveRequest) -> String {
         recipients,
         no_encryption,
         excluded,
+        new_timeline,
+        rebase,
     } = request;
-    if *stop {
-        return "stop".into();
+    let actions = [(stop, "stop"), (new_timeline, "new timeline"), (rebase, "rebase")];
+    if let Some((_, action)) = actions.into_iter().find(|it| *it.0) {
+        return action.into();
     }
     let without_login = |url: &str| match url.split_once("://") {
         Some((scheme, rest))

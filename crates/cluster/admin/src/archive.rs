@@ -10,6 +10,8 @@ use crate::wire;
 
 /// The archive is late if its newest point is older than two intervals and this time. The alert has the same rule.
 const LATE_AFTER_MS: u64 = 60_000;
+/// Takes the place of a text that may name the store or a topic.
+pub const HIDDEN_CAUSE: &str = "only the role root sees the cause";
 
 /// Why this node's backup flags are not in effect.
 #[derive(Default)]
@@ -56,7 +58,7 @@ pub fn state(
             for text in
                 state.warnings.iter_mut().chain([&mut state.error]).filter(|it| !it.is_empty())
             {
-                *text = "only the role root sees the cause".into();
+                *text = HIDDEN_CAUSE.into();
             }
         }
         Ok(state)
@@ -65,7 +67,20 @@ pub fn state(
 
 fn described(status: ArchiveStatus, of_flags: Option<String>) -> wire::ArchiveResponse {
     let ArchiveStatus { settings, progress, age_ms, uploaded_bytes } = status;
-    let mut warnings = progress.warnings;
+    let (mut warnings, timeline) = (progress.warnings, settings.timeline());
+    if progress.lost_objects > 0 {
+        warnings.push(format!(
+            "the newest restore point cannot be restored: the store has lost {} of its objects, whose data is uploaded again",
+            progress.lost_objects
+        ));
+    }
+    if progress.newest_timeline > timeline {
+        warnings.push(format!(
+            "a restore reads timeline {} by default, but this cluster writes timeline {timeline}; stop any copy of this \
+             cluster from archiving there, and run `quorate backup new-timeline`",
+            progress.newest_timeline
+        ));
+    }
     warnings.extend(progress.prune_error.map(|why| format!("pruning fails: {why}")));
     warnings.extend(of_flags);
     wire::ArchiveResponse {
@@ -88,5 +103,8 @@ fn described(status: ArchiveStatus, of_flags: Option<String>) -> wire::ArchiveRe
         uploaded_bytes,
         error: progress.error.unwrap_or_default(),
         warnings,
+        timeline,
+        has_diverged: progress.has_diverged,
+        check_error: String::new(),
     }
 }

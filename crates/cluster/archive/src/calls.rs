@@ -1,10 +1,12 @@
 //! The archiver's calls to the event loops of its node, and the calls of root's leader to the members.
 
+use bytes::Bytes;
 use quorate_core::GroupId;
 use quorate_duties::peers::PeerCall;
 use quorate_multiraft::archive::LogPosition;
 use quorate_multiraft::backup::Exported;
 use quorate_raft::Entry;
+use quorate_root::error::Error;
 
 use crate::{ArchiveProgress, Piece};
 
@@ -24,6 +26,15 @@ quorate_duties::calls! {
     CopyEntries(EntrySpan) -> Vec<Entry>;
     /// Drops the kept entries up to the ends of some spans.
     ReleaseEntries(Vec<EntrySpan>) -> ();
+    /// Replaces root's record of the newest points.
+    RecordPoints {
+        /// The term in which this node must lead root.
+        term: u64,
+        /// The encoded record.
+        record: Bytes,
+    } -> ();
+    /// Asks this node's replica of root for that record.
+    GetRecordedPoints -> Result<Bytes, Error>;
 }
 
 /// Consecutive entries of a group.
@@ -61,7 +72,7 @@ pub(crate) struct ArchiveCall {
     /// A random number that a pause shares with its report.
     #[prost(fixed64, tag = "194")]
     pub(crate) round: u64,
-    #[prost(oneof = "Operation", tags = "185, 186, 187, 188, 189, 190, 191")]
+    #[prost(oneof = "Operation", tags = "185, 186, 187, 188, 189, 190, 191, 195")]
     pub(crate) operation: Option<Operation>,
 }
 
@@ -84,6 +95,9 @@ pub(crate) enum Operation {
     /// Say whether the caller was sent this token. If not, the reply's `run` is 0.
     #[prost(fixed64, tag = "191")]
     Confirm(u64),
+    /// Give the sum of the hashes of each span's entries. Since level 21.
+    #[prost(message, tag = "195")]
+    Sum(Order),
 }
 
 #[derive(Clone, prost::Message)]
@@ -132,6 +146,20 @@ pub(crate) struct ArchiveReply {
     /// The entries that an upload will cover. Those of a base end at its view.
     #[prost(message, repeated, tag = "189")]
     pub(crate) accepted: Vec<EntrySpan>,
+    /// A span whose entries are gone has no sum.
+    #[prost(message, repeated, tag = "190")]
+    pub(crate) sums: Vec<SpanSum>,
+    /// Whether this member has found a fault in the newest point since the last poll.
+    #[prost(bool, tag = "191")]
+    pub(crate) has_found_fault: bool,
+}
+
+#[derive(prost::Message)]
+pub(crate) struct SpanSum {
+    #[prost(uint32, tag = "1")]
+    pub(crate) group: u32,
+    #[prost(fixed64, tag = "2")]
+    pub(crate) sum: u64,
 }
 
 #[derive(Clone, prost::Message)]

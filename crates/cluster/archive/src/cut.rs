@@ -86,17 +86,12 @@ impl<'a> Reports<'a> {
         !self.of(id).is_empty() && self.of(id).iter().all(Reported::is_shut_out)
     }
 
-    /// A chain's state at the cut, with its commit index as `applied`. The error completes a sentence about the shard.
-    pub(crate) fn position(
-        &self,
-        wanted: &WantedChain<'_>,
-        mutants: Mutants,
-    ) -> Result<StateInfo, &'static str> {
-        let replicas = self.of(wanted.id);
+    /// The leader with the highest term, and whether a majority is in that term. If so, it has all that was committed before.
+    pub(crate) fn leader_of(&self, id: ChainId) -> Option<(&Reported<'a>, bool)> {
+        let replicas = self.of(id);
         let leader =
-            replicas.iter().filter(|it| it.leads()).max_by_key(|it| it.position.state.term);
-        let leader = leader.ok_or("has no leader that answers")?;
-        let LogPosition { state, commit, voters, outgoing, .. } = leader.position;
+            replicas.iter().filter(|it| it.leads()).max_by_key(|it| it.position.state.term)?;
+        let LogPosition { state, voters, outgoing, .. } = leader.position;
         let confirms = |voters: &[u64]| {
             let in_term = replicas
                 .iter()
@@ -104,7 +99,18 @@ impl<'a> Reports<'a> {
             voters.is_empty()
                 || 2 * in_term.filter(|it| voters.contains(&it.node)).count() > voters.len()
         };
-        let is_confirmed = confirms(voters) && confirms(outgoing);
+        Some((leader, confirms(voters) && confirms(outgoing)))
+    }
+
+    /// A chain's state at the cut, with its commit index as `applied`. The error completes a sentence about the shard.
+    pub(crate) fn position(
+        &self,
+        wanted: &WantedChain<'_>,
+        mutants: Mutants,
+    ) -> Result<StateInfo, &'static str> {
+        let (leader, is_confirmed) =
+            self.leader_of(wanted.id).ok_or("has no leader that answers")?;
+        let LogPosition { state, commit, .. } = leader.position;
         // The log may have given slots to a shard that the directory does not list yet.
         let plan = wanted.shard.and_then(ShardEntry::plan);
         let may_be_split =

@@ -20,6 +20,7 @@ use quorate_raft::{Entry, Origin, Snapshot, Term};
 use quorate_root::levels::LEVEL;
 
 use crate::ArchiveError;
+use crate::chain_hash::ChainHash;
 
 pub(crate) const OWNER: &str = "owner";
 pub(crate) const POINTS: &str = "points/";
@@ -91,6 +92,12 @@ pub struct PointHead {
     /// The data that was unavailable.
     #[prost(message, repeated, tag = "16")]
     pub lacking: Vec<Lacking>,
+    /// The random number under which root has [recorded](crate::records) the point; 0 below level 21.
+    #[prost(fixed64, tag = "17")]
+    pub(crate) stamp: u64,
+    /// The [setting](crate::ArchiveSettings::rebase) at that time.
+    #[prost(fixed64, tag = "18")]
+    pub(crate) rebase: u64,
 }
 
 /// Data that is not of a point's moment. Its chains are those of an earlier point, or absent.
@@ -131,6 +138,9 @@ pub struct Chain {
     /// In a manifest: whether `changes` are added to the chain of the point before, whose base stays.
     #[prost(bool, tag = "6")]
     pub(crate) is_extension: bool,
+    /// The hash of the shard's log, up to the chain's end or beyond. Since level 21.
+    #[prost(message, optional, tag = "7")]
+    pub(crate) log_hash: Option<ChainHash>,
 }
 
 /// A part of a data object.
@@ -198,6 +208,7 @@ impl RestorePoint {
             if chain.is_extension {
                 let known = self.chains.get_mut(&chain.id())?;
                 known.state = chain.state;
+                known.log_hash = chain.log_hash;
                 known.changes.extend(chain.changes);
             } else {
                 self.chains.insert(chain.id(), chain);

@@ -1,9 +1,11 @@
 //! The duty of root's leader: it takes cuts, has the members upload, writes the manifests, and prunes.
 //!
-//! It keeps nothing that the next leader needs, because that one begins with the newest point in the store. Two leaders do no
-//! harm: only one of them can write the next manifest, and the other begins again.
+//! It keeps nothing that the next leader needs, because that one begins with the newest point in the store, and with root's
+//! record of it. Two leaders do no harm: only one of them can write the next manifest, and the other begins again.
 
 mod failures;
+mod history;
+mod losses;
 mod orders;
 
 use std::collections::VecDeque;
@@ -25,6 +27,8 @@ use crate::upload::{no_answer, time_for};
 use crate::{
     Archive, ArchiveError, ArchiveSettings, ChainId, Lacking, PointHead, RestorePoint, StoreError,
 };
+use history::HistoryGuard;
+use losses::LossSearch;
 use orders::OrderedUpload;
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
@@ -65,6 +69,8 @@ struct ArchiveLeader<'a> {
     /// Since when only such chains as a cut can go without have kept it from being taken.
     blocked_since: Option<Duration>,
     cut_due_at: Duration,
+    history: HistoryGuard,
+    losses: LossSearch,
 }
 
 /// Archives until the store has a manifest of another leader, or is no longer the cluster's.
@@ -89,6 +95,8 @@ pub(crate) fn lead<'a>(
         excused: SortedSet::new(),
         blocked_since: None,
         cut_due_at: local.node.uptime(),
+        history: HistoryGuard::default(),
+        losses: LossSearch::default(),
     };
     Box::pin(until(keep_pruning(local, settings), leader.run()))
 }
@@ -101,6 +109,8 @@ async fn keep_pruning(local: &MemberArchiver, settings: &ArchiveSettings) {
         local.node.sleep(pause).await;
         let was_found = local.state().store.is_some();
         let pruned = match local.archive(settings).await {
+            // The archive may be that of another cluster from the same disks.
+            Ok(_) if !local.state().progress.is_own() => continue,
             Ok(archive) => archive.prune(Some(settings.retention_ms), local.node.mutants()).await,
             Err(ArchiveError::NoArchive | ArchiveError::OtherCluster) if was_found => {
                 local.state().store = None;
@@ -149,6 +159,7 @@ impl ArchiveLeader<'_> {
         self.roster.set_members(node.members(false).await?.members);
         let all = self.roster.peers.keys().copied().collect();
         self.poll(all).await;
+        self.refuse_if_diverged().await?;
         self.transfer_if_shut_out().await;
         self.order_probes().await;
         if self.archive.is_none() {
@@ -160,12 +171,22 @@ impl ArchiveLeader<'_> {
         let began = node.uptime();
         let is_cut = began >= self.cut_due_at;
         if !is_cut && !self.is_filling() && self.cuts.is_empty() {
-            return self.publish(false).await;
+            if self.is_comparison_due() {
+                self.roster.collect(false).await;
+                self.compare_logs().await?;
+            }
+            self.publish(false).await?;
+            return self.search_losses().await;
+        }
+        if is_cut && !self.has_failed_itself() {
+            self.end_wait().await?;
         }
         let (start_ms, before) = (node.cluster_time().0, node.cluster(false).await?);
         self.roster.collect(is_cut).await;
         let after = node.cluster(true).await?;
+        self.compare_logs().await?;
         self.order_bases(&after.directory).await;
+        self.begin_hashes();
         if is_cut {
             match self.cut(start_ms, &before, &after) {
                 Ok(()) => {
@@ -182,14 +203,14 @@ impl ArchiveLeader<'_> {
         let has_uploaded = self.upload_changes().await;
         self.publish(has_uploaded).await?;
         self.release_entries().await;
-        Ok(())
+        self.search_losses().await
     }
 
     /// Goes on from the newest point in the store.
     async fn load(&mut self) -> Result<(), ArchiveError> {
         let archive = self.local.archive(self.settings).await?;
         let (numbers, mut point) = (archive.numbers().await?, RestorePoint::default());
-        if let (Some(&oldest), Some(&newest)) = (numbers.first(), numbers.last()) {
+        if let Some(&newest) = numbers.last() {
             match archive.point(newest).await {
                 Err(
                     error @ (ArchiveError::Damaged(_)
@@ -200,6 +221,9 @@ impl ArchiveLeader<'_> {
                 }
                 read => point = read?,
             }
+        }
+        self.inherit(&archive, &mut point).await?;
+        if let Some(&oldest) = numbers.first() {
             if let Ok(head) = archive.head(point.head.first_after_gap).await {
                 self.note_point(&head);
             }
@@ -212,6 +236,9 @@ impl ArchiveLeader<'_> {
             point.chains.clear();
         }
         (self.tracks, self.archive) = (Tracks::after(point), Some(archive));
+        if self.tracks.point.head.rebase != self.settings.rebase {
+            self.tracks.open.clear();
+        }
         Ok(())
     }
 
@@ -307,6 +334,7 @@ impl ArchiveLeader<'_> {
             cluster,
             start_ms,
             end_ms,
+            rebase: self.settings.rebase,
             ..PointHead::default()
         };
         PointHead { interval_ms, retention_ms, recipients, left_out, ..head }
@@ -321,13 +349,14 @@ impl ArchiveLeader<'_> {
         // A later cut that is complete need not wait for the base of a shard that is gone.
         let after_complete =
             self.cuts.iter().rev().position(|it| self.tracks.has_data_of(it) == Some(true));
-        while let Some(cut) = self.cuts.pop_front() {
+        while let Some(mut cut) = self.cuts.pop_front() {
             let is_overtaken = after_complete.is_some_and(|count| self.cuts.len() > count);
             let has_data = self.tracks.has_data_of(&cut);
             if has_data == Some(true) {
                 let uploading = self.uploads.iter().map(|it| it.number).min();
                 let uploading =
                     uploading.filter(|_| !self.node.mutants().has("prunes_uploads_in_flight"));
+                cut.head.stamp = self.next_stamp(cut.head.level);
                 self.unwritten = Some(self.tracks.publish(cut, uploading));
                 self.write_manifest().await?;
             } else if !is_overtaken && (has_data.is_some() || !has_uploaded) {
@@ -341,13 +370,12 @@ impl ArchiveLeader<'_> {
     }
 
     async fn write_manifest(&mut self) -> Result<(), ArchiveError> {
-        let (Some(archive), Some(bytes)) = (&self.archive, self.unwritten.clone()) else {
+        let (Some(archive), Some(bytes)) = (self.archive.clone(), self.unwritten.clone()) else {
             return Ok(());
         };
+        self.record_point().await?;
         // The number of a leader that was deposed long ago may have been pruned, and so be free again.
-        if self.node.members(true).await?.term != self.term {
-            return Err(Error::NotLeader.into());
-        }
+        self.confirm_term().await?;
         let (name, limit) = (point_name(self.tracks.point.head.number), time_for(bytes.len()));
         let write = match self.node.mutants().has("overwrites_manifests") {
             true => archive.store.put(&name, bytes),
@@ -356,7 +384,17 @@ impl ArchiveLeader<'_> {
         self.node.timeout(limit, write).await.ok_or_else(no_answer)??;
         self.unwritten = None;
         self.note_point(&self.tracks.point.head);
+        self.forget_replaced_losses();
+        let progress = &mut self.local.state().progress;
+        (progress.is_inherited, progress.is_unproved) = (false, false);
         Ok(())
+    }
+
+    async fn confirm_term(&self) -> Result<(), ArchiveError> {
+        match self.node.members(true).await?.term == self.term {
+            true => Ok(()),
+            false => Err(Error::NotLeader.into()),
+        }
     }
 
     fn is_filling(&self) -> bool {

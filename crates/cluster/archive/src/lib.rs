@@ -8,6 +8,8 @@
 //! | `settings.rs`, `status.rs` | what an operator sets and sees |
 //! | `leader.rs`, `roster.rs` | the rounds of root's leader |
 //! | `cut.rs`, `tracks.rs` | the positions of a point, and its manifest |
+//! | `records.rs`, `chain_hash.rs`, `timelines.rs` | whether an archive has this cluster's history, and the archive of another history |
+//! | `inventory.rs` | whether the store has all objects of a point |
 //! | `member.rs`, `upload.rs`, `calls.rs`, `callers.rs` | what each member does for the leader |
 //!
 //! What must never live here: a rule of one keyspace, or reading a clock, a socket or a file.
@@ -16,14 +18,17 @@
 
 mod callers;
 pub mod calls;
+mod chain_hash;
 mod contents;
 mod cut;
 mod error;
 mod format;
+mod inventory;
 mod leader;
 mod member;
 mod prune;
 mod reader;
+mod records;
 mod roster;
 mod settings;
 mod source;
@@ -31,6 +36,7 @@ mod status;
 mod store;
 #[cfg(test)]
 mod tests;
+mod timelines;
 mod tracks;
 mod upload;
 mod verify;
@@ -43,12 +49,13 @@ pub use prune::Pruned;
 pub use quorate_catalog::archive::{ArchiveOmissions, ArchiveSettings};
 pub use reader::Archive;
 pub use settings::{
-    DEFAULT_INTERVAL_MS, DEFAULT_RETENTION_MS, check_archive, check_settings, set_archive,
-    stop_archive,
+    DEFAULT_INTERVAL_MS, DEFAULT_RETENTION_MS, begin_timeline, check_archive, check_settings,
+    request_bases, set_archive, stop_archive,
 };
 pub use source::{PointSource, ReplayWaits};
-pub use status::{ArchiveProgress, ArchiveStatus, archive_status};
+pub use status::{ArchiveProgress, ArchiveStatus, archive_status, check_newest_point};
 pub use store::{ObjectInfo, ObjectStore, Page, StoreError, StoreFuture, StoreOpener};
+pub use timelines::Timelines;
 pub use verify::Verified;
 
 /// The deliberate bugs that can be switched on in this crate.
@@ -64,4 +71,8 @@ pub const MUTANTS: &[&str] = &[
     "overwrites_manifests",
     "prunes_named_objects",
     "prunes_uploads_in_flight",
+    "trusts_any_newest_point",
+    "forgets_unwritten_points",
+    "continues_chains_by_index",
+    "ignores_lost_objects",
 ];

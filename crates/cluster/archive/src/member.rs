@@ -8,14 +8,16 @@ use quorate_core::{GroupId, SortedMap};
 use quorate_duties::peers::PeerServices;
 use quorate_duties::{BoxFuture, LocalNode, until};
 use quorate_multiraft::archive::LogPosition;
+use quorate_multiraft::log_hash::sum_of;
 use quorate_multiraft::{EventLoop, GUEST};
 use quorate_root::error::Error;
 
 use crate::callers::CallerTokens;
 use crate::calls::{
-    ArchiveCall, ArchiveReply, EntrySpan, IsFilling, Operation, Order, PauseCommits, Poll,
-    ReleaseEntries, ReportPositions, TakeBase, UploadState,
+    ArchiveCall, ArchiveReply, CopyEntries, EntrySpan, IsFilling, Operation, Order, PauseCommits,
+    Poll, ReleaseEntries, ReportPositions, SpanSum, TakeBase, UploadState,
 };
+use crate::timelines::store_of;
 use crate::upload::{Source, no_answer, time_for, upload};
 use crate::{
     Archive, ArchiveError, ArchiveProgress, ArchiveSettings, ObjectStore, StoreError, StoreOpener,
@@ -45,6 +47,12 @@ pub(crate) struct ArchiverState {
     settings: Option<ArchiveSettings>,
     /// The store in which this member has found the archive, with the edition of its settings.
     pub(crate) store: Option<(u64, Arc<dyn ObjectStore>)>,
+    /// The edition of the settings that this process began with; 0 if it had none.
+    pub(crate) first_edition: Option<u64>,
+    /// A term in which this member has led, and the last point that it has written in that term or found at its start.
+    pub(crate) own_point: Option<(u64, u64)>,
+    /// Whether a check of the newest point has failed since the last poll.
+    pub(crate) has_found_fault: bool,
     pub(crate) tokens: CallerTokens,
     run: u64,
     /// The round of the last report.
@@ -86,22 +94,28 @@ impl MemberArchiver {
         opener.ok_or_else(|| StoreError::Invalid("this program has no stores".into()))?.open(url)
     }
 
+    /// The store with all timelines.
+    pub(crate) fn whole_store(
+        &self,
+        settings: &ArchiveSettings,
+    ) -> Result<Arc<dyn ObjectStore>, StoreError> {
+        let opened = self.state().store.clone().filter(|it| it.0 == settings.edition);
+        opened.map_or_else(|| self.open_store(&settings.url), |it| Ok(it.1))
+    }
+
     /// Each member looks for the owner itself. Otherwise it could write to a local folder that only has the same path.
     pub(crate) async fn archive(
         &self,
         settings: &ArchiveSettings,
     ) -> Result<Archive, ArchiveError> {
-        let opened = self.state().store.clone().filter(|it| it.0 == settings.edition);
-        let store = match opened {
-            Some((_, store)) => store,
-            None => self.open_store(&settings.url)?,
-        };
+        let whole = self.whole_store(settings)?;
+        let store = store_of(whole.clone(), settings.timeline());
         let archive =
             self.node.timeout(time_for(0), Archive::open(store)).await.ok_or_else(no_answer)??;
         if archive.owner != settings.owner {
             return Err(ArchiveError::OtherCluster);
         }
-        self.state().store = Some((settings.edition, archive.store.clone()));
+        self.state().store = Some((settings.edition, whole));
         Ok(archive)
     }
 
@@ -111,7 +125,11 @@ impl MemberArchiver {
         let (settings, mut state) =
             (root.directory.catalog().active_archive().cloned(), self.state());
         state.tokens.forget_former_members(&root.members);
-        if state.settings.as_ref().map(|it| &it.url) != settings.as_ref().map(|it| &it.url) {
+        state.first_edition.get_or_insert(settings.as_ref().map_or(0, |it| it.edition));
+        if state.settings.as_ref().map(|it| (&it.url, it.timeline()))
+            != settings.as_ref().map(|it| (&it.url, it.timeline()))
+        {
+            state.own_point = None;
             (state.progress, state.store, state.report, state.reported) = Default::default();
         }
         if state.settings != settings || self.node.uptime() > state.polled_at + UNPOLLED_MAX {
@@ -148,6 +166,7 @@ impl MemberArchiver {
                 Operation::UploadChanges(order) => {
                     self.begin_upload(settings, order, false).await?
                 }
+                Operation::Sum(order) => self.sum_up(order.spans).await?,
                 Operation::Release(order) => {
                     self.node.call_loops(ReleaseEntries(order.spans)).await?;
                     ArchiveReply::default()
@@ -189,6 +208,7 @@ impl MemberArchiver {
             {
                 // The leader has restarted, and has not read the store yet.
                 state.progress.error = poll.progress.error;
+                state.progress.has_diverged |= poll.progress.has_diverged;
             } else {
                 state.progress = poll.progress;
             }
@@ -199,7 +219,28 @@ impl MemberArchiver {
         for call in calls {
             is_filling |= call.await?;
         }
-        Ok(ArchiveReply { is_filling, uploads, ..ArchiveReply::default() })
+        let has_found_fault = std::mem::take(&mut self.state().has_found_fault);
+        Ok(ArchiveReply { is_filling, uploads, has_found_fault, ..ArchiveReply::default() })
+    }
+
+    async fn sum_up(&self, spans: Vec<EntrySpan>) -> Result<ArchiveReply, Error> {
+        let mut sums = Vec::new();
+        for mut span in spans {
+            let Some(at) = self.state().reported.get(&span.group).map(|it| it.0) else { continue };
+            let mut sum = 0_u64;
+            while span.after < span.last {
+                let (entries, after) =
+                    (self.node.call_loop(at, CopyEntries(span)).await?, span.after);
+                if entries.is_empty() {
+                    break;
+                }
+                span.after += entries.len() as u64;
+                sum = sum
+                    .wrapping_add(self.node.run_blocking(move || sum_of(after, &entries)).await?);
+            }
+            sums.extend((span.after == span.last).then_some(SpanSum { group: span.group, sum }));
+        }
+        Ok(ArchiveReply { sums, ..ArchiveReply::default() })
     }
 
     async fn pause(&self, ticks: u32) -> Result<ArchiveReply, Error> {

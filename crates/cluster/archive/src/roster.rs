@@ -26,6 +26,8 @@ pub(crate) struct Roster {
     local: MemberArchiver,
     edition: u64,
     pub(crate) peers: SortedMap<u64, ArchivePeer>,
+    /// Whether a member has found a fault in the newest point. The leader resets it.
+    pub(crate) has_found_fault: bool,
     round: u64,
 }
 
@@ -63,7 +65,7 @@ pub(crate) struct UploadFailure {
 
 impl Roster {
     pub(crate) fn new(local: MemberArchiver, edition: u64) -> Self {
-        Roster { local, edition, peers: SortedMap::new(), round: 0 }
+        Roster { local, edition, peers: SortedMap::new(), has_found_fault: false, round: 0 }
     }
 
     pub(crate) fn set_members(&mut self, members: Vec<Member>) {
@@ -118,6 +120,7 @@ impl Roster {
                 }
             }
             let reply = reply.unwrap_or_default();
+            self.has_found_fault |= reply.has_found_fault;
             (peer.is_filling, peer.uploads) = (reply.is_filling, reply.uploads);
         }
     }
@@ -157,6 +160,11 @@ impl Roster {
             }
             peer.positions.extend(reply.positions.into_iter().map(|it| (it.state.group, it)));
         }
+    }
+
+    /// Leaves a member's positions out of this round.
+    pub(crate) fn ignore_report(&mut self, node: u64) {
+        self.peers.get_mut(&node).into_iter().for_each(|it| it.was_paused = None);
     }
 
     /// The positions of this round.

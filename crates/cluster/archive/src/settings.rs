@@ -3,11 +3,12 @@
 use quorate_age::Recipient;
 use quorate_duties::LocalNode;
 use quorate_multiraft::directory::Kind;
-use quorate_root::levels::ARCHIVE;
+use quorate_root::levels::{ARCHIVE, TIMELINES};
 
 use crate::format::{OWNER, owner_line};
 use crate::member::MemberArchiver;
-use crate::{Archive, ArchiveError, ArchiveFuture, ArchiveSettings, StoreError};
+use crate::records::PointRecords;
+use crate::{Archive, ArchiveError, ArchiveFuture, ArchiveSettings, StoreError, Timelines};
 
 /// Seven days.
 pub const DEFAULT_RETENTION_MS: u64 = 7 * 24 * 3_600_000;
@@ -44,7 +45,7 @@ pub fn check_archive<'a>(
     })
 }
 
-/// Claims the store, and has the cluster archive there. `owner`, `edition` and `since_ms` of `wanted` are ignored.
+/// Claims the store, and has the cluster archive there. The fields of `wanted` that no operator sets are ignored.
 ///
 /// The cluster must have the level [`ARCHIVE`]. Only after [`ArchiveError::Node`] may the settings have changed despite an error.
 pub fn set_archive(node: &LocalNode, mut wanted: ArchiveSettings) -> ArchiveFuture<'_, ()> {
@@ -61,11 +62,57 @@ pub fn set_archive(node: &LocalNode, mut wanted: ArchiveSettings) -> ArchiveFutu
             Err(StoreError::AlreadyExists(_)) => return Err(ArchiveError::OtherCluster),
             claimed => claimed?,
         }
+        let timeline = match PointRecords::read(node).await?.timeline_at(&wanted.url) {
+            Some(timeline) => timeline,
+            None if node.cluster(false).await?.level < TIMELINES.0 => 1,
+            None => Timelines::list(store).await?.newest(),
+        };
         let set = |it: &mut ArchiveSettings| {
-            let since_ms = if it.url == wanted.url { it.since_ms } else { node.cluster_time().0 };
-            *it = ArchiveSettings { owner, edition: node.random(), since_ms, ..wanted.clone() };
+            let (since_ms, later_timeline) = match it.url == wanted.url {
+                true => (it.since_ms, it.later_timeline),
+                false => (node.cluster_time().0, (timeline > 1).then_some(timeline)),
+            };
+            let (edition, rebase) = (node.random(), it.rebase);
+            *it = ArchiveSettings {
+                owner,
+                edition,
+                since_ms,
+                later_timeline,
+                rebase,
+                ..wanted.clone()
+            };
         };
         change(node, &set).await.map(drop)
+    })
+}
+
+/// Has the cluster go on in a new timeline of its store, which begins with new bases. The earlier timelines stay as they are.
+pub fn begin_timeline(node: &LocalNode) -> ArchiveFuture<'_, ()> {
+    Box::pin(async move {
+        let present = active_settings(node, "no timeline was begun").await?;
+        check_archive(node, &present).await?;
+        let timelines = Timelines::list(MemberArchiver::of(node).open_store(&present.url)?).await?;
+        let timeline = timelines.add(present.owner, node.random(), present.timeline()).await?;
+        let set = |it: &mut ArchiveSettings| {
+            if it.url == present.url && it.timeline() < timeline {
+                (it.later_timeline, it.edition) = (Some(timeline), node.random());
+                it.since_ms = node.cluster_time().0;
+            }
+        };
+        change(node, &set).await.map(drop)
+    })
+}
+
+/// Has all chains begin again, so that the next point needs no object that the store has now.
+pub fn request_bases(node: &LocalNode) -> ArchiveFuture<'_, ()> {
+    Box::pin(async move {
+        active_settings(node, "no base is uploaded").await?;
+        if MemberArchiver::of(node).state().progress.has_diverged {
+            let why =
+                "no base is uploaded: the archive has another history; see `quorate backup status`";
+            return Err(ArchiveError::Refused(why.into()));
+        }
+        change(node, &|it| (it.rebase, it.edition) = (node.random(), node.random())).await.map(drop)
     })
 }
 
@@ -78,6 +125,19 @@ pub(crate) fn recipients_of(
     settings: &ArchiveSettings,
 ) -> Result<Vec<Recipient>, quorate_age::Error> {
     settings.recipients.iter().map(|it| it.parse()).collect()
+}
+
+/// The settings, for a change that needs [`TIMELINES`]. A refusal begins with `outcome`.
+async fn active_settings(node: &LocalNode, outcome: &str) -> Result<ArchiveSettings, ArchiveError> {
+    let cluster = node.cluster(true).await?;
+    let why = match cluster.directory.catalog().active_archive() {
+        None => "archiving is off; `quorate backup set URL` starts it",
+        Some(_) if cluster.level < TIMELINES.0 => {
+            "that needs feature level 21; finish the upgrade, or name another URL with `quorate backup set`"
+        }
+        Some(settings) => return Ok(settings.clone()),
+    };
+    Err(ArchiveError::Refused(format!("{outcome}: {why}")))
 }
 
 /// Returns the cluster's random number.

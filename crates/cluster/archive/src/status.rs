@@ -1,9 +1,23 @@
 //! The state of the archive. Root's leader tells it to all members, so asking for it needs no peer and no store.
+//!
+//! [`check_newest_point`] does not rely on that state, and asks the store.
+
+use std::time::Duration;
 
 use quorate_duties::LocalNode;
 
+use crate::inventory::Inventory;
 use crate::member::MemberArchiver;
-use crate::{ArchiveFuture, ArchiveSettings};
+use crate::records::{PointOrigin, PointRecords};
+use crate::upload::no_answer;
+use crate::{ArchiveError, ArchiveFuture, ArchiveSettings, StoreError, Timelines};
+
+/// `quorate backup status --check` waits longer than this, and so learns the cause.
+const CHECKED_WITHIN: Duration = Duration::from_secs(50);
+
+/// When this node began its last check of the newest point, and the result. The lock lets one check run at a time.
+#[derive(Default)]
+struct LastCheck(tokio::sync::Mutex<Option<(Duration, Result<(), ArchiveError>)>>);
 
 /// The state of the archive, as one node knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +68,28 @@ pub struct ArchiveProgress {
     /// Why the last pruning has failed.
     #[prost(string, optional, tag = "11")]
     pub prune_error: Option<String>,
+    /// Whether archiving has stopped, because the timeline has another history than the cluster. `error` has the evidence.
+    #[prost(bool, tag = "12")]
+    pub has_diverged: bool,
+    /// How many objects of the newest point are missing or cut.
+    #[prost(uint64, tag = "13")]
+    pub lost_objects: u64,
+    /// The timeline that a restore reads by default.
+    #[prost(uint64, tag = "14")]
+    pub newest_timeline: u64,
+    /// Whether the members know the newest point only from the store, because all of them have restarted since.
+    #[prost(bool, tag = "31")]
+    pub(crate) is_inherited: bool,
+    /// Whether that point has not been found to be of this cluster's history yet.
+    #[prost(bool, tag = "32")]
+    pub(crate) is_unproved: bool,
+}
+
+impl ArchiveProgress {
+    /// Whether the running cluster has written the newest point.
+    pub(crate) fn is_own(&self) -> bool {
+        self.newest > 0 && !self.is_inherited && !self.has_diverged
+    }
 }
 
 /// The state of the archive; none while archiving is off.
@@ -74,4 +110,63 @@ pub fn archive_status(node: &LocalNode) -> ArchiveFuture<'_, Option<ArchiveStatu
             uploaded_bytes: state.uploaded_bytes,
         }))
     })
+}
+
+/// Fails unless the newest known point is whole in the store, and a restore would read this cluster's history.
+///
+/// It reads no data object. The result of a check that began at most `age_max` ago is used again.
+pub fn check_newest_point(node: &LocalNode, age_max: Duration) -> ArchiveFuture<'_, ()> {
+    Box::pin(async move {
+        let (oldest, last) = (node.uptime().saturating_sub(age_max), node.state::<LastCheck>());
+        let check = async {
+            let mut last = last.0.lock().await;
+            if let Some((_, result)) = last.as_ref().filter(|it| it.0 > oldest) {
+                return result.clone();
+            }
+            let (began, result) = (node.uptime(), check_now(node).await);
+            if matches!(
+                result,
+                Err(ArchiveError::Damaged(_) | ArchiveError::Store(StoreError::NotFound(_)))
+            ) {
+                MemberArchiver::of(node).state().has_found_fault = true;
+            }
+            *last = Some((began, result.clone()));
+            result
+        };
+        node.timeout(CHECKED_WITHIN, check).await.ok_or_else(no_answer)?
+    })
+}
+
+async fn check_now(node: &LocalNode) -> Result<(), ArchiveError> {
+    let refused = |why: &str| Err(ArchiveError::Refused(why.into()));
+    let status = archive_status(node).await?.filter(|it| it.progress.newest > 0);
+    let ArchiveStatus { settings, progress, .. } = status.ok_or(ArchiveError::NoPoint)?;
+    if progress.has_diverged || progress.is_unproved {
+        return refused(
+            "it is not known to be of this cluster's history; `quorate backup set` asks for a new point",
+        );
+    }
+    let member = MemberArchiver::of(node);
+    let archive = member.archive(&settings).await?;
+    let point = archive.point(progress.newest).await?;
+    let mut inventory = Inventory::of(&point);
+    while !inventory.is_done() {
+        if let Some(name) = inventory.next_lost(&archive).await?.pop() {
+            return Err(match archive.store.get(&name).await {
+                Ok(_) => ArchiveError::Damaged(name),
+                Err(error) => error.into(),
+            });
+        }
+    }
+    let head = match archive.head(progress.newest + 1).await {
+        Err(ArchiveError::Store(StoreError::NotFound(_))) => point.head,
+        next => next?,
+    };
+    if PointRecords::read(node).await?.origin_of(&head, &settings) == PointOrigin::Foreign {
+        return refused("another cluster has written it");
+    }
+    match Timelines::list(member.whole_store(&settings)?).await?.newest() > settings.timeline() {
+        true => refused("a restore reads a later timeline, which this cluster does not write"),
+        false => Ok(()),
+    }
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_core::SortedMap;
 use quorate_multiraft::backup::StateInfo;
 
+use crate::chain_hash::TrackHash;
 use crate::cut::ArchiveCut;
 use crate::format::PointManifest;
 use crate::{Chain, ChainId, Piece, PointHead, RestorePoint};
@@ -43,6 +44,8 @@ pub(crate) struct Track {
     pub(crate) base: Option<(u64, Vec<Piece>)>,
     /// The changes that no point names yet.
     pub(crate) changes: Vec<Piece>,
+    /// The hash of the entries, and the replicas that have them.
+    pub(crate) log_hash: TrackHash,
 }
 
 impl Tracks {
@@ -50,9 +53,18 @@ impl Tracks {
         let mut open = SortedMap::new();
         for (id, chain) in &point.chains {
             let (term, start, end) = (chain.state.term, chain.base_index, chain.end());
-            open.insert(*id, Track { term, start, end, is_published: true, ..Track::default() });
+            let log_hash = TrackHash::unmatched(chain.log_hash.clone());
+            open.insert(
+                *id,
+                Track { term, start, end, log_hash, is_published: true, ..Track::default() },
+            );
         }
         Tracks { point, open, ..Tracks::default() }
+    }
+
+    /// Has the next manifest list all chains, so that it needs no earlier manifest.
+    pub(crate) fn make_next_manifest_full(&mut self) {
+        self.full_after_bytes = 0;
     }
 
     /// The track whose base and log lead to a state.
@@ -128,12 +140,14 @@ impl Tracks {
         let mut chain = Chain {
             state,
             member: id.1,
+            log_hash: track.log_hash.chain.clone(),
             changes: std::mem::take(&mut track.changes),
             ..Chain::default()
         };
         let Some((base_index, base)) = track.base.take_if(|it| it.0 <= state.applied) else {
-            let has_changed =
-                published?.state.applied != state.applied || !chain.changes.is_empty();
+            let has_changed = published?.state.applied != state.applied
+                || !chain.changes.is_empty()
+                || published?.log_hash != chain.log_hash;
             return has_changed.then_some(Chain { is_extension: true, ..chain });
         };
         let changes = published.into_iter().flat_map(|it| &it.changes).chain(&chain.changes);

@@ -41,6 +41,12 @@ pub struct ArchiveSettings {
     /// The encoded flags of `serve` that were last applied. The same flags are not applied again.
     #[prost(bytes = "vec", tag = "9")]
     pub applied_flags: Vec<u8>,
+    /// The number of the timeline that the cluster writes, unless that is the first one. Since level 21.
+    #[prost(uint64, optional, tag = "10")]
+    pub later_timeline: Option<u64>,
+    /// A random number for the operator's last request for new bases; 0 without any. Since level 21.
+    #[prost(fixed64, tag = "11")]
+    pub rebase: u64,
 }
 
 /// The keyspaces that an archive leaves out.
@@ -52,6 +58,13 @@ pub struct ArchiveOmissions {
     /// The keyspaces of topics, as `topic/NAME`. A `*` at the end matches any rest.
     #[prost(string, repeated, tag = "2")]
     pub topics: Vec<String>,
+}
+
+impl ArchiveSettings {
+    /// The timeline that the cluster writes. Timelines are numbered from 1.
+    pub fn timeline(&self) -> u64 {
+        self.later_timeline.unwrap_or(1)
+    }
 }
 
 impl ArchiveOmissions {

@@ -11,9 +11,10 @@ use quorate_raft::{Entry, Index, Log, Raft, Term};
 
 use crate::backup::{CHUNK_BYTES, Description, Exported, StateInfo};
 use crate::directory::Kind;
+use crate::log_hash::{self, LogHash};
 use crate::memory::Part;
 use crate::model::{Export, StateMachine};
-use crate::{Context, FIRST_INDEX, GUEST, Host, Model, Replica, ReplicaMemory, Shards};
+use crate::{Context, FIRST_INDEX, GUEST, Host, Model, ROOT, Replica, ReplicaMemory, Shards};
 
 /// Stands for root where a [`StateInfo`] names a data model.
 pub const ROOT_KIND: Kind = Kind(255);
@@ -48,6 +49,9 @@ pub struct LogPosition {
     /// The second set of voters, during a joint consensus.
     #[prost(fixed64, repeated, tag = "8")]
     pub outgoing: Vec<u64>,
+    /// The hash of the log up to `commit`. Root and the guest machine have none.
+    #[prost(message, optional, tag = "9")]
+    pub hash: Option<LogHash>,
 }
 
 /// An owner of replicas, as the archive uses it. Each method ignores the groups of other owners.
@@ -259,6 +263,29 @@ impl Context<'_> {
     }
 }
 
+impl<S: StateMachine> Replica<S> {
+    /// The hash of the applied entries, or the one that begins now. Root needs none, because its log records the points.
+    pub(crate) fn applied_hash(&self, host: &Host) -> Option<LogHash> {
+        self.hash.or_else(|| {
+            let is_wanted =
+                host.is_archiving() && host.root().level >= log_hash::LEVEL && self.group != ROOT;
+            let term = is_wanted.then(|| self.raft.log().term_at(self.applied()))??;
+            Some(LogHash::beginning_after(self.applied(), term))
+        })
+    }
+
+    /// The sum of the entries that follow the applied ones, up to `last`. The log must have them.
+    pub(crate) fn sum_up_to(&self, last: Index) -> u64 {
+        match self.applied() < last {
+            true => log_hash::sum_of(
+                self.applied().0,
+                self.raft.log().slice(self.applied().next()..=last),
+            ),
+            false => 0,
+        }
+    }
+}
+
 impl<S: StateMachine<Export: Export<Position: Send> + Send + 'static>> Replica<S> {
     /// The replica's position.
     pub fn log_position(&self, kind: Kind, description: Description, host: &Host) -> LogPosition {
@@ -266,6 +293,11 @@ impl<S: StateMachine<Export: Export<Position: Send> + Send + 'static>> Replica<S
         let mut position =
             host.archive.position(state, raft.log().first_index().0, raft.commit().0);
         (position.has_state, position.is_voter) = (self.has_base(), raft.counts(&self.config.raft));
+        if position.has_state && (raft.log().base().index..=raft.commit()).contains(&self.applied())
+        {
+            position.hash =
+                self.applied_hash(host).map(|it| it.plus(self.sum_up_to(raft.commit())));
+        }
         if raft.is_leader() && raft.log().term_at(raft.commit()) == Some(raft.term()) {
             (position.voters, position.outgoing) = voters_of(raft);
         }

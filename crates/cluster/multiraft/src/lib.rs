@@ -33,6 +33,7 @@ mod failure;
 pub mod health;
 pub mod host;
 pub mod layout;
+pub mod log_hash;
 pub mod member;
 mod memory;
 pub mod model;

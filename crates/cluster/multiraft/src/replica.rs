@@ -18,6 +18,7 @@ use quorate_engine::EngineError;
 use quorate_raft::{self as raft, Index, Raft, Snapshot};
 
 use crate::activity::Activity;
+use crate::log_hash::LogHash;
 use crate::memory::MemoryAccount;
 use crate::model::{StateMachine, Stop};
 use crate::router::sessions::Sessions;
@@ -61,6 +62,8 @@ pub struct Replica<S: StateMachine> {
     pub(crate) group: GroupId,
     pub(crate) config: Arc<Config>,
     applied: Index,
+    /// The hash of the log up to `applied`. Once begun, it goes on, so that an archive can be resumed.
+    pub(crate) hash: Option<LogHash>,
     marker: SnapshotEncoder,
     /// Own proposals that are committed and not applied, in the order of the log.
     committed: VecDeque<(Index, RequestId)>,
@@ -129,6 +132,7 @@ impl<S: StateMachine> Replica<S> {
         let (memory, reply_bytes_max) = (config.memory.account(), config.memory.reply_bytes_max);
         let mut replica = Replica {
             raft,
+            hash: LogHash::in_marker(state.marker()),
             state,
             answers: Vec::new(),
             control_answers: Vec::new(),
@@ -418,6 +422,7 @@ impl<S: StateMachine> Replica<S> {
         }
         self.with_raft(cx, |raft, config, out| raft.installed(config, snapshot, out));
         (self.failed, self.stalled, self.applied) = (None, None, index);
+        self.hash = LogHash::in_marker(self.state.marker());
         self.maintenance = Maintenance::beginning(index);
         self.memory = self.config.memory.account();
         // Their effects are in the state, but their replies are not.

@@ -66,6 +66,7 @@ fn is_change(command: &Command) -> bool {
         | Command::Tick(_)
         | Command::Auth(_)
         | Command::RaiseLevel(_)
+        | Command::RecordPoints(_)
         | Command::SetDirectory(_)
         | Command::Ledger(_) => false,
     }
@@ -84,6 +85,7 @@ pub fn takes_room(command: &Command) -> bool {
         | Command::Tick(_)
         | Command::Auth(_)
         | Command::RaiseLevel(_)
+        | Command::RecordPoints(_)
         | Command::SetDirectory(_)
         | Command::Ledger(_) => false,
     }

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{LedgerCommand, Route};
-use quorate_kv::request::{Command, SetDirectoryRequest};
+use quorate_kv::request::{Command, RecordPointsRequest, SetDirectoryRequest};
 use quorate_kv::store::Store;
 use quorate_kv::wire;
 use quorate_multiraft::ROOT;
@@ -14,7 +15,7 @@ use quorate_multiraft::member::holders;
 use quorate_placement::balancer::Health;
 
 use crate::error::Error;
-use crate::levels::KEYSPACES;
+use crate::levels::{KEYSPACES, TIMELINES};
 use crate::{Admitted, Root};
 
 /// The directory of a store, decoded. A change decodes only the keyspaces of partitions that it touches.
@@ -95,6 +96,21 @@ impl Root {
             return self.plan(Err("a replica count for one keyspace before there are shards, and all members run this version"));
         }
         self.plan(self.directory().set_replicas(keyspace, replicas))
+    }
+
+    /// Proposes the archiver's record of its restore points.
+    pub fn record_points(&self, request: RecordPointsRequest) -> Admitted {
+        if self.store().level() < TIMELINES {
+            return self
+                .refuse(Error::Unsupported("a record of restore points below feature level 21"));
+        }
+        Admitted::Propose(wire::encode(&Command::RecordPoints(request)))
+    }
+
+    /// The last such record that this replica has applied.
+    pub fn recorded_points(&self) -> Result<Bytes, Error> {
+        self.why_unusable().map_or(Ok(()), Err)?;
+        Ok(self.store().recorded_points().map_err(StoreError::Storage)?)
     }
 
     /// Proposes the next directory, or says what is refused.

@@ -168,6 +168,7 @@ impl Root {
             command,
             Command::Tick(_)
                 | Command::RaiseLevel(_)
+                | Command::RecordPoints(_)
                 | Command::SetDirectory(_)
                 | Command::Ledger(_)
         ) {

@@ -179,6 +179,9 @@ impl StateMachine for State {
             return Ok(Some(Answer::ForShards(KeyRequest { user, operation })));
         }
         let term = entry.raft.term().0;
+        if matches!(&command, Command::RecordPoints(it) if it.term != entry.term.0) {
+            return Ok(Some(Answer::Done { term, outcome: Err(Error::NotLeader) }));
+        }
         let executed = self.execute(user.as_ref(), &command, &entry);
         self.directory.follow(&self.store, &command);
         let applied = match executed.map_err(unknown)? {

@@ -1,6 +1,8 @@
 //! Gives each request to the part of the node that it is for, and passes root's answers on.
 
-use quorate_archive::calls::{IsFilling, PauseCommits, ReportPositions};
+use quorate_archive::calls::{
+    GetRecordedPoints, IsFilling, PauseCommits, RecordPoints, ReportPositions,
+};
 use quorate_core::{GroupId, RequestId};
 use quorate_duties::busy_loops::{
     AnnounceBusy, AnnounceStall, AwaitBusyMembers, ExcuseMembers, SetImpaired,
@@ -12,7 +14,7 @@ use quorate_duties::levels::{GetLevels, MemberLevels, NoteEarlierMember};
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
 use quorate_kafka_keyspace::AskCoordinator;
 use quorate_kafka_keyspace::hosting as kafka;
-use quorate_kv::request::{Command, Query};
+use quorate_kv::request::{Command, Query, RecordPointsRequest};
 use quorate_multiraft::GUEST;
 use quorate_multiraft::care::Parcel;
 use quorate_multiraft::directory::Directory;
@@ -242,6 +244,12 @@ impl Models {
 
     fn call_loop(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
         call.on(|Propose(directory)| self.submit(id, cx, |root| root.plan(Ok(directory))));
+        call.on(|RecordPoints { term, record }| {
+            self.submit(id, cx, |root| root.record_points(RecordPointsRequest { term, record }))
+        });
+        call.on(|GetRecordedPoints| {
+            Some(self.roots.0.get(&ROOT).map_or(Err(NO_ROOT), Root::recorded_points))
+        });
         call.on(|GetCluster| {
             let (root, directory) = (cx.host.root(), cx.host.directory().clone());
             Some(ClusterView {

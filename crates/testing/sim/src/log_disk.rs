@@ -162,6 +162,18 @@ impl<P: Protocol, C: RecordCodec<P>> LogDisk<P, C> {
         self
     }
 
+    /// A copy of the disk, as a power cut would leave it now.
+    pub fn image(&self) -> MemoryVfs {
+        let copy = self.vfs.duplicate();
+        copy.crash(&mut |_| 0);
+        copy
+    }
+
+    /// Has an [image](LogDisk::image) take the disk's place at the next crash.
+    pub fn go_back_to(&mut self, image: MemoryVfs) {
+        self.ruin = Some(Ruined::OldCopy(image));
+    }
+
     /// The log. A node that runs has booted, and booting opens it.
     fn log(&mut self) -> &mut Log<MemoryVfs> {
         &mut self.open.as_mut().expect("a node writes only between its boot and its crash").1
@@ -241,11 +253,7 @@ impl<P: Protocol, C: RecordCodec<P>> LogDisk<P, C> {
         match ruin {
             Ruin::Rot => self.ruin = Some(Ruined::Rot),
             Ruin::Wiped => self.ruin = Some(Ruined::Wiped),
-            Ruin::OldCopy => {
-                let copy = self.vfs.duplicate();
-                copy.crash(&mut |_| 0);
-                self.ruin = Some(Ruined::OldCopy(copy));
-            }
+            Ruin::OldCopy => self.go_back_to(self.image()),
             Ruin::Phantom => self.vfs.feign_next_sync(),
             Ruin::Misdirected => {
                 let files = self.files();

@@ -39,6 +39,10 @@ struct Known {
     lost_end: Option<NodeId>,
     /// The nodes that get their other disk at their next crash.
     to_swap: SortedSet<NodeId>,
+    /// The nodes whose disks are copied before their next write.
+    to_copy: SortedSet<NodeId>,
+    /// The nodes whose disks change places with that copy at their next crash.
+    to_exchange: SortedSet<NodeId>,
 }
 
 impl Word {
@@ -57,10 +61,23 @@ impl Word {
         self.0.borrow_mut().to_swap.insert(node);
     }
 
+    /// Takes a snapshot of all of a node's volumes.
+    pub(crate) fn copy_disk_of(&self, node: NodeId) {
+        self.0.borrow_mut().to_copy.insert(node);
+    }
+
+    /// At its next crash, the node's volumes change places with that snapshot. It is not told.
+    pub(crate) fn exchange_disk_of(&self, node: NodeId) {
+        self.0.borrow_mut().to_exchange.insert(node);
+    }
+
     fn take_for(&self, node: NodeId) -> bool {
         self.0.borrow_mut().to_tell.remove(&node)
     }
 }
+
+/// A node's log, engines and partitions at one moment.
+struct DiskImage(MemoryVfs, Disks, Option<MemoryVfs>);
 
 /// All that a node has durably.
 pub(crate) struct NodeDisk {
@@ -69,6 +86,10 @@ pub(crate) struct NodeDisk {
     /// The log and the engines that [`Word::swap_disk_of`] has taken out, or will put in.
     spare_log: LogDisk<Node, NodeRecords>,
     spare_engines: Option<Disks>,
+    /// The snapshot of [`Word::copy_disk_of`], or the volumes that have made room for it.
+    image: Option<DiskImage>,
+    /// Whether the node boots from that snapshot next.
+    is_exchanged: bool,
     writer: Writer,
     versions: Versions,
     engines: Disks,
@@ -110,6 +131,8 @@ impl NodeDisk {
             log,
             spare_log,
             spare_engines: None,
+            image: None,
+            is_exchanged: false,
             writer,
             versions,
             first_engines: engines.copy(),
@@ -130,6 +153,20 @@ impl NodeDisk {
     /// the shards learn of it from root, and the node is always told of a lost end of its log.
     pub(crate) fn with_shards(self, partitions: Option<MemoryVfs>) -> Self {
         NodeDisk { has_shards: true, partitions, ..self }
+    }
+
+    fn take_image(&self) -> DiskImage {
+        DiskImage(
+            self.log.image(),
+            self.engines.copy(),
+            self.partitions.as_ref().map(MemoryVfs::duplicate),
+        )
+    }
+
+    fn copy_if_asked(&mut self) {
+        if self.word.0.borrow_mut().to_copy.remove(&self.node) {
+            self.image = Some(self.take_image());
+        }
     }
 
     /// A node boots and finds this loss. Whether it is told of one that it cannot know by itself.
@@ -155,6 +192,7 @@ impl SimDisk<Node> for NodeDisk {
     type Error = LogDiskError;
 
     fn persist(&mut self, record: Record) -> Result<(), LogDiskError> {
+        self.copy_if_asked();
         self.log.persist(record)
     }
 
@@ -170,6 +208,14 @@ impl SimDisk<Node> for NodeDisk {
     }
 
     fn crash(&mut self, rng: &mut Rng) -> Damage {
+        self.copy_if_asked();
+        if self.word.0.borrow_mut().to_exchange.remove(&self.node)
+            && let Some(DiskImage(log, engines, partitions)) = self.image.replace(self.take_image())
+        {
+            self.log.go_back_to(log);
+            (self.engines_to_be, self.partitions_to_be, self.is_exchanged) =
+                (Some(engines), partitions, true);
+        }
         if self.word.0.borrow_mut().to_swap.remove(&self.node) {
             std::mem::swap(&mut self.log, &mut self.spare_log);
             let spare = self.spare_engines.replace(self.engines.copy());
@@ -199,6 +245,9 @@ impl SimDisk<Node> for NodeDisk {
         if let Recovery::Found { durable, loss, .. } = &mut recovery {
             if let Some(disk) = &self.partitions {
                 files::open(disk, durable);
+            }
+            if std::mem::take(&mut self.is_exchanged) {
+                *loss = None;
             }
             let is_to_be_told = self.is_to_be_told(*loss);
             let mut groups = self.engines.groups();

@@ -66,6 +66,7 @@ impl Needs {
             | Command::CompactPrefix(_)
             | Command::Tick(_)
             | Command::RaiseLevel(_)
+            | Command::RecordPoints(_)
             | Command::SetDirectory(_)
             | Command::Ledger(_) => return None,
         }

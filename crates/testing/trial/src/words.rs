@@ -288,6 +288,7 @@ fn command(command: &Command) -> String {
         Command::Auth(change) => format!("{change:?}"),
         Command::RaiseLevel(raise) => format!("raise to level {}", raise.level.0),
         Command::SetDirectory(set) => format!("directory {}", set.version),
+        Command::RecordPoints(_) => "restore point".into(),
         Command::Ledger(_) => "ledger".into(),
     }
 }

@@ -658,9 +658,19 @@ pub struct SetArchiveRequest {
     /// "redis", "eventual", "kafka", "topic/NAME", "topic/PREFIX\*" or "none". They replace the earlier names.
     #[prost(string, repeated, tag = "7")]
     pub excluded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Begins a new timeline. With this field, the settings are ignored.
+    #[prost(bool, tag = "8")]
+    pub new_timeline: bool,
+    /// Uploads all shards whole. With this field, the settings are ignored.
+    #[prost(bool, tag = "9")]
+    pub rebase: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ArchiveRequest {}
+pub struct ArchiveRequest {
+    /// Checks the newest point against the store, which may take 50 s.
+    #[prost(bool, tag = "1")]
+    pub check: bool,
+}
 /// Times count from 1970, and are 0 if unknown. Only the role root gets the URL, the names and the causes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ArchiveResponse {
@@ -711,6 +721,15 @@ pub struct ArchiveResponse {
     pub error: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "19")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The timeline that the cluster writes, from 1. It is 0 at a node of an earlier version.
+    #[prost(uint64, tag = "20")]
+    pub timeline: u64,
+    /// Whether archiving has stopped, because the timeline has another history than the cluster.
+    #[prost(bool, tag = "21")]
+    pub has_diverged: bool,
+    /// Why the check has failed, if one was asked for.
+    #[prost(string, tag = "22")]
+    pub check_error: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpeningsRequest {}

@@ -146,6 +146,10 @@ impl Store {
                 self.set_directory(request.version, &request.directory, &request.records)?;
                 Response::Ticked
             }
+            Command::RecordPoints(request) => {
+                self.record_points(&request.record)?;
+                Response::Ticked
+            }
             Command::Ledger(command) => self.change_ledger(command, step)?,
         })
     }
@@ -164,6 +168,7 @@ fn may_write(command: &Command) -> bool {
         | Command::Tick(_)
         | Command::Auth(_)
         | Command::RaiseLevel(_)
+        | Command::RecordPoints(_)
         | Command::SetDirectory(_) => false,
     }
 }

@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | `d` | its version in 8 bytes, and the head | |
 //! | `d/` key | a record | |
+//! | `dp` | the archiver's record of its newest restore points | It changes too often to be a part of the directory. |
 
 use std::ops::Bound;
 
@@ -23,6 +24,7 @@ use crate::request::DirectoryRecord;
 const KEY: &[u8] = b"d";
 const RECORDS: &[u8] = b"d/";
 const RECORDS_END: &[u8] = b"d0";
+const POINTS: &[u8] = b"dp";
 
 /// The directory, as the engine has it too.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -98,6 +100,19 @@ impl Store {
         let change =
             |key: &Bytes| DirectoryRecord { key: key.clone(), value: wanted.get(key).cloned() };
         removed.chain(changed).map(change).collect()
+    }
+
+    /// The last [record of restore points](crate::request::RecordPointsRequest); empty if there is none.
+    ///
+    /// # Errors
+    /// What the engine could not read.
+    pub fn recorded_points(&self) -> Result<Bytes, EngineError> {
+        Ok(self.map().get(POINTS)?.unwrap_or_default())
+    }
+
+    pub(super) fn record_points(&mut self, record: &[u8]) -> Result<(), Error> {
+        self.pending.set(POINTS.into(), Some(Bytes::copy_from_slice(record)));
+        self.pending.check()
     }
 
     pub(super) fn set_directory(

@@ -36,6 +36,7 @@ pub(super) fn command(message: messages::Command) -> Result<Command, WireError> 
         messages::Request::SetDirectory(messages::SetDirectory { version, directory, records }) => {
             Command::SetDirectory(SetDirectoryRequest { version, directory, records })
         }
+        messages::Request::RecordPoints(request) => Command::RecordPoints(request),
         messages::Request::Ledger(message) => {
             Command::Ledger(message.command.ok_or(WireError::Missing("change of the ledger"))?)
         }

@@ -33,6 +33,7 @@ pub(super) fn command(command: &Command) -> messages::Command {
             let (version, directory, records) = (*version, directory.clone(), records.clone());
             messages::Request::SetDirectory(messages::SetDirectory { version, directory, records })
         }
+        Command::RecordPoints(request) => messages::Request::RecordPoints(request.clone()),
         Command::Ledger(command) => {
             messages::Request::Ledger(messages::Ledger { command: Some(command.clone()) })
         }

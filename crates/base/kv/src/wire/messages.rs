@@ -10,11 +10,11 @@ use crate::auth::policy::PolicyChange;
 use crate::auth::redis::RedisChange;
 use crate::auth::scram::Verifier;
 use crate::ledger::LedgerCommand;
-use crate::request::DirectoryRecord;
+use crate::request::{DirectoryRecord, RecordPointsRequest};
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Command {
-    #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 13, 14, 16")]
+    #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 13, 14, 16, 17")]
     pub(super) request: Option<Request>,
     /// Absent if the command has no user.
     #[prost(message, optional, tag = "10")]
@@ -61,6 +61,9 @@ pub(super) enum Request {
     /// Since level 16. Tag 15 stays free: tests use it for an unknown command.
     #[prost(int64, tag = "16")]
     CompactPrefix(i64),
+    /// Since level 21.
+    #[prost(message, tag = "17")]
+    RecordPoints(RecordPointsRequest),
 }
 
 #[derive(Clone, PartialEq, Message)]

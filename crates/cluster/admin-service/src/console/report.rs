@@ -78,6 +78,7 @@ fn backup(it: &wire::ArchiveResponse) -> Value {
         "has_point": it.newest > 0,
         "age_ms": it.age_ms,
         "is_late": it.is_late,
+        "has_diverged": it.has_diverged,
         "oldest_ms": it.oldest_ms,
         "is_encrypted": it.is_encrypted,
         "error": it.error,

@@ -24,6 +24,11 @@ impl Collector for ArchiveMetrics {
                 state.age_ms / 1000,
             ),
             (
+                "quorate_backup_diverged",
+                "1 if archiving has stopped, because the archive has another history than the cluster",
+                state.has_diverged.into(),
+            ),
+            (
                 "quorate_backup_interval_seconds",
                 "The time between two restore points, as it is set",
                 state.interval_ms.div_ceil(1000),

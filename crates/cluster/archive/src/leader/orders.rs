@@ -279,8 +279,9 @@ impl ArchiveLeader<'_> {
     }
 }
 
-/// Whether a replica has dropped none of the entries that a track needs next.
+/// Whether a replica has a track's history, and has dropped none of the entries that the track needs next.
 fn continues(replica: &Reported<'_>, track: &Track) -> bool {
     replica.position.first <= track.end + 1
+        && track.log_hash.is_matched_by(replica.node)
         && (replica.id.1 == 0 || replica.position.state.term == track.term)
 }

@@ -18,6 +18,7 @@ impl<S: StateMachine> Replica<S> {
         }
         cx.host.tell(Activity::Applies(self.applied));
         let before = self.applied;
+        self.hash = self.applied_hash(cx.host);
         while self.applied < self.raft.commit() && !self.is_blocked() {
             if self.state.is_saturated() {
                 self.is_throttled = true;
@@ -33,6 +34,7 @@ impl<S: StateMachine> Replica<S> {
             }
             match self.apply(index, id) {
                 Ok(reply) => {
+                    self.hash = self.hash.map(|it| it.plus(self.sum_up_to(index)));
                     self.applied = index;
                     self.memory.add(bytes);
                     self.take_wanted_digest();
@@ -47,7 +49,7 @@ impl<S: StateMachine> Replica<S> {
             }
         }
         if let Some(snapshot) = self.applied_snapshot() {
-            self.state.commit(Some(self.marker.encode(snapshot)));
+            self.state.commit(Some(self.marker.encode(snapshot, self.hash)));
         }
         cx.host.keep_applied(self.group, self.raft.log(), before, self.applied);
         cx.host.tell(Activity::Applied(self.group, self.applied));

@@ -14,7 +14,6 @@ use super::Replica;
 use crate::care::{Answer, Damage, Parcel};
 use crate::model::{Digest, StateMachine};
 use crate::router::sessions::Header;
-use crate::wire::encode_snapshot;
 use crate::{Context, Failure};
 
 #[derive(Default)]
@@ -134,7 +133,7 @@ impl<S: StateMachine> Replica<S> {
             && let Some(snapshot) = self.applied_snapshot()
         {
             // A digest ends the batch, and no batch may be without its marker.
-            self.state.commit(Some(&encode_snapshot(&snapshot)));
+            self.state.commit(Some(self.marker.encode(snapshot, self.hash)));
             let digests = self.prepare_digests();
             self.integrity.digests.insert(self.applied, Some(digests));
         }

@@ -120,6 +120,8 @@ impl<S: StateMachine> Replica<S> {
         let is_due = size.fresh_bytes >= self.flush_bytes()
             || applied.0 - self.maintenance.flushed.0 >= self.config.flush_entries
             || self.memory.wants_flush(self.maintenance.flushed > self.maintenance.durable)
+            // After a crash, the hash would begin at an earlier index, and no longer be comparable to the archive's.
+            || self.hash.is_some_and(|it| it.since > self.maintenance.flushed.max(self.maintenance.durable).0)
             // What was removed makes room only once that is durable.
             || (self.maintenance.is_over_quota && size.fresh_bytes > 0);
         if is_due {

@@ -10,6 +10,7 @@ use quorate_raft::{self as raft, Index, InstallSnapshot, Snapshot, Term};
 use super::WireError;
 use super::membership::WireMembership;
 use super::memory::{WireHandshake, WireKnown, born_in, handshake, known, wire_handshake};
+use crate::log_hash::LogHash;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct WireSnapshot {
@@ -139,13 +140,13 @@ impl TryFrom<WireCompacted> for raft::Record {
 #[derive(Default)]
 pub(crate) struct SnapshotEncoder {
     membership: Option<Arc<raft::Membership>>,
-    /// The last field, which holds that membership.
+    /// The field that holds that membership.
     tail: Vec<u8>,
     bytes: Vec<u8>,
 }
 
 impl SnapshotEncoder {
-    pub(crate) fn encode(&mut self, snapshot: raft::Snapshot) -> &[u8] {
+    pub(crate) fn encode(&mut self, snapshot: raft::Snapshot, hash: Option<LogHash>) -> &[u8] {
         let raft::Snapshot { index, term, membership } = snapshot;
         if !self.membership.as_ref().is_some_and(|known| Arc::ptr_eq(known, &membership)) {
             self.membership = Some(membership.clone());
@@ -158,6 +159,9 @@ impl SnapshotEncoder {
         self.bytes.clear();
         WireSnapshot { index: index.0, term: term.0, membership: None }.encode_raw(&mut self.bytes);
         self.bytes.extend_from_slice(&self.tail);
+        if let Some(hash) = hash {
+            hash.append_to(&mut self.bytes);
+        }
         &self.bytes
     }
 }
@@ -174,7 +178,10 @@ mod tests {
         let (three, mut encoder) = (of(3), SnapshotEncoder::default());
         for (index, membership) in [(0, of(0)), (1, three.clone()), (300, three), (301, of(4))] {
             let snapshot = Snapshot { index: Index(index), term: Term(index / 2), membership };
-            assert_eq!(encoder.encode(snapshot.clone()), crate::wire::encode_snapshot(&snapshot));
+            assert_eq!(
+                encoder.encode(snapshot.clone(), None),
+                crate::wire::encode_snapshot(&snapshot)
+            );
         }
     }
 }

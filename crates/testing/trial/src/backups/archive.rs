@@ -4,17 +4,20 @@
 //! |---|---|
 //! | `archive/store.rs` | the store and its faults |
 //! | `archive/points.rs` | the rules for manifests, objects and positions |
+//! | `archive/histories.rs` | the rule for disks that go back |
 //! | `archive/replay.rs` | the rules for restored data |
 
+mod histories;
 mod points;
 mod replay;
 mod store;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::FutureExt;
-use quorate_archive::{ArchiveSettings, set_archive};
+use quorate_archive::{ArchiveSettings, archive_status, begin_timeline, set_archive};
 use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_kv::request::Response;
 use quorate_node::service::NodeResponse;
@@ -25,6 +28,7 @@ use super::{SharedLedger, TICK_EVERY, kafka, redis, spawn_up_to};
 use crate::duties::{Duties, lock};
 use crate::ensemble::Part;
 use crate::members;
+use histories::HistoryJudge;
 use points::PointJudge;
 use replay::ReplayJudge;
 use store::SimulatedStore;
@@ -32,6 +36,8 @@ pub(crate) use store::StoreFault;
 
 /// A script has the token 0, and the store has those that follow.
 const TICK: u64 = 1;
+/// A store with random faults loses an object of the newest point at one of so many ticks.
+const TICKS_PER_LOSS: u64 = 100;
 
 /// See the module.
 pub(crate) struct ArchiveTrial {
@@ -45,6 +51,10 @@ pub(crate) struct ArchiveTrial {
     in_flight: [Arc<()>; 3],
     points: PointJudge,
     replays: ReplayJudge,
+    /// Only a script that changes disks has this judge.
+    histories: Option<HistoryJudge>,
+    /// What the member that was asked last has said.
+    has_diverged: Arc<AtomicBool>,
     healed_ms: Option<u64>,
     violation: Option<String>,
 }
@@ -74,6 +84,8 @@ impl ArchiveTrial {
             in_flight: Default::default(),
             points: PointJudge::default(),
             replays: ReplayJudge::default(),
+            histories: None,
+            has_diverged: Arc::default(),
             healed_ms: None,
             violation: None,
         }
@@ -104,6 +116,61 @@ impl ArchiveTrial {
     /// How often a chain has got a new base.
     pub(crate) fn new_bases(&self) -> u64 {
         self.points.new_bases
+    }
+
+    /// The timeline of the newest point.
+    pub(crate) fn timeline(&self) -> u64 {
+        self.points.timeline
+    }
+
+    /// Has the store lose the object at a place among those of the newest point. The first is of root's base.
+    pub(crate) fn lose_object(&mut self, place: u64) {
+        let objects = self.points.newest_objects();
+        if let Some(name) = objects.get(place as usize % objects.len().max(1)) {
+            lock(&self.store.objects.by_name).remove(name);
+            self.points.lost.insert(name.clone());
+        }
+    }
+
+    /// Whether the newest point names no lost object.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.points.is_whole()
+    }
+
+    /// To be called before disks are copied, and while the nodes are down to get other disks.
+    pub(crate) fn follow_history(&mut self) {
+        match &mut self.histories {
+            Some(histories) => {
+                histories.read_logs_again();
+                self.points.forget_commits();
+                self.has_diverged = Arc::default();
+            }
+            None => self.histories = Some(HistoryJudge::default()),
+        }
+    }
+
+    /// Asks a member whether archiving has stopped, and returns the last answer.
+    pub(crate) fn has_diverged(&self, machine: NodeId) -> bool {
+        if let Some(node) = self.duties.node(machine) {
+            let (through, answer) = (node.clone(), self.has_diverged.clone());
+            let ask = async move {
+                answer.store(
+                    archive_status(&through).await.ok()??.progress.has_diverged,
+                    Ordering::Relaxed,
+                );
+                Some(())
+            };
+            spawn_up_to(1, &self.in_flight[0], node, ask.boxed());
+        }
+        self.has_diverged.load(Ordering::Relaxed)
+    }
+
+    /// Has a member begin a timeline. Returns false if it is down.
+    pub(crate) fn begin_timeline(&self, machine: NodeId) -> bool {
+        let Some(node) = self.duties.node(machine) else { return false };
+        let through = node.clone();
+        node.spawn("new timeline", async move { begin_timeline(&through).await.ok() });
+        true
     }
 
     fn start_tasks(&self, clients: &mut Clients<'_, Node>) {
@@ -142,8 +209,18 @@ impl ArchiveTrial {
             return Ok(());
         }
         let point = &self.points.newest;
-        self.replays
-            .check(&archive, point)
+        if !self.points.is_whole() {
+            return match store::immediately(archive.check_sizes(point)) {
+                Ok(()) => Err(format!(
+                    "restore point {} lacks an object, and counts as whole",
+                    point.head.number
+                )),
+                Err(_) => Ok(()),
+            };
+        }
+        let history = self.histories.as_ref().map_or(Ok(()), |it| it.check(&archive, point));
+        history
+            .and_then(|()| self.replays.check(&archive, point))
             .map_err(|why| format!("in restore point {}, {why}", point.head.number))
     }
 }
@@ -154,6 +231,7 @@ impl Part for ArchiveTrial {
             ("restore points checked", self.points()),
             ("restore points replayed", self.replays.count),
             ("new bases in the archive", self.new_bases()),
+            ("objects that the archive's store has lost", self.points.lost.len() as u64),
             ("objects pruned", self.points.pruned),
             ("failed requests to the archive's store", self.store.failures),
         ]
@@ -186,6 +264,11 @@ impl Workload<Node> for ArchiveTrial {
                 .acknowledged
                 .push((clients.now().0 / 1_000_000, lock(&self.ledger).acknowledged.clone()));
             self.start_tasks(clients);
+            if matches!(self.store.fault, StoreFault::Random)
+                && clients.rng().below(TICKS_PER_LOSS) == 0
+            {
+                self.lose_object(clients.rng().bits());
+            }
             clients.wake_after(TICK_EVERY, TICK);
         }
         self.store.wake(token);
@@ -226,6 +309,7 @@ impl Workload<Node> for ArchiveTrial {
     fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
         if let Some(node) = cluster.state(stepped) {
             self.points.note_commits(node, cluster.now());
+            self.histories.iter_mut().for_each(|it| it.note_commits(stepped, node));
         }
         self.violation.take().map_or(Ok(()), Err)
     }

@@ -1,5 +1,7 @@
 //! The faults that the rules of the archiver exist for. [`ArchiveTrial`] checks each restore point meanwhile.
 
+mod histories;
+
 use std::time::Duration;
 
 use quorate_core::NodeId;
@@ -19,7 +21,7 @@ use crate::backups::archive::{ArchiveTrial, StoreFault};
 use crate::slots;
 
 /// A scenario for each mutant of the archiver.
-pub const ARCHIVE_SCENARIOS: [Scenario; 11] = [
+pub const ARCHIVE_SCENARIOS: [Scenario; 15] = [
     Scenario::of("cuts_without_a_pause", 3, |_| {}, SLOW_MEMBER).breaking(NO_MOMENT),
     Scenario::of("trusts_an_ended_pause", 3, |_| {}, LATE_REPORT).breaking(NO_MOMENT),
     Scenario::of("cuts_at_a_deposed_leader", 5, step_down_late, DEPOSED_LEADER).breaking(NO_MOMENT),
@@ -31,10 +33,16 @@ pub const ARCHIVE_SCENARIOS: [Scenario; 11] = [
     Scenario::of("overwrites_manifests", 3, |_| {}, LATE_MANIFEST).breaking("was overwritten"),
     Scenario::of("prunes_named_objects", 3, |_| {}, OUTAGE).breaking("has lost an object"),
     Scenario::of("prunes_uploads_in_flight", 3, |_| {}, SLOW_BASE).breaking(MISSING_OBJECT),
+    Scenario::of("trusts_any_newest_point", 3, |_| {}, histories::CLONE).breaking(OTHER_HISTORY),
+    Scenario::of("forgets_unwritten_points", 3, |_| {}, histories::UNWRITTEN_POINT),
+    Scenario::of("continues_chains_by_index", 3, |_| {}, histories::ROLLBACK)
+        .breaking(OTHER_HISTORY),
+    Scenario::of("ignores_lost_objects", 3, |_| {}, histories::LOST_BASE),
 ];
 
 const NO_MOMENT: &str = "is of no moment";
 const MISSING_OBJECT: &str = "names a missing object";
+const OTHER_HISTORY: &str = "is of another history";
 const LONG_MS: u64 = 60_000;
 const WRITE_EVERY_MS: u64 = 20;
 const TOPIC: &str = "single";

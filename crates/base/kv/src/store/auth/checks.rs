@@ -25,6 +25,7 @@ impl Store {
             command,
             Command::Tick(_)
                 | Command::RaiseLevel(_)
+                | Command::RecordPoints(_)
                 | Command::SetDirectory(_)
                 | Command::Ledger(_)
                 | Command::Auth(AuthCommand::Redis(_) | AuthCommand::Policies(_))

@@ -37,6 +37,7 @@ pub(super) fn of_command(
         | Command::Auth(_)
         | Command::Tick(_)
         | Command::RaiseLevel(_)
+        | Command::RecordPoints(_)
         | Command::SetDirectory(_)
         | Command::Ledger(_) => Ok(()),
     }

@@ -108,7 +108,8 @@ export function backupCard() {
   const backup = bestReport(state.members)?.backup;
   if (!backup) return false;
   const newest = backup.has_point ? `${duration(backup.age_ms)} old` : "None yet";
-  return card("Backup", backup.is_late && badge("bad", "Late"), facts([
+  const trouble = backup.has_diverged ? "Stopped" : backup.is_late && "Late";
+  return card("Backup", trouble && badge("bad", trouble), facts([
     ["Newest restore point", newest], backup.oldest_ms > 0 && ["Oldest", clock(backup.oldest_ms)],
     ["Encrypted", backup.is_encrypted ? "Yes" : "No"], backup.url && ["Archive", h("code.bytes", backup.url)]]));
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_archive::{Archive, Piece, RestorePoint};
+use quorate_archive::{Archive, Piece, RestorePoint, Timelines};
 use quorate_backup::text;
 use quorate_core::{GroupId, SortedMap, SortedSet};
 use quorate_node::Node;
@@ -17,6 +17,11 @@ const NANOS_PER_MS: u64 = 1_000_000;
 #[derive(Default)]
 pub(super) struct PointJudge {
     pub(super) newest: RestorePoint,
+    /// The timeline of that point, and the folder of its objects.
+    pub(super) timeline: u64,
+    folder: String,
+    /// The objects that the store has lost by a fault.
+    pub(super) lost: SortedSet<String>,
     pub(super) new_bases: u64,
     pub(super) pruned: u64,
     /// For each group, the time in nanoseconds at which some replica first had each index committed.
@@ -37,6 +42,21 @@ impl PointJudge {
         node.range_shards().for_each(|(group, it)| note(group, it.raft()));
         node.partitions().for_each(|(group, it)| note(group, it.raft()));
         node.coordinators().for_each(|(group, it)| note(group, it.raft()));
+    }
+
+    /// To be called when disks change places. Indexes are then committed a second time.
+    pub(super) fn forget_commits(&mut self) {
+        self.committed_at.clear();
+    }
+
+    /// The names of the newest point's data objects.
+    pub(super) fn newest_objects(&self) -> Vec<String> {
+        self.newest.pieces().map(|it| format!("{}{}", self.folder, it.object())).collect()
+    }
+
+    /// Whether the newest point names no lost object.
+    pub(super) fn is_whole(&self) -> bool {
+        self.lost.is_empty() || !self.newest_objects().iter().any(|it| self.lost.contains(it))
     }
 
     /// Checks the last change of the store. Returns the archive if it has a new point.
@@ -66,15 +86,21 @@ impl PointJudge {
         objects: &Arc<StoredObjects>,
     ) -> Result<Option<Archive>, String> {
         // A late write may bring a pruned manifest back. That point is outside the retention.
-        let number = name.strip_prefix(MANIFESTS).and_then(|it| it.parse::<u64>().ok());
-        let Some(number) = number.filter(|it| *it > self.newest.head.number) else {
+        self.lost.remove(&name);
+        let Some((folder, number)) = name.split_once(MANIFESTS) else { return Ok(None) };
+        let timeline = folder.split('/').nth(1).map_or(Ok(1), str::parse).map_err(text)?;
+        let number = number.parse().map_err(text)?;
+        if (timeline, number) <= (self.timeline, self.newest.head.number) {
             return Ok(None);
-        };
-        let archive = immediately(Archive::open(objects.clone())).map_err(text)?;
+        }
+        (self.timeline, self.folder) = (timeline, folder.into());
+        let timelines = immediately(Timelines::list(objects.clone())).map_err(text)?;
+        let archive = immediately(timelines.open(timeline)).map_err(text)?;
         let point = immediately(archive.point(number))
             .map_err(|why| format!("{name} cannot be read: {why}"))?;
         let mut data = SortedSet::new();
-        data.extend(point.pieces().map(Piece::object));
+        data.extend(point.pieces().map(Piece::object).map(|it| format!("{folder}{it}")));
+        data.retain(|it| !self.lost.contains(it));
         if let Some(object) = data.iter().find(|it| !lock(&objects.by_name).contains_key(*it)) {
             return Err(format!("{name} names a missing object: {object}"));
         }

@@ -32,6 +32,8 @@ pub(crate) enum StoreFault {
     Random,
     /// All requests of a machine fail.
     ShutsOut(NodeId),
+    /// All requests fail.
+    IsDown,
     /// All requests for data objects fail.
     RefusesData,
     /// The writes of manifests fail for all but one machine, and take effect four seconds later.
@@ -152,6 +154,7 @@ impl SimulatedStore {
         match self.fault {
             StoreFault::Random => self.draw_fate(*machine, clients),
             StoreFault::ShutsOut(victim) if victim == *machine => Fate::Fails,
+            StoreFault::IsDown => Fate::Fails,
             StoreFault::RefusesData if name.starts_with(DATA) => Fate::Fails,
             StoreFault::DelaysManifestsExcept(spared) if writes_manifest && spared != *machine => {
                 Fate::FailsAndHappensAfter(LATE)

@@ -1,0 +1,111 @@
+//! Finds the objects of the newest point that the store has lost, and has their chains begin again.
+//!
+//! A *pass* goes through the point's [inventory](crate::inventory) with one request in each round.
+
+use std::time::Duration;
+
+use quorate_core::SortedSet;
+
+use super::ArchiveLeader;
+use crate::inventory::Inventory;
+use crate::upload::{no_answer, time_for};
+use crate::{ArchiveError, Timelines};
+
+/// The pause between two passes, unless the retention is short.
+const PAUSE_MS_MAX: u64 = 60_000;
+
+#[derive(Default)]
+pub(super) struct LossSearch {
+    /// The rest of the present pass.
+    inventory: Inventory,
+    due_at: Duration,
+    /// The objects that the present pass has missed, or else the last one.
+    lost: SortedSet<String>,
+}
+
+impl ArchiveLeader<'_> {
+    pub(super) async fn search_losses(&mut self) -> Result<(), ArchiveError> {
+        let (node, is_idle) = (self.node, self.unwritten.is_none() && !self.has_failed_itself());
+        let Some(archive) = self.archive.clone().filter(|_| is_idle) else { return Ok(()) };
+        if std::mem::take(&mut self.roster.has_found_fault) {
+            // No listing shows an altered manifest.
+            self.tracks.make_next_manifest_full();
+            self.losses.due_at = Duration::ZERO;
+        }
+        if self.losses.inventory.is_done() {
+            if node.uptime() >= self.losses.due_at && !node.mutants().has("ignores_lost_objects") {
+                self.begin_pass().await?;
+            }
+            return Ok(());
+        }
+        let search = node.timeout(time_for(0), self.losses.inventory.next_lost(&archive));
+        let lost = search.await.ok_or_else(no_answer)??;
+        if !lost.is_empty() {
+            self.losses.lost.extend(lost);
+            self.count_losses();
+            self.replace_lost_objects();
+        }
+        if self.losses.inventory.is_done() {
+            self.count_losses();
+            self.losses.due_at = node.uptime() + self.pause_between_passes();
+        }
+        Ok(())
+    }
+
+    /// To be called when a manifest is written.
+    pub(super) fn forget_replaced_losses(&mut self) {
+        if !self.losses.lost.is_empty() {
+            self.count_losses();
+        }
+    }
+
+    /// A restore reads the newest timeline, so each pass also looks for a later one.
+    async fn begin_pass(&mut self) -> Result<(), ArchiveError> {
+        let listing = Timelines::list(self.local.whole_store(self.settings)?);
+        let newest = self.node.timeout(time_for(0), listing).await.ok_or_else(no_answer)??.newest();
+        self.local.state().progress.newest_timeline = newest;
+        self.losses = LossSearch {
+            inventory: Inventory::of(&self.tracks.point),
+            due_at: self.node.uptime() + self.pause_between_passes(),
+            lost: SortedSet::new(),
+        };
+        Ok(())
+    }
+
+    fn pause_between_passes(&self) -> Duration {
+        Duration::from_millis((self.settings.retention_ms / 8).clamp(1_000, PAUSE_MS_MAX))
+    }
+
+    /// Only the objects of the newest point count. The pass began with an earlier point, which may be pruned by now.
+    fn count_losses(&mut self) {
+        let lost = &mut self.losses.lost;
+        if !lost.is_empty() {
+            let needed = Inventory::of(&self.tracks.point);
+            lost.retain(|it| needed.contains(it));
+        }
+        self.local.state().progress.lost_objects = lost.len() as u64;
+    }
+
+    /// A chain without a track gets a new base. The next point is not left to a long interval.
+    fn replace_lost_objects(&mut self) {
+        let (lost, tracks) = (&self.losses.lost, &mut self.tracks);
+        let Some(object) = lost.iter().next() else { return };
+        tracing::warn!(
+            object,
+            count = lost.len(),
+            "the store has lost objects of the newest restore point; uploading their data again"
+        );
+        for (id, chain) in &tracks.point.chains {
+            let mut pieces = chain.base.iter().chain(&chain.changes);
+            if tracks.open.get(id).is_some_and(|it| it.is_published)
+                && pieces.any(|it| lost.contains(&it.object()))
+            {
+                tracks.open.remove(id);
+            }
+        }
+        tracks.make_next_manifest_full();
+        if !self.history.is_waiting {
+            self.cut_due_at = self.cut_due_at.min(self.node.uptime());
+        }
+    }
+}
