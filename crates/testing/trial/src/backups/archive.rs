@@ -231,7 +231,6 @@ impl Part for ArchiveTrial {
             ("restore points checked", self.points()),
             ("restore points replayed", self.replays.count),
             ("new bases in the archive", self.new_bases()),
-            ("objects that the archive's store has lost", self.points.lost.len() as u64),
             ("objects pruned", self.points.pruned),
             ("failed requests to the archive's store", self.store.failures),
         ]
