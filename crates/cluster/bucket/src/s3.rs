@@ -2,17 +2,18 @@
 
 mod credentials;
 mod profile;
+mod proxy;
 #[cfg(test)]
 mod tests;
 mod transport;
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::client::HttpError;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
@@ -22,13 +23,16 @@ use quorate_archive::{Page, StoreError, StoreFuture};
 use crate::store::{Backend, KeyPrefix, ListQuery, PutMode};
 use crate::{invalid, unavailable};
 use profile::Profile;
+use proxy::Proxies;
 use transport::Transport;
 
-/// The archiver retries by itself and reports each failure, so a request gives up early.
+/// The quick retries within one attempt. [`Patience`](crate::Patience) waits for longer.
 const RETRIES_MAX: usize = 3;
 const RETRY_WITHIN: Duration = Duration::from_secs(10);
-/// The start of the names of the objects that test conditional writes. Listings hide them.
-const PROBE: &str = ".probe-";
+/// The object that tests conditional writes. It stays, so a writer needs no right to delete.
+const PROBE: &str = ".probe-conditions";
+/// Listings hide the names with this start. Earlier versions have left random ones.
+const PROBE_START: &str = ".probe-";
 /// The variables that `object_store` interprets by itself.
 const PASSED_VARIABLES: &[&str] = &[
     "AWS_VIRTUAL_HOSTED_STYLE_REQUEST",
@@ -44,7 +48,11 @@ const PASSED_VARIABLES: &[&str] = &[
 pub(crate) type Settings = BTreeMap<String, String>;
 
 pub(crate) struct Bucket {
-    client: AmazonS3,
+    /// A client whose writes carry a checksum, and one whose writes do not.
+    clients: [AmazonS3; 2],
+    omits_checksums: AtomicBool,
+    /// Whether a connection to the server was ever made.
+    is_reached: Arc<AtomicBool>,
     prefix: KeyPrefix,
     /// The start of the message for credentials that cannot be fetched.
     without_credentials: &'static str,
@@ -103,8 +111,7 @@ impl Bucket {
             .with_bucket_name(bucket)
             .with_retry(retry)
             .with_allow_http(true)
-            .with_disable_bulk_delete(true)
-            .with_http_connector(Transport::new(setting(&["AWS_CA_BUNDLE"], "ca_bundle")));
+            .with_disable_bulk_delete(true);
         if let Some(endpoint) = endpoint {
             if !is_endpoint(&endpoint) {
                 return Err(invalid("the endpoint must be http://HOST:PORT or https://HOST:PORT"));
@@ -120,8 +127,12 @@ impl Bucket {
         let builder = pass(builder, variables, PASSED_VARIABLES);
         let (builder, without_credentials) =
             credentials::choose(builder, variables, profile, &in_profile)?;
+        let ca_file = setting(&["AWS_CA_BUNDLE"], "ca_bundle");
+        let (clients, is_reached) = build_clients(builder, variables, ca_file).map_err(invalid)?;
         Ok(Self {
-            client: builder.build().map_err(invalid)?,
+            clients,
+            omits_checksums: AtomicBool::new(false),
+            is_reached,
             prefix: KeyPrefix::new(prefix)?,
             without_credentials,
             obeys_conditions: AtomicBool::new(false),
@@ -130,9 +141,17 @@ impl Bucket {
 
     /// The client, once it has credentials. Within a request, a failure to fetch them would look like an outage of S3.
     async fn client(&self) -> Result<&AmazonS3, StoreError> {
-        let found = self.client.credentials().get_credential().await;
+        let found = self.clients[0].credentials().get_credential().await;
         let found = found.map_err(|error| {
-            StoreError::Denied(format!("{}: {}", self.without_credentials, describe(&error)))
+            let message = format!("{}: {}", self.without_credentials, describe(&error));
+            let is_busy = cause::<RetryError>(&error).is_some_and(|it| {
+                it.status().is_none_or(|it| it.is_server_error() || it.as_u16() == 429)
+            });
+            // A source that has given credentials before is waited for.
+            match is_busy && self.may_recover() {
+                true => StoreError::Unavailable(message),
+                false => StoreError::Denied(message),
+            }
         })?;
         let in_headers =
             [found.key_id.as_str(), found.token.as_deref().unwrap_or_default()].concat();
@@ -143,15 +162,38 @@ impl Bucket {
                 "the credentials hold a line break or another invalid character".into(),
             ));
         }
-        Ok(&self.client)
+        Ok(&self.clients[0])
     }
 
     fn key(&self, name: &str) -> Result<Path, StoreError> {
         Path::parse(self.prefix.key(name)?).map_err(invalid)
     }
 
+    /// A bucket with Object Lock refuses a write without a checksum, and some servers refuse the checksum's header.
     async fn write(&self, name: &str, bytes: Bytes, mode: PutMode) -> Result<(), StoreError> {
-        let (key, client) = (self.key(name)?, self.client().await?);
+        let omits = self.omits_checksums.load(Ordering::Relaxed);
+        let outcome = self.write_once(name, bytes.clone(), mode, omits).await;
+        if !matches!(outcome, Err(StoreError::Invalid(_))) {
+            return outcome;
+        }
+        match self.write_once(name, bytes, mode, !omits).await {
+            Err(StoreError::Invalid(_)) => outcome,
+            other => {
+                self.omits_checksums.store(!omits, Ordering::Relaxed);
+                other
+            }
+        }
+    }
+
+    async fn write_once(
+        &self,
+        name: &str,
+        bytes: Bytes,
+        mode: PutMode,
+        omits_checksum: bool,
+    ) -> Result<(), StoreError> {
+        self.client().await?;
+        let (key, client) = (self.key(name)?, &self.clients[usize::from(omits_checksum)]);
         let mode = match mode {
             PutMode::Overwrite => object_store::PutMode::Overwrite,
             PutMode::Create => object_store::PutMode::Create,
@@ -165,21 +207,15 @@ impl Bucket {
 
     /// Creates an object twice. Some servers ignore `If-None-Match`, and would let two writers replace each other's manifests.
     async fn check_conditions(&self) -> Result<(), StoreError> {
-        let name = format!("{PROBE}{:016x}", RandomState::new().hash_one(PROBE));
-        match self.write(&name, Bytes::from_static(b"1"), PutMode::Create).await {
-            Ok(()) | Err(StoreError::AlreadyExists(_)) => {}
-            Err(error) => return Err(error),
+        for _ in 0..2 {
+            match self.write(PROBE, Bytes::from_static(b"1"), PutMode::Create).await {
+                Err(StoreError::AlreadyExists(_)) => return Ok(()),
+                outcome => outcome?,
+            }
         }
-        let second = self.write(&name, Bytes::from_static(b"2"), PutMode::Create).await;
-        // A probe that stays takes one byte.
-        let _ = Backend::delete(self, &name).await;
-        match second {
-            Err(StoreError::AlreadyExists(_)) => Ok(()),
-            Err(error) => Err(error),
-            Ok(()) => Err(invalid(
-                "the server ignores conditional writes (If-None-Match); use a version that has them",
-            )),
-        }
+        Err(invalid(
+            "the server ignores conditional writes (If-None-Match); use a version that has them",
+        ))
     }
 
     /// S3 sorts whole keys, but SeaweedFS sorts each folder, and so lists `1/x` before `1.x`. A page therefore ends only if its
@@ -197,7 +233,7 @@ impl Bucket {
                 if let Some(entry) = self
                     .prefix
                     .entry(query, listed.location.as_ref(), listed.size)
-                    .filter(|it| !it.name.starts_with(PROBE))
+                    .filter(|it| !it.name.starts_with(PROBE_START))
                 {
                     greatest = greatest.max(entry.name.clone());
                     page.objects.push(entry);
@@ -247,6 +283,30 @@ impl Backend for Bucket {
             client.delete(&key).await.map_err(|error| explain(&error, name))
         })
     }
+
+    /// A server that was never reached most likely has another address, so that error comes quickly.
+    fn may_recover(&self) -> bool {
+        self.is_reached.load(Ordering::Relaxed)
+    }
+}
+
+/// The values of [`Bucket::clients`] and [`Bucket::is_reached`].
+fn build_clients(
+    builder: AmazonS3Builder,
+    variables: &Settings,
+    ca_file: Option<String>,
+) -> object_store::Result<([AmazonS3; 2], Arc<AtomicBool>)> {
+    // The credentials have a transport of their own, so no request for an instance's or a container's metadata meets a proxy.
+    let proxies = Proxies::of(variables);
+    let for_credentials =
+        if credentials::may_ask_sts(variables) { proxies.clone() } else { Proxies::default() };
+    let source = Transport::new(ca_file.clone(), for_credentials, Arc::default());
+    let credentials = builder.clone().with_http_connector(source).build()?.credentials().clone();
+    let is_reached = Arc::new(AtomicBool::new(false));
+    let transport = Transport::new(ca_file, proxies, is_reached.clone());
+    let builder = builder.with_credentials(credentials).with_http_connector(transport);
+    let with_checksums = builder.clone().with_checksum_algorithm(Checksum::SHA256).build()?;
+    Ok(([with_checksums, builder.build()?], is_reached))
 }
 
 /// An offset within the folder that skips no wanted key, whether the server sorts whole keys or each folder.
@@ -292,6 +352,7 @@ fn explain(error: &object_store::Error, name: &str) -> StoreError {
         (401 | 403, _) | (400, "ExpiredToken" | "InvalidToken") => StoreError::Denied(format!(
             "{message}; check the AWS credentials and their permissions"
         )),
+        (407, _) => StoreError::Denied(format!("{message}; check the login in HTTP_PROXY")),
         (400, "RequestTimeout" | "IncompleteBody") => StoreError::Unavailable(message),
         (300..=405 | 501, _) => {
             invalid(format!("{message}; check the bucket, the region and the endpoint"))

@@ -7,7 +7,7 @@ use quorate_archive::{ObjectInfo, ObjectStore, Page, StoreError, StoreFuture};
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 
-use crate::{invalid, unavailable};
+use crate::{Patience, invalid, unavailable};
 
 /// A folder or a bucket.
 pub(crate) trait Backend: Send + Sync {
@@ -15,6 +15,11 @@ pub(crate) trait Backend: Send + Sync {
     fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes>;
     fn list<'a>(&'a self, query: &'a ListQuery) -> StoreFuture<'a, Page>;
     fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()>;
+
+    /// Whether it is worth waiting after [`StoreError::Unavailable`].
+    fn may_recover(&self) -> bool {
+        false
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -36,6 +41,7 @@ pub(crate) struct KeyPrefix(pub(crate) String);
 
 pub(crate) struct Store {
     backend: Arc<dyn Backend>,
+    patience: Patience,
     runtime: Handle,
 }
 
@@ -58,12 +64,21 @@ impl KeyPrefix {
 }
 
 impl Store {
-    pub(crate) fn new(backend: Arc<dyn Backend>) -> Result<Self, StoreError> {
-        Ok(Self { backend, runtime: runtime().map_err(unavailable)? })
+    pub(crate) fn new(backend: Arc<dyn Backend>, patience: Patience) -> Result<Self, StoreError> {
+        Ok(Self { backend, patience, runtime: runtime().map_err(unavailable)? })
     }
 
-    /// Runs a request on the thread of the stores. Dropping the result cancels the request.
-    fn run<T: Send + 'static>(&self, request: StoreFuture<'static, T>) -> StoreFuture<'_, T> {
+    /// Runs the attempts of a request on the thread of the stores. Dropping the result cancels the request.
+    fn run<A: Send + Sync + 'static, T: Send + 'static>(
+        &self,
+        arguments: A,
+        attempt: for<'a> fn(&'a dyn Backend, &'a A) -> StoreFuture<'a, T>,
+    ) -> StoreFuture<'_, T> {
+        let (backend, patience) = (self.backend.clone(), self.patience);
+        let request: StoreFuture<'static, T> = Box::pin(async move {
+            let (backend, arguments) = (&*backend, &arguments);
+            patience.repeat(backend, &|| attempt(backend, arguments)).await
+        });
         Box::pin(async move {
             let mut task = JoinSet::new();
             task.spawn_on(request, &self.runtime);
@@ -74,54 +89,58 @@ impl Store {
 
 impl ObjectStore for Store {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> StoreFuture<'a, ()> {
-        let (backend, name) = (self.backend.clone(), name.to_owned());
-        self.run(Box::pin(async move { backend.put(&name, bytes, PutMode::Overwrite).await }))
+        self.run((name.to_owned(), bytes), |backend, (name, bytes)| {
+            backend.put(name, bytes.clone(), PutMode::Overwrite)
+        })
     }
 
     fn put_if_absent<'a>(&'a self, name: &'a str, bytes: Bytes) -> StoreFuture<'a, ()> {
-        let (backend, name) = (self.backend.clone(), name.to_owned());
-        self.run(Box::pin(async move {
-            let outcome = backend.put(&name, bytes.clone(), PutMode::Create).await;
-            if !matches!(outcome, Err(StoreError::AlreadyExists(_))) {
-                return outcome;
-            }
-            // The object may come from an earlier attempt of this write, whose answer was lost.
-            match backend.get(&name).await {
-                Ok(stored) if stored == bytes => Ok(()),
-                Ok(_) => outcome,
-                Err(StoreError::NotFound(_)) => {
-                    Err(unavailable(format!("another request is changing {name}")))
-                }
-                Err(error) => Err(error),
-            }
-        }))
+        self.run((name.to_owned(), bytes), |backend, (name, bytes)| {
+            Box::pin(create(backend, name, bytes))
+        })
     }
 
     fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes> {
-        let (backend, name) = (self.backend.clone(), name.to_owned());
-        self.run(Box::pin(async move { backend.get(&name).await }))
+        self.run(name.to_owned(), |backend, name| backend.get(name))
     }
 
     fn list<'a>(&'a self, folder: &'a str, after: Option<&'a str>) -> StoreFuture<'a, Page> {
         let query =
             ListQuery { folder: with_slash(folder), after: after.unwrap_or_default().to_owned() };
-        let backend = self.backend.clone();
-        self.run(Box::pin(async move {
-            backend.list(&query).await.map(|mut page| {
+        self.run(query, |backend, query| {
+            Box::pin(async move {
+                let mut page = backend.list(query).await?;
                 page.objects.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-                page
+                Ok(page)
             })
-        }))
+        })
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()> {
-        let (backend, name) = (self.backend.clone(), name.to_owned());
-        self.run(Box::pin(async move {
-            match backend.delete(&name).await {
-                Err(StoreError::NotFound(_)) => Ok(()),
-                outcome => outcome,
-            }
-        }))
+        self.run(name.to_owned(), |backend, name| {
+            Box::pin(async move {
+                match backend.delete(name).await {
+                    Err(StoreError::NotFound(_)) => Ok(()),
+                    outcome => outcome,
+                }
+            })
+        })
+    }
+}
+
+async fn create(backend: &dyn Backend, name: &str, bytes: &Bytes) -> Result<(), StoreError> {
+    let outcome = backend.put(name, bytes.clone(), PutMode::Create).await;
+    if !matches!(outcome, Err(StoreError::AlreadyExists(_))) {
+        return outcome;
+    }
+    // The object may come from an earlier attempt of this write, whose answer was lost.
+    match backend.get(name).await {
+        Ok(stored) if stored == *bytes => Ok(()),
+        Ok(_) => outcome,
+        Err(StoreError::NotFound(_)) => {
+            Err(unavailable(format!("another request is changing {name}")))
+        }
+        Err(error) => Err(error),
     }
 }
 

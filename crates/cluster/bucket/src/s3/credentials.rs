@@ -57,6 +57,11 @@ pub(super) fn choose(
     }
 }
 
+/// Whether [`choose`] takes no source that needs a request, except Amazon's token service.
+pub(super) fn may_ask_sts(variables: &Settings) -> bool {
+    variables.contains_key(WEB_IDENTITY[0])
+}
+
 /// A builder without another source asks the metadata service of an EC2 instance.
 fn of_instance(
     mut builder: AmazonS3Builder,

@@ -3,10 +3,12 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use quorate_archive::{ObjectStore, StoreError};
 
 use super::{Bucket, Settings};
+use crate::Patience;
 use crate::store::Store;
 
 const KEYS: &str = "AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret";
@@ -60,7 +62,8 @@ impl Server {
         for (name, value) in assignments.split(' ').filter_map(|it| it.split_once('=')) {
             variables.insert(name.into(), value.replace("{server}", &self.url));
         }
-        Store::new(Arc::new(Bucket::open(location, &variables)?))
+        let patience = Patience { limit: Duration::from_secs(60), on_wait: |_, _| {} };
+        Store::new(Arc::new(Bucket::open(location, &variables)?), patience)
     }
 
     fn last_head(&self) -> String {
@@ -70,10 +73,8 @@ impl Server {
 
 #[tokio::test]
 async fn a_conditional_write_whose_answer_was_lost_recognises_its_object() {
-    let probe = [OK, EXISTS, OK];
-    let server = Server::answering(
-        &[probe, [LOST, EXISTS, (200, "mine")], [(409, ""), EXISTS, (200, "mine")]].concat(),
-    );
+    let (probe, mine) = (EXISTS, (200, "mine"));
+    let server = Server::answering(&[probe, LOST, EXISTS, mine, (409, ""), EXISTS, mine]);
     let store = server.open("b/p", KEYS).unwrap();
     assert_eq!(store.put_if_absent("a", "mine".into()).await, Ok(()));
     assert_eq!(
@@ -84,10 +85,10 @@ async fn a_conditional_write_whose_answer_was_lost_recognises_its_object() {
 
 #[tokio::test]
 async fn a_server_that_ignores_conditions_gets_no_conditional_write() {
-    let server = Server::answering(&[OK; 3]);
+    let server = Server::answering(&[OK; 2]);
     let error = server.open("b/p", KEYS).unwrap().put_if_absent("a", "1".into()).await.unwrap_err();
     assert!(error.to_string().contains("ignores conditional writes"), "{error}");
-    assert!(server.last_head().starts_with("DELETE /b/p/.probe-"));
+    assert!(server.last_head().starts_with("PUT /b/p/.probe-"));
 }
 
 #[tokio::test]
@@ -165,5 +166,45 @@ async fn each_source_of_credentials_signs_a_request() {
         assert_eq!(store.unwrap().put("a", "1".into()).await, Ok(()), "{variables}");
         let head = server.last_head();
         assert!(head.contains("Credential=key/") && head.contains("/north/s3/"), "{head}");
+    }
+}
+
+#[tokio::test]
+async fn a_request_outlasts_throttling_and_resets() {
+    let server = Server::answering(&[(503, ""), (429, ""), LOST, (503, ""), LOST, (200, "1")]);
+    assert_eq!(server.open("b", KEYS).unwrap().get("a").await, Ok("1".into()));
+}
+
+#[tokio::test]
+async fn writes_carry_a_checksum_unless_the_server_refuses_it() {
+    let server = Server::answering(&[OK, (501, ""), OK, OK, (400, ""), OK]);
+    let store = server.open("b", KEYS).unwrap();
+    for _ in 0..4 {
+        assert_eq!(store.put("a", "1".into()).await, Ok(()));
+    }
+    let header = "x-amz-checksum-sha256: a4ayc/80/OGda4BO/1o/V0etpOqiLx1JwB5S3beHW0s=";
+    let has_checksum = Vec::from_iter(server.heads.try_iter().map(|it| it.contains(header)));
+    assert_eq!(has_checksum, [true, true, false, false, false, true]);
+}
+
+#[tokio::test]
+async fn a_proxy_gets_the_requests_for_the_store_and_none_for_metadata() {
+    let json = r#"{"AccessKeyId":"key","SecretAccessKey":"s","Token":"t","Expiration":"2100-01-01T00:00:00Z"}"#;
+    let token = tempfile::NamedTempFile::new().unwrap();
+    let of_pod = format!(
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI={{server}} AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE={}",
+        token.path().display()
+    );
+    for (variables, metadata) in
+        [("", vec![(200, "token"), (200, "role"), (200, json)]), (&of_pod, vec![(200, json)])]
+    {
+        let (server, proxy) = (Server::answering(&metadata), Server::answering(&[(200, "1")]));
+        let with_login = proxy.url.replace("//", "//user:p%40ss@");
+        let store = server.open("b", &format!("{variables} HTTP_PROXY={with_login}")).unwrap();
+        assert_eq!(store.get("a").await, Ok("1".into()));
+        let head = proxy.last_head();
+        assert!(head.starts_with(&format!("GET {}/b/a ", server.url)), "{head}");
+        assert!(head.contains("proxy-authorization: Basic dXNlcjpwQHNz"), "{head}");
+        assert_eq!(server.heads.try_iter().count(), metadata.len());
     }
 }

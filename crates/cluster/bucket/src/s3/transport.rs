@@ -1,13 +1,14 @@
-//! HTTP/1.1 for `object_store`, on hyper and our TLS. It follows no redirect, and uses no proxy.
+//! HTTP/1.1 for `object_store`, on hyper and our TLS. It follows no redirect.
 
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use http::header::{CONTENT_LENGTH, HOST, USER_AGENT};
+use http::header::{CONTENT_LENGTH, HOST, PROXY_AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, Method, Uri};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
@@ -21,6 +22,8 @@ use quorate_tls::{Allowed, Authorities, Caller, Dialer, Stream, Versions};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::proxy::{Proxies, Proxy};
+
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The timeout of an upload grows with its size, by this rate.
@@ -32,6 +35,9 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 30;
 #[derive(Debug)]
 pub(super) struct Transport {
     ca_file: Option<String>,
+    proxies: Proxies,
+    /// The first connection sets it.
+    is_reached: Arc<AtomicBool>,
     /// The first TLS connection creates the dialer, so plain HTTP works on a host without authorities.
     dialer: OnceLock<Dialer>,
     idle: Mutex<Vec<IdleConnection>>,
@@ -45,15 +51,21 @@ struct IdleConnection {
 }
 
 impl Transport {
-    pub(super) fn new(ca_file: Option<String>) -> Self {
-        Self { ca_file, dialer: OnceLock::new(), idle: Mutex::default() }
+    pub(super) fn new(
+        ca_file: Option<String>,
+        proxies: Proxies,
+        is_reached: Arc<AtomicBool>,
+    ) -> Self {
+        Self { ca_file, proxies, is_reached, dialer: OnceLock::new(), idle: Mutex::default() }
     }
 
     async fn exchange(&self, origin: &str, mut request: HttpRequest) -> io::Result<HttpResponse> {
         let url = request.uri().clone();
+        let (is_plain, host, port) = server_of(&url);
+        let proxy = self.proxies.choose(is_plain, host, port)?;
         let mut sender = loop {
             let Some(mut sender) = self.take_idle(origin) else {
-                break timeout(CONNECT_WITHIN, self.dial(&url)).await??;
+                break timeout(CONNECT_WITHIN, self.dial(&url, proxy.as_ref())).await??;
             };
             if matches!(timeout(CONNECT_WITHIN, sender.ready()).await, Ok(Ok(()))) {
                 break sender;
@@ -66,9 +78,19 @@ impl Transport {
         let host = HeaderValue::from_str(authority(&url)).map_err(io::Error::other)?;
         request.headers_mut().entry(HOST).or_insert(host);
         request.headers_mut().entry(USER_AGENT).or_insert(HeaderValue::from_static("quorate"));
-        let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
-        *request.uri_mut() =
-            format!("{}{query}", url.path()).parse::<Uri>().map_err(io::Error::other)?;
+        // Without TLS there is no tunnel: the proxy gets the request itself, with the whole URL.
+        match proxy.filter(|_| is_plain).map(|it| it.login) {
+            Some(Some(login)) => {
+                let login = HeaderValue::from_str(&login).map_err(io::Error::other)?;
+                request.headers_mut().insert(PROXY_AUTHORIZATION, login);
+            }
+            Some(None) => {}
+            None => {
+                let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+                *request.uri_mut() =
+                    format!("{}{query}", url.path()).parse::<Uri>().map_err(io::Error::other)?;
+            }
+        }
 
         let within = SILENCE_MAX + Duration::from_secs(bytes / UPLOAD_BYTES_PER_SECOND_MIN);
         let response = timeout(within, sender.send_request(request)).await?;
@@ -87,10 +109,17 @@ impl Transport {
         Some(idle.remove(newest).sender)
     }
 
-    async fn dial(&self, url: &Uri) -> io::Result<SendRequest<HttpRequestBody>> {
-        let (host, is_plain) = (url.host().unwrap_or_default(), url.scheme_str() == Some("http"));
-        let port = url.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
-        let tcp = TcpStream::connect(format!("{host}:{port}")).await?;
+    async fn dial(
+        &self,
+        url: &Uri,
+        proxy: Option<&Proxy>,
+    ) -> io::Result<SendRequest<HttpRequestBody>> {
+        let (is_plain, host, port) = server_of(url);
+        let tcp = match proxy {
+            None => TcpStream::connect(format!("{host}:{port}")).await?,
+            Some(proxy) if is_plain => proxy.connect().await?,
+            Some(proxy) => proxy.tunnel(&format!("{host}:{port}")).await?,
+        };
         tcp.set_nodelay(true)?;
         let stream =
             if is_plain { Stream::Plain(tcp) } else { self.dialer()?.connect(host, tcp).await? };
@@ -98,6 +127,7 @@ impl Transport {
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         // The task ends when the sender is dropped, and the requests get its errors.
         tokio::spawn(connection);
+        self.is_reached.store(true, Ordering::Relaxed);
         Ok(sender)
     }
 
@@ -118,7 +148,11 @@ impl Transport {
 
 impl HttpConnector for Transport {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Self::new(self.ca_file.clone())))
+        Ok(HttpClient::new(Self::new(
+            self.ca_file.clone(),
+            self.proxies.clone(),
+            self.is_reached.clone(),
+        )))
     }
 }
 
@@ -147,6 +181,13 @@ async fn read_body(mut body: Incoming) -> io::Result<Vec<u8>> {
         bytes.extend_from_slice(&frame.map_err(io::Error::other)?.into_data().unwrap_or_default());
     }
     Err(io::Error::other("the answer is larger than any object of an archive"))
+}
+
+/// Whether a URL is without TLS, and its host and port.
+fn server_of(url: &Uri) -> (bool, &str, u16) {
+    let is_plain = url.scheme_str() == Some("http");
+    let port = url.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
+    (is_plain, url.host().unwrap_or_default(), port)
 }
 
 fn authority(url: &Uri) -> &str {

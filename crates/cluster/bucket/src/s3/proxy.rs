@@ -1,0 +1,155 @@
+//! The proxies that `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` name. No message quotes a proxy's URL, which may hold a password.
+
+use std::io;
+use std::net::IpAddr;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use http::Uri;
+use percent_encoding::percent_decode_str;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::Settings;
+
+const HEAD_BYTES_MAX: usize = 16 << 10;
+
+/// The values of the variables. The default has no proxy.
+#[derive(Clone, Default)]
+pub(super) struct Proxies {
+    http: Option<String>,
+    https: Option<String>,
+    exceptions: String,
+}
+
+pub(super) struct Proxy {
+    /// HOST:PORT
+    address: String,
+    /// The value of the header `Proxy-Authorization`.
+    pub(super) login: Option<String>,
+}
+
+impl Proxies {
+    /// A variable in small letters wins, as in curl.
+    pub(super) fn of(variables: &Settings) -> Self {
+        let value =
+            |name: &str| variables.get(name).or(variables.get(&name.to_ascii_uppercase())).cloned();
+        let exceptions = value("no_proxy").unwrap_or_default().to_ascii_lowercase();
+        Self { http: value("http_proxy"), https: value("https_proxy"), exceptions }
+    }
+
+    /// The proxy for a server. A variable is parsed only here, so one that does not apply causes no error.
+    pub(super) fn choose(
+        &self,
+        is_plain: bool,
+        host: &str,
+        port: u16,
+    ) -> io::Result<Option<Proxy>> {
+        let (name, url) =
+            if is_plain { ("HTTP_PROXY", &self.http) } else { ("HTTPS_PROXY", &self.https) };
+        let host = host.to_ascii_lowercase();
+        let is_excepted = self.exceptions.split([',', ' ']).any(|it| covers(it, &host, port));
+        let Some(url) = url.as_ref().filter(|_| !is_excepted) else { return Ok(None) };
+        let wrong = || io::Error::other(format!("{name} must be http://[USER:PASSWORD@]HOST:PORT"));
+        Proxy::parse(url.trim()).map(Some).ok_or_else(wrong)
+    }
+}
+
+impl std::fmt::Debug for Proxies {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Proxies")
+    }
+}
+
+impl Proxy {
+    fn parse(url: &str) -> Option<Self> {
+        let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+        let (login, place) = rest.rsplit_once('@').map_or((None, rest), |it| (Some(it.0), it.1));
+        let place = place.trim_end_matches('/');
+        let parsed = format!("http://{place}").parse::<Uri>().ok()?;
+        let host = parsed.host().filter(|_| scheme.eq_ignore_ascii_case("http"))?;
+        let port = parsed.port_u16().or((place == host).then_some(80))?;
+        let login = login.map(|login| {
+            let mut pair = Vec::from_iter(percent_decode_str(login));
+            pair.extend((!login.contains(':')).then_some(b':'));
+            format!("Basic {}", BASE64_STANDARD.encode(pair))
+        });
+        Some(Self { address: format!("{host}:{port}"), login })
+    }
+
+    pub(super) async fn connect(&self) -> io::Result<TcpStream> {
+        let connected = TcpStream::connect(&self.address).await;
+        connected.map_err(|error| io::Error::other(format!("the proxy {}: {error}", self.address)))
+    }
+
+    /// A connection that the proxy passes on to HOST:PORT (RFC 9110, section 9.3.6).
+    pub(super) async fn tunnel(&self, target: &str) -> io::Result<TcpStream> {
+        let (mut stream, mut head) = (self.connect().await?, Vec::new());
+        let login = self.login.as_ref().map(|it| format!("proxy-authorization: {it}\r\n"));
+        let login = login.unwrap_or_default();
+        let request = format!("CONNECT {target} HTTP/1.1\r\nhost: {target}\r\n{login}\r\n");
+        stream.write_all(request.as_bytes()).await?;
+        // The bytes after the head are the server's, so none is read ahead.
+        while !head.ends_with(b"\r\n\r\n") && head.len() < HEAD_BYTES_MAX {
+            head.push(stream.read_u8().await?);
+        }
+        let status = String::from_utf8_lossy(&head).split(' ').nth(1).map(str::parse::<u16>);
+        let answer = match status {
+            Some(Ok(200..300)) => return Ok(stream),
+            Some(Ok(407)) => "407; check the login in HTTPS_PROXY".into(),
+            Some(Ok(status)) => status.to_string(),
+            _ => "no HTTP".into(),
+        };
+        Err(io::Error::other(format!("the proxy {} answers {answer}", self.address)))
+    }
+}
+
+/// Whether an entry of `NO_PROXY` names a server: `*`, a network, or an address or a domain with an optional port.
+fn covers(entry: &str, host: &str, port: u16) -> bool {
+    let address = |text: &str| text.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+    let entry = match address(entry) {
+        Some(_) => entry,
+        None => entry.strip_suffix(format!(":{port}").as_str()).unwrap_or(entry),
+    };
+    let Some(own) = address(host) else {
+        let domain = entry.trim_start_matches(['*', '.']);
+        let rest = host.strip_suffix(domain).filter(|_| !domain.is_empty());
+        return entry == "*" || rest.is_some_and(|it| it.is_empty() || it.ends_with('.'));
+    };
+    let (network, length) = entry.split_once('/').unwrap_or((entry, "128"));
+    let (difference, width) = match (own, address(network)) {
+        (IpAddr::V4(own), Some(IpAddr::V4(it))) => (u128::from(own.to_bits() ^ it.to_bits()), 32),
+        (IpAddr::V6(own), Some(IpAddr::V6(it))) => (own.to_bits() ^ it.to_bits(), 128_u32),
+        _ => return entry == "*",
+    };
+    length
+        .parse()
+        .is_ok_and(|it| difference.checked_shr(width.saturating_sub(it)).unwrap_or(0) == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exception_covers_its_domain_or_its_network() {
+        for (entry, host, is_covered) in [
+            ("*", "s3.test", true),
+            ("*", "127.0.0.1", true),
+            ("", "s3.test", false),
+            ("test", "s3.test", true),
+            (".s3.test", "s3.test", true),
+            ("*.test:443", "s3.test", true),
+            ("test:80", "s3.test", false),
+            ("3.test", "s3.test", false),
+            ("0.0.1", "127.0.0.1", false),
+            ("127.0.0.1:443", "127.0.0.1", true),
+            ("127.0.0.0/8", "127.1.2.3", true),
+            ("127.0.0.0/24", "127.0.1.3", false),
+            ("::1", "[::1]", true),
+            ("::/0", "[::1]", true),
+        ] {
+            assert_eq!(covers(entry, host, 443), is_covered, "{entry} and {host}");
+        }
+    }
+}
