@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from clusters import Cluster
 from local_cluster import TARGET, release_ports
+from s3_relay import Relay
 from s3_server import S3Server
 from standalone import run_script
 
@@ -51,7 +52,7 @@ def cluster(binary: str, tmp_path: Path) -> Iterator[Cluster]:
 def s3(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[S3Server]:
     """A running S3 server. The test's nodes and commands inherit its endpoint and credentials, and no other setting of AWS."""
     server = S3Server(tmp_path)
-    for name in [name for name in os.environ if name.startswith("AWS_")]:
+    for name in [name for name in os.environ if name.startswith("AWS_") or name.lower().endswith("_proxy")]:
         monkeypatch.delenv(name)
     for name, value in server.environment.items():
         monkeypatch.setenv(name, value)
@@ -60,6 +61,13 @@ def s3(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[S3Server]:
         yield server
     finally:
         server.stop()
+
+
+@pytest.fixture
+def relay(s3: S3Server) -> Iterator[Relay]:
+    """A relay before the S3 server, which passes all requests on until it gets a rule."""
+    with closing(Relay(s3.port)) as made:
+        yield made
 
 
 @pytest.fixture

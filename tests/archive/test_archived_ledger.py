@@ -16,6 +16,7 @@ from guarantee_table import LAYOUTS, Table
 from local_cluster import ROOT
 from restore_points import next_point, restore_point
 from restoring import at, ranges, run
+from s3_relay import busy_and_far
 
 pytestmark = pytest.mark.full
 
@@ -95,9 +96,11 @@ def is_within_the_bound(point):
     return [it.split()[0] for it in point["warnings"]] in ([], ["member"])
 
 
-@pytest.mark.parametrize("layout", LAYOUTS)
-def test_random_points_have_exactly_the_writes_of_their_moment(s3, cluster, layout):
-    table, url = Table(cluster, layout), s3.url()
+@pytest.mark.parametrize(("layout", "is_busy"), [*((it, False) for it in LAYOUTS), ("shards", True)])
+def test_random_points_have_exactly_the_writes_of_their_moment(relay, cluster, layout, is_busy):
+    table, url = Table(cluster, layout), relay.url()
+    if is_busy:
+        relay.rule = busy_and_far
     first, second, _ = cluster.start(3, table.arguments)
     table.command(first, "shards", "placement", "--replicas", 3)
     cluster.await_ready(cluster.add_data_node())
@@ -127,11 +130,13 @@ def test_random_points_have_exactly_the_writes_of_their_moment(s3, cluster, layo
         points = list(filter(is_within_the_bound, listing(cluster, url)["points"]))
         await_progress()
     run(cluster, "backup", "verify", url)
+    assert bool(relay.refused) == is_busy
 
     # One point from each tenth of the run.
     for tenth in range(POINTS):
         point = random.choice(points[len(points) * tenth // POINTS : len(points) * (tenth + 1) // POINTS])
         print("restoring", point)
+        run(cluster, "backup", "drill", url, f"--point={point['point']}")
         restore_point(cluster, url, random.choice((2, 3)), table.arguments, f"--point={point['point']}")
         for ledger in ledgers:
             ledger.expect(point)

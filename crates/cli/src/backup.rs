@@ -2,6 +2,7 @@
 //!
 //! `set`, `stop` and `status` ask the cluster, and `restore-part` writes to it. The others work after the cluster is lost.
 
+mod drill;
 mod etcd_keys;
 mod part;
 mod point;
@@ -9,6 +10,7 @@ mod restore;
 mod settings;
 pub(crate) mod status;
 mod store;
+mod waiting;
 
 use std::path::PathBuf;
 
@@ -39,6 +41,7 @@ enum BackupCommand {
     Restore(Box<restore::RestoreArgs>),
     RestorePart(Box<part::PartArgs>),
     Verify(Box<store::VerifyArgs>),
+    Drill(Box<drill::DrillArgs>),
     Prune(Box<store::PruneArgs>),
     /// Write a new private key to a file, and print its public key
     #[command(after_help = "Example:\n  quorate backup keygen backup.key > backup.pub")]
@@ -58,6 +61,7 @@ pub(crate) fn run(args: BackupArgs) -> Result<(), CliError> {
         BackupCommand::Restore(args) => restore::run(&args),
         BackupCommand::RestorePart(args) => part::run(*args),
         BackupCommand::Verify(args) => store::verify(&args),
+        BackupCommand::Drill(args) => drill::run(&args),
         BackupCommand::Prune(args) => store::prune(&args),
         BackupCommand::Keygen { file } => encryption::generate_key(&file),
     }

@@ -35,6 +35,30 @@ pub fn export<'a, V: View>(
     pairs.map(|pair| pair.and_then(|(key, value)| decode_element(key, value)))
 }
 
+/// A hash of the elements as an [`import`] leaves them, so a view and its restored copy have the same.
+///
+/// # Errors
+/// If the view cannot be read.
+pub fn digest(view: &impl View) -> Result<u64> {
+    let (mut hash, mut bytes) = (0, Vec::new());
+    for element in export(view, None) {
+        let mut element = element?;
+        element.forget_epochs();
+        let mut imported = Element::new(element.address.clone());
+        imported.merge(&element);
+        if imported.writes.is_empty() {
+            continue;
+        }
+        bytes.clear();
+        imported.encode(&mut bytes);
+        for word in bytes.chunks(8) {
+            let word = word.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+            hash = quorate_placement::hash(hash ^ word);
+        }
+    }
+    Ok(hash)
+}
+
 /// Calls `visit` for each element that a client would read at a time.
 ///
 /// # Errors

@@ -53,7 +53,7 @@ mod writes;
 use crate::MutantSwitch as Mutants;
 
 pub use address::Type;
-pub use backup::{LiveElement, count_keys, export, import, visit_live};
+pub use backup::{LiveElement, count_keys, digest, export, import, visit_live};
 pub use codec::Malformed;
 pub use config::{Config, Member, Prefix, PrefixId, Quorums, Topology};
 pub use disk::{Durable, Log, Record};

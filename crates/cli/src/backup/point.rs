@@ -1,13 +1,14 @@
 //! The flags that choose a restore point of an archive, and the checks before its data is read.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_age::Identity;
 use quorate_archive::{
-    Archive, ArchiveError, PointHead, PointReader, RestorePoint, StoreError, StoreOpener,
+    Archive, ArchiveError, PointHead, PointReader, RestorePoint, StoreError, keeping_downloads,
 };
 
+use super::waiting::WaitArgs;
 use crate::encryption::IdentityArgs;
 use crate::error::CliError;
 use crate::{numbers, quoting};
@@ -31,6 +32,13 @@ pub(crate) struct PointArgs {
     /// Refuse the archive unless the cluster with this hexadecimal id has written it
     #[arg(long, value_name = "ID")]
     from_cluster: Option<String>,
+
+    /// Keep the downloaded data in this folder, so that no later run fetches it again; remove the folder afterwards
+    #[arg(long, value_name = "DIR")]
+    download_dir: Option<PathBuf>,
+
+    #[command(flatten)]
+    wait: WaitArgs,
 }
 
 /// A restore point whose objects exist, and whose key is known.
@@ -81,7 +89,13 @@ impl PointArgs {
         cluster: Option<u64>,
         identities: &[Identity],
     ) -> Result<ChosenPoint, ArchiveError> {
-        let archive = Archive::open(quorate_bucket::Opener.open(&self.url)?).await?;
+        let mut store = self.wait.open(&self.url)?;
+        if let Some(folder) = &self.download_dir {
+            let folder = std::path::absolute(folder)
+                .map_err(|error| ArchiveError::Refused(format!("--download-dir: {error}")))?;
+            store = keeping_downloads(store, self.wait.open(&folder.to_string_lossy())?);
+        }
+        let archive = Archive::open(store).await?;
         let point = match self.point {
             Some(number) if head_of(&archive, number).await?.is_none() => {
                 let why = format!(

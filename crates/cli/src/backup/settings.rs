@@ -46,6 +46,10 @@ pub(super) struct SetArgs {
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     exclude: Vec<String>,
 
+    /// Who deletes old restore points; with `external`, the nodes delete nothing, and you run `quorate backup prune`
+    #[arg(long, value_name = "WHO", value_parser = ["nodes", "external"])]
+    pruning: Option<String>,
+
     /// Print a JSON object
     #[arg(long)]
     json: bool,
@@ -66,8 +70,15 @@ pub(super) fn set(args: &SetArgs) -> Result<(), CliError> {
         recipients: args.recipients.keys()?.iter().map(ToString::to_string).collect(),
         no_encryption: args.no_encryption,
         excluded: args.exclude.clone(),
+        pruning: args.pruning.clone().unwrap_or_default(),
     };
-    status::show(&send(&args.endpoints, request)?, args.json)
+    let state = send(&args.endpoints, request)?;
+    if args.pruning.as_deref() == Some("external") && !state.is_pruned_externally {
+        return Err(CliError::not_done(
+            "the other settings were applied, but the nodes still prune: --pruning needs a later version of the nodes",
+        ));
+    }
+    status::show(&state, args.json)
 }
 
 pub(super) fn stop(endpoints: &EndpointArgs) -> Result<(), CliError> {

@@ -59,6 +59,7 @@ pub(super) fn show(state: &ArchiveResponse, is_json: bool) -> Result<(), CliErro
         (is_set, "encrypted", String::from(if state.is_encrypted { "yes" } else { "no" })),
         (true, "recipients", state.recipients.join(", ")),
         (true, "excluded", state.excluded.join(", ")),
+        (state.is_pruned_externally, "pruning", "external".into()),
         (state.oldest_ms > 0, "oldest", utc(state.oldest_ms)),
         (has_point, "newest", utc(state.newest_end_ms)),
         (
@@ -105,6 +106,7 @@ pub(crate) fn as_json(state: &ArchiveResponse) -> Value {
         "is_encrypted": state.is_encrypted,
         "recipients": state.recipients,
         "excluded": state.excluded,
+        "is_pruned_externally": state.is_pruned_externally,
         "newest": state.newest,
         "newest_start_ms": state.newest_start_ms,
         "newest_end_ms": state.newest_end_ms,

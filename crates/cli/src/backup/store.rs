@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_archive::{Archive, PointHead, Pruned, StoreOpener, Verified};
+use quorate_archive::{Archive, PointHead, Pruned, Verified};
 use quorate_terminal::Progress;
 use serde_json::{Value, json};
 
+use super::waiting::WaitArgs;
 use super::{positive_ms, status, utc};
 use crate::encryption::IdentityArgs;
 use crate::endpoints::EndpointArgs;
@@ -26,6 +27,9 @@ struct StoreArgs {
     /// Print a JSON object
     #[arg(long)]
     json: bool,
+
+    #[command(flatten)]
+    wait: WaitArgs,
 
     #[command(flatten)]
     endpoints: EndpointArgs,
@@ -85,6 +89,11 @@ pub(super) struct PruneArgs {
 }
 
 impl StoreArgs {
+    async fn open(&self, url: &str) -> Result<Archive, CliError> {
+        let store = self.wait.open(url).map_err(CliError::not_done)?;
+        Archive::open(store).await.map_err(CliError::not_done)
+    }
+
     fn url(&self) -> Result<String, CliError> {
         if let Some(url) = &self.url {
             return Ok(url.clone());
@@ -106,7 +115,7 @@ pub(super) fn list(args: &ListArgs) -> Result<(), CliError> {
     let url = args.store.url()?;
     let limit = if args.limit == 0 { usize::MAX } else { args.limit };
     let (points, periods) = wait_for(async {
-        let archive = open(&url).await?;
+        let archive = args.store.open(&url).await?;
         let points = archive
             .heads(args.before.map(i64::cast_unsigned), limit)
             .await
@@ -145,7 +154,7 @@ pub(super) fn list(args: &ListArgs) -> Result<(), CliError> {
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), CliError> {
     let (identities, url) = (args.identities.keys()?, args.store.url()?);
     let verified = wait_for(async {
-        let (archive, mut progress) = (open(&url).await?, Progress::begin());
+        let (archive, mut progress) = (args.store.open(&url).await?, Progress::begin());
         let only = match args.newest || args.at.is_some() {
             true => Some(
                 archive.find(args.at.map(i64::cast_unsigned)).await.map_err(CliError::not_done)?,
@@ -191,7 +200,8 @@ pub(super) fn prune(args: &PruneArgs) -> Result<(), CliError> {
     }
     let url = args.store.url()?;
     let Pruned { points, objects, bytes, oldest_ms } = wait_for(async {
-        let (archive, mut progress, began) = (open(&url).await?, Progress::begin(), Instant::now());
+        let (archive, mut progress, began) =
+            (args.store.open(&url).await?, Progress::begin(), Instant::now());
         let mut pruning = archive.prune(args.retention, Default::default());
         loop {
             match tokio::time::timeout(Duration::from_secs(1), &mut pruning).await {
@@ -211,12 +221,6 @@ pub(super) fn prune(args: &PruneArgs) -> Result<(), CliError> {
         String::new()
     };
     print(&format!("deleted {}{oldest}\n", amounts(points, objects, bytes)))
-}
-
-/// Opens an archive with the credentials of this process.
-async fn open(url: &str) -> Result<Archive, CliError> {
-    let store = quorate_bucket::Opener.open(url).map_err(CliError::not_done)?;
-    Archive::open(store).await.map_err(CliError::not_done)
 }
 
 fn amounts(points: u64, objects: u64, size: u64) -> String {

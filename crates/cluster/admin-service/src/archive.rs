@@ -73,6 +73,7 @@ pub(crate) fn subject(request: &wire::SetArchiveRequest) -> String {
         recipients,
         no_encryption,
         excluded,
+        pruning,
     } = request;
     if *stop {
         return "stop".into();
@@ -95,6 +96,7 @@ pub(crate) fn subject(request: &wire::SetArchiveRequest) -> String {
         (*no_encryption || !recipients.is_empty())
             .then(|| format!("recipients {}", recipients.len())),
         (!excluded.is_empty()).then(|| format!("without {}", part(excluded.join(",")))),
+        (!pruning.is_empty()).then(|| format!("pruning {}", part(pruning))),
     ];
     Vec::from_iter(parts.into_iter().flatten()).join(" ")
 }
@@ -122,6 +124,12 @@ fn changed(
     }
     if !request.excluded.is_empty() {
         settings.left_out = ArchiveOmissions::from_names(&request.excluded)?;
+    }
+    match request.pruning.as_str() {
+        "" => {}
+        "nodes" => settings.is_pruned_externally = false,
+        "external" => settings.is_pruned_externally = true,
+        _ => return Err("the pruning must be `nodes` or `external`".into()),
     }
     check_settings(&settings).map_err(|it| it.to_string())?;
     Ok(settings)

@@ -88,5 +88,6 @@ fn described(status: ArchiveStatus, of_flags: Option<String>) -> wire::ArchiveRe
         uploaded_bytes,
         error: progress.error.unwrap_or_default(),
         warnings,
+        is_pruned_externally: settings.is_pruned_externally,
     }
 }

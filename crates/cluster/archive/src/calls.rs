@@ -6,7 +6,7 @@ use quorate_multiraft::archive::LogPosition;
 use quorate_multiraft::backup::Exported;
 use quorate_raft::Entry;
 
-use crate::{ArchiveProgress, Piece};
+use crate::{ArchiveProgress, Piece, StateHash};
 
 /// So many spans fit into one question to a peer.
 pub(crate) const SPANS_MAX: usize = 1024;
@@ -93,6 +93,12 @@ pub(crate) struct Poll {
     pub(crate) uploads: Vec<u64>,
     #[prost(message, required, tag = "2")]
     pub(crate) progress: ArchiveProgress,
+    /// The finished uploads of bases that no point names yet. The member keeps them for the next leader.
+    #[prost(fixed64, repeated, tag = "9")]
+    pub(crate) unnamed: Vec<u64>,
+    /// The members that keep all their bases, and [offer](crate::offers) them to this leader.
+    #[prost(fixed64, repeated, tag = "10")]
+    pub(crate) asked_for_offers: Vec<u64>,
 }
 
 #[derive(Clone, prost::Message)]
@@ -105,6 +111,9 @@ pub(crate) struct Order {
     /// For a base, only the group counts.
     #[prost(message, repeated, tag = "3")]
     pub(crate) spans: Vec<EntrySpan>,
+    /// For bases: whether the member only [hashes](crate::hashes) their views. Since feature level 21.
+    #[prost(bool, tag = "10")]
+    pub(crate) only_hashes: bool,
 }
 
 #[derive(prost::Message)]
@@ -145,6 +154,27 @@ pub(crate) struct UploadState {
     /// A base that could not be read is absent. Changes end early if the replica no longer has them.
     #[prost(message, repeated, tag = "4")]
     pub(crate) groups: Vec<UploadedGroup>,
+    /// The failure of the store that a base is waiting out.
+    #[prost(string, optional, tag = "11")]
+    pub(crate) waits_for: Option<String>,
+    /// The term of the view of the member's own chain, if the upload has one.
+    #[prost(uint64, tag = "12")]
+    pub(crate) own_term: u64,
+    /// Only for a leader that has asked for offers.
+    #[prost(message, optional, tag = "13")]
+    pub(crate) offer: Option<BaseOffer>,
+}
+
+/// What a new leader needs to go on with an upload of bases.
+#[derive(Clone, prost::Message)]
+pub(crate) struct BaseOffer {
+    #[prost(uint64, tag = "1")]
+    pub(crate) number: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) spans: Vec<EntrySpan>,
+    /// For each span, the consecutive entries after it that this member has uploaded.
+    #[prost(message, repeated, tag = "3")]
+    pub(crate) changes: Vec<UploadedGroup>,
 }
 
 #[derive(Clone, prost::Message)]
@@ -153,6 +183,9 @@ pub(crate) struct UploadedGroup {
     pub(crate) group: u32,
     #[prost(message, repeated, tag = "2")]
     pub(crate) pieces: Vec<Piece>,
+    /// The hash of a base's view. Since feature level 21.
+    #[prost(message, optional, tag = "9")]
+    pub(crate) hash: Option<StateHash>,
 }
 
 impl PeerCall for ArchiveCall {

@@ -112,6 +112,14 @@ impl PointReader {
         })
     }
 
+    /// Decrypts a value from a manifest, if the point is encrypted.
+    pub(crate) fn unseal(&self, value: &[u8]) -> Result<Vec<u8>, ArchiveError> {
+        match self.identities.is_empty() {
+            true => Ok(value.to_vec()),
+            false => Ok(quorate_age::decrypt(&self.identities, value)?),
+        }
+    }
+
     fn holds(&self, piece: &Piece) -> bool {
         self.ahead.iter().chain(&self.cached).any(|it| it.0 == piece.digest)
     }

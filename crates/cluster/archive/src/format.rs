@@ -19,7 +19,7 @@ use quorate_multiraft::wire::{decode_snapshot, encode_snapshot};
 use quorate_raft::{Entry, Origin, Snapshot, Term};
 use quorate_root::levels::LEVEL;
 
-use crate::ArchiveError;
+use crate::{ArchiveError, StateHash};
 
 pub(crate) const OWNER: &str = "owner";
 pub(crate) const POINTS: &str = "points/";
@@ -131,6 +131,9 @@ pub struct Chain {
     /// In a manifest: whether `changes` are added to the chain of the point before, whose base stays.
     #[prost(bool, tag = "6")]
     pub(crate) is_extension: bool,
+    /// The newest hash of a state between the base and the point. An extension has one only if it is new.
+    #[prost(message, optional, tag = "13")]
+    pub hash: Option<StateHash>,
 }
 
 /// A part of a data object.
@@ -198,6 +201,7 @@ impl RestorePoint {
             if chain.is_extension {
                 let known = self.chains.get_mut(&chain.id())?;
                 known.state = chain.state;
+                known.hash = chain.hash.or(known.hash.take());
                 known.changes.extend(chain.changes);
             } else {
                 self.chains.insert(chain.id(), chain);

@@ -3,7 +3,9 @@
 //! It keeps nothing that the next leader needs, because that one begins with the newest point in the store. Two leaders do no
 //! harm: only one of them can write the next manifest, and the other begins again.
 
+mod adoption;
 mod failures;
+mod hashing;
 mod orders;
 
 use std::collections::VecDeque;
@@ -25,6 +27,8 @@ use crate::upload::{no_answer, time_for};
 use crate::{
     Archive, ArchiveError, ArchiveSettings, ChainId, Lacking, PointHead, RestorePoint, StoreError,
 };
+use adoption::Adoption;
+use hashing::Hashing;
 use orders::OrderedUpload;
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
@@ -56,6 +60,8 @@ struct ArchiveLeader<'a> {
     /// The cuts that wait for their data, oldest first.
     cuts: VecDeque<ArchiveCut>,
     uploads: Vec<OrderedUpload>,
+    adoption: Adoption,
+    hashing: Hashing,
     /// When the newest successful upload was ordered.
     store_worked_at: Duration,
     /// The replicas that gave no base, by group and member, each with the time until which it is not asked again.
@@ -84,6 +90,8 @@ pub(crate) fn lead<'a>(
         unwritten: None,
         cuts: VecDeque::new(),
         uploads: Vec::new(),
+        adoption: Adoption::default(),
+        hashing: Hashing::default(),
         store_worked_at: Duration::ZERO,
         unreadable: SortedMap::new(),
         excused: SortedSet::new(),
@@ -101,6 +109,7 @@ async fn keep_pruning(local: &MemberArchiver, settings: &ArchiveSettings) {
         local.node.sleep(pause).await;
         let was_found = local.state().store.is_some();
         let pruned = match local.archive(settings).await {
+            Ok(archive) if settings.is_pruned_externally => archive.leave_unpruned().await,
             Ok(archive) => archive.prune(Some(settings.retention_ms), local.node.mutants()).await,
             Err(ArchiveError::NoArchive | ArchiveError::OtherCluster) if was_found => {
                 local.state().store = None;

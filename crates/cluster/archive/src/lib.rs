@@ -5,6 +5,8 @@
 //! | `store.rs`, `format.rs` | the store, and the objects in it |
 //! | `reader.rs`, `contents.rs`, `verify.rs`, `prune.rs` | finding, reading, checking and deleting restore points, without a cluster |
 //! | `source.rs` | the chains of a point, as a restore replays them |
+//! | `hashes.rs`, `drill.rs` | the hashes of live states, and their comparison with a replay |
+//! | `transfers.rs`, `offers.rs`, `downloads.rs` | transfers that run in parallel, wait and resume |
 //! | `settings.rs`, `status.rs` | what an operator sets and sees |
 //! | `leader.rs`, `roster.rs` | the rounds of root's leader |
 //! | `cut.rs`, `tracks.rs` | the positions of a point, and its manifest |
@@ -18,10 +20,14 @@ mod callers;
 pub mod calls;
 mod contents;
 mod cut;
+mod downloads;
+mod drill;
 mod error;
 mod format;
+mod hashes;
 mod leader;
 mod member;
+mod offers;
 mod prune;
 mod reader;
 mod roster;
@@ -32,12 +38,16 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod tracks;
+mod transfers;
 mod upload;
 mod verify;
 
 pub use contents::PointReader;
+pub use downloads::keeping_downloads;
+pub use drill::KeyspaceComparison;
 pub use error::{ArchiveError, ArchiveFuture};
 pub use format::{Chain, ChainId, Lacking, Piece, PointHead, RestorePoint};
+pub use hashes::StateHash;
 pub use member::start;
 pub use prune::Pruned;
 pub use quorate_catalog::archive::{ArchiveOmissions, ArchiveSettings};
@@ -49,6 +59,7 @@ pub use settings::{
 pub use source::{PointSource, ReplayWaits};
 pub use status::{ArchiveProgress, ArchiveStatus, archive_status};
 pub use store::{ObjectInfo, ObjectStore, Page, StoreError, StoreFuture, StoreOpener};
+pub use transfers::limit_transfers;
 pub use verify::Verified;
 
 /// The deliberate bugs that can be switched on in this crate.

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::{AbortHandle, abortable};
+use futures_util::future::{AbortHandle, abortable, try_join};
 use quorate_core::{GroupId, SortedMap};
 use quorate_duties::peers::PeerServices;
 use quorate_duties::{BoxFuture, LocalNode, until};
@@ -13,9 +13,11 @@ use quorate_root::error::Error;
 
 use crate::callers::CallerTokens;
 use crate::calls::{
-    ArchiveCall, ArchiveReply, EntrySpan, IsFilling, Operation, Order, PauseCommits, Poll,
-    ReleaseEntries, ReportPositions, TakeBase, UploadState,
+    ArchiveCall, ArchiveReply, BaseOffer, EntrySpan, IsFilling, Operation, Order, PauseCommits,
+    Poll, ReleaseEntries, ReportPositions, TakeBase, UploadState, UploadedGroup,
 };
+use crate::hashes::hash_views;
+use crate::transfers::Lanes;
 use crate::upload::{Source, no_answer, time_for, upload};
 use crate::{
     Archive, ArchiveError, ArchiveProgress, ArchiveSettings, ObjectStore, StoreError, StoreOpener,
@@ -41,6 +43,9 @@ pub(crate) struct ArchiverState {
     pub(crate) uploaded_bytes: u64,
     /// The uploads of bases take turns for each piece. That bounds their memory, and a small base need not wait for a large one.
     pub(crate) base_turn: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) lanes: Lanes,
+    /// The last failure of a base's write, unless a write has succeeded since.
+    pub(crate) base_waits_for: Option<String>,
     opener: Option<Arc<dyn StoreOpener>>,
     settings: Option<ArchiveSettings>,
     /// The store in which this member has found the archive, with the edition of its settings.
@@ -61,6 +66,8 @@ pub(crate) struct ArchiverState {
 struct RunningUpload {
     state: UploadState,
     accepted: Vec<EntrySpan>,
+    /// Only an upload of bases has one, unless it has failed.
+    offer: Option<BaseOffer>,
     task: AbortHandle,
 }
 
@@ -116,6 +123,7 @@ impl MemberArchiver {
         }
         if state.settings != settings || self.node.uptime() > state.polled_at + UNPOLLED_MAX {
             state.uploads.clear();
+            state.base_waits_for = None;
             state.settings.clone_from(&settings);
         }
         if state.run == 0 && settings.is_some() {
@@ -182,7 +190,7 @@ impl MemberArchiver {
         let uploads = {
             let mut state = self.state();
             state.polled_at = self.node.uptime();
-            state.uploads.retain(|it| poll.uploads.contains(&it.state.id));
+            let uploads = state.poll_uploads(&poll, self.node.me().0);
             if poll.progress.newest == 0
                 && state.progress.newest > 0
                 && poll.progress.pending_bases == 0
@@ -192,7 +200,7 @@ impl MemberArchiver {
             } else {
                 state.progress = poll.progress;
             }
-            state.uploads.iter().map(|it| it.state.clone()).collect()
+            uploads
         };
         let calls = Vec::from_iter(self.node.loops().map(|it| self.node.call_loop(it, IsFilling)));
         let mut is_filling = false;
@@ -249,38 +257,86 @@ impl MemberArchiver {
         order: Order,
         is_base: bool,
     ) -> Result<ArchiveReply, Error> {
-        let (Order { id, number, spans }, mut sources, mut views) = (order, Vec::new(), Vec::new());
+        let Order { id, number, spans, only_hashes } = order;
+        let (mut sources, mut calls, mut views) = (Vec::new(), Vec::new(), Vec::new());
         for span in spans {
             match self.state().reported.get(&span.group).map(|it| it.0) {
                 Some(at) if is_base => {
-                    views.push(self.node.call_loop(at, TakeBase(GroupId(span.group))))
+                    calls.push(self.node.call_loop(at, TakeBase(GroupId(span.group))))
                 }
                 Some(at) => sources.push(Source::Changes(at, span)),
                 None => {}
             }
         }
-        for view in views {
-            sources.extend(view.await?.map(Source::Base));
+        for call in calls {
+            views.extend(call.await?);
         }
+        sources.extend(views.iter().cloned().map(Source::Base));
         let repeated =
             self.state().uploads.iter().find(|it| it.state.id == id).map(|it| it.accepted.clone());
         if let Some(accepted) = repeated {
             return Ok(ArchiveReply { accepted, ..ArchiveReply::default() });
         }
-        let (accepted, member) = (Vec::from_iter(sources.iter().map(Source::span)), self.clone());
+        let (accepted, run) = (Vec::from_iter(sources.iter().map(Source::span)), self.state().run);
+        let own_view = views.iter().find(|it| it.info.group == GUEST.0);
+        let own_term = own_view.map_or(0, |it| it.info.term ^ run);
+        let has_bases = !views.is_empty() && !only_hashes;
+        let offer = has_bases.then(|| BaseOffer::new(number, accepted.clone()));
+        let member = self.clone();
         let (work, task) = abortable(async move {
-            let result = upload(&member, &settings, number, sources).await;
-            let error = result.as_ref().err().map(ToString::to_string);
-            let mut state = member.state();
-            if let Some(running) = state.uploads.iter_mut().find(|it| it.state.id == id) {
-                running.state =
-                    UploadState { id, is_over: true, error, groups: result.unwrap_or_default() };
-            }
+            let hashes = hash_views(&member, &settings, views);
+            let result = if only_hashes {
+                drop(sources);
+                hashes.await
+            } else {
+                try_join(upload(&member, &settings, number, sources), hashes).await.map(with_hashes)
+            };
+            member.state().end_upload(id, is_base, result);
         });
-        let state = UploadState { id, ..UploadState::default() };
-        self.state().uploads.push(RunningUpload { state, accepted: accepted.clone(), task });
+        let state = UploadState { id, own_term, ..UploadState::default() };
+        self.state().uploads.push(RunningUpload { state, accepted: accepted.clone(), offer, task });
         self.node.spawn("archive upload", work);
         Ok(ArchiveReply { accepted, ..ArchiveReply::default() })
+    }
+}
+
+impl ArchiverState {
+    fn end_upload(
+        &mut self,
+        id: u64,
+        is_base: bool,
+        result: Result<Vec<UploadedGroup>, ArchiveError>,
+    ) {
+        let Some(running) = self.uploads.iter_mut().find(|it| it.state.id == id) else { return };
+        running.state.is_over = true;
+        match result {
+            Ok(groups) => running.state.groups = groups,
+            Err(error) => (running.state.error, running.offer) = (Some(error.to_string()), None),
+        }
+        if !is_base {
+            let (spans, stored) = (running.accepted.clone(), running.state.groups.clone());
+            for offer in self.uploads.iter_mut().filter_map(|it| it.offer.as_mut()) {
+                offer.note_changes(&spans, &stored);
+            }
+        }
+    }
+
+    /// Ends the uploads that a leader does not want, and returns the states that it has asked for.
+    fn poll_uploads(&mut self, poll: &Poll, me: u64) -> Vec<UploadState> {
+        let (wants_offers, mut states) = (poll.asked_for_offers.contains(&me), Vec::new());
+        self.uploads.retain(|RunningUpload { state, offer, .. }| {
+            if poll.uploads.contains(&state.id) {
+                let waits_for = self.base_waits_for.clone().filter(|_| offer.is_some());
+                states.push(UploadState { waits_for, ..state.clone() });
+            } else if wants_offers && offer.is_some() {
+                let (id, own_term, offer) = (state.id, state.own_term, offer.clone());
+                states.push(UploadState { id, own_term, offer, ..UploadState::default() });
+            } else {
+                return poll.unnamed.contains(&state.id);
+            }
+            true
+        });
+        states
     }
 }
 
@@ -288,4 +344,15 @@ impl Drop for RunningUpload {
     fn drop(&mut self) {
         self.task.abort();
     }
+}
+
+fn with_hashes(
+    (mut groups, hashes): (Vec<UploadedGroup>, Vec<UploadedGroup>),
+) -> Vec<UploadedGroup> {
+    for hashed in hashes {
+        if let Some(stored) = groups.iter_mut().find(|it| it.group == hashed.group) {
+            stored.hash = hashed.hash;
+        }
+    }
+    groups
 }

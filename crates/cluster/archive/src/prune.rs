@@ -5,7 +5,7 @@
 use futures_util::future::join_all;
 use quorate_core::{Mutants, SortedSet};
 
-use crate::format::{DATA, number_in, point_name};
+use crate::format::{DATA, POINTS, number_in, point_name};
 use crate::reader::REQUESTS_AT_ONCE;
 use crate::{Archive, ArchiveError, ArchiveFuture, Piece, RestorePoint};
 
@@ -55,6 +55,16 @@ impl Archive {
             self.prune_data(&oldest, &mut pruned).await?;
             Ok(pruned)
         })
+    }
+
+    /// Deletes nothing, and finds the oldest point that pruning elsewhere has left.
+    pub(crate) async fn leave_unpruned(&self) -> Result<Pruned, ArchiveError> {
+        let page = self.store.list(POINTS, None).await?;
+        let oldest_ms = match page.objects.iter().find_map(|it| number_in(&it.name)) {
+            Some(oldest) => self.head(oldest).await?.end_ms,
+            None => 0,
+        };
+        Ok(Pruned { oldest_ms, ..Pruned::default() })
     }
 
     async fn prune_data(

@@ -3,7 +3,7 @@
 use quorate_age::Recipient;
 use quorate_duties::LocalNode;
 use quorate_multiraft::directory::Kind;
-use quorate_root::levels::ARCHIVE;
+use quorate_root::levels::{ARCHIVE, ARCHIVE_HASHES};
 
 use crate::format::{OWNER, owner_line};
 use crate::member::MemberArchiver;
@@ -34,6 +34,10 @@ pub fn check_archive<'a>(
     Box::pin(async move {
         check_settings(wanted)?;
         let cluster = node.cluster(true).await?;
+        if wanted.is_pruned_externally && cluster.level < ARCHIVE_HASHES.0 {
+            let why = "external pruning needs feature level 21 on all members; see `quorate upgrade status`";
+            return Err(ArchiveError::Refused(why.into()));
+        }
         let owner = cluster.directory.catalog().archive.as_ref().map(|it| it.owner);
         let store = MemberArchiver::of(node).open_store(&wanted.url)?;
         match Archive::open(store).await {

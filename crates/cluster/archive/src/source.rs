@@ -1,12 +1,12 @@
 //! Gives the chains of a point to the synchronous code that replays them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::iter::from_fn;
 
 use futures_util::future::BoxFuture;
-use quorate_core::SortedSet;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_multiraft::model::EngineError;
-use quorate_multiraft::replay::GroupHistory;
+use quorate_multiraft::replay::{DigestProbe, GroupHistory};
 use quorate_raft::Index;
 
 use crate::{ArchiveFuture, Chain, ChainId, Piece, PointReader, RestorePoint};
@@ -25,14 +25,24 @@ pub struct ReplayWaits<'a> {
 pub struct PointSource<'a> {
     /// The point.
     pub point: &'a RestorePoint,
-    reader: RefCell<PointReader>,
+    pub(crate) reader: RefCell<PointReader>,
+    pub(crate) probes: SortedMap<ChainId, DigestProbe>,
     waits: ReplayWaits<'a>,
 }
 
 impl<'a> PointSource<'a> {
     /// `reader` must have been made for this point.
     pub fn new(point: &'a RestorePoint, reader: PointReader, waits: ReplayWaits<'a>) -> Self {
-        PointSource { point, reader: RefCell::new(reader), waits }
+        PointSource { point, reader: RefCell::new(reader), probes: SortedMap::new(), waits }
+    }
+
+    /// Has each replay hash the state of which the point has a hash, for [`Self::compare`].
+    pub fn with_probes(mut self) -> Self {
+        for (id, chain) in &self.point.chains {
+            let probe = |index| (*id, DigestProbe { index: Index(index), found: Cell::new(None) });
+            self.probes.extend(chain.hash.as_ref().map(|it| probe(it.index)));
+        }
+        self
     }
 
     /// The base and the entries of a chain, up to the point. Fails if the point has no such chain.
@@ -62,6 +72,7 @@ impl<'a> PointSource<'a> {
             base: Box::new(base),
             entries: Box::new(entries),
             pause: self.waits.pause,
+            probe: self.probes.get(&id),
         })
     }
 

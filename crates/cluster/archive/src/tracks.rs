@@ -6,7 +6,7 @@ use quorate_multiraft::backup::StateInfo;
 
 use crate::cut::ArchiveCut;
 use crate::format::PointManifest;
-use crate::{Chain, ChainId, Piece, PointHead, RestorePoint};
+use crate::{Chain, ChainId, Piece, PointHead, RestorePoint, StateHash};
 
 /// A restore reads at most so many manifests.
 const MANIFESTS_MAX: u64 = 256;
@@ -43,6 +43,8 @@ pub(crate) struct Track {
     pub(crate) base: Option<(u64, Vec<Piece>)>,
     /// The changes that no point names yet.
     pub(crate) changes: Vec<Piece>,
+    /// The hashes of states that no point has reached yet.
+    pub(crate) hashes: Vec<StateHash>,
 }
 
 impl Tracks {
@@ -90,7 +92,10 @@ impl Tracks {
     pub(crate) fn publish(&mut self, cut: ArchiveCut, uploading: Option<u64>) -> Bytes {
         let mut manifest = PointManifest::default();
         for (id, state) in &cut.positions {
-            manifest.chains.extend(state.and_then(|state| self.next_chain(*id, state)));
+            manifest.chains.extend(state.and_then(|state| {
+                let record = self.next_chain(*id, state);
+                self.with_hash(*id, state, record)
+            }));
         }
         for (id, chain) in self.point.chains.iter().filter(|it| !cut.positions.contains_key(it.0)) {
             manifest.removed.push(Chain {

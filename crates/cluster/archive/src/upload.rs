@@ -14,7 +14,8 @@ use crate::calls::{CopyEntries, EntrySpan, UploadedGroup};
 use crate::format::{digest_of, encode_entries, put_frame};
 use crate::member::MemberArchiver;
 use crate::settings::recipients_of;
-use crate::{Archive, ArchiveError, ArchiveFuture, ArchiveSettings, Piece, StoreError};
+use crate::transfers::Transfers;
+use crate::{ArchiveError, ArchiveFuture, ArchiveSettings, Piece, StoreError};
 
 /// A piece of a base ends with the chunk that takes it to this size.
 const PIECE_BYTES: usize = 3 << 20;
@@ -33,7 +34,7 @@ pub(crate) enum Source {
 
 struct Uploader<'a> {
     member: &'a MemberArchiver,
-    archive: Archive,
+    transfers: Transfers<'a>,
     recipients: Vec<Recipient>,
     number: u64,
     pieces: SortedMap<u32, Vec<Piece>>,
@@ -63,9 +64,10 @@ pub(crate) fn upload<'a>(
     Box::pin(async move {
         let archive = member.archive(settings).await?;
         let (recipients, pieces) = (recipients_of(settings)?, SortedMap::new());
+        let is_base = matches!(sources.first(), Some(Source::Base(_)));
         let mut uploader = Uploader {
             member,
-            archive,
+            transfers: Transfers::new(member, archive.store, is_base),
             recipients,
             number,
             pieces,
@@ -82,10 +84,11 @@ pub(crate) fn upload<'a>(
             }
         }
         uploader.put_pack().await?;
+        uploader.transfers.finish().await?;
         Ok(uploader
             .pieces
             .into_iter()
-            .map(|(group, pieces)| UploadedGroup { group, pieces })
+            .map(|(group, pieces)| UploadedGroup { group, pieces, hash: None })
             .collect())
     })
 }
@@ -173,8 +176,8 @@ impl Uploader<'_> {
         Ok(())
     }
 
-    /// Returns a piece that only names the object.
-    async fn put(&self, mut content: Vec<u8>) -> Result<Piece, ArchiveError> {
+    /// Begins to write an object. Returns a piece that only names it.
+    async fn put(&mut self, mut content: Vec<u8>) -> Result<Piece, ArchiveError> {
         let (node, recipients) = (&self.member.node, self.recipients.clone());
         let seal = move || {
             if !recipients.is_empty() {
@@ -189,14 +192,7 @@ impl Uploader<'_> {
             object_bytes: content.len() as u64,
             ..Piece::default()
         };
-        let name = piece.object();
-        let stored = node
-            .timeout(time_for(content.len()), self.archive.store.put(&name, content.into()))
-            .await;
-        if !node.mutants().has("names_unwritten_objects") {
-            stored.ok_or_else(no_answer)??;
-        }
-        self.member.state().uploaded_bytes += piece.object_bytes;
+        self.transfers.begin(piece.object(), content.into()).await?;
         Ok(piece)
     }
 }

@@ -41,6 +41,9 @@ pub struct ArchiveSettings {
     /// The encoded flags of `serve` that were last applied. The same flags are not applied again.
     #[prost(bytes = "vec", tag = "9")]
     pub applied_flags: Vec<u8>,
+    /// Whether the nodes delete nothing, and leave that to `quorate backup prune`. Since feature level 21.
+    #[prost(bool, tag = "16")]
+    pub is_pruned_externally: bool,
 }
 
 /// The keyspaces that an archive leaves out.

@@ -275,11 +275,10 @@ impl<S: StateMachine<Export: Export<Position: Send> + Send + 'static>> Replica<S
     /// A view of the state, unless that is unusable.
     pub fn base_view(&mut self, kind: Kind) -> Option<Exported> {
         let export = self.has_base().then(|| self.state.export(CHUNK_BYTES))?.ok()?;
-        Some(Exported::new(
-            self.state_info(kind, Description::default()),
-            export,
-            self.pins.clone(),
-        ))
+        let info = self.state_info(kind, Description::default());
+        Some(
+            Exported::new(info, export, self.pins.clone()).with_digest(self.state.archive_digest()),
+        )
     }
 
     fn has_base(&self) -> bool {

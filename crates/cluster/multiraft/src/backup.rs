@@ -17,8 +17,9 @@ use quorate_core::GroupId;
 use quorate_engine::EngineError;
 use quorate_raft::Membership;
 
+use crate::care::Parcel;
 use crate::directory::{InitialMember, Kind, ShardEntry, membership_of};
-use crate::model::{Export, Import, StateMachine, Storage};
+use crate::model::{Digest, Export, Import, StateMachine, Storage};
 use crate::{FIRST_INDEX, Host, Model, Opened, Replica, Shards, first_marker};
 
 /// The size of a chunk. One fits into the answer to a peer's request.
@@ -93,6 +94,7 @@ pub struct Exported {
     /// Whether no other replica has the state.
     is_only_copy: bool,
     reader: Arc<Mutex<dyn Chunks>>,
+    digest: Option<Parcel<Digest>>,
 }
 
 /// The chunks of a state, in order.
@@ -130,7 +132,17 @@ impl Exported {
     ) -> Self {
         let (start, previous) = (export.position(), export.position());
         let reader = Reader { export, start, previous, next: 0, _pin: pin };
-        Exported { info, is_only_copy: false, reader: Arc::new(Mutex::new(reader)) }
+        Exported { info, is_only_copy: false, reader: Arc::new(Mutex::new(reader)), digest: None }
+    }
+
+    /// Adds the [digest](Storage::archive_digest) of the same state.
+    pub fn with_digest(self, digest: Digest) -> Self {
+        Exported { digest: Some(Parcel::new(digest)), ..self }
+    }
+
+    /// Computes that digest, once. It reads the whole state, so don't call it in an event loop.
+    pub fn compute_digest(&self) -> Option<Result<u64, EngineError>> {
+        Some(self.digest.as_ref()?.take()?())
     }
 
     /// The first chunk, the next one, or the last one again; none after the end. It reads from the disk, so don't call it in an

@@ -78,6 +78,11 @@ pub trait StateMachine: Storage {
 /// Computes a digest. It reads the whole state, so it runs off the event loop.
 pub type Digest = Box<dyn FnOnce() -> Result<u64, EngineError> + Send>;
 
+/// One digest that depends on both.
+pub fn joined_digest(first: Digest, second: Option<Digest>) -> Digest {
+    Box::new(move || Ok(first()? ^ second.map_or(Ok(0), |it| it())?.rotate_left(1)))
+}
+
 /// Keeps a state in batches. A crash leaves the state after some batch, with that batch's *marker*: opaque bytes that say how
 /// far the log was applied.
 pub trait Storage {
@@ -131,6 +136,11 @@ pub trait Storage {
     /// replicas that give one.
     fn second_digest(&mut self) -> Option<Digest> {
         None
+    }
+
+    /// The hash that the archive records of a state, and that a drill computes again. Later versions must compute the same.
+    fn archive_digest(&mut self) -> Digest {
+        joined_digest(self.digest(), self.second_digest())
     }
 
     /// The state as it is now, with its marker: for snapshots and backups. Later entries must not change it.

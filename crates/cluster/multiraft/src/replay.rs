@@ -1,5 +1,7 @@
 //! Rebuilds a state from a base and the committed entries since, without a cluster.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_engine::EngineError;
@@ -8,7 +10,7 @@ use quorate_raft::{Entry, Index, Log, Raft, Snapshot};
 use crate::Model;
 use crate::backup::{ChunkStream, failed, install_chunks};
 use crate::directory::ShardEntry;
-use crate::model::{Committed, Stop, Storage};
+use crate::model::{Committed, Digest, Stop, Storage};
 use crate::router::sessions::Header;
 use crate::wire::decode_snapshot;
 
@@ -27,6 +29,17 @@ pub struct GroupHistory<'a> {
     pub entries: Box<dyn Iterator<Item = Result<Vec<Entry>, EngineError>> + 'a>,
     /// Waits a moment while the disk is behind.
     pub pause: &'a dyn Fn(),
+    /// Asks for the digest of one state on the way.
+    pub probe: Option<&'a DigestProbe>,
+}
+
+/// Takes the [digest](Storage::archive_digest) of the state that a replay has after one entry.
+#[derive(Debug)]
+pub struct DigestProbe {
+    /// The index of that entry, or of the base.
+    pub index: Index,
+    /// The result.
+    pub found: Cell<Option<u64>>,
 }
 
 /// Takes one step in removing a state's garbage, and returns whether more is left.
@@ -34,6 +47,23 @@ pub type CollectGarbage<S> = fn(&mut S) -> Result<bool, EngineError>;
 
 /// Applies an entry that a Raft member has at an index.
 pub type ApplyEntry<'a, S> = &'a dyn Fn(&mut S, &Raft, Index, &Entry) -> Result<(), Stop>;
+
+impl DigestProbe {
+    /// To be called after the base and after each entry.
+    ///
+    /// # Errors
+    /// If the state cannot be read.
+    pub fn pass(
+        probe: Option<&Self>,
+        index: Index,
+        digest: &mut dyn FnMut() -> Digest,
+    ) -> Result<(), EngineError> {
+        if let Some(probe) = probe.filter(|it| it.index == index) {
+            probe.found.set(Some(digest()()?));
+        }
+        Ok(())
+    }
+}
 
 impl GroupHistory<'_> {
     /// Fills an empty state. Its marker stays that of the base, so the caller must set another before a replica uses the state.
@@ -46,15 +76,23 @@ impl GroupHistory<'_> {
         apply: ApplyEntry<'_, S>,
         collect: CollectGarbage<S>,
     ) -> Result<(), EngineError> {
-        let GroupHistory { base_index, base, entries, pause } = self;
+        let GroupHistory { base_index, base, entries, pause, probe } = self;
         install_chunks(state, base)?;
         let marker = decode_snapshot(Bytes::copy_from_slice(state.marker())).ok();
         let mut applied = marker.filter(|it| it.index == base_index).ok_or_else(unfit)?;
+        let pass = |state: &mut S, index| {
+            DigestProbe::pass(probe, index, &mut || {
+                state.commit(None);
+                state.archive_digest()
+            })
+        };
+        pass(state, base_index)?;
         for piece in entries {
             let mut index = applied.index.next();
             let raft = follower_with(&mut applied, piece?).ok_or_else(unfit)?;
             while let Some(entry) = raft.log().get(index) {
                 apply(state, &raft, index, entry).map_err(stopped)?;
+                pass(state, index)?;
                 if index.0.is_multiple_of(BATCH_ENTRIES) || state.is_saturated() {
                     end_batch(state, MEMORY_BYTES_MAX, pause)?;
                 }

@@ -91,6 +91,9 @@ pub const LEASE_READS: Level = Level(quorate_multiraft::host::LEASE_LEVEL);
 /// The level from which on the directory may have the settings of an archive.
 pub const ARCHIVE: Level = Level(19);
 
+/// The level from which on an archive has hashes of states, and may be pruned externally.
+pub const ARCHIVE_HASHES: Level = Level(21);
+
 /// The level from which on there may be a Redis keyspace.
 pub const HASH_KEYSPACE: Level = Level(1);
 

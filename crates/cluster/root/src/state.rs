@@ -11,7 +11,7 @@ use quorate_kv::request::{Command, CompactResponse, Query, Response, Revision};
 use quorate_kv::reserved;
 use quorate_kv::store::{Allowance, Answered, Applied, Read, Store};
 use quorate_kv::wire::{self, WireError};
-use quorate_multiraft::model::{Committed, Digest, StateMachine, Stop, Storage};
+use quorate_multiraft::model::{Committed, Digest, StateMachine, Stop, Storage, joined_digest};
 use quorate_raft::Raft;
 
 use crate::directory::DecodedDirectory;
@@ -270,6 +270,12 @@ impl Storage for State {
 
     fn digest(&mut self) -> Digest {
         storage::digest(&mut self.store)
+    }
+
+    fn archive_digest(&mut self) -> Digest {
+        // With a ledger, root has at most old copies of the shards' keys, and no restore reads those.
+        let keys = self.store.ledger().is_none().then(|| self.digest());
+        joined_digest(Box::new(self.store.prepare_records_digest()), keys)
     }
 
     fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError> {

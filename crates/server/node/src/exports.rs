@@ -196,11 +196,7 @@ pub fn replay_guest(
     scratch: &mut AnyEngine,
     history: GroupHistory<'_>,
 ) -> Result<Exported, EngineError> {
-    let mut records = history.entries.flat_map(|piece| match piece {
-        Ok(entries) => entries.into_iter().map(|it| Ok(it.payload)).collect(),
-        Err(error) => vec![Err(error)],
-    });
-    replay_archived(scratch, StateInfo::default(), history.base, &mut records, history.pause)
+    replay_archived(scratch, history)
 }
 
 /// Spreads the homes of eventual keys over the members' zones.

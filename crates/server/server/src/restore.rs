@@ -5,6 +5,7 @@
 //!
 //! If etcd's keyspace had shards, one pass over its changes fills all replicas of this node, and passes over the other keys.
 
+mod drill;
 mod part;
 mod point;
 mod roles;
@@ -47,6 +48,7 @@ use thiserror::Error;
 use crate::config::{Beginning, Config, ConfigError, StartBehaviours};
 use crate::layout::{self, loop_dir};
 use crate::{member_dir, node_identity, private_dir};
+pub use drill::drill;
 pub use part::{UnpackedPart, WantedPart};
 pub use point::PointRestore;
 pub use roles::MemberRoles;

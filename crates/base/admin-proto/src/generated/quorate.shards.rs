@@ -658,6 +658,9 @@ pub struct SetArchiveRequest {
     /// "redis", "eventual", "kafka", "topic/NAME", "topic/PREFIX\*" or "none". They replace the earlier names.
     #[prost(string, repeated, tag = "7")]
     pub excluded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// "nodes", or "external" if the nodes must delete nothing.
+    #[prost(string, tag = "14")]
+    pub pruning: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ArchiveRequest {}
@@ -711,6 +714,9 @@ pub struct ArchiveResponse {
     pub error: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "19")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the nodes delete nothing.
+    #[prost(bool, tag = "26")]
+    pub is_pruned_externally: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpeningsRequest {}

@@ -11,9 +11,9 @@ use super::layout::{all_keys, history_bounds, history_prefix, split_history};
 use super::map::Map;
 use super::range_tombstones::RangeTombstone;
 use super::version::Version;
-use super::{AuthTable, Store};
+use super::{AuthDump, AuthTable, Store};
 use crate::error::Error;
-use crate::request::{Event, Revision};
+use crate::request::{Event, RangeEnd, Revision};
 
 impl Store {
     /// A hash of everything that can still be read, at every revision. Stores that were given the same commands have
@@ -45,6 +45,27 @@ impl Store {
         self.commit();
         let range_tombstones = self.range_tombstones.clone();
         Ok(PreparedDigest { view: self.engine.view(), range_tombstones, compacted, upto })
+    }
+
+    /// Prepares a digest of the revision, the directory, the leases and the users. It leaves out the key that signs tokens,
+    /// which no copy of the store needs to have.
+    pub fn prepare_records_digest(
+        &mut self,
+    ) -> impl FnOnce() -> Result<u64, EngineError> + Send + use<> {
+        let (dump, directory, auth) = (self.dump(), self.directory(), self.auth().clone());
+        move || {
+            let mut digest = Digest::new();
+            digest.add(dump.revision.0);
+            digest.add_bytes(&directory);
+            for (lease, ttl_seconds) in dump.leases()? {
+                digest.add(lease.0);
+                digest.add(ttl_seconds);
+            }
+            digest.add(auth.is_enabled().into());
+            digest.add_word(hash_of_access(&auth));
+            add_users(&dump.auth(), &mut digest);
+            Ok(digest.finish())
+        }
     }
 }
 
@@ -106,6 +127,29 @@ pub fn hash_of_access(users: &AuthTable) -> u64 {
         digest.add_bytes(&policies);
     }
     digest.finish()
+}
+
+fn add_users(auth: &AuthDump, digest: &mut Digest) {
+    for user in &auth.users {
+        digest.add_bytes(user.name.as_bytes());
+        digest.add_bytes(user.password.as_ref().map_or("", |it| &it.0).as_bytes());
+        user.verifiers.iter().for_each(|it| digest.add_bytes(&it.encode_to_vec()));
+        user.roles.iter().for_each(|it| digest.add_bytes(it.as_bytes()));
+    }
+    for (name, permissions) in &auth.roles {
+        digest.add_bytes(name.as_bytes());
+        for permission in permissions {
+            digest.add(permission.access as i64);
+            digest.add_bytes(&permission.range.start);
+            match &permission.range.end {
+                RangeEnd::Single => digest.add(-1),
+                RangeEnd::Before(end) => digest.add_bytes(end),
+                RangeEnd::Unbounded => digest.add(-2),
+            }
+        }
+    }
+    auth.acls.iter().for_each(|it| digest.add_bytes(&it.encode_to_vec()));
+    auth.redis.users.values().for_each(|it| digest.add_bytes(&it.encode_to_vec()));
 }
 
 fn digest(map: Map<'_>, compacted: Revision, upto: Revision) -> Result<u64, EngineError> {

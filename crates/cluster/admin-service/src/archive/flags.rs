@@ -47,6 +47,10 @@ pub struct ArchiveFlags {
     /// Leave these keyspaces or topics out of the archive, such as redis,topic/scratch-*
     #[arg(long, value_name = "NAMES", value_delimiter = ',', env = "QUORATE_BACKUP_EXCLUDE")]
     backup_exclude: Vec<String>,
+
+    /// Who deletes old restore points: `nodes`, or `external` for `quorate backup prune` [default: nodes]
+    #[arg(long, value_name = "WHO", env = "QUORATE_BACKUP_PRUNING")]
+    backup_pruning: Option<String>,
 }
 
 impl ArchiveFlags {
@@ -65,6 +69,7 @@ impl ArchiveFlags {
             interval_ms: ms("backup-interval", self.backup_interval)?,
             recipients: self.backup_recipient,
             excluded: self.backup_exclude,
+            pruning: self.backup_pruning.unwrap_or_default(),
             ..Default::default()
         };
         let applied_flags = request.encode_to_vec();

@@ -55,6 +55,16 @@ impl ArchiveLeader<'_> {
         }
     }
 
+    /// A member's base is waiting for the store. It may go on, unless the probes show that only this member has that failure.
+    pub(super) fn lets_base_wait(&mut self, node: u64, why: &str) -> bool {
+        let failure = self.roster.peers.get(&node).and_then(|it| it.failure.as_ref());
+        let is_shut_out = failure.map(|it| it.is_shut_out);
+        if is_shut_out.is_none() {
+            self.note_failure(node, why, Duration::ZERO);
+        }
+        is_shut_out != Some(true)
+    }
+
     /// While this is true, the leader sends the store no request that could hold up its rounds.
     pub(super) fn has_failed_itself(&self) -> bool {
         self.roster.peers.get(&self.node.me().0).is_some_and(|it| it.failure.is_some())

@@ -7,6 +7,7 @@ use quorate_core::{SortedMap, SortedSet};
 use quorate_multiraft::directory::Directory;
 
 use super::{ArchiveLeader, POLL_EVERY};
+use crate::ChainId;
 use crate::calls::{EntrySpan, Operation, Order, Poll, SPANS_MAX, UploadState};
 use crate::cut::{Reported, chain_id};
 use crate::roster::ANSWER_WITHIN;
@@ -23,15 +24,31 @@ pub(super) type Orders = SortedMap<u64, Vec<EntrySpan>>;
 
 /// An upload that a member has accepted.
 pub(super) struct OrderedUpload {
-    id: u64,
+    pub(super) id: u64,
     pub(super) node: u64,
     pub(super) number: u64,
-    is_base: bool,
+    pub(super) is_base: bool,
     /// A [probe](super::failures) has none.
     pub(super) spans: Vec<EntrySpan>,
     ordered_at: Duration,
     /// The leader's field of this name at that time.
     store_worked_at: Duration,
+}
+
+pub(super) enum Outcome {
+    Runs,
+    /// A base waits for the store, which has failed for this reason.
+    Waits(String),
+    /// There is no state if the member has stopped.
+    Over(Option<UploadState>),
+}
+
+impl OrderedUpload {
+    /// Bases that an earlier leader has ordered. Their success says nothing about the present state of the store.
+    pub(super) fn adopted(id: u64, node: u64, number: u64, spans: Vec<EntrySpan>) -> Self {
+        let (ordered_at, store_worked_at) = Default::default();
+        OrderedUpload { id, node, number, is_base: true, spans, ordered_at, store_worked_at }
+    }
 }
 
 impl ArchiveLeader<'_> {
@@ -41,30 +58,50 @@ impl ArchiveLeader<'_> {
             self.uploads.iter().filter(|it| it.is_base).map(|it| it.spans.len() as u64).sum();
         self.local.state().progress.pending_bases = bases;
         let progress = self.local.state().progress.clone();
-        let poll = Poll { uploads: self.uploads.iter().map(|it| it.id).collect(), progress };
-        self.roster.poll(nodes.clone(), poll).await;
+        let uploads = self.uploads.iter().chain(&self.hashing.jobs).map(|it| it.id).collect();
+        let (unnamed, asked_for_offers) = (self.unnamed_bases(), self.members_to_ask_for_offers());
+        self.roster
+            .poll(nodes.clone(), Poll { uploads, progress, unnamed, asked_for_offers })
+            .await;
         let mut has_failed = false;
         for upload in std::mem::take(&mut self.uploads) {
-            let peer = self.roster.peers.get(&upload.node);
-            let has_answered =
-                nodes.contains(&upload.node) && peer.is_some_and(|it| it.run.is_some());
-            let state =
-                peer.and_then(|peer| peer.uploads.iter().find(|it| it.id == upload.id)).cloned();
-            if state
-                .as_ref()
-                .map_or(has_answered || self.is_member_down(upload.node), |it| it.is_over)
-            {
-                has_failed |= !self.finish(&upload, state) && !upload.is_base;
-            } else {
-                self.uploads.push(upload);
+            match self.outcome(&upload, &nodes) {
+                Outcome::Over(state) => {
+                    has_failed |= !self.finish(&upload, state) && !upload.is_base;
+                    self.adoption.stored.extend(Some(upload).filter(|it| it.is_base));
+                }
+                Outcome::Waits(why) if !self.lets_base_wait(upload.node, &why) => {
+                    self.finish(&upload, None);
+                }
+                Outcome::Runs | Outcome::Waits(_) => self.uploads.push(upload),
             }
         }
+        self.collect_hashes(&nodes);
         !has_failed
     }
 
-    /// Ends the tracks that cannot go on, and begins the bases that are missing or outweighed.
+    /// What the last poll, which went to some members, has told of an upload.
+    pub(super) fn outcome(&self, upload: &OrderedUpload, nodes: &[u64]) -> Outcome {
+        let peer = self.roster.peers.get(&upload.node);
+        let has_answered = nodes.contains(&upload.node) && peer.is_some_and(|it| it.run.is_some());
+        match peer.and_then(|peer| peer.uploads.iter().find(|it| it.id == upload.id)) {
+            Some(state) if state.is_over => Outcome::Over(Some(state.clone())),
+            Some(state) => state.waits_for.clone().map_or(Outcome::Runs, Outcome::Waits),
+            None if has_answered || self.is_member_down(upload.node) => Outcome::Over(None),
+            None => Outcome::Runs,
+        }
+    }
+
+    /// Ends the tracks that cannot go on, begins the bases that are missing or outweighed, and orders the hashes that are due.
     pub(super) async fn order_bases(&mut self, directory: &Directory) {
-        let (orders, terms) = self.plan_bases(directory);
+        let mut wanted = SortedSet::new();
+        let left_out = &self.settings.left_out;
+        wanted.extend(self.roster.reports().wanted(directory, left_out).iter().map(|it| it.id));
+        self.end_broken_tracks(&wanted);
+        if self.adopt_bases() {
+            self.end_broken_tracks(&wanted);
+        }
+        let (orders, terms) = self.plan_bases(&wanted);
         for upload in self.send(orders, Operation::UploadBases).await.0 {
             for span in &upload.spans {
                 let term = terms.get(&upload.node).copied().unwrap_or(0);
@@ -74,6 +111,7 @@ impl ArchiveLeader<'_> {
             }
             self.uploads.push(upload);
         }
+        self.order_hashes().await;
     }
 
     /// Has the reported entries uploaded. Returns false if a later round may get more of them.
@@ -125,11 +163,17 @@ impl ArchiveLeader<'_> {
             busy_nodes.push(upload.node);
             busy_chains.extend(upload.spans.iter().map(|it| chain_id(it.group, upload.node)));
         }
+        let holders = self.base_holders();
         for (id, track) in &self.tracks.open {
+            let is_holder = |it: &Reported<'_>| {
+                !track.is_published
+                    && holders.get(id) == Some(&it.node)
+                    && it.position.commit > track.end
+            };
             let mut span = EntrySpan { group: id.0, after: track.end, last: track.end };
             let sources =
                 reports.of(*id).iter().filter(|it| it.can_upload() && continues(it, track));
-            if let Some(source) = sources.min_by_key(|it| it.rank())
+            if let Some(source) = sources.min_by_key(|it| (!is_holder(it), it.rank()))
                 && source.position.commit > track.end
                 && !busy_nodes.contains(&source.node)
                 && !busy_chains.contains(id)
@@ -142,12 +186,9 @@ impl ArchiveLeader<'_> {
         (orders, is_complete)
     }
 
-    /// Also returns the term of each member's own chain.
-    fn plan_bases(&mut self, directory: &Directory) -> (Orders, SortedMap<u64, u64>) {
-        let now = self.node.uptime();
-        self.unreadable.retain(|_, until| now < *until);
-        let (reports, mut wanted) = (self.roster.reports(), SortedSet::new());
-        wanted.extend(reports.wanted(directory, &self.settings.left_out).iter().map(|it| it.id));
+    /// Also ends the uploads of bases that no track waits for, so that their members drop the views.
+    fn end_broken_tracks(&mut self, wanted: &SortedSet<ChainId>) {
+        let reports = self.roster.reports();
         self.tracks.open.retain(|id, track| {
             // A replica that lags may still get the entries, but it may as well get a snapshot.
             let newest =
@@ -165,6 +206,19 @@ impl ArchiveLeader<'_> {
                 && has_source
                 && (wanted.contains(id) || self.cuts.iter().any(|it| it.positions.contains_key(id)))
         });
+        self.uploads.retain(|upload| {
+            let is_awaited = |span: &EntrySpan| {
+                let track = self.tracks.open.get(&chain_id(span.group, upload.node));
+                track.is_some_and(|it| it.upload == Some(upload.id))
+            };
+            !upload.is_base || upload.spans.is_empty() || upload.spans.iter().any(is_awaited)
+        });
+    }
+
+    /// Also returns the term of each member's own chain.
+    fn plan_bases(&mut self, wanted: &SortedSet<ChainId>) -> (Orders, SortedMap<u64, u64>) {
+        let (reports, now) = (self.roster.reports(), self.node.uptime());
+        self.unreadable.retain(|_, until| now < *until);
         let (mut orders, mut terms) = (Orders::new(), SortedMap::new());
         // The results of an upload come together, so a missing base must not share one with renewals.
         let has_bases_in_flight = self.uploads.iter().any(|it| it.is_base && !it.spans.is_empty());
@@ -172,7 +226,7 @@ impl ArchiveLeader<'_> {
             if is_renewal && (has_bases_in_flight || !orders.is_empty()) {
                 break;
             }
-            for &id in &wanted {
+            for &id in wanted {
                 let is_due = if is_renewal {
                     self.tracks.is_outweighed(id)
                 } else {
@@ -220,7 +274,7 @@ impl ArchiveLeader<'_> {
                 let id = self.node.random();
                 calls.push(self.roster.ask(
                     node,
-                    operation(Order { id, number, spans: spans.to_vec() }),
+                    operation(Order { id, number, spans: spans.to_vec(), only_hashes: false }),
                     ANSWER_WITHIN,
                 ));
                 sent.push((id, node));
@@ -255,6 +309,7 @@ impl ArchiveLeader<'_> {
                 peer.failure = None;
                 self.store_worked_at = self.store_worked_at.max(upload.ordered_at);
             }
+            self.note_hashes(upload.node, &state);
             stored.extend(state.groups.into_iter().map(|it| (it.group, it.pieces)));
         }
         for span in &upload.spans {

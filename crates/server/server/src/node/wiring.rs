@@ -98,6 +98,7 @@ pub(super) fn start(
         (client.local(), &config.data_dir),
     );
     quorate_archive::start(&client.local(), config.stores.clone(), &mut parts.peer_services);
+    quorate_archive::limit_transfers(&client.local(), client.memory().bytes());
     if let Some(wanted) = &config.archive {
         quorate_admin_service::archive::follow_flags(client, wanted.clone());
     }

@@ -23,7 +23,7 @@ use tokio::runtime::Runtime;
 use super::point::ArchivedReplicas;
 use super::{Engines, ReplicaSource, RestoreError, SCRATCH, ShardStates, merge_guests, pause};
 
-const ONLY_NODE: NodeId = NodeId(1);
+pub(super) const ONLY_NODE: NodeId = NodeId(1);
 
 /// A part of a backup.
 pub enum WantedPart {

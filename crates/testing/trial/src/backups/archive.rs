@@ -153,6 +153,7 @@ impl Part for ArchiveTrial {
         vec![
             ("restore points checked", self.points()),
             ("restore points replayed", self.replays.count),
+            ("replayed states with their recorded hashes", self.replays.hashes),
             ("new bases in the archive", self.new_bases()),
             ("objects pruned", self.points.pruned),
             ("failed requests to the archive's store", self.store.failures),

@@ -613,6 +613,7 @@ pub(super) static QUORATE_SHARDS__ARCHIVE_RESPONSE: Message = Message { fields: 
     Field { number: 17, name: "uploaded_bytes", json_name: "uploadedBytes", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 18, name: "error", json_name: "error", kind: Kind::String, label: Label::Single },
     Field { number: 19, name: "warnings", json_name: "warnings", kind: Kind::String, label: Label::Repeated },
+    Field { number: 26, name: "is_pruned_externally", json_name: "isPrunedExternally", kind: Kind::Bool, label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__BEHAVIOURS_REQUEST: Message = Message { fields: &[
 ] };
@@ -890,6 +891,7 @@ pub(super) static QUORATE_SHARDS__SET_ARCHIVE_REQUEST: Message = Message { field
     Field { number: 5, name: "recipients", json_name: "recipients", kind: Kind::String, label: Label::Repeated },
     Field { number: 6, name: "no_encryption", json_name: "noEncryption", kind: Kind::Bool, label: Label::Single },
     Field { number: 7, name: "excluded", json_name: "excluded", kind: Kind::String, label: Label::Repeated },
+    Field { number: 14, name: "pruning", json_name: "pruning", kind: Kind::String, label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__SET_QUOTA_REQUEST: Message = Message { fields: &[
     Field { number: 1, name: "user", json_name: "user", kind: Kind::String, label: Label::Single },

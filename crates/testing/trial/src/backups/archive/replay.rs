@@ -30,6 +30,8 @@ pub(super) struct ReplayJudge {
     /// The acknowledged puts of etcd keys that are never deleted.
     pub(super) puts: Vec<(Bytes, Revision)>,
     pub(super) count: u64,
+    /// How many replayed states gave their recorded hashes.
+    pub(super) hashes: u64,
     /// The start of the newest replayed point that has all shards, and transactions of both keyspaces.
     pub(super) whole_ms: u64,
     due_ms: u64,
@@ -57,7 +59,8 @@ impl ReplayJudge {
             point,
             PointReader::new(archive, &point.head, &[]).map_err(text)?,
             waits,
-        );
+        )
+        .with_probes();
         let cluster = ClusterAtPoint::replay(&source, AnyEngine::in_memory()).map_err(text)?;
         for group in cluster.directory.placed().map(|it| it.group().0) {
             if !point.chains.contains_key(&(group, 0)) && !is_lacking(point, group) {
@@ -69,7 +72,14 @@ impl ReplayJudge {
                 .map_err(text)?;
         }
         self.check_puts(&cluster)?;
-        self.check_transactions(&cluster)
+        self.check_transactions(&cluster)?;
+        for (name, result) in source.compare(&cluster.directory).map_err(text)? {
+            self.hashes += result.agreed;
+            if let Some(chain) = result.differing.first() {
+                return Err(format!("chain {chain:?} of {name} does not give its recorded hash"));
+            }
+        }
+        Ok(())
     }
 
     /// The keys have all puts up to root's revision, also those that their shards have only staged, and no later one.
