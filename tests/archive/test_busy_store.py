@@ -108,7 +108,7 @@ def test_tls_goes_through_the_proxy_unless_the_server_is_an_exception(s3, cluste
     certs, tls = tmp_path / "certs", ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     run(cluster, "cert", "authority", "--dir", certs)
     run(cluster, "cert", "node", "store", "127.0.0.1", "--dir", certs)
-    tls.load_cert_chain(certs / "store.pem", certs / "store.key")
+    tls.load_cert_chain(certs / "node-store.pem", certs / "node-store.key")
     with closing(Relay(s3.port, tls)) as store, closing(Relay(s3.port, tunnel_port=store.server_port)) as proxy:
         # The base64 of "user:HIDDEN".
         proxy.rule = lambda it: None if it.headers.get("proxy-authorization") == "Basic dXNlcjpISURERU4=" else (407, "")

@@ -67,7 +67,7 @@ def forge(archive, old, new):
 @pytest.mark.parametrize("shards", [0, pytest.param(1, marks=pytest.mark.full)])
 def test_a_drill_finds_a_replay_that_gives_another_state(cluster, tmp_path, shards):
     (node,) = cluster.start(1, ["--redis", "--redis-shards=1", *["--shards=2"] * shards])
-    run(cluster, "eventual", "declare", "cart:", *at(node))
+    run(cluster, "eventual", "declare", "cart:", "--n=1", "--r=1", "--w=1", *at(node))
     archive = archive_to_folder(cluster, interval="100ms")
     next_point(cluster, archive)
     values = {name: secrets.token_urlsafe(24).replace("-", "x") for name in ("etcd" if shards else "root", "redis", "eventual")}

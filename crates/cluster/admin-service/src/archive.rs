@@ -17,7 +17,7 @@ use quorate_archive::{
 use quorate_duties::LocalNode;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
-use quorate_root::levels::ARCHIVE;
+use quorate_root::levels::{ARCHIVE, ARCHIVE_HASHES};
 
 pub use flags::{ArchiveFlags, follow_flags};
 
@@ -47,6 +47,11 @@ pub(crate) async fn set(
         let why = "the archive was not set: it needs all members to run, with feature level 19; see `quorate upgrade status`. \
                    The members keep asking for that level. Once it is reached, they cannot go back to an earlier version";
         return Err(CommandError::Refused(why.into()));
+    }
+    if wanted.is_pruned_externally && node.status().await?.level < ARCHIVE_HASHES {
+        leader.change_members(demand_level(node, ARCHIVE_HASHES)).await?;
+        // If the level stays lower, `set_archive` says so.
+        await_level(node, ARCHIVE_HASHES).await?;
     }
     let url = wanted.url.clone();
     set_archive(node, wanted).await?;

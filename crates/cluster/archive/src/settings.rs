@@ -34,10 +34,6 @@ pub fn check_archive<'a>(
     Box::pin(async move {
         check_settings(wanted)?;
         let cluster = node.cluster(true).await?;
-        if wanted.is_pruned_externally && cluster.level < ARCHIVE_HASHES.0 {
-            let why = "external pruning needs feature level 21 on all members; see `quorate upgrade status`";
-            return Err(ArchiveError::Refused(why.into()));
-        }
         let owner = cluster.directory.catalog().archive.as_ref().map(|it| it.owner);
         let store = MemberArchiver::of(node).open_store(&wanted.url)?;
         match Archive::open(store).await {
@@ -54,6 +50,10 @@ pub fn check_archive<'a>(
 pub fn set_archive(node: &LocalNode, mut wanted: ArchiveSettings) -> ArchiveFuture<'_, ()> {
     Box::pin(async move {
         check_archive(node, &wanted).await?;
+        if wanted.is_pruned_externally && node.status().await?.level < ARCHIVE_HASHES {
+            let why = "external pruning needs feature level 21 on all members; see `quorate upgrade status`";
+            return Err(ArchiveError::Refused(why.into()));
+        }
         wanted.recipients = recipients_of(&wanted)?.iter().map(Recipient::to_string).collect();
         // Root has the number before the store has, so a failed attempt can be repeated.
         let owner = change(node, &|it| {

@@ -41,8 +41,8 @@ pub fn drill(
     let replicas = ArchivedReplicas { cluster, scratch: of_root };
     for shard in shards.iter().filter(|it| it.state.is_some()) {
         if shard.kind == Kind::TOPIC {
-            let volume = open_partitions(&engines.dir)?.0.create_now(shard.entry.group())?;
-            replicas.partition(volume, shard)?.close()?;
+            let (mut folders, _) = open_partitions(&engines.dir)?;
+            replicas.partition(folders.create_now(shard.entry.group())?, shard)?.close()?;
         } else {
             replicas.shard(engines.open(shard.entry.group())?, shard, 0)?.close()?;
         }
