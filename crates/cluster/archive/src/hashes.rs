@@ -1,7 +1,7 @@
 //! Hashes of live states, which a [drill](crate::drill) compares with a replay.
 //!
-//! A hash reads the replica itself, and no export or entry, so it shares no fault with the archive's data. That read takes as long
-//! as a base. So a chain gets a hash with each base, and later [at a pace](crate::leader) that depends on the size of the data.
+//! A hash reads the replica itself, and no export or entry, so it shares no fault with the archive's data. That read takes
+//! as long as a base. So a chain gets a hash with each base, and later [at a pace](crate::leader) that the sizes set.
 
 use quorate_multiraft::backup::{Exported, StateInfo};
 use quorate_root::levels::ARCHIVE_HASHES;

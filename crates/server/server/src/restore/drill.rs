@@ -17,7 +17,7 @@ use super::part::ONLY_NODE;
 use super::point::ArchivedReplicas;
 use super::{Engines, ReplicaSource, RestoreError, SCRATCH, clear, merge_guests, pause};
 
-/// Returns the result for each keyspace. `scratch` is an empty folder, and `on_read` is told the size of each piece that was read.
+/// Returns the result for each keyspace. `scratch` is an empty folder, and `on_read` is told the size of each piece.
 ///
 /// # Errors
 /// If the point cannot be read or replayed, or the folder cannot be written.
