@@ -357,6 +357,8 @@ fn explain(error: &object_store::Error, name: &str) -> StoreError {
         (300..=405 | 501, _) => {
             invalid(format!("{message}; check the bucket, the region and the endpoint"))
         }
+        // A wrong region gets a redirect without a location, and `object_store` tells that only in its text.
+        (0, _) if message.contains("redirect without LOCATION") => invalid(message),
         _ => StoreError::Unavailable(message),
     }
 }
