@@ -2,6 +2,7 @@
 //!
 //! `list`, `verify`, `prune` and `restore` work after the cluster is lost. `restore-part` writes to a cluster.
 
+mod drill;
 mod etcd_keys;
 mod part;
 mod point;
@@ -10,6 +11,7 @@ mod settings;
 pub(crate) mod status;
 mod store;
 mod timeline;
+mod waiting;
 
 use std::path::PathBuf;
 
@@ -49,6 +51,7 @@ enum BackupCommand {
     Restore(Box<restore::RestoreArgs>),
     RestorePart(Box<part::PartArgs>),
     Verify(Box<store::VerifyArgs>),
+    Drill(Box<drill::DrillArgs>),
     Prune(Box<store::PruneArgs>),
     /// Write a new private key to a file, and print its public key
     #[command(after_help = "Example:\n  quorate backup keygen backup.key > backup.pub")]
@@ -70,6 +73,7 @@ pub(crate) fn run(args: BackupArgs) -> Result<(), CliError> {
         BackupCommand::Restore(args) => restore::run(&args),
         BackupCommand::RestorePart(args) => part::run(*args),
         BackupCommand::Verify(args) => store::verify(&args),
+        BackupCommand::Drill(args) => drill::run(&args),
         BackupCommand::Prune(args) => store::prune(&args),
         BackupCommand::Keygen { file } => encryption::generate_key(&file),
     }

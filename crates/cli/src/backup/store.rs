@@ -8,6 +8,7 @@ use quorate_terminal::Progress;
 use serde_json::{Value, json};
 
 use super::timeline::{ChosenTimeline, TimelineArgs};
+use super::waiting::WaitArgs;
 use super::{positive_ms, status, utc};
 use crate::encryption::IdentityArgs;
 use crate::endpoints::EndpointArgs;
@@ -30,6 +31,9 @@ struct StoreArgs {
     /// Print a JSON object
     #[arg(long)]
     json: bool,
+
+    #[command(flatten)]
+    wait: WaitArgs,
 
     #[command(flatten)]
     endpoints: EndpointArgs,
@@ -90,7 +94,8 @@ pub(super) struct PruneArgs {
 
 impl StoreArgs {
     async fn open(&self, url: &str) -> Result<ChosenTimeline, CliError> {
-        self.timeline.open(url).await.map_err(CliError::not_done)
+        let store = self.wait.open(url).map_err(CliError::not_done)?;
+        self.timeline.open(store).await.map_err(CliError::not_done)
     }
 
     fn url(&self) -> Result<String, CliError> {

@@ -1,7 +1,9 @@
 //! The flag that chooses a timeline of an archive.
 
+use std::sync::Arc;
+
 use clap::Args;
-use quorate_archive::{Archive, ArchiveError, StoreOpener, Timelines};
+use quorate_archive::{Archive, ArchiveError, ObjectStore, Timelines};
 
 #[derive(Debug, Args)]
 pub(super) struct TimelineArgs {
@@ -23,9 +25,12 @@ impl TimelineArgs {
         self.timeline.is_some()
     }
 
-    /// Opens the timeline with the credentials of this process. If there was a choice to make, it says which one it took.
-    pub(super) async fn open(&self, url: &str) -> Result<ChosenTimeline, ArchiveError> {
-        let timelines = Timelines::list(quorate_bucket::Opener.open(url)?).await?;
+    /// Opens the timeline. If there was a choice to make, it says which one it took.
+    pub(super) async fn open(
+        &self,
+        store: Arc<dyn ObjectStore>,
+    ) -> Result<ChosenTimeline, ArchiveError> {
+        let timelines = Timelines::list(store).await?;
         let number = self.timeline.unwrap_or(timelines.newest());
         if !self.is_given() && number > 1 {
             eprintln!(

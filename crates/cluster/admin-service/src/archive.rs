@@ -18,7 +18,7 @@ use quorate_archive::{
 use quorate_duties::LocalNode;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
-use quorate_root::levels::ARCHIVE;
+use quorate_root::levels::{ARCHIVE, ARCHIVE_HASHES};
 
 pub use flags::{ArchiveFlags, follow_flags};
 
@@ -61,6 +61,11 @@ pub(crate) async fn set(
                    The members keep asking for that level. Once it is reached, they cannot go back to an earlier version";
         return Err(CommandError::Refused(why.into()));
     }
+    if wanted.is_pruned_externally && node.status().await?.level < ARCHIVE_HASHES {
+        leader.change_members(demand_level(node, ARCHIVE_HASHES)).await?;
+        // If the level stays lower, `set_archive` says so.
+        await_level(node, ARCHIVE_HASHES).await?;
+    }
     let url = wanted.url.clone();
     set_archive(node, wanted).await?;
     tracing::info!(target: LOG_TARGET, url, "the archive is set");
@@ -95,6 +100,7 @@ pub(crate) fn subject(request: &wire::SetArchiveRequest) -> String {
         excluded,
         new_timeline,
         rebase,
+        pruning,
     } = request;
     let actions = [(stop, "stop"), (new_timeline, "new timeline"), (rebase, "rebase")];
     if let Some((_, action)) = actions.into_iter().find(|it| *it.0) {
@@ -118,6 +124,7 @@ pub(crate) fn subject(request: &wire::SetArchiveRequest) -> String {
         (*no_encryption || !recipients.is_empty())
             .then(|| format!("recipients {}", recipients.len())),
         (!excluded.is_empty()).then(|| format!("without {}", part(excluded.join(",")))),
+        (!pruning.is_empty()).then(|| format!("pruning {}", part(pruning))),
     ];
     Vec::from_iter(parts.into_iter().flatten()).join(" ")
 }
@@ -145,6 +152,12 @@ fn changed(
     }
     if !request.excluded.is_empty() {
         settings.left_out = ArchiveOmissions::from_names(&request.excluded)?;
+    }
+    match request.pruning.as_str() {
+        "" => {}
+        "nodes" => settings.is_pruned_externally = false,
+        "external" => settings.is_pruned_externally = true,
+        _ => return Err("the pruning must be `nodes` or `external`".into()),
     }
     check_settings(&settings).map_err(|it| it.to_string())?;
     Ok(settings)

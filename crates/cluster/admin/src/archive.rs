@@ -106,5 +106,6 @@ fn described(status: ArchiveStatus, of_flags: Option<String>) -> wire::ArchiveRe
         timeline,
         has_diverged: progress.has_diverged,
         check_error: String::new(),
+        is_pruned_externally: settings.is_pruned_externally,
     }
 }

@@ -19,8 +19,8 @@ use quorate_multiraft::wire::{decode_snapshot, encode_snapshot};
 use quorate_raft::{Entry, Origin, Snapshot, Term};
 use quorate_root::levels::LEVEL;
 
-use crate::ArchiveError;
 use crate::chain_hash::ChainHash;
+use crate::{ArchiveError, StateHash};
 
 pub(crate) const OWNER: &str = "owner";
 pub(crate) const POINTS: &str = "points/";
@@ -141,6 +141,9 @@ pub struct Chain {
     /// The hash of the shard's log, up to the chain's end or beyond. Since level 21.
     #[prost(message, optional, tag = "7")]
     pub(crate) log_hash: Option<ChainHash>,
+    /// The newest hash of a state between the base and the point. An extension has one only if it is new.
+    #[prost(message, optional, tag = "13")]
+    pub hash: Option<StateHash>,
 }
 
 /// A part of a data object.
@@ -209,6 +212,7 @@ impl RestorePoint {
                 let known = self.chains.get_mut(&chain.id())?;
                 known.state = chain.state;
                 known.log_hash = chain.log_hash;
+                known.hash = chain.hash.or(known.hash.take());
                 known.changes.extend(chain.changes);
             } else {
                 self.chains.insert(chain.id(), chain);

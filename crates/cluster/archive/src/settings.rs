@@ -3,7 +3,7 @@
 use quorate_age::Recipient;
 use quorate_duties::LocalNode;
 use quorate_multiraft::directory::Kind;
-use quorate_root::levels::{ARCHIVE, TIMELINES};
+use quorate_root::levels::{ARCHIVE, ARCHIVE_HASHES, TIMELINES};
 
 use crate::format::{OWNER, owner_line};
 use crate::member::MemberArchiver;
@@ -51,6 +51,10 @@ pub fn check_archive<'a>(
 pub fn set_archive(node: &LocalNode, mut wanted: ArchiveSettings) -> ArchiveFuture<'_, ()> {
     Box::pin(async move {
         check_archive(node, &wanted).await?;
+        if wanted.is_pruned_externally && node.status().await?.level < ARCHIVE_HASHES {
+            let why = "external pruning needs feature level 21 on all members; see `quorate upgrade status`";
+            return Err(ArchiveError::Refused(why.into()));
+        }
         wanted.recipients = recipients_of(&wanted)?.iter().map(Recipient::to_string).collect();
         // Root has the number before the store has, so a failed attempt can be repeated.
         let owner = change(node, &|it| {

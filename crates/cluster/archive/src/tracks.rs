@@ -7,7 +7,7 @@ use quorate_multiraft::backup::StateInfo;
 use crate::chain_hash::TrackHash;
 use crate::cut::ArchiveCut;
 use crate::format::PointManifest;
-use crate::{Chain, ChainId, Piece, PointHead, RestorePoint};
+use crate::{Chain, ChainId, Piece, PointHead, RestorePoint, StateHash};
 
 /// A restore reads at most so many manifests.
 const MANIFESTS_MAX: u64 = 256;
@@ -46,6 +46,8 @@ pub(crate) struct Track {
     pub(crate) changes: Vec<Piece>,
     /// The hash of the entries, and the replicas that have them.
     pub(crate) log_hash: TrackHash,
+    /// The hashes of states that no point has reached yet.
+    pub(crate) hashes: Vec<StateHash>,
 }
 
 impl Tracks {
@@ -102,7 +104,10 @@ impl Tracks {
     pub(crate) fn publish(&mut self, cut: ArchiveCut, uploading: Option<u64>) -> Bytes {
         let mut manifest = PointManifest::default();
         for (id, state) in &cut.positions {
-            manifest.chains.extend(state.and_then(|state| self.next_chain(*id, state)));
+            manifest.chains.extend(state.and_then(|state| {
+                let record = self.next_chain(*id, state);
+                self.with_hash(*id, state, record)
+            }));
         }
         for (id, chain) in self.point.chains.iter().filter(|it| !cut.positions.contains_key(it.0)) {
             manifest.removed.push(Chain {

@@ -47,6 +47,9 @@ pub struct ArchiveSettings {
     /// A random number for the operator's last request for new bases; 0 without any. Since level 21.
     #[prost(fixed64, tag = "11")]
     pub rebase: u64,
+    /// Whether the nodes delete nothing, and leave that to `quorate backup prune`. Since feature level 21.
+    #[prost(bool, tag = "16")]
+    pub is_pruned_externally: bool,
 }
 
 /// The keyspaces that an archive leaves out.

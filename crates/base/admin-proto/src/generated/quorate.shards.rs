@@ -664,6 +664,9 @@ pub struct SetArchiveRequest {
     /// Uploads all shards whole. With this field, the settings are ignored.
     #[prost(bool, tag = "9")]
     pub rebase: bool,
+    /// "nodes", or "external" if the nodes must delete nothing.
+    #[prost(string, tag = "14")]
+    pub pruning: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ArchiveRequest {
@@ -730,6 +733,9 @@ pub struct ArchiveResponse {
     /// Why the check has failed, if one was asked for.
     #[prost(string, tag = "22")]
     pub check_error: ::prost::alloc::string::String,
+    /// Whether the nodes delete nothing.
+    #[prost(bool, tag = "26")]
+    pub is_pruned_externally: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpeningsRequest {}

@@ -159,7 +159,12 @@ pub(crate) fn says_confirming(marker: &[u8]) -> bool {
 }
 
 impl SnapshotEncoder {
-    pub(crate) fn encode(&mut self, snapshot: raft::Snapshot, hash: Option<LogHash>, is_confirming: bool) -> &[u8] {
+    pub(crate) fn encode(
+        &mut self,
+        snapshot: raft::Snapshot,
+        hash: Option<LogHash>,
+        is_confirming: bool,
+    ) -> &[u8] {
         let raft::Snapshot { index, term, membership } = snapshot;
         if !self.membership.as_ref().is_some_and(|known| Arc::ptr_eq(known, &membership)) {
             self.membership = Some(membership.clone());
