@@ -160,7 +160,7 @@ def back_up(it):
     it.do("snapshot save backup.db", f"backup set {it.cluster.directory}/archive --interval 1s")
     it.until("backup verify --newest")
     it.do(*(f"backup restore-part backup.db {part} --as copy" for part in ("--prefix a/", "--topic changes")))
-    it.do("backup status --json", "backup list --json", "backup prune", "backup stop")
+    it.do("backup status --json", "backup list --json", "backup keep", "backup prune", "backup stop")
 
 
 def maintain(it):

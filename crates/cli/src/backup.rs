@@ -3,6 +3,7 @@
 //! `set`, `stop` and `status` ask the cluster, and `restore-part` writes to it. The others work after the cluster is lost.
 
 mod etcd_keys;
+mod keep;
 mod part;
 mod point;
 mod restore;
@@ -40,6 +41,7 @@ enum BackupCommand {
     RestorePart(Box<part::PartArgs>),
     Verify(Box<store::VerifyArgs>),
     Prune(Box<store::PruneArgs>),
+    Keep(Box<keep::KeepArgs>),
     /// Write a new private key to a file, and print its public key
     #[command(after_help = "Example:\n  quorate backup keygen backup.key > backup.pub")]
     Keygen {
@@ -59,6 +61,7 @@ pub(crate) fn run(args: BackupArgs) -> Result<(), CliError> {
         BackupCommand::RestorePart(args) => part::run(*args),
         BackupCommand::Verify(args) => store::verify(&args),
         BackupCommand::Prune(args) => store::prune(&args),
+        BackupCommand::Keep(args) => keep::run(&args),
         BackupCommand::Keygen { file } => encryption::generate_key(&file),
     }
 }

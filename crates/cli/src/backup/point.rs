@@ -4,9 +4,7 @@ use std::path::Path;
 
 use clap::Args;
 use quorate_age::Identity;
-use quorate_archive::{
-    Archive, ArchiveError, PointHead, PointReader, RestorePoint, StoreError, StoreOpener,
-};
+use quorate_archive::{Archive, ArchiveError, PointHead, PointReader, RestorePoint, StoreOpener};
 
 use crate::encryption::IdentityArgs;
 use crate::error::CliError;
@@ -82,16 +80,7 @@ impl PointArgs {
         identities: &[Identity],
     ) -> Result<ChosenPoint, ArchiveError> {
         let archive = Archive::open(quorate_bucket::Opener.open(&self.url)?).await?;
-        let point = match self.point {
-            Some(number) if head_of(&archive, number).await?.is_none() => {
-                let why = format!(
-                    "there is no restore point {number}: it is outside the retention, or its manifest is missing"
-                );
-                return Err(ArchiveError::Refused(why));
-            }
-            Some(number) => archive.point(number).await?,
-            None => archive.find(time_ms).await?,
-        };
+        let point = read_point(&archive, self.point, time_ms).await?;
         let head = &point.head;
         if let Some(wanted) = cluster.filter(|it| *it != head.cluster) {
             let why = format!(
@@ -101,7 +90,9 @@ impl PointArgs {
             return Err(ArchiveError::Refused(why));
         }
         let reader = PointReader::new(&archive, head, identities)?;
-        archive.check_sizes(&point).await?;
+        if let Err(error) = archive.check_sizes(&point).await {
+            return Err(with_advice(&archive, head.number, error).await);
+        }
         let is_relative = self.at.as_ref().is_some_and(|it| it.ends_with("ago"));
         let is_settled = match time_ms.filter(|_| !is_relative) {
             Some(time_ms) if time_ms == head.end_ms => true,
@@ -123,9 +114,54 @@ pub(crate) fn describe(head: &PointHead) -> String {
     )
 }
 
+/// Reads the point with a number, or else the one for a time, or else the newest.
+pub(super) async fn read_point(
+    archive: &Archive,
+    number: Option<u64>,
+    time_ms: Option<u64>,
+) -> Result<RestorePoint, ArchiveError> {
+    let number = match number {
+        Some(number) if archive.head(number).await.is_err_and(|it| it.is_missing()) => {
+            return Err(ArchiveError::Refused(format!(
+                "there is no restore point {number}: it is outside the retention or thinned out, or its manifest is missing"
+            )));
+        }
+        Some(number) => number,
+        None => archive.find_number(time_ms).await?,
+    };
+    match archive.point(number).await {
+        Ok(point) => Ok(point),
+        Err(error) => Err(with_advice(archive, number, error).await),
+    }
+}
+
+/// Adds the newest whole point before a damaged one to its error. Only the operator may choose to lose the writes in between.
+pub(super) async fn with_advice(
+    archive: &Archive,
+    number: u64,
+    error: ArchiveError,
+) -> ArchiveError {
+    let cause = match &error {
+        ArchiveError::OtherCluster => {
+            "it is from another cluster's archive: two archives were mixed".into()
+        }
+        error if error.is_damage() => error.to_string(),
+        _ => return error,
+    };
+    let advice = match archive.whole_before(number).await {
+        Ok(Some(PointHead { number, end_ms, .. })) => format!(
+            "The newest whole point before it ends at {}: use --point {number}, or another copy of the archive",
+            super::utc(end_ms)
+        ),
+        Ok(None) => "No earlier point is whole: see `quorate backup list`, or use another copy of the archive".into(),
+        Err(error) => format!("The search for a whole point has failed: {error}"),
+    };
+    ArchiveError::Refused(format!("restore point {number} is not whole: {cause}. {advice}"))
+}
+
 async fn head_of(archive: &Archive, number: u64) -> Result<Option<PointHead>, ArchiveError> {
     match archive.head(number).await {
-        Err(ArchiveError::Store(StoreError::NotFound(_))) => Ok(None),
+        Err(error) if error.is_damage() => Ok(None),
         head => head.map(Some),
     }
 }
@@ -135,12 +171,7 @@ fn refused(error: ArchiveError) -> CliError {
         ArchiveError::NeedsKey(_) => {
             format!("{error}; name the file of its private key with --identity")
         }
-        ArchiveError::OtherCluster => {
-            "this restore point is from another cluster's archive: two archives were mixed".into()
-        }
-        ArchiveError::Damaged(_) | ArchiveError::Store(StoreError::NotFound(_)) => {
-            format!("{error}; use another restore point, or another copy of the archive")
-        }
+        _ if error.is_damage() => format!("{error}; use another copy of the archive"),
         _ => error.to_string(),
     })
 }

@@ -35,6 +35,18 @@ pub(super) struct SetArgs {
     #[arg(long, value_name = "TIME", value_parser = positive_ms)]
     interval: Option<u64>,
 
+    /// Thin out the restore points that are older than this
+    #[arg(long, value_name = "TIME", value_parser = positive_ms)]
+    thin_after: Option<u64>,
+
+    /// The time between two restore points that thinning leaves; at first 1h
+    #[arg(long, value_name = "TIME", value_parser = positive_ms)]
+    thin_to: Option<u64>,
+
+    /// Thin out no further restore points
+    #[arg(long, conflicts_with_all = ["thin_after", "thin_to"])]
+    no_thinning: bool,
+
     #[command(flatten)]
     recipients: RecipientArgs,
 
@@ -63,11 +75,20 @@ pub(super) fn set(args: &SetArgs) -> Result<(), CliError> {
         url: args.url.clone().unwrap_or_default(),
         retention_ms: args.retention.unwrap_or(0),
         interval_ms: args.interval.unwrap_or(0),
+        thin_after_ms: args.thin_after.unwrap_or(0),
+        thin_to_ms: args.thin_to.unwrap_or(0),
+        no_thinning: args.no_thinning,
         recipients: args.recipients.keys()?.iter().map(ToString::to_string).collect(),
         no_encryption: args.no_encryption,
         excluded: args.exclude.clone(),
     };
-    status::show(&send(&args.endpoints, request)?, args.json)
+    let state = send(&args.endpoints, request)?;
+    if args.thin_after.or(args.thin_to).is_some() && state.thin_after_ms == 0 {
+        return Err(CliError::not_done(
+            "the archive was set without thinning, because the node's version lacks it; upgrade the cluster",
+        ));
+    }
+    status::show(&state, args.json)
 }
 
 pub(super) fn stop(endpoints: &EndpointArgs) -> Result<(), CliError> {

@@ -56,13 +56,22 @@ pub(super) fn show(state: &ArchiveResponse, is_json: bool) -> Result<(), CliErro
         (true, "archive", state.url.clone()),
         (is_set, "retention", with_units(state.retention_ms)),
         (is_set, "interval", with_units(state.interval_ms)),
+        (
+            state.thin_after_ms > 0,
+            "thinning",
+            format!(
+                "one point in {} after {}",
+                with_units(state.thin_to_ms),
+                with_units(state.thin_after_ms)
+            ),
+        ),
         (is_set, "encrypted", String::from(if state.is_encrypted { "yes" } else { "no" })),
         (true, "recipients", state.recipients.join(", ")),
         (true, "excluded", state.excluded.join(", ")),
         (state.oldest_ms > 0, "oldest", utc(state.oldest_ms)),
         (has_point, "newest", utc(state.newest_end_ms)),
         (
-            state.gap_end_ms > state.oldest_ms,
+            state.gap_end_ms > state.oldest_ms.max(state.gap_start_ms),
             "last gap",
             format!("{} to {}", utc(state.gap_start_ms), utc(state.gap_end_ms)),
         ),
@@ -102,6 +111,8 @@ pub(crate) fn as_json(state: &ArchiveResponse) -> Value {
         "url": state.url,
         "retention_ms": state.retention_ms,
         "interval_ms": state.interval_ms,
+        "thin_after_ms": state.thin_after_ms,
+        "thin_to_ms": state.thin_to_ms,
         "is_encrypted": state.is_encrypted,
         "recipients": state.recipients,
         "excluded": state.excluded,

@@ -3,10 +3,13 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_archive::{Archive, PointHead, Pruned, StoreOpener, Verified};
+use quorate_archive::{
+    Archive, BrokenPoints, Listing, Period, PointHead, Pruned, StoreOpener, Verified,
+};
 use quorate_terminal::Progress;
 use serde_json::{Value, json};
 
+use super::point::read_point;
 use super::{positive_ms, status, utc};
 use crate::encryption::IdentityArgs;
 use crate::endpoints::EndpointArgs;
@@ -19,19 +22,19 @@ use crate::{complain, counted, print, wait_for};
 const FAULTS_SHOWN_MAX: usize = 20;
 
 #[derive(Debug, Args)]
-struct StoreArgs {
+pub(super) struct StoreArgs {
     /// s3://BUCKET/PREFIX or /FOLDER [default: the archive of the cluster at --endpoints]
     url: Option<String>,
 
     /// Print a JSON object
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
 
     #[command(flatten)]
     endpoints: EndpointArgs,
 }
 
-/// List the newest restore points, and the periods that can be restored
+/// List the newest restore points whose objects exist, and the periods that can be restored
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  quorate backup list s3://backups/shop --before '2h ago'")]
 pub(super) struct ListArgs {
@@ -39,7 +42,7 @@ pub(super) struct ListArgs {
     #[arg(long, value_name = "TIME", value_parser = unix_ms)]
     before: Option<i64>,
 
-    /// How many points to list; 0 for all
+    /// How many points to list; 0 lists and checks all
     #[arg(long, value_name = "N", default_value_t = 10)]
     limit: usize,
 
@@ -68,7 +71,7 @@ pub(super) struct VerifyArgs {
     store: StoreArgs,
 }
 
-/// Delete the restore points that are older than the retention, as an archiving cluster does by itself
+/// Delete the restore points that the retention and thinning do not need, as an archiving cluster does by itself
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  quorate backup prune s3://backups/shop --retention 1d --yes")]
 pub(super) struct PruneArgs {
@@ -85,7 +88,7 @@ pub(super) struct PruneArgs {
 }
 
 impl StoreArgs {
-    fn url(&self) -> Result<String, CliError> {
+    pub(super) fn url(&self) -> Result<String, CliError> {
         if let Some(url) = &self.url {
             return Ok(url.clone());
         }
@@ -105,22 +108,28 @@ impl StoreArgs {
 pub(super) fn list(args: &ListArgs) -> Result<(), CliError> {
     let url = args.store.url()?;
     let limit = if args.limit == 0 { usize::MAX } else { args.limit };
-    let (points, periods) = wait_for(async {
-        let archive = open(&url).await?;
-        let points = archive
-            .heads(args.before.map(i64::cast_unsigned), limit)
-            .await
-            .map_err(CliError::not_done)?;
-        Ok((points, archive.periods().await.map_err(CliError::not_done)?))
+    let Listing { points, periods, broken, kept } = wait_for(async {
+        let (archive, until_ms) = (open(&url).await?, args.before.map(i64::cast_unsigned));
+        archive.list(until_ms, limit).await.map_err(CliError::not_done)
     })?;
     if args.store.json {
-        let periods = periods
-            .iter()
-            .map(|(first, last)| json!({ "first": as_json(first), "last": as_json(last) }));
-        return print_json(
-            json!({ "points": Value::from_iter(points.iter().map(as_json)), "periods": Value::from_iter(periods) }),
-        );
-    } else if periods.is_empty() {
+        let period = |it: &Period| {
+            json!({
+                "first": as_json(&it.first),
+                "last": as_json(&it.last),
+                "count": it.count,
+                "is_checked": it.is_checked,
+                "is_thinned": it.is_thinned,
+            })
+        };
+        let fault = |it: &BrokenPoints| json!({ "first": it.first, "last": it.last, "fault": it.fault.to_string() });
+        return print_json(json!({
+            "points": Value::from_iter(points.iter().map(as_json)),
+            "periods": Value::from_iter(periods.iter().map(period)),
+            "broken": Value::from_iter(broken.iter().map(fault)),
+            "kept": kept,
+        }));
+    } else if periods.is_empty() && broken.is_empty() {
         return print("the archive has no restore point yet\n");
     }
     let header = [
@@ -131,15 +140,22 @@ pub(super) fn list(args: &ListArgs) -> Result<(), CliError> {
         ("lacks", Align::Left),
     ];
     print(&table::render(&header, &Vec::from_iter(points.iter().map(as_row))))?;
-    for (first, last) in &periods {
-        let count = counted(last.number - first.number + 1, "point");
-        print(&format!(
-            "restorable from {} to {} ({count})\n",
-            utc(first.end_ms),
-            utc(last.end_ms)
-        ))?;
+    periods.iter().try_for_each(|it| print(&as_line(it)))?;
+    for BrokenPoints { first, last, fault } in &broken {
+        let numbers = if first == last {
+            format!("point {first}")
+        } else {
+            format!("points {first} to {last}")
+        };
+        print(&format!("broken: {numbers}: {fault}\n"))?;
     }
-    Ok(())
+    if kept.is_empty() {
+        return Ok(());
+    }
+    print(&format!(
+        "kept for good: {}\n",
+        Vec::from_iter(kept.iter().map(u64::to_string)).join(", ")
+    ))
 }
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), CliError> {
@@ -147,9 +163,10 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), CliError> {
     let verified = wait_for(async {
         let (archive, mut progress) = (open(&url).await?, Progress::begin());
         let only = match args.newest || args.at.is_some() {
-            true => Some(
-                archive.find(args.at.map(i64::cast_unsigned)).await.map_err(CliError::not_done)?,
-            ),
+            true => {
+                let read = read_point(&archive, None, args.at.map(i64::cast_unsigned)).await;
+                Some(read.map_err(CliError::not_done)?)
+            }
             false => None,
         };
         let mut report = |it: &Verified| {
@@ -163,23 +180,35 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), CliError> {
         };
         archive.verify(only.as_ref(), &identities, &mut report).await.map_err(CliError::not_done)
     })?;
-    let Verified { points, objects, bytes, undecrypted, faults, .. } = verified;
+    let Verified { points, objects, bytes, undecrypted, faults, newest_whole, .. } = verified;
     let faults = Vec::from_iter(faults.into_keys());
     if args.store.json {
-        print_json(
-            json!({ "points": points, "objects": objects, "bytes": bytes, "undecrypted": undecrypted, "faults": faults }),
-        )?;
+        print_json(json!({
+            "points": points,
+            "objects": objects,
+            "bytes": bytes,
+            "undecrypted": undecrypted,
+            "faults": faults,
+            "newest_whole": newest_whole.as_ref().map(as_json),
+        }))?;
     } else if faults.is_empty() {
         let note = if undecrypted > 0 { "; add --identity to test the key too" } else { "" };
         print(&format!("verified {}{note}\n", amounts(points, objects, bytes)))?;
     }
     faults.iter().take(FAULTS_SHOWN_MAX).for_each(|fault| complain(fault));
+    let whole = newest_whole.map_or_else(
+        || "No checked point is whole".into(),
+        |it| {
+            format!(
+                "The newest point without a lost or damaged object is {}, which ends at {}",
+                it.number,
+                utc(it.end_ms)
+            )
+        },
+    );
     match faults.len() as u64 {
         0 => Ok(()),
-        count => Err(CliError::NotDone(format!(
-            "found {}. If objects are lost, begin a new archive with `quorate backup set` and another URL",
-            counted(count, "fault")
-        ))),
+        count => Err(CliError::NotDone(format!("found {}. {whole}", counted(count, "fault")))),
     }
 }
 
@@ -190,7 +219,7 @@ pub(super) fn prune(args: &PruneArgs) -> Result<(), CliError> {
         ));
     }
     let url = args.store.url()?;
-    let Pruned { points, objects, bytes, oldest_ms } = wait_for(async {
+    let Pruned { points, objects, bytes, oldest_ms, .. } = wait_for(async {
         let (archive, mut progress, began) = (open(&url).await?, Progress::begin(), Instant::now());
         let mut pruning = archive.prune(args.retention, Default::default());
         loop {
@@ -214,7 +243,7 @@ pub(super) fn prune(args: &PruneArgs) -> Result<(), CliError> {
 }
 
 /// Opens an archive with the credentials of this process.
-async fn open(url: &str) -> Result<Archive, CliError> {
+pub(super) async fn open(url: &str) -> Result<Archive, CliError> {
     let store = quorate_bucket::Opener.open(url).map_err(CliError::not_done)?;
     Archive::open(store).await.map_err(CliError::not_done)
 }
@@ -228,6 +257,17 @@ fn amounts(points: u64, objects: u64, size: u64) -> String {
     )
 }
 
+fn as_line(period: &Period) -> String {
+    let Period { first, last, count, is_checked, is_thinned } = period;
+    format!(
+        "{} from {} to {} ({})\n",
+        if *is_checked { "restorable" } else { "not checked" },
+        utc(first.end_ms),
+        utc(last.end_ms),
+        counted(*count, if *is_thinned { "thinned point" } else { "point" })
+    )
+}
+
 fn as_row(head: &PointHead) -> Vec<String> {
     let mut lacks = head.left_out.names();
     lacks.extend(head.lacking.iter().map(|it| format!("{} (unavailable)", it.name)));
@@ -236,7 +276,7 @@ fn as_row(head: &PointHead) -> Vec<String> {
     vec![head.number.to_string(), utc(head.start_ms), utc(head.end_ms), encrypted.into(), lacks]
 }
 
-fn as_json(head: &PointHead) -> Value {
+pub(super) fn as_json(head: &PointHead) -> Value {
     json!({
         "point": head.number,
         "start_ms": head.start_ms,

@@ -12,7 +12,7 @@ use quorate_admin::endpoints::Endpoints;
 use quorate_admin::wire;
 use quorate_archive::{
     ArchiveError, ArchiveOmissions, ArchiveSettings, DEFAULT_INTERVAL_MS, DEFAULT_RETENTION_MS,
-    StoreError, check_archive, check_settings, set_archive, stop_archive,
+    StoreError, Thinning, check_archive, check_settings, set_archive, stop_archive,
 };
 use quorate_duties::LocalNode;
 use quorate_frontend::access::OpenTo;
@@ -25,6 +25,7 @@ pub use flags::{ArchiveFlags, follow_flags};
 const LOG_TARGET: &str = "quorate_admin::archive";
 /// `quorate backup set` waits longer than this, and so learns that nothing has changed.
 const STORE_ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+const DEFAULT_THIN_TO_MS: u64 = 3_600_000;
 
 pub(crate) async fn set(
     endpoints: &Endpoints,
@@ -70,6 +71,9 @@ pub(crate) fn subject(request: &wire::SetArchiveRequest) -> String {
         url,
         retention_ms,
         interval_ms,
+        thin_after_ms,
+        thin_to_ms,
+        no_thinning,
         recipients,
         no_encryption,
         excluded,
@@ -92,6 +96,9 @@ pub(crate) fn subject(request: &wire::SetArchiveRequest) -> String {
         endpoint.map(|it| format!("at {}", without_login(it))),
         (*retention_ms > 0).then(|| format!("retention {retention_ms} ms")),
         (*interval_ms > 0).then(|| format!("interval {interval_ms} ms")),
+        (*thin_after_ms > 0).then(|| format!("thin after {thin_after_ms} ms")),
+        (*thin_to_ms > 0).then(|| format!("thin to {thin_to_ms} ms")),
+        no_thinning.then(|| "no thinning".into()),
         (*no_encryption || !recipients.is_empty())
             .then(|| format!("recipients {}", recipients.len())),
         (!excluded.is_empty()).then(|| format!("without {}", part(excluded.join(",")))),
@@ -114,6 +121,16 @@ fn changed(
         first_set([request.retention_ms, settings.retention_ms]).unwrap_or(DEFAULT_RETENTION_MS);
     settings.interval_ms =
         first_set([request.interval_ms, settings.interval_ms]).unwrap_or(DEFAULT_INTERVAL_MS);
+    if request.no_thinning {
+        settings.thinning = None;
+    } else if request.thin_after_ms > 0 || request.thin_to_ms > 0 {
+        let present = settings.thinning.unwrap_or_default();
+        settings.thinning = Some(Thinning {
+            after_ms: first_set([request.thin_after_ms, present.after_ms]).unwrap_or(0),
+            every_ms: first_set([request.thin_to_ms, present.every_ms])
+                .unwrap_or(DEFAULT_THIN_TO_MS),
+        });
+    }
     if !request.url.is_empty() {
         settings.url = request.url;
     }

@@ -73,6 +73,8 @@ fn described(status: ArchiveStatus, of_flags: Option<String>) -> wire::ArchiveRe
         url: settings.url,
         retention_ms: settings.retention_ms,
         interval_ms: settings.interval_ms,
+        thin_after_ms: settings.thinning.map_or(0, |it| it.after_ms),
+        thin_to_ms: settings.thinning.map_or(0, |it| it.every_ms),
         is_encrypted: !settings.recipients.is_empty(),
         recipients: settings.recipients,
         excluded: settings.left_out.names(),

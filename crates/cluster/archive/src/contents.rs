@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use quorate_age::Identity;
 use quorate_raft::Entry;
 
+use crate::compression::inflate;
 use crate::format::{decode_entry, frames_of, point_name};
 use crate::reader::REQUESTS_AT_ONCE;
 use crate::{Archive, ArchiveError, ArchiveFuture, Chain, Piece, PointHead};
@@ -16,7 +17,7 @@ const CACHED_BYTES_MAX: usize = 64 << 20;
 /// No further object is fetched ahead beyond this many bytes.
 const AHEAD_BYTES: u64 = 16 << 20;
 
-/// Checks, decrypts and decodes the data of a point. Chains are best read in the order of their ids, as they were packed.
+/// Checks, decrypts, inflates and decodes the data of a point. Chains are best read in the order of their ids, as they were packed.
 pub struct PointReader {
     archive: Archive,
     number: u64,
@@ -127,6 +128,10 @@ impl PointReader {
         };
         if !self.identities.is_empty() {
             object = quorate_age::decrypt(&self.identities, &object)?.into();
+        }
+        if piece.inflated_bytes > 0 {
+            let inflated = inflate(&object, piece.inflated_bytes);
+            object = inflated.ok_or_else(|| ArchiveError::Damaged(piece.object()))?.into();
         }
         if piece.bytes < object.len() as u64 {
             self.cached_bytes += object.len();

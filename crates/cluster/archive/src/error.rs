@@ -48,7 +48,24 @@ pub enum ArchiveError {
     /// The time is in a gap, so many seconds after a point.
     #[error("that time is in a gap of the archive: the restore point before it is {0} s earlier")]
     InGap(u64),
+    /// The time belongs to both of these points.
+    #[error(
+        "the cluster's clock was set back, and has shown that time twice: at restore points {0} and {1}; choose one with --point"
+    )]
+    Twice(u64, u64),
     /// The text says why nothing was done.
     #[error("{0}")]
     Refused(String),
+}
+
+impl ArchiveError {
+    /// Whether an object is missing, altered or foreign. Other restore points may be whole.
+    pub fn is_damage(&self) -> bool {
+        self.is_missing() || matches!(self, ArchiveError::Damaged(_) | ArchiveError::OtherCluster)
+    }
+
+    /// Whether an object is missing.
+    pub fn is_missing(&self) -> bool {
+        matches!(self, ArchiveError::Store(StoreError::NotFound(_)))
+    }
 }

@@ -1,10 +1,11 @@
-//! Version 1 of the archive's objects.
+//! The archive's objects, in versions 1 and 2. An archive goes on in version 2 once its cluster has [`LEAN_ARCHIVE`].
 //!
 //! | name | content |
 //! |---|---|
 //! | `owner` | one line that names the format and the cluster's random number |
 //! | `points/NUMBER` | a [`PointManifest`], followed by its SHA-256 |
-//! | `data/NUMBER-SHA256` | one or more [pieces](Piece), as one file of age if the point has recipients |
+//! | `thinned/NUMBER`, `kept/NUMBER` | version 2: a full manifest of a point that outlasts its neighbours |
+//! | `data/NUMBER-SHA256` | one or more [pieces](Piece), perhaps compressed, as one file of age if the point has recipients |
 //!
 //! A piece is a sequence of frames, each a varint length and so many bytes. A frame is a chunk of a base, or a log entry.
 
@@ -12,19 +13,25 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_catalog::archive::ArchiveOmissions;
+use quorate_catalog::archive::{ArchiveOmissions, Thinning};
 use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_multiraft::backup::StateInfo;
 use quorate_multiraft::wire::{decode_snapshot, encode_snapshot};
 use quorate_raft::{Entry, Origin, Snapshot, Term};
-use quorate_root::levels::LEVEL;
+use quorate_root::levels::{LEAN_ARCHIVE, LEVEL};
 
 use crate::ArchiveError;
+use crate::compression::{compress, inflate};
 
 pub(crate) const OWNER: &str = "owner";
 pub(crate) const POINTS: &str = "points/";
 pub(crate) const DATA: &str = "data/";
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const THINNED: &str = "thinned/";
+pub(crate) const KEPT: &str = "kept/";
+/// The newest version. Each manifest names its own.
+pub(crate) const FORMAT: u32 = 2;
+/// The object `owner` is never changed, so it names this version in all archives.
+const FIRST_FORMAT: u32 = 1;
 const DIGEST_BYTES: usize = 32;
 const NUMBER_DIGITS: usize = 20;
 /// About how much an entry takes beside its payload.
@@ -61,7 +68,7 @@ pub struct PointHead {
     /// The point has each write that was acknowledged before this time.
     #[prost(uint64, tag = "6")]
     pub start_ms: u64,
-    /// The point has no write that began after this time. It rises with the number.
+    /// The point has no write that began after this time. It rises with the number, unless the clock was set back.
     #[prost(uint64, tag = "7")]
     pub end_ms: u64,
     /// The end of the point before; 0 for the first.
@@ -91,6 +98,15 @@ pub struct PointHead {
     /// The data that was unavailable.
     #[prost(message, repeated, tag = "16")]
     pub lacking: Vec<Lacking>,
+    /// See [`Self::elapsed_ms`]; 0 in version 1.
+    #[prost(uint64, tag = "20")]
+    pub(crate) elapsed_ms: u64,
+    /// The first point since the clock was last set back; 0 if it never was.
+    #[prost(uint64, tag = "21")]
+    pub(crate) first_after_set_back: u64,
+    /// The setting at that time.
+    #[prost(message, optional, tag = "22")]
+    pub thinning: Option<Thinning>,
 }
 
 /// Data that is not of a point's moment. Its chains are those of an earlier point, or absent.
@@ -131,6 +147,9 @@ pub struct Chain {
     /// In a manifest: whether `changes` are added to the chain of the point before, whose base stays.
     #[prost(bool, tag = "6")]
     pub(crate) is_extension: bool,
+    /// In an extension: so many of the last pieces are dropped first, because `changes` has their entries too.
+    #[prost(uint64, tag = "10")]
+    pub(crate) merged_pieces: u64,
 }
 
 /// A part of a data object.
@@ -145,7 +164,7 @@ pub struct Piece {
     /// The size of the object as it is stored.
     #[prost(uint64, tag = "3")]
     pub object_bytes: u64,
-    /// Where the piece begins in the decrypted object.
+    /// Where the piece begins in the decrypted and inflated object.
     #[prost(uint64, tag = "4")]
     pub(crate) offset: u64,
     /// The piece's size.
@@ -154,6 +173,9 @@ pub struct Piece {
     /// The index of the last entry; 0 in a base.
     #[prost(uint64, tag = "6")]
     pub last: u64,
+    /// The size of the object before its compression; 0 if it is not compressed.
+    #[prost(uint64, tag = "10")]
+    pub(crate) inflated_bytes: u64,
 }
 
 /// A point as it is stored: with all chains, or with those that differ from the point before.
@@ -166,6 +188,11 @@ pub(crate) struct PointManifest {
     /// The chains that have ended, without their pieces.
     #[prost(message, repeated, tag = "3")]
     pub(crate) removed: Vec<Chain>,
+    /// The whole manifest, compressed. Beside it there is only the head, which every version can read.
+    #[prost(bytes = "vec", tag = "7")]
+    pub(crate) compressed: Vec<u8>,
+    #[prost(uint64, tag = "8")]
+    pub(crate) inflated_bytes: u64,
 }
 
 #[derive(prost::Message)]
@@ -188,7 +215,25 @@ impl RestorePoint {
         self.chains.values().flat_map(|it| it.base.iter().chain(&it.changes))
     }
 
-    /// Becomes the next point. Returns none if the manifest extends a chain that does not exist.
+    /// The manifest that lists all chains, as it is stored.
+    pub(crate) fn full_manifest(&self) -> Bytes {
+        let head = PointHead { last_full: self.head.number, ..self.head.clone() };
+        let chains = self.chains.values().cloned().collect();
+        PointManifest { head, chains, ..PointManifest::default() }.to_bytes()
+    }
+
+    /// Becomes the point of a stored manifest, which must be full or the next one.
+    pub(crate) fn follow(&mut self, manifest: PointManifest) -> Result<(), ArchiveError> {
+        let (head, number) = (&manifest.head, manifest.head.number);
+        if head.last_full == number {
+            *self = RestorePoint::default();
+        } else if head.last_full != self.head.last_full || !head.follows(&self.head) {
+            return Err(ArchiveError::Damaged(point_name(number)));
+        }
+        self.advance(manifest).ok_or_else(|| ArchiveError::Damaged(point_name(number)))
+    }
+
+    /// Becomes the next point. Returns none if the manifest extends a chain, or merges pieces, that do not exist.
     pub(crate) fn advance(&mut self, manifest: PointManifest) -> Option<()> {
         self.head = manifest.head;
         for chain in manifest.removed {
@@ -197,6 +242,8 @@ impl RestorePoint {
         for chain in manifest.chains {
             if chain.is_extension {
                 let known = self.chains.get_mut(&chain.id())?;
+                let merged = usize::try_from(chain.merged_pieces).ok()?;
+                known.changes.truncate(known.changes.len().checked_sub(merged)?);
                 known.state = chain.state;
                 known.changes.extend(chain.changes);
             } else {
@@ -211,6 +258,17 @@ impl PointHead {
     /// The archive has a *gap* if the next point ends after this time.
     pub fn covers_until_ms(&self) -> u64 {
         self.end_ms.saturating_add(self.interval_ms.saturating_mul(2)).saturating_add(20_000)
+    }
+
+    /// The time by which points expire. It advances as the ends do, but by only one interval across a gap.
+    ///
+    /// A clock that jumps looks like a gap, so it cannot make points old.
+    pub fn elapsed_ms(&self) -> u64 {
+        if self.is_of_first_format() { self.end_ms } else { self.elapsed_ms }
+    }
+
+    pub(crate) fn is_of_first_format(&self) -> bool {
+        self.format <= FIRST_FORMAT
     }
 
     /// One sentence for each topic or member whose data is not of this moment.
@@ -269,12 +327,27 @@ impl Piece {
 impl PointManifest {
     pub(crate) fn to_bytes(&self) -> Bytes {
         let mut bytes = self.encode_to_vec();
+        if !self.head.is_of_first_format()
+            && let Some(compressed) = compress(&bytes)
+        {
+            let (head, inflated_bytes) = (self.head.clone(), bytes.len() as u64);
+            let outer =
+                PointManifest { head, compressed, inflated_bytes, ..PointManifest::default() };
+            if outer.encoded_len() < bytes.len() {
+                bytes = outer.encode_to_vec();
+            }
+        }
         bytes.extend(digest_of(&bytes));
         bytes.into()
     }
 
-    pub(crate) fn read(number: u64, owner: u64, bytes: &[u8]) -> Result<Self, ArchiveError> {
-        let damaged = || ArchiveError::Damaged(point_name(number));
+    pub(crate) fn pieces(&self) -> impl Iterator<Item = &Piece> {
+        self.chains.iter().flat_map(|it| it.base.iter().chain(&it.changes))
+    }
+
+    /// Checks a stored manifest and its head. The chains may still be [compressed](Self::inflated).
+    pub(crate) fn read(name: &str, owner: u64, bytes: &[u8]) -> Result<Self, ArchiveError> {
+        let damaged = || ArchiveError::Damaged(name.into());
         let (body, digest) = bytes.split_at(bytes.len().saturating_sub(DIGEST_BYTES));
         if digest_of(body) != digest {
             return Err(damaged());
@@ -287,25 +360,53 @@ impl PointManifest {
         if head.owner != owner {
             return Err(ArchiveError::OtherCluster);
         }
-        let is_sound = head.number == number && head.last_full.max(head.first_after_gap) <= number;
+        let linked = head.last_full.max(head.first_after_gap).max(head.first_after_set_back);
+        let is_sound = number_in(name) == Some(head.number) && linked <= head.number;
         if is_sound { Ok(manifest) } else { Err(damaged()) }
+    }
+
+    /// The manifest with its chains; none if they are damaged.
+    pub(crate) fn inflated(self) -> Option<Self> {
+        if self.compressed.is_empty() {
+            return Some(self);
+        }
+        let inner = PointManifest::decode(&inflate(&self.compressed, self.inflated_bytes)?[..]);
+        inner.ok().filter(|it| it.head == self.head)
     }
 }
 
 pub(crate) fn point_name(number: u64) -> String {
-    format!("{POINTS}{number:0NUMBER_DIGITS$}")
+    manifest_name(POINTS, number)
+}
+
+pub(crate) fn manifest_name(folder: &str, number: u64) -> String {
+    format!("{folder}{number:0NUMBER_DIGITS$}")
+}
+
+/// Where a listing of a folder begins that skips all names with a lower number, whatever follows those numbers.
+pub(crate) fn before_number(folder: &str, number: u64) -> String {
+    match number.checked_sub(1) {
+        Some(lower) => manifest_name(folder, lower) + &"9".repeat(NUMBER_DIGITS),
+        None => folder.into(),
+    }
+}
+
+/// The version that a cluster writes.
+pub(crate) fn format_at(level: u32) -> u32 {
+    if level >= LEAN_ARCHIVE.0 { FORMAT } else { FIRST_FORMAT }
 }
 
 /// The number of a manifest or a data object; none for any other name.
 pub(crate) fn number_in(name: &str) -> Option<u64> {
     let of_data =
         || name.strip_prefix(DATA)?.split_once('-').filter(|it| it.1.len() == 2 * DIGEST_BYTES);
-    let digits = name.strip_prefix(POINTS).or_else(|| Some(of_data()?.0))?;
-    digits.parse().ok().filter(|_| digits.len() == NUMBER_DIGITS)
+    let of_copy = || name.strip_prefix(THINNED).or_else(|| name.strip_prefix(KEPT));
+    let digits = name.strip_prefix(POINTS).or_else(of_copy).or_else(|| Some(of_data()?.0))?;
+    digits.parse().ok().filter(|it| digits.len() == NUMBER_DIGITS && *it < u64::MAX - 1)
 }
 
 pub(crate) fn owner_line(owner: u64) -> Bytes {
-    format!("quorate-archive {FORMAT} {owner:016x}\n").into()
+    format!("quorate-archive {FIRST_FORMAT} {owner:016x}\n").into()
 }
 
 pub(crate) fn read_owner(line: &[u8]) -> Result<u64, ArchiveError> {
@@ -314,8 +415,8 @@ pub(crate) fn read_owner(line: &[u8]) -> Result<u64, ArchiveError> {
         .and_then(|it| it.strip_prefix("quorate-archive ")?.strip_suffix('\n'));
     let fields = line.and_then(|it| it.split_once(' '));
     match fields.map(|(format, owner)| (format.parse::<u32>(), u64::from_str_radix(owner, 16))) {
-        Some((Ok(FORMAT), Ok(owner))) => Ok(owner),
-        Some((Ok(format), _)) if format > FORMAT => Err(ArchiveError::Newer),
+        Some((Ok(FIRST_FORMAT), Ok(owner))) => Ok(owner),
+        Some((Ok(format), _)) if format > FIRST_FORMAT => Err(ArchiveError::Newer),
         _ => Err(ArchiveError::Damaged(OWNER.into())),
     }
 }

@@ -17,13 +17,14 @@ use quorate_multiraft::directory::Kind;
 use quorate_root::error::Error;
 
 use crate::cut::{ArchiveCut, WantedChain};
-use crate::format::{FORMAT, point_name};
+use crate::format::point_name;
 use crate::member::MemberArchiver;
 use crate::roster::Roster;
 use crate::tracks::Tracks;
 use crate::upload::{no_answer, time_for};
 use crate::{
-    Archive, ArchiveError, ArchiveSettings, ChainId, Lacking, PointHead, RestorePoint, StoreError,
+    Archive, ArchiveError, ArchiveSettings, ChainId, Lacking, PointHead, Pruned, RestorePoint,
+    StoreError,
 };
 use orders::OrderedUpload;
 
@@ -96,12 +97,22 @@ pub(crate) fn lead<'a>(
 async fn keep_pruning(local: &MemberArchiver, settings: &ArchiveSettings) {
     let period = Duration::from_millis((settings.retention_ms / 8).clamp(1_000, 3_600_000));
     let soon = period.min(Duration::from_secs(60));
-    let mut pause = soon;
+    let (mut pause, mut earlier) = (soon, Pruned::default());
+    // The points do not wait for this, because a folder takes long to list.
+    if let Ok(archive) = local.archive(settings).await
+        && let Ok(oldest_ms @ 1..) = archive.oldest_ms().await
+    {
+        local.state().progress.oldest_ms = oldest_ms;
+    }
     loop {
         local.node.sleep(pause).await;
         let was_found = local.state().store.is_some();
         let pruned = match local.archive(settings).await {
-            Ok(archive) => archive.prune(Some(settings.retention_ms), local.node.mutants()).await,
+            Ok(archive) => {
+                archive
+                    .prune_after(earlier, Some(settings.retention_ms), local.node.mutants())
+                    .await
+            }
             Err(ArchiveError::NoArchive | ArchiveError::OtherCluster) if was_found => {
                 local.state().store = None;
                 return;
@@ -111,8 +122,9 @@ async fn keep_pruning(local: &MemberArchiver, settings: &ArchiveSettings) {
         pause = if pruned.is_ok() { period } else { soon };
         let mut state = local.state();
         state.progress.prune_error = pruned.as_ref().err().map(|it| shortened(&it.to_string()));
-        state.progress.oldest_ms =
-            pruned.map_or(0, |it| it.oldest_ms).max(state.progress.oldest_ms);
+        if let Some(pruned) = pruned.ok().filter(|it| it.oldest_ms > 0) {
+            (state.progress.oldest_ms, earlier) = (pruned.oldest_ms, pruned);
+        }
     }
 }
 
@@ -188,23 +200,21 @@ impl ArchiveLeader<'_> {
     /// Goes on from the newest point in the store.
     async fn load(&mut self) -> Result<(), ArchiveError> {
         let archive = self.local.archive(self.settings).await?;
-        let (numbers, mut point) = (archive.numbers().await?, RestorePoint::default());
-        if let (Some(&oldest), Some(&newest)) = (numbers.first(), numbers.last()) {
+        let (known, mut point) = (self.local.state().progress.newest, RestorePoint::default());
+        if let Some(newest) = archive.newest_number(known).await? {
             match archive.point(newest).await {
                 Err(
                     error @ (ArchiveError::Damaged(_)
                     | ArchiveError::Store(StoreError::NotFound(_))),
                 ) => {
                     tracing::warn!(%error, "cannot read the newest restore point; the archive goes on with new bases");
-                    point.head.number = newest;
+                    point = archive.stand_in(newest).await?;
                 }
                 read => point = read?,
             }
             if let Ok(head) = archive.head(point.head.first_after_gap).await {
                 self.note_point(&head);
             }
-            let oldest_ms = archive.head(oldest).await.map_or(0, |it| it.end_ms);
-            self.local.state().progress.oldest_ms = oldest_ms;
         }
         self.note_point(&point.head);
         // One key must open all data of a point.
@@ -212,6 +222,7 @@ impl ArchiveLeader<'_> {
             point.chains.clear();
         }
         (self.tracks, self.archive) = (Tracks::after(point), Some(archive));
+        self.tracks.mutants = self.node.mutants();
         Ok(())
     }
 
@@ -301,7 +312,7 @@ impl ArchiveLeader<'_> {
         let (cluster, end_ms) =
             (self.node.cluster_id(), self.node.cluster_time().0.max(start_ms) + 1);
         let head = PointHead {
-            format: FORMAT,
+            thinning: self.settings.thinning,
             level,
             owner,
             cluster,

@@ -2,8 +2,10 @@
 //!
 //! | file | what it has |
 //! |---|---|
-//! | `store.rs`, `format.rs` | the store, and the objects in it |
-//! | `reader.rs`, `contents.rs`, `verify.rs`, `prune.rs` | finding, reading, checking and deleting restore points, without a cluster |
+//! | `store.rs`, `format.rs`, `compression.rs` | the store, and the objects in it |
+//! | `search.rs`, `reader.rs`, `contents.rs` | finding and reading restore points, without a cluster |
+//! | `listing.rs`, `verify.rs` | checking them |
+//! | `prune.rs`, `copies.rs` | deleting them, thinning them out, and keeping one for good |
 //! | `source.rs` | the chains of a point, as a restore replays them |
 //! | `settings.rs`, `status.rs` | what an operator sets and sees |
 //! | `leader.rs`, `roster.rs` | the rounds of root's leader |
@@ -16,15 +18,19 @@
 
 mod callers;
 pub mod calls;
+mod compression;
 mod contents;
+mod copies;
 mod cut;
 mod error;
 mod format;
 mod leader;
+mod listing;
 mod member;
 mod prune;
 mod reader;
 mod roster;
+mod search;
 mod settings;
 mod source;
 mod status;
@@ -38,9 +44,10 @@ mod verify;
 pub use contents::PointReader;
 pub use error::{ArchiveError, ArchiveFuture};
 pub use format::{Chain, ChainId, Lacking, Piece, PointHead, RestorePoint};
+pub use listing::{BrokenPoints, Listing, Period};
 pub use member::start;
 pub use prune::Pruned;
-pub use quorate_catalog::archive::{ArchiveOmissions, ArchiveSettings};
+pub use quorate_catalog::archive::{ArchiveOmissions, ArchiveSettings, Thinning};
 pub use reader::Archive;
 pub use settings::{
     DEFAULT_INTERVAL_MS, DEFAULT_RETENTION_MS, check_archive, check_settings, set_archive,
@@ -64,4 +71,8 @@ pub const MUTANTS: &[&str] = &[
     "overwrites_manifests",
     "prunes_named_objects",
     "prunes_uploads_in_flight",
+    "prunes_the_data_of_copies",
+    "prunes_by_the_clock",
+    "never_dates_back",
+    "merges_a_piece_too_many",
 ];

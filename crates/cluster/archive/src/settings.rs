@@ -3,7 +3,7 @@
 use quorate_age::Recipient;
 use quorate_duties::LocalNode;
 use quorate_multiraft::directory::Kind;
-use quorate_root::levels::ARCHIVE;
+use quorate_root::levels::{ARCHIVE, LEAN_ARCHIVE};
 
 use crate::format::{OWNER, owner_line};
 use crate::member::MemberArchiver;
@@ -34,6 +34,10 @@ pub fn check_archive<'a>(
     Box::pin(async move {
         check_settings(wanted)?;
         let cluster = node.cluster(true).await?;
+        if wanted.thinning.is_some() && cluster.level < LEAN_ARCHIVE.0 {
+            let why = "the archive was not set: thinning needs feature level 21; see `quorate upgrade status`";
+            return Err(ArchiveError::Refused(why.into()));
+        }
         let owner = cluster.directory.catalog().archive.as_ref().map(|it| it.owner);
         let store = MemberArchiver::of(node).open_store(&wanted.url)?;
         match Archive::open(store).await {
@@ -107,6 +111,12 @@ fn check_values(wanted: &ArchiveSettings) -> Result<(), &'static str> {
         Err("the interval must be between 100 ms and 24 h")
     } else if wanted.retention_ms < wanted.interval_ms {
         Err("the retention must be at least as long as the interval")
+    } else if wanted.thinning.is_some_and(|it| it.after_ms == 0) {
+        Err("thinning needs the age from which on it applies, such as --thin-after 2d")
+    } else if wanted.thinning.is_some_and(|it| it.after_ms >= wanted.retention_ms) {
+        Err("thinning must begin within the retention; lower --thin-after, or use --no-thinning")
+    } else if wanted.thinning.is_some_and(|it| it.every_ms <= wanted.interval_ms) {
+        Err("thinned points must be further apart than the interval; raise --thin-to")
     } else if lacks(Kind::RANGES) {
         Err(
             "an archive cannot leave out etcd's keys, because they share a log with the users and the directory",

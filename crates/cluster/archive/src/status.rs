@@ -70,7 +70,8 @@ pub fn archive_status(node: &LocalNode) -> ArchiveFuture<'_, Option<ArchiveStatu
         Ok(Some(ArchiveStatus {
             settings,
             progress: state.progress.clone(),
-            age_ms: node.cluster_time().0.saturating_sub(since_ms),
+            // A point that a wrong clock has dated ahead must not count as recent.
+            age_ms: node.cluster_time().0.abs_diff(since_ms),
             uploaded_bytes: state.uploaded_bytes,
         }))
     })

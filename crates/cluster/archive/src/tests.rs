@@ -1,6 +1,9 @@
 //! Points are published, read and pruned in a store in memory. The simulator runs the duties.
 
+mod old_points;
+
 use std::future::ready;
+use std::ops::Bound;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -12,7 +15,7 @@ use quorate_multiraft::directory::Kind;
 use quorate_raft::{Entry, Term};
 
 use crate::cut::{ArchiveCut, Reported, Reports, WantedChain};
-use crate::format::{digest_of, encode_entries, point_name};
+use crate::format::{POINTS, digest_of, encode_entries, point_name};
 use crate::tracks::{Track, Tracks};
 use crate::{
     Archive, ArchiveError, ArchiveFuture, ChainId, Lacking, ObjectInfo, ObjectStore, Page, Piece,
@@ -20,9 +23,11 @@ use crate::{
 };
 
 const ID: ChainId = (1024, 0);
+const PAGE_OBJECTS: usize = 4;
 
+/// The objects, and how many reads and listings there were.
 #[derive(Default)]
-struct Objects(Mutex<SortedMap<String, Bytes>>);
+struct Objects(Mutex<SortedMap<String, Bytes>>, Mutex<usize>);
 
 /// Writes one chain, as root's leader does.
 #[derive(Default)]
@@ -38,8 +43,9 @@ impl Objects {
 }
 
 impl ObjectStore for Objects {
-    fn put<'a>(&'a self, _: &'a str, _: Bytes) -> StoreFuture<'a, ()> {
-        unreachable!("reading and pruning write nothing")
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> StoreFuture<'a, ()> {
+        self.insert(name, bytes);
+        ready(Ok(())).boxed()
     }
 
     fn put_if_absent<'a>(&'a self, name: &'a str, bytes: Bytes) -> StoreFuture<'a, ()> {
@@ -47,15 +53,21 @@ impl ObjectStore for Objects {
     }
 
     fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes> {
+        *self.1.lock().unwrap() += 1;
         ready(self.0.lock().unwrap().get(name).cloned().ok_or(StoreError::NotFound(name.into())))
             .boxed()
     }
 
     fn list<'a>(&'a self, folder: &'a str, after: Option<&'a str>) -> StoreFuture<'a, Page> {
         let all = self.0.lock().unwrap();
-        let next = all.keys().find(|it| it.starts_with(folder) && Some(it.as_str()) > after);
-        let objects = Vec::from_iter(next.map(|it| ObjectInfo { name: it.clone(), bytes: 1 }));
-        ready(Ok(Page { objects, has_more: next.is_some() })).boxed()
+        *self.1.lock().unwrap() += 1;
+        let next =
+            all.range::<str, _>((Bound::Excluded(after.unwrap_or(folder)), Bound::Unbounded));
+        let next = next.take_while(|it| it.0.starts_with(folder)).take(PAGE_OBJECTS);
+        let objects = Vec::from_iter(
+            next.map(|it| ObjectInfo { name: it.0.clone(), bytes: it.1.len() as u64 }),
+        );
+        ready(Ok(Page { has_more: objects.len() == PAGE_OBJECTS, objects })).boxed()
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()> {
@@ -69,13 +81,24 @@ impl Writer {
         Archive { store: self.objects.clone(), owner: 0 }
     }
 
+    fn numbers(&self, folder: &str) -> Vec<u64> {
+        self.archive().numbers_in(folder, 1, u64::MAX).now_or_never().unwrap().unwrap()
+    }
+
     fn track(&mut self) -> &mut Track {
         self.tracks.open.entry(ID).or_default()
     }
 
     fn piece(&self, content: Vec<u8>, last: u64) -> Piece {
         let (number, bytes) = (self.tracks.point.head.number + 1, content.len() as u64);
-        let piece = Piece { number, digest: digest_of(&content), bytes, last, ..Piece::default() };
+        let piece = Piece {
+            number,
+            digest: digest_of(&content),
+            object_bytes: bytes,
+            bytes,
+            last,
+            ..Piece::default()
+        };
         self.objects.insert(&piece.object(), content.into());
         piece
     }
@@ -155,8 +178,8 @@ fn a_time_gives_its_entries_or_the_reason_why_not() {
     );
     let refusals = [ArchiveError::TooEarly(1), ArchiveError::InGap(40), ArchiveError::TooLate(50)];
     assert_eq!([9, 60, 150].map(|it| writer.restore(it)), refusals.map(Err));
-    let periods = done(writer.archive().periods()).unwrap();
-    assert!(periods.iter().map(|it| (it.0.number, it.1.number)).eq([(1, 3), (4, 4)]));
+    let periods = done(writer.archive().list(None, 0)).unwrap().periods;
+    assert!(periods.iter().map(|it| (it.first.number, it.last.number)).eq([(1, 3), (4, 4)]));
     for name in [base.object(), point_name(4)] {
         writer.objects.insert(&name, "altered".into());
         assert_eq!(writer.restore(100), Err(ArchiveError::Damaged(name)));
@@ -173,7 +196,7 @@ fn pruning_keeps_the_data_of_remaining_points_and_of_uploads_in_flight() {
         writer.point(3 * number, 100 * number, Some(slow.number));
         done(writer.archive().prune(None, Mutants::NONE)).unwrap();
     }
-    assert_eq!(done(writer.archive().numbers()), Ok(vec![6, 7]));
+    assert_eq!(writer.numbers(POINTS), [6, 7]);
     assert_eq!(writer.restore(600), Ok((0, 18)));
     writer.track().base = Some((5, vec![slow]));
     writer.point(30, 800, None);

@@ -1,19 +1,28 @@
 //! What the store has of each chain beyond the newest point, and the manifest of the next point.
 
 use bytes::Bytes;
-use quorate_core::SortedMap;
+use quorate_core::{Mutants, SortedMap};
+use quorate_multiraft::archive::STORED_BYTES_MAX;
 use quorate_multiraft::backup::StateInfo;
 
 use crate::cut::ArchiveCut;
-use crate::format::PointManifest;
+use crate::format::{FORMAT, PointManifest, format_at};
 use crate::{Chain, ChainId, Piece, PointHead, RestorePoint};
 
 /// A restore reads at most so many manifests.
-const MANIFESTS_MAX: u64 = 256;
+pub(crate) const MANIFESTS_MAX: u64 = 256;
 /// A piece costs a restore one request, which counts as so many bytes.
 const REQUEST_BYTES: u64 = 32 << 10;
 /// Fewer changes never cause a new base.
 const CHANGES_BYTES_MIN: u64 = 2 << 20;
+/// Pieces are merged once in so many points. All chains do it at the same points, so merged pieces share their packs.
+const MERGE_EVERY: u64 = 16;
+/// A merged piece is at least so many times as large as each of its parts. That bounds how often an entry is uploaded.
+const MERGE_GROWTH: u64 = 8;
+/// A larger piece is never merged.
+const MERGED_PART_BYTES_MAX: u64 = STORED_BYTES_MAX as u64 / MERGE_GROWTH;
+/// The clocks of two leaders may differ a little. A clock that is further behind the last point was set back.
+const CLOCK_LAG_MS_MAX: u64 = 5_000;
 
 #[derive(Default)]
 pub(crate) struct Tracks {
@@ -22,8 +31,9 @@ pub(crate) struct Tracks {
     pub(crate) open: SortedMap<ChainId, Track>,
     /// The next manifest is full after so many more bytes of manifests.
     full_after_bytes: usize,
-    /// The next manifest is full from this time on. Pruning ends at a full manifest.
+    /// The next manifest is full from this elapsed time on. Pruning ends at a full manifest.
     full_at_ms: u64,
+    pub(crate) mutants: Mutants,
 }
 
 /// A chain that grows.
@@ -43,6 +53,8 @@ pub(crate) struct Track {
     pub(crate) base: Option<(u64, Vec<Piece>)>,
     /// The changes that no point names yet.
     pub(crate) changes: Vec<Piece>,
+    /// Those changes replace the published pieces after this index.
+    pub(crate) merged_after: Option<u64>,
 }
 
 impl Tracks {
@@ -75,6 +87,64 @@ impl Tracks {
         })
     }
 
+    /// The index after which the next upload of a track's changes begins, from a replica with the entries from `first` on.
+    ///
+    /// That is the track's end, unless small pieces are due to be merged. The cluster cannot read an encrypted piece, so the
+    /// replica uploads the entries of those pieces again, together with the new ones.
+    pub(crate) fn next_upload_after(&self, id: ChainId, track: &Track, first: u64) -> u64 {
+        let Some((base_index, pieces)) = self.mergeable(id, track) else { return track.end };
+        let (mut pieces, mut start) = (pieces.rev().peekable(), track.end);
+        let round = (self.point.head.number + 1) / MERGE_EVERY;
+        if pieces.peek().is_none_or(|it| it.number / MERGE_EVERY == round) {
+            return start;
+        }
+        let (mut total, mut largest) = (0, 0);
+        while let Some(piece) = pieces.next() {
+            let after = pieces.peek().map_or(base_index, |it| it.last);
+            if piece.bytes > MERGED_PART_BYTES_MAX || after + 1 < first || after >= piece.last {
+                break;
+            }
+            (total, largest) = (total + piece.bytes, largest.max(piece.bytes));
+            if total >= MERGE_GROWTH * largest {
+                start = after;
+            }
+        }
+        start
+    }
+
+    /// Adds uploaded pieces with the entries after an index, if they continue their track or replace its last pieces.
+    pub(crate) fn add_changes(&mut self, id: ChainId, after: u64, pieces: Vec<Piece>) {
+        let (Some(track), Some(end)) = (self.open.get(&id), pieces.last().map(|it| it.last)) else {
+            return;
+        };
+        // The track may have begun again since the order, and a replica that has dropped entries ends early.
+        let is_merge = (after..=end).contains(&track.end)
+            && after < track.end
+            && self.mergeable(id, track).is_some_and(|(base_index, mut known)| {
+                after <= base_index || known.any(|it| it.last == after)
+            });
+        let Some(track) = self.open.get_mut(&id).filter(|it| is_merge || it.end == after) else {
+            return;
+        };
+        if is_merge {
+            track.changes.retain(|it| it.last <= after);
+            track.merged_after = Some(after.min(track.merged_after.unwrap_or(after)));
+        }
+        track.changes.extend(pieces);
+        track.end = end;
+    }
+
+    /// The index of a track's published base, and all of its changes. None while a manifest could not express a merge.
+    fn mergeable<'a>(
+        &'a self,
+        id: ChainId,
+        track: &'a Track,
+    ) -> Option<(u64, impl DoubleEndedIterator<Item = &'a Piece>)> {
+        let may_merge = track.is_published && !self.point.head.is_of_first_format();
+        let chain = self.point.chains.get(&id).filter(|_| may_merge)?;
+        Some((chain.base_index, unmerged(chain, track.merged_after).iter().chain(&track.changes)))
+    }
+
     /// Whether the store has all bases and entries of a cut. None if it lacks more than the bases in flight.
     pub(crate) fn has_data_of(&self, cut: &ArchiveCut) -> Option<bool> {
         let mut has_bases = true;
@@ -102,22 +172,25 @@ impl Tracks {
                 self.open.remove(id);
             }
         }
-        manifest.head = self.next_head(cut, uploading);
+        // The level may have risen between the cut and its uploads.
+        let is_compressed = manifest.pieces().any(|it| it.inflated_bytes > 0);
+        let format = if is_compressed { FORMAT } else { self.point.head.format };
+        manifest.head = self.next_head(cut, uploading, format);
         let (difference, point) = (manifest.to_bytes(), &mut self.point);
         point.advance(manifest).expect("only a published chain is extended");
         self.full_after_bytes = self.full_after_bytes.saturating_sub(difference.len());
         let head = &mut point.head;
         if self.full_after_bytes > 0
-            && head.end_ms < self.full_at_ms
+            && head.elapsed_ms() < self.full_at_ms
             && head.number - head.last_full < MANIFESTS_MAX
         {
             return difference;
         }
         head.last_full = head.number;
-        let chains = point.chains.values().cloned().collect();
-        let full = PointManifest { head: head.clone(), chains, removed: Vec::new() }.to_bytes();
-        (self.full_after_bytes, self.full_at_ms) =
-            (4 * full.len(), head.end_ms.saturating_add(head.retention_ms / 4));
+        let series_ms = head.thinning.map_or(head.retention_ms, |it| it.after_ms);
+        self.full_at_ms = head.elapsed_ms().saturating_add(series_ms / 4);
+        let full = point.full_manifest();
+        self.full_after_bytes = 4 * full.len();
         full
     }
 
@@ -125,6 +198,8 @@ impl Tracks {
     fn next_chain(&mut self, id: ChainId, state: StateInfo) -> Option<Chain> {
         let track = self.open.get_mut(&id)?;
         let published = self.point.chains.get(&id).filter(|_| track.is_published);
+        let merged_after = track.merged_after.take();
+        let earlier = published.map_or(&[][..], |it| unmerged(it, merged_after));
         let mut chain = Chain {
             state,
             member: id.1,
@@ -134,20 +209,26 @@ impl Tracks {
         let Some((base_index, base)) = track.base.take_if(|it| it.0 <= state.applied) else {
             let has_changed =
                 published?.state.applied != state.applied || !chain.changes.is_empty();
-            return has_changed.then_some(Chain { is_extension: true, ..chain });
+            let mut merged_pieces = (published?.changes.len() - earlier.len()) as u64;
+            if merged_pieces > 0
+                && !earlier.is_empty()
+                && self.mutants.has("merges_a_piece_too_many")
+            {
+                merged_pieces += 1;
+            }
+            return has_changed.then_some(Chain { is_extension: true, merged_pieces, ..chain });
         };
-        let changes = published.into_iter().flat_map(|it| &it.changes).chain(&chain.changes);
+        let changes = earlier.iter().chain(&chain.changes);
         chain.changes = changes.filter(|it| it.last > base_index).cloned().collect();
         (track.start, track.is_published) = (base_index, true);
         Some(Chain { base_index, base, ..chain })
     }
 
-    fn next_head(&self, cut: ArchiveCut, uploading: Option<u64>) -> PointHead {
+    fn next_head(&self, cut: ArchiveCut, uploading: Option<u64>, format: u32) -> PointHead {
         let (ArchiveCut { mut head, positions }, before) = (cut, &self.point.head);
         (head.number, head.last_full) = (before.number + 1, before.last_full);
-        (head.previous_end_ms, head.end_ms) = (before.end_ms, head.end_ms.max(before.end_ms + 1));
-        let follows_gap = before.number == 0 || head.end_ms > before.covers_until_ms();
-        head.first_after_gap = if follows_gap { head.number } else { before.first_after_gap };
+        head.format = format.max(format_at(head.level));
+        self.date(&mut head);
         let unnamed = self
             .open
             .values()
@@ -171,4 +252,36 @@ impl Tracks {
         }
         head
     }
+
+    /// Relates the times of the next point to those of the newest.
+    fn date(&self, head: &mut PointHead) {
+        let before = &self.point.head;
+        let is_set_back = head.end_ms.saturating_add(CLOCK_LAG_MS_MAX) < before.end_ms
+            && !head.is_of_first_format()
+            && !self.mutants.has("never_dates_back");
+        if !is_set_back {
+            head.end_ms = head.end_ms.max(before.end_ms + 1);
+        }
+        let follows_gap =
+            before.number == 0 || is_set_back || head.end_ms > before.covers_until_ms();
+        head.previous_end_ms = before.end_ms;
+        head.first_after_gap = if follows_gap { head.number } else { before.first_after_gap };
+        if head.is_of_first_format() {
+            return;
+        }
+        head.first_after_set_back =
+            if is_set_back { head.number } else { before.first_after_set_back };
+        head.elapsed_ms = if before.end_ms == 0 || self.mutants.has("prunes_by_the_clock") {
+            head.end_ms
+        } else {
+            before.elapsed_ms()
+                + if follows_gap { head.interval_ms } else { head.end_ms - before.end_ms }
+        };
+    }
+}
+
+/// The changes of a chain that a merge has not replaced.
+fn unmerged(chain: &Chain, merged_after: Option<u64>) -> &[Piece] {
+    let after = merged_after.unwrap_or(u64::MAX);
+    &chain.changes[..chain.changes.partition_point(|it| it.last <= after)]
 }

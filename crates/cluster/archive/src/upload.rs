@@ -1,4 +1,4 @@
-//! Writes bases and changes to the store. Reading, encoding, encrypting and hashing run off the event loops.
+//! Writes bases and changes to the store. Reading, encoding, compressing, encrypting and hashing run off the event loops.
 //!
 //! A large piece is an object of its own. Small pieces share a *pack*, so that many quiet partitions need few requests.
 
@@ -9,8 +9,10 @@ use quorate_core::SortedMap;
 use quorate_multiraft::EventLoop;
 use quorate_multiraft::backup::Exported;
 use quorate_multiraft::model::EngineError;
+use quorate_root::levels::LEAN_ARCHIVE;
 
 use crate::calls::{CopyEntries, EntrySpan, UploadedGroup};
+use crate::compression::compress;
 use crate::format::{digest_of, encode_entries, put_frame};
 use crate::member::MemberArchiver;
 use crate::settings::recipients_of;
@@ -35,6 +37,7 @@ struct Uploader<'a> {
     member: &'a MemberArchiver,
     archive: Archive,
     recipients: Vec<Recipient>,
+    may_compress: bool,
     number: u64,
     pieces: SortedMap<u32, Vec<Piece>>,
     pack: Vec<u8>,
@@ -67,6 +70,7 @@ pub(crate) fn upload<'a>(
             member,
             archive,
             recipients,
+            may_compress: member.node.status().await?.level >= LEAN_ARCHIVE,
             number,
             pieces,
             pack: Vec::new(),
@@ -176,17 +180,23 @@ impl Uploader<'_> {
     /// Returns a piece that only names the object.
     async fn put(&self, mut content: Vec<u8>) -> Result<Piece, ArchiveError> {
         let (node, recipients) = (&self.member.node, self.recipients.clone());
+        let may_compress = self.may_compress;
         let seal = move || {
+            let mut inflated_bytes = 0;
+            if may_compress && let Some(block) = compress(&content) {
+                (inflated_bytes, content) = (content.len() as u64, block);
+            }
             if !recipients.is_empty() {
                 content = quorate_age::encrypt(&recipients, &content)?;
             }
-            Ok::<_, quorate_age::Error>((digest_of(&content), content))
+            Ok::<_, quorate_age::Error>((digest_of(&content), content, inflated_bytes))
         };
-        let (digest, content) = node.run_blocking(seal).await??;
+        let (digest, content, inflated_bytes) = node.run_blocking(seal).await??;
         let piece = Piece {
             number: self.number,
             digest,
             object_bytes: content.len() as u64,
+            inflated_bytes,
             ..Piece::default()
         };
         let name = piece.object();

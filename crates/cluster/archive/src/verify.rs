@@ -4,8 +4,9 @@ use futures_util::future::join_all;
 use quorate_age::Identity;
 use quorate_core::{SortedMap, SortedSet};
 
-use crate::format::point_name;
+use crate::format::{KEPT, POINTS, THINNED, point_name};
 use crate::reader::REQUESTS_AT_ONCE;
+use crate::search::StoredPoints;
 use crate::{
     Archive, ArchiveError, ArchiveFuture, Chain, Piece, PointHead, PointReader, RestorePoint,
     StoreError,
@@ -26,6 +27,18 @@ pub struct Verified {
     pub undecrypted: u64,
     /// The message of each fault, with the newest manifest that leads to it.
     pub faults: SortedMap<String, u64>,
+    /// If there are faults: the newest point, up to the checked ones, that has none of them and lacks no object.
+    pub newest_whole: Option<PointHead>,
+}
+
+/// The points that pruning must keep, each list in ascending order.
+struct Retained {
+    /// The first number in `points/`. Its manifest may be missing.
+    first: u64,
+    /// The number after the last one there.
+    end: u64,
+    thinned: Vec<u64>,
+    kept: Vec<u64>,
 }
 
 /// Goes from the newest manifest to the oldest.
@@ -39,6 +52,8 @@ struct Verifier<'a> {
     /// The same for the manifests after that one. Forgetting still later objects bounds the memory.
     named_later: SortedSet<String>,
     unread: Vec<UnreadObject>,
+    /// The faults of data objects, by their names.
+    altered: SortedMap<String, ArchiveError>,
 }
 
 struct UnreadObject {
@@ -49,7 +64,7 @@ struct UnreadObject {
 }
 
 impl Archive {
-    /// Reads all objects of one point, or of all points within the retention. With identities, it also decrypts them.
+    /// Reads all objects of one point, or of all points that pruning keeps. With identities, it also decrypts them.
     ///
     /// A missing or damaged object and a wrong key are [faults](Verified::faults). A failure of the store is an error.
     pub fn verify<'a>(
@@ -59,9 +74,17 @@ impl Archive {
         report: &'a mut (dyn FnMut(&Verified) + Send),
     ) -> ArchiveFuture<'a, Verified> {
         Box::pin(async move {
-            let (result, named, named_later, unread) = Default::default();
-            let mut verifier =
-                Verifier { archive: self, identities, report, result, named, named_later, unread };
+            let (result, named, named_later, unread, altered) = Default::default();
+            let mut verifier = Verifier {
+                archive: self,
+                identities,
+                report,
+                result,
+                named,
+                named_later,
+                unread,
+                altered,
+            };
             match only {
                 Some(point) => {
                     verifier.add_point(&point.head, point.chains.values().cloned().collect());
@@ -69,35 +92,81 @@ impl Archive {
                 }
                 None => verifier.read_retained_points().await?,
             }
+            if !verifier.result.faults.is_empty() {
+                let end = only.map_or(u64::MAX, |it| it.head.number + 1);
+                verifier.result.newest_whole = self.whole_without(&verifier.altered, end).await?;
+            }
             Ok(verifier.result)
         })
     }
 
-    /// The first point that pruning must keep, and the stored points from there on.
-    async fn retained(&self) -> Result<(u64, Vec<u64>), ArchiveError> {
-        let mut numbers = self.numbers().await?;
-        let newest = *numbers.last().ok_or(ArchiveError::NoPoint)?;
-        let mut first = numbers[0];
+    async fn retained(&self) -> Result<Retained, ArchiveError> {
+        let points = StoredPoints::read(self).await?;
+        let (mut first, end, mut first_thinned) = (points.series.start, points.series.end, 0);
         // A manifest that cannot be read here is reported later.
-        if let Ok(newest) = self.head(newest).await
-            && let Ok(oldest) =
-                self.head_at(&numbers, newest.end_ms.saturating_sub(newest.retention_ms)).await
-        {
-            first = oldest.last_full;
+        if let Some(newest) = points.only_series().head_before(end).await? {
+            let (from_ms, series_ms) = newest.retained_from_ms(None);
+            let passes = |it: &PointHead| it.elapsed_ms() <= series_ms;
+            let needed = points.only_series().last_where(first, end, &passes).await?;
+            first = needed.map_or(first, |it| it.last_full);
+            let expired = points.last_where(1, first, &|it| it.elapsed_ms() <= from_ms).await?;
+            first_thinned = expired.map_or(0, |it| it.number);
         }
-        numbers.retain(|it| *it >= first);
-        Ok((first, numbers))
+        let StoredPoints { mut thinned, kept, .. } = points;
+        thinned.retain(|it| *it >= first_thinned);
+        Ok(Retained { first, end, thinned, kept })
     }
 }
 
 impl Verifier<'_> {
+    /// A fault belongs to the first point that shows it, so the points that last longest come first.
     async fn read_retained_points(&mut self) -> Result<(), ArchiveError> {
+        let Retained { first, end, thinned, kept } = self.archive.retained().await?;
+        let numbers = self.archive.numbers_in(POINTS, first, end).await?;
+        let mut distinct = SortedSet::<u64>::new();
+        distinct
+            .extend(thinned.iter().chain(&kept).filter(|it| numbers.binary_search(it).is_err()));
+        let count = (numbers.len() + distinct.len()) as u64;
+        if count == 0 {
+            return Err(ArchiveError::NoPoint);
+        }
+        self.result.points_left = (numbers.len() + thinned.len() + kept.len()) as u64;
+        self.read_copies(KEPT, &kept).await?;
+        self.read_series(first, &numbers).await?;
+        self.read_copies(THINNED, &thinned).await?;
+        self.result.points = self.result.points.min(count);
+        if !self.result.faults.is_empty() {
+            // Points may have been pruned or released meanwhile.
+            let Retained { first, thinned, kept, .. } = self.archive.retained().await?;
+            self.result
+                .faults
+                .retain(|_, it| *it >= first || thinned.contains(it) || kept.contains(it));
+        }
+        Ok(())
+    }
+
+    async fn read_copies(
+        &mut self,
+        folder: &'static str,
+        numbers: &[u64],
+    ) -> Result<(), ArchiveError> {
+        for &number in numbers.iter().rev() {
+            self.result.points_left -= 1;
+            match self.archive.manifest(folder, number).await {
+                Err(error) if error.is_missing() => {}
+                Err(error) => self.add_fault(number, error)?,
+                Ok(manifest) => self.add_point(&manifest.head, manifest.chains),
+            }
+            self.read_objects().await?;
+        }
+        Ok(())
+    }
+
+    async fn read_series(&mut self, first: u64, numbers: &[u64]) -> Result<(), ArchiveError> {
         let archive = self.archive;
-        let (first, numbers) = archive.retained().await?;
-        self.result.points_left = numbers.len() as u64;
         let mut later = None::<PointHead>;
         for batch in numbers.rchunks(REQUESTS_AT_ONCE) {
-            let reads = Vec::from_iter(batch.iter().map(|it| archive.manifest(*it)));
+            let reads = Vec::from_iter(batch.iter().map(|it| archive.manifest(POINTS, *it)));
             let manifests = join_all(reads).await;
             for (&number, manifest) in batch.iter().zip(manifests).rev() {
                 self.result.points_left -= 1;
@@ -125,11 +194,6 @@ impl Verifier<'_> {
             }
             (self.report)(&self.result);
             self.read_objects().await?;
-        }
-        if !self.result.faults.is_empty() {
-            // The oldest points may have been pruned meanwhile.
-            let (first, _) = archive.retained().await?;
-            self.result.faults.retain(|_, point| *point >= first);
         }
         Ok(())
     }
@@ -163,13 +227,13 @@ impl Verifier<'_> {
                 batch.iter().zip(objects)
             {
                 match object {
-                    Err(error) => self.add_fault(*point, error)?,
+                    Err(error) => self.add_altered(*point, piece, error)?,
                     Ok(bytes)
                         if *is_encrypted
                             && *has_key
                             && quorate_age::decrypt(self.identities, &bytes).is_err() =>
                     {
-                        self.add_fault(*point, ArchiveError::Damaged(piece.object()))?;
+                        self.add_altered(*point, piece, ArchiveError::Damaged(piece.object()))?;
                     }
                     Ok(bytes) => {
                         self.result.objects += 1;
@@ -181,6 +245,16 @@ impl Verifier<'_> {
             (self.report)(&self.result);
         }
         Ok(())
+    }
+
+    fn add_altered(
+        &mut self,
+        point: u64,
+        piece: &Piece,
+        error: ArchiveError,
+    ) -> Result<(), ArchiveError> {
+        self.altered.insert(piece.object(), error.clone());
+        self.add_fault(point, error)
     }
 
     /// Returns an error that says nothing about the archive's soundness.

@@ -6,9 +6,10 @@ mod profile;
 mod tests;
 mod transport;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +30,8 @@ const RETRIES_MAX: usize = 3;
 const RETRY_WITHIN: Duration = Duration::from_secs(10);
 /// The start of the names of the objects that test conditional writes. Listings hide them.
 const PROBE: &str = ".probe-";
+/// So many listings can go on with a token at the same time.
+const NEXT_PAGES_MAX: usize = 8;
 /// The variables that `object_store` interprets by itself.
 const PASSED_VARIABLES: &[&str] = &[
     "AWS_VIRTUAL_HOSTED_STYLE_REQUEST",
@@ -49,6 +52,8 @@ pub(crate) struct Bucket {
     /// The start of the message for credentials that cannot be fetched.
     without_credentials: &'static str,
     obeys_conditions: AtomicBool,
+    /// The last pages that had more: the folder, the last name, and the server's token for the next page.
+    next_pages: Mutex<VecDeque<(String, String, String)>>,
 }
 
 /// The environment of this process.
@@ -125,6 +130,7 @@ impl Bucket {
             prefix: KeyPrefix::new(prefix)?,
             without_credentials,
             obeys_conditions: AtomicBool::new(false),
+            next_pages: Mutex::default(),
         })
     }
 
@@ -187,7 +193,11 @@ impl Bucket {
     async fn list_page(&self, query: &ListQuery) -> Result<Page, StoreError> {
         let prefix = format!("{}{}", self.prefix.0, query.folder);
         let offset = safe_offset(query).map(|offset| format!("{prefix}{offset}"));
-        let mut options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
+        // An offset ends before the first `-`, so it would list all objects of a large base again for each page.
+        let page_token = self.take_token(query);
+        let offset = offset.filter(|_| page_token.is_none());
+        let mut options =
+            PaginatedListOptions { offset, page_token, ..PaginatedListOptions::default() };
         let (mut page, mut greatest) = (Page::default(), String::new());
         loop {
             let (client, used_token) = (self.client().await?, options.page_token.clone());
@@ -208,6 +218,11 @@ impl Bucket {
             page.has_more = page_token.is_some();
             let may_end = !greatest.is_empty() && !greatest[query.folder.len()..].contains('/');
             if may_end || !page.has_more {
+                let mut next_pages = self.next_pages();
+                next_pages.truncate(NEXT_PAGES_MAX - 1);
+                if let Some(token) = page_token {
+                    next_pages.push_front((query.folder.clone(), greatest, token));
+                }
                 return Ok(page);
             }
             if page_token == used_token {
@@ -215,6 +230,17 @@ impl Bucket {
             }
             options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
         }
+    }
+
+    /// A token is used only once, so the repetition of a failed listing does not depend on it.
+    fn take_token(&self, query: &ListQuery) -> Option<String> {
+        let mut next_pages = self.next_pages();
+        let place = next_pages.iter().position(|it| it.0 == query.folder && it.1 == query.after)?;
+        next_pages.remove(place).map(|it| it.2)
+    }
+
+    fn next_pages(&self) -> MutexGuard<'_, VecDeque<(String, String, String)>> {
+        self.next_pages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -41,6 +41,20 @@ pub struct ArchiveSettings {
     /// The encoded flags of `serve` that were last applied. The same flags are not applied again.
     #[prost(bytes = "vec", tag = "9")]
     pub applied_flags: Vec<u8>,
+    /// Without it, all points within the retention stay. It belongs to feature level 21.
+    #[prost(message, optional, tag = "13")]
+    pub thinning: Option<Thinning>,
+}
+
+/// How the old restore points are thinned out.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
+pub struct Thinning {
+    /// All points stay for this long.
+    #[prost(uint64, tag = "1")]
+    pub after_ms: u64,
+    /// Of the older points, one stays in each period of this length.
+    #[prost(uint64, tag = "2")]
+    pub every_ms: u64,
 }
 
 /// The keyspaces that an archive leaves out.

@@ -1,6 +1,7 @@
 //! An event loop's part in the archive: it keeps applied entries until they are uploaded, and pauses commits for a cut.
 //!
 //! The entries are kept only in memory, within a limit. So a store that is down costs no disk space, and delays no write.
+//! The last few stored entries stay too while there is room, so that small pieces can be uploaded again as one.
 //! `docs/internals/archive.md` has the design.
 
 use std::collections::VecDeque;
@@ -18,6 +19,9 @@ use crate::{Context, FIRST_INDEX, GUEST, Host, Model, Replica, ReplicaMemory, Sh
 /// Stands for root where a [`StateInfo`] names a data model.
 pub const ROOT_KIND: Kind = Kind(255);
 
+/// A group keeps at most so many bytes of entries that are stored already.
+pub const STORED_BYTES_MAX: usize = 512 << 10;
+
 /// One step copies entries up to about this much memory.
 const COPIED_BYTES_MAX: usize = 4 << 20;
 
@@ -33,7 +37,7 @@ pub struct LogPosition {
     /// The entries from here to `commit` can be copied.
     #[prost(uint64, tag = "3")]
     pub first: u64,
-    /// The first entry that is kept for the archive.
+    /// The first entry that is kept until the archive has it.
     #[prost(uint64, optional, tag = "4")]
     pub first_kept: Option<u64>,
     /// Whether a view of the state can be taken.
@@ -66,6 +70,8 @@ pub trait ArchivedGroups {
 pub struct LoopArchive {
     kept: SortedMap<GroupId, KeptEntries>,
     kept_bytes: usize,
+    /// The part of those bytes that is stored already.
+    stored_bytes: usize,
     memory: Part,
     /// How many records the guest machine has written in this run.
     guest_index: u64,
@@ -83,6 +89,8 @@ struct KeptEntries {
     first: u64,
     entries: VecDeque<Entry>,
     bytes: usize,
+    /// So many of the first entries are stored already, and have so many bytes.
+    stored: (usize, usize),
 }
 
 impl LoopArchive {
@@ -90,6 +98,7 @@ impl LoopArchive {
         LoopArchive {
             kept: SortedMap::new(),
             kept_bytes: 0,
+            stored_bytes: 0,
             memory: memory.archive_part(),
             guest_index: 0,
             pauses: 0,
@@ -114,7 +123,7 @@ impl LoopArchive {
 
     /// Whether the kept entries should be uploaded before the next restore point.
     pub fn is_filling(&self) -> bool {
-        self.kept_bytes > self.memory.fair_share() / 4
+        self.kept_bytes - self.stored_bytes > self.memory.fair_share() / 4
     }
 
     /// The committed entries after `after`, up to `last` or a limit of bytes. There are none if the first is gone.
@@ -132,17 +141,28 @@ impl LoopArchive {
         entries
     }
 
-    /// Drops a group's entries up to `last`.
+    /// Notes that a group's entries up to `last` are stored. All groups together keep such entries in a quarter of the memory.
     pub fn release(&mut self, group: GroupId, last: u64) {
+        let bytes_max = STORED_BYTES_MAX.min(self.memory.fair_share() / 4 / self.kept.len().max(1));
         let Some(kept) = self.kept.get_mut(&group) else { return };
-        while kept.first <= last
-            && let Some(entry) = kept.entries.pop_front()
+        self.kept_bytes -= kept.bytes;
+        self.stored_bytes -= kept.stored.1;
+        let mut newly_stored = 0;
+        while kept.first + kept.stored.0 as u64 <= last
+            && let Some(entry) = kept.entries.get(kept.stored.0)
         {
-            kept.first += 1;
-            kept.bytes -= entry.memory_bytes();
-            self.kept_bytes -= entry.memory_bytes();
+            kept.stored = (kept.stored.0 + 1, kept.stored.1 + entry.memory_bytes());
+            newly_stored += 1;
         }
-        kept.entries.shrink_to(2 * kept.entries.len());
+        kept.drop_stored(bytes_max);
+        // These entries may stay for hours, and a payload may be a slice of a much larger buffer.
+        for entry in
+            kept.entries.range_mut(kept.stored.0.saturating_sub(newly_stored)..kept.stored.0)
+        {
+            entry.payload = Bytes::copy_from_slice(&entry.payload);
+        }
+        self.kept_bytes += kept.bytes;
+        self.stored_bytes += kept.stored.1;
         if kept.entries.is_empty() {
             self.kept.remove(&group);
         }
@@ -153,6 +173,7 @@ impl LoopArchive {
     pub fn retain(&mut self, stays: &dyn Fn(GroupId, usize) -> bool) {
         self.kept.retain(|group, kept| stays(*group, kept.bytes));
         self.kept_bytes = self.kept.values().map(|it| it.bytes).sum();
+        self.stored_bytes = self.kept.values().map(|it| it.stored.1).sum();
         self.memory.set(self.kept_bytes);
     }
 
@@ -187,7 +208,9 @@ impl LoopArchive {
             state,
             commit,
             first,
-            first_kept: kept.map(|it| it.first),
+            first_kept: kept
+                .filter(|it| it.stored.0 < it.entries.len())
+                .map(|it| it.first + it.stored.0 as u64),
             ..LogPosition::default()
         }
     }
@@ -196,17 +219,35 @@ impl LoopArchive {
         let kept = self.kept.entry(group).or_default();
         if kept.first + kept.entries.len() as u64 != first {
             self.kept_bytes -= kept.bytes;
+            self.stored_bytes -= kept.stored.1;
             *kept = KeptEntries { first, ..KeptEntries::default() };
         }
         let bytes: usize = entries.iter().map(Entry::memory_bytes).sum();
         kept.entries.extend(entries.iter().cloned());
         kept.bytes += bytes;
         self.kept_bytes += bytes;
+        if self.kept_bytes > self.memory.fair_share() && self.stored_bytes > 0 {
+            self.kept.values_mut().for_each(|it| it.drop_stored(0));
+            self.retain(&|_, bytes| bytes > 0);
+        }
         if self.kept_bytes > self.memory.fair_share() {
             // The busiest groups will need new bases. The quiet ones keep theirs.
             let average = self.kept_bytes / self.kept.len();
             self.retain(&|_, bytes| bytes < average);
         }
+    }
+}
+
+impl KeptEntries {
+    fn drop_stored(&mut self, bytes_max: usize) {
+        while self.stored.1 > bytes_max
+            && let Some(entry) = self.entries.pop_front()
+        {
+            self.first += 1;
+            self.bytes -= entry.memory_bytes();
+            self.stored = (self.stored.0 - 1, self.stored.1 - entry.memory_bytes());
+        }
+        self.entries.shrink_to(2 * self.entries.len());
     }
 }
 
@@ -328,6 +369,12 @@ mod tests {
         assert_eq!(archive.copy(busy, None, 10, 12).len(), 2);
         archive.release(busy, 12);
         archive.release(quiet, 7);
-        assert_eq!((archive.kept_bytes, archive.kept.len()), (0, 0));
+        assert_eq!(
+            (archive.kept_bytes, archive.stored_bytes),
+            (entries[0].memory_bytes(), archive.kept_bytes)
+        );
+        assert_eq!(archive.copy(quiet, None, 6, 9), entries);
+        (13..=22).for_each(|index| archive.keep(busy, index, &entries));
+        assert_eq!((archive.stored_bytes, archive.copy(busy, None, 12, 22).len()), (0, 10));
     }
 }

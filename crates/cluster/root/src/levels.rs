@@ -76,6 +76,9 @@ pub const ALL_CLUSTERS: Level = Level(21);
 /// The level from which on root's membership may have the cluster's identity.
 pub const IDENTITY: Level = Level(21);
 
+/// The level from which on an archive is compressed, merges its small pieces, and may be thinned out: version 2 of its format.
+pub const LEAN_ARCHIVE: Level = Level(21);
+
 /// The level from which on a node's logs and partitions may have blobs.
 pub const BLOBS: Level = Level(20);
 

@@ -41,6 +41,8 @@ pub(crate) struct Duties {
     pub(crate) sleeps: Option<Range<Duration>>,
     /// If set, each message to a peer takes a time from this range longer.
     pub(crate) peer_delays: Option<Range<Duration>>,
+    /// By how many milliseconds cluster time is ahead for all duties.
+    pub(crate) clock_ahead_ms: Arc<Mutex<u64>>,
     mutants: Mutants,
     boot: Boot,
     running: SortedMap<NodeId, Running>,
@@ -87,6 +89,7 @@ impl Duties {
             requests_per_failure: |_| None,
             sleeps: None,
             peer_delays: None,
+            clock_ahead_ms: Arc::default(),
             mutants,
             boot: Box::new(boot),
             running,
@@ -208,7 +211,12 @@ impl Workload<Node> for Duties {
         let machine = machines.machine_of(node);
         let is_up = |number| clients.cluster().state(machines.node(machine, number)).is_some();
         if self.node(machine).is_none() && (0..machines.loops).all(is_up) {
-            let process = SimulatedProcess::start(machine, self.mutants, clients);
+            let process = SimulatedProcess::start(
+                machine,
+                self.mutants,
+                self.clock_ahead_ms.clone(),
+                clients,
+            );
             let (node, mut services) = (LocalNode::new(process.clone()), PeerServices::default());
             node.set_key_shards(&RangeReader);
             quorate_duties::tickets::serve(&node, &mut services);

@@ -658,6 +658,14 @@ pub struct SetArchiveRequest {
     /// "redis", "eventual", "kafka", "topic/NAME", "topic/PREFIX\*" or "none". They replace the earlier names.
     #[prost(string, repeated, tag = "7")]
     pub excluded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Of the points that are older than the first time, only one stays in each period of the second.
+    #[prost(uint64, tag = "11")]
+    pub thin_after_ms: u64,
+    #[prost(uint64, tag = "12")]
+    pub thin_to_ms: u64,
+    /// Ends the thinning.
+    #[prost(bool, tag = "13")]
+    pub no_thinning: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ArchiveRequest {}
@@ -711,6 +719,11 @@ pub struct ArchiveResponse {
     pub error: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "19")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Both are 0 without thinning.
+    #[prost(uint64, tag = "23")]
+    pub thin_after_ms: u64,
+    #[prost(uint64, tag = "24")]
+    pub thin_to_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpeningsRequest {}

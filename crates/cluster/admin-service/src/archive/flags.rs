@@ -40,6 +40,14 @@ pub struct ArchiveFlags {
     #[arg(long, value_name = "TIME", env = "QUORATE_BACKUP_INTERVAL")]
     backup_interval: Option<String>,
 
+    /// Thin out the restore points that are older than this
+    #[arg(long, value_name = "TIME", env = "QUORATE_BACKUP_THIN_AFTER")]
+    backup_thin_after: Option<String>,
+
+    /// The time between two restore points that thinning leaves [default: 1h]
+    #[arg(long, value_name = "TIME", env = "QUORATE_BACKUP_THIN_TO")]
+    backup_thin_to: Option<String>,
+
     /// Encrypt the archive to these public keys, from `quorate backup keygen`
     #[arg(long, value_name = "KEYS", value_delimiter = ',', env = "QUORATE_BACKUP_RECIPIENT")]
     backup_recipient: Vec<String>,
@@ -63,6 +71,8 @@ impl ArchiveFlags {
             url: self.backup_url.unwrap_or_default(),
             retention_ms: ms("backup-retention", self.backup_retention)?,
             interval_ms: ms("backup-interval", self.backup_interval)?,
+            thin_after_ms: ms("backup-thin-after", self.backup_thin_after)?,
+            thin_to_ms: ms("backup-thin-to", self.backup_thin_to)?,
             recipients: self.backup_recipient,
             excluded: self.backup_exclude,
             ..Default::default()

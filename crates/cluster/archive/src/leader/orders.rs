@@ -134,6 +134,7 @@ impl ArchiveLeader<'_> {
                 && !busy_nodes.contains(&source.node)
                 && !busy_chains.contains(id)
             {
+                span.after = self.tracks.next_upload_after(*id, track, source.position.first);
                 span.last = source.position.commit;
                 orders.entry(source.node).or_default().push(span);
             }
@@ -259,13 +260,11 @@ impl ArchiveLeader<'_> {
         }
         for span in &upload.spans {
             let (id, pieces) = (chain_id(span.group, upload.node), stored.remove(&span.group));
-            let Some(track) = self.tracks.open.get_mut(&id) else { continue };
             if !upload.is_base {
-                // The track may have begun again since the order.
-                let pieces = pieces.filter(|_| span.after == track.end);
-                track.changes.extend(pieces.unwrap_or_default());
-                track.end = track.changes.last().map_or(track.end, |it| it.last);
-            } else if track.upload.take_if(|it| *it == upload.id).is_some() {
+                self.tracks.add_changes(id, span.after, pieces.unwrap_or_default());
+            } else if let Some(track) = self.tracks.open.get_mut(&id)
+                && track.upload.take_if(|it| *it == upload.id).is_some()
+            {
                 if pieces.is_none() && has_succeeded {
                     self.unreadable.insert((span.group, upload.node), now + AVOIDED_FOR);
                 }

@@ -5,16 +5,18 @@
 //! | `archive/store.rs` | the store and its faults |
 //! | `archive/points.rs` | the rules for manifests, objects and positions |
 //! | `archive/replay.rs` | the rules for restored data |
+//! | `archive/retention.rs` | the rules for pruning, under a wrong clock and with thinning |
 
 mod points;
 mod replay;
+mod retention;
 mod store;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use quorate_archive::{ArchiveSettings, set_archive};
+use quorate_archive::{Archive, ArchiveSettings, Thinning, set_archive};
 use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_kv::request::Response;
 use quorate_node::service::NodeResponse;
@@ -40,6 +42,8 @@ pub(crate) struct ArchiveTrial {
     settings: ArchiveSettings,
     /// Whether the writers of [backups](super) run. A script has its own.
     has_writers: bool,
+    /// Whether the clock is a year ahead for three seconds in nine, until the faults end.
+    moves_clock: bool,
     ledger: SharedLedger,
     /// The operator and each writer in flight hold a clone of their counter.
     in_flight: [Arc<()>; 3],
@@ -70,6 +74,7 @@ impl ArchiveTrial {
                 ..ArchiveSettings::default()
             },
             has_writers: false,
+            moves_clock: false,
             ledger,
             in_flight: Default::default(),
             points: PointJudge::default(),
@@ -83,7 +88,10 @@ impl ArchiveTrial {
     pub(crate) fn of_seed(seed: u64, mutants: Mutants, is_calm: bool) -> Self {
         let mut trial = ArchiveTrial::new(mutants, [1_000, 500, 200][(seed % 3) as usize], 3_000);
         trial.set_fault(if is_calm { StoreFault::None } else { StoreFault::Random });
-        ArchiveTrial { has_writers: true, ..trial }
+        if seed % 4 >= 2 {
+            trial.thin_out(1_500, 1_200, 6_000);
+        }
+        ArchiveTrial { has_writers: true, moves_clock: seed % 5 < 2, ..trial }
     }
 
     /// With some seeds, an outage of the store outlasts the memory for entries.
@@ -94,6 +102,33 @@ impl ArchiveTrial {
 
     pub(crate) fn set_fault(&mut self, fault: StoreFault) {
         self.store.fault = fault;
+    }
+
+    /// To be called before the archive is set.
+    pub(crate) fn thin_out(&mut self, after_ms: u64, every_ms: u64, retention_ms: u64) {
+        (self.settings.thinning, self.settings.retention_ms) =
+            (Some(Thinning { after_ms, every_ms }), retention_ms);
+    }
+
+    /// Keeps the newest point for good, as an operator does. Returns whether that has worked.
+    pub(crate) fn keep_newest(&mut self) -> bool {
+        let archive = store::immediately(Archive::open(self.store.objects.clone()));
+        let is_kept = archive.is_ok_and(|it| store::immediately(it.keep(self.points())).is_ok());
+        self.check_store().is_ok() && is_kept
+    }
+
+    pub(crate) fn set_clock(&mut self, is_a_year_ahead: bool) {
+        *lock(&self.duties.clock_ahead_ms) = u64::from(is_a_year_ahead) * retention::YEAR_MS;
+    }
+
+    /// How many points have lived on in a thinned or kept copy.
+    pub(crate) fn outlasting(&self) -> u64 {
+        self.points.retention.outlasting
+    }
+
+    /// How often a chain has merged its small pieces.
+    pub(crate) fn merges(&self) -> u64 {
+        self.points.retention.merges
     }
 
     /// The number of the newest point.
@@ -154,6 +189,8 @@ impl Part for ArchiveTrial {
             ("restore points checked", self.points()),
             ("restore points replayed", self.replays.count),
             ("new bases in the archive", self.new_bases()),
+            ("merged pieces in the archive", self.merges()),
+            ("restore points that thinning has left", self.outlasting()),
             ("objects pruned", self.points.pruned),
             ("failed requests to the archive's store", self.store.failures),
         ]
@@ -185,6 +222,11 @@ impl Workload<Node> for ArchiveTrial {
             self.replays
                 .acknowledged
                 .push((clients.now().0 / 1_000_000, lock(&self.ledger).acknowledged.clone()));
+            if self.moves_clock {
+                self.set_clock(
+                    self.healed_ms.is_none() && clients.now().since_start().as_secs() % 9 >= 6,
+                );
+            }
             self.start_tasks(clients);
             clients.wake_after(TICK_EVERY, TICK);
         }

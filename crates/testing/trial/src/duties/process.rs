@@ -42,6 +42,7 @@ pub(super) struct SimulatedProcess {
     mutants: Mutants,
     started_at: Time,
     now: Mutex<Time>,
+    clock_ahead_ms: Arc<Mutex<u64>>,
     rng: Mutex<Rng>,
     /// None after a crash.
     effects: Mutex<Option<Vec<Effect>>>,
@@ -54,6 +55,7 @@ impl SimulatedProcess {
     pub(super) fn start(
         me: NodeId,
         mutants: Mutants,
+        clock_ahead_ms: Arc<Mutex<u64>>,
         clients: &mut Clients<'_, Node>,
     ) -> Arc<Self> {
         Arc::new_cyclic(|this| SimulatedProcess {
@@ -63,6 +65,7 @@ impl SimulatedProcess {
             mutants,
             started_at: clients.now(),
             now: Mutex::new(clients.now()),
+            clock_ahead_ms,
             rng: Mutex::new(Rng::new(clients.rng().bits())),
             effects: Mutex::new(Some(Vec::new())),
         })
@@ -198,7 +201,7 @@ impl Process for SimulatedProcess {
     }
 
     fn cluster_time(&self) -> UnixMillis {
-        self.steady_time()
+        UnixMillis(self.steady_time().0 + *lock(&self.clock_ahead_ms))
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {

@@ -19,7 +19,7 @@ use crate::backups::archive::{ArchiveTrial, StoreFault};
 use crate::slots;
 
 /// A scenario for each mutant of the archiver.
-pub const ARCHIVE_SCENARIOS: [Scenario; 11] = [
+pub const ARCHIVE_SCENARIOS: [Scenario; 15] = [
     Scenario::of("cuts_without_a_pause", 3, |_| {}, SLOW_MEMBER).breaking(NO_MOMENT),
     Scenario::of("trusts_an_ended_pause", 3, |_| {}, LATE_REPORT).breaking(NO_MOMENT),
     Scenario::of("cuts_at_a_deposed_leader", 5, step_down_late, DEPOSED_LEADER).breaking(NO_MOMENT),
@@ -30,7 +30,12 @@ pub const ARCHIVE_SCENARIOS: [Scenario; 11] = [
     Scenario::of("names_unwritten_objects", 3, keep_few_entries, OUTAGE).breaking(MISSING_OBJECT),
     Scenario::of("overwrites_manifests", 3, |_| {}, LATE_MANIFEST).breaking("was overwritten"),
     Scenario::of("prunes_named_objects", 3, |_| {}, OUTAGE).breaking("has lost an object"),
-    Scenario::of("prunes_uploads_in_flight", 3, |_| {}, SLOW_BASE).breaking(MISSING_OBJECT),
+    Scenario::of("prunes_uploads_in_flight", 3, keep_few_entries, SLOW_BASE)
+        .breaking(MISSING_OBJECT),
+    Scenario::of("prunes_the_data_of_copies", 3, |_| {}, THINNING).breaking("has lost an object"),
+    Scenario::of("prunes_by_the_clock", 3, |_| {}, WRONG_CLOCK).breaking("was pruned too early"),
+    Scenario::of("never_dates_back", 3, |_| {}, WRONG_CLOCK).breaking(NO_MOMENT),
+    Scenario::of("merges_a_piece_too_many", 3, |_| {}, MERGES).breaking("is damaged"),
 ];
 
 const NO_MOMENT: &str = "is of no moment";
@@ -171,7 +176,7 @@ const LATE_MANIFEST: &[Step] = &[
     MORE_POINTS,
 ];
 
-/// Many small pieces outweigh root's base. The upload of the next base takes longer than the retention.
+/// Many small pieces outweigh root's base, for want of memory to merge them. The upload of the next base takes longer than the retention.
 const SLOW_BASE: &[Step] = &[
     SHARD_HAS_LEADER,
     ("a key is written", |it| {
@@ -185,6 +190,41 @@ const SLOW_BASE: &[Step] = &[
     }),
     ("root and the shard have new bases", |it| {
         write(it) && it.notes.archive.as_ref().is_some_and(|it| it.new_bases() >= 2)
+    }),
+];
+
+/// The kept point outlasts the retention. Merges leave the data of the copies without another name.
+const THINNING: &[Step] = &[
+    SHARD_HAS_LEADER,
+    ("the archiver runs and thins out", |it| {
+        start(100, LONG_MS, it) && with_archive(it, |archive| archive.thin_out(1_000, 500, 3_000))
+    }),
+    FIRST_POINTS,
+    ("a point is kept", |it| it.notes.archive.as_mut().is_some_and(ArchiveTrial::keep_newest)),
+    ("the first thinned points have expired", |it| {
+        write(it) && it.notes.archive.as_ref().is_some_and(|it| it.outlasting() >= 10)
+    }),
+];
+
+const WRONG_CLOCK: &[Step] = &[
+    SHARD_HAS_LEADER,
+    ("the archiver runs and prunes", |it| start(200, 8_000, it)),
+    ("there are several full manifests", |it| write(it) && has_taken(3_000, it)),
+    ("the clock is a year ahead", |it| with_archive(it, |archive| archive.set_clock(true))),
+    ("the archiver has pruned", |it| write(it) && has_taken(2_000, it)),
+    ("the clock is right again", |it| with_archive(it, |archive| archive.set_clock(false))),
+    MORE_POINTS,
+];
+
+const MERGES: &[Step] = &[
+    SHARD_HAS_LEADER,
+    ("the archiver runs", |it| start(100, LONG_MS, it)),
+    ("both chains have merged twice", |it| {
+        write(it) && it.notes.archive.as_ref().is_some_and(|it| it.merges() >= 4)
+    }),
+    ("a later point is replayed", |it| write(it) && has_taken(1_300, it)),
+    ("no chain has needed a new base", |it| {
+        it.notes.archive.as_ref().is_some_and(|it| it.new_bases() == 0)
     }),
 ];
 
@@ -206,6 +246,11 @@ fn start(interval_ms: u64, retention_ms: u64, stage: &mut Stage<'_, '_>) -> bool
 
 fn set_fault(fault: StoreFault, stage: &mut Stage<'_, '_>) -> bool {
     stage.notes.archive.iter_mut().for_each(|it| it.set_fault(fault));
+    true
+}
+
+fn with_archive(stage: &mut Stage<'_, '_>, act: fn(&mut ArchiveTrial)) -> bool {
+    stage.notes.archive.iter_mut().for_each(act);
     true
 }
 

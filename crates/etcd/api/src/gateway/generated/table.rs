@@ -613,6 +613,8 @@ pub(super) static QUORATE_SHARDS__ARCHIVE_RESPONSE: Message = Message { fields: 
     Field { number: 17, name: "uploaded_bytes", json_name: "uploadedBytes", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 18, name: "error", json_name: "error", kind: Kind::String, label: Label::Single },
     Field { number: 19, name: "warnings", json_name: "warnings", kind: Kind::String, label: Label::Repeated },
+    Field { number: 23, name: "thin_after_ms", json_name: "thinAfterMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 24, name: "thin_to_ms", json_name: "thinToMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__BEHAVIOURS_REQUEST: Message = Message { fields: &[
 ] };
@@ -890,6 +892,9 @@ pub(super) static QUORATE_SHARDS__SET_ARCHIVE_REQUEST: Message = Message { field
     Field { number: 5, name: "recipients", json_name: "recipients", kind: Kind::String, label: Label::Repeated },
     Field { number: 6, name: "no_encryption", json_name: "noEncryption", kind: Kind::Bool, label: Label::Single },
     Field { number: 7, name: "excluded", json_name: "excluded", kind: Kind::String, label: Label::Repeated },
+    Field { number: 11, name: "thin_after_ms", json_name: "thinAfterMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 12, name: "thin_to_ms", json_name: "thinToMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 13, name: "no_thinning", json_name: "noThinning", kind: Kind::Bool, label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__SET_QUOTA_REQUEST: Message = Message { fields: &[
     Field { number: 1, name: "user", json_name: "user", kind: Kind::String, label: Label::Single },

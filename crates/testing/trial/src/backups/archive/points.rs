@@ -9,6 +9,7 @@ use quorate_node::Node;
 use quorate_raft::Raft;
 use quorate_sim::Time;
 
+use super::retention::{RetentionJudge, date_truly};
 use super::store::{MANIFESTS, ObjectChange, StoredObjects, immediately};
 use crate::duties::lock;
 
@@ -19,6 +20,7 @@ pub(super) struct PointJudge {
     pub(super) newest: RestorePoint,
     pub(super) new_bases: u64,
     pub(super) pruned: u64,
+    pub(super) retention: RetentionJudge,
     /// For each group, the time in nanoseconds at which some replica first had each index committed.
     committed_at: SortedMap<u32, Vec<u64>>,
     /// The data objects of each point that is not pruned, by the name of its manifest.
@@ -28,6 +30,7 @@ pub(super) struct PointJudge {
 impl PointJudge {
     /// To be called after each step of a node.
     pub(super) fn note_commits(&mut self, node: &Node, now: Time) {
+        self.retention.now_ms = now.0 / NANOS_PER_MS;
         let mut note = |group: GroupId, raft: &Raft| {
             let times = self.committed_at.entry(group.0).or_default();
             times.resize(times.len().max(raft.commit().0 as usize + 1), now.0);
@@ -51,6 +54,7 @@ impl PointJudge {
             Some(ObjectChange::Altered(name)) => Err(format!("the object {name} was overwritten")),
             Some(ObjectChange::Deleted(name)) => {
                 self.pruned += 1;
+                self.retention.check_deletion(&name, objects)?;
                 self.named.remove(&name);
                 match self.named.iter().find(|(_, data)| data.contains(&name)) {
                     Some((manifest, _)) => Err(format!("{manifest} has lost an object: {name}")),
@@ -65,19 +69,24 @@ impl PointJudge {
         name: String,
         objects: &Arc<StoredObjects>,
     ) -> Result<Option<Archive>, String> {
+        if let Some(data) = self.retention.note_copy(&name).and_then(|it| self.named.get(&it)) {
+            self.named.insert(name.clone(), data.clone());
+        }
         // A late write may bring a pruned manifest back. That point is outside the retention.
         let number = name.strip_prefix(MANIFESTS).and_then(|it| it.parse::<u64>().ok());
         let Some(number) = number.filter(|it| *it > self.newest.head.number) else {
             return Ok(None);
         };
         let archive = immediately(Archive::open(objects.clone())).map_err(text)?;
-        let point = immediately(archive.point(number))
+        let mut point = immediately(archive.point(number))
             .map_err(|why| format!("{name} cannot be read: {why}"))?;
         let mut data = SortedSet::new();
         data.extend(point.pieces().map(Piece::object));
         if let Some(object) = data.iter().find(|it| !lock(&objects.by_name).contains_key(*it)) {
             return Err(format!("{name} names a missing object: {object}"));
         }
+        date_truly(&mut point.head);
+        self.retention.note_point(name.clone(), &self.newest, &point);
         self.check_moment(&point)?;
         for (id, chain) in &point.chains {
             self.new_bases += u64::from(
