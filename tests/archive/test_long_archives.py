@@ -53,6 +53,7 @@ def test_a_kept_point_outlasts_thinning_and_retention_and_is_compressed(cluster,
     assert backup(cluster, "set", "--thin-after=500ms", "--thin-to=1s")["thin_to_ms"] == 1000
     cluster.until("points are thinned out", lambda: backup(cluster, "prune") and len(list(archive.glob("thinned/*"))) >= 2)
     assert backup(cluster, "set", "--no-thinning")["thin_after_ms"] == 0
+    next_point(cluster, archive, key)
     node.kill()
     listing = backup(cluster, "list", archive, "--limit=0")
     assert (listing["kept"], listing["broken"], listing["periods"][0]["is_thinned"]) == ([point["point"]], [], True)

@@ -17,7 +17,7 @@ const CACHED_BYTES_MAX: usize = 64 << 20;
 /// No further object is fetched ahead beyond this many bytes.
 const AHEAD_BYTES: u64 = 16 << 20;
 
-/// Checks, decrypts, inflates and decodes the data of a point. Chains are best read in the order of their ids, as they were packed.
+/// Checks, decrypts, inflates and decodes a point's data. Chains are best read in the order of their ids, as they were packed.
 pub struct PointReader {
     archive: Archive,
     number: u64,

@@ -95,7 +95,7 @@ impl Archive {
 
     /// Whether the next manifest goes on from this one.
     ///
-    /// A deposed leader's late manifest may have taken a pruned number. Such a manifest says nothing about the data of later points.
+    /// A deposed leader's late manifest may have taken a pruned number. It says nothing about the data of later points.
     pub(crate) async fn is_followed(&self, head: &PointHead) -> Result<bool, ArchiveError> {
         match self.head_in(POINTS, head.number + 1).await {
             Err(error) if error.is_damage() => Ok(false),

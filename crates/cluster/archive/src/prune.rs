@@ -191,13 +191,18 @@ impl Archive {
 }
 
 impl StoredPoints<'_> {
+    /// The last point of the series that has ended by an elapsed time, or else its first one.
+    pub(crate) async fn covering(&self, ms: u64) -> Result<Option<PointHead>, ArchiveError> {
+        let (from, end) = (self.series.start, self.series.end);
+        match self.last_where(from, end, &|it| it.elapsed_ms() <= ms).await? {
+            None => self.head_from(from, end).await,
+            found => Ok(found),
+        }
+    }
+
     /// The last sound full manifest that the points from an elapsed time on need, or else an earlier one.
     async fn first_needed(&self, from_ms: u64) -> Result<Option<RestorePoint>, ArchiveError> {
-        let (from, end) = (self.series.start, self.series.end);
-        let mut needed = self.last_where(from, end, &|it| it.elapsed_ms() <= from_ms).await?;
-        if needed.is_none() {
-            needed = self.head_from(from, end).await?;
-        }
+        let (mut needed, end) = (self.covering(from_ms).await?, self.series.end);
         while let Some(PointHead { last_full, .. }) = needed {
             match self.archive.point_in(POINTS, last_full).await {
                 Err(error) if error.is_damage() => {}

@@ -106,8 +106,7 @@ impl Archive {
         // A manifest that cannot be read here is reported later.
         if let Some(newest) = points.only_series().head_before(end).await? {
             let (from_ms, series_ms) = newest.retained_from_ms(None);
-            let passes = |it: &PointHead| it.elapsed_ms() <= series_ms;
-            let needed = points.only_series().last_where(first, end, &passes).await?;
+            let needed = points.only_series().covering(series_ms).await?;
             first = needed.map_or(first, |it| it.last_full);
             let expired = points.last_where(1, first, &|it| it.elapsed_ms() <= from_ms).await?;
             first_thinned = expired.map_or(0, |it| it.number);

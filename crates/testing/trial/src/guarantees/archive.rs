@@ -176,7 +176,7 @@ const LATE_MANIFEST: &[Step] = &[
     MORE_POINTS,
 ];
 
-/// Many small pieces outweigh root's base, for want of memory to merge them. The upload of the next base takes longer than the retention.
+/// Many small pieces outweigh root's base, for want of memory to merge them. The next base's upload outlasts the retention.
 const SLOW_BASE: &[Step] = &[
     SHARD_HAS_LEADER,
     ("a key is written", |it| {
