@@ -65,7 +65,8 @@ impl Archive {
 
     /// The first numbers from one on, and whether more may follow. They are empty only if there are none.
     async fn page_from(&self, folder: &str, from: u64) -> Result<(Vec<u64>, bool), ArchiveError> {
-        let mut after = before_number(folder, from);
+        // Points are numbered from 1.
+        let mut after = before_number(folder, from.max(1));
         loop {
             let mut page = self.store.list(folder, Some(&after)).await?;
             let numbers = Vec::from_iter(page.objects.iter().filter_map(|it| number_in(&it.name)));

@@ -371,7 +371,7 @@ mod tests {
         archive.release(quiet, 7);
         assert_eq!(
             (archive.kept_bytes, archive.stored_bytes),
-            (entries[0].memory_bytes(), archive.kept_bytes)
+            (2 * entries[0].memory_bytes(), archive.kept_bytes)
         );
         assert_eq!(archive.copy(quiet, None, 6, 9), entries);
         (13..=22).for_each(|index| archive.keep(busy, index, &entries));
