@@ -4,6 +4,7 @@
 
 mod drill;
 mod etcd_keys;
+mod keep;
 mod part;
 mod point;
 mod restore;
@@ -53,6 +54,7 @@ enum BackupCommand {
     Verify(Box<store::VerifyArgs>),
     Drill(Box<drill::DrillArgs>),
     Prune(Box<store::PruneArgs>),
+    Keep(Box<keep::KeepArgs>),
     /// Write a new private key to a file, and print its public key
     #[command(after_help = "Example:\n  quorate backup keygen backup.key > backup.pub")]
     Keygen {
@@ -75,6 +77,7 @@ pub(crate) fn run(args: BackupArgs) -> Result<(), CliError> {
         BackupCommand::Verify(args) => store::verify(&args),
         BackupCommand::Drill(args) => drill::run(&args),
         BackupCommand::Prune(args) => store::prune(&args),
+        BackupCommand::Keep(args) => keep::run(&args),
         BackupCommand::Keygen { file } => encryption::generate_key(&file),
     }
 }

@@ -2,8 +2,10 @@
 //!
 //! | file | what it has |
 //! |---|---|
-//! | `store.rs`, `format.rs` | the store, and the objects in it |
-//! | `reader.rs`, `contents.rs`, `verify.rs`, `prune.rs` | finding, reading, checking and deleting restore points, without a cluster |
+//! | `store.rs`, `format.rs`, `compression.rs` | the store, and the objects in it |
+//! | `search.rs`, `reader.rs`, `contents.rs` | finding and reading restore points, without a cluster |
+//! | `listing.rs`, `verify.rs` | checking them |
+//! | `prune.rs`, `copies.rs` | deleting them, thinning them out, and keeping one for good |
 //! | `source.rs` | the chains of a point, as a restore replays them |
 //! | `hashes.rs`, `drill.rs` | the hashes of live states, and their comparison with a replay |
 //! | `transfers.rs`, `offers.rs`, `downloads.rs` | transfers that run in parallel, wait and resume |
@@ -21,7 +23,9 @@
 mod callers;
 pub mod calls;
 mod chain_hash;
+mod compression;
 mod contents;
+mod copies;
 mod cut;
 mod downloads;
 mod drill;
@@ -30,12 +34,14 @@ mod format;
 mod hashes;
 mod inventory;
 mod leader;
+mod listing;
 mod member;
 mod offers;
 mod prune;
 mod reader;
 mod records;
 mod roster;
+mod search;
 mod settings;
 mod source;
 mod status;
@@ -54,9 +60,10 @@ pub use drill::KeyspaceComparison;
 pub use error::{ArchiveError, ArchiveFuture};
 pub use format::{Chain, ChainId, Lacking, Piece, PointHead, RestorePoint};
 pub use hashes::StateHash;
+pub use listing::{BrokenPoints, Listing, Period};
 pub use member::start;
 pub use prune::Pruned;
-pub use quorate_catalog::archive::{ArchiveOmissions, ArchiveSettings};
+pub use quorate_catalog::archive::{ArchiveOmissions, ArchiveSettings, Thinning};
 pub use reader::Archive;
 pub use settings::{
     DEFAULT_INTERVAL_MS, DEFAULT_RETENTION_MS, begin_timeline, check_archive, check_settings,
@@ -86,4 +93,8 @@ pub const MUTANTS: &[&str] = &[
     "forgets_unwritten_points",
     "continues_chains_by_index",
     "ignores_lost_objects",
+    "prunes_the_data_of_copies",
+    "prunes_by_the_clock",
+    "never_dates_back",
+    "merges_a_piece_too_many",
 ];

@@ -47,9 +47,23 @@ pub struct ArchiveSettings {
     /// A random number for the operator's last request for new bases; 0 without any. Since level 21.
     #[prost(fixed64, tag = "11")]
     pub rebase: u64,
+    /// Without it, all points within the retention stay. It belongs to feature level 21.
+    #[prost(message, optional, tag = "13")]
+    pub thinning: Option<Thinning>,
     /// Whether the nodes delete nothing, and leave that to `quorate backup prune`. Since feature level 21.
     #[prost(bool, tag = "16")]
     pub is_pruned_externally: bool,
+}
+
+/// How the old restore points are thinned out.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
+pub struct Thinning {
+    /// All points stay for this long.
+    #[prost(uint64, tag = "1")]
+    pub after_ms: u64,
+    /// Of the older points, one stays in each period of this length.
+    #[prost(uint64, tag = "2")]
+    pub every_ms: u64,
 }
 
 /// The keyspaces that an archive leaves out.

@@ -79,6 +79,9 @@ pub const IDENTITY: Level = Level(21);
 /// The level from which on root records restore points, logs have hashes, and an archive may have further timelines.
 pub const TIMELINES: Level = Level(quorate_multiraft::log_hash::LEVEL);
 
+/// The level from which on an archive is compressed, merges its small pieces, and may be thinned out: version 2 of its format.
+pub const LEAN_ARCHIVE: Level = Level(21);
+
 /// The level from which on a node's logs and partitions may have blobs.
 pub const BLOBS: Level = Level(20);
 

@@ -664,6 +664,14 @@ pub struct SetArchiveRequest {
     /// Uploads all shards whole. With this field, the settings are ignored.
     #[prost(bool, tag = "9")]
     pub rebase: bool,
+    /// Of the points that are older than the first time, only one stays in each period of the second.
+    #[prost(uint64, tag = "11")]
+    pub thin_after_ms: u64,
+    #[prost(uint64, tag = "12")]
+    pub thin_to_ms: u64,
+    /// Ends the thinning.
+    #[prost(bool, tag = "13")]
+    pub no_thinning: bool,
     /// "nodes", or "external" if the nodes must delete nothing.
     #[prost(string, tag = "14")]
     pub pruning: ::prost::alloc::string::String,
@@ -733,6 +741,11 @@ pub struct ArchiveResponse {
     /// Why the check has failed, if one was asked for.
     #[prost(string, tag = "22")]
     pub check_error: ::prost::alloc::string::String,
+    /// Both are 0 without thinning.
+    #[prost(uint64, tag = "23")]
+    pub thin_after_ms: u64,
+    #[prost(uint64, tag = "24")]
+    pub thin_to_ms: u64,
     /// Whether the nodes delete nothing.
     #[prost(bool, tag = "26")]
     pub is_pruned_externally: bool,
