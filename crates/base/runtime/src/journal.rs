@@ -23,6 +23,8 @@ use crate::metrics::Metrics;
 const REST_AFTER: Duration = Duration::from_millis(500);
 /// How often a resting log does a step of its work, at most. A log that fills up prepares its next segment at its own pace.
 const REST_STEP_EVERY: Duration = Duration::from_millis(250);
+/// How often a busy log notes its last durable record.
+const NOTE_EVERY: Duration = Duration::from_secs(1);
 /// How long after it found no room on the disk the log tries again.
 const ROOM_AFTER: Duration = Duration::from_millis(100);
 /// A sync that takes so long is remembered, for the traces of the messages that arrive meanwhile.
@@ -51,6 +53,8 @@ pub(crate) struct Journal<V: Vfs> {
     failure: Option<LogError>,
     metrics: Arc<Metrics>,
     last_sync: Instant,
+    /// The end of the last sync that [`Log::note_durable_end`] has followed.
+    noted_sync: Instant,
     last_slow_sync: Option<Range<Instant>>,
     /// When to try again to write what there was no room for.
     retry_at: Option<Instant>,
@@ -99,6 +103,7 @@ impl<V: Vfs> Journal<V> {
             failure: None,
             metrics,
             last_sync: Instant::now(),
+            noted_sync: Instant::now(),
             last_slow_sync: None,
             retry_at: None,
             is_full: false,
@@ -185,12 +190,19 @@ impl<V: Vfs> Journal<V> {
         Ok(())
     }
 
-    /// To be called after a sync, once its acknowledgements have left: prepares the next segment.
+    /// To be called after a sync, once its acknowledgements have left: notes how far the log has come, and prepares the next
+    /// segment.
     pub(crate) fn prepare(&mut self) -> Result<(), DriverError>
     where
         Log<V>: Send,
         V: 'static,
     {
+        if let Some(log) =
+            self.log.as_mut().filter(|_| self.last_sync >= self.noted_sync + NOTE_EVERY)
+        {
+            self.noted_sync = self.last_sync;
+            log.note_durable_end()?;
+        }
         match &mut self.log {
             Some(log) if log.is_preparation_due() => self.begin(Job::Prepare, true),
             Some(log) => Ok(log.prepare_ahead()?),

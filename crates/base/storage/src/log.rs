@@ -51,7 +51,8 @@
 //!
 //! If the file of the last segment is gone, this is detected too: see `high_water_mark.rs`. It is
 //! not detected before the log has recorded that it uses that segment. It does so once the segment
-//! is half full, when the log is idle, and when it is opened.
+//! is half full, when the log is idle, and when it is opened. The same file can note the last durable
+//! record, which shows that the end of a segment is gone with its watermark: see `durable_end.rs`.
 //!
 //! # A full disk
 //!
@@ -73,6 +74,7 @@
 
 mod blobs;
 mod buffer;
+mod durable_end;
 mod error;
 mod high_water_mark;
 mod options;
@@ -103,7 +105,7 @@ use high_water_mark::HighWaterMark;
 use pool::Pool;
 use record::{ALIGNMENT, Epoch, Kind, Stamp};
 use recovery::Tail;
-use segment::{HEADER_BYTES, Header, Index};
+use segment::{HEADER_BYTES, HIGH_WATER_MARK_NAME, Header, Index};
 
 #[cfg(not(feature = "mutants"))]
 use crate::mutant::Mutant;
@@ -332,7 +334,21 @@ impl<V: Vfs> Log<V> {
             self.is_marked = true;
         }
         self.note_high_water_mark()?;
+        self.note_durable_end()?;
         Ok(self.durable)
+    }
+
+    /// Notes the last durable record outside the segments, [if the options say so](LogOptions::notes_durable_end). It waits for
+    /// no sync, so a busy caller may do it now and then. Each watermark does it too.
+    pub fn note_durable_end(&mut self) -> Result<()> {
+        self.check_alive()?;
+        if !self.options.notes_durable_end {
+            return Ok(());
+        }
+        let (path, noted) =
+            (self.dir.join(HIGH_WATER_MARK_NAME), &mut self.high_water_mark.durable_end);
+        let outcome = noted.note(|| self.vfs.open(&path), self.options.log_id, self.durable);
+        self.note_failure(outcome.attempt("write", &path))
     }
 
     /// Syncs and marks the log as closed in good order, if there is room for the mark.

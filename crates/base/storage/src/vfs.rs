@@ -102,6 +102,11 @@ pub trait VfsFile {
     /// Advises the system to drop the file's synced pages from its cache.
     fn evict(&self) {}
 
+    /// A number that tells the file from its copies, as far as the system can. It may change with a new mount.
+    fn identity(&self) -> u64 {
+        0
+    }
+
     /// Cuts the file, or extends it with zeros.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
 

@@ -59,6 +59,7 @@ pub fn log_options(log_id: LogId, event_loop: u32) -> LogOptions {
     let mut options = LogOptions::new(log_id);
     // Root's log too may get a long entry of a shard, until the node restarts with a loop for root alone.
     options.stretches_segments = true;
+    options.notes_durable_end = true;
     if event_loop > 0 {
         // A busy log reuses as many bytes as with long segments, because a new segment must first be filled with zeros.
         options.free_segments_max *= options.segment_bytes.div_ceil(DATA_SEGMENT_BYTES) as usize;

@@ -135,6 +135,8 @@ impl LogSalvage {
             SalvagePlan { is_harmless: self.unattributed == 0, ..SalvagePlan::default() };
         // The damaged records that fit no sound record of their group.
         let mut unclaimed = 0;
+        // Root's store names the members, also if no record of root is left.
+        self.groups.entry(ROOT).or_default();
         for (group, mut remains) in self.groups {
             let mut durable = self.logs.groups.remove(&group).unwrap_or_default();
             if remains.drop_unconfirmed(durable.commit) {

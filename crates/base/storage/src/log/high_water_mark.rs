@@ -12,6 +12,7 @@
 use std::io;
 use std::path::Path;
 
+use super::durable_end::DurableEnd;
 use super::error::{Attempt, LogError, Result};
 use super::record::{LogId, long, word};
 use super::segment::{HIGH_WATER_MARK_NAME, Index};
@@ -25,18 +26,19 @@ const BYTES: usize = 40;
 #[derive(Debug, Default)]
 pub(super) struct HighWaterMark {
     noted: Option<Index>,
+    pub(super) durable_end: DurableEnd,
 }
 
 impl HighWaterMark {
     /// Reads what an earlier run has noted.
     pub(super) fn read<V: Vfs>(vfs: &V, dir: &Path, log_id: LogId) -> io::Result<Self> {
-        let mut bytes = [0; BYTES];
-        match vfs.open(&dir.join(HIGH_WATER_MARK_NAME))?.read_at(&mut bytes, 0) {
+        let (file, mut bytes) = (vfs.open(&dir.join(HIGH_WATER_MARK_NAME))?, [0; BYTES]);
+        match file.read_at(&mut bytes, 0) {
             // A process that died while it made the file has left a short one.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             outcome => outcome?,
         }
-        Ok(Self { noted: decode(&bytes, log_id) })
+        Ok(Self { noted: decode(&bytes, log_id), durable_end: DurableEnd::read(&file, log_id)? })
     }
 
     /// A segment that is, or was, there.

@@ -18,6 +18,8 @@ pub struct LogOptions {
     pub stretches_segments: bool,
     /// How many released segments are kept for use again. 2 unless changed.
     pub free_segments_max: usize,
+    /// Whether the log [notes its last durable record](super::Log::note_durable_end) outside the segments. Off unless changed.
+    pub notes_durable_end: bool,
     /// A deliberate bug, for tests of the tests.
     #[cfg(feature = "mutants")]
     pub mutant: Option<Mutant>,
@@ -32,6 +34,7 @@ impl LogOptions {
             first_segment_bytes: None,
             stretches_segments: false,
             free_segments_max: 2,
+            notes_durable_end: false,
             #[cfg(feature = "mutants")]
             mutant: None,
         }

@@ -8,7 +8,7 @@
 //!    between two others or, if the log has recorded it, after the last one.
 //! 2. In the last segment the valid records from its start up to the first bad place are the log.
 //!    If a valid record after that place shows that the segment was durable beyond it when the
-//!    record was written, this is corruption.
+//!    record was written, this is corruption. So it is if the log has [noted](super::durable_end) a later record as durable.
 //! 3. Otherwise the bad place belongs to the last batch, whose sync never finished. It is a torn
 //!    tail. Everything from there on is overwritten with zeros, so that remains can never be taken
 //!    for records. The blobs from there on are removed, or they would replace parts of later records.
@@ -29,6 +29,7 @@ use bytes::Bytes;
 
 use super::Retained;
 use super::blobs::{Blob, Blobs};
+use super::durable_end::DurableEnd;
 use super::error::{Attempt, LogError, Result};
 use super::high_water_mark::HighWaterMark;
 use super::options::LogOptions;
@@ -146,6 +147,7 @@ pub(super) fn recover<V: Vfs>(
     }
     if !options.has(Mutant::CutsRot) {
         segment.check_torn()?;
+        segment.check_end(high_water_mark.durable_end)?;
     }
 
     let remains = segment.remains();
@@ -307,6 +309,16 @@ impl<F: VfsFile> Segment<F> {
             offset = record.end;
         }
         Ok(())
+    }
+
+    /// Judges the last segment: does it have all records that were noted as durable?
+    fn check_end(&self, noted: DurableEnd) -> Result<()> {
+        match noted.lost(self.next, &self.bytes[self.end..], self.header.epoch) {
+            Some(last) => {
+                Err(self.corrupt(format!("the log ends there, but had reached record {last}")))
+            }
+            None => Ok(()),
+        }
     }
 
     fn corrupt(&self, mut what: String) -> LogError {

@@ -7,11 +7,12 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use super::error::Result;
+use super::durable_end::DurableEnd;
+use super::error::{LogError, Result};
 use super::options::LogOptions;
 use super::record::{self, ALIGNMENT, Epoch, Found, Kind, LogId, Sequence, word};
 use super::recovery::{Listing, read_segment, twice};
-use super::segment::{HEADER_BYTES, Header, Intact};
+use super::segment::{HEADER_BYTES, Header, Index, Intact};
 use crate::vfs::Vfs;
 
 /// What is left of one record.
@@ -41,16 +42,20 @@ impl LogRemains {
     /// Reads the log in a directory. It keeps all segments in memory.
     pub fn read<V: Vfs>(vfs: &V, dir: &Path, options: &LogOptions) -> Result<Self> {
         let listing = Listing::read(vfs, dir)?;
-        let noted = listing.read_high_water_mark(vfs, dir, options)?.noted();
+        let mark = listing.read_high_water_mark(vfs, dir, options)?;
         let last = listing.segments.last().copied();
-        let is_cut = noted.max(listing.blobs.files.last().map(|blob| blob.segment)) > last;
+        let is_cut = mark.noted().max(listing.blobs.files.last().map(|blob| blob.segment)) > last;
         let mut remains = LogRemains { is_cut, ..LogRemains::default() };
         for &index in &listing.segments {
             let path = index.path(dir);
             let (_, mut bytes) = read_segment(vfs, &path)?;
             let unknown = Intact { readable_from: None, sequence: Sequence(1) };
             let header = match Header::decode(&path, &bytes, (options.log_id, index, unknown)) {
-                Err(error) if error.is_damage() => None,
+                Err(error) if error.is_damage() => {
+                    let is_short = matches!(error, LogError::Corrupt { offset, .. } if offset == bytes.len() as u64);
+                    remains.is_cut |= is_short && Some(index) == last;
+                    None
+                }
                 header => Some(header?),
             };
             for blob in
@@ -59,7 +64,8 @@ impl LogRemains {
                 let path = dir.join(blob.name());
                 twice(&path, || blob.read_into(&vfs.open(&path)?, &mut bytes))?;
             }
-            remains.add_segment(bytes.into(), header, options.log_id, Some(index) == last);
+            let noted = (Some(index) == last).then_some(mark.durable_end);
+            remains.add_segment(bytes.into(), (options.log_id, index), header, noted);
         }
         Ok(remains)
     }
@@ -71,28 +77,43 @@ impl LogRemains {
             || self.records.iter().any(|it| matches!(it, RecordRemains::Damaged(_)))
     }
 
-    fn add_segment(&mut self, bytes: Bytes, header: Option<Header>, id: LogId, is_last: bool) {
+    /// Only the last segment comes with the note of the log's end.
+    fn add_segment(
+        &mut self,
+        bytes: Bytes,
+        (id, index): (LogId, Index),
+        header: Option<Header>,
+        noted: Option<DurableEnd>,
+    ) {
         let mut end = (HEADER_BYTES as usize).min(bytes.len());
-        // Without a header, the first record has the epoch.
-        let of_record = bytes.get(end..end + record::HEADER_BYTES).map_or(0, |it| word(it, 8));
-        let found = find_all(&bytes, id, header.map_or(Epoch(of_record), |it| it.epoch));
-        if let Some(header) = header {
-            self.lose_until(header.first);
+        // Epochs count like indexes. A record could not tell the epoch: it may be from the earlier life of a recycled file.
+        let epoch = header.map_or(Epoch(index.0 as u32), |it| it.epoch);
+        let found = find_all(&bytes, id, epoch);
+        if let Some(first) =
+            header.map(|it| it.first).or((index == Index(1)).then_some(Sequence(1)))
+        {
+            self.lose_until(first);
             self.rest = bytes.slice(end..);
-        } else {
-            self.has_damaged_segment = true;
-            self.is_cut |= is_last || (self.next.is_none() && found.is_empty());
         }
+        if header.is_none() {
+            self.has_damaged_segment = true;
+            self.is_cut |= found.is_empty() && (noted.is_some() || self.next.is_none());
+        }
+        let lost = |next: Option<Sequence>, end: usize| noted?.lost(next?, &bytes[end..], epoch);
+        let may_be_torn = noted.is_some() && header.is_some();
         let durable = found.iter().map(|it| it.stamp.synced).max().unwrap_or(0);
         for Found { stamp, payload, end: after } in found {
             let follows = payload.start == end + record::HEADER_BYTES;
-            if !follows && is_last && durable <= end as u64 {
+            if !follows && may_be_torn && durable <= end as u64 && lost(self.next, end).is_none() {
                 break;
             }
             // A damaged watermark loses no record.
             self.has_damaged_segment |= !follows;
-            // Without a sound header or record before the damage, nothing tells how many records it has taken.
-            self.is_cut |= !follows && self.next.is_none();
+            if !follows && self.next.is_none() {
+                // Without a sound header or record before the damage, nothing tells how many records it has taken.
+                self.is_cut = true;
+                self.records.push(RecordRemains::Damaged(Bytes::new()));
+            }
             let own = if stamp.kind == Kind::Data { stamp.sequence } else { stamp.sequence.next() };
             if self.next.is_some_and(|next| own < next) {
                 continue;
@@ -103,6 +124,11 @@ impl LogRemains {
                 self.next = Some(own.next());
             }
             (end, self.rest) = (after, bytes.slice(after..));
+        }
+        if let Some(last) = lost(self.next, end) {
+            // The note may lag behind.
+            self.is_cut = true;
+            self.lose_until(last.next());
         }
     }
 

@@ -149,6 +149,14 @@ impl VfsFile for DiskFile {
         let _ = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed);
     }
 
+    fn identity(&self) -> u64 {
+        let Ok(metadata) = self.0.metadata() else { return 0 };
+        // A copy in the place of a deleted file often gets its inode.
+        let born =
+            metadata.created().ok().and_then(|it| it.duration_since(std::time::UNIX_EPOCH).ok());
+        std::os::unix::fs::MetadataExt::ino(&metadata) ^ born.map_or(0, |it| it.as_nanos() as u64)
+    }
+
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         self.0.set_len(bytes)
     }

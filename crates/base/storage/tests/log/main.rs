@@ -5,6 +5,7 @@ mod corruption;
 mod crash_mutants;
 mod crashes;
 mod full_disk;
+mod lost_pages;
 mod memory_disk;
 mod restoring;
 mod set_aside;
