@@ -91,6 +91,9 @@ pub(crate) struct Clean {
     /// Up to which size the segments are merged.
     #[prost(uint64, tag = "3")]
     pub(crate) segment_bytes: u64,
+    /// Whether `upto` is the end offset, at which the last segment is to be closed. From feature level 21 on.
+    #[prost(bool, tag = "19")]
+    pub(crate) rolls: bool,
 }
 
 impl Entry {

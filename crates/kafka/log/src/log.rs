@@ -151,7 +151,7 @@ impl Log {
         Ok(self.reply(appended))
     }
 
-    /// Puts a batch at the end offset, in a new segment if the last has reached the size or the age.
+    /// Puts a batch at the end offset, in a new segment if the last has reached the size or the age, or is compacted.
     pub(crate) fn store(
         &mut self,
         batch: Bytes,
@@ -168,6 +168,7 @@ impl Log {
         let has_room = |Segment { span, .. }: &Segment| {
             span.bytes + batch.len() as u64 <= segment_bytes
                 && stamp.time_ms.saturating_sub(span.first_time_ms) < segment_ms
+                && span.end_offset > self.goal.upto
         };
         // A batch below the start was trimmed ahead.
         let is_kept = base_offset >= self.start_offset;
@@ -216,12 +217,14 @@ impl Log {
         self.segments.last().map_or(0, |it| it.span.base_offset)
     }
 
-    /// Sets the goal of compaction. It ends where a segment begins, so the last segment and the last batch always stay.
+    /// Sets the goal of compaction. It ends where a segment begins, or at the end offset: the next batch then begins a segment.
     pub(crate) fn clean(&mut self, clean: Clean, time_ms: u64) {
         let bases = self.segments.iter().map(|it| it.span.base_offset);
         // The leader names the base of a segment. Whether that is trimmed already must not matter.
         let trimmed = (clean.upto <= self.start_offset).then_some(clean.upto);
-        let bases = bases.filter(|it| *it <= clean.upto).chain(trimmed);
+        // A batch may have overtaken the entry.
+        let rolled = (clean.rolls && clean.upto == self.end_offset).then_some(clean.upto);
+        let bases = bases.filter(|it| *it <= clean.upto).chain(trimmed).chain(rolled);
         let upto = bases.fold(self.goal.upto, i64::max);
         if upto > self.goal.upto {
             // Beyond the limit, the tombstones of the compaction before stay for longer.
@@ -230,7 +233,7 @@ impl Log {
         }
         let tombstones_below = clean.tombstones_below.min(upto).max(self.goal.tombstones_below);
         self.compactions.retain(|it| it.upto > tombstones_below);
-        self.goal = Clean { upto, tombstones_below, ..clean };
+        self.goal = Clean { upto, tombstones_below, rolls: false, ..clean };
     }
 
     /// Whether the segments do not show the newest compaction yet.

@@ -500,6 +500,7 @@ impl Partitions {
         let leader = self.leader(group).filter(|it| it.has_caught_up());
         if let Some(rules) = &mut settings.compaction {
             rules.is_urgent = leader.is_some_and(Replica::is_full);
+            rules.may_roll = cx.host.root().level >= STEPS_LEVEL;
         }
         let idle = leader.filter(|_| !self.maintenance.contains_key(&group));
         match idle.and_then(|it| retention::due(it.state.volume.log(), &settings, far, now.0)) {

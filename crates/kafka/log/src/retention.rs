@@ -47,14 +47,20 @@ fn due_clean(log: &Log, settings: &Settings, far: FarTimestamps, now_ms: u64) ->
     if log.needs_cleaning() {
         return None;
     }
-    let closed = stable_spans(log).take(log.segments.len().checked_sub(1)?);
+    let has_waited = |span: &Span| now_ms.saturating_sub(span.first_time_ms) > rules.lag_ms_max;
+    // A full or idle partition gets no batch that would close its last segment.
+    let last = &log.segments.last()?.span;
+    let rolls =
+        rules.may_roll && (has_waited(last) || (rules.is_urgent && last.bytes >= URGENT_BYTES_MIN));
+    let is_closed = rolls || last.end_offset <= log.goal.upto;
+    let closed = stable_spans(log).take(log.segments.len() - usize::from(!is_closed));
     let (mut clean_bytes, mut dirty_bytes, mut upto, mut is_overdue) = (0, 0, log.goal.upto, false);
     for span in closed {
         if span.base_offset < log.goal.upto {
             clean_bytes += span.bytes;
         } else if age_ms(span, far, now_ms, rules.lag_ms_min) >= rules.lag_ms_min {
             (dirty_bytes, upto) = (dirty_bytes + span.bytes, span.end_offset);
-            is_overdue |= now_ms.saturating_sub(span.first_time_ms) > rules.lag_ms_max;
+            is_overdue |= has_waited(span);
         } else {
             break;
         }
@@ -62,15 +68,18 @@ fn due_clean(log: &Log, settings: &Settings, far: FarTimestamps, now_ms: u64) ->
     let is_dirty = dirty_bytes > 0
         && dirty_bytes as f64 >= rules.dirty_ratio_min * (clean_bytes + dirty_bytes) as f64;
     let has_expired = |time_ms: u64| now_ms.saturating_sub(time_ms) >= rules.tombstone_ms;
-    let expired = log.compactions.iter().take_while(|it| has_expired(it.time_ms)).last();
+    // The last batch must stay, or no consumer would reach the end offset. So its tombstones wait for a later batch.
+    let compactions = || log.compactions.iter().filter(|it| it.upto < log.end_offset);
+    let expired = compactions().take_while(|it| has_expired(it.time_ms)).last();
     let tombstones_below = expired.map_or(0, |it| it.upto);
     // A busy partition drops its tombstones along with other work.
-    let is_idle = expired.is_some() && expired == log.compactions.last();
+    let is_idle = expired.is_some() && expired == compactions().next_back();
     let is_urgent = rules.is_urgent && dirty_bytes >= URGENT_BYTES_MIN;
     (is_dirty || is_overdue || is_idle || is_urgent).then_some(Clean {
         upto,
         tombstones_below,
         segment_bytes,
+        rolls: upto > log.goal.upto && upto == log.end_offset,
     })
 }
 

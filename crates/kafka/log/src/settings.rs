@@ -30,6 +30,8 @@ pub(crate) struct Compaction {
     pub(crate) tombstone_ms: u64,
     /// Whether the partition refuses records for lack of space, so that it would never reach the ratio.
     pub(crate) is_urgent: bool,
+    /// Whether the cluster's feature level lets a compaction close the last segment.
+    pub(crate) may_roll: bool,
 }
 
 impl Settings {
@@ -49,11 +51,12 @@ impl Settings {
             lag_ms_max: parsed(text("max.compaction.lag.ms"), u64::MAX),
             tombstone_ms: parsed(text("delete.retention.ms"), DAY_MS),
             is_urgent: false,
+            may_roll: false,
         });
         let segment_ms = parsed(text("segment.ms"), 7 * DAY_MS);
         Settings {
             segment_bytes: parsed(text("segment.bytes"), 1 << 30),
-            // The last segment is never compacted.
+            // Only a closed segment is compacted.
             segment_ms: compaction.map_or(segment_ms, |it| it.lag_ms_max.min(segment_ms)),
             retention_ms: limit("retention.ms", Some(7 * DAY_MS)),
             retention_bytes: limit("retention.bytes", None),

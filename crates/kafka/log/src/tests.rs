@@ -5,6 +5,7 @@ mod compaction;
 mod copies;
 mod long_batches;
 mod only_copy;
+mod rolls;
 mod space;
 mod transactions;
 mod transfers;
@@ -76,7 +77,7 @@ impl Replica {
     }
 
     fn clean(&mut self, upto: i64, tombstones_below: i64) {
-        let clean = Clean { upto, tombstones_below, segment_bytes: 600 };
+        let clean = Clean { upto, tombstones_below, segment_bytes: 600, rolls: false };
         self.state.volume.change(|log, _| log.clean(clean, 0));
     }
 

@@ -45,7 +45,8 @@ fn dirty(tombstones_below: i64) -> MemoryVfs {
     replica.put(u8::MAX, true, 1);
     replica.state.commit(Some(b"marker"));
     replica.settle().unwrap();
-    let clean = Clean { upto: i64::MAX, tombstones_below, segment_bytes: SHORT_BYTES };
+    let clean =
+        Clean { upto: i64::MAX, tombstones_below, segment_bytes: SHORT_BYTES, rolls: false };
     replica.state.volume.change(|log, _| log.clean(clean, 0));
     replica.state.commit(None);
     replica.state.flush();

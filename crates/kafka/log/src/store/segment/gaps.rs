@@ -66,7 +66,7 @@ impl Segment {
         if gaps.is_empty() {
             return vec![damage.to_string()];
         }
-        gaps.values().filter_map(|it| it.in_words(start_offset)).collect()
+        merged(gaps.values()).iter().filter_map(|it| it.in_words(start_offset)).collect()
     }
 
     /// Batches without records that cover a gap. An aborted transaction gets its marker again, or it would seem committed.
@@ -196,8 +196,34 @@ impl Reader<'_> {
     }
 }
 
+/// Joins the gaps that overlap. A reader that the index sends into the middle of a gap finds its second part by itself.
+fn merged<'a>(gaps: impl Iterator<Item = &'a Gap>) -> Vec<Gap> {
+    let mut merged: Vec<Gap> = Vec::new();
+    for gap in gaps {
+        match merged.last_mut().filter(|it| gap.offsets.start < it.offsets.end) {
+            Some(Gap { offsets, .. }) => {
+                *offsets = offsets.start.min(gap.offsets.start)..offsets.end.max(gap.offsets.end)
+            }
+            None => merged.push(gap.clone()),
+        }
+    }
+    merged
+}
+
 /// Whether a frame's version is right, and its length is that of its batch.
 fn may_begin_frame(probe: &[u8]) -> bool {
     let length_at = |at: usize| u64::from((&probe[at..]).get_u32());
     probe[0] == VERSION && length_at(1) == length_at(PROBE_BYTES - 4) + PREFIX_BYTES as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gaps_that_overlap_are_named_once() {
+        let gaps = [10..40, 20..40, 30..35, 41..42].map(|offsets| Gap { offsets, end: 0 });
+        let words = Vec::from_iter(merged(gaps.iter()).iter().filter_map(|it| it.in_words(0)));
+        assert_eq!(words, ["offsets 10 to 39", "offset 41"]);
+    }
 }
