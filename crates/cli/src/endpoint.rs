@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
 use quorate_client::proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, HashKvRequest, HashKvResponse, Member, RangeRequest, StatusResponse,
+    AlarmMember, AlarmRequest, HashKvRequest, HashKvResponse, Member, MemberListRequest,
+    RangeRequest, StatusResponse,
 };
 use quorate_client::{Client, ClientError};
 use serde_json::{Value, json};
@@ -15,10 +16,11 @@ use serde_json::{Value, json};
 use crate::endpoints::{EndpointArgs, Nodes};
 use crate::error::CliError;
 use crate::fields::Fields;
-use crate::member::{self, ScopeArgs};
+use crate::member::ScopeArgs;
 use crate::output::{OutputArgs, WriteOut, print_json, with_header};
 use crate::quoting::printable;
 use crate::shard_health::{ShardReport, name_of};
+use crate::survey::main_cluster;
 use crate::{diagnosis, print, table};
 
 /// The end of the error of a node whose only trouble is the alarm of another.
@@ -97,7 +99,9 @@ pub(crate) fn health(args: HealthArgs) -> Result<(), CliError> {
     let members = RefCell::new(Vec::new());
     let asked = args.each.ask(async |client| {
         let shards = ShardReport::of(client).await?;
-        let known = member::known(client).await;
+        let list =
+            client.member_list(MemberListRequest { linearizable: false }).await.unwrap_or_default();
+        let (cluster, known) = (list.header.map(|it| it.cluster_id), list.members);
         members.borrow_mut().extend(known.clone());
         // The shards come first: the key that `healthy` reads may be in an unavailable one.
         let health = match shards.outages() {
@@ -108,12 +112,23 @@ pub(crate) fn health(args: HealthArgs) -> Result<(), CliError> {
             },
             outages => Err(CliError::NotDone(outages.join("; "))),
         };
-        Ok((health, shards))
+        Ok((health, shards, cluster))
     })?;
+    let main =
+        main_cluster(&Vec::from_iter(asked.iter().filter_map(|(_, it)| it.as_ref().ok()?.2)));
     let members: Vec<Member> = members.into_inner();
     let (mut checked, mut json, mut warnings) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (endpoint, answer) in asked {
-        let (health, shards) = answer.unwrap_or_else(|error| (Err(error), ShardReport::default()));
+        let (health, shards) = match (answer, main) {
+            (Ok((_, _, Some(own))), Some(main)) if own != main => {
+                let cause = format!(
+                    "it is of the cluster {own:x}, and other endpoints are of {main:x}; see `quorate doctor`"
+                );
+                (Err(CliError::NotDone(cause)), ShardReport::default())
+            }
+            (Ok((health, shards, _)), _) => (health, shards),
+            (Err(error), _) => (Err(error), ShardReport::default()),
+        };
         let node = (endpoint, health);
         let mut fields = shards.add_to(health_as_json(&node));
         if let Some(name) = name_at(&members, &node.0) {

@@ -37,8 +37,12 @@ impl SurveyedNode {
 /// endpoint is left out if it has no node of its own.
 pub async fn survey(nodes: &Nodes) -> Result<Vec<SurveyedNode>, ClientError> {
     let asked = nodes.client()?.statuses().await;
-    let answering: Vec<Endpoint> =
-        asked.iter().filter(|(_, status)| status.is_ok()).map(|(at, _)| at.clone()).collect();
+    let cluster_of = |status: &Result<StatusResponse, ClientError>| {
+        Some(status.as_ref().ok()?.header?.cluster_id)
+    };
+    let cluster = main_cluster(&Vec::from_iter(asked.iter().filter_map(|(_, it)| cluster_of(it))));
+    let answering = asked.iter().filter(|(_, it)| it.is_ok() && cluster_of(it) == cluster);
+    let answering: Vec<Endpoint> = answering.map(|(at, _)| at.clone()).collect();
     let mut members = members(nodes, &answering).await;
     let is_known = !members.is_empty();
     let mut seen = Vec::new();
@@ -60,6 +64,11 @@ pub async fn survey(nodes: &Nodes) -> Result<Vec<SurveyedNode>, ClientError> {
     }
     seen.extend(join_all(members.into_iter().map(|member| find(nodes, member))).await);
     Ok(seen)
+}
+
+/// The id of the cluster that most nodes have answered for. Of equals it is the first.
+pub fn main_cluster(answered: &[u64]) -> Option<u64> {
+    answered.iter().rev().copied().max_by_key(|id| answered.iter().filter(|it| *it == id).count())
 }
 
 /// The members as one of these nodes knows them; none if no node answers.

@@ -23,6 +23,8 @@ pub struct PeerBytes {
     pub sent: AtomicU64,
     /// Bytes received.
     pub received: AtomicU64,
+    /// For how many microseconds its connections have waited for the rest of a message.
+    pub waited_micros: AtomicU64,
     /// Messages that were not sent, because there was no connection or it was too slow.
     pub messages_dropped: AtomicU64,
     /// How often it has called.

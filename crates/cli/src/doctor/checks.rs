@@ -6,8 +6,9 @@ use std::net::IpAddr;
 
 use quorate_client::ClientError;
 use quorate_client::proto::shards::Finding;
+use quorate_server::hung_disk_in;
 
-use super::facts::{Facts, NodeFacts, cause, not_checked};
+use super::facts::{Facts, NodeFacts, OTHER_CLUSTER, cause, not_checked};
 use crate::{backup, counted};
 
 /// Fewer voters or replicas do not survive the loss of one.
@@ -116,6 +117,12 @@ fn silence(facts: &Facts, node: &NodeFacts) -> Option<Finding> {
     let error = node.seen.status.as_ref().err()?;
     let finding = if matches!(error, ClientError::Refused { .. }) {
         not_checked("member", error)
+    } else if let Some(hung) = hung_disk_in(&error.to_string()) {
+        hung
+    } else if is_down(facts, node) && cause(error).ends_with(OTHER_CLUSTER) {
+        let fix = "stop it; give it its right volume, or start it with an empty data directory and --initial-cluster-state existing";
+        Finding::error("foreign-disk", "it serves the data of another cluster", fix)
+            .with_details(&cause(error))
     } else if is_down(facts, node) {
         let fix = "start it, or repair its network; if it is lost for good, run `quorate member remove NAME` and add another";
         Finding::error("member-down", "the member is down or cut off", fix)

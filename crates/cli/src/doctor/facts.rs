@@ -5,14 +5,18 @@ use quorate_client::proto::shards::{
     ArchiveResponse, Checkup, Feed, Finding, Opening, VersionRequest, VersionResponse,
 };
 use quorate_client::{Client, ClientError};
+use quorate_server::hung_disk_in;
 
 use crate::diagnosis::explain;
 use crate::endpoints::Nodes;
 use crate::error::CliError;
 use crate::shard_health::ShardReport;
 use crate::status::{client_at, failure};
-use crate::survey::{SurveyedNode, survey};
+use crate::survey::{SurveyedNode, main_cluster, survey};
 use crate::topology::Topology;
+
+/// The reason in the error of a node whose answer was discarded.
+pub(super) const OTHER_CLUSTER: &str = "a node of another cluster answers there";
 
 /// The answers of a cluster.
 #[derive(Default)]
@@ -40,25 +44,21 @@ impl Facts {
     /// Fails if the flags are wrong, or the cluster refuses the login.
     pub(super) async fn gather(nodes: &Nodes, is_for_bundle: bool) -> Result<Facts, CliError> {
         let (mut seen, mut facts) = (survey(nodes).await?, Facts::default());
-        let Some(cluster) =
-            seen.iter().find_map(|it| it.status.as_ref().ok()?.header).map(|it| it.cluster_id)
+        let cluster_of = |it: &SurveyedNode| Some(it.status.as_ref().ok()?.header?.cluster_id);
+        let Some(cluster) = main_cluster(&Vec::from_iter(seen.iter().filter_map(cluster_of)))
         else {
-            let error = failure(seen);
-            if matches!(error, ClientError::Refused { .. }) {
-                return Err(error.into());
-            }
-            let finding = Finding::error(
-                "no-answer",
-                "no endpoint answers",
-                "start the members, or name others with --endpoints",
-            );
-            facts.failures.push(finding.with_details(&explain(error, nodes).await.to_string()));
+            facts.failures = why_none_answers(nodes, seen).await?;
             return Ok(facts);
         };
         seen.iter_mut().for_each(|it| check_identity(it, cluster));
         if seen.iter().any(|it| it.member.is_some()) {
             // An endpoint that answers and has no member is a second address of a listed member.
-            seen.retain(|it| it.member.is_some() || it.status.is_err());
+            let listed = Vec::from_iter(
+                seen.iter().filter(|it| it.member.is_some()).map(|it| it.endpoint.clone()),
+            );
+            seen.retain(|it| {
+                it.member.is_some() || (it.status.is_err() && !listed.contains(&it.endpoint))
+            });
         }
         let progress = |it: &&SurveyedNode| {
             it.status.as_ref().ok().map(|it| (it.leader != 0, it.raft_applied_index))
@@ -147,6 +147,41 @@ impl NodeFacts {
     }
 }
 
+/// Tells nodes that hang from those that are down. Fails if the cluster refuses the login.
+async fn why_none_answers(
+    nodes: &Nodes,
+    mut seen: Vec<SurveyedNode>,
+) -> Result<Vec<Finding>, CliError> {
+    let mut findings = Vec::new();
+    seen.retain(|node| {
+        let hung = node.status.as_ref().err().and_then(|it| hung_disk_in(&it.to_string()));
+        hung.map(|it| findings.push(it.on(&node.endpoint))).is_none()
+    });
+    if !findings.is_empty() && (seen.is_empty() || !nodes.are_named) {
+        return Ok(findings);
+    }
+    let is_silent = seen.iter().any(|it| {
+        matches!(&it.status, Err(ClientError::Uncertain { message, .. }) if message.starts_with("no answer within"))
+    });
+    let error = failure(seen);
+    if matches!(error, ClientError::Refused { .. }) {
+        return Err(error.into());
+    }
+    findings.push(if is_silent {
+        let fix = "the process there hangs or is stopped; check its disk, its machine and its log, and restart it";
+        let details = match &error {
+            ClientError::AllFailed(all) => all.iter().map(cause).collect(),
+            one => vec![cause(one)],
+        };
+        Finding { details, ..Finding::error("no-answer", "an endpoint takes connections, but none answers", fix) }
+    } else {
+        let fix = "start the members, or name others with --endpoints";
+        let details = explain(error, nodes).await.to_string();
+        Finding::error("no-answer", "no endpoint answers", fix).with_details(&details)
+    });
+    Ok(findings)
+}
+
 pub(super) fn not_checked(subject: &str, error: &ClientError) -> Finding {
     let fix = "solve the other problems, check the login, or try a longer --timeout";
     Finding::warning("not-checked", &format!("the {subject} could not be checked"), fix)
@@ -165,7 +200,7 @@ pub(super) fn cause(error: &ClientError) -> String {
 fn check_identity(seen: &mut SurveyedNode, cluster: u64) {
     let Some(header) = seen.status.as_ref().ok().and_then(|it| it.header) else { return };
     let reason = if header.cluster_id != cluster {
-        "a node of another cluster answers there"
+        OTHER_CLUSTER
     } else if seen.member.as_ref().is_some_and(|it| it.id != header.member_id) {
         "another member answers there"
     } else {

@@ -13,6 +13,7 @@ use quorate_admin::endpoints::Endpoints;
 use quorate_admin::wire::{Checkup, Finding};
 use quorate_duties::service::{Alarm, Member, Status};
 use quorate_frontend::process_stats::ProcessStats;
+use quorate_members::progress::Cause;
 use quorate_multiraft::clock::ClockStatus;
 use quorate_root::error::Error;
 
@@ -49,7 +50,10 @@ pub(crate) async fn run(endpoints: &Endpoints, status: &Status) -> Result<Checku
         if traffic.calls_from().is_some() {
             connected.push(peer.0);
         }
-        if traffic.is_detoured.load(Relaxed) {
+        // The finding about that peer explains the link.
+        let is_explained =
+            endpoints.vitals.progress.lock().cause_of(peer) == Some(Cause::LostPackets);
+        if traffic.is_detoured.load(Relaxed) && !is_explained {
             let problem = format!(
                 "its link to {} is down, so another member relays the messages",
                 name(member)

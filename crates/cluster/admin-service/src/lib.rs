@@ -5,6 +5,7 @@
 //! | [`command`] | executes the commands of operators, such as the move of a replica | the encoded request, and its user |
 //! | [`console`] | answers the calls of the console, and keeps its history and events | a [`ConsoleLogin`](console::ConsoleLogin) |
 //! | [`archive`] | sets the continuous backup by command or by flags | |
+//! | [`hung`] | answers all requests with the cause while root's event loop hangs | |
 //! | [`address_check`] | logs the members whose peer URLs are out of date | |
 //!
 //! The traits and types that the APIs implement and use are in [`quorate_admin`], with the metrics, the probes and the spans.
@@ -21,6 +22,7 @@ mod checkup;
 pub mod command;
 pub mod console;
 mod health;
+pub mod hung;
 mod quotas;
 mod recovery;
 mod recovery_concerns;

@@ -115,6 +115,19 @@ pub fn start(
     Box::pin(Duty { member: member.clone(), disks, saved, save }.run())
 }
 
+/// Tells a member of another cluster that this node runs in the place of its peer `claimed`, and ends. It then names that peer in
+/// `quorate doctor`.
+pub fn tell_refusal<'a>(
+    node: &'a LocalNode,
+    address: &'a str,
+    cluster: u64,
+    claimed: NodeId,
+) -> BoxFuture<'a, ()> {
+    let call = CompareDisks { from: claimed.0, is_refused: true, ..CompareDisks::default() };
+    let asked = node.ask_peer(address, with_head(cluster, call.encode_to_vec()));
+    Box::pin(async move { drop(node.timeout(ANSWERS_WITHIN, asked).await) })
+}
+
 fn serve(node: &LocalNode, is_running: bool, services: &mut PeerServices) {
     let node = node.clone();
     services.add(move |call: CompareDisks| {

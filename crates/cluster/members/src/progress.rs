@@ -8,7 +8,9 @@
 //! If a loop has hung for long, the duty asks the peers whether all groups can do without this member. It then tells them
 //! why the member ends, and returns.
 
+mod links;
 mod measure;
+mod pauses;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -47,6 +49,19 @@ const LARGE_BYTES: usize = 10 << 10;
 pub trait Machine: Send + Sync {
     /// What has happened since the last call, which was [`SAMPLE_EVERY`] ago.
     fn sample(&self) -> Sample;
+
+    /// For how long in all a peer's connections have waited for the rest of a message.
+    fn waited_for(&self, _peer: NodeId) -> Duration {
+        Duration::ZERO
+    }
+
+    /// How many TCP segments the machine has sent again, and how many in all.
+    fn tcp_segments(&self) -> Option<(u64, u64)> {
+        None
+    }
+
+    /// Is called after each sample while an event loop hangs.
+    fn on_hung(&self) {}
 
     /// Takes the time of a probe.
     fn note_round_trip(&self, _peer: NodeId, _took: Duration) {}
@@ -280,9 +295,16 @@ impl Duty<'_> {
             broken.iter().any(|(_, member)| *member == node.me())
         };
         let mut measure = vitals.progress.lock();
-        let before = measure.report().cause();
+        let (before, was_hung) = (measure.report().cause(), measure.is_hung());
+        // Reading the counters takes longer than all the rest.
+        let segments = measure.is_often_late().then(|| self.machine.tcp_segments()).flatten();
+        measure.on_connections(now, &|peer| self.machine.waited_for(peer), segments);
         measure.on_sample(now, sample, before.is_some() && is_behind());
+        log_hang(was_hung, measure.is_hung());
         log_change(before, measure.report().cause());
+        if measure.is_hung() {
+            self.machine.on_hung();
+        }
         let (probes, impaired) = (measure.take_due_probes(now), measure.impaired());
         self.machine.route_around(impaired.clone(), measure.lossy_links());
         // A node that ended while it starts would only start again.
@@ -335,5 +357,16 @@ fn log_change(before: Option<Cause>, now: Option<Cause>) {
             "this member is impaired, and gives up its leaderships; quorate doctor says what to do"
         ),
         None => info!("this member is no longer impaired, and may lead again"),
+    }
+}
+
+/// A lone member gets no verdict, and neither do members that hang together.
+fn log_hang(was_hung: bool, is_hung: bool) {
+    match (was_hung, is_hung) {
+        (false, true) => {
+            warn!("an event loop hangs in its disk, so requests wait; see the kernel's log")
+        }
+        (true, false) => info!("the event loop that hung goes on"),
+        _ => {}
     }
 }

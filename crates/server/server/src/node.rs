@@ -11,7 +11,6 @@ use std::pin::Pin;
 use quorate_admin::spans::Exporter;
 use quorate_api_redis::plugin::Standalone;
 use quorate_loops::engines;
-use quorate_members::cluster_identity::Refusal;
 use quorate_members::drain;
 use quorate_runtime::{Routes, open_files};
 use quorate_storage::vfs::DiskVfs;
@@ -22,6 +21,7 @@ use crate::cluster_identity::StartCheck;
 use crate::config::Config;
 use crate::event_loops::EventLoopError;
 use crate::keyspaces::Keyspaces;
+use crate::lone_volume::LoneCheck;
 use crate::node_identity;
 use crate::ports::Ports;
 pub use error::ServerError;
@@ -110,6 +110,9 @@ async fn run(
     let check = StartCheck::new(started.client.local(), driver.node(), data_dir.path(), &routes);
     let verdict = check.run(&mut started.peer_calls, &started.enquiries).await;
     verdict.map_err(|refusal| ServerError::refused(&config, refusal))?;
+    let mut lone =
+        LoneCheck::new(&config, &node_identity.identity, driver.node(), started.client.local());
+    lone.ask().await?;
     let (local, loop_failed) =
         (started.client.local(), threads.run(started.client.clone(), &mut data_dir));
     let NodeTasks { mut listeners, last_save, stop, maintenance, wrong_guess, refused, manager } =
@@ -123,7 +126,8 @@ async fn run(
             () = &mut shutdown => {}
             () = removed => end = End::Removed,
             () = wrong_guess => end = End::WrongGuess,
-            refusal = refused => end = End::Refused(refusal),
+            refusal = refused => end = End::Refused(ServerError::refused(&config, refusal)),
+            error = lone.watch() => end = End::Refused(error),
             error = loop_failed => end = End::LoopFailed(error),
             // A listener ends before it is told to only if its port is lost.
             Some(ended) = listeners.join_next() => end = End::Lost(ended),
@@ -162,7 +166,7 @@ enum End {
     /// It is no member any more.
     Removed,
     /// It has the disk of another cluster.
-    Refused(Refusal),
+    Refused(ServerError),
     /// It has not started with the behaviours that its cluster keeps.
     WrongGuess,
     /// A listener ended before it was told to.
@@ -177,8 +181,7 @@ fn why_it_ended(config: &Config, end: End) -> Result<(), ServerError> {
     match end {
         End::Asked => Ok(()),
         End::WrongGuess => Err(ServerError::MustStartAgain),
-        End::Refused(refusal) => Err(ServerError::refused(config, refusal)),
-        End::LoopFailed(error) => Err(error),
+        End::Refused(error) | End::LoopFailed(error) => Err(error),
         End::Removed => Err(ServerError::Removed {
             name: config.name.clone(),
             data_dir: config.data_dir.display().to_string(),

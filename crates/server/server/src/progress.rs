@@ -6,6 +6,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -19,12 +20,15 @@ use quorate_members::vitals::{DiskRoom, Vitals};
 use quorate_runtime::{Metrics, Routes, log_output, tasks};
 use tracing::error;
 
+use crate::stand_in::StandIn;
+
 const CHECK_DISKS_EVERY: Duration = Duration::from_secs(1);
 
 struct ThisMachine {
     metrics: Arc<Metrics>,
     routes: Routes,
     vitals: Vitals,
+    stand_in: StandIn,
 }
 
 /// `dirs` are the data directory and the directory of the first log.
@@ -35,11 +39,12 @@ pub(crate) fn start(
     member: &LocalMember,
     (metrics, routes): (Arc<Metrics>, Routes),
     dirs: [PathBuf; 2],
+    stand_in: StandIn,
     services: &mut PeerServices,
 ) -> io::Result<()> {
     member.serve_progress(services);
     let (local, machine) =
-        (member.clone(), ThisMachine { metrics, routes, vitals: member.vitals.clone() });
+        (member.clone(), ThisMachine { metrics, routes, vitals: member.vitals.clone(), stand_in });
     let runtime = move || tokio::runtime::Builder::new_current_thread().enable_all().build();
     let (built, is_built) = std::sync::mpsc::channel();
     thread::Builder::new().name("progress".into()).spawn(move || {
@@ -67,6 +72,23 @@ impl Machine for ThisMachine {
             lacks_inodes: room.lacks_inodes(),
             is_log_disk_full: room.is_log_disk_full(),
         }
+    }
+
+    fn waited_for(&self, peer: NodeId) -> Duration {
+        Duration::from_micros(self.metrics.peer(peer).waited_micros.load(Relaxed))
+    }
+
+    fn tcp_segments(&self) -> Option<(u64, u64)> {
+        // A line of names, and one of values: see proc_net(5).
+        let text = fs::read_to_string("/proc/net/snmp").ok()?;
+        let mut lines = text.lines().filter(|it| it.starts_with("Tcp:")).map(str::split_whitespace);
+        let counters = lines.next()?.zip(lines.next()?);
+        let value = |name| counters.clone().find(|it| it.0 == name)?.1.parse().ok();
+        value("RetransSegs").zip(value("OutSegs"))
+    }
+
+    fn on_hung(&self) {
+        self.stand_in.on_hung();
     }
 
     fn note_round_trip(&self, peer: NodeId, took: Duration) {

@@ -408,7 +408,12 @@ impl<M: Send + 'static> Acceptor<M> {
                     return Ok(());
                 }
             }
-            match stream.read_buf(buffer).await {
+            let in_message = (!buffer.is_empty()).then(std::time::Instant::now);
+            let read = stream.read_buf(buffer).await;
+            if let Some(since) = in_message {
+                Metrics::add(&bytes.waited_micros, since.elapsed().as_micros() as usize);
+            }
+            match read {
                 Ok(0) => return Ok(()),
                 Ok(read) => Metrics::add(&bytes.received, read),
                 // TLS reports the exit of a peer in this way.

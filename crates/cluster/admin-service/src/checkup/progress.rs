@@ -55,8 +55,9 @@ pub(crate) fn own_causes(measure: &Measure) -> impl Iterator<Item = Cause> {
     })
 }
 
-fn finding(cause: Cause) -> Finding {
-    let is_error = !matches!(cause, Cause::SlowDisk | Cause::Pauses | Cause::SlowLink);
+pub(crate) fn finding(cause: Cause) -> Finding {
+    let is_error =
+        !matches!(cause, Cause::SlowDisk | Cause::Pauses | Cause::SlowLink | Cause::LostPackets);
     Finding { is_error, ..Finding::warning(cause.name(), cause.text(), fix(cause)) }
 }
 
@@ -67,8 +68,16 @@ fn figure(measure: &Measure, cause: Cause) -> String {
         Cause::HungDisk => format!("the loop has waited for {} s", report.blocked().as_secs()),
         Cause::SlowDisk => format!("its recent syncs take {} ms", report.sync_ms),
         Cause::Pauses => format!("it has stood still {} times in two minutes", report.pauses),
+        Cause::SlowLink if measure.is_saturated() => {
+            format!(
+                "its network is saturated, and a round trip to a majority takes {} ms",
+                report.round_trip_ms
+            )
+        }
         Cause::SlowLink => format!("a round trip to a majority takes {} ms", report.round_trip_ms),
-        Cause::LargePackets | Cause::NoInodes | Cause::FullLogDisk => String::new(),
+        Cause::LargePackets | Cause::LostPackets | Cause::NoInodes | Cause::FullLogDisk => {
+            String::new()
+        }
     }
 }
 
@@ -79,6 +88,9 @@ fn fix(cause: Cause) -> &'static str {
         }
         Cause::LargePackets => {
             "give its interfaces and the network between the peer ports the same MTU"
+        }
+        Cause::LostPackets => {
+            "check its interface, its cable and its port of the switch; see `ip -s link`"
         }
         Cause::NoInodes => "delete other files from that file system, or enlarge it; see `df -i`",
         Cause::FullLogDisk => "delete other files from that disk, or enlarge it",

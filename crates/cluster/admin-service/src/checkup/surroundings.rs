@@ -23,7 +23,7 @@ pub(super) fn foreign_disks(
 }
 
 fn refused(member: &str) -> Finding {
-    let problem = "it has started with the disk of another cluster that was set up with the same flags, and is refused";
+    let problem = "it has started with the disk of another cluster, and is refused";
     let fix = "give it its right volume, or start it with an empty data directory and --initial-cluster-state existing";
     Finding::error("foreign-disk", problem, fix).on(member)
 }

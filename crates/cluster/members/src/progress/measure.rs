@@ -15,6 +15,8 @@ use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, SortedMap, SortedSet};
 
+use super::links::{RoundTrips, Share};
+use super::pauses::Pauses;
 use super::{Cause, Report, SAMPLE_EVERY};
 
 /// The least limits of the symptoms. Each also grows with the election timeout, which says how patient the operator is.
@@ -29,14 +31,14 @@ const RATIO: u64 = 4;
 /// The slowest sync of each second is kept. All but one of so many seconds with syncs must be slow.
 const SYNC_SECONDS: usize = 7;
 const SYNCS_KEPT_FOR: Duration = Duration::from_secs(90);
-/// All of so many round trips must be slow. Load delays only some of them.
-const ROUND_TRIPS: usize = 8;
+/// A link is saturated if its connections wait for the rest of a message for such a part of the time.
+const SATURATED_PERCENT: u64 = 50;
+/// A machine loses packets if it sends such a part of its TCP segments again.
+const RESENT_PERCENT: u64 = 1;
 /// How many samples make a latest figure.
 const LATEST: usize = 3;
 /// So many pauses are a symptom, while the last one is recent.
 const PAUSES: u64 = 3;
-const PAUSES_KEPT_FOR: Duration = Duration::from_secs(120);
-const PAUSE_RECENT_FOR: Duration = Duration::from_secs(15);
 /// So many large probes in a row must be lost. While none is, only each fourth probe has a large one beside it.
 const LARGE_LOSSES: u32 = 3;
 const LARGE_EVERY: u64 = 4;
@@ -94,9 +96,9 @@ pub struct Measure {
     mutants: Mutants,
     /// The time of the last sample.
     now: Option<Duration>,
-    /// The slowest sync of each second that had one, with the start of that second.
-    syncs: VecDeque<(Duration, Duration)>,
-    pauses: VecDeque<Duration>,
+    syncs: VecDeque<SyncSecond>,
+    pauses: Pauses,
+    resent_segments: Share,
     peers: SortedMap<NodeId, Peer>,
     report: Report,
     /// Since when the comparison with the panel goes against this member.
@@ -104,6 +106,15 @@ pub struct Measure {
     /// When it last did so with a verdict, and for how long the verdict holds from then.
     blamed_at: Option<Duration>,
     hold: Duration,
+}
+
+/// The slowest sync of a second that had one.
+#[derive(Debug)]
+struct SyncSecond {
+    began: Duration,
+    took: Duration,
+    /// Without the pauses of the process.
+    disk_time: Duration,
 }
 
 /// A member that this one probes.
@@ -114,7 +125,9 @@ struct Peer {
     probe_at: Duration,
     probes: u64,
     answered_at: Option<Duration>,
-    round_trips: VecDeque<Duration>,
+    round_trips: RoundTrips,
+    /// The time in which its connections have waited for the rest of a message.
+    waiting: Share,
     large_losses: u32,
     report: Option<Report>,
     /// What its calls have said since it last answered without a hung loop.
@@ -168,12 +181,43 @@ impl Measure {
             Cause::FullLogDisk => own.is_log_disk_full,
             Cause::SlowDisk => own.sync_ms >= millis(SLOW_SYNC),
             Cause::Pauses => {
-                let is_recent = |at: &Duration| self.now < Some(*at + PAUSE_RECENT_FOR);
                 own.pauses >= PAUSES
-                    && self.pauses.back().is_some_and(is_recent)
+                    && self.pauses.is_last_recent(self.now.unwrap_or_default())
                     && !self.mutants.has("ignores_pauses")
             }
-            Cause::SlowLink => self.is_slow_round_trip(own.round_trip_ms),
+            Cause::SlowLink => self.is_slow_link(own.round_trip_ms, self.is_saturated()),
+            Cause::LostPackets => {
+                self.is_often_late() && self.resent_segments.percent() >= RESENT_PERCENT
+            }
+        }
+    }
+
+    /// Whether messages wait for a link of this member, in either direction.
+    pub fn is_saturated(&self) -> bool {
+        let waits_for_me = |it: &Report| it.saturated_links.contains(&self.report.node);
+        !self.report.saturated_links.is_empty()
+            || self.panel().any(|(_, peer)| peer.report.as_ref().is_some_and(waits_for_me))
+    }
+
+    /// Whether the round trips to a majority are often late.
+    pub(super) fn is_often_late(&self) -> bool {
+        self.is_slow_round_trip(self.frequent_delay_ms())
+    }
+
+    /// Takes the totals of the real connections, before each sample: for how long those of each peer have waited for the rest of
+    /// a message, and how many TCP segments the machine has sent again and in all.
+    pub(super) fn on_connections(
+        &mut self,
+        now: Duration,
+        waited: &dyn Fn(NodeId) -> Duration,
+        segments: Option<(u64, u64)>,
+    ) {
+        for (node, peer) in self.peers.iter_mut() {
+            peer.waiting.add((millis(waited(*node)), millis(now)));
+        }
+        match segments {
+            Some(totals) => self.resent_segments.add(totals),
+            None => self.resent_segments = Share::default(),
         }
     }
 
@@ -256,8 +300,7 @@ impl Measure {
         let Some(Probed { took, has_large_arrived, report }) = probed.filter(is_its_own) else {
             return;
         };
-        peer.round_trips.push_back(took);
-        peer.round_trips.drain(..peer.round_trips.len().saturating_sub(ROUND_TRIPS));
+        peer.round_trips.add(took);
         if let Some(has_arrived) = has_large_arrived {
             peer.large_losses = if has_arrived { 0 } else { peer.large_losses.saturating_add(1) };
         }
@@ -277,57 +320,61 @@ impl Measure {
     /// Takes a sample, and judges. A sample that comes late shows a pause. `is_behind` says whether some replica here is.
     pub(super) fn on_sample(&mut self, now: Duration, sample: Sample, is_behind: bool) {
         let late = now.saturating_sub(self.now.replace(now).unwrap_or(now) + SAMPLE_EVERY);
-        if late >= PAUSE.max(self.election_timeout / 2) {
-            self.pauses.push_back(now);
+        let pause = PAUSE.max(self.election_timeout / 2);
+        self.pauses.on_sample(now, late, pause);
+        if late >= pause {
             // A pause neither ages the peers' answers nor confirms a suspicion, because no newer answer could arrive in it.
             let answers = self.peers.values_mut().map(|it| &mut it.answered_at);
             for at in answers.chain([&mut self.suspect_since]).flatten() {
                 *at = now.min(*at + late);
             }
         }
-        self.pauses.retain(|at| now < *at + PAUSES_KEPT_FOR);
-        match (sample.slowest_sync, self.syncs.back_mut()) {
-            (Some(took), Some((began, slowest))) if now < *began + Duration::from_secs(1) => {
-                *slowest = took.max(*slowest);
+        if let Some(took) = sample.slowest_sync {
+            let disk_time = self.pauses.disk_time(took, late);
+            match self.syncs.back_mut().filter(|it| now < it.began + Duration::from_secs(1)) {
+                Some(it) => {
+                    (it.took, it.disk_time) = (it.took.max(took), it.disk_time.max(disk_time))
+                }
+                None => self.syncs.push_back(SyncSecond { began: now, took, disk_time }),
             }
-            (took, _) => self.syncs.extend(took.map(|took| (now, took))),
         }
         self.syncs.drain(..self.syncs.len().saturating_sub(SYNC_SECONDS));
-        self.syncs.retain(|(began, _)| now < *began + SYNCS_KEPT_FOR);
+        self.syncs.retain(|it| now < it.began + SYNCS_KEPT_FOR);
         self.report = self.figures(sample);
         self.judge(now, is_behind);
     }
 
     fn figures(&self, sample: Sample) -> Report {
-        let syncs = || self.syncs.iter().rev().map(|(_, took)| millis(*took));
-        let lasting = |peer: &Peer| {
-            let least =
-                peer.round_trips.iter().min().filter(|_| peer.round_trips.len() == ROUND_TRIPS);
-            least.map_or(0, |it| millis(*it))
+        let latest_sync = self.syncs.iter().rev().take(LATEST).map(|it| it.took).max();
+        let links = |has: &dyn Fn(&Peer) -> bool| {
+            self.peers.iter().filter(|(_, it)| has(it)).map(|(node, _)| node.0).collect()
         };
-        let latest = |peer: &Peer| {
-            peer.round_trips.iter().rev().take(LATEST).max().map_or(0, |it| millis(*it))
+        let is_waiting = |peer: &Peer| peer.waiting.percent() >= SATURATED_PERCENT;
+        let is_saturated = |peer: &Peer| {
+            is_waiting(peer)
+                || peer.report.as_ref().is_some_and(|it| !it.saturated_links.is_empty())
         };
-        let lossy = self.peers.iter().filter(|(_, it)| it.large_losses >= LARGE_LOSSES);
-        let slow = self.peers.iter().filter(|(_, it)| self.is_slow_round_trip(lasting(it)));
         let impaired = self.peers.keys().filter(|node| self.cause_of(**node).is_some());
         Report {
             node: self.report.node,
             verdict: self.report.verdict,
             blocked_ms: millis(sample.blocked),
-            sync_ms: nth_lowest(syncs().collect(), 2)
+            sync_ms: nth_lowest(self.syncs.iter().map(|it| millis(it.disk_time)).collect(), 2)
                 .filter(|_| self.syncs.len() == SYNC_SECONDS)
                 .unwrap_or(0),
-            latest_sync_ms: syncs().take(LATEST).max().unwrap_or(0).max(millis(sample.blocked)),
-            pauses: self.pauses.len() as u64,
-            round_trip_ms: self.to_majority(&lasting).unwrap_or(0),
-            latest_round_trip_ms: self.to_majority(&latest),
-            lossy_links: lossy.map(|(node, _)| node.0).collect(),
+            latest_sync_ms: millis(latest_sync.unwrap_or_default().max(sample.blocked)),
+            pauses: self.pauses.count(),
+            round_trip_ms: self.to_majority(&|it| it.round_trips.lasting()).unwrap_or(0),
+            latest_round_trip_ms: self.to_majority(&|it| it.round_trips.latest()),
+            lossy_links: links(&|it| it.large_losses >= LARGE_LOSSES),
             carries_large: self.to_majority(&|peer| peer.large_losses.into()) == Some(0),
             lacks_inodes: sample.lacks_inodes,
             is_log_disk_full: sample.is_log_disk_full,
             impaired_peers: impaired.map(|node| node.0).collect(),
-            slow_links: slow.map(|(node, _)| node.0).collect(),
+            slow_links: links(&|it| self.is_slow_link(it.round_trips.lasting(), is_saturated(it))),
+            saturated_links: links(&is_waiting),
+            late_links: links(&|it| self.is_slow_round_trip(it.round_trips.frequent_delay())),
+            rare_delay_ms: self.to_majority(&|it| it.round_trips.rare_delay()),
         }
     }
 
@@ -365,10 +412,23 @@ impl Measure {
                 other.latest_round_trip_ms.is_some_and(|it| it <= own.round_trip_ms / RATIO)
                     && other.slow_links.contains(&own.node)
             }
+            Cause::LostPackets => {
+                other.rare_delay_ms.is_some_and(|it| it <= self.frequent_delay_ms() / RATIO)
+                    && other.late_links.contains(&own.node)
+            }
         };
         let better = self.panel().filter_map(|(_, peer)| peer.report.as_ref()).filter(is_better);
         self.has_symptom(cause)
             && (self.is_majority(better.count()) || self.mutants.has("blames_without_comparing"))
+    }
+
+    /// A queue delays a small probe much less than the messages that fill it.
+    fn is_slow_link(&self, round_trip_ms: u64, is_saturated: bool) -> bool {
+        self.is_slow_round_trip(round_trip_ms * if is_saturated { RATIO } else { 1 })
+    }
+
+    fn frequent_delay_ms(&self) -> u64 {
+        self.to_majority(&|it| it.round_trips.frequent_delay()).unwrap_or(0)
     }
 
     fn is_slow_round_trip(&self, took_ms: u64) -> bool {

@@ -19,11 +19,13 @@ pub enum Cause {
     Pauses = 6,
     /// Its round trips to a majority take long.
     SlowLink = 7,
+    /// Its links lose packets of any size.
+    LostPackets = 8,
 }
 
 /// A member's figures and its verdict.
 ///
-/// A *lasting* figure has been at least so bad for a while, and counts against the member. A *latest* figure is the worst of the
+/// A *lasting* figure has been at least so bad for a while, and counts against the member. A *latest* figure is that of the
 /// last moments, and is what other members compare themselves with. So a trouble that strikes all members blames none of them.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Report {
@@ -66,11 +68,20 @@ pub struct Report {
     /// The peers to which its round trips are lastingly slow.
     #[prost(fixed64, repeated, tag = "14")]
     pub(super) slow_links: Vec<u64>,
+    /// The peers whose connections wait for the rest of a message most of the time.
+    #[prost(fixed64, repeated, tag = "30")]
+    pub(super) saturated_links: Vec<u64>,
+    /// The peers to which its round trips are often late.
+    #[prost(fixed64, repeated, tag = "31")]
+    pub(super) late_links: Vec<u64>,
+    /// By how much a few of its round trips to a majority were late. None while no majority answers.
+    #[prost(uint64, optional, tag = "32")]
+    pub(super) rare_delay_ms: Option<u64>,
 }
 
 impl Cause {
     /// All causes, in their order.
-    pub const ALL: [Cause; 7] = [
+    pub const ALL: [Cause; 8] = [
         Cause::HungDisk,
         Cause::LargePackets,
         Cause::NoInodes,
@@ -78,6 +89,7 @@ impl Cause {
         Cause::SlowDisk,
         Cause::Pauses,
         Cause::SlowLink,
+        Cause::LostPackets,
     ];
 
     /// The label in the metrics, and the kind of the finding of `doctor`.
@@ -90,6 +102,7 @@ impl Cause {
             Cause::SlowDisk => "disk-slow",
             Cause::Pauses => "member-pauses",
             Cause::SlowLink => "link-slow",
+            Cause::LostPackets => "packets-lost",
         }
     }
 
@@ -102,7 +115,10 @@ impl Cause {
             Cause::FullLogDisk => "the disk of its log (--wal-dir) is full",
             Cause::SlowDisk => "its disk takes long to sync",
             Cause::Pauses => "its process freezes again and again",
-            Cause::SlowLink => "it is much further from a majority than the other members are",
+            Cause::SlowLink => {
+                "its links to a majority are much slower than those of the other members"
+            }
+            Cause::LostPackets => "its network loses packets",
         }
     }
 }

@@ -16,6 +16,14 @@ struct Cluster {
     pause_seconds: u64,
     /// The places of the members that answer late, but send promptly.
     busy: &'static [usize],
+    /// The round trip of a slow link.
+    distance: Duration,
+    /// The place of a member whose messages arrive in parts.
+    flooding: Option<usize>,
+    /// Whether a member that loses packets sends segments again.
+    resends: bool,
+    /// Each so many seconds, the probes of all links are late.
+    late_every: u64,
 }
 
 impl Cluster {
@@ -28,7 +36,17 @@ impl Cluster {
         };
         let measures = nodes().map(measure).collect();
         let (now, blamed) = Default::default();
-        let mut cluster = Cluster { now, measures, blamed, pause_seconds: 2, busy: &[] };
+        let mut cluster = Cluster {
+            now,
+            measures,
+            blamed,
+            pause_seconds: 2,
+            busy: &[],
+            distance: SLOW / 2,
+            flooding: None,
+            resends: true,
+            late_every: u64::MAX,
+        };
         cluster.run(60, Cause::SlowDisk, &[]);
         cluster
     }
@@ -49,14 +67,23 @@ impl Cluster {
                     lacks_inodes: has(place, Cause::NoInodes),
                     is_log_disk_full: has(place, Cause::FullLogDisk),
                 };
+                let waited = |peer: NodeId| now * u32::from(self.flooding == Some(peer.0 as usize));
+                let sent = now.as_millis() as u64;
+                let segments =
+                    (self.resends && has(place, Cause::LostPackets)).then_some((sent / 10, sent));
+                self.measures[place].on_connections(now, &waited, segments);
                 self.measures[place].on_sample(now, sample, false);
                 self.blamed.extend(self.measures[place].report().cause().map(|_| place));
                 for Probe { peer, is_large } in self.measures[place].take_due_probes(now) {
                     let other = peer.0 as usize;
                     let is_on_link = |cause| has(place, cause) || has(other, cause);
                     let is_slow = is_on_link(Cause::SlowLink) || self.busy.contains(&other);
+                    let is_late = (is_on_link(Cause::LostPackets)
+                        && now.as_secs().is_multiple_of(2))
+                        || (now.as_secs() + 1).is_multiple_of(self.late_every);
+                    let took = if is_slow { self.distance } else { QUICK };
                     let probed = Probed {
-                        took: if is_slow { SLOW / 2 } else { QUICK },
+                        took: took + SLOW * u32::from(is_late),
                         has_large_arrived: is_large.then(|| !is_on_link(Cause::LargePackets)),
                         report: Some(self.measures[other].report().clone()),
                     };
@@ -115,6 +142,63 @@ fn a_member_is_not_blamed_for_its_busy_peers() {
     let mut cluster = Cluster { busy: &[1, 2], ..Cluster::new(3, 0) };
     cluster.run(60, Cause::SlowLink, &[]);
     assert!(cluster.measures[0].has_symptom(Cause::SlowLink) && cluster.blamed.is_empty());
+}
+
+#[test]
+fn a_short_queue_makes_a_link_slow_only_if_messages_wait_for_it_too() {
+    let queue = Duration::from_millis(70);
+    for (distance, flooding, blamed) in [
+        (queue, Some(0), &[0][..]),
+        (queue, Some(1), &[0]),
+        (queue, None, &[]),
+        (QUICK, Some(0), &[]),
+    ] {
+        let mut cluster = Cluster { distance, flooding, ..Cluster::new(3, 0) };
+        cluster.run(30, Cause::SlowLink, &[0]);
+        assert!(
+            cluster.blamed.iter().eq(blamed),
+            "{distance:?}, {flooding:?}: {:?}",
+            cluster.blamed
+        );
+    }
+}
+
+#[test]
+fn late_probes_blame_no_member_that_sends_nothing_again() {
+    let mut cluster = Cluster { resends: false, ..Cluster::new(3, 0) };
+    cluster.run(60, Cause::LostPackets, &[0]);
+    assert!(cluster.measures[0].is_often_late() && cluster.blamed.is_empty());
+}
+
+#[test]
+fn single_late_probes_between_the_sound_peers_do_not_delay_a_verdict() {
+    let mut cluster = Cluster { late_every: 4, ..Cluster::new(3, 0) };
+    cluster.run(14, Cause::SlowLink, &[0]);
+    assert!(cluster.agrees_on(&[0]));
+}
+
+#[test]
+fn a_throttled_process_pauses_and_has_no_slow_disk() {
+    for period in [300, 400, 490, 700].map(Duration::from_millis) {
+        let mut measure = Measure::new(NodeId(0), Duration::from_secs(1), Mutants::NONE);
+        for number in 1..60 {
+            let sample = Sample { slowest_sync: Some(2 * period), ..Sample::default() };
+            measure.on_sample(number * period, sample, false);
+            assert!(!measure.has_symptom(Cause::SlowDisk), "{period:?}");
+        }
+        assert!(measure.has_symptom(Cause::Pauses), "{period:?}");
+    }
+}
+
+#[test]
+fn single_late_samples_are_no_pauses_and_hide_no_slow_disk() {
+    let (mut measure, mut now) =
+        (Measure::new(NodeId(0), Duration::from_secs(1), Mutants::NONE), Duration::ZERO);
+    for number in 0..200 {
+        now += SAMPLE_EVERY + Duration::from_millis(number % 3 * 100);
+        measure.on_sample(now, Sample { slowest_sync: Some(SLOW), ..Sample::default() }, false);
+    }
+    assert!(measure.has_symptom(Cause::SlowDisk) && measure.report().pauses == 0);
 }
 
 #[test]

@@ -116,6 +116,19 @@ pub enum ServerError {
         /// What the members have answered.
         why: String,
     },
+    /// The data directory is that of a cluster of one node, and the flags are those of a member of another cluster.
+    #[error(
+        "{data_dir} holds the data of another cluster, which has only this node, but a majority of --initial-cluster ({members}) \
+         lists this node as its member. Give this node its right volume, or move this directory away and start the node with \
+         --initial-cluster-state existing, so that it gets a copy from the others. If this data is the right one, name only this \
+         node in --initial-cluster"
+    )]
+    LoneVolume {
+        /// Where the node's data is.
+        data_dir: String,
+        /// The members that have answered so.
+        members: String,
+    },
     /// The log has failed, or has invalid contents.
     #[error(transparent)]
     Driver(#[from] DriverError),

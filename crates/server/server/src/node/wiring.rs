@@ -32,6 +32,7 @@ use crate::config::{Config, HttpUrl, StartBehaviours};
 use crate::keyspaces::Keyspaces;
 use crate::node_identity::NodeIdentity;
 use crate::ports::Ports;
+use crate::stand_in::StandIn;
 use crate::{backup, clocks, cluster_identity, disk_reserve, progress};
 
 /// The tasks that take part in the node's stop.
@@ -72,7 +73,10 @@ pub(super) fn start(
     member.start(config.corrupt_check_time, &mut parts.peer_services);
     let (runtime, dirs) =
         ((metrics.clone(), started.routes), [config.data_dir.clone(), started.log_dir]);
-    progress::start(member, runtime, dirs, &mut parts.peer_services)?;
+    let port = http_port(config, &node);
+    let bound = Vec::from_iter(ports.sockets.http.iter().chain(&ports.metrics));
+    let stand_in = StandIn::new(&node, port.config.clone(), &bound)?;
+    progress::start(member, runtime, dirs, stand_in, &mut parts.peer_services)?;
     levels::start(member, &mut parts.peer_services);
     tasks::spawn("peer admission", callers(config, identity, client).serve(started.callers));
     tasks::spawn(
@@ -101,7 +105,6 @@ pub(super) fn start(
     if let Some(wanted) = &config.archive {
         quorate_admin_service::archive::follow_flags(client, wanted.clone());
     }
-    let port = http_port(config, &node);
     let router = keyspaces.etcd.router(&node, &mut parts, port, backups);
 
     let NodeParts { peer_services, pending, mut listeners, security, .. } = parts;
