@@ -1,6 +1,6 @@
 //! Answers at the HTTP ports while root's event loop hangs, so that probes and `doctor` learn the cause.
 //!
-//! That loop's thread accepts the connections. So a further thread takes them from copies of the listeners, until the loop is back.
+//! That loop's thread accepts the connections. So another thread takes them from copies of the listeners until it is back.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Mutex, PoisonError, Weak};

@@ -40,7 +40,7 @@ impl Pauses {
         self.ended_at.back().is_some_and(|at| now < *at + RECENT_FOR)
     }
 
-    /// The part of a sync that is the disk's. A throttled process also stands still while no sample is due, so its syncs prove nothing.
+    /// The part of a sync that is the disk's. A throttled process also stops between samples, so its syncs prove nothing.
     pub(super) fn disk_time(&self, took: Duration, late: Duration) -> Duration {
         if self.late_in_a_row >= THROTTLED_AFTER {
             Duration::ZERO
