@@ -16,14 +16,14 @@ from nodes import WITHIN_S, ask
 from restoring import at, b64, etcd, etcd_keys, run
 from steady_load import load
 
-TWO_LOOPS = ("--redis", "--event-loops", "2")
+ONE_SHARD = ("--redis", "--redis-shards", "1", "--event-loops", "2")
 KEYS = 60
 PAGE = 4096
 
 
 def fill(cluster):
-    """Starts a node that has restarted before, and writes to both of its logs."""
-    (node,) = cluster.start(1, TWO_LOOPS)
+    """Starts a node that has restarted before, and writes to root's log and to a shard's."""
+    (node,) = cluster.start(1, ONE_SHARD)
     assert node.stop() == 0
     node.start()
     cluster.await_ready(node)
@@ -62,13 +62,13 @@ def test_the_first_pages_of_the_logs_cost_only_their_writes(cluster, pages):
     node.kill()
     zero(node, lambda _: 0, lambda _: pages * PAGE)
     said, counts = salvage_and_count(cluster, node)
-    assert "unknown contents" in said and (pages > 1 or min(counts) >= KEYS - PAGE // 450), (said, counts)
+    assert "unknown contents" in said and (pages > 1 or min(counts) >= KEYS - 2 * PAGE // 450), (said, counts)
 
 
 def test_logs_that_have_lost_their_ends_are_refused(cluster):
     node = fill(cluster)
     assert node.stop() == 0
-    zero(node, lambda data: data.index(b"value-030") // PAGE * PAGE, len)
+    zero(node, lambda data: max(PAGE, data.find(b"value-030") // PAGE * PAGE), len)
     said, _ = salvage_and_count(cluster, node)
     assert "unknown contents" in said, said
 

@@ -17,7 +17,7 @@ const LASTING: usize = 8;
 /// How many round trips make a latest figure.
 const LATEST: usize = 3;
 /// So many of the kept round trips must be late. A link with fewer than [`RARELY`] is sound.
-const OFTEN: usize = 5;
+const OFTEN: usize = 4;
 const RARELY: usize = 2;
 /// A share spans so many samples.
 const SHARE_SAMPLES: usize = 20;
