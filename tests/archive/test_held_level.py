@@ -34,3 +34,9 @@ def test_one_member_holds_the_level_until_the_upgrade_is_finalized(cluster):
 def test_a_new_cluster_has_nothing_to_hold(cluster):
     (node,) = cluster.start(1, ["--redis", HOLD])
     assert "is the highest" in run(cluster, "upgrade", "status", *at(node)).stdout
+
+
+def test_a_single_member_ends_its_hold(cluster):
+    (node,) = start_at_level_0(cluster, 1)
+    run(cluster, "upgrade", "finalize", *at(node))
+    assert node.metric("quorate_feature_level ") == node.metric("quorate_feature_level_known")

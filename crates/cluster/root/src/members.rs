@@ -350,7 +350,9 @@ fn plan(config: &Config, raft: &Raft, change: MemberChange) -> Result<Option<Cha
         MemberChange::Announce { node, level, run } => {
             let member = named(node)?;
             // A demand names no run. If each repetition replaced the member's own announcement, the level might never rise.
-            if run == u64::MAX && member.info.demands_level() && member.info.level >= level.0 {
+            // Nor may it replace the end of a hold: no other member may have passed that on yet.
+            let is_asked = member.info.demands_level() || member.info.ends_hold();
+            if run == u64::MAX && is_asked && member.info.level >= level.0 {
                 return Ok(None);
             }
             Ok(update(member, |info| (info.level, info.level_run) = (level.0, run)))
