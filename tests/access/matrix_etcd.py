@@ -72,6 +72,8 @@ METHODS: dict[str, tuple[Rule, dict[str, Any]]] = {
     "Shards.FinalizeUpgrade": (REDIS_OWNER, {}),
     "Shards.Behaviours": (USERS, {}),
     "Shards.AdoptBehaviours": (REDIS_OWNER, {"all": True}),
+    "Shards.RotateTokenKey": (REDIS_OWNER, {}),
+    "Shards.ReleaseTime": (REDIS_OWNER, {}),
     "Shards.Version for doctor": (USERS, {"wants_checkup": True, "wants_bundle_part": True}),
     "Shards.Partitions": (USERS, {}),
     "Shards.Services": (USERS, {}),

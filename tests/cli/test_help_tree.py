@@ -141,7 +141,7 @@ def manage_users(it):
     it.do("user passwd ann --interactive=false", text="another\n")
     it.do("user quota set ann --requests 10", "user quota list --json", "user quota remove ann", "revoke ann --topic t")
     it.do("user revoke-role ann shop", "role revoke-permission shop a", "role delete shop", "user delete ann")
-    it.do("auth status --json", "auth disable", "auth enable")
+    it.do("auth status --json", "auth rotate-key", "auth disable", "auth enable")
 
 
 def migrate(it):
@@ -160,7 +160,7 @@ def back_up(it):
     it.do("snapshot save backup.db", f"backup set {it.cluster.directory}/archive --interval 1s")
     it.until("backup verify --newest")
     it.do(*(f"backup restore-part backup.db {part} --as copy" for part in ("--prefix a/", "--topic changes")))
-    it.do("backup status --json", "backup list --json", "backup prune", "backup stop")
+    it.do("backup status --json", "backup list --json", "backup prune", "backup stop", "backup release-time --json")
 
 
 def maintain(it):

@@ -207,9 +207,11 @@ def broker_count(node: Node) -> int:
         return 0
 
 
-def http(node: Node, path: str, body: bytes | None = None, headers: Mapping[str, str] | None = None) -> tuple[int, str]:
+def http(
+    node: Node, path: str, body: bytes | None = None, headers: Mapping[str, str] | None = None, method: str | None = None
+) -> tuple[int, str]:
     """The status and body of a request to a node's client port. The status is 0 if the node does not answer."""
-    request = urllib.request.Request(f"http://127.0.0.1:{node.port}{path}", body, dict(headers or {}))
+    request = urllib.request.Request(f"http://127.0.0.1:{node.port}{path}", body, dict(headers or {}), method=method)
     try:
         with urllib.request.urlopen(request, timeout=WITHIN_S) as response:
             return response.status, response.read().decode()

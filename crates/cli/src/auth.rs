@@ -1,4 +1,4 @@
-//! `quorate auth`: switches authentication on and off.
+//! `quorate auth`: switches authentication on and off, and replaces the key that signs tokens.
 
 use clap::{Args, Subcommand};
 use quorate_client::proto::etcdserverpb::{
@@ -33,6 +33,9 @@ enum AuthCommand {
     /// Show whether authentication is on
     #[command(after_help = "Example:\n  quorate auth status")]
     Status(CallArgs),
+    /// Replace the key that signs tokens; all clients log in again
+    #[command(after_help = "Example:\n  quorate auth rotate-key --user root")]
+    RotateKey(CallArgs),
 }
 
 /// `quorate auth`
@@ -46,6 +49,12 @@ pub(crate) fn run(args: AuthArgs) -> Result<(), CliError> {
             let request = AuthDisableRequest {};
             let answer = flags.endpoints.call(async |client| client.auth_disable(request).await)?;
             flags.done(answer.header, || "Authentication Disabled".into())
+        }
+        AuthCommand::RotateKey(flags) => {
+            flags.endpoints.call(async |client| client.rotate_token_key().await)?;
+            flags.output.show(None, json!({ "rotated": true }), || {
+                "The key for tokens is replaced. All clients must log in again.\n".into()
+            })
         }
         AuthCommand::Status(flags) => {
             let request = AuthStatusRequest {};

@@ -1,6 +1,6 @@
 //! `quorate backup`: the continuous backup.
 //!
-//! `set`, `stop` and `status` ask the cluster, and `restore-part` writes to it. The others work after the cluster is lost.
+//! `set`, `stop`, `status` and `release-time` ask the cluster, and `restore-part` writes to it. The others need no cluster.
 
 mod etcd_keys;
 mod part;
@@ -9,6 +9,7 @@ mod restore;
 mod settings;
 pub(crate) mod status;
 mod store;
+pub(crate) mod time_hold;
 
 use std::path::PathBuf;
 
@@ -38,6 +39,7 @@ enum BackupCommand {
     List(Box<store::ListArgs>),
     Restore(Box<restore::RestoreArgs>),
     RestorePart(Box<part::PartArgs>),
+    ReleaseTime(Box<time_hold::ReleaseArgs>),
     Verify(Box<store::VerifyArgs>),
     Prune(Box<store::PruneArgs>),
     /// Write a new private key to a file, and print its public key
@@ -57,6 +59,7 @@ pub(crate) fn run(args: BackupArgs) -> Result<(), CliError> {
         BackupCommand::List(args) => store::list(&args),
         BackupCommand::Restore(args) => restore::run(&args),
         BackupCommand::RestorePart(args) => part::run(*args),
+        BackupCommand::ReleaseTime(args) => time_hold::release(&args),
         BackupCommand::Verify(args) => store::verify(&args),
         BackupCommand::Prune(args) => store::prune(&args),
         BackupCommand::Keygen { file } => encryption::generate_key(&file),

@@ -102,6 +102,10 @@ pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
             if archive.is_on {
                 rows.iter_mut().for_each(|row| row["backup"] = backup::status::as_json(&archive));
             }
+            if let Some(at_ms) = versions.held_time_ms() {
+                rows.iter_mut()
+                    .for_each(|row| row["time_hold"] = backup::time_hold::as_json(at_ms));
+            }
             print_json(rows.into())?;
         } else {
             let topology = match &client {
@@ -114,6 +118,7 @@ pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
                 print(&(line + "\n"))?;
             }
             print(&backup::status::lines(&archive))?;
+            print(&versions.held_time_ms().map(backup::time_hold::line).unwrap_or_default())?;
             print(&openings.lines(&seen))?;
         }
         if seen.iter().any(|seen| seen.status.is_ok()) {

@@ -35,6 +35,8 @@ const GUARDED: &[&str] = &[
     "GiveUpMember",
     "FinalizeUpgrade",
     "AdoptBehaviours",
+    "RotateTokenKey",
+    "ReleaseTime",
     "Recover",
     "CreateFeed",
     "SetQuota",

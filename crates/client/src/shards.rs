@@ -15,9 +15,10 @@ use crate::proto::shards::{
     AddDataNodeRequest, AdoptBehavioursRequest, BehaviourChange, BehavioursRequest,
     ConfigureRequest, CreateRequest, HealthRequest, KeyspaceHealth, ListRequest, MoveRequest,
     Opening, OpeningsRequest, Partition, PartitionsRequest, PlacementRequest, PlacementResponse,
-    Range, RangesRequest, RecoverRequest, RecoverResponse, RecoveryReport, ServicesRequest,
-    ServicesResponse, SetReplicasRequest, Shard, SplitRangeRequest, SplitRequest, TopologyRequest,
-    TopologyResponse, VersionRequest, VersionResponse,
+    Range, RangesRequest, RecoverRequest, RecoverResponse, RecoveryReport, ReleaseTimeRequest,
+    RotateTokenKeyRequest, ServicesRequest, ServicesResponse, SetReplicasRequest, Shard,
+    SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse, VersionRequest,
+    VersionResponse,
 };
 
 impl Client {
@@ -231,6 +232,26 @@ impl Client {
                 async move { ShardsClient::new(connection).adopt_behaviours(request).await }
             };
             Ok(self.change(call).await?.names)
+        })
+    }
+
+    /// Replaces the key that signs tokens. All logins end, and this client logs in again with its next call.
+    pub fn rotate_token_key(&self) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let call = |connection| async move {
+                ShardsClient::new(connection).rotate_token_key(RotateTokenKeyRequest {}).await
+            };
+            self.change(call).await.map(drop)
+        })
+    }
+
+    /// Ends the hold of time with which the cluster was restored. Returns whether there was one.
+    pub fn release_time(&self) -> BoxFuture<'_, Result<bool, ClientError>> {
+        Box::pin(async move {
+            let call = |connection| async move {
+                ShardsClient::new(connection).release_time(ReleaseTimeRequest {}).await
+            };
+            Ok(self.change(call).await?.was_held)
         })
     }
 

@@ -22,6 +22,9 @@ pub(super) struct Clock {
     pub(super) wall: Option<UnixMillis>,
     /// Whether the host has checked the readings against a majority of the clocks.
     pub(super) is_checked: bool,
+    /// The time by which keys expire while the host holds time. Stamps go on.
+    pub(super) held: Option<UnixMillis>,
+    pub(super) is_hold_in_doubt: bool,
     /// The newest stamp that was given or followed.
     last: Stamp,
 }

@@ -120,8 +120,11 @@ impl Lifetime {
 }
 
 impl<E: Engine> Eventual<E> {
-    /// This node's time, if its host has checked it, or the heartbeats of a majority agree with it.
+    /// This node's time, if its host has checked it, or the heartbeats of a majority agree with it. A held time needs no check.
     pub(super) fn confirmed_time(&self) -> Option<UnixMillis> {
+        if self.clock.held.is_some() || self.clock.is_hold_in_doubt {
+            return self.clock.held;
+        }
         let own = self.clock.wall?;
         let times = self.peers.values().filter_map(|peer| peer.time(self.ticks, &self.config));
         let agreeing = times.filter(|time| time.0.abs_diff(own.0) <= TOLERANCE_MS);

@@ -137,6 +137,11 @@ impl<E: Engine> Eventual<E> {
         self.clock.is_checked = is_checked;
     }
 
+    /// Has deadlines count from a fixed time, or from the clock again. Nothing expires while the host cannot tell which.
+    pub fn hold_time(&mut self, at: Option<UnixMillis>, is_in_doubt: bool) {
+        (self.clock.held, self.clock.is_hold_in_doubt) = (at, is_in_doubt);
+    }
+
     /// Changes [`Config::has_newer_messages`].
     pub fn set_newer_messages(&mut self, has_newer_messages: bool) {
         self.config.has_newer_messages = has_newer_messages;

@@ -30,7 +30,7 @@ impl<E: Engine> Eventual<E> {
         epoch: Epoch,
         out: &mut Io<'_, E>,
     ) -> Result<(Reply, Vec<Element>), Error> {
-        let reply = task.reply(self.agreed_time())?;
+        let reply = task.reply(self.clock.held.unwrap_or_else(|| self.agreed_time()))?;
         if !task.command.is_write() {
             return Ok((reply, Vec::new()));
         }

@@ -10,6 +10,7 @@ pub mod grants;
 pub mod policy;
 pub mod quota;
 pub mod redis;
+pub mod rotation;
 pub mod scram;
 
 use std::fmt;

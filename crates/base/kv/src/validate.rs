@@ -129,7 +129,9 @@ fn check_auth(command: &AuthCommand) -> Result<(), Error> {
         AuthCommand::Access(command) => match &command.change {
             None => Err(Error::InvalidAuthMgmt),
             Some(AccessChange::CreateAcls(list)) => check_acls(&list.acls),
-            Some(AccessChange::DeleteAcls(_) | AccessChange::Adopt(_)) => Ok(()),
+            Some(
+                AccessChange::DeleteAcls(_) | AccessChange::Adopt(_) | AccessChange::RotateKey(_),
+            ) => Ok(()),
             Some(AccessChange::Quotas(change)) => check_quotas(&change.quotas),
             Some(AccessChange::Verifiers(change)) => {
                 check_name(&change.user).and_then(|()| check_verifiers(&change.set))

@@ -4,7 +4,6 @@ use std::cell::{Cell, RefCell};
 
 use clap::Args;
 use quorate_archive::PointHead;
-use quorate_server::config::Beginning;
 use quorate_server::restore::{MemberRoles, PointRestore, Restored};
 use quorate_terminal::Progress;
 use serde_json::{Value, json};
@@ -82,8 +81,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
         head.end_ms,
         roles.canonical_text()
     );
-    let beginning =
-        Beginning { backup: Sha256::digest(inputs).into(), raised_by: args.node.bump_revision };
+    let beginning = args.node.beginning(Sha256::digest(inputs).into());
     let (progress, read_bytes) = (RefCell::new(Progress::begin()), Cell::new(0_u64));
     let on_progress = |read: u64, needed: Option<u64>| {
         read_bytes.set(read);
@@ -114,6 +112,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
         restored["member_id"] = node.into();
         restored["revision"] = revision.into();
         restored["compact_revision"] = info.compact_revision.0.into();
+        restored["holds_time"] = args.node.hold_time.into();
         restored["read_bytes"] = read_bytes.get().into();
         restored["warnings"] = [head.warnings(), summary.warnings].concat().into();
         return print(&format!("{restored}\n"));
@@ -121,7 +120,8 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     let (data_dir, name) = (quoting::path(&config.data_dir), printable(&config.name));
     print(&format!(
         "{described}\nrestored into the directory {data_dir}: member {name}, node {node:x} of the new cluster {cluster}; revision {revision}\n\
-         the new cluster has no archive; once it runs, name a new folder or prefix with `quorate backup set`\n"
+         the new cluster has no archive; once it runs, name a new folder or prefix with `quorate backup set`\n{}",
+        args.node.hold_line()
     ))
 }
 

@@ -17,7 +17,6 @@ use quorate_kv::request::Revision;
 use quorate_kv::store::snapshot::{CHUNK_HEAD_BYTES, SnapshotWriter, chunk_bytes};
 use quorate_node::exports::BackupSummary;
 use quorate_server::Config;
-use quorate_server::config::Beginning;
 use quorate_server::restore::{
     RestoreError, Restored, ShardStates, UnpackedPart, WantedPart, restore, restore_backend,
 };
@@ -178,16 +177,14 @@ impl BackupFile {
         contents::warnings(&self.contents).iter().for_each(|line| eprintln!("{line}"));
     }
 
-    /// Makes the data directory of a node in a new cluster. `raised_by` is added to the revision, and `token_margin` to the
-    /// fencing tokens.
+    /// Makes the data directory of a node in a new cluster.
     pub(super) fn restore(
         &self,
         config: Config,
-        raised_by: Option<u64>,
-        token_margin: u64,
+        node: &super::NewNodeArgs,
     ) -> Result<Restored, CliError> {
         let _timer = ProgressTimer::begin("restoring");
-        let mut beginning = Beginning { backup: self.digest, raised_by };
+        let (mut beginning, token_margin) = (node.beginning(self.digest), node.bump_tokens);
         if self.appendix.is_some() {
             // Nodes with different margins have different data, and must not form one cluster.
             beginning.backup =

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
+use quorate_server::config::Beginning;
 use quorate_server::restore::{Restored, TOKEN_MARGIN};
 use quorate_server::{Config, Settings};
 use serde_json::json;
@@ -73,7 +74,7 @@ pub(crate) struct NewNodeArgs {
 
     /// Add N to the revision, so that the new cluster reuses no revision of the old one
     #[arg(long, value_name = "N", requires = "mark_compacted")]
-    pub(crate) bump_revision: Option<u64>,
+    bump_revision: Option<u64>,
 
     /// Mark all history before the raised revision as compacted; use it with --bump-revision
     #[arg(long, requires = "bump_revision")]
@@ -82,6 +83,10 @@ pub(crate) struct NewNodeArgs {
     /// Raise the fencing tokens of the Redis API by so many, so that none of the old cluster is given out again
     #[arg(long, value_name = "N", default_value_t = TOKEN_MARGIN)]
     pub(crate) bump_tokens: u64,
+
+    /// Let nothing expire, and run no retention, task or feed, until `quorate backup release-time`
+    #[arg(long)]
+    pub(crate) hold_time: bool,
 }
 
 impl NewNodeArgs {
@@ -96,6 +101,20 @@ impl NewNodeArgs {
         })
         .map_err(CliError::misuse)
     }
+
+    /// The beginning of the new cluster with the backup that has this digest.
+    pub(crate) fn beginning(&self, backup: [u8; 32]) -> Beginning {
+        Beginning { backup, raised_by: self.bump_revision, holds_time: self.hold_time }
+    }
+
+    /// The line that tells of the hold, if there is one.
+    pub(crate) fn hold_line(&self) -> &'static str {
+        if self.hold_time {
+            "the new cluster holds time until `quorate backup release-time`\n"
+        } else {
+            ""
+        }
+    }
 }
 
 /// `quorate snapshot restore`
@@ -105,8 +124,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), CliError> {
     let plaintext = Plaintext::open(&args.file, &args.identities.keys()?)?;
     let backup = BackupFile::check(&args.file, plaintext, check)?;
     backup.warn();
-    let Restored { config, info } =
-        backup.restore(config, args.node.bump_revision, args.node.bump_tokens)?;
+    let Restored { config, info } = backup.restore(config, &args.node)?;
     contents::warn_of_cluster_size(&backup.contents, config.members.len());
     let (cluster, node) = (config.cluster, config.node.0);
     let data_dir = &config.data_dir;
@@ -118,6 +136,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), CliError> {
             "revision": info.revision.0,
             "compact_revision": info.compact_revision.0,
             "totalKey": backup.live_keys(),
+            "holds_time": args.node.hold_time,
         });
         contents::add_to(&mut restored, &backup.contents);
         return print(&format!("{restored}\n"));
@@ -130,6 +149,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), CliError> {
     }
     let keyspaces: String = keyspaces.into_iter().map(|line| line + "\n").collect();
     print(&format!(
-        "restored into the directory {data_dir}: member {name}, node {node:x} of the new cluster {cluster}; revision {revision}, {keys} keys\n{keyspaces}"
+        "restored into the directory {data_dir}: member {name}, node {node:x} of the new cluster {cluster}; revision {revision}, {keys} keys\n{keyspaces}{}",
+        args.node.hold_line()
     ))
 }

@@ -41,6 +41,11 @@ impl Versions {
         }
     }
 
+    /// The time at which the cluster holds time, if some node says so.
+    pub(super) fn held_time_ms(&self) -> Option<u64> {
+        self.0.values().flatten().find_map(|it| it.held_time_ms)
+    }
+
     /// How many event loops a node runs, if it has told that.
     pub(super) fn event_loops(&self, endpoint: &str) -> Option<u32> {
         self.0.get(endpoint)?.as_ref().map(|it| it.event_loops).filter(|loops| *loops > 0)

@@ -134,8 +134,10 @@ impl AuthCache {
             .after(recovery::lease(self.election_timeout).as_millis() as u64);
         // This query needs no user. There is a key if authentication is enabled.
         let read = self.query(AuthQuery::TokenKey).await?;
-        let newest = (read.auth_revision, matches!(read.answer, AuthAnswer::TokenKey(Some(_))));
-        if self.table().is_none_or(|table| (table.revision(), table.is_enabled()) != newest) {
+        let known = |table: Arc<AuthTable>| {
+            (table.revision(), AuthAnswer::TokenKey(table.token_key().cloned()))
+        };
+        if self.table().map(known) != Some((read.auth_revision, read.answer)) {
             self.load().await?;
         }
         self.recoveries.refresh(&self.node).await?;
@@ -158,7 +160,9 @@ impl AuthCache {
     pub async fn load(&self) -> Result<(), Error> {
         let loaded = self.node.history(None).await?.auth;
         self.table.send_if_modified(|table| {
-            let is_newer = loaded.version() > self.version();
+            // The first key of a restored cluster is no change of the users.
+            let age = |it: &Arc<AuthTable>| (it.version(), it.has_rotated_key());
+            let is_newer = Some(age(&loaded)) > table.as_ref().map(age);
             if is_newer {
                 self.version.store(loaded.version(), Ordering::Release);
                 *table = Some(loaded);

@@ -11,6 +11,7 @@
 //! | [`logins`] | logs in by certificate or OpenID token, and delays failed logins |
 //! | [`password`], [`scram`] | hash and check passwords |
 //! | [`signing`] | makes and checks the signatures of tokens |
+//! | [`token_key`] | draws a new key for tokens, after a restore or for an operator |
 //! | [`quotas`] | slows down the clients that are over their quotas |
 //!
 //! What must never live here: what a grant means in one API, or that API's messages.
@@ -39,6 +40,7 @@ pub mod quotas;
 mod recoveries;
 pub mod scram;
 pub mod signing;
+pub mod token_key;
 #[expect(clippy::disallowed_methods, reason = "the simulator has no connections")]
 pub mod users;
 

@@ -10,7 +10,9 @@ use quorate_admin::wire::{self, configure_request::Change};
 use quorate_frontend::node_client::NodeClient;
 use quorate_root::error::Error as NodeError;
 
-use crate::{archive, behaviours, health, quotas, recovery, shards, topology, users, version};
+use crate::{
+    archive, behaviours, health, quotas, recovery, restored, shards, topology, users, version,
+};
 
 /// Executes a command. `leader` passes changes of members on to root's leader.
 pub fn execute<'a>(
@@ -34,6 +36,8 @@ pub fn execute<'a>(
         Command::UpgradeFinalize => call.run(|it| version::finalize(endpoints, node, leader, it)),
         Command::BehaviourList => call.run(|it| std::future::ready(behaviours::list(node, it))),
         Command::BehaviourAdopt => call.run(|it| behaviours::adopt(node, it)),
+        Command::TokenKeyRotate => call.run(|it| restored::rotate_token_key(node, barrier, it)),
+        Command::TimeRelease => call.run(|it| restored::release_time(node, it)),
         Command::UserChange => call.run(|it| users::change(call, leader, barrier, it)),
         Command::UserDescribe => call.run(|it| users::describe(call, it)),
         Command::UserCheck => call.run(|it| users::check(call, it)),
@@ -102,6 +106,8 @@ pub fn subject(command: Command, message: Bytes) -> Option<String> {
         Command::BehaviourAdopt => {
             behaviours::subject(&wire::AdoptBehavioursRequest::decode(message).ok()?)
         }
+        Command::TokenKeyRotate => "the key for tokens".into(),
+        Command::TimeRelease => "the hold of time".into(),
         Command::UserChange => users::subject(&wire::ChangeUserRequest::decode(message).ok()?),
         Command::FeedDelete => part(&wire::DeleteFeedRequest::decode(message).ok()?.topic),
         Command::ShardList

@@ -24,6 +24,7 @@ mod health;
 mod quotas;
 mod recovery;
 mod recovery_concerns;
+mod restored;
 mod shards;
 pub mod topology;
 mod users;

@@ -75,6 +75,10 @@ pub enum Command {
     UserCheck,
     /// Lists the registry's instances and checks.
     ServiceList,
+    /// Replaces the key that signs tokens.
+    TokenKeyRotate,
+    /// Ends the hold of time of a restored cluster.
+    TimeRelease,
     /// Lists the changes of behaviour that an upgrade leaves to the operator.
     BehaviourList,
     /// Adopts such changes.
@@ -157,6 +161,8 @@ impl Command {
         Command::UserDescribe,
         Command::UserCheck,
         Command::ServiceList,
+        Command::TokenKeyRotate,
+        Command::TimeRelease,
         Command::BehaviourList,
         Command::BehaviourAdopt,
     ];
@@ -193,6 +199,8 @@ impl Command {
             Command::UserDescribe => "DescribeUser",
             Command::UserCheck => "CheckUser",
             Command::ServiceList => "Services",
+            Command::TokenKeyRotate => "RotateTokenKey",
+            Command::TimeRelease => "ReleaseTime",
             Command::BehaviourList => "Behaviours",
             Command::BehaviourAdopt => "AdoptBehaviours",
         }
@@ -230,6 +238,8 @@ impl Command {
             Command::UserDescribe => "users/describe",
             Command::UserCheck => "users/check",
             Command::ServiceList => "services/list",
+            Command::TokenKeyRotate => "users/rotatekey",
+            Command::TimeRelease => "time/release",
             Command::BehaviourList => "upgrade/behaviours",
             Command::BehaviourAdopt => "upgrade/adopt",
         }

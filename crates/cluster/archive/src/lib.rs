@@ -25,6 +25,7 @@ mod member;
 mod prune;
 mod reader;
 mod roster;
+mod secrets;
 mod settings;
 mod source;
 mod status;
@@ -42,6 +43,7 @@ pub use member::start;
 pub use prune::Pruned;
 pub use quorate_catalog::archive::{ArchiveOmissions, ArchiveSettings};
 pub use reader::Archive;
+pub use secrets::withhold;
 pub use settings::{
     DEFAULT_INTERVAL_MS, DEFAULT_RETENTION_MS, check_archive, check_settings, set_archive,
     stop_archive,

@@ -72,6 +72,9 @@ pub struct Manifest {
     /// The keys and partitions that may be inconsistent in a salvaged backup.
     #[prost(message, repeated, tag = "9")]
     pub concerns: Vec<Concern>,
+    /// The cluster time just before the states were taken; 0 if it is not known. Earlier versions skip it.
+    #[prost(uint64, tag = "19")]
+    pub time_ms: u64,
 }
 
 /// A keyspace of a backup.
@@ -115,6 +118,7 @@ impl Manifest {
             notes: notes_on(root),
             left_out: ArchiveOmissions::default(),
             concerns: Vec::new(),
+            time_ms: 0,
         }
     }
 

@@ -237,7 +237,7 @@ async fn cut_under_locks(
     parts: &mut [Box<dyn CutPart>],
     mut views: Vec<MemberView>,
 ) -> Result<ClusterBackup, String> {
-    let node = service.node();
+    let (node, time_ms) = (service.node(), service.node().cluster_time().0);
     for part in &mut *parts {
         part.lock().await?;
     }
@@ -262,7 +262,7 @@ async fn cut_under_locks(
         part.unlock().await?;
     }
     let mut manifest = Manifest::of(&root, &states_of(&views));
-    manifest.left_out = service.left_out.clone();
+    (manifest.left_out, manifest.time_ms) = (service.left_out.clone(), time_ms);
     Ok(ClusterBackup { root, manifest: Some(manifest), views, _session: Some(session) })
 }
 

@@ -26,6 +26,7 @@ impl BackupService {
         reason: SalvageReason,
     ) -> Result<ClusterBackup, String> {
         let session = BackupSession::open(self, &root).await?;
+        let time_ms = self.node().cluster_time().0;
         let mut views = session.all_replicas().await;
         for part in self.parts {
             part.salvage(self.node(), &mut root).await?;
@@ -33,7 +34,7 @@ impl BackupService {
         self.drop_omitted(&directory_of(&root)?, &mut views);
         let views = newest_readable(views).await;
         let mut manifest = Manifest::salvaged(&root, &states_of(&views));
-        manifest.left_out = self.left_out.clone();
+        (manifest.left_out, manifest.time_ms) = (self.left_out.clone(), time_ms);
         let damaged = views.iter().find(|it| !it.skipped.is_empty());
         let damaged = damaged.map(|it| manifest.directory.name_of(GroupId(it.info.group)));
         views.iter().for_each(|view| manifest.note_skipped(view.info.group, &view.skipped));

@@ -94,6 +94,11 @@ impl ArchiveOmissions {
 }
 
 impl ClusterRecord {
+    /// Whether the cluster has or has had an archive, and its last settings have no encryption.
+    pub fn has_had_plain_archive(&self) -> bool {
+        self.archive.as_ref().is_some_and(|it| it.edition != 0 && it.recipients.is_empty())
+    }
+
     /// The archive's settings, unless archiving is off.
     #[inline]
     pub fn active_archive(&self) -> Option<&ArchiveSettings> {

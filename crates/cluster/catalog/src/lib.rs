@@ -12,6 +12,7 @@
 //! | whether a member may be drained | [`ClusterRecord::check_drain`] |
 //! | how far history may be compacted | [`KeyspaceRecord::history_hold`] |
 //! | a member is down, or a shard is recovered | [`ClusterRecord::note_health`], [`ClusterRecord::note_recovery`] |
+//! | whether time is held | [`ClusterRecord::held_time`] |
 //! | the cluster is restored | [`ClusterRecord::restored`], [`ClusterRecord::note_restore`] |
 //!
 //! What must never live here: a change that a client asks for. Those rules are in the folder of their keyspace.
@@ -23,6 +24,7 @@ pub mod broker_settings;
 pub mod eventual;
 pub mod feeds;
 mod kind;
+mod time_hold;
 pub mod topics;
 
 use std::collections::BTreeMap;
@@ -35,6 +37,7 @@ use prost::{DecodeError, Message};
 use eventual::EventualCatalog;
 use feeds::FeedEntry;
 pub use kind::{Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
+pub use time_hold::TimeHold;
 use topics::BrokerRegistry;
 
 /// The name of the data of the kind [`Kind::GUEST`].
@@ -52,6 +55,9 @@ pub struct ClusterRecord {
     /// The settings of the archive. Since level 19.
     #[prost(message, optional, boxed, tag = "81")]
     pub archive: Option<Box<archive::ArchiveSettings>>,
+    /// The hold of time. Since level 21.
+    #[prost(message, optional, tag = "91")]
+    pub time_hold: Option<TimeHold>,
 }
 
 /// What a data model keeps about one keyspace. The directory's `Keyspace` must list the tag of each field.
@@ -82,9 +88,9 @@ pub struct KeyspaceRecord {
 }
 
 impl ClusterRecord {
-    /// Whether the record has the settings of an archive and nothing else.
-    pub fn has_only_archive(&self) -> bool {
-        matches!(self, ClusterRecord { registry: None, eventual: None, archive: Some(_) })
+    /// Whether the record has the settings of an archive or a hold of time, and nothing of a keyspace.
+    pub fn has_only_settings(&self) -> bool {
+        self.registry.is_none() && self.eventual.is_none() && self != Self::empty()
     }
 
     /// The record of a restored cluster, from its members that hold data and its other members.
@@ -93,6 +99,7 @@ impl ClusterRecord {
             registry: self.registry.as_ref().map(|it| Box::new(it.restored())),
             eventual: self.eventual.as_ref().map(|it| Box::new(it.restored(members))),
             archive: None,
+            time_hold: None,
         }
     }
 }

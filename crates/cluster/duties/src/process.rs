@@ -62,6 +62,11 @@ pub trait Process: Debug + Send + Sync {
     /// Cluster time, as this node knows it.
     fn cluster_time(&self) -> UnixMillis;
 
+    /// The [held time](quorate_multiraft::Host::held_time), as of the last reading of the clocks.
+    fn held_time(&self) -> Option<UnixMillis> {
+        None
+    }
+
     /// Waits for at least `duration`.
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
 

@@ -1,7 +1,7 @@
 //! Reads this process's clocks. [`quorate_multiraft::clock`] says how they become cluster time.
 
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_core::UnixMillis;
@@ -18,6 +18,8 @@ const MONOTONIC: ClockId = ClockId::Monotonic;
 static START: LazyLock<(Duration, Duration)> = LazyLock::new(|| (system(), monotonic()));
 /// Cluster time minus steady time.
 static CORRECTION_MS: AtomicI64 = AtomicI64::new(0);
+static HELD_MS: AtomicU64 = AtomicU64::new(NOT_HELD);
+const NOT_HELD: u64 = u64::MAX;
 
 /// The system time at the start of the process, plus the monotonic time since.
 pub fn steady() -> UnixMillis {
@@ -44,6 +46,16 @@ pub fn now() -> UnixMillis {
 /// Sets how far [`now`] is ahead of [`steady`].
 pub fn correct(correction_ms: i64) {
     CORRECTION_MS.store(correction_ms, Ordering::Relaxed);
+}
+
+/// The [held time](quorate_multiraft::Host::held_time), for code outside the event loops.
+pub fn held() -> Option<UnixMillis> {
+    Some(HELD_MS.load(Ordering::Relaxed)).filter(|ms| *ms != NOT_HELD).map(UnixMillis)
+}
+
+/// Sets [`held`].
+pub fn hold(at: Option<UnixMillis>) {
+    HELD_MS.store(at.map_or(NOT_HELD, |it| it.0), Ordering::Relaxed);
 }
 
 fn system() -> Duration {

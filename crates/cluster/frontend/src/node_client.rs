@@ -237,6 +237,10 @@ impl Process for TokioProcess {
         clock::now()
     }
 
+    fn held_time(&self) -> Option<UnixMillis> {
+        clock::held()
+    }
+
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         Box::pin(tokio::time::sleep(duration))
     }

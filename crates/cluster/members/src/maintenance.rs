@@ -148,7 +148,8 @@ impl MemberMaintenance {
                 self.promote(&members).await;
             }
             if let Some(compactor) = &mut compactor {
-                self.compact(compactor, node.uptime() - began, &status, leads).await;
+                let may_compact = leads && node.held_time().is_none();
+                self.compact(compactor, node.uptime() - began, &status, may_compact).await;
             }
             let has_started = is_introduced || node.uptime() - began >= STARTS_WITHIN;
             node.next_round(if has_started { CHECK_EVERY } else { CHECK_AT_FIRST_EVERY }).await;

@@ -12,7 +12,7 @@ use quorate_raft::{Entry, Index, Log, Raft, Term};
 use crate::backup::{CHUNK_BYTES, Description, Exported, StateInfo};
 use crate::directory::Kind;
 use crate::memory::Part;
-use crate::model::{Export, StateMachine};
+use crate::model::{EngineError, Export, StateMachine};
 use crate::{Context, FIRST_INDEX, GUEST, Host, Model, Replica, ReplicaMemory, Shards};
 
 /// Stands for root where a [`StateInfo`] names a data model.
@@ -55,8 +55,13 @@ pub trait ArchivedGroups {
     /// The positions of all replicas. This wakes no group.
     fn positions(&self, host: &Host) -> Vec<LogPosition>;
 
-    /// A view of a usable replica.
-    fn view(&mut self, group: GroupId, host: &Host) -> Option<Exported>;
+    /// A view of a usable replica. It has the results of `withhold` instead of the cluster's secrets.
+    fn view(
+        &mut self,
+        group: GroupId,
+        host: &Host,
+        withhold: fn(&[u8]) -> Bytes,
+    ) -> Option<Exported>;
 
     /// See [`Replica::resume_commits`].
     fn resume_commits(&mut self, _group: GroupId, _cx: &mut Context<'_>) {}
@@ -272,9 +277,13 @@ impl<S: StateMachine<Export: Export<Position: Send> + Send + 'static>> Replica<S
         position
     }
 
-    /// A view of the state, unless that is unusable.
-    pub fn base_view(&mut self, kind: Kind) -> Option<Exported> {
-        let export = self.has_base().then(|| self.state.export(CHUNK_BYTES))?.ok()?;
+    /// A view of the state, unless that is unusable. `export` gets the size of a chunk.
+    pub fn base_view(
+        &mut self,
+        kind: Kind,
+        export: &dyn Fn(&mut S, usize) -> Result<S::Export, EngineError>,
+    ) -> Option<Exported> {
+        let export = self.has_base().then(|| export(&mut self.state, CHUNK_BYTES))?.ok()?;
         Some(Exported::new(
             self.state_info(kind, Description::default()),
             export,
@@ -292,8 +301,8 @@ impl<M: Model<Export: Export<Position: Send> + Send + 'static>> ArchivedGroups f
         self.iter().map(|(_, it)| it.log_position(M::KIND, it.state.describe(), host)).collect()
     }
 
-    fn view(&mut self, group: GroupId, _: &Host) -> Option<Exported> {
-        self.get_mut(group)?.base_view(M::KIND)
+    fn view(&mut self, group: GroupId, _: &Host, _: fn(&[u8]) -> Bytes) -> Option<Exported> {
+        self.get_mut(group)?.base_view(M::KIND, &|state, bytes| state.export(bytes))
     }
 
     fn resume_commits(&mut self, group: GroupId, cx: &mut Context<'_>) {

@@ -56,6 +56,8 @@ pub struct ClockStatus {
     pub offsets: Vec<(NodeId, Offset)>,
     /// How far the time of a local shard is ahead of cluster time, at most.
     pub shard_ahead_ms: u64,
+    /// See [`Host::held_time`](crate::Host::held_time).
+    pub held_time: Option<UnixMillis>,
 }
 
 /// How far one clock is ahead of another.
@@ -183,6 +185,7 @@ impl Clock {
             is_agreed: self.is_agreed,
             offsets: self.recent().map(|(node, it)| (node, it.system.minus(cluster))).collect(),
             shard_ahead_ms: latest_shard_time.0.saturating_sub(self.now().0),
+            held_time: None,
         }
     }
 

@@ -96,7 +96,7 @@ pub struct Directory {
     #[prost(message, optional, tag = "11")]
     recovered: Option<Floor>,
     /// These fields belong to the data models.
-    #[prost(oneof = "ClusterRecord", tags = "16, 38, 81")]
+    #[prost(oneof = "ClusterRecord", tags = "16, 38, 81, 91")]
     catalog: Option<ClusterRecord>,
 }
 
@@ -241,7 +241,7 @@ impl Directory {
     /// Whether root has all data of the cluster. The settings of an archive alone do not change that.
     pub fn is_unused(&self) -> bool {
         self.version == 0
-            || (self.catalog().has_only_archive()
+            || (self.catalog().has_only_settings()
                 && self.placement.is_none()
                 && self.placed().next().is_none())
     }

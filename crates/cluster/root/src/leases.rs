@@ -38,10 +38,11 @@ impl LeaseTime {
 }
 
 impl Root {
-    /// Time has passed, of which the last timer tells. It counts if this replica has led all the while.
+    /// Time has passed, of which the last timer tells. It counts if this replica has led all the while, and time is not held.
     pub(crate) fn count_time(&mut self) {
         let (term, from_ms) = (self.raft().term(), self.store().lease_clock_ms());
-        if !self.raft().is_leader() || self.lease_time.term != term {
+        let is_held = self.replica.state.directory.current.catalog().held_time().is_some();
+        if !self.raft().is_leader() || self.lease_time.term != term || is_held {
             self.lease_time = LeaseTime { term, from_ms, counted: Duration::ZERO };
             return;
         }

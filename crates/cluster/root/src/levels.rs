@@ -64,7 +64,7 @@ use crate::{Config, Root};
 /// | 18 | direct grants and login names of users; the registry's policies and tokens; Kafka's further settings and records |
 /// | 19 | the archive; hosts in the registry; managed tasks and events; Redis' ordered pipelines and large values |
 /// | 20 | blobs: files that the write-ahead log shares with partitions |
-/// | 21 | the choice between the behaviours of earlier releases and those of this one; the identity of a cluster |
+/// | 21 | the choice between earlier and new behaviours; the identity of a cluster; new keys for tokens; held time |
 pub const LEVEL: Level = Level(21);
 
 /// The level that a member asks for if it has, or wants, shards of any kind.
@@ -75,6 +75,9 @@ pub const ALL_CLUSTERS: Level = Level(21);
 
 /// The level from which on root's membership may have the cluster's identity.
 pub const IDENTITY: Level = Level(21);
+
+/// The level from which on the directory may hold time.
+pub const TIME_HOLD: Level = Level(21);
 
 /// The level from which on a node's logs and partitions may have blobs.
 pub const BLOBS: Level = Level(20);

@@ -190,6 +190,12 @@ impl Root {
         {
             return Err(Error::Unsupported("a choice of behaviours below feature level 21"));
         }
+        if let Command::Auth(AuthCommand::Access(access)) = command
+            && matches!(access.change, Some(acl::AccessChange::RotateKey(_)))
+            && self.store().level() < quorate_kv::auth::rotation::LEVEL
+        {
+            return Err(Error::Unsupported("a new key for tokens below feature level 21"));
+        }
         if matches!(
             command,
             Command::Auth(AuthCommand::SetPassword { .. } | AuthCommand::Access(_))

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use quorate_core::Mutants;
+use quorate_core::{Mutants, UnixMillis};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, CompactRequest, Level, RaiseLevelRequest};
@@ -20,9 +20,9 @@ use quorate_raft::{Index, Membership, Snapshot, Term};
 use thiserror::Error;
 
 use crate::directory::{DecodedDirectory, change_to};
-use crate::levels::KEYSPACES;
+use crate::levels::{KEYSPACES, TIME_HOLD};
 use crate::state::State;
-use crate::{Config, storage};
+use crate::{Config, behaviours, storage};
 
 /// Why a store was not restored.
 #[derive(Debug, Error)]
@@ -135,6 +135,24 @@ pub fn set_directory(
     if !directory.is_unused() {
         store.apply(&change_to(directory, &DecodedDirectory::of(store), store)?)?;
     }
+    Ok(())
+}
+
+/// Has a restored store [hold time](quorate_multiraft::Host::held_time). That raises its level, as an upgrade would.
+///
+/// # Errors
+/// If the engine fails.
+pub fn hold_time(store: &mut Store, at: UnixMillis) -> Result<(), RestoreError> {
+    let decoded = DecodedDirectory::of(store);
+    // A cluster without shards has served no API that the earlier behaviours concern.
+    let kept = match decoded.current.is_unused() {
+        true => store.auth().kept_behaviours(),
+        false => behaviours::kept_at(store.level()),
+    };
+    store.apply(&Command::RaiseLevel(RaiseLevelRequest { level: TIME_HOLD, term: 1, kept }))?;
+    let mut next = decoded.current.successor();
+    next.catalog_mut().hold_time(Some(at));
+    store.apply(&change_to(&next, &decoded, store)?)?;
     Ok(())
 }
 

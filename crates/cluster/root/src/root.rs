@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_core::{GroupId, Input, NodeId, RequestId, SortedMap};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_kv::store::Store;
@@ -309,8 +310,15 @@ impl ArchivedGroups for Roots {
         self.0.values().map(position).collect()
     }
 
-    fn view(&mut self, group: GroupId, _: &multiraft::Host) -> Option<Exported> {
-        self.0.get_mut(&group)?.replica.base_view(ROOT_KIND)
+    fn view(
+        &mut self,
+        group: GroupId,
+        _: &multiraft::Host,
+        withhold: fn(&[u8]) -> Bytes,
+    ) -> Option<Exported> {
+        self.0.get_mut(&group)?.replica.base_view(ROOT_KIND, &|state, bytes| {
+            storage::StoreExport::without_secrets(&mut state.store, bytes, &withhold)
+        })
     }
 
     fn resume_commits(&mut self, group: GroupId, cx: &mut Context<'_>) {

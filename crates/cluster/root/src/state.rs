@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_core::RequestId;
 use quorate_engine::{BatchNumber, Effort, EngineError, Reclaim, Scrub, Size};
-use quorate_kv::auth::Principal;
+use quorate_kv::auth::{Principal, rotation};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, CompactResponse, Query, Response, Revision};
 use quorate_kv::reserved;
@@ -85,6 +85,12 @@ impl State {
                 let (level, known) = (raise.level, self.config.level);
                 if level > known && !self.config.mutants().has("goes_on_behind_newer_level") {
                     return Err(WireError::NewerLevel { level, known });
+                }
+                if self.store.level() < rotation::LEVEL
+                    && level >= rotation::LEVEL
+                    && self.directory.current.catalog().has_had_plain_archive()
+                {
+                    self.store.note_archived_key();
                 }
                 self.change(|store, next| store.apply_within(command, next, None))
             }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorate_engine::{AnyEngine, EngineError};
+use quorate_kv::auth::rotation::Withhold;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Level;
 use quorate_kv::store::Store;
@@ -43,6 +44,18 @@ impl StoreExport {
     /// A view of a store as it is now.
     pub fn of(store: &mut Store, chunk_bytes: usize) -> Result<Self, EngineError> {
         store.snapshot(chunk_bytes).map(StoreExport).map_err(storage_error)
+    }
+
+    /// The same for the archive.
+    pub(crate) fn without_secrets(
+        store: &mut Store,
+        chunk_bytes: usize,
+        withhold: Withhold<'_>,
+    ) -> Result<Self, EngineError> {
+        store
+            .snapshot_without_secrets(chunk_bytes, withhold)
+            .map(StoreExport)
+            .map_err(storage_error)
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_access::password::PASSWORD_BYTES_MAX;
+use quorate_access::token_key::await_usable_key;
 use quorate_frontend::access::OpenTo;
 use quorate_kv::auth::{
     Access, AuthAnswer, AuthCommand, AuthQuery, AuthResponse, Permission, Principal, TokenKey, acl,
@@ -34,6 +35,13 @@ const TOKEN_KEY_BYTES: usize = 32;
 /// How long a new password waits for the feature level of a new cluster, and how often it checks.
 const LEVEL_WITHIN: Duration = Duration::from_secs(2);
 const LEVEL_EVERY: Duration = Duration::from_millis(20);
+
+/// The key that signs tokens, as one read has found it.
+struct KeyRead {
+    key: TokenKey,
+    auth_revision: u64,
+    is_linearizable: bool,
+}
 
 impl EtcdService {
     /// The face for one call, which acts as the user that sent the call.
@@ -96,9 +104,15 @@ impl EtcdService {
         if matches!(by_provider, Ok(Some(_))) && !self.tokens.are_needless() {
             return by_provider;
         }
-        let Some(key) = self.token_key().await? else { return Ok(None) };
+        let Some(KeyRead { key, auth_revision, is_linearizable }) = self.token_key().await? else {
+            return Ok(None);
+        };
         if let Some(principal) = by_provider? {
             return Ok(Some(principal));
+        }
+        let is_ahead = self.tokens.is_ahead_of(auth_revision, token, &key);
+        if is_ahead && is_linearizable {
+            return Err(StoreError::InvalidAuthToken.into());
         }
         if let Some(node) = self.tokens.clock_to_ask(token, &key)
             && let Some(reading) = self.clock_of(node).await
@@ -106,6 +120,9 @@ impl EtcdService {
             self.tokens.learn_clock(node, reading);
         }
         let principal = self.tokens.look_at(token, &key).ok_or(StoreError::InvalidAuthToken)?;
+        if is_ahead {
+            self.tokens.forget(&principal);
+        }
         Ok(Some(principal))
     }
 
@@ -115,22 +132,31 @@ impl EtcdService {
     }
 
     /// What tokens are signed with; none while authentication is not enabled.
-    async fn token_key(&self) -> Result<Option<TokenKey>, Error> {
+    async fn token_key(&self) -> Result<Option<KeyRead>, Error> {
+        await_usable_key(&self.node).await?;
         let query = || Query::Auth(AuthQuery::TokenKey);
         // A replica without a leader still answers serializable reads, so it must still check tokens. Then it reads the key from
         // its own store, since a linearizable read would only time out.
-        let is_cut_off = self.node.status().await?.leader.is_none();
+        let mut is_cut_off = self.node.status().await?.leader.is_none();
         let answer = match self.query(query(), is_cut_off).await {
             // The leader was lost since.
             Err(Error::Node(NodeError::NoLeader | NodeError::TimedOut)) => {
+                is_cut_off = true;
                 self.query(query(), true).await?
             }
             answer => answer?,
         };
         match answer {
-            (_, Response::Auth(AuthResponse { answer: AuthAnswer::TokenKey(key), .. })) => {
+            (
+                _,
+                Response::Auth(AuthResponse {
+                    answer: AuthAnswer::TokenKey(key),
+                    auth_revision,
+                    ..
+                }),
+            ) => {
                 self.tokens.learn_key(key.as_ref());
-                Ok(key)
+                Ok(key.map(|key| KeyRead { key, auth_revision, is_linearizable: !is_cut_off }))
             }
             (_, other) => unreachable!("the node answered what tokens are signed with {other:?}"),
         }
@@ -166,7 +192,7 @@ impl EtcdService {
         let token = if is_local {
             self.local_tokens.give(&name, asked.auth_revision)
         } else {
-            let key = self.token_key().await?.ok_or(StoreError::AuthNotEnabled)?;
+            let key = self.token_key().await?.ok_or(StoreError::AuthNotEnabled)?.key;
             self.tokens.give(&name, asked.auth_revision, &key)
         };
         let token = token.ok_or(Error::CannotSign)?;

@@ -192,7 +192,7 @@ impl EtcdService {
             reply_window: ReplyWindow::new(admin.port.replies.bytes(), config.request_bytes_max),
             admin,
             leader_monitor: Arc::new(leader_monitor),
-            tokens: tokens(&config, RunClock::start()),
+            tokens: tokens(&config, RunClock::start(), &node),
             local_tokens: Arc::new(LocalTokens::new()),
             accepts_local_login: false,
             login_host: None,
@@ -217,7 +217,7 @@ impl EtcdService {
 
     /// The same, but tokens expire by the clock of the node that issued them: `own`, or one of the `others`.
     pub fn with_clocks(self, own: RunClock, others: Clocks) -> Self {
-        EtcdService { tokens: tokens(&self.config, own), clocks: Some(others), ..self }
+        EtcdService { tokens: tokens(&self.config, own, &self.node), clocks: Some(others), ..self }
     }
 
     /// The same, but backups can have all keyspaces.
@@ -315,6 +315,6 @@ impl EtcdService {
     }
 }
 
-fn tokens(config: &EtcdConfig, clock: RunClock) -> Arc<Tokens> {
-    Arc::new(Tokens::new(config.auth_token.clone(), config.member_id, clock))
+fn tokens(config: &EtcdConfig, clock: RunClock, node: &NodeClient) -> Arc<Tokens> {
+    Arc::new(Tokens::new(config.auth_token.clone(), config.member_id, clock, node.state()))
 }

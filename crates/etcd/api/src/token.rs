@@ -3,7 +3,8 @@
 //! Both kinds are signed statements (RFC 7519) with the user, the revision of the users and roles at which the password was
 //! checked, and the time of expiry. So every node can check a token that another node issued.
 //!
-//! - A *simple* token is signed with a key that the cluster made when authentication was enabled ([`AuthCommand::Enable`]).
+//! - A *simple* token is signed with a key that the cluster made when authentication was enabled ([`AuthCommand::Enable`]),
+//!   or has [drawn since](quorate_access::token_key).
 //!   Every node knows that key. The token is valid for five minutes (`--auth-token-ttl`) by the clock of the node that issued
 //!   it ([`clock`]). Each use at a node makes it valid there for five more minutes. So a client may spread its calls over all
 //!   nodes. If it goes to a new node after a longer time, its token is invalid there, and stock clients log in again. etcd's
@@ -28,6 +29,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use quorate_access::signing;
+use quorate_access::token_key::RestoredKey;
 use quorate_core::NodeId;
 use quorate_kv::auth::{Principal, TokenKey};
 use quorate_kv::error::Error as StoreError;
@@ -193,22 +195,31 @@ pub(crate) struct Tokens {
     remembered: Mutex<HashMap<String, Remembered>>,
     /// Whether authentication was off when the node was last asked for its key.
     are_needless: AtomicBool,
+    restored: Arc<RestoredKey>,
 }
 
 #[derive(Debug)]
 struct Remembered {
     principal: Principal,
     until: Instant,
+    /// The cluster's key when the token was checked.
+    key: TokenKey,
 }
 
 impl Tokens {
-    pub(crate) fn new(kind: TokenKind, me: NodeId, clock: RunClock) -> Self {
+    pub(crate) fn new(
+        kind: TokenKind,
+        me: NodeId,
+        clock: RunClock,
+        restored: Arc<RestoredKey>,
+    ) -> Self {
         signing::install();
         Tokens {
             kind,
             clocks: Clocks::of(me, clock),
             remembered: Mutex::default(),
             are_needless: AtomicBool::new(false),
+            restored,
         }
     }
 
@@ -244,7 +255,9 @@ impl Tokens {
     pub(crate) fn remembered(&self, token: &str) -> Option<Principal> {
         let mut remembered = self.remembered.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        let found = remembered.get_mut(token).filter(|found| found.until > now)?;
+        let found = remembered
+            .get_mut(token)
+            .filter(|found| found.until > now && !self.restored.has_replaced(&found.key))?;
         if let TokenKind::Simple { ttl } = self.kind {
             found.until = now + ttl;
         }
@@ -294,8 +307,18 @@ impl Tokens {
             remembered.retain(|_, found| found.until > now);
         }
         let until = now.checked_add(left)?;
-        remembered.insert(token.to_owned(), Remembered { principal: principal.clone(), until });
+        remembered.insert(
+            token.to_owned(),
+            Remembered { principal: principal.clone(), until, key: key.clone() },
+        );
         Some(principal)
+    }
+
+    /// Whether a simple token names a later revision of the users than this one. No change of a password, and no rotation,
+    /// would end such a token, so it must not be remembered.
+    pub(crate) fn is_ahead_of(&self, auth_revision: u64, token: &str, key: &TokenKey) -> bool {
+        matches!(self.kind, TokenKind::Simple { .. })
+            && self.read(token, key).is_some_and(|it| it.revision > auth_revision)
     }
 
     /// The error for a token that is no longer valid.
@@ -322,7 +345,7 @@ mod tests {
     }
 
     fn tokens_of(node: u64, kind: TokenKind) -> Tokens {
-        Tokens::new(kind, NodeId(node), RunClock::start())
+        Tokens::new(kind, NodeId(node), RunClock::start(), Arc::default())
     }
 
     #[test]

@@ -384,6 +384,10 @@ impl Coordinators {
             let store = &replica.state.store;
             let mut timeouts = leader.timers.due(store, leader.now_ms, &self.options);
             timeouts.extend(leader.duties.due(store, leader.now_ms, &self.options));
+            if cx.host.held_time().is_some() {
+                // The other timeouts go on: dead members and open transactions would keep consumers from the records.
+                timeouts.retain(|(_, it)| !matches!(it, Timeout::Offsets(_) | Timeout::Idle(_)));
+            }
             if store.needs_backfill() && !replica.is_full() && journal_time(cx).is_some() {
                 timeouts.push((String::new(), Timeout::Tick(())));
             }

@@ -501,7 +501,8 @@ impl Partitions {
         if let Some(rules) = &mut settings.compaction {
             rules.is_urgent = leader.is_some_and(Replica::is_full);
         }
-        let idle = leader.filter(|_| !self.maintenance.contains_key(&group));
+        let idle = leader
+            .filter(|_| !self.maintenance.contains_key(&group) && cx.host.held_time().is_none());
         match idle.and_then(|it| retention::due(it.state.volume.log(), &settings, far, now.0)) {
             Some(Change::Trim(trim))
                 if self.shards.config().mutants().has("trims_without_the_log") =>

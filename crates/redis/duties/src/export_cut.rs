@@ -175,7 +175,8 @@ impl CutPart for OwnReplicas {
     fn inspect<'a>(&'a self, views: &'a [MemberView]) -> BackupStep<'a> {
         Box::pin(async move {
             let node = &self.node;
-            let mut cut = ExportCut { time: node.steady_time(), shards: Vec::new() };
+            let time = node.held_time().unwrap_or_else(|| node.steady_time());
+            let mut cut = ExportCut { time, shards: Vec::new() };
             let deadline = node.uptime() + CATCH_UP_WITHIN;
             // A replica that moves away keeps its files as long as such a view exists.
             let pins = node.call_loops(ExportShards(Selection::All)).await.map_err(text)?;

@@ -219,6 +219,7 @@ impl EventualHost {
         let Some(machine) = self.machine.as_mut().filter(|_| self.is_active) else { return false };
         machine.set_in_cut(cx.host.archive.present_pause().is_some());
         machine.set_newer_messages(has_newer_messages(cx.host));
+        machine.hold_time(cx.host.held_time(), cx.host.lacks_directory());
         machine.hold_repairs(!cx.may_guest_repair());
         machine.step(
             &self.config,

@@ -24,9 +24,11 @@ const STAMP_AFTER_MS: u64 = 1_000;
 const REWIND_AFTER_MS: u64 = 15_000;
 
 impl Slots {
-    /// Lets the keyspace's time follow the host's clock.
+    /// Lets the keyspace's time follow the host's clock, unless time is held.
     pub fn advance_time(&mut self, host: &Host) {
-        if self.has_time {
+        if let Some(held) = host.held_time() {
+            self.now = held;
+        } else if self.has_time {
             self.now = self.now.max(host.clock().now());
         }
     }
@@ -54,6 +56,9 @@ impl Slots {
     /// Whether enough clocks were compared. A leader needs a majority of its shard anyway, so waiting for their clocks costs no
     /// availability. Members of earlier versions answer no probe.
     fn may_stamp(&self, host: &Host) -> bool {
+        if host.lacks_directory() && self.shards.iter().next().is_some() {
+            return false;
+        }
         let (clock, level) = (host.clock(), host.root().level);
         let is_sampled = |members: &Membership| members.has_majority(|it| clock.has_sampled(it));
         let mut led = self.shards.iter().map(|(_, it)| it.raft()).filter(|raft| raft.is_leader());
@@ -66,6 +71,7 @@ impl Slots {
     /// Rewinds the shards whose time is in the future.
     pub fn propose_rewinds(&mut self, cx: &mut Context<'_>) {
         if !cx.host.clock().is_agreed()
+            || cx.host.held_time().is_some()
             || cx.host.clock().uptime_ms() < REWIND_AFTER_MS
             || cx.host.root().level < CLOCKS_LEVEL
             || self.config.mutants().has("never_rewinds")

@@ -1,12 +1,16 @@
 //! The node's part in the archive. Each owner of archived data is named here.
+//!
+//! Bases and entries leave the node only through this file, which [withholds](withhold) the key that signs tokens.
 
 use quorate_archive::calls::{
     CopyEntries, IsFilling, PauseCommits, ReleaseEntries, ReportPositions, TakeBase,
 };
+use quorate_archive::withhold;
 use quorate_core::GroupId;
 use quorate_duties::call::Dispatch;
+use quorate_kv::wire::without_secrets;
 use quorate_multiraft::archive::ArchivedGroups;
-use quorate_multiraft::{Context, GUEST};
+use quorate_multiraft::{Context, GUEST, ROOT};
 
 use crate::node::Models;
 
@@ -39,12 +43,18 @@ impl Models {
             Some((pause, positions))
         });
         call.on(|TakeBase(group)| {
-            Some(self.archived().into_iter().find_map(|it| it.view(group, cx.host)))
+            Some(self.archived().into_iter().find_map(|it| it.view(group, cx.host, withhold)))
         });
         call.on(|CopyEntries(span)| {
             let (group, owners) = (GroupId(span.group), self.owners());
             let raft = owners.iter().find_map(|it| it.raft(group));
-            Some(cx.host.archive.copy(group, raft, span.after, span.last))
+            let mut entries = cx.host.archive.copy(group, raft, span.after, span.last);
+            for entry in entries.iter_mut().filter(|_| group == ROOT) {
+                if let Some(payload) = without_secrets(&entry.payload, &withhold) {
+                    entry.payload = payload;
+                }
+            }
+            Some(entries)
         });
         call.on(|ReleaseEntries(spans)| {
             spans.iter().for_each(|it| cx.host.archive.release(GroupId(it.group), it.last));

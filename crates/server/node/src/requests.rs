@@ -258,7 +258,9 @@ impl Models {
             self.adjust_clock(cx);
             cx.host.probe_clocks(reading.steady);
             self.slots.propose_rewinds(cx);
-            let status = cx.host.clock().status(self.slots.shard_times().max().unwrap_or_default());
+            let mut status =
+                cx.host.clock().status(self.slots.shard_times().max().unwrap_or_default());
+            status.held_time = cx.host.held_time();
             self.guest.note_time(reading.steady, cx.host);
             Some(status)
         });

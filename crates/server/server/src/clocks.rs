@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_core::{NodeId, SortedSet};
+use quorate_core::{NodeId, SortedSet, UnixMillis};
 use quorate_duties::{LocalNode, START_GRACE};
 use quorate_frontend::clock;
 use quorate_frontend::vitals::Vitals;
@@ -35,6 +35,7 @@ pub(crate) async fn run(node: LocalNode, vitals: Vitals) {
         is_shard_ahead: false,
     };
     while let Ok(mut status) = node.call(SetClocks(clock::read())).await {
+        follow_hold(status.held_time);
         for other in node.loops().skip(1) {
             // A busy loop must not keep the readings from the others, unless the correction needs its reply.
             let patience = if status.is_agreed { READ_EVERY } else { Duration::MAX };
@@ -51,6 +52,17 @@ pub(crate) async fn run(node: LocalNode, vitals: Vitals) {
         vitals.clocks.send_replace(status);
         node.next_round(READ_EVERY).await;
     }
+}
+
+fn follow_hold(held_time: Option<UnixMillis>) {
+    match (clock::held(), held_time) {
+        (None, Some(_)) => {
+            warn!("time is held: nothing expires until `quorate backup release-time`")
+        }
+        (Some(_), None) => info!("the hold of time is released"),
+        _ => {}
+    }
+    clock::hold(held_time);
 }
 
 impl ClockLog {

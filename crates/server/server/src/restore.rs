@@ -8,6 +8,7 @@
 mod part;
 mod point;
 mod roles;
+mod separation;
 
 use std::fs;
 use std::io;
@@ -18,7 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_api_etcd::backend::{Backend, BackendError};
 use quorate_backup::Manifest;
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, UnixMillis};
 use quorate_engine::{AnyEngine, EngineError, EngineOptions, Limits, LsmEngine, Resources};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Event, KeyRange, Revision};
@@ -186,6 +187,8 @@ impl ReplicaSource for ShardStates<'_> {
 struct Filled {
     root: (SnapshotInfo, AnyEngine),
     layout: Option<LoopLayout>,
+    /// The time that the data has reached; 0 if it is not known.
+    time: UnixMillis,
 }
 
 /// Opens the engines of a restore. They share one memory budget, however many they are.
@@ -316,7 +319,9 @@ fn fill(
     let fill = || {
         let dir = restoring.path().join(engines::DIRECTORY);
         clear_data(restoring.path())?;
-        let Filled { root: (info, engine), layout } = fill(&Engines::in_dir(dir.clone()), &config)?;
+        let Filled { root, layout, time } = fill(&Engines::in_dir(dir.clone()), &config)?;
+        let (info, engine) =
+            separation::separate(root, &config, beginning.holds_time.then_some(time))?;
         engine.close()?;
         for made in [&dir, restoring.path()] {
             fs::File::open(made)?.sync_all()?;
@@ -350,7 +355,7 @@ fn take_in(
         taken += 1;
     }
     let root = restore.finish(node_identity::founders(config), beginning.raised_by)?;
-    Ok(Filled { root, layout: None })
+    Ok(Filled { root, layout: None, time: UnixMillis(0) })
 }
 
 /// Makes the first states of root and of this node's replicas. `read` gives the etcd keys, leases and users to a load.
@@ -371,7 +376,7 @@ fn found(
         let behaviours = StartBehaviours::known(store.auth().kept_behaviours());
         behaviours.write(&config.data_dir).map_err(not_written)?;
         let root = found_cluster(store, founders, beginning.raised_by)?;
-        return Ok(Filled { root, layout: None });
+        return Ok(Filled { root, layout: None, time: UnixMillis(0) });
     };
     let manifest = shards.manifest;
     let (directory, restored) = manifest.directory.restored(&manifest.states, &founders);
@@ -403,7 +408,8 @@ fn found(
             .and_then(|dir| dir.sync_all())
             .map_err(not_written)?;
     }
-    Ok(Filled { root: found_cluster(root, founders, None)?, layout: Some(layout) })
+    let time = separation::data_time(&manifest.directory, manifest.time_ms);
+    Ok(Filled { root: found_cluster(root, founders, None)?, layout: Some(layout), time })
 }
 
 /// Writes this node's replicas of the shards that have states in the backup.

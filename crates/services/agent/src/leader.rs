@@ -39,6 +39,8 @@ pub struct Leadership {
     pub term: u64,
     /// Since when the node has known no leader; none while it knows one.
     pub lost_at: Option<Instant>,
+    /// Whether a restored cluster holds time. Then no timer runs out, and no probe runs.
+    pub is_time_held: bool,
 }
 
 pub(crate) fn start(agent: &Arc<Agent>, serves: bool) {
@@ -59,7 +61,8 @@ async fn follow_leadership(agent: Arc<Agent>, mut has_view: bool) {
     while let Ok(status) = agent.node().status().await {
         let lost_at = agent.leadership.borrow().lost_at.unwrap_or_else(Instant::now);
         let lost_at = status.leader.is_none().then_some(lost_at);
-        let now = Leadership { leader: status.leader, term: status.term, lost_at };
+        let is_time_held = agent.node().held_time().is_some();
+        let now = Leadership { leader: status.leader, term: status.term, lost_at, is_time_held };
         agent.leadership.send_if_modified(|known| std::mem::replace(known, now) != now);
         if !has_view && now.leader == Some(agent.me()) && empty_at != Some(status.revision) {
             let all = RangeRequest::of(layout::everything());
@@ -82,12 +85,13 @@ async fn follow_leadership(agent: Arc<Agent>, mut has_view: bool) {
 async fn lead(agent: Arc<Agent>) {
     let mut leadership = agent.leadership();
     loop {
-        let leader = leadership.borrow_and_update().leader;
+        let Leadership { leader, is_time_held, .. } = *leadership.borrow_and_update();
+        let leads = leader == Some(agent.me());
         tokio::select! {
             _ = leadership.changed() => {}
-            () = run_duties(&agent, leader == Some(agent.me())), if leader.is_some() => {}
-            () = leases::expire_hosts(&agent), if leader == Some(agent.me()) => {}
-            () = compact_history(&agent), if leader == Some(agent.me()) => {}
+            () = run_duties(&agent, leads, is_time_held), if leader.is_some() => {}
+            () = leases::expire_hosts(&agent), if leads && !is_time_held => {}
+            () = compact_history(&agent), if leads && !is_time_held => {}
         }
     }
 }
@@ -119,13 +123,14 @@ async fn compact(agent: &Agent, revision: Revision) -> Result<bool, Error> {
 }
 
 /// Never returns. A duty that fails is due again in the next round.
-async fn run_duties(agent: &Arc<Agent>, leads: bool) {
+async fn run_duties(agent: &Arc<Agent>, leads: bool, is_time_held: bool) {
     let pause_min = if leads { DUTIES_EVERY } else { DUTIES_EVERY_MAX };
     let mut due_before = SortedSet::new();
     let (mut duties, began) = (Duties::new(TOMBSTONES_MAX), Instant::now());
     loop {
         let search_began = Instant::now();
-        let mut due = agent.read(|view| duties.due(view, began.elapsed().as_millis() as u64));
+        let now_ms = || if is_time_held { 0 } else { began.elapsed().as_millis() as u64 };
+        let mut due = agent.read(|view| duties.due(view, now_ms()));
         let pause =
             (search_began.elapsed() * DUTIES_PAUSE_FACTOR).clamp(pause_min, DUTIES_EVERY_MAX);
         if !leads {

@@ -95,7 +95,10 @@ impl Runner {
         let mut waiter = self.agent.waiter(Topic::Probes);
         // The time of the next pass, if something has changed since the last one.
         let mut sync_at_ms = Some(0);
+        let mut leadership = self.agent.leadership();
         loop {
+            // A failed probe would end sessions. The wait cannot fail, because the agent owns the sender.
+            let _ = leadership.wait_for(|it| !it.is_time_held).await;
             let now_ms = self.now_ms();
             if sync_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some() {
                 self.sync(*lease.borrow(), now_ms);

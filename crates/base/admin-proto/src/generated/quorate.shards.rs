@@ -825,6 +825,21 @@ pub struct VersionResponse {
     /// A JSON object with the node's metrics and events.
     #[prost(string, tag = "21")]
     pub bundle_part: ::prost::alloc::string::String,
+    /// Set while the cluster holds time: the time of its data in milliseconds since 1970, or 0 if the backup did not tell it.
+    #[prost(uint64, optional, tag = "31")]
+    pub held_time_ms: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RotateTokenKeyRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RotateTokenKeyResponse {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseTimeRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseTimeResponse {
+    /// False if there was nothing to release.
+    #[prost(bool, tag = "1")]
+    pub was_held: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BehavioursRequest {}
@@ -1580,6 +1595,56 @@ pub mod shards_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.shards.Shards", "AdoptBehaviours"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// Replaces the key that signs tokens, and ends all logins. It needs feature level 21.
+        pub async fn rotate_token_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RotateTokenKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RotateTokenKeyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.shards.Shards/RotateTokenKey",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.shards.Shards", "RotateTokenKey"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// Ends the hold of time with which the cluster was restored.
+        pub async fn release_time(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReleaseTimeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReleaseTimeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.shards.Shards/ReleaseTime",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.shards.Shards", "ReleaseTime"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Changes one user on all APIs, in one step.

@@ -10,6 +10,7 @@ use prost::{Enumeration, Message, Oneof};
 use quorate_core::{SortedMap, SortedSet};
 
 use super::quota::QuotaChange;
+use super::rotation::KeyRotation;
 use super::scram::{Mechanism, Verifier};
 use crate::request::Level;
 
@@ -113,14 +114,15 @@ pub type PrincipalAcls = SortedMap<(i32, i32), AclsByName>;
 /// ACLs by their resource names.
 pub type AclsByName = SortedMap<String, SortedSet<Acl>>;
 
-/// A change of ACLs, verifiers, quotas or kept behaviours. It needs the role `root`, or an ACL on the cluster.
+/// A change of ACLs, verifiers, quotas, kept behaviours or the key for tokens. It needs the role `root`, or an ACL on the
+/// cluster.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct AccessCommand {
     /// The client's IP address, for the hosts of ACLs.
     #[prost(string, tag = "1")]
     pub host: String,
     /// The change.
-    #[prost(oneof = "AccessChange", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "AccessChange", tags = "2, 3, 4, 5, 6, 16")]
     pub change: Option<AccessChange>,
 }
 
@@ -142,6 +144,9 @@ pub enum AccessChange {
     /// Ends these [earlier behaviours](crate::behaviours). No ACL permits it.
     #[prost(uint32, tag = "6")]
     Adopt(u32),
+    /// Replaces the key that signs tokens. No ACL permits it.
+    #[prost(message, tag = "16")]
+    RotateKey(KeyRotation),
 }
 
 /// Some ACLs.

@@ -33,6 +33,7 @@ use thiserror::Error;
 use super::Store;
 use super::meta::Meta;
 use super::pending::Pending;
+use crate::auth::rotation::Withhold;
 use crate::error::Error as StoreError;
 use crate::request::{Level, Revision};
 pub use reader::{SnapshotMark, SnapshotReader};
@@ -163,6 +164,20 @@ impl Store {
         self.is_meta_stale = true;
         self.commit();
         Ok(SnapshotReader::new(self.engine.view(), chunk_bytes_max)?)
+    }
+
+    /// As [`Store::snapshot`], with a stand-in for the key that signs tokens. Such a snapshot may leave the cluster.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn snapshot_without_secrets(
+        &mut self,
+        chunk_bytes_max: usize,
+        withhold: Withhold<'_>,
+    ) -> Result<SnapshotReader, StoreError> {
+        let mut reader = self.snapshot(chunk_bytes_max)?;
+        reader.replacement = self.auth.withheld_record(withhold);
+        Ok(reader)
     }
 
     /// Begins to take another store in. The one that is here stays in use.

@@ -1,7 +1,10 @@
 //! Changes of users and roles, and the user that sends a command, as messages and back.
 
+use bytes::Bytes;
+
 use super::messages::{self, AuthChange, RoleAndRange, SetPassword, UserAndPassword, UserAndRole};
 use super::{WireError, decoding, encoding};
+use crate::auth::acl::{AccessChange, AccessCommand};
 use crate::auth::{Access, AuthCommand, PasswordHash, Permission, Principal, TokenKey};
 
 pub(super) fn encode_principal(principal: &Principal) -> messages::Principal {
@@ -94,6 +97,18 @@ pub(super) fn decode(message: messages::Auth) -> Result<AuthCommand, WireError> 
         AuthChange::Policies(change) => AuthCommand::Policies(change),
         AuthChange::Redis(change) => AuthCommand::Redis(Box::new(change)),
     })
+}
+
+/// The key that signs tokens, if the command has one.
+pub(super) fn secret_of(command: &mut messages::Command) -> Option<&mut Bytes> {
+    let messages::Request::Auth(auth) = command.request.as_mut()? else { return None };
+    match auth.change.as_mut()? {
+        AuthChange::Enable(key) => Some(key),
+        AuthChange::Access(AccessCommand { change: Some(AccessChange::RotateKey(it)), .. }) => {
+            Some(&mut it.key)
+        }
+        _ => None,
+    }
 }
 
 // No code is 0: that is what an absent field decodes to.

@@ -12,6 +12,9 @@ use crate::auth::scram::Verifier;
 use crate::ledger::LedgerCommand;
 use crate::request::DirectoryRecord;
 
+/// The first byte of a [`Command`] with [`Request::Auth`]: the tag, and the wire type of a message.
+pub(super) const AUTH_KEY: u8 = (9 << 3) | 2;
+
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Command {
     #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 13, 14, 16")]

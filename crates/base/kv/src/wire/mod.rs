@@ -18,6 +18,7 @@ use prost::Message;
 use thiserror::Error;
 
 use crate::auth::Principal;
+use crate::auth::rotation::Withhold;
 use crate::request::{Command, Level, TXN_DEPTH_MAX};
 
 /// Why the bytes of an entry are no command. The entry was damaged, or written by a later version.
@@ -74,6 +75,18 @@ pub fn encode_into(command: &Command, buffer: &mut BytesMut) {
     let message = encoding::command(command);
     buffer.reserve(message.encoded_len());
     message.encode_raw(buffer);
+}
+
+/// An entry with a stand-in for the key that signs tokens; none if the entry has no such key.
+pub fn without_secrets(entry: &Bytes, withhold: Withhold<'_>) -> Option<Bytes> {
+    // Decoding a large transaction would take long, and an entry begins with the tag of its kind.
+    if entry.first() != Some(&messages::AUTH_KEY) {
+        return None;
+    }
+    let mut message = messages::Command::decode(entry.clone()).ok()?;
+    let secret = auth::secret_of(&mut message)?;
+    *secret = withhold(secret);
+    Some(message.encode_to_vec().into())
 }
 
 /// The command in the bytes of an entry. Its keys and values share these bytes, and keep them in memory.

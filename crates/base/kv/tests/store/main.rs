@@ -19,6 +19,7 @@ mod prepared;
 mod reads;
 mod recoveries;
 mod redis_users;
+mod rotation;
 mod snapshots;
 mod transactions;
 mod validation;

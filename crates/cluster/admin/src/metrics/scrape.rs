@@ -283,6 +283,11 @@ fn replica_gauges(status: &Status) -> Vec<Sample<i64>> {
             "Whether this node holds the feature level until the upgrade is finalized",
             i64::from(status.holds_level),
         ),
+        (
+            "quorate_time_held",
+            "Whether the restored cluster holds time, so that nothing expires",
+            i64::from(quorate_frontend::clock::held().is_some()),
+        ),
         ("quorate_raft_term", "The term of the node's replica", saturate(status.term)),
     ]
 }

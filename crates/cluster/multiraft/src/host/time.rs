@@ -53,6 +53,17 @@ impl Host {
         is_known.then(|| clock.now())
     }
 
+    /// The time at which the data stands still, while a restored cluster holds time. Cluster time goes on meanwhile.
+    #[inline]
+    pub fn held_time(&self) -> Option<UnixMillis> {
+        self.directory.catalog().held_time()
+    }
+
+    /// Whether the loop has no directory. If it has data nevertheless, it cannot tell whether time is held.
+    pub fn lacks_directory(&self) -> bool {
+        self.directory.version == 0
+    }
+
     /// Notes the steady time of a request or an envelope.
     pub fn note_time(&mut self, steady: UnixMillis) {
         self.time.clock.advance(steady);

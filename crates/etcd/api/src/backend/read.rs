@@ -142,9 +142,8 @@ impl<'a> Backend<'a> {
         Ok(dump)
     }
 
-    /// The key that signs tokens. All nodes of the new cluster compute the same key from the file. Only a reader of the file can
-    /// compute it, and the file has the hashes of all passwords anyway. The digest at the end of a snapshot is no secret: tools
-    /// print it.
+    /// The source of the [provisional key](quorate_access::token_key), which all nodes of the new cluster compute from the file.
+    /// Only a reader of the file can compute it. The digest at the end of a snapshot is no secret: tools print it.
     fn token_key(&self, cluster_id: u64) -> Result<TokenKey, BoltError> {
         let mut digest = Sha256::new();
         digest.update(b"quorate restored tokens");

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::SortedSet;
+use quorate_frontend::clock;
 use quorate_redis::command::UnixMillis;
 use quorate_redis::task::{
     Cron, ID_BYTES_MAX, LISTED_MAX, Options, PAYLOAD_BYTES_MAX, PRIORITY_MAX, Plan,
@@ -92,6 +93,12 @@ pub(crate) fn add(request: &Request) -> Parsed {
 
 /// Without `BLOCK` it is a plain write, which shares a batch with the rest of its pipeline.
 pub(crate) fn claim(request: &Request) -> Parsed<Operation> {
+    // A task may have been due at the held time already. Scripts and transactions pass here too.
+    if clock::held().is_some() {
+        return Err(
+            "TRYAGAIN time is held, so no task runs; see `quorate backup release-time`".into()
+        );
+    }
     let (key, lease_ms) = (request.key(), lease_ms(&request[2])?);
     let (claim, options) = match &request[3..] {
         [option, others @ ..] | [others @ .., option]

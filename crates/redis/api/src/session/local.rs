@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use quorate_frontend::clock::now;
+use quorate_frontend::clock::{held, now};
 use quorate_redis::script::Call;
 
 use super::state::{Replies, Session};
@@ -108,7 +108,7 @@ impl Session {
                 Value::Raw(Bytes::new())
             }
             Local::Wait(wait) => wait.reply(self.guaranteed_replicas()),
-            Local::Time => answer::time(now()),
+            Local::Time => answer::time(held().unwrap_or_else(now)),
             Local::Unwatch => {
                 self.transaction.clear();
                 Value::OK

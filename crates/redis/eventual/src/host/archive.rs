@@ -23,7 +23,7 @@ impl ArchivedGroups for EventualHost {
         }))
     }
 
-    fn view(&mut self, group: GroupId, host: &Host) -> Option<Exported> {
+    fn view(&mut self, group: GroupId, host: &Host, _: fn(&[u8]) -> Bytes) -> Option<Exported> {
         let mut view = (group == EVENTUAL).then(|| self.export())??;
         view.info = self.positions(host).pop()?.state;
         Some(view)

@@ -18,6 +18,8 @@ pub struct Beginning {
     pub backup: [u8; 32],
     /// By how much its revision is raised, and all below compacted, if so.
     pub raised_by: Option<u64>,
+    /// Whether the cluster holds time until its operator releases it.
+    pub holds_time: bool,
 }
 
 impl Beginning {
@@ -25,7 +27,8 @@ impl Beginning {
     ///
     /// They are hashed as [`member_id`] is, from the parts `quorate restored member` or `quorate restored cluster`, the
     /// digest, what the revision is raised by as eight bytes with the largest first (or no byte, if it is not), and the
-    /// id that the member or the cluster would have without a backup, as eight bytes as well.
+    /// id that the member or the cluster would have without a backup, as eight bytes as well. If time is held, the byte
+    /// 1 follows the digest.
     ///
     /// # Errors
     /// If two members happen to get the same id.
@@ -52,7 +55,8 @@ impl Beginning {
         let raised_by = self.raised_by.map(u64::to_be_bytes);
         let raised_by = raised_by.as_ref().map_or(&[][..], |bytes| &bytes[..]);
         let id = without_backup.to_be_bytes();
-        out_of_reserved(fnv1a([kind, &self.backup, raised_by, &id]))
+        let backup = Vec::from_iter(self.backup.into_iter().chain(self.holds_time.then_some(1)));
+        out_of_reserved(fnv1a([kind, &backup, raised_by, &id]))
     }
 }
 

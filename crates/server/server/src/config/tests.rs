@@ -367,7 +367,7 @@ fn a_request_limit_that_none_or_too_many_would_pass_is_refused() {
 /// The ids of the second of three nodes that restores a backup, and those of its cluster.
 fn restored(backup: u8, raised_by: Option<u64>, token: &str) -> (u64, u64) {
     let settings = Settings { initial_cluster_token: token.into(), ..second_of_three() };
-    let beginning = Beginning { backup: [backup; 32], raised_by };
+    let beginning = Beginning { backup: [backup; 32], raised_by, holds_time: false };
     let config = beginning.of(Config::from_settings(settings).unwrap()).unwrap();
     assert!(config.members.is_sorted_by_key(|member| member.id));
     let own = config.members.iter().find(|member| member.id == config.node).unwrap();

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use quorate_access::logins::NodeLogins;
 use quorate_access::quotas::NodeQuotas;
-use quorate_access::{AuthCache, UsersBarrier};
+use quorate_access::{AuthCache, UsersBarrier, token_key};
 use quorate_admin::service_manager::{self, ServiceManager};
 use quorate_admin_service::address_check;
 use quorate_duties::behaviours::NodeBehaviours;
@@ -23,6 +23,7 @@ use quorate_members::vitals::Vitals;
 use quorate_members::{LocalMember, behaviours, integrity, levels, quotas, readiness, zones};
 use quorate_plugin::{AdmitsAlone, NodeParts, PluginHost};
 use quorate_runtime::{Metrics, tasks};
+use quorate_storage::data_dir::Origin;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -158,6 +159,9 @@ fn host(
 ) -> (PluginHost, watch::Sender<()>) {
     let users = AuthCache::new(started.client.local(), config.election_timeout);
     NodeQuotas::start(&started.client);
+    if identity.identity.origin == Origin::Restored {
+        token_key::replace_restored_key(&started.client);
+    }
     let takes_certificates = config.client_tls.as_ref().is_some_and(|it| it.names_users);
     NodeLogins::start(&started.client, &config.logins, takes_certificates);
     let keeps_lease = keyspaces.needs().iter().any(|it| it.keeps_users_lease);

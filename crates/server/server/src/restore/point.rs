@@ -25,7 +25,7 @@ use tokio::runtime::Runtime;
 
 use super::{
     Engines, Filled, MemberRoles, MergeGuest, ReplicaSource, RestoreError, Restored, SCRATCH,
-    clear, fill, not_written, pause, raised_token, write_replicas,
+    clear, fill, not_written, pause, raised_token, separation, write_replicas,
 };
 use crate::config::{Beginning, Config};
 use crate::layout::loop_dir;
@@ -137,12 +137,13 @@ impl PointRestore<'_> {
             found_cluster(store, restored_members(new), raised_by)?.1.close()?;
             fs::File::open(&engines.dir).and_then(|dir| dir.sync_all()).map_err(not_written)?;
         }
+        let time = separation::data_time(&cluster.directory, self.point.head.start_ms);
         let mut root = copy_root(replicas.cluster.root, engines)?;
         clear(&replicas.scratch.dir)?;
         // The ledger must begin at the raised revision, as the ranges do.
         raise_revision(&mut root, raised_by)?;
         set_directory(&mut root, &directory, level)?;
-        Ok(Filled { root: found_cluster(root, members, None)?, layout: Some(layout) })
+        Ok(Filled { root: found_cluster(root, members, None)?, layout: Some(layout), time })
     }
 }
 

@@ -6,11 +6,12 @@
 //!
 //! *Life of a password.* The store has only its hash. The API layer reads that ([`AuthQuery::Password`]) and compares it with
 //! the password, since the comparison is slow by design. A login counts from the revision at which the password was checked
-//! ([`Principal::checked_at`]). It ends when the password is changed, the user is deleted, or authentication is enabled again.
+//! ([`Principal::checked_at`]). It ends when the password is changed, the user is deleted, authentication is enabled again,
+//! or an operator rotates the key for tokens.
 //!
 //! | key | value | what for |
 //! |---|---|---|
-//! | `a` | the revision, and what tokens are signed with; since level 11, whether Redis users guard the data; since level 21, the kept behaviours | |
+//! | `a` | the revision, and what tokens are signed with; since level 11, whether Redis users guard the data; since level 21, the kept behaviours and the past of the key | |
 //! | `e` ACL | the same | a grant or denial on named resources; since level 9 |
 //! | `p` name | permissions | a role |
 //! | `u` name | password, since when, roles; since level 9, verifiers; since level 18, grants | a user |
@@ -37,6 +38,7 @@ mod policy;
 mod quota;
 mod records;
 mod redis;
+mod rotation;
 mod sharded;
 mod spans;
 mod table;
@@ -152,7 +154,8 @@ impl Store {
 
     fn disable_auth(&mut self) {
         if self.auth.is_enabled() {
-            Arc::make_mut(&mut self.auth).settings.enabled = None;
+            let settings = &mut Arc::make_mut(&mut self.auth).settings;
+            (settings.enabled, settings.is_key_archived) = (None, false);
             self.count_change();
         }
     }
@@ -319,7 +322,7 @@ impl Store {
     }
 
     fn keep_settings(&mut self) {
-        let record = records::settings_record(&self.auth);
+        let record = records::settings_record(&self.auth, self.auth.token_key());
         self.pending.set(Bytes::from_static(records::SETTINGS_KEY), Some(record));
     }
 

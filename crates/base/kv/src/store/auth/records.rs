@@ -53,6 +53,12 @@ struct SettingsRecord {
     /// Since level 21.
     #[prost(uint32, tag = "8")]
     kept_behaviours: u32,
+    /// Since level 21.
+    #[prost(bool, tag = "18")]
+    has_rotated_key: bool,
+    /// Since level 21.
+    #[prost(bool, tag = "19")]
+    is_key_archived: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -120,15 +126,14 @@ fn key(family: u8, name: &str) -> Bytes {
 
 pub(super) fn settings_record(
     AuthTable { settings, redis, policies, kept, .. }: &AuthTable,
+    token_key: Option<&TokenKey>,
 ) -> Bytes {
-    let (token_key, enabled_at) = match &settings.enabled {
-        Some((TokenKey(key), since)) => (Some(key.clone()), *since),
-        None => (None, 0),
-    };
     let record = SettingsRecord {
         revision: settings.revision,
-        token_key,
-        enabled_at,
+        token_key: token_key.map(|it| it.0.clone()),
+        enabled_at: settings.enabled.as_ref().map_or(0, |(_, since)| *since),
+        has_rotated_key: settings.has_rotated_key,
+        is_key_archived: settings.is_key_archived,
         is_redis_guarded: redis.is_guarded,
         redis_ignores_roles: redis.ignores_roles,
         redis_revoked: redis.revoked.clone(),
@@ -167,7 +172,8 @@ pub(super) fn read(map: Map<'_>) -> Result<AuthTable, EngineError> {
     if let Some(record) = map.get(SETTINGS_KEY)? {
         let record: SettingsRecord = decode("the record about authentication", record)?;
         let enabled = record.token_key.map(|key| (TokenKey(key), record.enabled_at));
-        table.settings = Settings { revision: record.revision, enabled };
+        let SettingsRecord { revision, has_rotated_key, is_key_archived, .. } = record;
+        table.settings = Settings { revision, enabled, has_rotated_key, is_key_archived };
         table.redis.is_guarded = record.is_redis_guarded;
         table.redis.ignores_roles = record.redis_ignores_roles;
         table.redis.revoked = record.redis_revoked;

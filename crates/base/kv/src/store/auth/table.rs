@@ -60,6 +60,8 @@ pub(super) struct Settings {
     pub(super) revision: u64,
     /// While authentication is enabled: what tokens are signed with, and the revision from which on they are.
     pub(super) enabled: Option<(TokenKey, u64)>,
+    pub(super) has_rotated_key: bool,
+    pub(super) is_key_archived: bool,
 }
 
 /// What a user may do: all that one of their roles or direct grants permits.
@@ -120,7 +122,12 @@ pub(super) fn only(key: &Bytes) -> KeyRange {
 impl Default for AuthTable {
     fn default() -> Self {
         AuthTable {
-            settings: Settings { revision: 1, enabled: None },
+            settings: Settings {
+                revision: 1,
+                enabled: None,
+                has_rotated_key: false,
+                is_key_archived: false,
+            },
             users: SortedMap::new(),
             roles: SortedMap::new(),
             acls: Acls::default(),

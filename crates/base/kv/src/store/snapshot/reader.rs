@@ -18,6 +18,8 @@ pub struct SnapshotReader {
     view: AnyView,
     info: SnapshotInfo,
     meta_record: Bytes,
+    /// A pair that takes the place of the one with its key.
+    pub(super) replacement: Option<(Bytes, Bytes)>,
     body_bytes_max: usize,
     at: SnapshotMark,
 }
@@ -67,6 +69,7 @@ impl SnapshotReader {
             view,
             info: SnapshotInfo::new(&meta, applied),
             meta_record,
+            replacement: None,
             // The last chunk is the longest that cannot be cut.
             body_bytes_max: chunk_bytes_max.saturating_sub(overhead).clamp(12, u32::MAX as usize),
             at: SnapshotMark {
@@ -137,7 +140,10 @@ impl SnapshotReader {
         let rest = (from(at.key.clone()), Bound::Unbounded);
         for pair in begun.into_iter().chain(std::iter::once(rest).flat_map(|it| self.view.scan(it)))
         {
-            let (key, value) = pair?;
+            let (key, mut value) = pair?;
+            if let Some((_, other)) = self.replacement.as_ref().filter(|it| it.0 == key) {
+                value = other.clone();
+            }
             let mut lengths = [0; 20];
             let mut rest = &mut lengths[..];
             encode_varint(key.len() as u64, &mut rest);

@@ -75,6 +75,8 @@ pub(super) static METHODS: &[Signature] = &[
     Signature { service: "quorate.shards.Shards", name: "FinalizeUpgrade", input: &QUORATE_SHARDS__VERSION_REQUEST, output: &QUORATE_SHARDS__VERSION_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "Behaviours", input: &QUORATE_SHARDS__BEHAVIOURS_REQUEST, output: &QUORATE_SHARDS__BEHAVIOURS_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "AdoptBehaviours", input: &QUORATE_SHARDS__ADOPT_BEHAVIOURS_REQUEST, output: &QUORATE_SHARDS__ADOPT_BEHAVIOURS_RESPONSE },
+    Signature { service: "quorate.shards.Shards", name: "RotateTokenKey", input: &QUORATE_SHARDS__ROTATE_TOKEN_KEY_REQUEST, output: &QUORATE_SHARDS__ROTATE_TOKEN_KEY_RESPONSE },
+    Signature { service: "quorate.shards.Shards", name: "ReleaseTime", input: &QUORATE_SHARDS__RELEASE_TIME_REQUEST, output: &QUORATE_SHARDS__RELEASE_TIME_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "ChangeUser", input: &QUORATE_SHARDS__CHANGE_USER_REQUEST, output: &QUORATE_SHARDS__CHANGE_USER_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "DescribeUser", input: &QUORATE_SHARDS__DESCRIBE_USER_REQUEST, output: &QUORATE_SHARDS__DESCRIBE_USER_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "CheckUser", input: &QUORATE_SHARDS__CHECK_USER_REQUEST, output: &QUORATE_SHARDS__CHECK_USER_RESPONSE },
@@ -873,6 +875,15 @@ pub(super) static QUORATE_SHARDS__RECOVER_RESPONSE: Message = Message { fields: 
     Field { number: 1, name: "shards", json_name: "shards", kind: Kind::Message(&QUORATE_SHARDS__SHARD_RECOVERY), label: Label::Repeated },
     Field { number: 2, name: "is_balancing", json_name: "isBalancing", kind: Kind::Bool, label: Label::Single },
 ] };
+pub(super) static QUORATE_SHARDS__RELEASE_TIME_REQUEST: Message = Message { fields: &[
+] };
+pub(super) static QUORATE_SHARDS__RELEASE_TIME_RESPONSE: Message = Message { fields: &[
+    Field { number: 1, name: "was_held", json_name: "wasHeld", kind: Kind::Bool, label: Label::Single },
+] };
+pub(super) static QUORATE_SHARDS__ROTATE_TOKEN_KEY_REQUEST: Message = Message { fields: &[
+] };
+pub(super) static QUORATE_SHARDS__ROTATE_TOKEN_KEY_RESPONSE: Message = Message { fields: &[
+] };
 pub(super) static QUORATE_SHARDS__SERVICES_REQUEST: Message = Message { fields: &[
     Field { number: 1, name: "after", json_name: "after", kind: Kind::Bytes, label: Label::Single },
     Field { number: 2, name: "revision", json_name: "revision", kind: Kind::Integer(Integer::I64), label: Label::Single },
@@ -985,6 +996,7 @@ pub(super) static QUORATE_SHARDS__VERSION_RESPONSE: Message = Message { fields: 
     Field { number: 10, name: "ports", json_name: "ports", kind: Kind::Message(&QUORATE_SHARDS__API_PORT), label: Label::Repeated },
     Field { number: 20, name: "checkup", json_name: "checkup", kind: Kind::Message(&QUORATE_SHARDS__CHECKUP), label: Label::Single },
     Field { number: 21, name: "bundle_part", json_name: "bundlePart", kind: Kind::String, label: Label::Single },
+    Field { number: 31, name: "held_time_ms", json_name: "heldTimeMs", kind: Kind::Integer(Integer::U64), label: Label::Oneof("_held_time_ms") },
 ] };
 pub(super) static QUORATE_SHARDS__ZONE_RISK: Message = Message { fields: &[
     Field { number: 1, name: "zone", json_name: "zone", kind: Kind::String, label: Label::Single },
