@@ -7,6 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from clusters import http
 from disks import data_directory, flip_a_bit, in_loops
 from nodes import WITHIN_S
 from restore_points import archive_to_folder, next_point
@@ -113,6 +114,59 @@ def test_eventual_keys_long_values_and_a_trimmed_topic_come_back(cluster, kind):
     command(cluster, *part, "--topic=orders", "--as=copy")
     (copy,) = json.loads(command(cluster, "topic", "describe", "copy", "--json").stdout)["partitions"]
     assert (copy["start"], copy["end"], command(cluster, "topic", "consume", "copy").stdout) == (1, 2, "kept\n")
+
+
+@pytest.mark.parametrize("kind", ["file", pytest.param("archive", marks=pytest.mark.full)])
+def test_consul_keys_and_the_offsets_of_a_group_come_back_with_the_rights_of_the_user(cluster, kind):
+    (node,) = cluster.start_kafka(1, ["--consul", "--bcrypt-cost=4"])
+
+    def consul(path, body=None):
+        status, text = http(node, f"/v1/{path}", body, {"X-Consul-Token": "root:secret"}, "GET" if body is None else "PUT")
+        assert status in (200, 404), text
+        return json.loads(text or "[]")
+
+    def keys(prefix):
+        return {it["Key"]: (it["Value"], it["Flags"]) for it in consul(f"kv/{prefix}?recurse")}
+
+    def offsets(group):
+        described = json.loads(command(cluster, "group", "describe", group, "--json", root).stdout)
+        return {it["topic"]: it["offset"] for it in described["partitions"]}
+
+    session = consul("session/create", b'{"Behavior": "delete"}')["ID"]
+    for path in "a/plain?flags=7", "a/with%20%3F/deep", f"a/locked?acquire={session}", "other":
+        consul(f"kv/{path}", b"then")
+    for topic in "orders", "other", "empty":
+        command(cluster, "topic", "create", topic, "--partitions=1")
+    for topic in "orders", "other":
+        command(cluster, "topic", "produce", topic, "first", "second")
+    command(cluster, "group", "reset-offsets", "billing", "--topic=orders", "--to-offset=1")
+    part, root = ["backup", "restore-part", *backup_of(cluster, kind)], "--user=root:secret"
+    consul("kv/a/plain", b"later")
+    command(cluster, "group", "reset-offsets", "billing", "--to-latest")
+    for words in "user add root:secret", "user add ann:secret", "grant ann --consul-key b/* --topic other --group own", "auth enable":
+        command(cluster, *words.split())
+    ann = "--user=ann:secret"
+
+    assert "--detach-leases" in command(cluster, *part, "--consul-prefix=a/", "--as=b/", ann).stderr
+    assert keys("b/") == {"b/plain": (b64("then"), 7), "b/with ?/deep": (b64("then"), 0)}
+    assert "403" in command(cluster, *part, "--consul-prefix=a/", "--as=c/", ann, code=1).stderr and not keys("c/")
+    assert "--replace" in command(cluster, *part, "--consul-prefix=a/", root, code=1).stderr
+    assert "restored 3 Consul keys" in command(cluster, *part, "--consul-prefix=a/", "--replace", "--detach-leases", root).stdout
+    assert keys("a/plain") == {"a/plain": (b64("then"), 7)}
+
+    for flags, said in (
+        (["--group=absent", root], "the backup has no"),
+        (["--consul-prefix=absent", root], "the backup has no"),
+        (["--group=billing", root], "--replace"),
+        (["--group=billing", "--offsets-of=orders=empty", root], "does not reach"),
+        (["--group=billing", "--offsets-of=orders=other", ann], "group billing"),
+        (["--group=billing", "--as=own", ann], "topic orders"),
+    ):
+        assert said in command(cluster, *part, *flags, code=1).stderr
+    assert offsets("billing") == {"orders": 2}
+    command(cluster, *part, "--group=billing", "--as=own", "--offsets-of=orders=other", ann)
+    assert "restored 1 offset of group billing" in command(cluster, *part, "--group=billing", "--replace", root).stdout
+    assert (offsets("own"), offsets("billing")) == ({"other": 1}, {"orders": 1})
 
 
 def test_a_snapshot_leaves_out_what_is_excluded_and_says_so(cluster):

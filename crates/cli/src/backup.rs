@@ -2,6 +2,7 @@
 //!
 //! `set`, `stop`, `status` and `release-time` ask the cluster, and `restore-part` writes to it. The others need no cluster.
 
+mod consul_keys;
 mod etcd_keys;
 mod part;
 mod point;

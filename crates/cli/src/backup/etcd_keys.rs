@@ -62,7 +62,7 @@ impl EtcdRestore {
         }
         if of_registry > 0 {
             eprintln!(
-                "warning: skipped {} under {}, which only the registry writes",
+                "warning: skipped {} under {}, which only the registry writes; --consul-prefix restores its keys",
                 counted(of_registry, "key"),
                 reserved::PREFIX
             );
@@ -101,30 +101,18 @@ impl EtcdRestore {
         let (client, mut counts, mut progress) =
             (nodes.client()?, KeyCounts::default(), Progress::begin());
         let (mut puts, mut bytes) = (Vec::new(), 0);
-        for (range, mut store) in stores {
-            store.commit();
-            let (at, prefix_compaction) =
-                (store.revision().max(store.compact_revision()), store.prefix_compaction());
-            let mut request =
-                PageRequest { range, at, prefix_compaction, take: usize::MAX, keys_only: false };
-            loop {
-                let page = store
-                    .page(&request, Allowance::SHORT)
-                    .map_err(|it| CliError::not_done(quorate_api_etcd::Error::from(it)))?;
-                for kv in page.kvs {
-                    let size = 2 * (kv.key.len() + self.to.len()) + kv.value.len();
-                    let Some(put) = self.put(kv, &mut counts) else { continue };
-                    if puts.len() == TXN_KEYS || bytes + size > TXN_BYTES {
-                        write(&client, std::mem::take(&mut puts)).await?;
-                        bytes = 0;
-                    }
-                    bytes += size;
-                    puts.push(RequestOp { request: Some(put) });
+        for page in pages(stores) {
+            for kv in page? {
+                let size = 2 * (kv.key.len() + self.to.len()) + kv.value.len();
+                let Some(put) = self.put(kv, &mut counts) else { continue };
+                if puts.len() == TXN_KEYS || bytes + size > TXN_BYTES {
+                    write(&client, std::mem::take(&mut puts)).await?;
+                    bytes = 0;
                 }
-                progress.show(|| counted(counts.restored, "key"));
-                let Some(next) = page.next else { break };
-                request.range.start = next;
+                bytes += size;
+                puts.push(RequestOp { request: Some(put) });
             }
+            progress.show(|| counted(counts.restored, "key"));
         }
         progress.clear();
         write(&client, puts).await.map(|()| counts)
@@ -164,6 +152,30 @@ impl EtcdRestore {
             failure: Vec::new(),
         }))
     }
+}
+
+/// The keys of unpacked stores, in order.
+pub(super) fn pages(
+    stores: Vec<(KeyRange, Store)>,
+) -> impl Iterator<Item = Result<Vec<KeyValue>, CliError>> {
+    stores.into_iter().flat_map(|(range, mut store)| {
+        store.commit();
+        let (at, prefix_compaction) =
+            (store.revision().max(store.compact_revision()), store.prefix_compaction());
+        let mut next =
+            Some(PageRequest { range, at, prefix_compaction, take: usize::MAX, keys_only: false });
+        std::iter::from_fn(move || {
+            let mut request = next.take()?;
+            let page = store.page(&request, Allowance::SHORT).map(|page| {
+                if let Some(start) = page.next {
+                    request.range.start = start;
+                    next = Some(request);
+                }
+                page.kvs
+            });
+            Some(page.map_err(|it| CliError::not_done(quorate_api_etcd::Error::from(it))))
+        })
+    })
 }
 
 /// Repeats a transaction that has no answer. A second execution leaves the same values.

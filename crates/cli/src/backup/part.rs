@@ -1,4 +1,4 @@
-//! `quorate backup restore-part`: one topic or prefix from an archive or a snapshot file, into a running cluster.
+//! `quorate backup restore-part`: one topic, group or prefix from an archive or a snapshot file, into a running cluster.
 //!
 //! The command checks the destination and unpacks the whole part before its first write.
 
@@ -11,21 +11,24 @@ use quorate_redis_migrate::{PrefixRestore, SavedKeys};
 use quorate_server::restore::{UnpackedPart, WantedPart};
 use quorate_terminal::Progress;
 
+use super::consul_keys::ConsulRestore;
 use super::etcd_keys::EtcdRestore;
 use super::point::{ChosenPoint, PointArgs, describe};
 use crate::endpoints::{EndpointArgs, HEADING};
 use crate::error::CliError;
+use crate::group::restore::{GroupRestore, SavedGroups};
 use crate::topic::restore::{SavedTopic, TopicRestore};
 use crate::{migration, print, quoting, snapshot, waiting_runtime};
 
-/// Restore one topic or one prefix of keys into a running cluster, from an archive or a snapshot file
+/// Restore a topic, the offsets of a group, or a prefix of keys into a running cluster, from an archive or a snapshot file
 ///
 /// For a file, give its path as URL. The command refuses a name that is in use. It writes with the rights of --user.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("part").required(true).args(["topic", "prefix", "redis_prefix"])))]
+#[command(group(ArgGroup::new("part").required(true).args(["topic", "group", "prefix", "redis_prefix", "consul_prefix"])))]
 #[command(after_help = "Examples:\n  \
 quorate backup restore-part s3://backups/shop --at '1m ago' --topic orders --as orders-restored\n  \
-quorate backup restore-part monday.snapshot --redis-prefix user: --as monday:user:")]
+quorate backup restore-part monday.snapshot --redis-prefix user: --as monday:user:\n  \
+quorate backup restore-part monday.snapshot --group billing --offsets-of orders=orders-restored")]
 pub(super) struct PartArgs {
     #[command(flatten)]
     source: PointArgs,
@@ -33,6 +36,10 @@ pub(super) struct PartArgs {
     /// The topic with this name
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
+
+    /// The committed offsets of the consumer group with this name
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
 
     /// The etcd keys with this prefix
     #[arg(long)]
@@ -42,21 +49,29 @@ pub(super) struct PartArgs {
     #[arg(long, value_name = "PREFIX")]
     redis_prefix: Option<String>,
 
+    /// The Consul keys with this prefix
+    #[arg(long, value_name = "PREFIX")]
+    consul_prefix: Option<String>,
+
     /// The new name or prefix [default: the one in the backup]
     #[arg(long = "as", value_name = "NAME")]
     new_name: Option<String>,
 
-    /// Write to a prefix that has keys: those of the same name are replaced, and the others stay
+    /// Write to a prefix that has keys, or a group that has offsets: those of the same name are replaced, and the others stay
     #[arg(long, conflicts_with = "topic")]
     replace: bool,
 
-    /// Restore etcd keys that had a lease as permanent keys [default: they are skipped]
-    #[arg(long, conflicts_with_all = ["topic", "redis_prefix"])]
+    /// Restore keys that would end with a lease or a Consul session as permanent keys [default: they are skipped]
+    #[arg(long, conflicts_with_all = ["topic", "group", "redis_prefix"])]
     detach_leases: bool,
 
     /// Change a config of the topic, such as retention.ms=-1; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", conflicts_with_all = ["prefix", "redis_prefix"])]
+    #[arg(long, value_name = "NAME=VALUE", conflicts_with_all = ["group", "prefix", "redis_prefix", "consul_prefix"])]
     topic_config: Vec<String>,
+
+    /// Only the group's offsets in this topic, which may have another name now; may be repeated [default: all]
+    #[arg(long, value_name = "TOPIC[=NEW]", conflicts_with_all = ["topic", "prefix", "redis_prefix", "consul_prefix"])]
+    offsets_of: Vec<String>,
 
     /// Where the shards are unpacked meanwhile [default: $TMPDIR, or /tmp]
     #[arg(long, value_name = "DIR")]
@@ -67,7 +82,7 @@ pub(super) struct PartArgs {
 
     /// The Redis ports or the brokers, HOST:PORT,… [default: learned from --endpoints]
     #[arg(id = PORTS_FLAG, long = "to", alias = "brokers", value_name = "LIST", value_delimiter = ',')]
-    #[arg(conflicts_with = "prefix", help_heading = HEADING)]
+    #[arg(conflicts_with_all = ["prefix", "consul_prefix"], help_heading = HEADING)]
     ports: Vec<String>,
 }
 
@@ -84,7 +99,9 @@ pub(super) fn run(args: PartArgs) -> Result<(), CliError> {
     })?;
     let read = |wanted: WantedPart| unpack(&source, &wanted, scratch.path());
     let (is_topic, is_etcd) = (args.topic.is_some(), args.prefix.is_some());
-    let from = args.topic.or(args.prefix).or(args.redis_prefix).unwrap_or_default();
+    let (is_group, is_consul) = (args.group.is_some(), args.consul_prefix.is_some());
+    let names = [args.topic, args.group, args.prefix, args.redis_prefix, args.consul_prefix];
+    let from = names.into_iter().flatten().next().unwrap_or_default();
     let to = args.new_name.unwrap_or_else(|| from.clone());
     if is_topic {
         let restore = TopicRestore { from, to, configs: args.topic_config };
@@ -93,6 +110,14 @@ pub(super) fn run(args: PartArgs) -> Result<(), CliError> {
                 read(WantedPart::Topic(keyspace))?;
             Ok(SavedTopic { directory, partitions, coordinators: engines })
         })
+    } else if is_group {
+        GroupRestore { from, to, topics: args.offsets_of, replaces }.run(endpoints, ports, &|| {
+            let UnpackedPart { directory, engines, .. } = read(WantedPart::Coordinators)?;
+            Ok(SavedGroups { directory, coordinators: engines })
+        })
+    } else if is_consul {
+        ConsulRestore { from, to, replaces, detaches_leases: args.detach_leases }
+            .run(&endpoints, &read)
     } else if is_etcd {
         let restore = EtcdRestore { from, to, replaces, detaches_leases: args.detach_leases };
         restore.run(&endpoints.nodes()?, &read)

@@ -1,6 +1,7 @@
 //! `quorate group`: the consumer groups of the Kafka API, and their offsets.
 
 mod members;
+pub mod restore;
 
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use quorate_command::error::CliError;

@@ -11,6 +11,7 @@
 //! | `files`, `hcl`, `data_dir` | read definitions from Consul's files, and store those of programs |
 //! | `checks` | runs the host's probes |
 //! | `sync` | makes the catalog agree with the definitions and the probes |
+//! | `keys` | lends the client to `quorate backup restore-part` |
 //!
 //! What must never live here: a decision about rights. The members make those, with the token of each call.
 //!
@@ -24,10 +25,12 @@ mod flags;
 mod hcl;
 mod heartbeat;
 mod host;
+mod keys;
 mod members;
 mod port;
 mod run;
 mod sync;
 
 pub use flags::AgentFlags;
+pub use keys::KeyWriter;
 pub use run::run;

@@ -15,6 +15,8 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use quorate_api_consul::decode::{NODE_HEADER, PREFIX};
 use quorate_api_consul::{MAY_HAVE_HAPPENED, NO_LEADER};
+use quorate_command::endpoints::{Nodes, TlsChoice};
+use quorate_command::error::CliError;
 use quorate_frontend::memory::{MemoryPool, SMALL_BYTES, guarded};
 use quorate_http::{ResponseBody, next_piece};
 use quorate_tls::{Dialer, Stream};
@@ -225,8 +227,20 @@ impl Members {
 }
 
 impl Member {
-    pub(crate) fn new(address: String, dialer: Option<Dialer>, connect_within: Duration) -> Self {
-        Member { address, dialer, connect_within, idle: Mutex::default() }
+    /// The members that a command's flags name.
+    pub(crate) fn all(nodes: &Nodes, tls: &TlsChoice) -> Result<Vec<Member>, CliError> {
+        let dialer = tls.dialer(nodes.dialer.is_some(), &["http/1.1"])?;
+        let members = Vec::from_iter(nodes.endpoints.iter().map(|endpoint| {
+            let dialer = dialer.clone().filter(|_| endpoint.has_tls());
+            let connect_within = nodes.options.connect_timeout;
+            Member { address: endpoint.to_string(), dialer, connect_within, idle: Mutex::default() }
+        }));
+        match members.iter().any(|it| it.address.starts_with("unix://")) {
+            true => Err(CliError::misuse(
+                "--endpoints: this command needs HOST:PORT, and no Unix socket",
+            )),
+            false => Ok(members),
+        }
     }
 
     async fn exchange(
@@ -286,6 +300,11 @@ impl Member {
             idle.push((sender, Instant::now()));
         }
     }
+}
+
+/// The token of a command's user; empty without a user.
+pub(crate) fn login_of(nodes: &Nodes) -> String {
+    nodes.user.as_ref().map(|user| format!("{}:{}", user.name, user.password)).unwrap_or_default()
 }
 
 /// The JSON of a success, or the text of a refusal.

@@ -25,7 +25,7 @@ use crate::files::Files;
 use crate::flags::{AgentFlags, Identity, Settings};
 use crate::heartbeat::Membership;
 use crate::host::{HostAgent, State};
-use crate::members::{Member, Members, json_of};
+use crate::members::{Member, Members, json_of, login_of};
 
 /// Requests and unread responses each get three sixteenths of this.
 const MEMORY_BYTES: usize = 1 << 30;
@@ -47,20 +47,8 @@ pub fn run(flags: AgentFlags) -> Result<(), CliError> {
 fn open(mut flags: AgentFlags) -> Result<HostAgent, CliError> {
     flags.cluster.ignore_etcdctl();
     let (nodes, tls) = (flags.cluster.nodes()?, flags.cluster.tls());
-    let dialer = tls.dialer(nodes.dialer.is_some(), &["http/1.1"])?;
+    let members = Member::all(&nodes, &tls)?;
     let addresses = Vec::from_iter(nodes.endpoints.iter().map(ToString::to_string));
-    if addresses.iter().any(|it| it.starts_with("unix://")) {
-        return Err(CliError::Misuse(
-            "--endpoints: an agent needs HOST:PORT, and no Unix socket".into(),
-        ));
-    }
-    let members = Vec::from_iter(nodes.endpoints.iter().map(|endpoint| {
-        Member::new(
-            endpoint.to_string(),
-            dialer.clone().filter(|_| endpoint.has_tls()),
-            nodes.options.connect_timeout,
-        )
-    }));
     let networks =
         Networks::parse(&flags.probe_networks).map(Networks::of_host).map_err(|value| {
             CliError::Misuse(format!(
@@ -70,11 +58,7 @@ fn open(mut flags: AgentFlags) -> Result<HostAgent, CliError> {
     let files = Files::read(&flags.config_dir, &networks).map_err(CliError::Misuse)?;
     let name = flags.name(&files).map_err(CliError::Misuse)?;
     let address = flags.address(&files, &addresses).map_err(CliError::Misuse)?;
-    let login = nodes
-        .user
-        .as_ref()
-        .map(|user| format!("{}:{}", user.name, user.password))
-        .unwrap_or_default();
+    let login = login_of(&nodes);
     let (data_dir, uuid, definitions) = DataDir::open(&flags.data_dir)
         .map_err(|error| CliError::File { action: "use", path: flags.data_dir.clone(), error })?;
     // A forwarded call takes two files. The rest is for DNS and probes.

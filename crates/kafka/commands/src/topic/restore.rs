@@ -227,7 +227,9 @@ impl TopicRestore {
     }
 }
 
-fn open<M: Model<Options = Mutants>>(volumes: Vec<M::Volume>) -> Result<Vec<M>, CliError> {
+pub(crate) fn open<M: Model<Options = Mutants>>(
+    volumes: Vec<M::Volume>,
+) -> Result<Vec<M>, CliError> {
     let states = volumes.into_iter().map(|volume| match M::open(volume, &Mutants::NONE) {
         Opened { state, stop: None } => Ok(state),
         _ => Err(CliError::not_done("an unpacked shard cannot be read, so nothing was written; check the disk of --scratch-dir")),

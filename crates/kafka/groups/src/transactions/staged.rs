@@ -12,7 +12,7 @@ use crate::limits::{OFFSETS_BYTES_MAX, STAGED_GROUPS_MAX, STAGING_PRODUCERS_MAX,
 use crate::offsets::{Changes, Record, offset_key, partition_in};
 use crate::store::{OFFSET, STAGED, STAKE, Store, decode, key};
 use crate::table::Table;
-use crate::{Commit, Identity, Partition, Refusal, Reply};
+use crate::{Commit, GroupState, Identity, Partition, Refusal, Reply};
 
 /// For how long a shard remembers that a transaction has ended. No ticket is on its way for so long.
 const ENDED_KEPT_MS: u64 = 3_600_000;
@@ -254,6 +254,21 @@ impl Store {
         stake.changed_at_ms = self.now_ms;
         self.table.set(stake_key(stake.ticket.producer.id), Some(stake.encode_to_vec().into()));
         self.stakes.insert(stake);
+    }
+}
+
+impl GroupState {
+    /// The transactions that have staged offsets here.
+    pub fn staging_transactions(&self) -> Vec<Ticket> {
+        self.store.stakes.staged().map(|(ticket, _)| ticket).collect()
+    }
+
+    /// Gives a verdict to the state of a backup, which has no coordinator to deliver it.
+    ///
+    /// # Errors
+    /// If the engine could not be read.
+    pub fn end_transaction(&mut self, verdict: Verdict) -> Result<(), EngineError> {
+        self.store.settle(verdict)
     }
 }
 

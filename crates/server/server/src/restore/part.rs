@@ -33,6 +33,8 @@ pub enum WantedPart {
     RedisKeys,
     /// The keyspace of a topic.
     Topic(String),
+    /// The coordinators, which have the offsets of groups.
+    Coordinators,
 }
 
 /// The states that hold a part. They are empty if the backup lacks it.
@@ -42,7 +44,7 @@ pub struct UnpackedPart {
     pub directory: Directory,
     /// etcd's stores, each with its share of the wanted keys.
     pub stores: Vec<(KeyRange, Store)>,
-    /// The Redis shards, or a topic's coordinators, in their order.
+    /// The Redis shards, or the coordinators, in their order.
     pub engines: Vec<AnyEngine>,
     /// The Redis keys from outside the shards.
     pub guest: Option<AnyEngine>,
@@ -137,6 +139,8 @@ impl WantedPart {
                 part.partitions
                     .push(source.partition(folders.create_now(shard.entry.group())?, shard)?);
             }
+            Kind::COORDINATORS
+        } else if matches!(self, WantedPart::Coordinators) {
             Kind::COORDINATORS
         } else {
             part.guest = merge_guests(new, ONLY_NODE, source, engines)?;
