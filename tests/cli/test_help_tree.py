@@ -141,7 +141,7 @@ def manage_users(it):
     it.do("user passwd ann --interactive=false", text="another\n")
     it.do("user quota set ann --requests 10", "user quota list --json", "user quota remove ann", "revoke ann --topic t")
     it.do("user revoke-role ann shop", "role revoke-permission shop a", "role delete shop", "user delete ann")
-    it.do("auth status --json", "auth disable", "auth enable")
+    it.do("auth status --json", "auth rotate-key", "auth disable", "auth enable")
 
 
 def migrate(it):
@@ -161,7 +161,7 @@ def back_up(it):
     it.until("backup verify --newest")
     it.do(*(f"backup restore-part backup.db {part} --as copy" for part in ("--prefix a/", "--topic changes")))
     it.do("backup status --json", "backup list --json", "backup keep", "backup prune")
-    it.do("backup rebase", "backup new-timeline", "backup stop")
+    it.do("backup rebase", "backup new-timeline", "backup stop", "backup release-time --json")
 
 
 def maintain(it):

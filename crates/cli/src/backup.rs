@@ -2,6 +2,7 @@
 //!
 //! `list`, `verify`, `prune` and `restore` work after the cluster is lost. `restore-part` writes to a cluster.
 
+mod consul_keys;
 mod drill;
 mod etcd_keys;
 mod keep;
@@ -11,6 +12,7 @@ mod restore;
 mod settings;
 pub(crate) mod status;
 mod store;
+pub(crate) mod time_hold;
 mod timeline;
 mod waiting;
 
@@ -51,6 +53,7 @@ enum BackupCommand {
     List(Box<store::ListArgs>),
     Restore(Box<restore::RestoreArgs>),
     RestorePart(Box<part::PartArgs>),
+    ReleaseTime(Box<time_hold::ReleaseArgs>),
     Verify(Box<store::VerifyArgs>),
     Drill(Box<drill::DrillArgs>),
     Prune(Box<store::PruneArgs>),
@@ -74,6 +77,7 @@ pub(crate) fn run(args: BackupArgs) -> Result<(), CliError> {
         BackupCommand::List(args) => store::list(&args),
         BackupCommand::Restore(args) => restore::run(&args),
         BackupCommand::RestorePart(args) => part::run(*args),
+        BackupCommand::ReleaseTime(args) => time_hold::release(&args),
         BackupCommand::Verify(args) => store::verify(&args),
         BackupCommand::Drill(args) => drill::run(&args),
         BackupCommand::Prune(args) => store::prune(&args),

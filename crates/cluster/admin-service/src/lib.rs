@@ -26,6 +26,7 @@ pub mod hung;
 mod quotas;
 mod recovery;
 mod recovery_concerns;
+mod restored;
 mod shards;
 pub mod topology;
 mod users;

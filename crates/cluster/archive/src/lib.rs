@@ -42,6 +42,7 @@ mod reader;
 mod records;
 mod roster;
 mod search;
+mod secrets;
 mod settings;
 mod source;
 mod status;
@@ -65,6 +66,7 @@ pub use member::start;
 pub use prune::Pruned;
 pub use quorate_catalog::archive::{ArchiveOmissions, ArchiveSettings, Thinning};
 pub use reader::Archive;
+pub use secrets::withhold;
 pub use settings::{
     DEFAULT_INTERVAL_MS, DEFAULT_RETENTION_MS, begin_timeline, check_archive, check_settings,
     request_bases, set_archive, stop_archive,

@@ -411,7 +411,7 @@ fn the_remains_of_a_log_lack_only_the_record_with_the_rotten_byte() {
 }
 
 #[test]
-fn the_remains_of_a_log_are_cut_if_its_first_header_and_record_are_rotten() {
+fn the_remains_of_a_log_count_their_losses_if_its_first_header_and_record_are_rotten() {
     let (vfs, log, records) = written();
     log.close().expect("the disk is healthy");
     let (path, bytes) = files(&vfs).into_iter().next().expect("there is a segment");
@@ -420,5 +420,5 @@ fn the_remains_of_a_log_are_cut_if_its_first_header_and_record_are_rotten() {
         vfs.corrupt(&path, offset, 0x40);
     }
     let remains = LogRemains::read(&vfs, Path::new(DIR), &options()).expect("it can be read");
-    assert!(remains.is_cut && remains.records.len() == records.len() - 1);
+    assert!(!remains.is_cut && remains.records.len() == records.len());
 }
