@@ -594,6 +594,7 @@ pub(super) static QUORATE_SHARDS__API_PORT: Message = Message { fields: &[
     Field { number: 6, name: "has_tls", json_name: "hasTls", kind: Kind::Bool, label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__ARCHIVE_REQUEST: Message = Message { fields: &[
+    Field { number: 1, name: "check", json_name: "check", kind: Kind::Bool, label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__ARCHIVE_RESPONSE: Message = Message { fields: &[
     Field { number: 1, name: "is_on", json_name: "isOn", kind: Kind::Bool, label: Label::Single },
@@ -615,6 +616,9 @@ pub(super) static QUORATE_SHARDS__ARCHIVE_RESPONSE: Message = Message { fields: 
     Field { number: 17, name: "uploaded_bytes", json_name: "uploadedBytes", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 18, name: "error", json_name: "error", kind: Kind::String, label: Label::Single },
     Field { number: 19, name: "warnings", json_name: "warnings", kind: Kind::String, label: Label::Repeated },
+    Field { number: 20, name: "timeline", json_name: "timeline", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 21, name: "has_diverged", json_name: "hasDiverged", kind: Kind::Bool, label: Label::Single },
+    Field { number: 22, name: "check_error", json_name: "checkError", kind: Kind::String, label: Label::Single },
     Field { number: 23, name: "thin_after_ms", json_name: "thinAfterMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 24, name: "thin_to_ms", json_name: "thinToMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 26, name: "is_pruned_externally", json_name: "isPrunedExternally", kind: Kind::Bool, label: Label::Single },
@@ -904,6 +908,8 @@ pub(super) static QUORATE_SHARDS__SET_ARCHIVE_REQUEST: Message = Message { field
     Field { number: 5, name: "recipients", json_name: "recipients", kind: Kind::String, label: Label::Repeated },
     Field { number: 6, name: "no_encryption", json_name: "noEncryption", kind: Kind::Bool, label: Label::Single },
     Field { number: 7, name: "excluded", json_name: "excluded", kind: Kind::String, label: Label::Repeated },
+    Field { number: 8, name: "new_timeline", json_name: "newTimeline", kind: Kind::Bool, label: Label::Single },
+    Field { number: 9, name: "rebase", json_name: "rebase", kind: Kind::Bool, label: Label::Single },
     Field { number: 11, name: "thin_after_ms", json_name: "thinAfterMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 12, name: "thin_to_ms", json_name: "thinToMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 13, name: "no_thinning", json_name: "noThinning", kind: Kind::Bool, label: Label::Single },
