@@ -181,8 +181,8 @@ impl Engine for AnyEngine {
         with_writable!(self, |engine| engine.poll())
     }
 
-    fn poll_despite_damage(&mut self) -> Result<BatchNumber> {
-        with_writable!(self, |engine| engine.poll_despite_damage())
+    fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber> {
+        with_writable!(self, |engine| engine.poll_despite_damage(may_move))
     }
 
     fn size(&self) -> Size {

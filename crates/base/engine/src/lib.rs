@@ -206,7 +206,8 @@ pub trait Engine: View + Sized + 'static {
     fn poll(&mut self) -> Result<BatchNumber>;
 
     /// As [`Engine::poll`], for a map that has no other copy. It reports damage only if the engine can take no more writes.
-    fn poll_despite_damage(&mut self) -> Result<BatchNumber> {
+    /// `may_move` lets it move a damaged file out of the way of its merges. Earlier versions would merge such a tree wrongly.
+    fn poll_despite_damage(&mut self, _may_move: bool) -> Result<BatchNumber> {
         self.poll()
     }
 

@@ -68,5 +68,5 @@ pub const GUEST: quorate_core::GroupId = quorate_core::GroupId(1023);
 /// The feature level from which forwarded writes are recorded in the log, and leaders announce themselves.
 pub const LEVEL: u32 = 8;
 
-/// The feature level from which a damaged only copy confirms its entries, and is marked in the directory.
+/// The feature level from which a damaged only copy confirms its entries, moves damaged files, and is marked in the directory.
 pub const DAMAGE_LEVEL: u32 = 21;

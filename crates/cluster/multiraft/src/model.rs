@@ -110,7 +110,8 @@ pub trait Storage {
     fn poll(&mut self) -> Result<BatchNumber, EngineError>;
 
     /// As [`Storage::poll`], for a state that has no other copy. It reports damage only if the state cannot go on beside it.
-    fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
+    /// See [`quorate_engine::Engine::poll_despite_damage`] for `may_move`.
+    fn poll_despite_damage(&mut self, _may_move: bool) -> Result<BatchNumber, EngineError> {
         self.poll()
     }
 

@@ -102,8 +102,8 @@ impl Storage for GroupState {
         self.store.table.poll()
     }
 
-    fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
-        self.store.table.engine.poll_despite_damage()
+    fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber, EngineError> {
+        self.store.table.engine.poll_despite_damage(may_move)
     }
 
     fn size(&self) -> Size {

@@ -473,7 +473,7 @@ impl Storage for Partition {
         self.volume.poll(false)
     }
 
-    fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
+    fn poll_despite_damage(&mut self, _may_move: bool) -> Result<BatchNumber, EngineError> {
         self.volume.poll(true)
     }
 

@@ -304,8 +304,8 @@ impl Storage for SlotState {
         self.store.poll()
     }
 
-    fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
-        self.store.poll_despite_damage()
+    fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber, EngineError> {
+        self.store.poll_despite_damage(may_move)
     }
 
     fn secure_next_start(&mut self) {

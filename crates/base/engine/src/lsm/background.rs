@@ -142,6 +142,8 @@ struct State {
     wanted: Vec<Wanted>,
     reclaimed: Vec<Completion>,
     damage: KeptDamage,
+    /// Whether a damaged table may leave the first level.
+    may_move: bool,
 }
 
 /// Whether the merges go [around damage](damaged_tree).
@@ -222,6 +224,7 @@ impl Background {
                 true => KeptDamage::Unlocated,
                 false => KeptDamage::None,
             },
+            may_move: false,
         };
         let shared = Arc::new(Shared { tree, state: Mutex::new(state), changed: Condvar::new() });
         shared.schedule(&mut shared.state());
@@ -282,9 +285,10 @@ impl Background {
     }
 
     /// Has the merges go on around the damage, which no other map will replace.
-    pub(super) fn accept_damage(&self) {
+    pub(super) fn accept_damage(&self, may_move: bool) {
         let mut state = self.shared.state();
-        if matches!(state.damage, KeptDamage::None | KeptDamage::Unlocated) {
+        let is_news = std::mem::replace(&mut state.may_move, may_move) != may_move;
+        if is_news || matches!(state.damage, KeptDamage::None | KeptDamage::Unlocated) {
             (state.damage, state.has_new_tables) = (KeptDamage::Unlocated, true);
             state.merging.held_until = None;
             self.shared.schedule(&mut state);
@@ -567,6 +571,9 @@ impl Shared {
             }
         };
         self.state().damage = KeptDamage::From(frozen);
+        if frozen == 0 && !self.state().may_move {
+            return Ok(());
+        }
         let Some((step, frozen)) = damaged_tree::next_step(&self.tree, frozen) else {
             return Ok(());
         };

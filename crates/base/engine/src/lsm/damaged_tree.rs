@@ -6,6 +6,7 @@
 //!
 //! The library has no merge of chosen tables, only one of whole levels. So a damaged table of the first level, where all
 //! flushes go, is moved down with all its neighbours. That gives a deeper level several runs, which the usual merges cannot take.
+//! They would sink the newest run below the older ones. Earlier versions have no other merges, so the caller must allow the move.
 
 use std::sync::Arc;
 

@@ -402,12 +402,12 @@ impl Engine for LsmEngine {
         Ok(self.durable)
     }
 
-    fn poll_despite_damage(&mut self) -> Result<BatchNumber> {
+    fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber> {
         match self.poll() {
             Err(error)
                 if error.is_damage() && self.now.tables.newest_runs() < UNMERGED_RUNS_MAX =>
             {
-                self.background.accept_damage();
+                self.background.accept_damage(may_move);
                 self.mend_pointer()?;
                 self.background.flush_error().map_or(Ok(self.durable), Err)
             }

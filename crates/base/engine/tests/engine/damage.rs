@@ -290,7 +290,7 @@ fn overwrite(engine: &mut LsmEngine, map: &mut Map, keys: impl Iterator<Item = u
     }
     let written = engine.write(&mut batch);
     engine.flush();
-    while engine.poll_despite_damage().expect("it takes writes") < written
+    while engine.poll_despite_damage(true).expect("it takes writes") < written
         || engine.size().is_merging
     {
         std::thread::sleep(std::time::Duration::from_millis(1));

@@ -312,8 +312,8 @@ impl Store {
     ///
     /// # Errors
     /// As there.
-    pub fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
-        self.engine.poll_despite_damage()
+    pub fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber, EngineError> {
+        self.engine.poll_despite_damage(may_move)
     }
 
     /// See [`Engine::reclaim`].

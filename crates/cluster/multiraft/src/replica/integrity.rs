@@ -68,12 +68,13 @@ impl<S: StateMachine> Replica<S> {
 
     /// Polls the storage. The only copy goes on beside its damage for as long as its storage can.
     pub(super) fn poll_state(&mut self, cx: &Context<'_>) -> Result<BatchNumber, EngineError> {
+        let is_at_level = cx.host.root().level >= DAMAGE_LEVEL;
         // An entry of an earlier run that is not applied yet may have been answered without a confirmation.
         if S::READS_TO_APPLY
             && self.keeps_damage()
             && self.raft.confirmed().is_none()
             && self.has_caught_up()
-            && cx.host.root().level >= DAMAGE_LEVEL
+            && is_at_level
         {
             self.raft.begin_confirming(self.applied);
             self.commit_state();
@@ -86,7 +87,7 @@ impl<S: StateMachine> Replica<S> {
         match self.state.poll() {
             Err(error) if error.is_damage() && self.is_only_copy() => {
                 self.keep_damage(error);
-                self.state.poll_despite_damage()
+                self.state.poll_despite_damage(is_at_level)
             }
             polled => {
                 if self.integrity.is_kept && self.state.losses().is_some_and(|it| it.is_empty()) {

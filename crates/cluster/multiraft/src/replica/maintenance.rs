@@ -209,7 +209,10 @@ impl<S: StateMachine> Replica<S> {
         let last = std::mem::replace(&mut self.maintenance.last_applied, self.applied);
         self.maintenance.quiet_for =
             if last == self.applied { self.maintenance.quiet_for + 1 } else { 0 };
-        if self.maintenance.quiet_for == QUIET_TICKS {
+        // Damage may stop an engine's merges until the level that confirms entries, and it can then take only so many flushes.
+        let spares_flushes =
+            self.keeps_damage() && S::READS_TO_APPLY && self.raft.confirmed().is_none();
+        if self.maintenance.quiet_for == QUIET_TICKS && !spares_flushes {
             self.state.flush();
         }
         let has_replies = self.sessions.as_mut().is_some_and(|it| it.tick(&self.config));

@@ -168,7 +168,10 @@ impl<S: StateMachine> Replica<S> {
         let Some(leader) = self.transfers.inquirer else { return };
         if self.transfers.incoming.as_mut().is_none_or(|it| it.writer.is_settled()) {
             self.transfers.inquirer = None;
-            if let Some(why) = self.state.yield_to_snapshot() {
+            // A late inquiry of a former leader does not show that the group can do without this state.
+            if self.raft.leader(&self.config.raft) == Some(leader)
+                && let Some(why) = self.state.yield_to_snapshot()
+            {
                 self.give_up_state(why, cx);
             }
             cx.host.notify(leader, Notice::Holds { group: self.group, held: self.state.held() });

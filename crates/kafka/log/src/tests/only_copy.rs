@@ -38,7 +38,7 @@ fn a_bad_byte_costs_one_batch_until_it_is_deleted() {
 
         replica.append(2, Compression::None);
         replica.state.flush();
-        assert!(replica.state.poll_despite_damage().is_ok());
+        assert!(replica.state.poll_despite_damage(true).is_ok());
         assert_eq!(only_copy(&disk.duplicate()).refused(), [first, first + 1, last]);
         replica.trim(last);
         assert_eq!(replica.state.losses(), Some(vec![format!("offset {last}")]));
@@ -71,7 +71,7 @@ fn compaction_goes_on_around_a_damaged_batch_and_its_offsets_stay_refused() {
         replica.clean(upto, upto);
         replica.state.commit(None);
         let is_done = |_| {
-            replica.state.poll_despite_damage().unwrap();
+            replica.state.poll_despite_damage(true).unwrap();
             !replica.state.size().is_merging
         };
         assert!((0..10_000).any(is_done));

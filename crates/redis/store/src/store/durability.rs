@@ -52,8 +52,8 @@ impl Store {
     ///
     /// # Errors
     /// As there.
-    pub fn poll_despite_damage(&mut self) -> Result<BatchNumber, EngineError> {
-        let durable = self.engine.poll_despite_damage();
+    pub fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber, EngineError> {
+        let durable = self.engine.poll_despite_damage(may_move);
         self.note_polled(durable)
     }
 
