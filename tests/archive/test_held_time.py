@@ -131,6 +131,18 @@ def test_the_backup_of_a_held_cluster_has_its_time_and_is_held_only_on_request(c
 
 
 @pytest.mark.full
+def test_a_recovery_keeps_the_hold(cluster):
+    cluster.start(1, APIS[:2])
+    node = restored(cluster, "file", 1, "--hold-time")
+    redis(cluster, node).ask("SET", "key", 1, "PX", 1)
+    assert node.stop() == 0
+    run(cluster, "recover", "--data-dir", node.flags["--data-dir"], "--yes")
+    node.start()
+    cluster.await_ready(node)
+    assert (redis(cluster, node).ask("GET", "key"), node.metric("quorate_time_held")) == (b"1", 1)
+
+
+@pytest.mark.full
 def test_a_cluster_without_shards_holds_its_leases_and_gets_shards_later(cluster):
     cluster.start(1, [])
     node = restored(cluster, "file", 1, "--hold-time")

@@ -173,7 +173,9 @@ pub fn rebuild(
     // Two survivors that are rebuilt must not get one id.
     let mut backup = [0; 32];
     backup[..16].copy_from_slice(&draw_log_id().0.to_le_bytes());
-    let beginning = Beginning { backup, raised_by: Some(REVISION_MARGIN), holds_time: false };
+    // Only the operator ends a hold of time, because the release deletes data.
+    let holds_time = shards.manifest.directory.catalog().held_time().is_some();
+    let beginning = Beginning { backup, raised_by: Some(REVISION_MARGIN), holds_time };
     let restored = restore_contents(config, &beginning, &survivors.root, &shards)?;
     drop(survivors);
     swap::finish(data_dir)?;
