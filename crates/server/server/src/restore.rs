@@ -22,6 +22,7 @@ use quorate_api_etcd::backend::{Backend, BackendError};
 use quorate_backup::Manifest;
 use quorate_core::{GroupId, NodeId, UnixMillis};
 use quorate_engine::{AnyEngine, EngineError, EngineOptions, Limits, LsmEngine, Resources};
+use quorate_kv::auth::TokenKey;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Event, KeyRange, Revision};
 use quorate_kv::store::dump::{Dumped, MEMORY_BYTES};
@@ -236,7 +237,10 @@ impl Engines {
         for (lease, ttl_seconds) in contents.leases()? {
             load.grant(lease, ttl_seconds)?;
         }
-        Ok(load.set_auth(contents.auth())?)
+        // The archive of an earlier version has the key itself, and an overwritten record may stay in the engine's files.
+        let mut auth = contents.auth();
+        auth.enabled = auth.enabled.map(|key| TokenKey(quorate_archive::withhold(&key.0)));
+        Ok(load.set_auth(auth)?)
     }
 
     /// Adds a change to a load of these engines, and waits while the disk is behind.
