@@ -32,6 +32,13 @@ pub struct Pruned {
 /// The data objects that the points so far name, with their sizes.
 type Named = SortedMap<String, u64>;
 
+/// No object of a point has this number or a higher one.
+///
+/// A point may name the next number: a leader has ordered a base while its manifest was unwritten, and its successor adopts it.
+fn data_end(point: u64) -> u64 {
+    point.saturating_add(2)
+}
+
 impl Archive {
     /// Prunes to a retention, or to that of the newest point, and thins out as that point says.
     ///
@@ -108,8 +115,10 @@ impl Archive {
         for number in kept {
             match self.point_in(KEPT, number).await {
                 Err(error) if error.is_missing() => {}
-                // The copy may name any object up to its own number.
-                Err(error) if error.is_damage() => (from, unreadable) = (number + 1, Some(number)),
+                // The copy may name any object of its time.
+                Err(error) if error.is_damage() => {
+                    (from, unreadable) = (data_end(number), Some(number));
+                }
                 point => named.extend(sizes_of(&mut point?.pieces())),
             }
         }
@@ -126,7 +135,7 @@ impl Archive {
                 }
             }
         }
-        thinned.retain(|it| *it >= from);
+        thinned.retain(|it| data_end(*it) > from);
         self.sweep(from, &thinned, Some(first), named, pruned).await?;
         unreadable.map_or(Ok(()), |number| {
             Err(ArchiveError::Refused(format!(
