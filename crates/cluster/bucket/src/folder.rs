@@ -4,6 +4,7 @@
 //! syncs it, and then links or renames it. After each change it syncs all of the object's folders, because a concurrent writer
 //! may have created one and not synced it yet.
 
+use std::collections::BinaryHeap;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
@@ -21,6 +22,8 @@ use crate::{invalid, unavailable};
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// How often a write creates its folder. A concurrent deletion removes that folder while it is empty.
 const FOLDER_ATTEMPTS_MAX: usize = 100;
+/// A folder has no order, so each page of a listing reads all names. Pages are therefore long.
+const PAGE_OBJECTS: usize = 20_000;
 
 pub(crate) struct Folder {
     root: PathBuf,
@@ -68,22 +71,15 @@ impl Backend for Folder {
         })
     }
 
-    /// A folder has no order, so a further page would read all of it again. The first page therefore has all objects.
     fn list<'a>(&'a self, query: &'a ListQuery) -> StoreFuture<'a, Page> {
         Box::pin(async move {
             let folder = Path::new("/").join(self.prefix.key(&query.folder)?);
             let after = format!("/{}{}", self.prefix.0, query.after);
-            let find = move |folder: &Path| {
-                let mut files = Vec::new();
-                if if_present(folder.metadata())?.is_some_and(|it| it.is_dir()) {
-                    find_files(folder, &after, &mut files)?;
-                }
-                Ok(files)
-            };
-            let files = blocking(folder, find).await?;
+            let find = move |folder: &Path| first_files(folder, after, PAGE_OBJECTS);
+            let (files, has_more) = blocking(folder, find).await?;
             let entry =
                 |(path, bytes): &(String, u64)| self.prefix.entry(query, &path[1..], *bytes);
-            Ok(Page { objects: files.iter().filter_map(entry).collect(), has_more: false })
+            Ok(Page { objects: files.iter().filter_map(entry).collect(), has_more })
         })
     }
 
@@ -167,23 +163,58 @@ fn fill(mut file: File, bytes: &[u8]) -> io::Result<()> {
     Ok(nix::unistd::close(file)?)
 }
 
-/// Adds the paths and sizes of the objects below a folder whose paths are greater than `after`.
+/// The paths and sizes of up to `count` objects below a folder, from the first path after `after` on, and whether more follow.
+///
+/// Only these objects are asked for their sizes, which takes much longer than reading a name.
+fn first_files(
+    folder: &Path,
+    mut after: String,
+    count: usize,
+) -> io::Result<(Vec<(String, u64)>, bool)> {
+    loop {
+        let (mut first, mut files) = (BinaryHeap::new(), Vec::new());
+        if if_present(folder.metadata())?.is_some_and(|it| it.is_dir()) {
+            find_paths(folder, &after, count + 1, &mut first)?;
+        }
+        let mut paths = first.into_sorted_vec();
+        let has_more = paths.len() > count;
+        paths.truncate(count);
+        for path in &paths {
+            files.extend(if_present(fs::metadata(path))?.map(|found| (path.clone(), found.len())));
+        }
+        match paths.pop() {
+            // All of them were deleted meanwhile, and only the last page may be empty.
+            Some(last) if has_more && files.is_empty() => after = last,
+            _ => return Ok((files, has_more)),
+        }
+    }
+}
+
+/// Adds the paths of the objects below a folder that are greater than `after`, and keeps the `count` smallest.
 ///
 /// It follows symbolic links, and the system ends a loop of links with an error. It skips files that are deleted meanwhile.
-fn find_files(folder: &Path, after: &str, files: &mut Vec<(String, u64)>) -> io::Result<()> {
+fn find_paths(
+    folder: &Path,
+    after: &str,
+    count: usize,
+    first: &mut BinaryHeap<String>,
+) -> io::Result<()> {
     for entry in if_present(fs::read_dir(folder))?.into_iter().flatten() {
         let Some(entry) = if_present(entry)? else { continue };
         let path = entry.path();
         let has_valid_name = entry.file_name().to_str().is_some_and(is_valid_part);
         let Some(text) = path.to_str().filter(|_| has_valid_name) else { continue };
-        let is_wanted = text > after && !is_temporary(&path);
-        if !is_wanted && entry.file_type().is_ok_and(|kind| kind.is_file()) {
-            continue;
-        }
-        match if_present(path.metadata())? {
-            Some(found) if found.is_dir() => find_files(&path, after, files)?,
-            Some(found) if found.is_file() && is_wanted => files.push((text.into(), found.len())),
-            _ => {}
+        let kind = match entry.file_type() {
+            Ok(kind) if !kind.is_symlink() => Some(kind),
+            _ => if_present(path.metadata())?.map(|found| found.file_type()),
+        };
+        if kind.is_some_and(|it| it.is_dir()) {
+            find_paths(&path, after, count, first)?;
+        } else if kind.is_some_and(|it| it.is_file()) && text > after && !is_temporary(&path) {
+            first.push(text.to_owned());
+            if first.len() > count {
+                first.pop();
+            }
         }
     }
     Ok(())
@@ -335,6 +366,20 @@ mod tests {
 
         symlink(".", root.join("loop")).unwrap();
         assert!(matches!(store.list_all("", None).await, Err(StoreError::Unavailable(_))));
+    }
+
+    #[test]
+    fn a_page_has_the_first_objects_after_a_path() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| format!("{}/{name}", root.path().display());
+        fs::create_dir(path("b")).unwrap();
+        for name in ["d", "b/1", "a#1", "c", "a"] {
+            fs::write(path(name), "old").unwrap();
+        }
+        for (after, expected, has_more) in [("", ["a", "b/1"], true), ("b/1", ["c", "d"], false)] {
+            let files = expected.map(|name| (path(name), 3_u64)).to_vec();
+            assert_eq!(super::first_files(root.path(), path(after), 2).unwrap(), (files, has_more));
+        }
     }
 
     #[tokio::test]
