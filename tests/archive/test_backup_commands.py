@@ -29,7 +29,8 @@ def test_an_archive_is_set_watched_listed_verified_and_pruned(cluster, tmp_path)
     assert "no recent restore point" in refusal(cluster, "status", "--check")
     assert "quorate_backup_" not in http(node, "/metrics")[1]
     archive = archive_to_folder(cluster, "--recipient", public, "--exclude=kafka,topic/scratch-*", interval="100ms")
-    cluster.until("there are some points", lambda: backup(cluster, "status")["newest"] >= 10)
+    # Pruning ends at a full manifest. The second one comes after about a dozen points.
+    cluster.until("there are some points", lambda: backup(cluster, "status")["newest"] >= 20)
     cluster.until("the check passes", lambda: node.command("backup", "status", "--check"))
     assert "the newest restore point is" in cluster.status()
     assert json.loads(http(node, "/console/api/report", b"{}")[1])["backup"]["has_point"]

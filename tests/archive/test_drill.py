@@ -57,7 +57,8 @@ def forge(archive, old, new):
             digests[hashlib.sha256(content).digest()] = digest = hashlib.sha256(forged := content.replace(old, new)).digest()
             path.with_name(f"{path.name.split('-')[0]}-{digest.hex()}").write_bytes(forged)
     assert digests
-    for path in (archive / "points").iterdir():
+    # A killed node may have left an empty temporary file.
+    for path in [it for it in (archive / "points").iterdir() if "#" not in it.name]:
         body = inflated(path.read_bytes()[:-DIGEST_BYTES])
         for before, after in digests.items():
             body = body.replace(before, after)

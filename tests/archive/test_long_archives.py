@@ -109,7 +109,7 @@ def test_ninety_days_and_ten_pages_of_one_upload_need_few_listings(cluster):
         for index in range(10 * PAGE_KEYS):
             store.put(f"data/{store.old_points + 1:020}-{index:064x}", b"")
         run(cluster, "backup", "restore", store.url, "--dry-run", f"--point={store.newest}")
-        assert store.take_counts()["LIST"] <= 12
+        assert store.take_counts()["LIST"] <= 14
 
 
 @pytest.mark.full

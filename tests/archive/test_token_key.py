@@ -39,9 +39,9 @@ def signed(text, key):
 
 
 def key_in(files, token):
-    """The 32 bytes of some file that have signed a token. Each record and entry has their length before them."""
+    """The 32 bytes of some file that have signed a token. Compression leaves random bytes as they are."""
     contents = [it.read_bytes() for it in files if it.is_file()]
-    candidates = (data[place + 1 : place + 33] for data in contents for place, byte in enumerate(data) if byte == 32)
+    candidates = (data[place : place + 32] for data in contents for place in range(len(data)))
     return next((it for it in candidates if signed(token.rpartition(".")[0], it) == token), None)
 
 

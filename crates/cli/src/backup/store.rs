@@ -140,8 +140,8 @@ pub(super) fn list(args: &ListArgs) -> Result<(), CliError> {
             "periods": Value::from_iter(periods.iter().map(period)),
             "broken": Value::from_iter(broken.iter().map(fault)),
             "kept": kept,
-        "timeline": timeline,
-        "timelines": timelines,
+            "timeline": timeline,
+            "timelines": timelines,
         }));
     } else if periods.is_empty() && broken.is_empty() {
         return print("the archive has no restore point yet\n");
