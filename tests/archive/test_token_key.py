@@ -39,9 +39,9 @@ def signed(text, key):
 
 
 def key_in(files, token):
-    """The 32 bytes of some file that have signed a token. Compression leaves such random bytes as they are."""
+    """The 32 bytes of some file that have signed a token. Compression leaves random bytes as they are."""
     contents = [it.read_bytes() for it in files if it.is_file()]
-    candidates = {data[place : place + 32] for data in contents for place in range(len(data))}
+    candidates = (data[place : place + 32] for data in contents for place in range(len(data)))
     return next((it for it in candidates if signed(token.rpartition(".")[0], it) == token), None)
 
 

@@ -14,7 +14,7 @@ use crate::backup::{CHUNK_BYTES, Description, Exported, StateInfo};
 use crate::directory::Kind;
 use crate::log_hash::{self, LogHash};
 use crate::memory::Part;
-use crate::model::{EngineError, Export, StateMachine};
+use crate::model::{EngineError, Export, StateMachine, Storage};
 use crate::{Context, FIRST_INDEX, GUEST, Host, Model, ROOT, Replica, ReplicaMemory, Shards};
 
 /// Stands for root where a [`StateInfo`] names a data model.
@@ -309,6 +309,9 @@ impl Context<'_> {
     }
 }
 
+/// Exports a state in chunks of a size.
+type Exporter<'a, S> = &'a dyn Fn(&mut S, usize) -> Result<<S as Storage>::Export, EngineError>;
+
 impl<S: StateMachine> Replica<S> {
     /// The hash of the applied entries, or the one that begins now. Root needs none, because its log records the points.
     pub(crate) fn applied_hash(&self, host: &Host) -> Option<LogHash> {
@@ -350,12 +353,8 @@ impl<S: StateMachine<Export: Export<Position: Send> + Send + 'static>> Replica<S
         position
     }
 
-    /// A view of the state, unless that is unusable. `export` gets the size of a chunk.
-    pub fn base_view(
-        &mut self,
-        kind: Kind,
-        export: &dyn Fn(&mut S, usize) -> Result<S::Export, EngineError>,
-    ) -> Option<Exported> {
+    /// A view of the state, unless that is unusable.
+    pub fn base_view(&mut self, kind: Kind, export: Exporter<'_, S>) -> Option<Exported> {
         let export = self.has_base().then(|| export(&mut self.state, CHUNK_BYTES))?.ok()?;
         let info = self.state_info(kind, Description::default());
         Some(

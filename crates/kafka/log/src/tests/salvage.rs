@@ -13,8 +13,11 @@ fn sent(producer: i64, epoch: i16, sequence: i32) -> Bytes {
     Entry { time_ms: 0, change: Some(Change::Append(append)) }.to_bytes()
 }
 
-/// The position, offset and size of each filler, and the refused batches.
-fn mend(entries: Vec<EntryRemains>) -> (Vec<(usize, i64, i32)>, Vec<(i64, u64)>) {
+/// The position, offset and size of a filler.
+type Filled = (usize, i64, i32);
+
+/// The fillers, and the refused batches.
+fn mend(entries: Vec<EntryRemains>) -> (Vec<Filled>, Vec<(i64, u64)>) {
     let mended = PartitionReplay::of(&Replica::open(&MemoryVfs::new()).state).mend(entries);
     let fillers = mended.fillers.into_iter().map(|(at, it)| (at, it.offset, it.records));
     (fillers.collect(), mended.refused.into_iter().collect())

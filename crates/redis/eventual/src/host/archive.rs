@@ -3,6 +3,7 @@
 //! A restore replays each member's records before it merges the members. A merge of the records themselves would keep the hints
 //! that a member has deleted, and those would bring keys back whose tombstones are gone.
 
+use bytes::Bytes;
 use quorate_core::GroupId;
 use quorate_engine::{AnyEngine, Engine, EngineError};
 use quorate_eventual::Record;
