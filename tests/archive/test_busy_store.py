@@ -10,7 +10,7 @@ import pytest
 from clusters import NO_ELECTIONS
 from restore_points import next_point, restore_point
 from restoring import at, redis, run
-from s3_relay import RESET, SLOW_DOWN, TOO_MANY, Relay
+from s3_relay import BEHIND_PROXY, RESET, SLOW_DOWN, TOO_MANY, Relay
 
 pytestmark = pytest.mark.full
 
@@ -104,10 +104,10 @@ def test_nodes_need_no_right_to_delete_in_a_bucket_that_demands_checksums(s3, re
     cluster.until("the node tries to prune", lambda: "AccessDenied" in str(status(cluster, node)["warnings"]))
 
 
-def test_tls_goes_through_the_proxy_unless_the_server_is_an_exception(s3, cluster, tmp_path, monkeypatch):
+def test_tls_goes_through_the_proxy_unless_the_server_is_on_loopback(s3, cluster, tmp_path, monkeypatch):
     certs, tls = tmp_path / "certs", ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     run(cluster, "cert", "authority", "--dir", certs)
-    run(cluster, "cert", "node", "store", "127.0.0.1", "--dir", certs)
+    run(cluster, "cert", "node", "store", "127.0.0.1", BEHIND_PROXY, "--dir", certs)
     tls.load_cert_chain(certs / "node-store.pem", certs / "node-store.key")
     with closing(Relay(s3.port, tls)) as store, closing(Relay(s3.port, tunnel_port=store.server_port)) as proxy:
         # The base64 of "user:HIDDEN".
@@ -115,12 +115,12 @@ def test_tls_goes_through_the_proxy_unless_the_server_is_an_exception(s3, cluste
         variables = {"AWS_CA_BUNDLE": str(certs / "ca.pem"), "HTTPS_PROXY": proxy.address.replace("//", "//user:HIDDEN@")}
         (node,) = cluster.start(1, [], lambda _: variables)
         monkeypatch.setenv("AWS_CA_BUNDLE", variables["AWS_CA_BUNDLE"])
-        run(cluster, "backup", "set", store.url(), "--interval=200ms", *at(node))
+        far_url = store.url().replace("127.0.0.1", BEHIND_PROXY)
+        run(cluster, "backup", "set", far_url, "--interval=200ms", *at(node))
         next_point(cluster, store.url())
         assert {it.method for it in proxy.passed} == {"CONNECT"}
         for value, cause in (proxy.address.replace("//", "//other:HIDDEN@"), "407"), ("socks5://u:HIDDEN@127.0.0.1", "must be http://"):
             monkeypatch.setenv("HTTPS_PROXY", value)
-            error = run(cluster, "backup", "list", store.url(), code=1).stderr
+            error = run(cluster, "backup", "list", far_url, code=1).stderr
             assert cause in error and "HIDDEN" not in error
-        monkeypatch.setenv("NO_PROXY", "localhost, 127.0.0.0/8")
         run(cluster, "backup", "verify", store.url(), "--newest")

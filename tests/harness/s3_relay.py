@@ -19,6 +19,8 @@ from s3_server import BUCKET
 # A status with a code of S3's errors. With the status 0, the connection is closed without an answer.
 Refusal = tuple[int, str]
 SLOW_DOWN, TOO_MANY, RESET = (503, "SlowDown"), (429, "TooManyRequests"), (0, "")
+# The name under which a relay's tunnels reach 127.0.0.1. A client asks no proxy for that address itself.
+BEHIND_PROXY = "store.test"
 
 
 class Request(NamedTuple):
@@ -91,7 +93,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def tunnel(self) -> None:
         self.close_connection = True
-        assert self.path == f"127.0.0.1:{self.server.tunnel_port}"
+        assert self.path == f"{BEHIND_PROXY}:{self.server.tunnel_port}"
         with socket.create_connection(("127.0.0.1", self.server.tunnel_port)) as far, suppress(OSError):
             self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
             other = {self.connection: far, far: self.connection}

@@ -13,6 +13,8 @@ use tokio::net::TcpStream;
 use super::Settings;
 
 const HEAD_BYTES_MAX: usize = 16 << 10;
+/// These are always reached directly, because to a proxy they mean another machine.
+const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.0/8", "::1"];
 
 /// The values of the variables. The default has no proxy.
 #[derive(Clone, Default)]
@@ -48,7 +50,8 @@ impl Proxies {
         let (name, url) =
             if is_plain { ("HTTP_PROXY", &self.http) } else { ("HTTPS_PROXY", &self.https) };
         let host = host.to_ascii_lowercase();
-        let is_excepted = self.exceptions.split([',', ' ']).any(|it| covers(it, &host, port));
+        let mut exceptions = self.exceptions.split([',', ' ']).chain(LOOPBACK);
+        let is_excepted = exceptions.any(|it| covers(it, &host, port));
         let Some(url) = url.as_ref().filter(|_| !is_excepted) else { return Ok(None) };
         let wrong = || io::Error::other(format!("{name} must be http://[USER:PASSWORD@]HOST:PORT"));
         Proxy::parse(url.trim()).map(Some).ok_or_else(wrong)
@@ -130,6 +133,16 @@ fn covers(entry: &str, host: &str, port: u16) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn loopback_and_the_exceptions_are_reached_directly() {
+        let https = Some("http://127.0.0.1:3128".into());
+        let proxies = Proxies { http: None, https, exceptions: "a.test, b.test".into() };
+        for host in ["localhost", "127.0.0.1", "127.8.9.10", "[::1]", "b.test"] {
+            assert!(proxies.choose(false, host, 443).unwrap().is_none(), "{host}");
+        }
+        assert!(proxies.choose(false, "c.test", 443).unwrap().is_some());
+    }
 
     #[test]
     fn an_exception_covers_its_domain_or_its_network() {

@@ -200,10 +200,12 @@ async fn a_proxy_gets_the_requests_for_the_store_and_none_for_metadata() {
     {
         let (server, proxy) = (Server::answering(&metadata), Server::answering(&[(200, "1")]));
         let with_login = proxy.url.replace("//", "//user:p%40ss@");
-        let store = server.open("b", &format!("{variables} HTTP_PROXY={with_login}")).unwrap();
+        // Only the proxy gets this name.
+        let all = format!("{variables} HTTP_PROXY={with_login} AWS_ENDPOINT_URL=http://store.test");
+        let store = server.open("b", &all).unwrap();
         assert_eq!(store.get("a").await, Ok("1".into()));
         let head = proxy.last_head();
-        assert!(head.starts_with(&format!("GET {}/b/a ", server.url)), "{head}");
+        assert!(head.starts_with("GET http://store.test/b/a "), "{head}");
         assert!(head.contains("proxy-authorization: Basic dXNlcjpwQHNz"), "{head}");
         assert_eq!(server.heads.try_iter().count(), metadata.len());
     }
