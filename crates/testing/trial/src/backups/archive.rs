@@ -246,7 +246,7 @@ impl ArchiveTrial {
             return Ok(());
         }
         let point = &self.points.newest;
-        if !self.points.is_whole() {
+        if self.points.needs_lost_object() {
             return match store::immediately(archive.check_sizes(point)) {
                 Ok(()) => Err(format!(
                     "restore point {} lacks an object, and counts as whole",

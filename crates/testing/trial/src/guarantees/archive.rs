@@ -21,7 +21,7 @@ use crate::backups::archive::{ArchiveTrial, StoreFault};
 use crate::slots;
 
 /// A scenario for each mutant of the archiver.
-pub const ARCHIVE_SCENARIOS: [Scenario; 15] = [
+pub const ARCHIVE_SCENARIOS: [Scenario; 19] = [
     Scenario::of("cuts_without_a_pause", 3, |_| {}, SLOW_MEMBER).breaking(NO_MOMENT),
     Scenario::of("trusts_an_ended_pause", 3, |_| {}, LATE_REPORT).breaking(NO_MOMENT),
     Scenario::of("cuts_at_a_deposed_leader", 5, step_down_late, DEPOSED_LEADER).breaking(NO_MOMENT),
@@ -34,15 +34,15 @@ pub const ARCHIVE_SCENARIOS: [Scenario; 15] = [
     Scenario::of("prunes_named_objects", 3, |_| {}, OUTAGE).breaking("has lost an object"),
     Scenario::of("prunes_uploads_in_flight", 3, keep_few_entries, SLOW_BASE)
         .breaking(MISSING_OBJECT),
-    Scenario::of("prunes_the_data_of_copies", 3, |_| {}, THINNING).breaking("has lost an object"),
-    Scenario::of("prunes_by_the_clock", 3, |_| {}, WRONG_CLOCK).breaking("was pruned too early"),
-    Scenario::of("never_dates_back", 3, |_| {}, WRONG_CLOCK).breaking(NO_MOMENT),
-    Scenario::of("merges_a_piece_too_many", 3, |_| {}, MERGES).breaking("is damaged"),
     Scenario::of("trusts_any_newest_point", 3, |_| {}, histories::CLONE).breaking(OTHER_HISTORY),
     Scenario::of("forgets_unwritten_points", 3, |_| {}, histories::UNWRITTEN_POINT),
     Scenario::of("continues_chains_by_index", 3, |_| {}, histories::ROLLBACK)
         .breaking(OTHER_HISTORY),
     Scenario::of("ignores_lost_objects", 3, |_| {}, histories::LOST_BASE),
+    Scenario::of("prunes_the_data_of_copies", 3, |_| {}, THINNING).breaking("has lost an object"),
+    Scenario::of("prunes_by_the_clock", 3, |_| {}, WRONG_CLOCK).breaking("was pruned too early"),
+    Scenario::of("never_dates_back", 3, |_| {}, WRONG_CLOCK).breaking(NO_MOMENT),
+    Scenario::of("merges_a_piece_too_many", 3, |_| {}, MERGES).breaking("is damaged"),
 ];
 
 const NO_MOMENT: &str = "is of no moment";

@@ -62,6 +62,13 @@ impl PointJudge {
         self.lost.is_empty() || !self.newest_objects().iter().any(|it| self.lost.contains(it))
     }
 
+    /// Whether a restore of the newest point would read a lost object. A point may also name entries after its end.
+    pub(super) fn needs_lost_object(&self) -> bool {
+        let mut pieces = self.newest.chains.values().flat_map(|it| it.replayed_pieces());
+        !self.lost.is_empty()
+            && pieces.any(|it| self.lost.contains(&format!("{}{}", self.folder, it.object())))
+    }
+
     /// Checks the last change of the store. Returns the archive if it has a new point.
     pub(super) fn check_change(
         &mut self,
