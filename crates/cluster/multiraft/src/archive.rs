@@ -336,15 +336,16 @@ impl<S: StateMachine<Export: Export<Position: Send> + Send + 'static>> Replica<S
     /// The replica's position.
     pub fn log_position(&self, kind: Kind, description: Description, host: &Host) -> LogPosition {
         let (raft, state) = (&self.raft, self.state_info(kind, description));
-        let mut position =
-            host.archive.position(state, raft.log().first_index().0, raft.commit().0);
+        // Beside damage, a committed entry may be withdrawn until it is applied. The archive must not have it before then.
+        let may_withdraw =
+            S::READS_TO_APPLY && self.keeps_damage() && self.applied() < raft.commit();
+        let commit = if may_withdraw { self.applied() } else { raft.commit() };
+        let mut position = host.archive.position(state, raft.log().first_index().0, commit.0);
         (position.has_state, position.is_voter) = (self.has_base(), raft.counts(&self.config.raft));
-        if position.has_state && (raft.log().base().index..=raft.commit()).contains(&self.applied())
-        {
-            position.hash =
-                self.applied_hash(host).map(|it| it.plus(self.sum_up_to(raft.commit())));
+        if position.has_state && (raft.log().base().index..=commit).contains(&self.applied()) {
+            position.hash = self.applied_hash(host).map(|it| it.plus(self.sum_up_to(commit)));
         }
-        if raft.is_leader() && raft.log().term_at(raft.commit()) == Some(raft.term()) {
+        if !may_withdraw && raft.is_leader() && raft.log().term_at(commit) == Some(raft.term()) {
             (position.voters, position.outgoing) = voters_of(raft);
         }
         position
