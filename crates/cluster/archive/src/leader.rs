@@ -231,7 +231,7 @@ impl ArchiveLeader<'_> {
     async fn load(&mut self) -> Result<(), ArchiveError> {
         let archive = self.local.archive(self.settings).await?;
         let (known, mut point) = (self.local.state().progress.newest, RestorePoint::default());
-        if let Some(newest) = archive.newest_number(known).await? {
+        if let Some(newest) = archive.highest_number(known).await? {
             match archive.point(newest).await {
                 Err(
                     error @ (ArchiveError::Damaged(_)

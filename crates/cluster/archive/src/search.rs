@@ -26,6 +26,18 @@ impl Archive {
         Box::pin(self.number_before(u64::MAX, known))
     }
 
+    /// The same, or the number of a thinned or kept point that has outlasted the last manifests in `points/`.
+    ///
+    /// A restore takes the highest number, so the next point must have a higher one.
+    pub(crate) async fn highest_number(&self, known: u64) -> Result<Option<u64>, ArchiveError> {
+        let mut highest = self.newest_number(known).await?;
+        for folder in [THINNED, KEPT] {
+            let from = highest.map_or(1, |it| it + 1);
+            highest = self.numbers_in(folder, from, u64::MAX).await?.pop().or(highest);
+        }
+        Ok(highest)
+    }
+
     /// The numbers in a folder of manifests from `from` to before `end`, in ascending order.
     pub(crate) async fn numbers_in(
         &self,

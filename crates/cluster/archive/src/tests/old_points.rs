@@ -96,6 +96,18 @@ fn small_pieces_are_merged_once_the_level_allows_it() {
 }
 
 #[test]
+fn a_kept_point_keeps_its_number_when_the_last_manifests_are_lost() {
+    let writer = Writer::with(5, &settings(YEAR_S));
+    let archive = writer.archive();
+    done(archive.keep(4)).unwrap();
+    assert_eq!(done(Box::pin(archive.highest_number(0))).unwrap(), Some(5));
+    for number in 3..=5 {
+        writer.objects.0.lock().unwrap().remove(&point_name(number));
+    }
+    assert_eq!(done(Box::pin(archive.highest_number(5))).unwrap(), Some(4));
+}
+
+#[test]
 fn a_merge_that_ends_early_is_dropped() {
     let mut writer = Writer::with(10, &settings(YEAR_S));
     let piece = writer.piece(encode_entries((1..=9).map(entry).collect()), 9);
