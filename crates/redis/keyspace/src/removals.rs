@@ -4,6 +4,8 @@
 //! queue for their steps. At a tick the first ones form a *round*, with about as much work as one full step. After a long round
 //! no other begins until it is applied, and the loop has rested for as long as it took. So a client's command waits for one
 //! round of its node at most, and rounds take at most about half of the loop, however many shards it has.
+//!
+//! The exception is a shard whose writes add expiring keys faster than that. It takes further steps, or it would fill its disk.
 
 use std::collections::VecDeque;
 
@@ -13,7 +15,7 @@ use quorate_multiraft::router::{Access, Origin};
 use quorate_redis::Command;
 use quorate_redis::store::{AT_A_TICK, LONG_STEP_RECORDS};
 
-use crate::requests::Purpose;
+use crate::requests::{BACKGROUND, Purpose};
 use crate::{SlotShard, Slots};
 
 /// The longest rest. A round may have been slow because a shard has lost its majority, or the clock has jumped.
@@ -48,6 +50,7 @@ impl Slots {
 
     /// Proposes the next round, unless the last one holds it back.
     pub(crate) fn tick_removals(&mut self, cx: &mut Context<'_>) {
+        self.propose_owed_removals(cx);
         if !self.has_rested() {
             return;
         }
@@ -65,6 +68,16 @@ impl Slots {
             self.serve(group, REMOVAL, Command::Tick, cx);
         }
         self.removals.long_round_since = (records >= LONG_STEP_RECORDS).then_some(self.now);
+    }
+
+    /// Proposes a step outside the rounds in each shard whose garbage grows. Such a shard has writes, so it is busy.
+    fn propose_owed_removals(&mut self, cx: &mut Context<'_>) {
+        let behind = self.shards.busy().filter(|(group, replica)| {
+            replica.state.store.is_falling_behind() && self.is_due(*group, replica)
+        });
+        for group in behind.map(|(group, _)| group).collect::<Vec<_>>() {
+            self.serve(group, BACKGROUND, Command::Tick, cx);
+        }
     }
 
     /// Counts a tick of the wait after a long round. Returns whether that wait is over.

@@ -418,7 +418,9 @@ impl Store {
             store.meter().map(|()| reply)
         });
         if command == Command::Tick {
-            self.deadlines.note_step(self.pending.budget.traffic() - traffic);
+            let has_left_keys =
+                self.expires_in_order() && self.deadlines.due(self.capturing.horizon).is_some();
+            self.deadlines.note_step(self.pending.budget.traffic() - traffic, has_left_keys);
         }
         reply
     }
@@ -690,6 +692,7 @@ impl Store {
                     0,
                 );
                 self.deadlines.expect((id, slot), deadline);
+                self.deadlines.owe();
             }
         }
         match (stored, &value) {

@@ -48,6 +48,8 @@ pub(super) struct Deadlines {
     flushed_upto: SortedMap<DatabaseId, Position>,
     /// The work of the last [`Command::Tick`], in records.
     last_step_records: usize,
+    /// How many removals the writes since then owe: see [`Store::is_falling_behind`]. None while the store keeps up.
+    owed: Option<usize>,
 }
 
 impl Deadlines {
@@ -78,9 +80,20 @@ impl Deadlines {
         self.of_partitions.get(&partition).copied().unwrap_or_default()
     }
 
-    /// Notes the bytes that a [`Command::Tick`] has read and written.
-    pub(super) fn note_step(&mut self, traffic: u64) {
+    /// Notes the bytes that a [`Command::Tick`] has read and written, and whether it has left keys that expire in order.
+    pub(super) fn note_step(&mut self, traffic: u64, has_left_keys: bool) {
         self.last_step_records = (traffic / TRAFFIC_OF_A_RECORD).min(AT_A_TICK as u64) as usize;
+        self.owed = has_left_keys.then_some(self.owed.unwrap_or(0));
+    }
+
+    /// Notes that a key has got a deadline. It owes two removals, so that a backlog shrinks.
+    pub(super) fn owe(&mut self) {
+        self.owed = self.owed.map(|owed| owed.saturating_add(2));
+    }
+
+    /// Notes that an entry removes so many keys in order.
+    pub(super) fn repay(&mut self, keys: usize) {
+        self.owed = self.owed.map(|owed| owed.saturating_sub(keys));
     }
 
     /// The next partition in which a key may have expired.
@@ -138,6 +151,12 @@ impl Store {
     /// Whether the last [`Command::Tick`] has removed so much that the next one will probably be long too.
     pub fn was_step_long(&self) -> bool {
         self.deadlines.last_step_records >= LONG_STEP_RECORDS
+    }
+
+    /// Whether expired keys wait, and writes have added a step's worth since. Where keys expire in order, an entry's removals
+    /// depend on its number of commands. So one with many keys, or a transaction across shards, adds more than it removes.
+    pub fn is_falling_behind(&self) -> bool {
+        self.deadlines.owed.is_some_and(|owed| owed >= AT_A_TICK)
     }
 
     /// Whether a read at a time may find something expired that a command with an earlier time would still find.

@@ -165,6 +165,23 @@ fn all_replicas_give_an_expiry_the_same_number() {
 }
 
 #[test]
+fn only_writes_that_add_more_than_they_remove_make_a_store_fall_behind() {
+    let many = |keys: std::ops::Range<usize>, deadline| Command::SetExpiring {
+        pairs: keys.map(|it| (Bytes::from(format!("{{a}}{it}")), Bytes::new())).collect(),
+        expiry: Expiry::At(UnixMillis(deadline)),
+        condition: Default::default(),
+    };
+    let mut store = with_feed(u64::MAX);
+    apply(&mut store, many(0..9_000, 5));
+    store.apply(UnixMillis(10), Command::Tick).unwrap();
+    assert!(!store.is_falling_behind());
+    apply(&mut store, many(9_000..12_000, 20));
+    assert!(store.is_falling_behind());
+    apply(&mut store, Command::Tick);
+    assert!(!store.is_falling_behind());
+}
+
+#[test]
 fn a_change_of_a_large_collection_is_small_and_a_renamed_one_comes_in_pages() {
     let (from, to) = (Bytes::from("{a}from"), Bytes::from("{a}to"));
     let list =

@@ -32,6 +32,7 @@ impl Store {
             Command::Tick => AT_A_TICK,
             _ => AT_A_COMMAND + 2 * request.commands().len(),
         };
+        self.deadlines.repay(steps);
         self.at_time(self.capturing.horizon, |store| store.expire_in_order(steps as u64))
     }
 
