@@ -44,6 +44,8 @@ pub(crate) struct Attendance {
     away: SortedMap<NodeId, u32>,
     /// The last proposal of an audience.
     proposal: Option<RequestId>,
+    /// Whether a transfer was refused because of the wait.
+    has_put_off_transfer: bool,
 }
 
 /// What a node knows of listeners, beside its replicas.
@@ -72,6 +74,15 @@ impl Attendance {
             *attendance = Attendance { term, ..Attendance::default() };
         }
         attendance
+    }
+
+    pub(crate) fn put_off_transfer(replica: &mut SlotShard) {
+        Attendance::of(replica).has_put_off_transfer = true;
+    }
+
+    /// Whether a transfer waits for the audience. A leader that is to leave its shard would use up its tries meanwhile.
+    pub(crate) fn delays_transfer(&self) -> bool {
+        self.has_put_off_transfer && self.ticks < AWAITED_TICKS
     }
 }
 

@@ -512,7 +512,7 @@ impl Model for SlotState {
     }
 
     fn is_transferring(&self) -> bool {
-        self.transfer.is_some()
+        self.transfer.is_some() || self.attendance.delays_transfer()
     }
 }
 

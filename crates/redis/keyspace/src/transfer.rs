@@ -13,6 +13,7 @@ use quorate_core::{GroupId, NodeId, SortedSet};
 use quorate_multiraft::{Context, Notice};
 
 use crate::Slots;
+use crate::audience::Attendance;
 
 /// The time limit of a step, in ticks. Two of them are shorter than a request's timeout.
 const STEP_TICKS_MAX: u32 = 15;
@@ -50,7 +51,7 @@ impl Slots {
             Some(Transfer { step: Step::Flushing { to: transferee }, .. }) => *transferee = to,
             // This leader cannot name all listeners yet. The caller tries again.
             Some(Transfer { step: Step::Awaiting { .. }, .. }) => return,
-            None if awaits_audience => return,
+            None if awaits_audience => return Attendance::put_off_transfer(replica),
             _ if !replica.state.store.feed().has_listeners()
                 || self.config.mutants().has("transfers_without_listeners") =>
             {
