@@ -121,7 +121,7 @@ def test_large_writes_and_values_cross_shards_whole(cluster):
 
 
 def test_the_replies_of_a_transaction_are_bounded(cluster):
-    start(cluster, 8)
+    cluster.start(1, ["--redis", "--redis-shards", "8", "--memory", "1GiB"])
     client = cluster.connect()
     long_replies = ";".join(["""EVAL "return string.rep('x', 15000000)" 1 a"""] * 40)
     assert pipeline(client, f"MULTI; SET b 1; {long_replies}; EXEC")[-1].text.startswith("EXECABORT")
