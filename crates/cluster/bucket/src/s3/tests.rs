@@ -110,6 +110,12 @@ async fn a_listing_survives_empty_pages_foreign_keys_and_the_order_of_folders() 
         Vec::from_iter(listed.into_iter().map(|it| it.name)),
         ["a/1.x", "a/1/x", "a/20", "a/3"]
     );
+    assert!(server.last_head().contains("continuation-token=3"));
+
+    // Without a token, a listing begins early enough for a server that sorts each folder.
+    let server = Server::answering(&[(200, pages[3].as_str())]);
+    let listed = server.open("b/p", KEYS).unwrap().list_all("a", Some("a/20")).await.unwrap();
+    assert_eq!(Vec::from_iter(listed.into_iter().map(|it| it.name)), ["a/3"]);
     assert!(server.last_head().contains("start-after=p%2Fa%2F2 "));
 }
 
