@@ -182,7 +182,7 @@ def test_a_backup_of_20f12496_keeps_its_behaviours_until_they_are_adopted(cluste
     assert "the changes are" in upgrade(cluster, "adopt", "flush-all-shards", "ipv7", code=1).stderr
     assert observed(cluster) == adopted(cluster) == set()
     assert "No restart is needed" in upgrade(cluster, "adopt", "flush-all-shards").stdout
-    assert "AdoptBehaviours" in nodes[0].log.read_text()
+    cluster.until("it is logged", lambda: "AdoptBehaviours" in nodes[0].log.read_text())
     assert observed(cluster) == adopted(cluster) == {"flush-all-shards"}
 
     backup = cluster.directory / "later.db"

@@ -68,7 +68,7 @@ def test_a_follower_whose_clock_has_jumped_leads_later(cluster, clocks):
 
     offset = f'quorate_clock_offset_seconds{{member="{follower.member_id():x}"}}'
     cluster.until("all export the offset", lambda: all(abs(it.metric(offset) - DAY_S) < 1 for it in cluster.nodes))
-    assert "a member's clock differs from cluster time" in follower.log.read_text()
+    cluster.until("it is logged", lambda: "a member's clock differs from cluster time" in follower.log.read_text())
     assert abs(int(patiently(follower, "TIME")[0]) - time.time()) < 600
     clocks.set(index, 0)
     assert_expiry_works(cluster, follower)

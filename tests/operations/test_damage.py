@@ -35,7 +35,7 @@ def damage_the_largest_table(node):
 
 def await_repair(cluster, node):
     cluster.until("the repair is logged", lambda: "a damaged replica is repaired" in node.log.read_text())
-    assert "a replica is damaged" in node.log.read_text()
+    cluster.until("it is logged", lambda: "a replica is damaged" in node.log.read_text())
     assert [other.metric("quorate_damage_found_total") for other in cluster.nodes] == [other is node for other in cluster.nodes]
     assert node.metric("quorate_replicas_damaged") == 0
 
@@ -85,7 +85,7 @@ def test_a_single_node_names_the_damage_and_serves_its_other_shards(cluster):
     damage_the_largest_table(node)
     cluster.until("the alarm is raised", lambda: "CORRUPT" in node.command("alarm", "list"))
     assert node.metric("quorate_replicas_damaged") == 1
-    assert "the only replica of a shard is damaged" in node.log.read_text()
+    cluster.until("it is logged", lambda: "the only replica of a shard is damaged" in node.log.read_text())
     assert ask(node, "DBSIZE") == len(VALUES), "all shards still serve"
 
     # Without its caches, the node meets the damage.
@@ -130,7 +130,7 @@ def test_a_replica_with_sound_files_and_other_data_is_replaced(cluster):
         shutil.rmtree(engine)
         wrong.rename(engine)
     await_repair(cluster, first)
-    assert "differs from that of the majority" in first.log.read_text()
+    cluster.until("it is logged", lambda: "differs from that of the majority" in first.log.read_text())
     await_comparisons(cluster, 2)
     assert first.metric("quorate_damage_found_total") == 1
     assert ask(first, "GET", "key") == b"right"

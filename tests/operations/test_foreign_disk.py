@@ -149,7 +149,7 @@ def test_of_two_voters_the_one_that_comes_back_with_another_volume_is_named(clus
     assert "a later disk of this member (n1 " in await_refusal(victim)
     advice = "use neither this disk nor a backup of it"
     cluster.until("doctor warns", lambda: advice in str(await_findings(cluster.binary, sound, {"foreign-disk": [victim]})))
-    assert "a member has started with the disk of another cluster" in sound.log.read_text()
+    cluster.until("it is logged", lambda: "a member has started with the disk of another cluster" in sound.log.read_text())
 
 
 @pytest.mark.full

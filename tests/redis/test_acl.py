@@ -184,7 +184,7 @@ def test_a_login_ends_with_its_own_password_and_not_with_another(shared):
     assert [ask(old, "PING"), ask(new, "PING")] == [CLOSED, Status("PONG")]
     ask(admin, "ACL SETUSER u off")
     assert ask(new, "PING") == CLOSED
-    assert any('user="u"' in line and "127.0.0.1:" in line for line in shared.nodes[0].log.read_text().splitlines())
+    shared.until("it is logged", lambda: any('user="u"' in line and "127.0.0.1:" in line for line in shared.nodes[0].log.read_text().splitlines()))
 
 
 @pytest.fixture

@@ -212,7 +212,7 @@ def silent_peer_connections(cluster: Cluster, node: Node) -> None:
 
     clients = paused(cluster, node.port + 1, b"", 1100)
     cluster.until("most silent connections are closed", lambda: sum(map(is_open, clients)) <= 128)
-    assert "connections that have not said who they are" in node.log.read_text()
+    cluster.until("it is logged", lambda: "connections that have not said who they are" in node.log.read_text())
 
 
 QUICK = [unread_redis_replies, unread_gateway_replies, paused_watchers, silent_peer_connections]

@@ -96,7 +96,7 @@ def test_one_bucket_holds_a_user_on_every_api_and_spares_its_lease(cluster):
 
     quota(cluster, node, "remove", "ann", ROOT)
     assert all(it.result(WITHIN_S) for it in waiting)
-    assert "ann requests 0 bytes 1" in node.log.read_text()
+    cluster.until("it is logged", lambda: "ann requests 0 bytes 1" in node.log.read_text())
     assert quota(cluster, node, "remove", "nobody", ROOT, code=1).stderr.endswith("there is no user nobody\n")
 
 

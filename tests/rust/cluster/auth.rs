@@ -332,7 +332,7 @@ async fn jwts_are_signed_with_the_operators_key_and_the_audit_says_who_did_what(
     alice.txn(txn).await.expect("alice may");
 
     let asked = world.cluster.all().nth(1).expect("there are three nodes");
-    let log = world.cluster.log(asked);
+    let log = crate::logs::await_words(&|| world.cluster.log(asked), "succeeded=false");
     let told: Vec<&str> = log.lines().filter(|line| line.contains("alice")).collect();
     let tells =
         |words: &[&str]| told.iter().any(|line| words.iter().all(|word| line.contains(word)));

@@ -17,6 +17,7 @@ mod half_done;
 mod interrupted_backup;
 mod lock;
 mod log_ends;
+mod logs;
 mod long_reads;
 mod long_writes;
 mod members;

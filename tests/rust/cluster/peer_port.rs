@@ -28,11 +28,7 @@ async fn nobody_removes_a_member_through_the_peer_port_but_another_member() {
     let answered = tokio::time::timeout(Duration::from_secs(60), stream.read_to_end(&mut answer));
     answered.await.expect("it answers or hangs up").expect("the connection ends in order");
     assert_eq!(cluster.members(leader).await.expect("the members").len(), 3);
-    assert!(
-        cluster.log(leader).contains("refused to change the members"),
-        "{}",
-        cluster.log(leader)
-    );
+    crate::logs::await_words(&|| cluster.log(leader), "refused to change the members");
 
     // A follower that is asked by a client still has the leader do it.
     cluster.remove_member(victim, the_third(leader, victim)).await.expect("it is let go");

@@ -197,12 +197,12 @@ fn a_cluster_serves_those_with_a_good_certificate_and_takes_new_ones_without_a_r
         let said = nodes.eventually(node, "", &with(&["get", "greeting"], &GOOD));
         assert!(said.contains("hello"), "{said}");
     }
-    assert!(nodes.log(0).contains("common_name=\"ada\""), "{}", nodes.log(0));
+    crate::logs::await_words(&|| nodes.log(0), "common_name=\"ada\"");
 
     let get = ["get", "greeting"];
     let said = nodes.refused(0, "https://", &with(&get, &["--cacert", "ca.pem"]));
     assert!(said.contains("--cert FILE"), "{said}");
-    assert!(nodes.log(0).contains("it shows no certificate"), "{}", nodes.log(0));
+    crate::logs::await_words(&|| nodes.log(0), "it shows no certificate");
     let eve = ["--cacert", "ca.pem", "--cert", "eve.crt", "--key", "eve.key"];
     nodes.refused(0, "https://", &with(&get, &eve));
     let put = ["put", "greeting", "stranger"];
@@ -405,8 +405,8 @@ async fn a_clients_certificate_makes_nobody_a_member() {
             let mut answer = Vec::new();
             let _ = timeout(WITHIN, stream.read_to_end(&mut answer)).await.expect("it hangs up");
         }
-        let log = nodes.log(at);
-        assert!(log.contains("its certificate is not good for that member's peer URL"), "{log}");
+        let words = "its certificate is not good for that member's peer URL";
+        crate::logs::await_words(&|| nodes.log(at), words);
     }
     let said = nodes.eventually(0, "https://", &[&["member", "list"][..], &GOOD].concat());
     assert!((0..3).all(|at| said.contains(&format!("n{at}"))), "{said}");

@@ -80,8 +80,9 @@ async fn who_is_no_peer_is_hung_up_on_and_counted_and_does_no_harm() {
     }
     say_and_leave(address, b"").await;
     wait_for_strangers(&cluster, 5.0).await;
-    let log = cluster.log(FIRST);
-    assert_eq!(log.matches("closed a connection on the peer port").count(), 5, "{log}");
+    let closed = |log: &str| log.matches("closed a connection on the peer port").count();
+    let log = crate::logs::await_log(&|| cluster.log(FIRST), &|log| closed(log) >= 5);
+    assert_eq!(closed(&log), 5, "{log}");
     cluster.finish().await.expect("every node stops cleanly");
 }
 
@@ -115,7 +116,7 @@ async fn a_node_of_another_cluster_is_turned_away_and_both_say_why() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let words = ["closed a connection on the peer port", "of cluster", "each its own ports"];
-    assert!(said_by(&ours.log(FIRST), &words), "{}", ours.log(FIRST));
+    crate::logs::await_log(&|| ours.log(FIRST), &|log| said_by(log, &words));
     assert_serves(&ours).await;
     drop(stranger);
     let log = std::fs::read_to_string(&log).expect("it has a log");
