@@ -15,7 +15,8 @@ use crate::{counted, print};
 
 const OFF: &str = "archiving is off; `quorate backup set URL` starts it";
 pub(crate) const AFTER_DIVERGENCE: &str = "run `quorate backup new-timeline` to go on; if this cluster is a copy of another \
-                                           one, run `quorate backup stop` or set another URL";
+                                           one, run `quorate backup stop` or set another URL, and run \
+                                           `quorate auth rotate-key` here, because both accept the same tokens";
 
 /// Show the archive's settings and the age of its newest restore point
 #[derive(Debug, Args)]

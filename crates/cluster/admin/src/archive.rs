@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use quorate_archive::{ArchiveError, ArchiveStatus, archive_status};
+use quorate_archive::{ArchiveError, ArchiveStatus, StoreError, archive_status};
 use quorate_duties::{BoxFuture, LocalNode};
 
 use crate::command::CommandError;
@@ -81,7 +81,15 @@ fn described(status: ArchiveStatus, of_flags: Option<String>) -> wire::ArchiveRe
             progress.newest_timeline
         ));
     }
-    warnings.extend(progress.prune_error.map(|why| format!("pruning fails: {why}")));
+    if let Some(why) = progress.prune_error {
+        let advice = match why.starts_with(&StoreError::Denied(String::new()).to_string()) {
+            true => {
+                "; if the cluster is not meant to delete, run `quorate backup set --pruning external`"
+            }
+            false => "",
+        };
+        warnings.push(format!("pruning fails: {why}{advice}"));
+    }
     warnings.extend(of_flags);
     wire::ArchiveResponse {
         is_on: true,

@@ -21,7 +21,8 @@ pub enum ArchiveError {
     Node(#[from] quorate_root::error::Error),
     /// The store has no archive.
     #[error(
-        "there is no archive at this URL: the object `owner` is missing; a folder must be shared by all members"
+        "there is no archive at this URL: the object `owner` is missing; a folder must be shared by all members, and \
+         an emptied store needs `quorate backup set` again"
     )]
     NoArchive,
     /// Another cluster has written there.

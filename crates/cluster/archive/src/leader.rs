@@ -259,6 +259,8 @@ impl ArchiveLeader<'_> {
             self.tracks.open.clear();
         }
         self.tracks.mutants = self.node.mutants();
+        // That count was of an earlier leader's point. The first pass counts again.
+        self.local.state().progress.lost_objects = 0;
         Ok(())
     }
 

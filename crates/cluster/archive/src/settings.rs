@@ -8,6 +8,7 @@ use quorate_root::levels::{ARCHIVE, ARCHIVE_HASHES, LEAN_ARCHIVE, TIMELINES};
 use crate::format::{OWNER, owner_line};
 use crate::member::MemberArchiver;
 use crate::records::PointRecords;
+use crate::timelines::{renew_index, store_of};
 use crate::{Archive, ArchiveError, ArchiveFuture, ArchiveSettings, StoreError, Timelines};
 
 /// Seven days.
@@ -73,8 +74,20 @@ pub fn set_archive(node: &LocalNode, mut wanted: ArchiveSettings) -> ArchiveFutu
         let timeline = match PointRecords::read(node).await?.timeline_at(&wanted.url) {
             Some(timeline) => timeline,
             None if node.cluster(false).await?.level < TIMELINES.0 => 1,
-            None => Timelines::list(store).await?.newest(),
+            None => Timelines::list(store.clone()).await?.newest(),
         };
+        let cluster = node.cluster(false).await?;
+        let present =
+            cluster.directory.catalog().active_archive().filter(|it| it.url == wanted.url);
+        let written = present.map_or(timeline, ArchiveSettings::timeline);
+        if written > 1 {
+            // The store may have been emptied.
+            match store_of(store.clone(), written).put_if_absent(OWNER, owner_line(owner)).await {
+                Err(StoreError::AlreadyExists(_)) => return Err(ArchiveError::OtherCluster),
+                claimed => claimed?,
+            }
+            renew_index(store, written, node.random()).await?;
+        }
         let set = |it: &mut ArchiveSettings| {
             let (since_ms, later_timeline) = match it.url == wanted.url {
                 true => (it.since_ms, it.later_timeline),

@@ -98,7 +98,15 @@ impl<'a> PointSource<'a> {
         let mut answer = None;
         (self.waits.block_on)(Box::pin(async { answer = Some(request.await) }));
         let answer = answer.ok_or_else(|| unreadable("the store has not answered".into()))?;
-        answer.map_err(|error| unreadable(error.to_string()))
+        answer.map_err(|error| match error.is_missing() {
+            // The objects were listed when the point was chosen.
+            true => unreadable(format!(
+                "{error}: restore point {} was probably pruned while it was read; `quorate backup keep` protects a point \
+                 during a slow restore",
+                self.point.head.number
+            )),
+            false => unreadable(error.to_string()),
+        })
     }
 }
 

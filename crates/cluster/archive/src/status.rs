@@ -10,7 +10,10 @@ use crate::inventory::Inventory;
 use crate::member::MemberArchiver;
 use crate::records::{PointOrigin, PointRecords};
 use crate::upload::no_answer;
-use crate::{ArchiveError, ArchiveFuture, ArchiveSettings, StoreError, Timelines};
+use crate::{
+    Archive, ArchiveError, ArchiveFuture, ArchiveSettings, Piece, RestorePoint, StoreError,
+    Timelines,
+};
 
 /// `quorate backup status --check` waits longer than this, and so learns the cause.
 const CHECKED_WITHIN: Duration = Duration::from_secs(50);
@@ -115,7 +118,7 @@ pub fn archive_status(node: &LocalNode) -> ArchiveFuture<'_, Option<ArchiveStatu
 
 /// Fails unless the newest known point is whole in the store, and a restore would read this cluster's history.
 ///
-/// It reads no data object. The result of a check that began at most `age_max` ago is used again.
+/// It reads two data objects. The result of a check that began at most `age_max` ago is used again.
 pub fn check_newest_point(node: &LocalNode, age_max: Duration) -> ArchiveFuture<'_, ()> {
     Box::pin(async move {
         let (oldest, last) = (node.uptime().saturating_sub(age_max), node.state::<LastCheck>());
@@ -159,15 +162,63 @@ async fn check_now(node: &LocalNode) -> Result<(), ArchiveError> {
             });
         }
     }
-    let head = match archive.head(progress.newest + 1).await {
-        Err(ArchiveError::Store(StoreError::NotFound(_))) => point.head,
-        next => next?,
-    };
-    if PointRecords::read(node).await?.origin_of(&head, &settings) == PointOrigin::Foreign {
-        return refused("another cluster has written it");
+    check_highest_point(node, &archive, &point, &settings).await?;
+    let (timelines, own) =
+        (Timelines::list(member.whole_store(&settings)?).await?, settings.timeline());
+    if timelines.lacks_index(own) {
+        member.state().has_found_fault = true;
     }
-    match Timelines::list(member.whole_store(&settings)?).await?.newest() > settings.timeline() {
-        true => refused("a restore reads a later timeline, which this cluster does not write"),
-        false => Ok(()),
+    if timelines.newest() > own {
+        return refused("a restore reads a later timeline, which this cluster does not write");
     }
+    if timelines.newest() < own {
+        return refused(
+            "a restore reads an earlier timeline, because the store has lost the index of this cluster's",
+        );
+    }
+    for piece in samples_of(&point, node.random()) {
+        if let Err(error) = archive.object(piece).await {
+            return match error {
+                ArchiveError::Damaged(_) => {
+                    refused(&format!("{error}; `quorate backup rebase` uploads all data again"))
+                }
+                _ => Err(error),
+            };
+        }
+    }
+    Ok(())
+}
+
+/// A restore takes the highest point. That must be `known`, or one that the leader has written since.
+async fn check_highest_point(
+    node: &LocalNode,
+    archive: &Archive,
+    known: &RestorePoint,
+    settings: &ArchiveSettings,
+) -> Result<(), ArchiveError> {
+    let known = &known.head;
+    let highest = archive.highest_number(known.number).await?.unwrap_or(0);
+    let head = if highest > known.number { archive.head(highest).await? } else { known.clone() };
+    // Below level 21 there are no stamps, and only the times show a point of an earlier series.
+    let is_older = head.end_ms < known.end_ms && head.first_after_set_back <= known.number;
+    // The records are read after the head, so they have each stamp that the leader has written by then.
+    let origin = PointRecords::read(node).await?.origin_of(&head, settings);
+    if origin == PointOrigin::Foreign || (origin != PointOrigin::Recorded && is_older) {
+        MemberArchiver::of(node).state().has_found_fault = true;
+        return Err(ArchiveError::Refused(format!(
+            "a restore takes point {}, which is not of this cluster's history: another cluster has written it, or an earlier \
+             state of the store is back",
+            head.number
+        )));
+    }
+    Ok(())
+}
+
+/// The oldest object, which a store moves to cold storage first, and another one. A listing does not show that they can be read.
+fn samples_of(point: &RestorePoint, random: u64) -> Vec<&Piece> {
+    let Some(oldest) = point.pieces().min_by_key(|it| it.number) else { return Vec::new() };
+    let others = Vec::from_iter(point.pieces().filter(|it| it.digest != oldest.digest));
+    let mut samples = vec![oldest];
+    samples.extend(others.get(random as usize % others.len().max(1)).copied());
+    samples
 }

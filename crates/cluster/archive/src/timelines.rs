@@ -10,16 +10,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::format::{OWNER, owner_line};
+use crate::format::{OWNER, POINTS, number_in, owner_line};
 use crate::{Archive, ArchiveError, ArchiveFuture, ObjectStore, Page, StoreError, StoreFuture};
 
 const INDEX: &str = "timelines/index/";
+/// The search for timelines without an index ends so far behind the last one with points.
+const EMPTY_TIMELINES_MAX: u64 = 16;
 
 /// The timelines that a store has.
 pub struct Timelines {
     store: Arc<dyn ObjectStore>,
     /// Their numbers, in ascending order. The first is always 1.
     pub numbers: Vec<u64>,
+    /// The numbers that need no new index.
+    indexed: Vec<u64>,
 }
 
 /// The objects below a folder of another store.
@@ -29,14 +33,29 @@ struct SubStore {
 }
 
 impl Timelines {
-    /// Lists the timelines.
+    /// Lists the timelines. One that has lost its index counts if it has points; without any, its start may have failed.
     pub fn list(store: Arc<dyn ObjectStore>) -> ArchiveFuture<'static, Self> {
         Box::pin(async move {
             let listed = store.list_all(INDEX, None).await?;
             let later = listed.iter().filter_map(|it| it.name.strip_prefix(INDEX)?.parse().ok());
             let mut numbers = Vec::from_iter(later.filter(|it| *it > 1).chain([1]));
             numbers.sort_unstable();
-            Ok(Timelines { store, numbers })
+            let mut found = Timelines { store, indexed: numbers.clone(), numbers };
+            let mut number = found.newest();
+            while number < found.newest().saturating_add(EMPTY_TIMELINES_MAX) {
+                number += 1;
+                let part = store_of(found.store.clone(), number);
+                match part.get(OWNER).await {
+                    Ok(_) => {}
+                    Err(StoreError::NotFound(_)) => break,
+                    Err(error) => return Err(error.into()),
+                }
+                let page = part.list(POINTS, None).await?;
+                if page.objects.iter().any(|it| number_in(&it.name).is_some()) {
+                    found.numbers.push(number);
+                }
+            }
+            Ok(found)
         })
     }
 
@@ -45,15 +64,22 @@ impl Timelines {
         self.numbers.last().copied().unwrap_or(1)
     }
 
-    /// Opens one of the timelines.
+    pub(crate) fn lacks_index(&self, timeline: u64) -> bool {
+        !self.indexed.contains(&timeline)
+    }
+
+    /// Opens one of the timelines, even if it has lost its index.
     pub fn open(&self, timeline: u64) -> ArchiveFuture<'_, Archive> {
         Box::pin(async move {
-            if !self.numbers.contains(&timeline) {
-                let newest = self.newest();
-                let why = format!("the archive has no timeline {timeline}; the newest is {newest}");
-                return Err(ArchiveError::Refused(why));
+            match Archive::open(store_of(self.store.clone(), timeline)).await {
+                Err(ArchiveError::NoArchive) if !self.numbers.contains(&timeline) => {
+                    let newest = self.newest();
+                    let why =
+                        format!("the archive has no timeline {timeline}; the newest is {newest}");
+                    Err(ArchiveError::Refused(why))
+                }
+                opened => opened,
             }
-            Archive::open(store_of(self.store.clone(), timeline)).await
         })
     }
 
@@ -68,6 +94,20 @@ impl Timelines {
             ))),
             claimed => Ok(claimed.map(|()| number)?),
         }
+    }
+}
+
+/// Writes the index of a timeline that the cluster has begun earlier, unless the store still has it.
+pub(crate) async fn renew_index(
+    store: Arc<dyn ObjectStore>,
+    timeline: u64,
+    id: u64,
+) -> Result<(), StoreError> {
+    let (name, line) =
+        (format!("{INDEX}{timeline}"), format!("quorate-timeline {id:016x} again\n"));
+    match store.put_if_absent(&name, line.into()).await {
+        Err(StoreError::AlreadyExists(_)) => Ok(()),
+        written => written,
     }
 }
 

@@ -4,12 +4,15 @@
 
 use std::time::Duration;
 
+use futures_util::future::join;
 use quorate_core::SortedSet;
 
 use super::ArchiveLeader;
+use crate::format::point_name;
 use crate::inventory::Inventory;
+use crate::timelines::renew_index;
 use crate::upload::{no_answer, time_for};
-use crate::{ArchiveError, Timelines};
+use crate::{Archive, ArchiveError, StoreError, Timelines};
 
 /// The pause between two passes, unless the retention is short.
 const PAUSE_MS_MAX: u64 = 60_000;
@@ -34,7 +37,7 @@ impl ArchiveLeader<'_> {
         }
         if self.losses.inventory.is_done() {
             if node.uptime() >= self.losses.due_at && !node.mutants().has("ignores_lost_objects") {
-                self.begin_pass().await?;
+                self.begin_pass(&archive).await?;
             }
             return Ok(());
         }
@@ -59,11 +62,25 @@ impl ArchiveLeader<'_> {
         }
     }
 
-    /// A restore reads the newest timeline, so each pass also looks for a later one.
-    async fn begin_pass(&mut self) -> Result<(), ArchiveError> {
-        let listing = Timelines::list(self.local.whole_store(self.settings)?);
-        let newest = self.node.timeout(time_for(0), listing).await.ok_or_else(no_answer)??.newest();
-        self.local.state().progress.newest_timeline = newest;
+    /// A restore reads the highest point of the newest timeline, so each pass also looks for later ones.
+    async fn begin_pass(&mut self, archive: &Archive) -> Result<(), ArchiveError> {
+        let (node, store) = (self.node, self.local.whole_store(self.settings)?);
+        let (timeline, own) = (self.settings.timeline(), self.tracks.point.head.number);
+        let listings = join(Timelines::list(store.clone()), archive.highest_number(own));
+        let (timelines, highest) =
+            node.timeout(time_for(0), listings).await.ok_or_else(no_answer)?;
+        let (timelines, highest) = (timelines?, highest?.unwrap_or(0));
+        self.local.state().progress.newest_timeline = timelines.newest();
+        if highest > own {
+            // With this error the leader begins again, and so goes on behind that point or stops.
+            return Err(StoreError::AlreadyExists(point_name(highest)).into());
+        }
+        // A store without points may be a folder whose mount is gone.
+        if highest > 0 && timelines.lacks_index(timeline) {
+            tracing::warn!(timeline, "the store has lost the timeline's index; writing it again");
+            let write = renew_index(store, timeline, node.random());
+            node.timeout(time_for(0), write).await.ok_or_else(no_answer)??;
+        }
         self.losses = LossSearch {
             inventory: Inventory::of(&self.tracks.point),
             due_at: self.node.uptime() + self.pause_between_passes(),

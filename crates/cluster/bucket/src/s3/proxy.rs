@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -86,7 +87,13 @@ impl Proxy {
     }
 
     /// A connection that the proxy passes on to HOST:PORT (RFC 9110, section 9.3.6).
-    pub(super) async fn tunnel(&self, target: &str) -> io::Result<TcpStream> {
+    ///
+    /// A busy proxy sets `is_reached`, so that commands wait for it as for a busy store.
+    pub(super) async fn tunnel(
+        &self,
+        target: &str,
+        is_reached: &AtomicBool,
+    ) -> io::Result<TcpStream> {
         let (mut stream, mut head) = (self.connect().await?, Vec::new());
         let login = self.login.as_ref().map(|it| format!("proxy-authorization: {it}\r\n"));
         let login = login.unwrap_or_default();
@@ -97,6 +104,9 @@ impl Proxy {
             head.push(stream.read_u8().await?);
         }
         let status = String::from_utf8_lossy(&head).split(' ').nth(1).map(str::parse::<u16>);
+        if matches!(status, Some(Ok(429 | 503))) {
+            is_reached.store(true, Ordering::Relaxed);
+        }
         let answer = match status {
             Some(Ok(200..300)) => return Ok(stream),
             Some(Ok(407)) => "407; check the login in HTTPS_PROXY".into(),

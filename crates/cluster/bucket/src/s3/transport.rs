@@ -118,7 +118,7 @@ impl Transport {
         let tcp = match proxy {
             None => TcpStream::connect(format!("{host}:{port}")).await?,
             Some(proxy) if is_plain => proxy.connect().await?,
-            Some(proxy) => proxy.tunnel(&format!("{host}:{port}")).await?,
+            Some(proxy) => proxy.tunnel(&format!("{host}:{port}"), &self.is_reached).await?,
         };
         tcp.set_nodelay(true)?;
         let stream =

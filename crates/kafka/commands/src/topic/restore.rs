@@ -4,6 +4,7 @@
 //! producers until it is whole, and a second run goes on where the first has ended.
 
 use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_command::endpoints::EndpointArgs;
 use quorate_command::error::CliError;
@@ -23,7 +24,7 @@ use quorate_multiraft::directory::Directory;
 use quorate_multiraft::{Model, Opened};
 use quorate_quoting::printable;
 
-use super::committed::CommittedRecords;
+use super::committed::{CommittedRecords, headers};
 use super::follow::Fault;
 use super::{DELETE, TOPIC_RESOURCE, configs, name_and_value};
 use crate::brokers::{Brokers, KafkaArgs, RetryPacer, TIMEOUT_MS, check_message, no_leader};
@@ -31,6 +32,8 @@ use crate::brokers::{Brokers, KafkaArgs, RetryPacer, TIMEOUT_MS, check_message, 
 /// The start of [`FOLLOWS_CONFIG`] in a topic that is being restored.
 const ORIGIN_PREFIX: &str = "backup/";
 const PIECE_BYTES: u32 = 2 << 20;
+/// The default of `retention.ms`.
+const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 
 /// The restore of one topic.
 pub struct TopicRestore {
@@ -90,6 +93,12 @@ impl TopicRestore {
             is_vital(name) || (topic.settings.contains_key(name) && !name.starts_with("quorate."))
         });
         settings.extend(given);
+        if has_expired_records(&partitions, &settings) {
+            eprintln!(
+                "warning: some records are past the topic's retention, so the cluster may soon delete them; to keep them, \
+                 restore with --topic-config retention.ms=-1"
+            );
+        }
         settings.insert(FOLLOWS_CONFIG.into(), origin.clone());
         runtime.block_on(async {
             self.create(&mut brokers, partitions.len(), topic.replicas, settings).await?;
@@ -235,6 +244,23 @@ pub(crate) fn open<M: Model<Options = Mutants>>(
         _ => Err(CliError::not_done("an unpacked shard cannot be read, so nothing was written; check the disk of --scratch-dir")),
     });
     states.collect()
+}
+
+/// Whether the first batch of a partition is older than the retention. The copy reports a batch that cannot be read.
+fn has_expired_records(partitions: &[Partition], settings: &BTreeMap<String, String>) -> bool {
+    let retention_ms =
+        settings.get("retention.ms").and_then(|it| it.parse().ok()).unwrap_or(DEFAULT_RETENTION_MS);
+    if retention_ms < 0 || settings.get("cleanup.policy").is_some_and(|it| !it.contains("delete")) {
+        return false;
+    }
+    let now_ms =
+        SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
+    let expired = 0..now_ms - retention_ms;
+    partitions.iter().any(|partition| {
+        let found = partition.records(partition.start_offset(), 1).stable().read_committed(1, true);
+        let data = PartitionData { records: found.ok().map(|it| it.0), ..Default::default() };
+        headers(&data).any(|it| expired.contains(&it.max_timestamp))
+    })
 }
 
 /// The next committed records from an offset on.
