@@ -29,7 +29,8 @@ from matrix_rules import (
 from matrix_transports import classify, post, request
 
 # The types that take HTTP requests. Another one has routes that no list here finds. `test_agent.py` covers `HostAgent`.
-ROUTERS = ("Console", "Endpoints", "EtcdService", "HostAgent", "Service")
+# While root hangs, `Refuser` gives every caller the same refusal. tests/operations/test_lone_node.py has that case.
+ROUTERS = ("Console", "Endpoints", "EtcdService", "HostAgent", "Refuser", "Service")
 ENDPOINTS = ("health", "livez", "readyz", "version", "metrics")
 ANONYMOUS_TOKEN = "00000000-0000-0000-0000-000000000002"
 CONSUL = {
