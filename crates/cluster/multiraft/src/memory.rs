@@ -171,7 +171,9 @@ impl MemoryAccount {
         let has_room = used < limit
             || (has_priority && used - limit < limit / 4)
             || self.unflushed.bytes + entry_bytes <= limit / 4 / self.holders().max(8)
-            || (self.unflushed.bytes == 0 && waited >= 2 * STARVED_TICKS && used / 4 < limit);
+            || (self.unflushed.bytes == 0
+                && waited >= 2 * STARVED_TICKS
+                && used / 4 < with_excess(limit, entry_bytes));
         let awaits_merge =
             self.has_large_merge && entry_bytes >= LONG_ENTRY_BYTES && waited < MERGE_TICKS_MAX;
         let is_admitted = !self.can_flush || (has_room && !awaits_merge);
@@ -228,12 +230,10 @@ impl MemoryAccount {
 
     /// Whether a follower must take no entry of this size until its flush has ended.
     ///
-    /// A leader can exceed the limit by its unreported growth and one entry. A follower that took no more than its leader between
-    /// two flushes would never catch up.
+    /// A follower that took no more than its leader between two flushes would never catch up.
     pub(crate) fn is_overrun(&self, entry_bytes: usize) -> bool {
         let (used, limit) = self.unflushed.usage();
-        let excess = REPORT_BYTES + 2 * entry_bytes.min(LONG_ENTRY_BYTES);
-        used / 3 > limit.saturating_add(excess) && self.wants_flush(true)
+        used / 3 > with_excess(limit, entry_bytes) && self.wants_flush(true)
     }
 
     /// The room for kept entries. Entries that no follower lacks get a small part, and those of idle replicas a smaller one.
@@ -264,6 +264,11 @@ impl MemoryAccount {
     pub(crate) fn keeps_too_much(&self) -> bool {
         self.can_flush && self.kept.bytes > self.kept_room(true).spare_bytes
     }
+}
+
+/// What a leader can hold: it exceeds the limit by its unreported growth and one entry.
+fn with_excess(limit: usize, entry_bytes: usize) -> usize {
+    limit.saturating_add(REPORT_BYTES + 2 * entry_bytes.min(LONG_ENTRY_BYTES))
 }
 
 #[cfg(test)]
