@@ -325,6 +325,10 @@ pub(crate) fn run(
         config.level = level;
         if let Addition::Kafka(topics) | Addition::Everything(topics) = addition {
             topics.configure(config);
+            if setting.is_calm {
+                // Memory for less than one record is an overload, under which requests rightly time out without any stop.
+                crate::slots::limit_memory_for(seed, topics.scale, config);
+            }
         }
         if let Addition::Archive = addition {
             ArchiveTrial::configure(seed, config);
