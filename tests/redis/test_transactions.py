@@ -58,7 +58,9 @@ def test_a_transaction_that_visits_more_than_a_million_elements_happens_once(cli
     client.ask("SADD", "{t}set", *range(10_000))
     reply = transact(client, [("INCR", "{t}n"), *[("SDIFFSTORE", "{t}none", "{t}set", "{t}set")] * 120])
     assert reply == [1, *[0] * 120]
-    assert client.ask("GET", "{t}n") == b"1"
+    # The reply comes before the shard has applied the writes, and a wait for their lock has a time limit.
+    replies = (client.ask("GET", "{t}n") for _ in range(45))
+    assert next(it for it in replies if not (isinstance(it, Error) and it.text.startswith("TRYAGAIN"))) == b"1"
 
 
 def test_long_reads_between_writes_see_the_writes_before_them(client):

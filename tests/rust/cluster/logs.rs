@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// Reads a log until it is complete, and returns it.
-pub fn await_log(read: &dyn Fn() -> String, is_complete: &dyn Fn(&str) -> bool) -> String {
+pub(crate) fn await_log(read: &dyn Fn() -> String, is_complete: &dyn Fn(&str) -> bool) -> String {
     let deadline = Instant::now() + WITHIN;
     loop {
         let log = read();
@@ -18,6 +18,6 @@ pub fn await_log(read: &dyn Fn() -> String, is_complete: &dyn Fn(&str) -> bool) 
 }
 
 /// Reads a log until it has some words, and returns it.
-pub fn await_words(read: &dyn Fn() -> String, words: &str) -> String {
+pub(crate) fn await_words(read: &dyn Fn() -> String, words: &str) -> String {
     await_log(read, &|log| log.contains(words))
 }
