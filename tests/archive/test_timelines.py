@@ -5,21 +5,12 @@ import os
 import shutil
 
 import pytest
-from clusters import http, node_ports
-from nodes import Node
+from clusters import http
 from restore_points import archive_to_folder, next_point, restore_point
 from restoring import at, etcd, redis, run
 from rollbacks import REDIS, await_check, await_stop, roll_back, snapshot_volumes, start, status, write, written
 
 LARGE_BYTES = 500_000
-
-
-def start_clone(cluster, copies):
-    """Starts a lone node on the copy of its disk, at other ports."""
-    clone = Node(cluster.binary, 0, node_ports(1), copies, None, REDIS, {})
-    cluster.cleanup.callback(clone.kill)
-    cluster.await_ready(clone)
-    return clone
 
 
 @pytest.mark.parametrize("count", [1, pytest.param(3, marks=pytest.mark.full)])
@@ -133,7 +124,7 @@ def test_a_clone_leaves_the_archive_to_the_original(cluster, is_idle):
     if not is_idle:
         write(cluster, "original")
         next_point(cluster, archive)
-    clone = start_clone(cluster, copies)
+    clone = cluster.start_clone(copies, REDIS)
     redis(cluster, clone).ask("SET", "clone", "clone")
     await_stop(cluster, clone)
     write(cluster, "original")

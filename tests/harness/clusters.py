@@ -159,6 +159,13 @@ class Cluster:
         port = free_base_port(1)
         return self.cleanup.enter_context(running(redis_8(port, self.directory), port, self.directory / "redis-8.log"))
 
+    def start_clone(self, copies: Path, arguments: Sequence[str]) -> Node:
+        """Starts a lone node on the copy of its disk, at other ports. It is not among `nodes`."""
+        clone = Node(self.binary, 0, node_ports(1), copies, None, arguments, {})
+        self.cleanup.callback(clone.kill)
+        self.await_ready(clone)
+        return clone
+
     def close(self) -> None:
         """Ends all processes and prints the end of each log, which pytest shows if the test has failed."""
         self.cleanup.close()
