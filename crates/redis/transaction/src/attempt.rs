@@ -91,9 +91,9 @@ pub(crate) struct Attempt<'a, C> {
     pub(crate) copies: Option<Permit>,
     /// The memory of the replies that are kept.
     held_bytes: usize,
-    /// The reservation for long replies, and its size. Only a transaction with a script has one.
+    /// The reservation for replies that come in pages, and its size. Only a transaction with a script has one.
     pub(crate) memory: Option<Box<dyn ScriptMemory>>,
-    pub(crate) reserved_bytes: usize,
+    pub(crate) paged_bytes: usize,
     /// How many entries with writes the participants have logged before their last ones.
     logged_parts: AtomicU32,
     /// The participant that publishes. One shard keeps the messages in order.
@@ -160,7 +160,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             copies: None,
             held_bytes: 0,
             memory: plan.has_script.then(|| cluster.script_memory()).flatten(),
-            reserved_bytes: 0,
+            paged_bytes: 0,
             logged_parts: AtomicU32::new(0),
             publisher: None,
             last_ticket: Ticket::default(),
@@ -331,18 +331,11 @@ impl<'a, C: Cluster> Attempt<'a, C> {
     /// Counts a reply that is kept.
     pub(crate) fn hold(&mut self, reply: &Reply) -> Result<(), Stop> {
         self.held_bytes += memory_of(reply);
-        let excess = self.held_bytes.saturating_sub(HELD_BYTES_MAX);
-        if excess <= self.reserved_bytes {
-            return Ok(());
-        }
-        let Some(memory) = &mut self.memory else {
-            return Err(Stop::Reply(Reply::Refused(Refusal::AnswerTooLong)));
+        let (bytes_max, refusal) = match &self.memory {
+            Some(memory) => (HELD_BYTES_MAX + memory.bytes_max(), Refusal::ScriptMemory),
+            None => (HELD_BYTES_MAX, Refusal::AnswerTooLong),
         };
-        if excess > memory.bytes_max() || !memory.resize(excess) {
-            return Err(Stop::Reply(Reply::Refused(Refusal::ScriptMemory)));
-        }
-        self.reserved_bytes = excess;
-        Ok(())
+        if self.held_bytes > bytes_max { Err(Stop::Reply(Reply::Refused(refusal))) } else { Ok(()) }
     }
 
     /// Whether the participants will take a while to apply the writes.

@@ -17,11 +17,11 @@ impl<C: Cluster> Attempt<'_, C> {
         bytes: usize,
     ) -> Result<Reply, Stop> {
         // The reservation is for the longest reply, and lasts until the attempt ends. A command may have a shorter one anyway.
-        if bytes > self.reserved_bytes.max(LARGE_TOTAL_BYTES_MAX) {
+        if bytes > self.paged_bytes.max(LARGE_TOTAL_BYTES_MAX) {
             if !self.memory.as_mut().is_some_and(|memory| memory.resize(bytes)) {
                 return Err(Stop::Reply(Reply::Refused(Refusal::ScriptMemory)));
             }
-            self.reserved_bytes = bytes;
+            self.paged_bytes = bytes;
         }
         let mut encoded = BytesMut::with_capacity(bytes);
         while encoded.len() < bytes {
