@@ -189,7 +189,7 @@ impl<M: Model> Shards<M> {
         loop {
             match self.events.pop_front()? {
                 Event::Request { group, origin, ref command }
-                    if !self.can_serve(group, M::access(command)) =>
+                    if !self.may_take(group, M::access(command), cx.host) =>
                 {
                     self.answer(group, origin, Err(Failure::Unavailable), cx);
                 }

@@ -48,6 +48,18 @@ impl<M: Model> Shards<M> {
         })
     }
 
+    /// The same for a request of the router, whose sender repeats it after a refusal.
+    ///
+    /// A leader that hands a shard over in order to leave it takes no write, because it may never learn the outcome.
+    pub(crate) fn may_take(&self, group: GroupId, access: Access, host: &Host) -> bool {
+        let me = self.config.raft.me;
+        let is_leaving = || {
+            self.get(group).is_some_and(|it| it.raft.is_transferring_leadership())
+                && host.directory().shard(group).is_some_and(|it| it.nodes().all(|node| node != me))
+        };
+        self.can_serve(group, access) && !(access == Access::Write && is_leaving())
+    }
+
     /// Gives a request an id, to be answered with [`Shards::finish`]. Requests must be proposed in the order of their ids.
     pub fn accept(&mut self, group: GroupId, origin: Origin<M::Purpose>) -> RequestId {
         self.router.last_accepted += 1;

@@ -260,3 +260,9 @@ fn planned_stops_in_a_row_do_not_hold_publishers_up() {
     let plan = Plan::of(&replay, &Suite::Kafka.bounds(replay.seed));
     Suite::Kafka.run(&plan, false).result.unwrap_or_else(|failure| panic!("{failure}"));
 }
+
+/// A coordinator's leader is asked to write while it hands over a shard that moves away.
+#[test]
+fn a_leader_that_leaves_its_shard_takes_no_write() {
+    Suite::Kafka.run_seed(1_650_703_195_791).result.unwrap_or_else(|failure| panic!("{failure}"));
+}
