@@ -326,7 +326,7 @@ pub(crate) fn run(
         if let Addition::Kafka(topics) | Addition::Everything(topics) = addition {
             topics.configure(config);
             if setting.is_calm {
-                // Memory for less than one record is an overload, under which requests rightly time out without any stop.
+                // With memory for less than one record, requests can time out while they wait for flushes.
                 crate::slots::limit_memory_for(seed, topics.scale, config);
             }
         }
