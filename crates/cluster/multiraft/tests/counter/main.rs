@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorate_core::{Mutants, NodeId};
 use quorate_multiraft::{Config, EventLoop, router};
 use quorate_raft as raft;
-use quorate_sim::{Bounds, Plan, RecordDisk, Simulation};
+use quorate_sim::{Bounds, Plan, Ppm, RecordDisk, Simulation};
 
 use disk::{Disk, Outage};
 use losses::Losses;
@@ -118,15 +118,23 @@ fn a_replica_that_was_at_rest_tries_again_after_an_outage() {
 
 #[test]
 fn a_lone_replica_that_comes_back_is_not_taken_for_the_one_that_left() {
-    let run = |seed, mutants| {
-        run(Plan::draw(seed, &Bounds { nodes: 2, ..bounds() }), mutants, Scenario::LoneMoves)
+    let bounds = Bounds { nodes: 2, ..bounds() };
+    let with_late_answers = |seed, mutants| {
+        let safety = Duration::from_secs(40);
+        let mut plan = Plan::calm(seed, &Bounds { safety, ..bounds.clone() });
+        let network = &mut plan.mix.network;
+        (network.spike, network.duplicate) = (Ppm::percent(20), Ppm::percent(80));
+        network.spike_delay = Duration::from_millis(300)..Duration::from_secs(3);
+        run(plan, mutants, Scenario::LoneMoves)
     };
-    // Few seeds have such a late answer. The search begins at the one that last had it.
-    let caught =
-        (1_434..3_000).find(|seed| run(*seed, Mutants::only("promotes_a_former_replica")).is_err());
-    let caught = caught.expect("the mutant is caught");
-    println!("promotes_a_former_replica: seed {caught}");
-    sum((0..20).chain([caught]).map(|seed| run(seed, Mutants::NONE)));
+    let caught = (0..300).find(|seed| {
+        with_late_answers(*seed, Mutants::only("promotes_a_former_replica"))
+            .is_err_and(|failure| failure.contains("does not know it"))
+    });
+    sum((0..10)
+        .chain([caught.expect("the mutant is caught")])
+        .map(|seed| with_late_answers(seed, Mutants::NONE)));
+    sum((0..20).map(|seed| run(Plan::draw(seed, &bounds), Mutants::NONE, Scenario::LoneMoves)));
 }
 
 #[test]

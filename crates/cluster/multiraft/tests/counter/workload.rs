@@ -107,6 +107,10 @@ impl Counters {
             }
             _ => None,
         };
+        if self.scenario == Scenario::LoneMoves && next.is_some() && clients.rng().below(3) == 0 {
+            // Only late answers can then suggest that the new replica has caught up.
+            clients.inflict(Fault::OneWay { unheard: vec![from], lasts: Duration::from_secs(1) });
+        }
         next.into_iter().for_each(|next| self.directory = next);
         let (directory_version, directory) =
             (self.directory.version, self.directory.clone().into());
@@ -128,6 +132,22 @@ impl Counters {
             bits.sent |= amount;
             self.open.insert(id, Open { counter, amount, seen_before: bits.seen });
         }
+    }
+
+    /// Checks that no leader has given a vote to a node that does not know it is a member. It could not vote for the next leader.
+    fn check_voters(&self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+        for group in self.directory.placed().map(|it| it.group()) {
+            let replicas = cluster.live().filter_map(|(_, node)| node.counters.get(group));
+            for leader in replicas.filter(|it| it.raft.is_leader()) {
+                for voter in leader.raft.membership().voters().iter() {
+                    let replica = cluster.state(*voter).and_then(|it| it.counters.get(group));
+                    if replica.is_none_or(|it| it.raft.membership().get(*voter).is_none()) {
+                        return Err(format!("{voter} has a vote in {group}, and does not know it"));
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Checks that each node has just the wanted replicas, that they hold all writes, and that all nodes know each leader.
@@ -244,7 +264,10 @@ impl Workload<Node> for Counters {
         self.tally.crashes += 1;
     }
 
-    fn invariant(&mut self, _: NodeId, _: &Cluster<'_, Node>) -> Result<(), String> {
+    fn invariant(&mut self, _: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+        if self.scenario == Scenario::LoneMoves && self.tally.crashes == 0 {
+            self.check_voters(cluster)?;
+        }
         self.wrong.take().map_or(Ok(()), Err)
     }
 
