@@ -11,7 +11,6 @@ import pytest
 from clusters import http
 from disks import flip_a_bit, in_loops
 from doctor_findings import await_findings
-from earlier_volumes import HOLDS_IDENTITY
 from half_broken import HANGS, SlowDisks
 from kafka_protocol import batch, batches
 from nodes import ask
@@ -180,7 +179,7 @@ def test_another_node_passes_the_refusal_on_and_a_write_across_shards_is_refused
 def damaged_etcd_keys(cluster, flags=(), environment=lambda _: {}):
     """A node whose store is damaged around key:050, and the values that it was given."""
     (node,) = cluster.start(1, flags, environment)
-    if flags:
+    if "--shards" in flags:
         await_ranges(cluster, node, 1, 1)
     values = dict(list(VALUES.items())[:100])
     etcd(cluster, node, "kv/txn", success=[{"request_put": {"key": b64(key), "value": b64(it.decode())}} for key, it in values.items()])
@@ -234,11 +233,13 @@ def test_etcds_store_refuses_its_damaged_keys_and_serves_the_rest(cluster, flags
 
 def test_a_crash_before_the_withdrawal_of_a_write_costs_only_that_write(cluster, tmp_path):
     disks = SlowDisks(tmp_path)
-    node, _ = damaged_etcd_keys(cluster, environment=disks.environment)
-    cluster.until("the level has risen", lambda: HOLDS_IDENTITY in node.log.read_text())
+    node, _ = damaged_etcd_keys(cluster, ("--snapshot-count", "20"), disks.environment)
+    cluster.until("the level has risen", lambda: node.metric("quorate_feature_level ") >= 21)
     cluster.until("the damage is met", lambda: put_code(node, "key:050") == DATA_LOSS)
-    assert put_code(node, "later", VALUES["key:399"].decode()) == 0
-    cluster.until("the store is flushed since", lambda: has_flushed(node, VALUES["key:399"][:20]))
+    # The tick of the first flush may be the one at which the store begins to confirm its entries.
+    for value in (VALUES["key:398"], VALUES["key:399"]):
+        assert [put_code(node, "later", value.decode()) for _ in range(20)] == [0] * 20
+        cluster.until("the store is flushed since", lambda value=value: has_flushed(node, value[:20]))
     assert put_code(node, "key:000") == 0
     with ThreadPoolExecutor() as pool, disks.slow(node, HANGS, "/log/"):
         pool.submit(put_code, node, "key:050", "in flight")
