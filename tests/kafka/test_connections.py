@@ -81,7 +81,7 @@ def test_a_busy_partition_refuses_no_batch_that_a_later_one_could_overtake(clust
     codec = Codec("Produce", 9)
     frame = codec.encode(0, request)
     for node in followers:
-        node.process.send_signal(signal.SIGSTOP)
+        node.pause()
     producer.send_frame(frame)
     # The pause only makes an overload likely. The verdict also holds without one, and if the leader changes.
     time.sleep(0.4)

@@ -121,8 +121,7 @@ def test_a_copy_that_went_wrong_in_a_pause_is_refused(cluster):
     (other, old), (new,) = start_source(cluster), cluster.start_kafka(1)
     scenario, data, earlier = Scenario(cluster, new, old.kafka_port), old.flags["--data-dir"], cluster.directory / "earlier"
     scenario.source.create_topic("paused")
-    old.process.send_signal(signal.SIGSTOP)
-    os.waitpid(old.process.pid, os.WUNTRACED)
+    old.pause()
     shutil.copytree(data, earlier)
     old.process.send_signal(signal.SIGCONT)
     scenario.write("paused", "lost=1")

@@ -66,7 +66,7 @@ def test_one_snapshot_is_enough_with_writes_at_a_third_of_the_transfer_rate(clus
         assert snapshots <= 1, f"another snapshot began after {writer.mib - STREAM_MIB} MiB of writes"
         if due_mib() == writer.mib:
             break
-        follower.process.send_signal(signal.SIGSTOP)
+        follower.pause()
         writer.write_up_to(due_mib())
         follower.process.send_signal(signal.SIGCONT)
     assert snapshots == 1

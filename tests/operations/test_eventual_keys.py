@@ -77,7 +77,7 @@ def test_a_backup_waits_for_a_slow_member_and_does_not_count_on_one_that_is_refi
     write(cluster, VALUES)
     await_settled(cluster)
     save = ["snapshot", "save", cluster.directory / "backup", "--json", *at(first)]
-    second.process.send_signal(signal.SIGSTOP)
+    second.pause()
     threading.Timer(5, second.process.send_signal, [signal.SIGCONT]).start()
     third.kill()
     saved = json.loads(run(cluster, *save).stdout)

@@ -113,7 +113,7 @@ def test_sleeping_shards_are_well_until_their_nodes_hang(cluster):
     cluster.until("all is well", lambda: is_well(first, ["redis"]))
 
     # A stopped process closes no connection.
-    third.process.send_signal(signal.SIGSTOP)
+    third.pause()
     warning = f"warning: under-replicated shards of redis: {', '.join(map(str, ids))} (no working replica on n3)\n"
 
     def warns():
@@ -123,7 +123,7 @@ def test_sleeping_shards_are_well_until_their_nodes_hang(cluster):
     cluster.until("health passes with a warning", warns)
     cluster.until("CLUSTER INFO counts them", lambda: fields(first, "CLUSTER", "INFO").get("shards_under_replicated") == "3")
 
-    second.process.send_signal(signal.SIGSTOP)
+    second.pause()
     cluster.until("the last node sees the outage", lambda: in_state(first, "unavailable") == {"redis": ids})
     cluster.until("INFO counts them", lambda: fields(first, "INFO").get("shards_unavailable") == "3")
     assert fields(first, "CLUSTER", "INFO")["cluster_slots_ok"] == "0"

@@ -86,7 +86,7 @@ def test_a_hung_disk_is_named_without_the_loop_that_hangs(cluster, tmp_path):
         assert [it["kind"] for it in json.loads(run(cluster, "doctor", "--json", endpoint, code=1).stdout)] == ["disk-hung"]
     cluster.await_ready(node)
     await_findings(cluster.binary, node, {})
-    node.process.send_signal(signal.SIGSTOP)
+    node.pause()
     silent = run(cluster, "doctor", endpoint, "--timeout=1", code=1).stdout
     node.process.send_signal(signal.SIGCONT)
     assert "takes connections, but none answers" in silent and node.stop() == 0

@@ -74,7 +74,7 @@ def a_log_is_damaged(nodes: list[Node]) -> None:
     wait_until(nodes, "the log is set aside", (data_of(nodes[1]) / "loop-2" / "corrupt-1").exists)
     # Until then, the loss of another disk would leave these shards without a majority.
     wait_until(nodes, "n2 has its votes", lambda: http(nodes[1], "/readyz")[0] == 200)
-    nodes[2].process.send_signal(signal.SIGSTOP)
+    nodes[2].pause()
     wait_until(nodes, "n1 and n2 are a majority", lambda: isinstance(ask(nodes[0], "DBSIZE"), int))
     nodes[2].process.send_signal(signal.SIGCONT)
 

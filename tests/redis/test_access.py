@@ -179,7 +179,7 @@ def test_an_export_is_cut_off(cluster: Cluster) -> None:
 def test_a_node_that_missed_the_deletion_serves_nothing_though_the_name_exists_again(cluster: Cluster) -> None:
     first, _, paused = start(cluster, 3)
     ann, root = log_in(cluster, "ann", paused), log_in(cluster, "root", paused)
-    paused.process.send_signal(signal.SIGSTOP)
+    paused.pause()
     log_in(cluster, "root", first)
     administer(cluster, "user", "delete", "ann")
     add_user(cluster, "ann")

@@ -87,7 +87,7 @@ def test_pipelines_that_arrive_together_share_a_transaction_and_get_their_own_re
     assert clients[0].ask("MGET", *"abcd") == [None] * 4 and all(client.ask("PING") for client in clients)
     for command in "INCRBY", "GET":
         before = attempts(clients[0])
-        node.process.send_signal(signal.SIGSTOP)
+        node.pause()
         for number, client in enumerate(clients):
             amount = [number] if command == "INCRBY" else []
             client.socket.sendall(b"".join(encode(command, f"{{{tag}}}{number}", *amount) for tag in "abcd"))

@@ -83,7 +83,7 @@ def test_only_the_subscribers_of_a_missed_message_are_closed(cluster):
     leader, paused, _ = first_leader(cluster)
     publisher = cluster.connect(leader)
     small, large = (subscriber_at(cluster, paused, ("SUBSCRIBE", channel)) for channel in ("small", "large"))
-    paused.process.send_signal(signal.SIGSTOP)
+    paused.pause()
     # The answer comes when the leader has given up on the node.
     assert publisher.ask("PUBLISH", "small", "before") == 1
     assert publisher.pipeline([("PUBLISH", "large", "x" * 3_000_000), ("PUBLISH", "small", "after")]) == [0, 0]
@@ -98,7 +98,7 @@ def test_a_replay_gives_a_new_subscriber_no_earlier_message(cluster):
     leader, paused, _ = first_leader(cluster)
     publisher, old = cluster.connect(leader), subscriber_at(cluster, paused, ("SUBSCRIBE", "news"))
     new = {channel: subscriber_at(cluster, paused) for channel in ("news", "other")}
-    paused.process.send_signal(signal.SIGSTOP)
+    paused.pause()
     assert publisher.ask("PUBLISH", "news", "first") == 1
     # The replay needs two deliveries.
     earlier = [("news", "x" * 4_500_000), ("news", "earlier"), ("other", "earlier")]

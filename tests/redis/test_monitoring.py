@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import signal
 import subprocess
 import threading
 import time
@@ -347,7 +346,7 @@ def test_each_node_counts_and_pauses_its_own_clients_and_answers_alone(cluster):
     assert paused.read() == [b"list", b"y"]
 
     for node in others:
-        node.process.send_signal(signal.SIGSTOP)
+        node.pause()
     text = one.admin.ask("INFO")
     assert b"keyspace_hits:1\r\n" in text
     assert b"shards_not_counted:4\r\n" in text

@@ -25,7 +25,7 @@ def test_a_message_waits_for_a_subscription_behind_one_that_a_shard_delays(clust
     gateway = next((node for node in nodes if node.member_id() == first), nodes[0])
     victim = next(node for node in nodes if node is not gateway)
     subscriber, publisher = cluster.connect(gateway), cluster.connect(gateway)
-    victim.process.send_signal(signal.SIGSTOP)
+    victim.pause()
     subscriber.send("SUBSCRIBE", "first")
     # The node has read that by the time it answers another client.
     assert ask(gateway, "PING")

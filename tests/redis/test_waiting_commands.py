@@ -103,7 +103,7 @@ def test_a_client_that_sends_and_closes_loses_no_command_before_the_one_that_wai
     commands = [["INCR", "{a}free"], ["INCR", "{a}free"], ["INCR", "a"], ["INCR", "{a}free"]]
     assert replies(send(cluster, node, commands, True), commands) == [1, 2, ABANDONED, ABANDONED]
     # These commands share a batch with one that waits.
-    node.process.send_signal(signal.SIGSTOP)
+    node.pause()
     waiter = send(cluster, node, [["INCR", "a"]])
     others = [send(cluster, node, [["INCR", f"{{a}}{number}"]], True) for number in range(8)]
     node.process.send_signal(signal.SIGCONT)
@@ -199,7 +199,7 @@ def test_a_command_does_not_wait_for_a_leader_after_the_end_of_the_input(cluster
     nodes = cluster.start(3)
     leader = leader_of(nodes)
     survivor, other = (node for node in nodes if node is not leader)
-    other.process.send_signal(signal.SIGSTOP)
+    other.pause()
     leader.kill()
     requests = [[["INCR", "a"]], [["INCR", "b"]] * 3, [["APPEND", "c", 1], ["GET", "c"]]]
     sent = [(send(cluster, survivor, request, True), request) for request in requests]

@@ -2,7 +2,6 @@
 
 import json
 import random
-import signal
 import time
 from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
@@ -45,7 +44,7 @@ def test_a_long_entry_causes_no_election_and_a_paused_leader_is_replaced(cluster
     cluster.until("all replicas have the copy", lambda: all(it.metric("quorate_shard_keys") == 2 for it in nodes))
     assert ([topic.epoch(it) for it in range(6)], leader_of(nodes)) == (epochs, leader)
 
-    leader.process.send_signal(signal.SIGSTOP)
+    leader.pause()
     assert redis(cluster, next(it for it in nodes if it is not leader)).ask("SCARD", "{a}copy") == count
 
 

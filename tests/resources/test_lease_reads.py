@@ -26,7 +26,7 @@ def test_reads_need_no_messages_and_a_paused_leader_gives_no_stale_answer(cluste
         other.ask("SET", "key", "new")
         return other.ask("GET", "key") == b"new"
 
-    leader.process.send_signal(signal.SIGSTOP)
+    leader.pause()
     try:
         cluster.until("another node leads", is_written)
     finally:

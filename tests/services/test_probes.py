@@ -192,7 +192,7 @@ def test_another_node_takes_over_from_a_paused_prober(cluster):
     await_statuses(cluster, agents[0], stays="passing", fails="passing")
     before = checks(agents[0])["stays"]
     paused = max(cluster.nodes, key=lambda node: node.metric("quorate_probed_checks"))
-    paused.process.send_signal(signal.SIGSTOP)
+    paused.pause()
     service.statuses["/fails"] = 500
     agent = next(agent for agent in agents if agent.port != paused.port)
     await_statuses(cluster, agent, fails="critical")
