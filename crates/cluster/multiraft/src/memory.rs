@@ -9,7 +9,8 @@
 //! | about three times the limit | Followers drop messages with entries. Their leaders send those again. |
 //!
 //! The limit changes when an entry is applied, but never its effect. A replica that cannot flush neither counts nor waits,
-//! so each wait ends. Followers alone can keep the total above the limit, so a replica that holds very little still goes on.
+//! so each wait ends. Followers alone can keep the total above the limit. So the *proposers*, whose unflushed bytes include
+//! their own proposals, can always hold a quarter of the limit together. A replica that holds very little also goes on.
 //!
 //! After a flush, a replica *keeps* some entries for followers that are behind. Those have a second limit. The
 //! *early* entries of followers, which have overtaken others on their way, count towards it too.
@@ -34,6 +35,8 @@ const MERGE_TICKS_MAX: u32 = 25;
 #[derive(Clone, Debug)]
 pub struct ReplicaMemory {
     unflushed: Arc<Total>,
+    /// The unflushed bytes of proposers. Its limit is their reserve.
+    proposed: Arc<Total>,
     kept: Arc<Total>,
     /// The backlogs of all event loops. Their limit is in Raft's settings.
     backlogs: Arc<Total>,
@@ -63,10 +66,14 @@ pub(crate) struct Part {
 #[derive(Debug)]
 pub(crate) struct MemoryAccount {
     unflushed: Part,
+    /// The same bytes if the replica is a proposer, and otherwise none.
+    proposed: Part,
     kept: Part,
     early: Part,
     /// The memory of all entries that were applied since the start.
     applied_bytes: u64,
+    /// The applied bytes before the last own proposal, until that is flushed.
+    last_proposal: Option<u64>,
     /// The growth that `unflushed` does not show yet.
     unreported_bytes: usize,
     can_flush: bool,
@@ -81,6 +88,7 @@ impl ReplicaMemory {
         let total = |bytes_max| Arc::new(Total { bytes_max, ..Total::default() });
         ReplicaMemory {
             unflushed: total(unflushed_bytes),
+            proposed: total(unflushed_bytes / 4),
             kept: total(kept_bytes),
             backlogs: total(usize::MAX),
             archived: total(kept_bytes),
@@ -107,9 +115,11 @@ impl ReplicaMemory {
     pub(crate) fn account(&self) -> MemoryAccount {
         MemoryAccount {
             unflushed: Part { total: self.unflushed.clone(), bytes: 0 },
+            proposed: Part { total: self.proposed.clone(), bytes: 0 },
             kept: Part { total: self.kept.clone(), bytes: 0 },
             early: Part { total: self.kept.clone(), bytes: 0 },
             applied_bytes: 0,
+            last_proposal: None,
             unreported_bytes: 0,
             can_flush: true,
             has_large_merge: false,
@@ -153,6 +163,16 @@ impl Part {
     fn usage(&self) -> (usize, usize) {
         (self.total.bytes.load(Relaxed), self.total.bytes_max)
     }
+
+    /// How many parts are not empty; at least 1.
+    fn holders(&self) -> usize {
+        self.total.holders.load(Relaxed).max(1)
+    }
+
+    /// Whether this part has an equal share of half of the limit. Once that half is used, at least one part has.
+    fn is_large(&self) -> bool {
+        self.bytes >= self.total.bytes_max / 2 / self.holders()
+    }
 }
 
 impl Drop for Part {
@@ -165,12 +185,14 @@ impl MemoryAccount {
     /// Whether an own proposal of this size may be applied now. Otherwise it waits.
     pub(crate) fn admits(&mut self, entry_bytes: usize) -> bool {
         let ((used, limit), waited) = (self.unflushed.usage(), self.waited_ticks.unwrap_or(0));
+        let (proposed, reserve) = self.proposed.usage();
         // A reserve above the limit keeps busy replicas from starving the others.
         let has_priority =
             self.unflushed.bytes + entry_bytes <= limit / 32 || waited >= STARVED_TICKS;
         let has_room = used < limit
+            || proposed < reserve
             || (has_priority && used - limit < limit / 4)
-            || self.unflushed.bytes + entry_bytes <= limit / 4 / self.holders().max(8)
+            || self.unflushed.bytes + entry_bytes <= limit / 4 / self.unflushed.holders().max(8)
             || (self.unflushed.bytes == 0
                 && waited >= 2 * STARVED_TICKS
                 && used / 4 < with_excess(limit, entry_bytes));
@@ -178,12 +200,16 @@ impl MemoryAccount {
             self.has_large_merge && entry_bytes >= LONG_ENTRY_BYTES && waited < MERGE_TICKS_MAX;
         let is_admitted = !self.can_flush || (has_room && !awaits_merge);
         self.waited_ticks = (!is_admitted).then_some(waited);
+        if is_admitted {
+            self.last_proposal = Some(self.applied_bytes);
+        }
         is_admitted
     }
 
-    /// How many replicas have unflushed bytes; at least 1.
-    fn holders(&self) -> usize {
-        self.unflushed.total.holders.load(Relaxed).max(1)
+    fn report(&mut self, unflushed_bytes: usize) {
+        self.unreported_bytes = 0;
+        self.unflushed.set(unflushed_bytes);
+        self.proposed.set(if self.last_proposal.is_some() { unflushed_bytes } else { 0 });
     }
 
     /// Whether an entry waits to be [admitted](Self::admits).
@@ -197,7 +223,7 @@ impl MemoryAccount {
         self.applied_bytes += entry_bytes as u64;
         self.unreported_bytes += if self.can_flush { 2 * entry_bytes } else { 0 };
         if self.unreported_bytes >= REPORT_BYTES {
-            self.unflushed.set(self.unflushed.bytes + std::mem::take(&mut self.unreported_bytes));
+            self.report(self.unflushed.bytes + self.unreported_bytes);
         }
     }
 
@@ -208,16 +234,17 @@ impl MemoryAccount {
 
     /// Takes the measurements of a tick. `durable_bytes` is the part of the [applied bytes](Self::applied_bytes) that is flushed.
     pub(crate) fn measure(&mut self, durable_bytes: u64, state: Size) {
-        self.unflushed.set((self.applied_bytes - durable_bytes + state.memory_bytes) as usize);
-        (self.unreported_bytes, self.can_flush) = (0, true);
+        self.last_proposal.take_if(|before| *before < durable_bytes);
+        self.report((self.applied_bytes - durable_bytes + state.memory_bytes) as usize);
+        self.can_flush = true;
         self.has_large_merge = state.merge_bytes > self.unflushed.total.bytes_max as u64;
         self.waited_ticks = self.waited_ticks.map(|ticks| ticks.saturating_add(1));
     }
 
     /// The replica cannot flush. It does not count until it is measured again.
     pub(crate) fn suspend(&mut self) {
-        self.unflushed.set(0);
-        (self.unreported_bytes, self.can_flush) = (0, false);
+        self.report(0);
+        self.can_flush = false;
     }
 
     /// Whether the replica should begin a flush. Above the threshold, at least one replica holds as much as the average.
@@ -225,7 +252,10 @@ impl MemoryAccount {
         let (used, limit) = self.unflushed.usage();
         let is_starved = !is_flushing && self.waited_ticks >= Some(STARVED_TICKS);
         let threshold = if is_flushing { limit } else { limit / 2 };
-        used >= threshold && (is_starved || self.unflushed.bytes >= limit / 2 / self.holders())
+        let (proposed, reserve) = self.proposed.usage();
+        let fills_reserve =
+            !is_flushing && used >= limit && proposed >= reserve && self.proposed.is_large();
+        used >= threshold && (is_starved || fills_reserve || self.unflushed.is_large())
     }
 
     /// Whether a follower must take no entry of this size until its flush has ended.
@@ -282,10 +312,15 @@ mod tests {
         (memory.account(), memory.account())
     }
 
+    /// Applies an own proposal, if it is admitted.
+    fn propose(account: &mut MemoryAccount, entry_bytes: usize) -> bool {
+        account.admits(entry_bytes).then(|| account.add(entry_bytes)).is_some()
+    }
+
     #[test]
     fn at_the_limit_only_small_writers_go_on_until_the_largest_has_flushed() {
         let (mut large, mut small) = two_accounts();
-        large.add(8 * MIB);
+        assert!(propose(&mut large, 8 * MIB));
         assert!(large.wants_flush(false) && !small.wants_flush(false));
         assert!(!large.admits(100) && !small.admits(MIB) && small.admits(100));
         large.measure(large.applied_bytes(), Size::default());
@@ -314,7 +349,7 @@ mod tests {
     #[test]
     fn a_replica_that_cannot_flush_or_is_gone_makes_no_other_wait() {
         let (mut stuck, mut other) = two_accounts();
-        stuck.add(30 * MIB);
+        assert!(propose(&mut stuck, 30 * MIB));
         assert!(stuck.is_overrun(MIB) && !other.is_overrun(MIB));
         stuck.suspend();
         assert!(stuck.admits(MIB) && other.admits(MIB));
@@ -325,11 +360,25 @@ mod tests {
     }
 
     #[test]
-    fn busy_followers_do_not_starve_a_leader_beside_them() {
-        let (mut follower, mut leader) = two_accounts();
+    fn leaders_keep_a_quarter_of_the_limit_beside_busy_followers() {
+        let memory = ReplicaMemory::new(16 * MIB, 0, 0);
+        let mut follower = memory.account();
         follower.add(24 * MIB);
-        assert!(leader.admits(100));
-        leader.add(100);
+        let mut leaders = Vec::from_iter((0..100).map(|_| memory.account()));
+        for _ in 0..3 {
+            let admitted = leaders.iter_mut().map(|it| propose(it, MIB / 4));
+            assert_eq!(admitted.filter(|it| *it).count(), 8);
+            for leader in leaders.iter_mut().filter(|it| it.wants_flush(false)).collect::<Vec<_>>()
+            {
+                leader.measure(leader.applied_bytes(), Size::default());
+            }
+        }
+    }
+
+    #[test]
+    fn a_busy_leader_does_not_starve_another() {
+        let (mut busy, mut leader) = two_accounts();
+        assert!(propose(&mut busy, 24 * MIB) && propose(&mut leader, 100));
         for _ in 0..2 * STARVED_TICKS {
             assert!(!leader.admits(MIB));
             leader.measure(0, Size::default());

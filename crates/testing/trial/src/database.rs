@@ -325,10 +325,6 @@ pub(crate) fn run(
         config.level = level;
         if let Addition::Kafka(topics) | Addition::Everything(topics) = addition {
             topics.configure(config);
-            if setting.is_calm {
-                // With memory for less than one record, requests can time out while they wait for flushes.
-                crate::slots::limit_memory_for(seed, topics.scale, config);
-            }
         }
         if let Addition::Archive = addition {
             ArchiveTrial::configure(seed, config);

@@ -57,7 +57,7 @@ pub(crate) struct Setting {
     /// One topic for each.
     policies: Vec<Policy>,
     /// How many times larger than usual records and segments are.
-    pub(crate) scale: usize,
+    scale: usize,
     harm: Harm,
     /// Most runs have fewer than production, because idle ones cost time and show little.
     coordinators: u32,

@@ -170,13 +170,8 @@ pub(crate) fn configure(seed: u64, mutants: Mutants, config: &mut node::Config) 
 
 /// With some seeds, gives a node so little memory that its writes wait for flushes.
 pub(crate) fn limit_memory(seed: u64, config: &mut node::Config) {
-    limit_memory_for(seed, 1, config);
-}
-
-/// The same for writes that are so many times larger.
-pub(crate) fn limit_memory_for(seed: u64, scale: usize, config: &mut node::Config) {
     if seed % 13 == 12 {
-        let memory = || node::ReplicaMemory::new(scale * (8 << 10), scale * (16 << 10), usize::MAX);
+        let memory = || node::ReplicaMemory::new(8 << 10, 16 << 10, usize::MAX);
         (config.root_memory, config.range_memory) = (memory(), memory());
         config.shard_memory = memory();
     }

@@ -266,3 +266,9 @@ fn planned_stops_in_a_row_do_not_hold_publishers_up() {
 fn a_leader_that_leaves_its_shard_takes_no_write() {
     Suite::Kafka.run_seed(1_650_703_195_791).result.unwrap_or_else(|failure| panic!("{failure}"));
 }
+
+/// The node's followers hold more than all its memory for writes, and no request may time out.
+#[test]
+fn followers_leave_memory_to_the_leaders_beside_them() {
+    Suite::Kafka.run_seed(1_650_703_194_334).result.unwrap_or_else(|failure| panic!("{failure}"));
+}
