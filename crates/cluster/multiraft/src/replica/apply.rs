@@ -26,9 +26,12 @@ impl<S: StateMachine> Replica<S> {
             }
             let index = self.applied.next();
             let id = self.committed.front().filter(|(at, _)| *at == index).map(|(_, id)| *id);
-            let bytes = self.raft.log().get(index).map_or(0, Entry::memory_bytes);
-            // Only a late answer slows a writer down. Other entries would just pile up in the log.
-            if id.is_some() && !self.memory.admits(bytes) {
+            let entry = self.raft.log().get(index);
+            let bytes = entry.map_or(0, Entry::memory_bytes);
+            // Only a late answer slows a writer down. Other entries would just pile up in the log. A former leader answers at
+            // once, because its replica may soon be removed.
+            let may_wait = id.is_some() && entry.is_some_and(|it| it.term == self.raft.term());
+            if may_wait && !self.memory.admits(bytes) {
                 self.is_throttled = true;
                 break;
             }

@@ -272,3 +272,9 @@ fn a_leader_that_leaves_its_shard_takes_no_write() {
 fn followers_leave_memory_to_the_leaders_beside_them() {
     Suite::Kafka.run_seed(1_650_703_194_334).result.unwrap_or_else(|failure| panic!("{failure}"));
 }
+
+/// A coordinator's leader is short of memory while its shard moves away.
+#[test]
+fn a_former_leader_answers_before_its_replica_is_removed() {
+    Suite::Kafka.run_seed(1_650_703_209_193).result.unwrap_or_else(|failure| panic!("{failure}"));
+}
