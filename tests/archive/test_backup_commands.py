@@ -24,6 +24,7 @@ def restart(cluster, node):
 
 def test_an_archive_is_set_watched_listed_verified_and_pruned(cluster, tmp_path):
     (node,) = cluster.start(1, ["--audit"])
+    cluster.await_level()
     public, _ = (run(cluster, "backup", "keygen", tmp_path / name).stdout.strip() for name in ("key", "other"))
     key = f"--identity={tmp_path / 'key'}"
     assert "no recent restore point" in refusal(cluster, "status", "--check")

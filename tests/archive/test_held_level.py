@@ -38,5 +38,6 @@ def test_a_new_cluster_has_nothing_to_hold(cluster):
 
 def test_a_single_member_ends_its_hold(cluster):
     (node,) = start_at_level_0(cluster, 1)
+    cluster.await_introductions()
     run(cluster, "upgrade", "finalize", *at(node))
     assert node.metric("quorate_feature_level ") == node.metric("quorate_feature_level_known")

@@ -64,7 +64,8 @@ def survivors(cluster, node):
         "eventual key": client.ask("GET", "cart:1") == b"1",
         "leased key": "kvs" in etcd(cluster, node, "kv/range", key=b64("leased")),
         "history": http(node, "/v3/kv/range", json.dumps({"key": b64("leased"), "revision": 1}).encode())[0] == 200,
-        "record": command(cluster, "topic", "consume", "brief") == "record\n",
+        # The command fails if the retention deletes the record just before its fetch.
+        "record": node.command("topic", "consume", "brief") != "",
         "TTL check": checks["ttl"]["Status"] == "passing",
         "probed check": checks["probe"]["Status"] == "passing",
         "key of a session": consul(cluster, node, "kv/locked") is not None,
@@ -77,7 +78,7 @@ def assert_held(cluster, node):
     client = cluster.connect(node)
     for claim in ["TASK.CLAIM", "queue", 1000], ["EVAL", "return redis.call('TASK.CLAIM', KEYS[1], 1000)", 1, "queue"]:
         assert "time is held" in client.ask(*claim).text
-    assert command(cluster, "topic", "consume", "changes") == ""
+    assert [command(cluster, "topic", "consume", it) for it in ("brief", "changes")] == ["record\n", ""]
     assert node.metric("quorate_time_held") == 1
 
 

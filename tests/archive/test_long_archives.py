@@ -38,6 +38,7 @@ def manifest(archive, number):
 
 def test_a_kept_point_outlasts_thinning_and_retention_and_is_compressed(cluster, tmp_path):
     (node,) = cluster.start(1, [])
+    cluster.await_level()
     public, key = run(cluster, "backup", "keygen", tmp_path / "key").stdout.strip(), f"--identity={tmp_path / 'key'}"
     archive = archive_to_folder(cluster, "--recipient", public, interval="100ms")
     next_point(cluster, archive, key)
@@ -71,6 +72,7 @@ def test_a_kept_point_outlasts_thinning_and_retention_and_is_compressed(cluster,
 
 def test_readers_step_over_damage_and_name_the_newest_whole_point(cluster):
     (node,) = cluster.start(1, [])
+    cluster.await_level()
     archive = archive_to_folder(cluster, interval="100ms")
     cluster.until("there are some points", lambda: backup(cluster, "status")["newest"] >= 8)
     early = set((archive / "data").iterdir())

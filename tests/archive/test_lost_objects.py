@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 from restore_points import archive_to_folder, next_point, restore_point
 from restoring import at, run
-from rollbacks import REDIS, await_check, await_stop, roll_back, snapshot_volumes, status, write, written
+from rollbacks import REDIS, await_check, await_stop, roll_back, snapshot_volumes, start, status, write, written
 from s3_relay import BEHIND_PROXY, SLOW_DOWN, Relay
 
 
@@ -38,7 +38,10 @@ def test_higher_points_that_come_back_stop_the_archive(cluster):
     archive, away = archive_to_folder(cluster, interval="100ms"), cluster.directory / "away"
     cluster.until("there are some points", lambda: status(cluster, node)["newest"] >= 10)
     run(cluster, "backup", "stop", *at(node))
+    # A round of the leader that has begun may still write its point, also into the new folder.
+    node.kill()
     archive.rename(away)
+    start(cluster, [node])
     # No point follows the first one, so the leader never meets an old one by its number.
     archive_to_folder(cluster, interval="1h")
     await_check(cluster, node)

@@ -132,6 +132,7 @@ def test_consul_keys_and_the_offsets_of_a_group_come_back_with_the_rights_of_the
         described = json.loads(command(cluster, "group", "describe", group, "--json", root).stdout)
         return {it["topic"]: it["offset"] for it in described["partitions"]}
 
+    cluster.until("the registry answers", lambda: http(node, "/v1/catalog/services")[0] == 200)
     session = consul("session/create", b'{"Behavior": "delete"}')["ID"]
     for path in "a/plain?flags=7", "a/with%20%3F/deep", f"a/locked?acquire={session}", "other":
         consul(f"kv/{path}", b"then")

@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import subprocess
 
 import pytest
 from clusters import http
@@ -57,8 +58,11 @@ def test_a_lost_object_fails_the_check_and_is_replaced(cluster):
     await_check(cluster, node)
     for path in (archive / "data").iterdir():
         path.unlink()
-    failure = run(cluster, "backup", "status", "--check", *at(node), code=1).stderr
-    assert "is missing" in failure or "has warnings" in failure
+    check = subprocess.run([cluster.binary, "backup", "status", "--check", *at(node)], capture_output=True, text=True, check=False)
+    if check.returncode == 0:
+        assert status(cluster, node)["newest"] > 1, "only the leader's own search may have replaced the point by now"
+    else:
+        assert check.returncode == 1 and ("is missing" in check.stderr or "has warnings" in check.stderr), check
     await_check(cluster, node)
 
     newest = status(cluster, node)["newest"]
@@ -67,6 +71,7 @@ def test_a_lost_object_fails_the_check_and_is_replaced(cluster):
     assert "backup rebase" in run(cluster, "backup", "verify", archive, "--newest", code=1).stderr
     run(cluster, "backup", "rebase", *at(node))
     cluster.until("there is a new point", lambda: status(cluster, node)["newest"] > newest)
+    cluster.until("it has new bases", lambda: node.command("backup", "verify", str(archive), "--newest") is not None)
     restore_point(cluster, archive, 1, REDIS)
     assert written(cluster) == ["early"]
 

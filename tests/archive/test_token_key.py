@@ -40,7 +40,8 @@ def signed(text, key):
 
 def key_in(files, token):
     """The 32 bytes of some file that have signed a token. Compression leaves random bytes as they are."""
-    contents = [it.read_bytes() for it in files if it.is_file()]
+    # A temporary file, whose name has a #, can be gone at any moment.
+    contents = [it.read_bytes() for it in files if "#" not in it.name and it.is_file()]
     candidates = (data[place : place + 32] for data in contents for place in range(len(data)))
     return next((it for it in candidates if signed(token.rpartition(".")[0], it) == token), None)
 
@@ -56,6 +57,7 @@ def restart(cluster, program, arguments):
 @pytest.mark.parametrize("count", [1, pytest.param(3, marks=pytest.mark.full)])
 def test_no_backup_has_the_key_and_each_copy_draws_its_own(cluster, count):
     (node,) = cluster.start(1, FAST)
+    cluster.await_level()
     next_point(cluster, archive := archive_to_folder(cluster))
     enable_logins(cluster)
     tokens = [log_in(cluster, node)]

@@ -95,6 +95,23 @@ class Cluster:
         """Waits until the node's `/readyz` answers 200."""
         wait_until([node], f"{node.name} is ready", lambda: http(node, "/readyz")[0] == 200)
 
+    def await_level(self) -> None:
+        """Waits for the highest feature level. A cluster without shards is ready before it has that."""
+
+        def has_risen(node: Node) -> bool:
+            return node.metric("quorate_feature_level ") == node.metric("quorate_feature_level_known")
+
+        self.until("the level has risen", lambda: all(map(has_risen, self.nodes)))
+
+    def await_introductions(self) -> None:
+        """Waits until each node knows the client URLs of all members. A node is ready before it has told its own."""
+
+        def knows_all(node: Node) -> bool:
+            members = json.loads(node.command("member", "list", "--json") or "[]")
+            return bool(members) and all(it["client_urls"] for it in members)
+
+        self.until("all members are introduced", lambda: all(map(knows_all, self.nodes)))
+
     def settle_leaders(self) -> None:
         """Waits until each Redis shard has its preferred leader, and turns the balancer off. See also `NO_ELECTIONS`."""
 

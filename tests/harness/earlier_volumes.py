@@ -12,7 +12,12 @@ HOLDS_IDENTITY = "this node holds the cluster's identity"
 
 def await_identity(cluster: Cluster, count: int = 1) -> None:
     """Waits until root has listed each node as a holder of the identity, in so many clusters."""
-    cluster.until("all hold the identity", lambda: all(it.log.read_text().count(HOLDS_IDENTITY) >= count for it in cluster.nodes))
+
+    def holds(node: Node) -> bool:
+        # A follower may repeat its request, and so the line, until it has heard that the entry is committed.
+        return sum(HOLDS_IDENTITY in run for run in node.log.read_text().split("node started")) >= count
+
+    cluster.until("all hold the identity", lambda: all(map(holds, cluster.nodes)))
 
 
 def restart_all(cluster: Cluster, between: Callable[[], None] = lambda: None) -> None:

@@ -4,6 +4,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from clusters import NO_ELECTIONS
 from doctor_findings import await_findings
 from earlier_volumes import attach, await_identity, await_refusal, restart_all, set_up_again, start_as_advised
 from restoring import at, b64, etcd, etcd_keys, run
@@ -52,7 +53,8 @@ def check_refusal(cluster, volume, keys=("new",)):
 
 
 def test_a_volume_of_an_earlier_cluster_is_refused_and_clients_see_the_same_id(cluster):
-    first, *_ = start_with(cluster, cluster.binary)
+    # After an election during its request, a node may hold the identity and never log that.
+    first, *_ = start_with(cluster, cluster.binary, NO_ELECTIONS)
     await_identity(cluster)
     earlier_id, volume = cluster_id(cluster, first), set_up_again(cluster)
     await_identity(cluster, 2)
@@ -139,7 +141,7 @@ def test_a_majority_of_volumes_of_the_last_release_does_not_outvote_a_running_me
 
 
 def test_of_two_voters_the_one_that_comes_back_with_another_volume_is_named(cluster):
-    sound, victim = cluster.start(2, NO_SHARDS)
+    sound, victim = cluster.start(2, NO_ELECTIONS)
     await_identity(cluster)
     volume = set_up_again(cluster)
     await_identity(cluster, 2)

@@ -65,11 +65,13 @@ def was_blamed(node):
 
 def test_a_member_whose_disk_becomes_slow_stops_leading_and_stays_ready(cluster, disks):
     victim, *sound = cluster.start(3, (*FOUR_SHARDS, *PATIENT), disks.environment)
+    member = victim.member_id()
     lead_root(cluster, victim)
     with disks.slow(victim, 2 * SLOW_S), writes(cluster, sound[0]):
-        await_takeover(victim.member_id(), sound, "disk-slow")
+        await_takeover(member, sound, "disk-slow")
         await_findings(cluster.binary, sound[0], {"disk-slow": [victim]})
-        assert http(victim, "/readyz/progress")[0] == 200
+        # A stall of the host's disk can make one slow sync a hang.
+        cluster.until("it is ready while it is slow", lambda: http(victim, "/readyz/progress")[0] == 200 and member in impaired(sound[0]))
 
 
 def test_a_node_whose_data_loop_hangs_fails_its_probes_and_ends(cluster, disks):

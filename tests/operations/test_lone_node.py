@@ -3,7 +3,6 @@
 import json
 import shutil
 import signal
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -95,6 +94,7 @@ def test_a_hung_disk_is_named_without_the_loop_that_hangs(cluster, tmp_path):
 
 def test_a_member_with_the_volume_of_a_lone_node_is_named_and_ends(cluster):
     *sound, victim = cluster.start(3, ())
+    cluster.await_introductions()
     assert victim.stop() == 0
     shutil.rmtree(Path(victim.flags["--data-dir"]))
     flags = dict(victim.flags)
@@ -103,10 +103,15 @@ def test_a_member_with_the_volume_of_a_lone_node_is_named_and_ends(cluster):
     cluster.await_ready(victim)
     await_findings(cluster.binary, sound[0], {"foreign-disk": [victim]})
     endpoints = "--endpoints=" + ",".join(f"127.0.0.1:{it.port}" for it in (victim, *sound))
-    health = json.loads(run(cluster, "health", "--json", endpoints, at(victim)[1], code=1).stdout)
-    assert [it["health"] for it in health] == [False, True, True], health
-    doctor = subprocess.run([cluster.binary, "doctor", endpoints], capture_output=True, text=True, check=False)
-    assert "on n3: it serves the data of another cluster" in doctor.stdout and "unreachable" not in doctor.stdout, doctor
+
+    def only_the_victim_fails():
+        # The other two are rightly unhealthy during an election.
+        health = json.loads(run(cluster, "health", "--json", endpoints, at(victim)[1], code=1).stdout)
+        return [it["health"] for it in health] == [False, True, True]
+
+    cluster.until("health names only the victim", only_the_victim_fails)
+    doctor = run(cluster, "doctor", endpoints, at(victim)[1], code=1).stdout
+    assert "on n3: it serves the data of another cluster" in doctor and "unreachable" not in doctor, doctor
 
     assert victim.stop() == 0
     victim.flags = flags | {"--initial-cluster-state": "existing"}

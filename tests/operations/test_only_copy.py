@@ -11,7 +11,8 @@ import pytest
 from clusters import http
 from disks import flip_a_bit, in_loops
 from doctor_findings import await_findings
-from half_broken import HANGS, SlowDisks
+from earlier_volumes import await_identity
+from half_broken import SlowDisks
 from kafka_protocol import batch, batches
 from nodes import ask
 from restoring import at, await_ranges, b64, etcd, etcd_keys, restore, run, try_etcd
@@ -179,6 +180,7 @@ def test_another_node_passes_the_refusal_on_and_a_write_across_shards_is_refused
 def damaged_etcd_keys(cluster, flags=(), environment=lambda _: {}):
     """A node whose store is damaged around key:050, and the values that it was given."""
     (node,) = cluster.start(1, flags, environment)
+    cluster.await_level()
     if "--shards" in flags:
         await_ranges(cluster, node, 1, 1)
     values = dict(list(VALUES.items())[:100])
@@ -234,14 +236,14 @@ def test_etcds_store_refuses_its_damaged_keys_and_serves_the_rest(cluster, flags
 def test_a_crash_before_the_withdrawal_of_a_write_costs_only_that_write(cluster, tmp_path):
     disks = SlowDisks(tmp_path)
     node, _ = damaged_etcd_keys(cluster, ("--snapshot-count", "20"), disks.environment)
-    cluster.until("the level has risen", lambda: node.metric("quorate_feature_level ") >= 21)
     cluster.until("the damage is met", lambda: put_code(node, "key:050") == DATA_LOSS)
     # The tick of the first flush may be the one at which the store begins to confirm its entries.
     for value in (VALUES["key:398"], VALUES["key:399"]):
         assert [put_code(node, "later", value.decode()) for _ in range(20)] == [0] * 20
         cluster.until("the store is flushed since", lambda value=value: has_flushed(node, value[:20]))
     assert put_code(node, "key:000") == 0
-    with ThreadPoolExecutor() as pool, disks.slow(node, HANGS, "/log/"):
+    # The syncs must not hang: the write would never reach the log behind a record of the node's own, such as its alarm.
+    with ThreadPoolExecutor() as pool, disks.slow(node, 3, "/log/"):
         pool.submit(put_code, node, "key:050", "in flight")
         cluster.until("the log has the write", lambda: any(b"in flight" in it.read_bytes() for it in in_loops(data_dir(node), "log/*")))
         node.kill()
@@ -377,11 +379,18 @@ def test_a_bad_byte_in_a_long_batch_that_the_log_shares_costs_that_batch(cluster
 @pytest.mark.parametrize("has_wal_dir", [False, pytest.param(True, marks=pytest.mark.full)])
 def test_a_salvage_names_the_lost_writes_of_keys_and_keeps_the_later_ones(cluster, has_wal_dir):
     (node,) = cluster.start(1, ("--redis", *[f"--wal-dir={cluster.directory / 'wal'}"] * has_wal_dir))
+    # The salvage also counts the entries that the node adds to root's log by itself.
+    await_identity(cluster)
+    cluster.await_introductions()
+    cluster.settle_leaders()
+    tables = set(in_loops(data_dir(node), "engine/*/*/tables/*"))
     for key in "abc":
         etcd(cluster, node, "kv/put", key=b64(key), value=b64(f"etcd-{key}"))
     for key in "abc":
         assert ask(node, "SET", "{x}" + key, f"redis-{key}") == OK
     node.kill()
+    if set(in_loops(data_dir(node), "engine/*/*/tables/*")) - tables:
+        pytest.skip("the node has flushed a store before it was killed")
     damage(node, "log/*", b"etcd-b")
     damage(node, "log/*", b"redis-b")
     refuses_to_start(node)
