@@ -50,7 +50,10 @@ impl ArchiveLeader<'_> {
         }
         if self.losses.inventory.is_done() {
             self.count_losses();
-            self.losses.due_at = node.uptime() + self.pause_between_passes();
+            // A check may have failed during the pass.
+            if self.losses.due_at != Duration::ZERO {
+                self.losses.due_at = node.uptime() + self.pause_between_passes();
+            }
         }
         Ok(())
     }
