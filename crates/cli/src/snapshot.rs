@@ -33,7 +33,8 @@ pub(crate) use restore::NewNodeArgs;
 use restore::RestoreArgs;
 
 /// The words of a node's errors for a replica that is damaged, or whose member has stopped.
-const UNREADABLE: [&str; 2] = ["is damaged", "cannot be read from"];
+const UNREADABLE: [&str; 2] = [DAMAGED, "cannot be read from"];
+const DAMAGED: &str = "is damaged";
 const ATTEMPTS_MAX: u32 = 8;
 /// These outlast an election. Without a leader, no replica takes the place of a damaged one.
 const LEADERLESS_ATTEMPTS_MAX: u32 = 4;
@@ -169,7 +170,9 @@ async fn save(nodes: &Nodes, args: &SaveArgs) -> Result<(), CliError> {
         let said = error.to_string();
         let is_of_replica = matches!(error, CliError::Client(_))
             && !said.contains(NO_OTHER_COPY)
-            && UNREADABLE.iter().any(|words| said.contains(words));
+            && UNREADABLE.iter().any(|words| said.contains(words))
+            && !(said.contains(DAMAGED)
+                && nodes.client()?.members().await.is_ok_and(|it| it.len() == 1));
         let has_broken_off =
             received > 0 && matches!(error, CliError::Client(ClientError::Uncertain { .. }));
         let may_succeed = is_of_replica || (has_broken_off && nodes.endpoints.len() > 1);
