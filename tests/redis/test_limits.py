@@ -4,6 +4,7 @@ from contextlib import closing
 
 import pytest
 from clusters import FOUR_SHARDS, NO_ELECTIONS
+from nodes import WITHIN_S
 from wire import Connection, Error, Status
 
 OK = Status("OK")
@@ -55,6 +56,8 @@ def test_each_error_names_its_limit_wherever_the_command_runs(cluster):
 def test_a_script_writes_more_than_an_entry_holds(cluster):
     cluster.start()
     client = cluster.connect()
+    # The script's locks may outlast its reply.
+    assert client.ask("CONFIG", "SET", "busy-reply-threshold", WITHIN_S * 1000) == OK
     script = "for n = 1, 26 do redis.call('SET', n, string.rep('x', 2^20)) end"
     assert client.ask("EVAL", script, 1, "a") is None
     assert client.ask("DBSIZE") == 26

@@ -15,28 +15,42 @@ TAGS = [b"{%c}" % letter for letter in b"abcd0123"]
 KEYS = [b"%s%d" % (tag, number) for tag in TAGS for number in range(4500)]
 
 
-def set_all(client, deadline_s):
-    """Gives all keys one deadline. The keys of a command share a shard."""
+def start(cluster, is_heard):
+    """Returns a client, and a subscriber of expiries if there is one."""
+    (node,) = cluster.start(1, ("--redis", "--redis-shards", str(SHARDS)))
+    client = cluster.connect()
+    assert client.ask("CONFIG", "SET", "notify-keyspace-events", "Ex") == OK
+    return client, subscriber_at(cluster, node, ("SUBSCRIBE", "__keyevent@0__:expired")) if is_heard else None
+
+
+def set_all(client, *expiry):
+    """The keys of a command share a shard and a deadline."""
     for tag in TAGS:
         pairs = [word for key in KEYS if key.startswith(tag) for word in (key, 1)]
-        assert client.ask("MSETEX", len(pairs) // 2, *pairs, "PXAT", int(deadline_s * 1000)) == 1
+        assert client.ask("MSETEX", len(pairs) // 2, *pairs, *expiry) == 1
 
 
 def expire_together(client):
     """Returns shortly before the deadline. A first pass shows how long this host takes to set it."""
     began = time.time()
-    set_all(client, began + 3600)
+    set_all(client, "EX", 3600)
     deadline_s = time.time() + 2 * (time.time() - began) + 1
-    set_all(client, deadline_s)
+    set_all(client, "PXAT", int(deadline_s * 1000))
     time.sleep(max(0, deadline_s - time.time() - 0.5))
 
 
-@pytest.mark.parametrize("is_heard", [True, pytest.param(False, marks=pytest.mark.full)])
+def test_each_key_has_one_event(cluster):
+    client, listener = start(cluster, is_heard=True)
+    set_all(client, "PX", 500)
+    assert sorted(payloads(listener, len(KEYS))) == sorted(KEYS)
+    assert client.ask("DBSIZE") == 0
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("is_heard", [True, False])
 def test_few_removals_are_in_front_of_a_command_and_each_key_has_one_event(cluster, is_heard):
-    (node,) = cluster.start(1, ("--redis", "--redis-shards", str(SHARDS)))
-    client, removed = cluster.connect(), []
-    assert client.ask("CONFIG", "SET", "notify-keyspace-events", "Ex") == OK
-    listener = subscriber_at(cluster, node, ("SUBSCRIBE", "__keyevent@0__:expired")) if is_heard else None
+    """This needs a steady host: all keys must have their deadline before it passes."""
+    (client, listener), removed = start(cluster, is_heard), []
     expire_together(client)
     with ThreadPoolExecutor() as pool:
         events = pool.submit(payloads, listener, len(KEYS)) if is_heard else None

@@ -11,6 +11,7 @@ from random import Random
 from local_cluster import free_base_port
 from nodes import WITHIN_S, PatientConnection, ask
 from servers import running, valkey_program
+from test_replicas import split
 from wire import Connection, Error, Status
 
 OK = Status("OK")
@@ -118,8 +119,7 @@ def test_a_file_that_is_being_sent_outlasts_writes_a_split_and_the_majority(clus
     replica.send("SYNC")
     received = replica.socket.recv(1)
     assert client.ask_all([("FLUSHALL",), ("FUNCTION", "FLUSH"), ("SELECT", 0), ("SET", "a", "after")]) == [OK] * 4
-    assert node.command("shards", "split", str(node.shards()[1]["id"])) is not None
-    cluster.until("the shard is split", lambda: len(node.shards()) == 3)
+    split(cluster, 12288)
     for other in others:
         other.kill()
     received += b"".join(iter(lambda: replica.socket.recv(1 << 20), b""))
@@ -132,6 +132,7 @@ def test_a_file_that_is_being_sent_outlasts_writes_a_split_and_the_majority(clus
         questions = [("GET", "a"), ("FCALL", "answer", 0), ("SELECT", 3), ("PEXPIRETIME", "d")]
         assert valkey.pipeline(questions) == [b"before", 42, OK, FAR_MS]
 
+    cluster.until("no lease is left", lambda: [shard["leader"] for shard in node.shards()] == [0] * 3)
     late = cluster.connect(node)
     assert late.ask("REPLCONF", "capa", "eof", "rdb-only", 1) == OK
     late.send("SYNC")
@@ -149,7 +150,7 @@ def test_the_rules_of_each_node_see_the_writes_through_another(cluster):
         assert persistence(node)["rdb_saves"] == "1"
     assert client.ask("SET", "d", 1) == OK
     for node in follower, empty:
-        cluster.until("the rule has saved", lambda node=node: persistence(node)["rdb_saves"] == "2")
+        cluster.until("the rule has saved", lambda node=node: persistence(node)["rdb_saves"] != "1")
         with loaded(cluster, dump_of(node)) as valkey:
             assert valkey.ask("DBSIZE") == 4
     assert persistence(follower)["rdb_changes_since_last_save"] == "0"

@@ -59,6 +59,16 @@ class Replica:
     def catch_up(self):
         self.cluster.until("the replica has all writes", self.is_current)
 
+    @contextmanager
+    def paused(self):
+        process = int(info(self.client, "server")["process_id"])
+        os.kill(process, signal.SIGSTOP)
+        try:
+            os.waitid(os.P_PID, process, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+            yield
+        finally:
+            os.kill(process, signal.SIGCONT)
+
     def files(self):
         return self.log.read_text().count("Full resync from")
 
@@ -256,9 +266,7 @@ def test_a_stalled_replica_holds_up_no_write_and_begins_again(cluster):
     assert replica.client.ask("GET", "a") == b"1"
     role, offset, [(host, port, _)] = client.ask("ROLE")
     assert (role, offset > 0, host, int(port)) == (b"master", True, b"127.0.0.1", replica.port)
-    process = int(info(replica.client, "server")["process_id"])
-    os.kill(process, signal.SIGSTOP)
-    try:
+    with replica.paused():
         assert client.pipeline([("SET", "a", 2), ("WAIT", 1, 100)]) == [OK, 0]
         assert not replica.is_current()
         numbers = count()
@@ -268,8 +276,6 @@ def test_a_stalled_replica_holds_up_no_write_and_begins_again(cluster):
             return info(client)["connected_slaves"] == "0"
 
         cluster.until("the link is closed", is_dropped)
-    finally:
-        os.kill(process, signal.SIGCONT)
     replica.assert_same()
     assert replica.files() == 2
 
@@ -282,16 +288,12 @@ def test_a_stalled_replica_is_dropped_before_its_changes_use_up_the_quota(cluste
         assert {client.ask("SET", key, random.randbytes(QUOTA // 64)) for key in keys} == {OK}
 
     replica.catch_up()
-    process = int(info(replica.client, "server")["process_id"])
-    os.kill(process, signal.SIGSTOP)
-    try:
+    with replica.paused():
         # The values take almost half of the quota, and their changes as much again.
         write(range(30))
         cluster.until("the link is closed", lambda: "room in a node's quota" in node.log.read_text())
         cluster.until("the space of the changes is free", lambda: node.metric(USED_BYTES) < QUOTA * 5 // 8)
         write(range(30, 48))
-    finally:
-        os.kill(process, signal.SIGCONT)
     replica.assert_same()
     assert replica.files() == 2
 
