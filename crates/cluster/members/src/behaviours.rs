@@ -15,7 +15,9 @@ use quorate_duties::service::Members;
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{Level, Query};
-use quorate_root::behaviours::{Behaviours, EARLIER, LEVEL, are_ended_by, kept_at};
+use quorate_root::behaviours::{
+    Behaviours, EARLIER, IGNORES_SETTINGS, LEVEL, are_ended_by, kept_at,
+};
 use quorate_root::error::Error;
 use tracing::{info, warn};
 
@@ -77,7 +79,7 @@ pub fn guess_from(cluster: u64, answer: Bytes) -> Option<Behaviours> {
     }
     let members = Members::from(MemberList::decode(answer).ok()?).members;
     let lowest = members.iter().map(|it| it.info.level).filter(|level| *level > 0).min();
-    Some(if lowest.map(Level).is_some_and(are_ended_by) { Behaviours::NONE } else { EARLIER })
+    Some(if lowest.map(Level).is_some_and(are_ended_by) { IGNORES_SETTINGS } else { EARLIER })
 }
 
 /// Sets the node's [`NodeBehaviours`], and answers its peers. The returned duty ends only if the node must start again, because
@@ -106,10 +108,10 @@ pub fn start(
             if learned != kept {
                 return;
             }
-        } else if kept != Behaviours::NONE
+        } else if kept.without(IGNORES_SETTINGS) != Behaviours::NONE
             && duty.node.status().await.is_ok_and(|it| are_ended_by(it.level))
         {
-            return duty.save(Behaviours::NONE).await;
+            return duty.save(IGNORES_SETTINGS).await;
         }
         duty.follow(kept).await;
         std::future::pending().await
@@ -167,8 +169,9 @@ impl Duty {
     async fn follow(&self, mut kept: Behaviours) {
         loop {
             let Ok(status) = self.node.status().await else { return };
-            if kept != Behaviours::NONE && are_ended_by(status.level) {
-                return self.change_to(Behaviours::NONE).await;
+            if kept != IGNORES_SETTINGS && are_ended_by(status.level) {
+                kept = IGNORES_SETTINGS;
+                self.change_to(kept).await;
             }
             if status.level >= LEVEL
                 && let Ok(stored) = self.stored().await
@@ -230,8 +233,8 @@ mod tests {
 
     #[test]
     fn a_guess_follows_a_member_that_knows_and_is_careful_beside_an_earlier_version() {
-        let none = Behaviours::NONE;
-        for (levels, kept) in [([0, 0, 0], EARLIER), ([14, 16, 21], EARLIER), ([0, 20, 21], none)] {
+        let few = IGNORES_SETTINGS;
+        for (levels, kept) in [([0, 0, 0], EARLIER), ([14, 16, 21], EARLIER), ([0, 20, 21], few)] {
             let mut earlier = PeerServices::default();
             earlier.add(move |_: ListMembers| {
                 let members = levels.map(|level| Member {

@@ -1,7 +1,8 @@
-//! The changes since feature level 14 that would break the users of a cluster from then, and that its operator adopts.
+//! The changes that would break the users of a cluster from an earlier release, and that its operator adopts.
 //!
-//! A cluster from [`EARLIER_UPTO`] or below keeps [`EARLIER`]. From [`LEVEL`] on, root's store has the kept set. Below that level
-//! each node knows the set from its own disk, and the leader puts it into the entry that raises the level.
+//! A cluster from [`EARLIER_UPTO`] or below keeps [`EARLIER`], and one from a higher level keeps [`IGNORES_SETTINGS`].
+//! From [`LEVEL`] on, root's store has the kept set. Below that level each node knows the set from its own disk, and the leader
+//! puts it into the entry that raises the level.
 //! [`BEHAVIOUR_CHANGES`](crate::levels::BEHAVIOUR_CHANGES) has the names.
 
 pub use quorate_kv::behaviours::{Behaviours, LEVEL};
@@ -15,12 +16,13 @@ pub const IGNORES_CERTIFICATES: Behaviours = Behaviours(1 << 1);
 pub const FLUSHES_OWN_SHARDS: Behaviours = Behaviours(1 << 2);
 /// The keyspaces' own ports at `0.0.0.0` take only IPv4.
 pub const ONLY_IPV4: Behaviours = Behaviours(1 << 3);
+/// A node ignores the settings of other servers that the releases below [`LEVEL`] ignored.
+pub const IGNORES_SETTINGS: Behaviours = Behaviours(1 << 4);
 
 /// All earlier behaviours.
-pub const EARLIER: Behaviours =
-    Behaviours(IGNORES_VARIABLES.0 | IGNORES_CERTIFICATES.0 | FLUSHES_OWN_SHARDS.0 | ONLY_IPV4.0);
+pub const EARLIER: Behaviours = Behaviours((1 << 5) - 1);
 
-/// The highest level of a release that has those behaviours.
+/// The highest level of a release that has all those behaviours.
 pub const EARLIER_UPTO: Level = Level(14);
 
 /// A change that an operator adopts.
@@ -38,11 +40,15 @@ pub struct BehaviourChange {
 
 /// The behaviours that a cluster keeps, if an earlier version has left it at this level.
 pub fn kept_at(level: Level) -> Behaviours {
-    if level <= EARLIER_UPTO { EARLIER } else { Behaviours::NONE }
+    match level {
+        _ if level <= EARLIER_UPTO => EARLIER,
+        _ if level < LEVEL => IGNORES_SETTINGS,
+        _ => Behaviours::NONE,
+    }
 }
 
-/// Whether this level shows that the cluster has the new behaviours, whatever a node's disk says. Only a cluster with a
-/// member of a release that has them comes to such a level, and that release does not update the copy on the disk.
+/// Whether this level shows that the cluster keeps only [`IGNORES_SETTINGS`], whatever a node's disk says. Only a cluster with a
+/// member of a release that has ended the others comes to such a level, and that release does not update the copy on the disk.
 pub fn are_ended_by(level: Level) -> bool {
     EARLIER_UPTO < level && level < LEVEL
 }

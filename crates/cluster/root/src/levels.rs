@@ -164,8 +164,8 @@ pub const FURTHER_DATABASES: Level = Level(19);
 /// The level from which on eventual keys may expire and are counted by their trees, and their prefixes may be undeclared.
 pub const EVENTUAL_LIFETIMES: Level = Level(19);
 
-/// The [changes](crate::behaviours) that a cluster from level 14 or below leaves to its operator.
-pub const BEHAVIOUR_CHANGES: [BehaviourChange; 4] = [
+/// The [changes](crate::behaviours) that a cluster of an earlier release leaves to its operator.
+pub const BEHAVIOUR_CHANGES: [BehaviourChange; 5] = [
     BehaviourChange {
         name: "kafka-variables",
         summary: "Nodes read KAFKA_LISTENERS, KAFKA_BROKER_RACK and all other KAFKA_ variables.",
@@ -188,6 +188,12 @@ pub const BEHAVIOUR_CHANGES: [BehaviourChange; 4] = [
         name: "ipv6",
         summary: "Redis and Kafka ports at 0.0.0.0 take IPv6 too.",
         ends: behaviours::ONLY_IPV4,
+        needs_restart: true,
+    },
+    BehaviourChange {
+        name: "foreign-settings",
+        summary: "Each setting of etcd, Redis or Kafka takes effect, is harmless, or stops the start.",
+        ends: behaviours::IGNORES_SETTINGS,
         needs_restart: true,
     },
 ];
@@ -322,8 +328,11 @@ impl Root {
         if self.config.skips_lower_levels && level < self.config.level && !is_mixed {
             return None;
         }
-        let keeps = level >= behaviours::LEVEL && !behaviours::are_ended_by(self.store().level());
-        let kept = if keeps { self.config.kept_behaviours } else { Behaviours::NONE };
+        let kept = match self.store().level() {
+            _ if level < behaviours::LEVEL => Behaviours::NONE,
+            from if behaviours::are_ended_by(from) => behaviours::kept_at(from),
+            _ => self.config.kept_behaviours,
+        };
         let raise = RaiseLevelRequest { level, term: raft.term().0, kept };
         (level > self.store().level()).then_some(raise)
     }

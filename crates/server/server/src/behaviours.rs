@@ -19,7 +19,9 @@ use quorate_loops::engines;
 use quorate_loops::recovery::{draw_log_id, log_options, read_log};
 use quorate_members::behaviours::{Certainty, guess_from, question};
 use quorate_members::calls::read_member_list;
-use quorate_node::behaviours::{Behaviours, EARLIER, EARLIER_UPTO, LEVEL, kept_at};
+use quorate_node::behaviours::{
+    Behaviours, EARLIER, EARLIER_UPTO, IGNORES_SETTINGS, LEVEL, kept_at,
+};
 use quorate_node::{DEFAULT_GROUP, Durable};
 use quorate_runtime::{Routes, enquire};
 use quorate_storage::data_dir::{self, DataDir, DataDirError, Identity, LOG_NAME, Origin};
@@ -138,7 +140,7 @@ fn in_data(config: &Config, identity: &Identity) -> Option<Behaviours> {
     let data_dir = DataDir::open(&DiskVfs, path, identity, draw_log_id()).ok()?;
     // An earlier version has given it a layout, so the level is at least 17.
     if data_dir.layout().is_some() && identity.origin != Origin::Restored {
-        return Some(Behaviours::NONE);
+        return Some(IGNORES_SETTINGS);
     }
     let engine =
         LsmEngine::open(engine_dir.exists().then_some(&engine_dir)?, EngineOptions::default());
@@ -230,8 +232,8 @@ mod tests {
         for (level, in_entry, kept) in [
             (0, none, EARLIER),
             (14, none, EARLIER),
-            (15, none, none),
-            (20, none, none),
+            (15, none, IGNORES_SETTINGS),
+            (20, none, IGNORES_SETTINGS),
             (21, some, some),
         ] {
             let dir = stored(level, in_entry);

@@ -23,8 +23,9 @@ use quorate_frontend::memory_size;
 use quorate_frontend::port_tls::{TlsConfig, TlsSide};
 use quorate_frontend::version::BuildVersion;
 use quorate_members::behaviours::Certainty;
-use quorate_node::behaviours::{Behaviours, EARLIER};
+use quorate_node::behaviours::{Behaviours, EARLIER, IGNORES_SETTINGS};
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
+use quorate_settings::Review;
 use quorate_storage::data_dir;
 use quorate_storage::vfs::DiskVfs;
 
@@ -193,6 +194,8 @@ pub struct Config {
     pub cors: Vec<String>,
     /// The trace collector that spans are sent to, if there is one.
     pub spans: Option<SpanConfig>,
+    /// The findings about the settings that were written for other servers.
+    pub review: Review,
     /// What was said and has no effect, for a person to read.
     pub warnings: Vec<String>,
 }
@@ -225,20 +228,27 @@ impl Config {
         }
         let keeping = |kept| Self::for_start_keeping(&settings, has_data, kept);
         let (new, earlier) = (keeping(Behaviours::NONE), keeping(EARLIER));
-        let (either, is_alike) = match (new, earlier) {
-            (Err(error), Err(_)) if !has_data => return Err(error),
-            (Err(_), earlier) => (earlier?, false),
-            (Ok(new), earlier) => {
-                let is_alike = earlier.is_ok_and(|it| it.keyspaces == new.keyspaces);
-                (new, is_alike)
-            }
+        let is_alike = matches!((&new, &earlier), (Ok(new), Ok(earlier))
+            if new.keyspaces == earlier.keyspaces && !new.review.findings().iter().any(|it| it.was_ignored));
+        // A setting that earlier releases ignored may name another data directory, or other members.
+        let candidates = Vec::from_iter([&earlier, &new].into_iter().flatten());
+        let is_used =
+            |it: &&&Config| matches!(data_dir::identity_at(&DiskVfs, &it.data_dir), Ok(Some(_)));
+        let with_members = candidates.iter().find(|it| it.members.len() > 1);
+        let Some(either) = candidates.iter().find(is_used).or(with_members).or(candidates.first())
+        else {
+            return if has_data { earlier } else { new };
         };
-        let mut behaviours = StartBehaviours::on_disk(&either);
+        let mut behaviours = StartBehaviours::on_disk(either);
         // A running node corrects a wrong guess. But with the wrong listeners it may not come to run.
         if behaviours.certainty != Certainty::Known && !is_alike {
-            behaviours = behaviours.after_asking(&either);
+            behaviours = behaviours.after_asking(either);
         }
-        Ok(Config { behaviours, ..keeping(behaviours.kept)? })
+        Config { behaviours, ..keeping(behaviours.kept)? }.unless_refused()
+    }
+
+    fn unless_refused(self) -> Result<Self, ConfigError> {
+        self.review.refusal().map_or(Ok(self), |why| Err(ConfigError::Keyspace(why)))
     }
 
     fn for_start_keeping(
@@ -264,11 +274,12 @@ impl Config {
 
     /// Checks every rule, and computes the ids. The first rule that does not hold is the error.
     pub fn from_settings(settings: Settings) -> Result<Self, ConfigError> {
-        Self::keeping(settings, Behaviours::NONE)
+        Self::keeping(settings, Behaviours::NONE)?.unless_refused()
     }
 
     /// As [`Config::from_settings`], for a cluster that keeps these earlier behaviours.
     fn keeping(settings: Settings, kept: Behaviours) -> Result<Self, ConfigError> {
+        let mut review = Review::new(kept.has(IGNORES_SETTINGS));
         check_name(&settings.name)?;
         let cluster_state = cluster_state(&settings)?;
         check_timing(&settings)?;
@@ -299,8 +310,15 @@ impl Config {
         )?;
         let client_tls = client_side(&settings)?.plan(&settings.tls, &data_dir, &mut warnings)?;
         let (urls, tls) = (&advertise_client_urls, client_tls.as_ref());
-        let keyspaces =
-            KeyspaceConfigs::check(&settings, &listen_client, urls, tls, kept, &mut warnings)?;
+        let keyspaces = KeyspaceConfigs::check(
+            &settings,
+            &listen_client,
+            urls,
+            tls,
+            kept,
+            &mut review,
+            &mut warnings,
+        )?;
         listen_client.extend(http);
         let peer_urls = ports_of("listen-peer-urls", &settings.listen_peer_urls)?;
         let peer_side = TlsSide::peers(&settings.tls, peer_urls.clone());
@@ -364,6 +382,7 @@ impl Config {
             host_whitelist: settings.host_whitelist,
             cors: settings.cors,
             spans: settings.traces.spans(),
+            review,
             warnings,
         })
     }

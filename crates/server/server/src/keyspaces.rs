@@ -11,6 +11,7 @@ use quorate_frontend::port_tls::TlsConfig;
 use quorate_frontend::socket_file::SocketFile;
 use quorate_node::behaviours::Behaviours;
 use quorate_plugin::{KeyspacePlugin, PluginNeeds};
+use quorate_settings::Review;
 
 use crate::config::{ConfigError, Listener, Settings};
 use crate::node::ServerError;
@@ -83,13 +84,14 @@ impl KeyspaceConfigs {
         client_urls: &[String],
         tls: Option<&TlsConfig>,
         kept: Behaviours,
+        review: &mut Review,
         warnings: &mut Vec<String>,
     ) -> Result<Self, ConfigError> {
         let KeyspaceFlags { redis, etcd, kafka, registry } = &settings.keyspaces;
         let ports = ClientPorts { listen: clients, urls: client_urls, tls };
         Ok(KeyspaceConfigs {
             redis: redis.check(clients).map_err(refused)?,
-            kafka: kafka.check(ports, kept, warnings).map_err(refused)?,
+            kafka: kafka.check(ports, kept, review, warnings).map_err(refused)?,
             registry: registry.check(settings.max_txn_ops).map_err(refused)?,
             etcd: etcd.check()?,
         })

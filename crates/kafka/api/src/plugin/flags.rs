@@ -7,6 +7,7 @@ use quorate_frontend::flags::{BadValue, count, units};
 use quorate_kafka_catalog::SettingValues;
 use quorate_kafka_wire::REQUEST_BYTES_MAX;
 use quorate_root::behaviours::{Behaviours, IGNORES_VARIABLES};
+use quorate_settings::Review;
 use thiserror::Error;
 
 use super::listeners::{self, ClientPorts, ListenerConfig};
@@ -123,6 +124,7 @@ impl KafkaFlags {
         &self,
         clients: ClientPorts<'_>,
         kept: Behaviours,
+        _review: &mut Review,
         warnings: &mut Vec<String>,
     ) -> Result<KafkaKeyspaceConfig, KafkaFlagError> {
         let quota_bytes = Some(self.kafka_quota_bytes).filter(|bytes| *bytes > 0);
@@ -231,7 +233,9 @@ mod tests {
     fn an_address_without_the_api_gets_a_warning() {
         let settings = KafkaFlags { kafka_listen: Some("[::1]:7".into()), ..defaults() };
         let mut warnings = Vec::new();
-        settings.check(ClientPorts::default(), Behaviours::NONE, &mut warnings).unwrap();
+        settings
+            .check(ClientPorts::default(), Behaviours::NONE, &mut Review::default(), &mut warnings)
+            .unwrap();
         assert!(warnings.contains(&"--kafka-listen has no effect without --kafka".into()));
     }
 }
