@@ -10,12 +10,14 @@
 //! etcd ignores unknown keys, and old files still have keys that etcd has dropped. So an unknown key in a YAML file is only a
 //! warning. A key that is nearly the name of a flag is a mistake, and an error.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
 use clap::Arg;
+use quorate_settings::{Origin, Place, Review};
 use toml::{Table, Value};
 use yaml_rust2::Yaml;
 
@@ -23,6 +25,7 @@ use crate::error::CliError;
 use crate::numbers;
 use crate::quoting::printable;
 use crate::serve::flags::{Flags, is_switch};
+use crate::serve::foreign;
 use crate::yaml::{self, FILE_BYTES_MAX};
 
 /// Flags that name the file, and so cannot be in it.
@@ -80,7 +83,7 @@ impl Format {
 }
 
 /// Reads a file, unless it is too long to be a configuration.
-fn read(path: &Path) -> Result<String, String> {
+pub(crate) fn read(path: &Path) -> Result<String, String> {
     let read = || {
         let mut text = Vec::new();
         File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut text)?;
@@ -100,9 +103,15 @@ fn read(path: &Path) -> Result<String, String> {
 }
 
 /// The flags that a file sets, and the warnings about it.
+#[derive(Default)]
 pub(crate) struct FileFlags<'a> {
-    pub(crate) said: Vec<(&'a Arg, OsString)>,
+    pub(crate) said: Vec<(&'a Arg, OsString, Origin)>,
     pub(crate) warnings: Vec<String>,
+    /// The findings about etcd's keys that are no flags.
+    pub(crate) review: Review,
+    path: String,
+    /// The line of each key.
+    lines: BTreeMap<String, usize>,
 }
 
 /// Reads a file as flags.
@@ -113,37 +122,52 @@ pub(crate) fn read_flags<'a>(
 ) -> Result<FileFlags<'a>, CliError> {
     let read = || {
         let text = read(path)?;
+        let file = FileFlags { path: crate::quoting::path(path), ..FileFlags::default() };
         match format.of_file(path, &text) {
-            Format::Toml => of_toml(&text, flags),
-            Format::Yaml => of_yaml(&text, flags),
+            Format::Toml => of_toml(&text, flags, file),
+            Format::Yaml => of_yaml(&text, flags, file),
         }
     };
     read().map_err(|fault| CliError::ConfigFile { path: path.into(), fault })
 }
 
-fn of_toml<'a>(text: &str, flags: Flags<'a>) -> Result<FileFlags<'a>, String> {
+fn of_toml<'a>(
+    text: &str,
+    flags: Flags<'a>,
+    mut file: FileFlags<'a>,
+) -> Result<FileFlags<'a>, String> {
     let table: Table = text.parse().map_err(|error: toml::de::Error| error.to_string())?;
-    let mut said = Vec::new();
+    for (line, number) in text.lines().zip(1..) {
+        let key = line.split('=').next().unwrap_or_default();
+        file.lines.entry(key.trim().trim_matches(['"', '\'', '[', ']']).into()).or_insert(number);
+    }
     for (key, value) in &table {
         let Some(arg) = key_of(flags, key) else {
             let hint = hint(key, keys(flags));
-            return Err(format!("unknown key '{key}'{hint} (keys are named as the flags are)"));
+            return Err(file.fault(
+                key,
+                &format!("unknown key '{key}'{hint} (keys are named as the flags are)"),
+            ));
         };
-        let value = as_text(value).ok_or_else(|| {
-            format!("{key}: write a string, a whole number, true or false, or a list of strings")
-        })?;
-        said.push((arg, value.into()));
+        let why =
+            format!("{key}: write a string, a whole number, true or false, or a list of strings");
+        let value = as_text(value).ok_or_else(|| file.fault(key, &why))?;
+        file.said.push((arg, value.into(), file.origin(key)));
     }
-    Ok(FileFlags { said, warnings: Vec::new() })
+    Ok(file)
 }
 
 /// Reads a YAML file. A key without a value has no effect, as in etcd.
-fn of_yaml<'a>(text: &str, flags: Flags<'a>) -> Result<FileFlags<'a>, String> {
-    let yaml::Loaded { documents, repeated } = yaml::load(text)?;
+fn of_yaml<'a>(
+    text: &str,
+    flags: Flags<'a>,
+    mut file: FileFlags<'a>,
+) -> Result<FileFlags<'a>, String> {
+    let yaml::Loaded { documents, repeated, lines } = yaml::load(text)?;
     let warnings = repeated.iter().map(|key| {
         format!("the key '{}' is in the file twice; the last one counts", printable(key))
     });
-    let mut file = FileFlags { said: Vec::new(), warnings: warnings.collect() };
+    (file.warnings, file.lines) = (warnings.collect(), lines);
     let mut documents = documents.into_iter().filter(|document| *document != Yaml::Null);
     let sections = match (documents.next(), documents.next()) {
         (None, _) => return Ok(file),
@@ -155,6 +179,10 @@ fn of_yaml<'a>(text: &str, flags: Flags<'a>) -> Result<FileFlags<'a>, String> {
         let prefix = match key.as_str() {
             "client-transport-security" => "",
             "peer-transport-security" => "peer-",
+            "discovery-config" | "socket-options" => {
+                file.judge_section(&key, value);
+                continue;
+            }
             _ => {
                 file.add(&key, key_of(flags, &key), value, || hint(&key, keys(flags)))?;
                 continue;
@@ -164,7 +192,10 @@ fn of_yaml<'a>(text: &str, flags: Flags<'a>) -> Result<FileFlags<'a>, String> {
             Yaml::Hash(entries) => entries,
             Yaml::Null => continue,
             _ => {
-                return Err(format!("{key}: write lines such as `cert-file: server.pem` below it"));
+                return Err(file.fault(
+                    &key,
+                    &format!("{key}: write lines such as `cert-file: server.pem` below it"),
+                ));
             }
         };
         for (entry, value) in entries {
@@ -184,6 +215,43 @@ fn of_yaml<'a>(text: &str, flags: Flags<'a>) -> Result<FileFlags<'a>, String> {
 }
 
 impl<'a> FileFlags<'a> {
+    /// The line of a key. A key that comes from an alias has the line of its section.
+    fn line(&self, key: &str) -> usize {
+        let section = key.split(": ").next().unwrap_or(key);
+        self.lines.get(key).or(self.lines.get(section)).copied().unwrap_or(1)
+    }
+
+    fn origin(&self, key: &str) -> Origin {
+        Origin::new(&key.replace(": ", "."), Place::Line(self.path.clone(), self.line(key)))
+    }
+
+    fn fault(&self, key: &str, why: &str) -> String {
+        format!("line {}: {why}", self.line(key))
+    }
+
+    /// Judges the keys of a section that stands for no flags. etcd ignores unknown keys there too.
+    fn judge_section(&mut self, key: &str, value: Yaml) {
+        let text = match value {
+            Yaml::Hash(entries) => {
+                for (name, value) in entries {
+                    let name = name.into_string().unwrap_or_default().to_ascii_lowercase();
+                    self.judge_section(&format!("{key}: {name:.100}"), value);
+                }
+                return;
+            }
+            Yaml::Array(items) => items.into_iter().filter_map(scalar).collect(),
+            value => scalar(value).unwrap_or_default(),
+        };
+        if !text.is_empty() {
+            foreign::judge(
+                &key.replace(": ", "."),
+                switch(&text),
+                &self.origin(key),
+                &mut self.review,
+            );
+        }
+    }
+
     /// Adds a key of a YAML file. `hint` suggests a similar key, if this one is unknown.
     fn add(
         &mut self,
@@ -201,28 +269,33 @@ impl<'a> FileFlags<'a> {
             // No flag is a section, so a section is not a misspelt flag.
             if hint.is_empty() || matches!(value, Yaml::Hash(_)) {
                 self.warnings.push(format!(
-                    "the key '{}' of the file has no effect: no flag has this name",
+                    "{}, line {}: the key '{}' has no effect: no flag has this name",
+                    self.path,
+                    self.line(key),
                     printable(key)
                 ));
                 return Ok(());
             }
             let place = if place.is_empty() { String::new() } else { format!(" in {place}") };
-            return Err(format!("unknown key '{name}'{place}{hint}"));
+            return Err(self.fault(key, &format!("unknown key '{name}'{place}{hint}")));
         };
         let text = match value {
             Yaml::Integer(nanoseconds) if is_time(arg) => numbers::time_of_nanoseconds(nanoseconds),
             Yaml::Array(items) => {
                 let items: Option<Vec<String>> = items.into_iter().map(scalar).collect();
-                items.ok_or_else(|| format!("{key}: write a list of strings"))?.join(",")
+                items
+                    .ok_or_else(|| self.fault(key, &format!("{key}: write a list of strings")))?
+                    .join(",")
             }
             value => {
                 let fault = "write a string, a number, true or false, or a list";
-                let text = scalar(value).ok_or_else(|| format!("{key}: {fault}"))?;
+                let text =
+                    scalar(value).ok_or_else(|| self.fault(key, &format!("{key}: {fault}")))?;
                 if is_switch(arg) { switch(&text).into() } else { text }
             }
         };
         if !text.is_empty() {
-            self.said.push((arg, text.into()));
+            self.said.push((arg, text.into(), self.origin(key)));
         }
         Ok(())
     }
@@ -313,7 +386,9 @@ mod tests {
         args.extend(flags.iter().map(OsString::from));
         let Cli { command } = crate::parse(args)?;
         match command {
-            Subcommand::Serve(args) => Ok(*args),
+            Subcommand::Serve(args) => {
+                args.settings.review.refusal().map_or(Ok(*args), |why| Err(CliError::Misuse(why)))
+            }
             other => panic!("{other:?} is not serve"),
         }
     }
@@ -372,11 +447,15 @@ mod tests {
     #[test]
     fn what_is_wrong_in_a_yaml_file_is_said_with_its_name() {
         for (text, words) in [
-            ("nmae: n1", &["unknown key 'nmae'", "did you mean 'name'"][..]),
+            ("\nnmae: n1", &["line 2: unknown key 'nmae'", "did you mean 'name'"][..]),
             ("client-transport-security:\n  cert-fle: a", &["'cert-fle'", "'cert-file'"]),
             ("client-transport-security: a.pem", &["client-transport-security"]),
-            ("proxy: readonly", &["--proxy readonly"]),
-            ("heartbeat-interval: soon", &["--heartbeat-interval", "soon"]),
+            ("name: n1\n\nproxy: readonly", &["line 3: proxy: this is no proxy"]),
+            (
+                "name: n1\ndiscovery-config:\n  token: a",
+                &["line 3: discovery-config.token: no discovery"],
+            ),
+            ("heartbeat-interval: soon", &["line 1: ", "--heartbeat-interval", "soon"]),
             ("heartbeat-interval: 5x", &["write a whole number"]),
             ("name: [", &["etcd.yaml"]),
             ("- n1", &["name: n1"]),

@@ -23,6 +23,7 @@ mod cert;
 mod check;
 mod completion;
 mod concerns;
+mod config;
 mod config_file;
 mod context;
 mod doctor;
@@ -98,7 +99,7 @@ const ADVISERS: &[&dyn Adviser] = &[&KafkaAdviser, &EventualAdviser];
 
 /// The headings of `quorate --help`, each with its commands.
 const HELP_GROUPS: &[(&str, &[&str])] = &[
-    ("Run nodes", &["up", "serve"]),
+    ("Run nodes", &["up", "serve", "config"]),
     ("Find out what is wrong", &["doctor", "status", "health", "alarm", "endpoint"]),
     ("Use etcd keys", &["get", "put", "del", "txn", "watch", "lease"]),
     ("Coordinate processes", &["lock", "elect", "barrier", "task"]),
@@ -134,6 +135,7 @@ enum Command {
     Up(up::UpArgs),
     // It has many more flags than the others.
     Serve(Box<serve::ServeArgs>),
+    Config(Box<config::ConfigArgs>),
     Get(Box<kv_commands::GetArgs>),
     Put(Box<kv_commands::PutArgs>),
     Del(Box<kv_commands::DelArgs>),
@@ -223,6 +225,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Check(args) => return check::run(*args),
         Command::Torture(args) => return Ok(torture(*args)?),
         Command::Up(args) => up::run(args),
+        Command::Config(args) => config::run(&args),
         Command::Get(args) => kv_commands::get(*args),
         Command::Put(args) => kv_commands::put(*args),
         Command::Del(args) => kv_commands::del(*args),

@@ -1,6 +1,6 @@
 //! `quorate serve`: one node, in the foreground.
 //!
-//! Open first: [`Settings`] for the flags, [`flags`] for the sources of their values, and [`foreign`] for etcd's other flags.
+//! Open first: [`Settings`] for the flags, [`flags`] for the sources of their values, and [`foreign`] for the verdicts on etcd's flags.
 
 pub(crate) mod flags;
 pub(crate) mod foreign;
@@ -15,7 +15,7 @@ use std::process::{Command, ExitCode};
 
 use clap::{ArgAction, Args};
 use quorate_runtime::run_as_task;
-use quorate_server::{Config, ServerError, Settings};
+use quorate_server::{Config, ConfigError, ServerError, Settings};
 use tokio::runtime::{LocalOptions, LocalRuntime};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -55,7 +55,7 @@ pub(crate) struct ServeArgs {
     log: LogArgs,
 
     #[command(flatten)]
-    foreign: ForeignFlags,
+    _foreign: ForeignFlags,
 
     /// Stop when the standard input ends: how the nodes of `quorate up` end with it, however it ends
     #[arg(long, hide = true)]
@@ -72,14 +72,34 @@ pub(crate) struct ServeArgs {
     /// Warnings about variables, and keys of the file, that have no effect.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,
+
+    #[arg(skip)]
+    purpose: Purpose,
+}
+
+/// Why the flags are read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// A node is to start.
+    #[default]
+    Start,
+    /// They are only checked.
+    Check { reads_variables: bool },
 }
 
 impl ServeArgs {
     /// Checks settings. An error names the variable or the file that is to blame.
-    fn config(&self, settings: Settings) -> Result<Config, CliError> {
-        let mut config = Config::for_start(settings).map_err(|error| {
-            let blamed = self.sources.blame(&error.to_string());
-            blamed.map_or_else(|| CliError::misuse(error), CliError::Misuse)
+    pub(crate) fn config(&self, settings: Settings) -> Result<Config, CliError> {
+        let checked = match self.purpose {
+            Purpose::Start => Config::for_start(settings),
+            Purpose::Check { reads_variables } => Config::for_check(settings, reads_variables),
+        };
+        let mut config = checked.map_err(|error| match error {
+            ConfigError::Refused(lines) => CliError::Misuse(lines),
+            error => {
+                let blamed = self.sources.blame(&error.to_string());
+                blamed.map_or_else(|| CliError::misuse(error), CliError::Misuse)
+            }
         })?;
         config.version = crate::version::own();
         config.stores = Some(std::sync::Arc::new(quorate_bucket::Opener));
@@ -87,7 +107,7 @@ impl ServeArgs {
             config.mutants = quorate_server::mutant(name).map_err(CliError::Misuse)?;
             config.warnings.push(format!("this node has the deliberate bug {name}; it loses data"));
         }
-        config.warnings.extend(self.warnings.iter().chain(&self.foreign.warnings).cloned());
+        config.warnings.extend(self.warnings.iter().cloned());
         Ok(config)
     }
 }

@@ -14,11 +14,16 @@ pub(crate) const FILE_BYTES_MAX: usize = 1 << 20;
 /// How deep lists and sections of YAML may lie in each other. etcd's configuration has two levels.
 pub(crate) const DEPTH_MAX: usize = 16;
 
+/// A longer key is no setting, and its line is not noted.
+const NAME_BYTES_MAX: usize = 64;
+
 /// The documents of a file, and the keys that were there twice.
 #[derive(Debug, Default)]
 pub(crate) struct Loaded {
     pub(crate) documents: Vec<Yaml>,
     pub(crate) repeated: Vec<String>,
+    /// The last line of each key. A name is in lower case, and follows those of its sections with `: `.
+    pub(crate) lines: BTreeMap<String, usize>,
 }
 
 /// A list or a section whose end was not reached yet.
@@ -59,6 +64,16 @@ pub(crate) fn load(text: &str) -> Result<Loaded, String> {
         // Anchors are counted from 1.
         if anchor > 0 {
             anchors.insert(anchor, value.clone());
+        }
+        if let (Some(Open { value: Yaml::Hash(_), key: None, .. }), Some(name)) =
+            (open.last(), value.as_str())
+        {
+            let sections = open.iter().filter_map(|it| it.key.as_ref()?.as_str());
+            // A long name of a section would be stored with each of its keys.
+            let names = Vec::from_iter(sections.chain([name]));
+            if names.iter().all(|it| it.len() <= NAME_BYTES_MAX) {
+                loaded.lines.insert(names.join(": ").to_ascii_lowercase(), marker.line());
+            }
         }
         match open.last_mut() {
             None => loaded.documents.push(value),
@@ -137,7 +152,7 @@ mod tests {
             "text: |\n  two\n  lines\n? [x]\n: y\n",
         ] {
             let expected = YamlLoader::load_from_str(text).expect("it is right");
-            let Loaded { documents, repeated } = load(text).expect("it is right");
+            let Loaded { documents, repeated, .. } = load(text).expect("it is right");
             assert_eq!(documents, expected, "{text}");
             assert!(repeated.is_empty(), "{text}");
         }
@@ -146,7 +161,7 @@ mod tests {
 
     #[test]
     fn of_a_key_that_is_there_twice_the_last_one_counts() {
-        let Loaded { documents, repeated } =
+        let Loaded { documents, repeated, .. } =
             load("a: 1\nb: {c: 2, c: 3}\na: 4\n").expect("it is read");
         assert_eq!(documents, YamlLoader::load_from_str("b: {c: 3}\na: 4\n").expect("it is right"));
         assert_eq!(repeated, ["c", "a"]);

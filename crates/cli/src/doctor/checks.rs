@@ -55,7 +55,10 @@ fn merged(all: Vec<Finding>) -> Vec<Finding> {
             None => merged.push(finding),
         }
     }
-    for finding in merged.iter_mut().filter(|it| it.details.len() > DETAILS_MAX + 1) {
+    // The operator has to see each setting before accepting it.
+    let is_long =
+        |it: &&mut Finding| it.details.len() > DETAILS_MAX + 1 && !it.kind.starts_with("settings-");
+    for finding in merged.iter_mut().filter(is_long) {
         let omitted = finding.details.split_off(DETAILS_MAX).len();
         finding.details.push(format!("and {omitted} more"));
     }

@@ -18,7 +18,9 @@ use std::path::PathBuf;
 
 use clap::builder::Resettable;
 use clap::{Arg, Command, CommandFactory, FromArgMatches};
+use quorate_settings::{Origin, Place, Review};
 
+use super::{Purpose, ServeArgs, foreign};
 use crate::bad_value::in_plain_words;
 use crate::config_file::{self, Format};
 use crate::error::CliError;
@@ -38,7 +40,18 @@ const MAY_BE_EMPTY: [&str; 2] = ["name", "initial-cluster-token"];
 enum Source {
     CommandLine,
     Variable(String),
-    File(PathBuf),
+    /// The key as the file has it, and its line.
+    File(Origin),
+}
+
+impl Source {
+    fn origin(&self, flag: &str) -> Origin {
+        match self {
+            Source::CommandLine => Origin::new(&format!("--{flag}"), Place::Flag),
+            Source::Variable(name) => Origin::new(name, Place::Variable),
+            Source::File(origin) => origin.clone(),
+        }
+    }
 }
 
 /// The source of each flag that is set.
@@ -55,7 +68,7 @@ impl Sources {
     /// variable or a file.
     pub(crate) fn blame(&self, error: &str) -> Option<String> {
         let mut said = error.to_owned();
-        let (mut file, mut is_other) = (None, false);
+        let (mut lines, mut is_other) = (Vec::new(), false);
         // The longest first: one flag's name may begin with another's.
         let mut flags: Vec<_> = self.0.iter().collect();
         flags.sort_by_key(|(flag, _)| std::cmp::Reverse(flag.len()));
@@ -68,12 +81,17 @@ impl Sources {
                     is_other |= replaced != said;
                     said = replaced;
                 }
-                Source::File(path) if replace_word(&said, &flag, "") != said => file = Some(path),
+                Source::File(Origin { place: Place::Line(file, line), .. })
+                    if replace_word(&said, &flag, "") != said =>
+                {
+                    lines.push((error.find(&flag), file, line));
+                }
                 Source::File(_) => {}
             }
         }
-        match file {
-            Some(path) => Some(format!("{}: {said}", crate::quoting::path(path))),
+        // An error begins with the flag that it is about.
+        match lines.into_iter().min() {
+            Some((_, file, line)) => Some(format!("{file}, line {line}: {said}")),
             None => is_other.then_some(said),
         }
     }
@@ -246,20 +264,34 @@ fn is_for_others(command: &Command, variable: &str) -> bool {
 
 /// Reads `quorate serve …`.
 pub(crate) fn read(args: &[OsString]) -> Result<Cli, CliError> {
-    let variables = std::env::vars_os();
-    let variables = variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
-    read_with(args, &variables.collect::<Vec<_>>())
+    read_with(args, &variables())
 }
 
-pub(super) fn read_with(
+/// The variables of this process.
+pub(crate) fn variables() -> Vec<(String, OsString)> {
+    let variables = std::env::vars_os();
+    variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect()
+}
+
+/// Reads a command line that begins with `quorate serve`.
+pub(crate) fn serve_args(
     args: &[OsString],
     variables: &[(String, OsString)],
-) -> Result<Cli, CliError> {
+    purpose: Purpose,
+) -> Result<Box<ServeArgs>, CliError> {
+    let Subcommand::Serve(mut serve) = read_with(args, variables)?.command else {
+        unreachable!("the command line of serve was read as that of another command")
+    };
+    serve.purpose = purpose;
+    Ok(serve)
+}
+
+fn read_with(args: &[OsString], variables: &[(String, OsString)]) -> Result<Cli, CliError> {
     let command = crate::help::laid_out(Cli::command());
     let known = command.find_subcommand("serve").expect("serve is a subcommand").clone();
     let flags = Flags(&known);
     let mut gathered = Gathered::default();
-    let mut warnings = Vec::new();
+    let (mut warnings, mut review) = (Vec::new(), Review::default());
     let (said, unread) = of_command_line(flags, &args[2..]);
     gathered.add(said);
     let (said, others) = of_variables(flags, "QUORATE_", variables);
@@ -280,9 +312,14 @@ pub(super) fn read_with(
             Format::Yaml => "config",
         });
         let file = config_file::read_flags(&path, format, flags)?;
-        let source = || Source::File(path.clone());
-        gathered.add(file.said.into_iter().map(|(arg, value)| (arg, value, source())).collect());
+        let said =
+            file.said.into_iter().map(|(arg, value, origin)| (arg, value, Source::File(origin)));
+        gathered.add(said.collect());
         warnings.extend(file.warnings);
+        review = file.review;
+    }
+    for (flag, (value, source)) in gathered.0.iter().filter(|(_, (value, _))| !value.is_empty()) {
+        foreign::judge(flag, &value.to_string_lossy(), &source.origin(flag), &mut review);
     }
     let sources = gathered.0.iter().map(|(flag, (_, source))| (flag.clone(), source.clone()));
     let sources = Sources(sources.collect());
@@ -306,7 +343,7 @@ pub(super) fn read_with(
     let matches = command.try_get_matches_from(line).map_err(wrong)?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(wrong)?;
     if let Subcommand::Serve(serve) = &mut cli.command {
-        (serve.sources, serve.warnings) = (sources, warnings);
+        (serve.sources, serve.warnings, serve.settings.review) = (sources, warnings, review);
     }
     Ok(cli)
 }
@@ -367,15 +404,13 @@ mod tests {
     use quorate_server::Settings;
 
     use super::*;
-    use crate::serve::ServeArgs;
 
     fn serve(line: &[&str], variables: &[(&str, &str)]) -> Result<ServeArgs, CliError> {
         let line = ["quorate", "serve"].iter().chain(line).map(OsString::from);
         let variables = variables.iter().map(|(name, value)| (name.to_string(), value.into()));
-        match read_with(&line.collect::<Vec<_>>(), &variables.collect::<Vec<_>>())?.command {
-            Subcommand::Serve(args) => Ok(*args),
-            other => panic!("{other:?} is not serve"),
-        }
+        let args =
+            serve_args(&line.collect::<Vec<_>>(), &variables.collect::<Vec<_>>(), Purpose::Start)?;
+        args.settings.review.refusal().map_or(Ok(*args), |why| Err(CliError::Misuse(why)))
     }
 
     fn settings(line: &[&str], variables: &[(&str, &str)]) -> Settings {
@@ -449,8 +484,8 @@ mod tests {
     fn what_is_wrong_with_a_variable_is_said_with_its_name() {
         for (variable, value, words) in [
             ("ETCD_HEARTBEAT_INTERVAL", "abc", "'ETCD_HEARTBEAT_INTERVAL'"),
-            ("QUORATE_PROXY", "on", "QUORATE_PROXY on"),
-            ("ETCD_DISCOVERY", "http://a", "ETCD_DISCOVERY http://a"),
+            ("QUORATE_PROXY", "on", "QUORATE_PROXY: this is no proxy"),
+            ("ETCD_DISCOVERY", "http://a", "ETCD_DISCOVERY: no discovery service"),
         ] {
             let said = serve(&[], &[(variable, value)]).expect_err("it was taken");
             assert_eq!(said.exit_code(), 2);

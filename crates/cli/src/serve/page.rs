@@ -4,9 +4,10 @@ use std::fmt::Write;
 use std::path::Path;
 
 use clap::{Arg, Args, Command};
+use quorate_settings::Verdict;
 
 use super::ServeArgs;
-use super::foreign::{FOREIGN, Fate};
+use super::foreign::ETCD;
 
 fn page() -> String {
     let command = ServeArgs::augment_args(Command::new("serve"));
@@ -24,7 +25,8 @@ fn page() -> String {
          - Blanks and empty entries in lists are skipped.\n\
          - `--experimental-NAME` is `--NAME`.\n\n\
          A program that is called `etcd` is `quorate serve`: with a link of that name, a command line that was written for etcd \
-         starts a node as it is. There is a warning for each variable `ETCD_…` and each key in YAML that names no flag.\n\n\
+         starts a node as it is. There is a warning for each variable `ETCD_…` and each key in YAML that names no flag. \
+         Each of etcd's settings is [honoured, harmless or refused](foreign-settings.md).\n\n\
          A node that has data reads its cluster from there. `--initial-cluster`, `--initial-cluster-token`, \
          `--initial-cluster-state` and `--initial-advertise-peer-urls` then have no effect, and may be out of date.\n\n\
          ## What has an effect\n\n| flag | default | what it does |\n|---|---|---|\n",
@@ -36,13 +38,21 @@ fn page() -> String {
         let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
         writeln!(page, "| `--{long}` | {} | {help} |", default_of(arg)).unwrap();
     }
-    for (fate, heading) in [
-        (Fate::NoEffect, "Flags that are ignored with a warning"),
-        (Fate::Refused, "What is refused"),
+    for (verdict, heading) in [
+        (Verdict::Harmless, "etcd's harmless settings"),
+        (Verdict::Refused, "etcd's refused settings"),
     ] {
-        writeln!(page, "\n## {heading}\n\n| flag | why |\n|---|---|").unwrap();
-        for flag in FOREIGN.iter().filter(|flag| flag.fate == fate) {
-            writeln!(page, "| `--{}` | {} |", flag.name, flag.why).unwrap();
+        writeln!(
+            page,
+            "\n## {heading}\n\n| setting | accepted without a word | why |\n|---|---|---|"
+        )
+        .unwrap();
+        let mut rows = ETCD.rows();
+        rows.sort_by_key(|row| row.name);
+        for row in rows.iter().filter(|row| row.verdict == verdict) {
+            let dashes = if row.name.contains('.') { "" } else { "--" };
+            let neutral = row.neutral.map(|it| format!("`{it}`")).unwrap_or_default();
+            writeln!(page, "| `{dashes}{}` | {neutral} | {} |", row.name, row.reason).unwrap();
         }
     }
     page

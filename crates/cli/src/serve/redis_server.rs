@@ -3,7 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`arguments`] | turns the command line and the files into directives |
-//! | [`options`] | checks the directives, and sorts out those without effect |
+//! | [`options`] | checks the directives, and gives each its verdict |
 //! | [`node`] | makes a node's configuration of them, and of the variables `QUORATE_…` |
 //! | [`old_data`] | loads the `dump.rdb` in `dir`, or refuses to start beside data of Redis |
 //! | [`daemon`] | `daemonize` and `pidfile` |
@@ -18,12 +18,14 @@ mod tests;
 
 use std::ffi::OsString;
 use std::fs::{self, File, TryLockError};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use quorate_api_redis::plugin::StandaloneEvent;
 use tokio::sync::mpsc;
 
-use super::{event_loop, run_as_task, told_to_stop, yield_to_event_loop};
+use super::{Purpose, event_loop, run_as_task, told_to_stop, yield_to_event_loop};
+use crate::config::Report;
 use crate::error::CliError;
 use crate::{print, quoting};
 use daemon::{Parent, PidFile};
@@ -67,13 +69,37 @@ pub(crate) fn run(name: &str, words: Vec<OsString>) -> Result<ExitCode, CliError
     Ok(ExitCode::SUCCESS)
 }
 
+/// Checks a command line as a start does, and fills the report as far as it gets.
+pub(crate) fn check(
+    words: &[OsString],
+    purpose: Purpose,
+    report: &mut Report,
+) -> Result<(), CliError> {
+    let options = Options::of(arguments::read(words, working_dir()?).map_err(CliError::Misuse)?);
+    report.review = options.review.clone();
+    // A wrong directive would cause further errors.
+    if options.review.refusal().is_none() {
+        let config = Node::new(options, &*node::flags_of_variables(purpose)?)?.config;
+        *report = Report { review: config.review, warnings: config.warnings };
+    }
+    Ok(())
+}
+
+fn working_dir() -> Result<PathBuf, CliError> {
+    std::env::current_dir().map_err(|error| CliError::File {
+        action: "use",
+        path: ".".into(),
+        error,
+    })
+}
+
 fn start(name: &str, words: &[OsString], parent: Option<Parent>) -> Result<ExitCode, CliError> {
-    let start_dir = std::env::current_dir();
-    let start_dir =
-        start_dir.map_err(|error| CliError::File { action: "use", path: ".".into(), error })?;
-    let input = arguments::read(words, start_dir).map_err(CliError::Misuse)?;
+    let input = arguments::read(words, working_dir()?).map_err(CliError::Misuse)?;
     let is_repeatable = input.is_repeatable;
-    let options = Options::of(input).map_err(CliError::Misuse)?;
+    let mut options = Options::of(input);
+    if let Some(why) = options.review.refusal() {
+        return Err(CliError::Misuse(why));
+    }
     if options.runs_in_background() && parent.is_none() {
         if !is_repeatable {
             let why = "daemonize: the configuration must be in a file, and cannot come from a pipe";
@@ -81,13 +107,14 @@ fn start(name: &str, words: &[OsString], parent: Option<Parent>) -> Result<ExitC
         }
         return daemon::spawn(name, words);
     }
-    let mut args = node::flags_of_variables()?;
+    let mut args = node::flags_of_variables(Purpose::Start)?;
     let dir = options.dir.clone();
     std::env::set_current_dir(&dir).map_err(|error| CliError::File {
         action: "use the dir",
         path: dir.clone(),
         error,
     })?;
+    options.dir = working_dir().unwrap_or(dir);
     args.log.follow_redis(options.log_filter(), options.log_file.clone(), &args.sources);
     let node = Node::new(options, &args)?;
     args.log.start()?;

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use clap::Args;
-use quorate_client::proto::shards::{AdoptBehavioursRequest, BehaviourChange};
+use quorate_client::proto::shards::{AdoptBehavioursRequest, BehaviourChange, VersionRequest};
 use serde_json::{Value, json};
 
 use super::{ASK_EVERY, MemberVersion, RISES_WITHIN, members};
@@ -11,7 +11,12 @@ use crate::endpoints::Nodes;
 use crate::error::CliError;
 use crate::output::CallArgs;
 use crate::quoting::printable;
+use crate::status::client_at;
+use crate::survey::survey;
 use crate::table::{self, Align};
+
+/// The change after which a refused setting stops a member's start.
+const SETTINGS: &str = "foreign-settings";
 
 #[derive(Debug, Args)]
 pub(super) struct AdoptArgs {
@@ -22,6 +27,10 @@ pub(super) struct AdoptArgs {
     /// Adopt all changes
     #[arg(long)]
     all: bool,
+
+    /// Adopt foreign-settings although a member runs with a refused setting; remove that setting before the member's next start
+    #[arg(long)]
+    force: bool,
 
     #[command(flatten)]
     flags: CallArgs,
@@ -42,8 +51,13 @@ pub(super) async fn ask(nodes: &Nodes, endpoint: &String) -> Option<Vec<Behaviou
 
 pub(super) fn adopt(args: &AdoptArgs) -> Result<(), CliError> {
     let request = AdoptBehavioursRequest { names: args.names.clone(), all: args.all };
-    let (names, members) =
-        args.flags.endpoints.ask(async |nodes| adopt_at_all(nodes, request.clone()).await)?;
+    let ends_wait = args.all || args.names.iter().any(|name| name == SETTINGS);
+    let (names, members) = args.flags.endpoints.ask(async |nodes| {
+        if ends_wait && !args.force {
+            check_settings(nodes).await?;
+        }
+        adopt_at_all(nodes, request.clone()).await
+    })?;
     let changes = changes(&members);
     let silent = members.iter().filter(|it| it.behaviours.is_empty());
     let silent = Vec::from_iter(silent.map(|it| it.name.as_str()));
@@ -60,6 +74,28 @@ pub(super) fn adopt(args: &AdoptArgs) -> Result<(), CliError> {
         }
         words
     })
+}
+
+/// Fails if a member could not start again once its settings have stopped waiting.
+async fn check_settings(nodes: &Nodes) -> Result<(), CliError> {
+    let mut lines = String::new();
+    for node in survey(nodes).await? {
+        let Some(client) = client_at(nodes, &node) else { continue };
+        let request = VersionRequest { wants_checkup: true, ..Default::default() };
+        let checkup = client.version_with(request).await?.and_then(|it| it.checkup);
+        let name = node.member.map_or(node.endpoint, |it| it.name);
+        let findings = checkup.unwrap_or_default().findings.into_iter();
+        for line in findings.filter(|it| it.kind == "settings-refused").flat_map(|it| it.details) {
+            lines += &format!("\n  {}", printable(&format!("{name}: {line}")));
+        }
+    }
+    if lines.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::NotDone(format!(
+        "nothing was adopted, because these settings would stop the next start of their members. Change or remove them, and \
+         restart those members first:{lines}"
+    )))
 }
 
 /// Returns once each member that answers has the choice on its disk, so that its next start applies it.

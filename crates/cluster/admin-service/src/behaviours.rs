@@ -3,12 +3,12 @@
 use quorate_admin::audit::part;
 use quorate_admin::command::CommandError;
 use quorate_admin_proto::shards as wire;
-use quorate_duties::behaviours::NodeBehaviours;
+use quorate_duties::behaviours::{NodeBehaviours, WaitingSettings};
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::AuthCommand;
 use quorate_kv::auth::acl::{AccessChange, AccessCommand};
 use quorate_kv::request::Command;
-use quorate_root::behaviours::{BehaviourChange, Behaviours, LEVEL};
+use quorate_root::behaviours::{BehaviourChange, Behaviours, IGNORES_SETTINGS, LEVEL};
 use quorate_root::error::Error;
 use quorate_root::levels::BEHAVIOUR_CHANGES;
 
@@ -18,12 +18,15 @@ pub(crate) fn list(
 ) -> Result<wire::BehavioursResponse, Error> {
     let state = node.state::<NodeBehaviours>();
     let Some(kept) = state.kept() else { return Ok(wire::BehavioursResponse::default()) };
+    let has_waiting = state.waiting.get().is_some_and(|it| *it != WaitingSettings::default());
     let changes = BEHAVIOUR_CHANGES.map(|it| wire::BehaviourChange {
         name: it.name.into(),
         summary: it.summary.into(),
         is_adopted: !kept.has(it.ends),
         needs_restart: it.needs_restart,
-        awaits_restart: it.needs_restart && state.at_start().has(it.ends) != kept.has(it.ends),
+        awaits_restart: it.needs_restart
+            && (it.ends != IGNORES_SETTINGS || has_waiting)
+            && state.at_start().has(it.ends) != kept.has(it.ends),
     });
     Ok(wire::BehavioursResponse { changes: changes.into() })
 }
@@ -45,6 +48,32 @@ pub(crate) async fn adopt(
     let command = AccessCommand { host: String::new(), change: Some(AccessChange::Adopt(ended.0)) };
     node.command(Command::Auth(AuthCommand::Access(Box::new(command)))).await?;
     Ok(wire::AdoptBehavioursResponse { names: chosen.iter().map(|it| it.name.into()).collect() })
+}
+
+/// The findings of `quorate doctor` about the settings that wait.
+pub(crate) fn findings(node: &NodeClient) -> Vec<wire::Finding> {
+    let state = node.state::<NodeBehaviours>();
+    let Some(WaitingSettings { refused, others }) = state.waiting.get() else { return Vec::new() };
+    let of_refused = match state.keeps(IGNORES_SETTINGS) {
+        true => wire::Finding::warning(
+            "settings-refused",
+            "it ignores settings that Quorate cannot honour, as its earlier release did",
+            "change or remove them, restart the member, and run `quorate upgrade adopt foreign-settings`",
+        ),
+        false => wire::Finding::error(
+            "settings-refused",
+            "it will not start again with its settings",
+            "change or remove them, and restart the member",
+        ),
+    };
+    let of_others = wire::Finding::warning(
+        "settings-wait",
+        "some of its settings have no effect yet, because its earlier release ignored them",
+        "remove those that you do not want; then adopt the changes and restart the members, as `quorate upgrade status` says",
+    );
+    let both = [(of_refused, refused), (of_others, others)].into_iter();
+    let found = both.filter(|(_, lines)| !lines.is_empty());
+    found.map(|(finding, lines)| wire::Finding { details: lines.clone(), ..finding }).collect()
 }
 
 /// The subject of a request in the audit log.

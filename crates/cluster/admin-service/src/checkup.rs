@@ -38,6 +38,7 @@ pub(crate) async fn run(endpoints: &Endpoints, status: &Status) -> Result<Checku
     findings.extend(damage(endpoints));
     findings.extend(limits(endpoints, status));
     findings.extend(clock(endpoints));
+    findings.extend(crate::behaviours::findings(&endpoints.node));
     findings.extend(crate::restored::findings(&endpoints.node, status).await);
     for (usage, expiry) in endpoints.security.expiries().await {
         for (what, end) in [("certificate", expiry.certificate), ("authority", expiry.authority)] {

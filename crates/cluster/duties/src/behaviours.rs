@@ -12,12 +12,23 @@ pub struct NodeBehaviours {
     /// None while a node that began with an empty disk has yet to learn them.
     kept: watch::Sender<Option<Behaviours>>,
     at_start: OnceLock<Behaviours>,
+    /// The server sets them at the start.
+    pub waiting: OnceLock<WaitingSettings>,
+}
+
+/// The settings of this node that have no effect, because its cluster keeps an earlier behaviour. Each line names one setting.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WaitingSettings {
+    /// The settings that will stop the node's start once the cluster no longer ignores them.
+    pub refused: Vec<String>,
+    /// The other settings.
+    pub others: Vec<String>,
 }
 
 impl Default for NodeBehaviours {
     fn default() -> Self {
         let kept = watch::Sender::new(Some(Behaviours::NONE));
-        NodeBehaviours { kept, at_start: OnceLock::new() }
+        NodeBehaviours { kept, at_start: OnceLock::new(), waiting: OnceLock::new() }
     }
 }
 

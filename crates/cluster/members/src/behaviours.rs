@@ -83,10 +83,12 @@ pub fn guess_from(cluster: u64, answer: Bytes) -> Option<Behaviours> {
 }
 
 /// Sets the node's [`NodeBehaviours`], and answers its peers. The returned duty ends only if the node must start again, because
-/// its guess or its copy was wrong. The right behaviours are saved by then.
+/// its guess or its copy was wrong. The right behaviours are saved by then. A wrong guess of the `irrelevant` behaviours needs no
+/// new start, because they change nothing on this node.
 pub fn start(
     node: &LocalNode,
-    (kept, certainty): (Behaviours, Certainty),
+    (mut kept, certainty): (Behaviours, Certainty),
+    irrelevant: Behaviours,
     save: SaveBehaviours,
     services: &mut PeerServices,
 ) -> BoxFuture<'static, ()> {
@@ -101,13 +103,15 @@ pub fn start(
     Box::pin(async move {
         if certainty != Certainty::Known {
             let learned = duty.learn(certainty).await;
-            if learned == kept {
-                duty.state.set(kept);
+            let is_right = learned.without(irrelevant) == kept.without(irrelevant);
+            if is_right {
+                duty.state.set(learned);
             }
             duty.save(learned).await;
-            if learned != kept {
+            if !is_right {
                 return;
             }
+            kept = learned;
         } else if kept.without(IGNORES_SETTINGS) != Behaviours::NONE
             && duty.node.status().await.is_ok_and(|it| are_ended_by(it.level))
         {
@@ -169,7 +173,7 @@ impl Duty {
     async fn follow(&self, mut kept: Behaviours) {
         loop {
             let Ok(status) = self.node.status().await else { return };
-            if kept != IGNORES_SETTINGS && are_ended_by(status.level) {
+            if kept.without(IGNORES_SETTINGS) != Behaviours::NONE && are_ended_by(status.level) {
                 kept = IGNORES_SETTINGS;
                 self.change_to(kept).await;
             }

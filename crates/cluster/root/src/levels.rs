@@ -330,7 +330,11 @@ impl Root {
         }
         let kept = match self.store().level() {
             _ if level < behaviours::LEVEL => Behaviours::NONE,
-            from if behaviours::are_ended_by(from) => behaviours::kept_at(from),
+            // A new cluster comes to such a level only if it does not skip the lower ones.
+            from if behaviours::are_ended_by(from) => match self.config.skips_lower_levels {
+                true => behaviours::kept_at(from),
+                false => Behaviours::NONE,
+            },
             _ => self.config.kept_behaviours,
         };
         let raise = RaiseLevelRequest { level, term: raft.term().0, kept };

@@ -30,7 +30,7 @@ pub enum Place {
 /// A setting without its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// The name as the user wrote it, such as `log.dirs`, `KAFKA_LOG_DIRS` or `--proxy`. It is safe to print.
+    /// The name as the user wrote it, such as `maxmemory`, `ETCD_PROXY` or `--proxy`. It is safe to print.
     pub name: String,
     /// Where the name stands.
     pub place: Place,
@@ -126,6 +126,11 @@ impl Review {
     /// Notes a setting with which earlier releases did not start either. It stops every node.
     pub fn refuse_always(&mut self, origin: Origin, reason: &str) {
         self.note(origin, Verdict::Refused, reason, false);
+    }
+
+    /// Removes the finding about a setting, so that it can be judged again.
+    pub fn withdraw(&mut self, origin: &Origin) {
+        self.findings.retain(|it| it.origin != *origin);
     }
 
     /// Adds the findings of another review.

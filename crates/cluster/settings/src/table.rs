@@ -80,16 +80,28 @@ impl Table {
 impl Row {
     /// Whether a value asks for what Quorate does anyway. Upper and lower case are the same.
     pub fn is_neutral(&self, value: &str) -> bool {
-        let mut neutral = self.neutral.into_iter().flat_map(|it| it.split('|'));
-        neutral.any(|it| it.trim_matches('"').replace('~', " ").eq_ignore_ascii_case(value))
+        self.neutral_values().iter().any(|it| it.eq_ignore_ascii_case(value))
+    }
+
+    /// The values that ask for what Quorate does anyway.
+    pub fn neutral_values(&self) -> Vec<String> {
+        let written = self.neutral.into_iter().flat_map(|it| it.split('|'));
+        written.map(|it| it.trim_matches('"').replace('~', " ")).collect()
     }
 
     /// Notes the finding for a setting with this value. For a setting that has only lately become honoured, call
     /// [`Review::takes_effect`] instead.
     pub fn judge(&self, origin: Origin, value: &str, review: &mut Review) {
+        match self.verdict != Verdict::Honoured && self.is_neutral(value) {
+            true => review.ignore(origin, Self::NEUTRAL),
+            false => self.note(origin, review),
+        }
+    }
+
+    /// Notes the row's verdict, whatever the value is.
+    pub fn note(&self, origin: Origin, review: &mut Review) {
         match self.verdict {
             Verdict::Honoured => review.honour(origin, self.reason),
-            _ if self.is_neutral(value) => review.ignore(origin, Self::NEUTRAL),
             Verdict::Harmless => review.ignore(origin, self.reason),
             Verdict::Refused if self.is_always_refused => review.refuse_always(origin, self.reason),
             Verdict::Refused => review.refuse(origin, self.reason),

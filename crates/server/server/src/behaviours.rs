@@ -78,19 +78,6 @@ impl StartBehaviours {
         StartBehaviours { kept: Behaviours::NONE, certainty }
     }
 
-    /// Improves a guess with the first answer of another member. It blocks for a few seconds at most.
-    pub(crate) fn after_asking(self, config: &Config) -> Self {
-        let ask = || {
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-            let kept = runtime.block_on(ask_members(config));
-            // A lookup of a name may still run.
-            runtime.shutdown_background();
-            kept
-        };
-        StartBehaviours { kept: ask().unwrap_or(self.kept), ..self }
-    }
-
     /// Brings the file of an open data directory up to date. Existing data starts on a full disk too.
     pub(crate) fn keep_in(self, data_dir: &DataDir<DiskVfs>) -> Result<(), DataDirError> {
         if read(data_dir.path()) == Some(self) {
@@ -168,6 +155,15 @@ fn in_data(config: &Config, identity: &Identity) -> Option<Behaviours> {
     }
     durable.engines.remove(&DEFAULT_GROUP)?.close().ok()?;
     is_whole.then(|| if level >= LEVEL { kept } else { kept_at(level) })
+}
+
+/// The first answer of another member. It blocks for a few seconds at most.
+pub(crate) fn ask(config: &Config) -> Option<Behaviours> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+    let kept = runtime.block_on(ask_members(config));
+    // A lookup of a name may still run.
+    runtime.shutdown_background();
+    kept
 }
 
 async fn ask_members(config: &Config) -> Option<Behaviours> {

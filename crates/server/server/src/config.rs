@@ -18,12 +18,12 @@ use std::time::Duration;
 use quorate_access::logins::LoginConfig;
 use quorate_admin::spans::SpanConfig;
 use quorate_core::NodeId;
+use quorate_duties::behaviours::WaitingSettings;
 use quorate_frontend::flags::{check_range, count, duration};
 use quorate_frontend::memory_size;
 use quorate_frontend::port_tls::{TlsConfig, TlsSide};
 use quorate_frontend::version::BuildVersion;
-use quorate_members::behaviours::Certainty;
-use quorate_node::behaviours::{Behaviours, EARLIER, IGNORES_SETTINGS};
+use quorate_node::behaviours::{Behaviours, IGNORES_SETTINGS, IGNORES_VARIABLES};
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
 use quorate_settings::Review;
 use quorate_storage::data_dir;
@@ -37,6 +37,7 @@ mod members;
 mod pages;
 mod settings;
 mod srv;
+mod start;
 
 #[cfg(test)]
 mod tests;
@@ -196,6 +197,10 @@ pub struct Config {
     pub spans: Option<SpanConfig>,
     /// The findings about the settings that were written for other servers.
     pub review: Review,
+    /// The settings that wait for the operator.
+    pub waiting: WaitingSettings,
+    /// Whether the node would run the same if its cluster ignored the settings that earlier releases ignored, and if it did not.
+    pub is_same_if_waiting: bool,
     /// What was said and has no effect, for a person to read.
     pub warnings: Vec<String>,
 }
@@ -226,29 +231,21 @@ impl Config {
                 outcome => outcome?,
             }
         }
-        let keeping = |kept| Self::for_start_keeping(&settings, has_data, kept);
-        let (new, earlier) = (keeping(Behaviours::NONE), keeping(EARLIER));
-        let is_alike = matches!((&new, &earlier), (Ok(new), Ok(earlier))
-            if new.keyspaces == earlier.keyspaces && !new.review.findings().iter().any(|it| it.was_ignored));
-        // A setting that earlier releases ignored may name another data directory, or other members.
-        let candidates = Vec::from_iter([&earlier, &new].into_iter().flatten());
-        let is_used =
-            |it: &&&Config| matches!(data_dir::identity_at(&DiskVfs, &it.data_dir), Ok(Some(_)));
-        let with_members = candidates.iter().find(|it| it.members.len() > 1);
-        let Some(either) = candidates.iter().find(is_used).or(with_members).or(candidates.first())
-        else {
-            return if has_data { earlier } else { new };
-        };
-        let mut behaviours = StartBehaviours::on_disk(either);
-        // A running node corrects a wrong guess. But with the wrong listeners it may not come to run.
-        if behaviours.certainty != Certainty::Known && !is_alike {
-            behaviours = behaviours.after_asking(either);
-        }
-        Config { behaviours, ..keeping(behaviours.kept)? }.unless_refused()
+        start::choose(&|kept| Self::for_start_keeping(&settings, has_data, kept), has_data)
+    }
+
+    /// Checks the settings as the start of a new cluster does, but reads no data and asks no member. A refused setting is no error
+    /// here: it is in the review.
+    pub fn for_check(settings: Settings, reads_variables: bool) -> Result<Self, ConfigError> {
+        let kept = if reads_variables { Behaviours::NONE } else { IGNORES_VARIABLES };
+        let mut config = Self::keeping(settings, kept)?;
+        // The variables are left out on request, and not because of an upgrade.
+        config.warnings.retain(|it| !it.contains("quorate upgrade"));
+        Ok(config)
     }
 
     fn unless_refused(self) -> Result<Self, ConfigError> {
-        self.review.refusal().map_or(Ok(self), |why| Err(ConfigError::Keyspace(why)))
+        self.review.refusal().map_or(Ok(self), |why| Err(ConfigError::Refused(why)))
     }
 
     fn for_start_keeping(
@@ -280,6 +277,7 @@ impl Config {
     /// As [`Config::from_settings`], for a cluster that keeps these earlier behaviours.
     fn keeping(settings: Settings, kept: Behaviours) -> Result<Self, ConfigError> {
         let mut review = Review::new(kept.has(IGNORES_SETTINGS));
+        review.include(&settings.review);
         check_name(&settings.name)?;
         let cluster_state = cluster_state(&settings)?;
         check_timing(&settings)?;
@@ -383,6 +381,8 @@ impl Config {
             cors: settings.cors,
             spans: settings.traces.spans(),
             review,
+            waiting: WaitingSettings::default(),
+            is_same_if_waiting: false,
             warnings,
         })
     }

@@ -1,6 +1,7 @@
 //! The list of a server's keyspaces: their flags, their configurations and their [plug-ins](quorate_plugin).
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 
 use clap::{Arg, Args};
 use quorate_api_consul::plugin::{RegistryConfig, RegistryFlags, RegistryPlugin};
@@ -40,6 +41,9 @@ const HELP_SECTIONS: &[&str] = &[
 ];
 /// The place at which clap lists `--help` itself.
 const PLACE_OF_HELP: usize = 999;
+
+/// The name of a `server.properties` in `quorate config check --kind`.
+pub const PROPERTIES_KIND: &str = "kafka";
 
 /// The flags of all keyspaces.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -154,6 +158,12 @@ pub fn help_order() -> impl FnMut(Arg) -> Arg {
         place = section.map_or(place + 1, |section| section * PLACE_OF_HELP / HELP_SECTIONS.len());
         arg.display_order(place)
     }
+}
+
+/// The flags with which a node reads a `server.properties`, or only the variables that stand for one.
+pub fn properties_flags(file: Option<OsString>) -> Vec<OsString> {
+    let of_file = file.map(|file| ["--kafka-config".into(), file]);
+    ["--kafka".into()].into_iter().chain(of_file.into_iter().flatten()).collect()
 }
 
 fn refused(error: impl ToString) -> ConfigError {

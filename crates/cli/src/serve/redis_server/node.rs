@@ -14,13 +14,14 @@ use quorate_api_redis::settings::dialect::set_database_count;
 use quorate_frontend::socket_file::SocketFile;
 use quorate_server::config::{HttpUrl, Listener};
 use quorate_server::{Config, Settings};
+use quorate_settings::Origin;
 use quorate_tls::{Authorities, PairFiles};
 use tokio::sync::mpsc;
 
 use super::arguments::PASSWORD_VARIABLES;
 use super::options::{Bind, Options};
 use crate::error::CliError;
-use crate::serve::{ServeArgs, flags};
+use crate::serve::{Purpose, ServeArgs, flags};
 
 /// The data directory within `dir`.
 pub(super) const DATA_DIR: &str = "redis.quorate";
@@ -48,18 +49,14 @@ pub(super) struct Node {
 }
 
 /// The flags that the variables `QUORATE_…` set. Those of etcd are meant for another program here.
-pub(super) fn flags_of_variables() -> Result<Box<ServeArgs>, CliError> {
-    let variables = std::env::vars_os();
-    let variables = variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
-    let variables: Vec<_> = variables
-        .filter(|(name, _)| {
-            name.starts_with("QUORATE_") && !PASSWORD_VARIABLES.contains(&name.as_str())
-        })
-        .collect();
-    match flags::read_with(&["quorate".into(), "serve".into()], &variables)?.command {
-        crate::Command::Serve(args) => Ok(args),
-        other => unreachable!("the command line of serve was read as {other:?}"),
-    }
+pub(super) fn flags_of_variables(purpose: Purpose) -> Result<Box<ServeArgs>, CliError> {
+    let mut variables = flags::variables();
+    variables.retain(|(name, _)| {
+        name.starts_with("QUORATE_")
+            && !PASSWORD_VARIABLES.contains(&name.as_str())
+            && purpose != Purpose::Check { reads_variables: false }
+    });
+    flags::serve_args(&["quorate".into(), "serve".into()], &variables, purpose)
 }
 
 /// A socket that only the server's own user may use.
@@ -68,13 +65,18 @@ pub(super) fn private_socket(path: &str) -> SocketFile {
 }
 
 impl Node {
-    /// The working directory must be `options.dir`.
-    pub(super) fn new(mut options: Options, args: &ServeArgs) -> Result<Node, CliError> {
-        options.dir = std::env::current_dir().unwrap_or(options.dir);
+    /// For a start, the working directory must be `options.dir`.
+    pub(super) fn new(options: Options, args: &ServeArgs) -> Result<Node, CliError> {
         let has_peers =
             ["listen-peer-urls", "initial-cluster"].iter().any(|it| args.sources.has(it));
         let data_dir = Some(options.dir.join(DATA_DIR));
         let mut settings = Settings { data_dir, ..args.settings.clone() };
+        settings.review.include(&options.review);
+        for origin in announcements(&options).into_iter().filter(|_| has_peers) {
+            let why = "a member of a cluster announces the host of QUORATE_ADVERTISE_CLIENT_URLS, and its own port";
+            settings.review.withdraw(&origin);
+            settings.review.refuse(origin, why);
+        }
         // As in Redis, one thread executes the commands. Further loops would cost memory and disk space.
         settings.event_loops.get_or_insert(1);
         let flags = &mut settings.keyspaces.redis;
@@ -103,19 +105,20 @@ impl Node {
         }
         let wants_peer_tls = options.tls.for_replication || options.tls.for_cluster;
         if wants_peer_tls && config.listen_peer.iter().any(|at| !at.is_tls) {
-            let why = "tls-replication, tls-cluster: the members would talk without TLS; write https:// in \
-                QUORATE_LISTEN_PEER_URLS, and set QUORATE_PEER_CERT_FILE and QUORATE_PEER_KEY_FILE";
-            return Err(CliError::Misuse(why.into()));
+            let name = if options.tls.for_cluster { "tls-cluster" } else { "tls-replication" };
+            let why = "the members would talk without TLS; write https:// in QUORATE_LISTEN_PEER_URLS, and set \
+                QUORATE_PEER_CERT_FILE and QUORATE_PEER_KEY_FILE";
+            return Err(CliError::Misuse(options.fault(name, why)));
         }
         let urls = config.advertise_client_urls.iter().filter(|_| has_peers);
         let client_port =
             urls.filter_map(|url| url.parse::<HttpUrl>().ok()).map(|it| it.port).next();
-        config.keyspaces.redis.api = Some(redis_config(&mut options, client_port, sentinel_names)?);
+        config.keyspaces.redis.api = Some(redis_config(&options, client_port, sentinel_names)?);
         // The rules of users may name databases.
         set_database_count(options.databases);
         config.keyspaces.redis.databases = options.databases;
         config.keyspaces.redis.renames = options.renames.clone();
-        options.users.check().map_err(CliError::Misuse)?;
+        check_users(&options).map_err(CliError::Misuse)?;
         config.keyspaces.redis.users = options.users.clone();
         config.warnings.extend(warnings(&options, args));
         Ok(Node { tls: tls(&options)?, options, config })
@@ -168,6 +171,29 @@ impl Node {
     }
 }
 
+/// The places of the settings that name an address for Sentinel clients.
+fn announcements(options: &Options) -> Vec<Origin> {
+    let given = [("ip", options.announced_host.is_some()), ("port", options.announced_port != 0)];
+    let mut origins = Vec::new();
+    for (part, _) in given.into_iter().filter(|(_, is_given)| *is_given) {
+        origins.extend(options.origins(&format!("replica-announce-{part}")));
+        origins.extend(options.origins(&format!("slave-announce-{part}")));
+    }
+    origins
+}
+
+/// An error names the `user` line that is wrong by itself, if there is one.
+fn check_users(options: &Options) -> Result<(), String> {
+    let Err(error) = options.users.check() else { return Ok(()) };
+    let mut alone = options.users.clone();
+    alone.file = None;
+    for (line, origin) in options.users.users.iter().zip(options.origins("user")) {
+        alone.users = vec![line.clone()];
+        alone.check().map_err(|why| format!("{origin}: {why}"))?;
+    }
+    Err(error)
+}
+
 /// An address as `bind` has it.
 fn written(bind: &Bind) -> String {
     let dash = if bind.is_optional { "-" } else { "" };
@@ -180,7 +206,7 @@ fn written(bind: &Bind) -> String {
 
 /// `client_port` is the advertised port for etcd clients of a node with peers. They find its Redis port from that.
 fn redis_config(
-    options: &mut Options,
+    options: &Options,
     client_port: Option<u16>,
     sentinel_names: Vec<String>,
 ) -> Result<RedisConfig, CliError> {
@@ -196,21 +222,14 @@ fn redis_config(
     let socket = options.socket.clone().map(|path| SocketFile { path, mode, group });
     if listen.is_empty() && socket.is_none() {
         let why = "the server would listen nowhere; set port, tls-port or unixsocket";
-        return Err(CliError::Misuse(why.into()));
+        return Err(CliError::Misuse(options.fault("port", why)));
     }
     if options.port != 0 && options.port == options.tls.port {
-        return Err(CliError::Misuse("port and tls-port are the same; write port 0".into()));
+        return Err(CliError::Misuse(options.fault("tls-port", "port is the same; write port 0")));
     }
     let port = if options.tls.port == 0 { options.port } else { options.tls.port };
     let (offset, announced) = match client_port {
-        Some(client_port) => {
-            let given = [
-                ("replica-announce-ip", options.announced_host.is_some()),
-                ("replica-announce-port", options.announced_port != 0),
-            ];
-            options.ignored.extend(given.iter().filter(|it| it.1).map(|it| it.0.to_owned()));
-            (i32::from(port) - i32::from(client_port), None)
-        }
+        Some(client_port) => (i32::from(port) - i32::from(client_port), None),
         None => {
             let ip = listen.first().map_or(Ipv4Addr::LOCALHOST.into(), |it| it.at.address.ip());
             let host = options.announced_host.clone().unwrap_or(ip.to_string());
@@ -226,7 +245,8 @@ fn tls(options: &Options) -> Result<Option<quorate_tls::Port>, CliError> {
     if tls.port == 0 {
         return Ok(None);
     }
-    let lacks = |what: &str| CliError::Misuse(format!("tls-port needs {what}"));
+    let lacks =
+        |what: &str| CliError::Misuse(options.fault("tls-port", &format!("it needs {what}")));
     let pair = tls.cert_file.clone().zip(tls.key_file.clone());
     let (cert, key) = pair.ok_or_else(|| lacks("tls-cert-file and tls-key-file"))?;
     // An optional certificate matters only if it logs a user in.
@@ -249,14 +269,6 @@ fn tls(options: &Options) -> Result<Option<quorate_tls::Port>, CliError> {
 
 fn warnings(options: &Options, args: &ServeArgs) -> Vec<String> {
     let mut warnings = Vec::new();
-    if !options.ignored.is_empty() {
-        let names: Vec<&str> = options.ignored.iter().map(String::as_str).collect();
-        let mut text = format!("these settings have no effect here: {}", names.join(", "));
-        if names.iter().any(|name| ["appendonly", "appendfsync"].contains(name)) {
-            text += ". Every write is on disk before it is acknowledged";
-        }
-        warnings.push(text);
-    }
     if options.users.overrides_password() {
         let why = "requirepass has no effect: the line `user default` of the configuration or the aclfile has other passwords";
         warnings.push(why.into());

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use quorate_api_redis::acl::Configured;
-use quorate_api_redis::settings::catalog::{self, Fate};
+use quorate_api_redis::settings::catalog;
 use quorate_api_redis::settings::dialect::Renames;
 use quorate_api_redis::settings::file::Directive;
 use quorate_api_redis::settings::{
@@ -16,6 +16,7 @@ use quorate_api_redis::settings::{
     one_of, switch,
 };
 use quorate_frontend::socket_file::SocketFile;
+use quorate_settings::{Origin, Review, Row, Verdict};
 use quorate_tls::{Version, Versions};
 
 use super::arguments::Input;
@@ -28,6 +29,9 @@ const LOG_LEVELS: [(&str, &str); 5] = [
     ("warning", "warn"),
     ("nothing", "off"),
 ];
+
+/// The default of `proto-max-bulk-len` in Redis.
+const REDIS_BULK_BYTES: u64 = 512 << 20;
 
 /// What a server is to do. Relative paths begin at `dir`.
 #[derive(Debug, PartialEq, Eq)]
@@ -60,8 +64,8 @@ pub(super) struct Options {
     pub(super) rdb_file: PathBuf,
     pub(super) aof_file: PathBuf,
     pub(super) aof_dir: PathBuf,
-    /// The names of the settings that have no effect.
-    pub(super) ignored: BTreeSet<String>,
+    /// The findings about the directives. Its refusal has only the faults that stop a server in any cluster.
+    pub(super) review: Review,
 }
 
 /// An address of `bind`.
@@ -89,8 +93,8 @@ pub(super) struct Tls {
 }
 
 impl Options {
-    /// An error names the first directive that is wrong or unsafe.
-    pub(super) fn of(input: Input) -> Result<Options, String> {
+    /// The review has the directives that are wrong or refused.
+    pub(super) fn of(input: Input) -> Options {
         let any = [(Ipv4Addr::UNSPECIFIED.into(), false), (Ipv6Addr::UNSPECIFIED.into(), true)];
         let mut options = Options {
             dir: input.dir,
@@ -117,20 +121,23 @@ impl Options {
             rdb_file: "dump.rdb".into(),
             aof_file: "appendonly.aof".into(),
             aof_dir: "appendonlydir".into(),
-            ignored: BTreeSet::new(),
+            review: Review::new(true),
         };
         let mut overrides = BTreeMap::new();
+        let mut last = BTreeMap::new();
+        last.extend(input.directives.iter().enumerate().map(|(at, it)| (&it.name, at)));
         for (at, directive) in input.directives.iter().enumerate() {
-            if is_unsafe_but_overridden(directive, &input.directives[at + 1..]) {
-                continue;
-            }
-            let fate = options.take(directive).map_err(|why| directive.fault(&why))?;
+            let is_at_start =
+                options.take(directive, last[&directive.name] == at).unwrap_or_else(|why| {
+                    options.review.refuse_always(directive.origin(), &why);
+                    false
+                });
             let values = match directive.name.as_str() {
                 "dir" => vec![Bytes::copy_from_slice(options.dir.as_os_str().as_bytes())],
                 "user" | "requirepass" | "rename-command" => continue,
                 _ => directive.values.clone(),
             };
-            if fate == Fate::AtStart && directive.place.is_none() {
+            if is_at_start && directive.place.is_none() {
                 overrides.insert(directive.name.clone(), values);
             }
         }
@@ -143,7 +150,7 @@ impl Options {
         options.users.all_channels =
             options.settings.values().any(|it| *it == Setting::AllChannels(true));
         options.users.file = options.users.file.take().map(|file| options.dir.join(file));
-        Ok(options)
+        options
     }
 
     /// Whether the server is to leave its terminal. Under systemd it stays in the foreground, as Redis does.
@@ -155,53 +162,81 @@ impl Options {
         LOG_LEVELS.iter().find(|(name, _)| *name == self.log_level).map_or("info", |it| it.1)
     }
 
-    fn take(&mut self, directive: &Directive) -> Result<Fate, String> {
-        let fate = catalog::fate(&directive.name).ok_or(match directive.name.contains('=') {
+    /// The place of the last directive with this name, followed by a reason.
+    pub(super) fn fault(&self, name: &str, why: &str) -> String {
+        let origin = self.origins(name).pop();
+        format!("{}: {why}", origin.map_or(name.into(), |it| it.to_string()))
+    }
+
+    /// The places of the directives with this name that count.
+    pub(super) fn origins(&self, name: &str) -> Vec<Origin> {
+        let all = self.review.findings().iter().map(|it| &it.origin);
+        all.filter(|it| it.name.trim_start_matches('-') == name).cloned().collect()
+    }
+
+    /// Applies and judges a directive. Returns whether it is one that takes effect only at the start.
+    fn take(&mut self, directive: &Directive, is_last: bool) -> Result<bool, String> {
+        let row = catalog::row(&directive.name).ok_or(match directive.name.contains('=') {
             true => "write a space between a name and its value",
             false => "neither Redis nor Valkey has such a setting",
         })?;
-        let text = directive.values.join(&b' ');
-        let is_given = !directive.values.is_empty();
-        match &fate {
-            Fate::Unsafe { harmless: Some(value), .. }
-                if is_given && catalog::is_same_value(&text, value) => {}
-            Fate::Unsafe { advice, .. } => {
-                return Err(format!("refused, because it would be unsafe to ignore: {advice}"));
-            }
-            _ if !is_given => return Err("wrong number of arguments".into()),
-            Fate::Fixed(value) if catalog::is_same_value(&text, value) => {
-                self.ignored.remove(&directive.name);
-            }
-            Fate::Fixed(_) | Fate::Meaningless(_) => {
-                self.ignored.insert(directive.name.clone());
-            }
-            // Many files spell out the 512 MB that Redis has by default.
-            Fate::Changeable(setting @ Setting::BulkLength(_))
+        let (text, origin) = (directive.values.join(&b' '), directive.origin());
+        // Only the last value counts, as with `--replicaof no one` after a file.
+        let is_refused = row.verdict == Verdict::Refused;
+        if is_refused && !is_last && row.neutral.is_some() {
+            return Ok(false);
+        }
+        if directive.values.is_empty() && !(is_refused && row.neutral.is_none()) {
+            return Err("wrong number of arguments".into());
+        }
+        let changeable = Setting::named(&directive.name);
+        match changeable {
+            Some(setting @ Setting::BulkLength(_))
                 if memory_value(&text) > Some(LARGE_VALUE_BYTES_MAX as u64) =>
             {
                 self.settings.remove(setting.name());
-                self.ignored.insert("proto-max-bulk-len above 128mb".into());
+                let why = "a value has at most 128mb here, and a longer one gets an error";
+                match memory_value(&text) > Some(REDIS_BULK_BYTES) {
+                    _ if !is_last => {}
+                    true => self.review.refuse(origin, why),
+                    // Many files spell out the default, which asks for no more than a file without the line.
+                    false => self.review.ignore(origin, why),
+                }
+                return Ok(false);
             }
             // It has no effect, so no value stops the start.
-            Fate::Changeable(setting @ Setting::Tuning(_)) => {
+            Some(setting @ Setting::Tuning(_)) => {
                 self.settings.extend(setting.with_value(&text).map(|it| (it.name(), it)));
-                self.ignored.insert(directive.name.clone());
             }
-            Fate::Changeable(default) => {
-                let earlier = self.settings.get(default.name()).unwrap_or(default);
+            Some(default) => {
+                let earlier = self.settings.get(default.name()).unwrap_or(&default);
                 self.settings.insert(default.name(), earlier.after_line(directive)?);
             }
-            Fate::AtStart if directive.name == "bind" => self.bind = addresses(&text)?,
-            Fate::AtStart if directive.name == "rename-command" => match &directive.values[..] {
-                [old, new] => self.renames.add(old, new)?,
-                _ => return Err("wrong number of arguments".into()),
-            },
-            Fate::AtStart if directive.name == "user" => {
-                self.users.users.push(directive.values.iter().map(|word| word.to_vec()).collect());
-            }
-            Fate::AtStart => self.take_value(&directive.name, directive.value()?)?,
+            None if row.verdict == Verdict::Honoured => self.take_at_start(directive, &text)?,
+            None => {}
         }
-        Ok(fate)
+        let is_too_many =
+            row.name == "databases" && memory_value(&text) > Some(DATABASES_MAX as u64);
+        if is_too_many && is_last {
+            self.review.refuse(origin, &format!("there are at most {DATABASES_MAX} databases"));
+        } else if is_last || row.verdict != Verdict::Harmless {
+            match changeable.is_none() && catalog::is_neutral(row, &text) {
+                true => self.review.ignore(origin, Row::NEUTRAL),
+                false => row.note(origin, &mut self.review),
+            }
+        }
+        Ok(changeable.is_none() && row.verdict == Verdict::Honoured)
+    }
+
+    fn take_at_start(&mut self, directive: &Directive, text: &[u8]) -> Result<(), String> {
+        match (directive.name.as_str(), &directive.values[..]) {
+            ("bind", _) => self.bind = addresses(text)?,
+            ("rename-command", [old, new]) => self.renames.add(old, new)?,
+            ("rename-command", _) => return Err("wrong number of arguments".into()),
+            ("user", words) => self.users.users.push(words.iter().map(|it| it.to_vec()).collect()),
+            (name, _) => self.take_value(name, directive.value()?)?,
+        }
+        Ok(())
     }
 
     fn take_value(&mut self, name: &str, value: &[u8]) -> Result<(), String> {
@@ -231,11 +266,7 @@ impl Options {
             }
             "replica-announce-port" | "slave-announce-port" => self.announced_port = port()?,
             "databases" => {
-                let wanted = count(1, i32::MAX.unsigned_abs())? as usize;
-                self.databases = wanted.min(DATABASES_MAX);
-                if wanted > DATABASES_MAX {
-                    self.ignored.insert(format!("databases above {DATABASES_MAX}"));
-                }
+                self.databases = DATABASES_MAX.min(count(1, i32::MAX.unsigned_abs())? as usize)
             }
             "maxclients" => self.clients_max = count(1, u32::MAX)? as usize,
             "tcp-keepalive" => self.keep_alive_s = count(0, i32::MAX.unsigned_abs())?,
@@ -269,12 +300,6 @@ impl Options {
         }
         Ok(())
     }
-}
-
-/// Whether a setting that could be refused is given again, as by `--replicaof no one` after a file. Only its last value counts.
-fn is_unsafe_but_overridden(directive: &Directive, later: &[Directive]) -> bool {
-    matches!(catalog::fate(&directive.name), Some(Fate::Unsafe { harmless: Some(_), .. }))
-        && later.iter().any(|it| it.name == directive.name)
 }
 
 /// The addresses of `bind`. A host name stands for its first address, in IPv4 if it has one.

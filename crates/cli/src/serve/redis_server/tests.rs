@@ -2,20 +2,28 @@ use std::ffi::OsString;
 use std::fs;
 
 use quorate_api_redis::settings::Setting;
+use quorate_settings::{Review, Row, Verdict};
 
 use super::arguments;
 use super::options::Options;
 
 /// The options of a command line in a directory with these files, without the paths of that directory.
-fn options(words: &[&str], files: &[(&str, &str)]) -> Result<Options, String> {
+fn judged(words: &[&str], files: &[(&str, &str)]) -> Result<Options, String> {
     let dir = tempfile::tempdir().expect("a directory");
     for (name, text) in files {
         fs::write(dir.path().join(name), text).expect("there is room");
     }
     let words: Vec<OsString> = words.iter().map(OsString::from).collect();
-    let options = Options::of(arguments::read(&words, dir.path().into())?)?;
+    let options = Options::of(arguments::read(&words, dir.path().into())?);
     let dir = options.dir.strip_prefix(dir.path()).expect("it is inside").into();
     Ok(Options { dir, file: None, ..options })
+}
+
+/// The same without the findings, or the refusal of a new cluster.
+fn options(words: &[&str], files: &[(&str, &str)]) -> Result<Options, String> {
+    let (options, mut review) = (judged(words, files)?, Review::default());
+    review.include(&options.review);
+    review.refusal().map_or(Ok(Options { review: Review::default(), ..options }), Err)
 }
 
 #[test]
@@ -53,8 +61,12 @@ fn a_file_as_people_write_it_gives_the_same_as_a_clean_one() {
 #[test]
 fn only_values_without_effect_are_listed() {
     let text = "appendonly no\nappendonly YES\nsave \"\"\nappendfsync everysec\nhz 10\nhz 20\nreplicaof no one\ndatabases 16";
-    let ignored = options(&["a.conf"], &[("a.conf", text)]).expect("it is right").ignored;
-    assert_eq!(Vec::from_iter(ignored), ["appendfsync", "hz"]);
+    let review = judged(&["a.conf"], &[("a.conf", text)]).expect("it is right").review;
+    let ignored = review
+        .findings()
+        .iter()
+        .filter(|it| it.verdict == Verdict::Harmless && it.reason != Row::NEUTRAL);
+    assert_eq!(Vec::from_iter(ignored.map(|it| &it.origin.name)), ["appendfsync", "hz"]);
 }
 
 #[test]
@@ -62,6 +74,7 @@ fn only_the_last_value_of_an_unsafe_setting_counts() {
     let with = |file, flag| options(&["a.conf", "--cluster-enabled", flag], &[("a.conf", file)]);
     assert!(with("cluster-enabled yes", "no").is_ok());
     assert!(with("cluster-enabled no", "yes").is_err());
+    assert!(options(&["a.conf", "--databases", "16"], &[("a.conf", "databases 999")]).is_ok());
 }
 
 #[test]
@@ -71,9 +84,12 @@ fn what_is_wrong_or_unsafe_is_refused_by_name_and_without_its_value() {
         ("requirepass=secret", "line 1: requirepass: write a space"),
         ("rename-command CONFIGG secret", "rename-command: no such command"),
         ("databases 0", "databases: argument must be between 1 and"),
-        ("REPLICAOF secret 6379", "replicaof: refused"),
-        ("cluster-enabled yes", "cluster-enabled: refused"),
-        ("tls-key-file-pass secret", "tls-key-file-pass: refused"),
+        ("REPLICAOF secret 6379", "replicaof: this server cannot"),
+        ("cluster-enabled yes", "cluster-enabled: this server cannot"),
+        ("tls-key-file-pass secret", "tls-key-file-pass: the key must not"),
+        ("databases 257", "databases: there are at most 256"),
+        ("proto-max-bulk-len 1gb", "proto-max-bulk-len: a value has at most"),
+        ("locale-collate secret", "locale-collate: SORT ALPHA"),
         ("port 65536", "port: argument must be between 0 and 65535"),
         ("port 1 # secret", "a comment needs a line of its own"),
         ("maxmemory 1.5gb", "maxmemory: argument must be a memory value"),

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_core::SortedSet;
 use quorate_redis::eviction::Eviction;
 use quorate_redis::pattern;
+use quorate_settings::Verdict;
 
 use super::state::Session;
 use super::{memory_limit, notifications};
@@ -17,7 +18,7 @@ use crate::port::Port;
 use crate::resp::value::{ErrorText, Value};
 use crate::service::Service;
 use crate::settings::Setting;
-use crate::settings::catalog::{self, Fate};
+use crate::settings::catalog;
 use crate::settings::dialect::database_count;
 use crate::settings::rewrite::Users;
 
@@ -253,7 +254,7 @@ fn parse_changes(
         let failed = |name: &str, why: &str| -> ErrorText {
             format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}").into()
         };
-        let Some(fate) = catalog::fate(&name) else {
+        let Some(row) = catalog::row(&name) else {
             let text = "ERR Unknown option or number of arguments for CONFIG SET";
             return Err(format!("{text} - '{written}'").into());
         };
@@ -261,8 +262,8 @@ fn parse_changes(
             return Err(failed(&written, "duplicate parameter"));
         }
         let fact = facts.iter().find(|(known, _)| *known == name).map(|(_, fact)| fact);
-        let why = match (fate, fact) {
-            (Fate::Changeable(setting), _) => {
+        let why = match (Setting::named(&name), fact) {
+            (Some(setting), _) => {
                 settings.push(setting.with_value(value).map_err(|why| failed(&name, &why))?);
                 continue;
             }
@@ -271,17 +272,15 @@ fn parse_changes(
                 continue;
             }
             (_, Some(fact)) if catalog::is_same_value(value, fact) => continue,
-            (Fate::Unsafe { harmless: Some(it), .. }, None)
-                if catalog::is_same_value(value, it) =>
-            {
-                continue;
-            }
-            (Fate::Fixed(_), Some(fact)) => {
-                format!("can't set immutable config; it is '{fact}' here")
-            }
-            (Fate::Fixed(_) | Fate::AtStart, _) => "can't set immutable config".into(),
-            (Fate::Meaningless(why), _) => format!("it has no meaning here. {why}"),
-            (Fate::Unsafe { advice, .. }, _) => advice.into(),
+            (_, None) if catalog::is_neutral(row, value) => continue,
+            (_, fact) => match (row.verdict, fact) {
+                (Verdict::Honoured, _) => "can't set immutable config".into(),
+                (Verdict::Harmless, Some(fact)) => {
+                    format!("can't set immutable config; it is '{fact}' here")
+                }
+                (Verdict::Harmless, None) => format!("it has no meaning here: {}", row.reason),
+                (Verdict::Refused, _) => row.reason.into(),
+            },
         };
         return Err(failed(&written, &why));
     }

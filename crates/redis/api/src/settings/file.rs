@@ -13,6 +13,7 @@ use bytes::Bytes;
 use quorate_core::StableSort;
 use quorate_quoting as quoting;
 use quorate_redis::pattern;
+use quorate_settings::{Origin, Place};
 
 pub use crate::resp::inline::words;
 
@@ -21,8 +22,6 @@ const BYTES_MAX: u64 = 16 << 20;
 const FILES_MAX: usize = 10_000;
 /// How deep files may include each other. A file that includes itself ends here.
 const DEPTH_MAX: usize = 16;
-/// How much of a name an error shows.
-const NAME_BYTES_MAX: usize = 64;
 /// What editors on Windows put before UTF-8.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
@@ -50,14 +49,18 @@ pub struct Reader {
 }
 
 impl Directive {
-    /// An error about this directive.
-    pub fn fault(&self, why: &str) -> String {
-        let name = self.name.split(['=', ':']).next().unwrap_or_default().as_bytes();
-        let name = quoting::bytes(&name[..name.len().min(NAME_BYTES_MAX)]);
+    /// Its name and its place. The name ends before a value that is attached to it.
+    pub fn origin(&self) -> Origin {
+        let name = self.name.split(['=', ':']).next().unwrap_or_default();
         match &self.place {
-            Some((file, line)) => format!("{}, line {line}: {name}: {why}", quoting::path(file)),
-            None => format!("--{name}: {why}"),
+            Some((file, line)) => Origin::new(name, Place::Line(quoting::path(file), *line)),
+            None => Origin::new(&format!("--{name}"), Place::Flag),
         }
+    }
+
+    /// An error about this directive.
+    fn fault(&self, why: &str) -> String {
+        format!("{}: {why}", self.origin())
     }
 
     /// Its only value.

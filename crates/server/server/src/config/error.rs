@@ -40,6 +40,9 @@ pub enum ConfigError {
     /// A keyspace has refused its flags, with this message.
     #[error("{0}")]
     Keyspace(String),
+    /// Settings that were written for another server are refused. Each line of the message names one, and its place.
+    #[error("{0}")]
+    Refused(String),
     /// A name that could not be written in `--initial-cluster`.
     #[error("--name {name:?}: a name must not be empty nor contain '=', ',' or white space")]
     BadName {

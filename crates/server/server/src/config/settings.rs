@@ -10,6 +10,7 @@ use quorate_admin::spans::TraceFlags;
 use quorate_admin_service::archive::ArchiveFlags;
 use quorate_frontend::flags::{defaults, units};
 use quorate_frontend::port_tls::TlsFlags;
+use quorate_settings::Review;
 
 use super::HEARTBEATS_PER_ELECTION_TIMEOUT_MIN;
 use crate::keyspaces::KeyspaceFlags;
@@ -22,6 +23,10 @@ const MEMORY_BYTES_PER_LOOP: usize = 256 << 20;
 /// A node's flags, not yet checked. The default is a cluster of one node on this machine.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct Settings {
+    /// The findings of the program that has read these flags.
+    #[arg(skip)]
+    pub review: Review,
+
     /// This node's name, one of those in --initial-cluster
     #[arg(long, env = "QUORATE_NAME", default_value = "default")]
     pub name: String,

@@ -21,6 +21,7 @@ use quorate_members::cluster_identity::Refusal;
 use quorate_members::maintenance::MemberMaintenance;
 use quorate_members::vitals::Vitals;
 use quorate_members::{LocalMember, behaviours, integrity, levels, quotas, readiness, zones};
+use quorate_node::behaviours::{Behaviours, IGNORES_SETTINGS};
 use quorate_plugin::{AdmitsAlone, NodeParts, PluginHost};
 use quorate_runtime::{Metrics, tasks};
 use quorate_storage::data_dir::Origin;
@@ -137,8 +138,16 @@ fn start_behaviours(
     let (StartBehaviours { kept, certainty }, dir) = (config.behaviours, config.data_dir.clone());
     let save = move |kept| StartBehaviours::known(kept).write(&dir).map_err(|it| it.to_string());
     let state = client.state::<NodeBehaviours>();
+    state.waiting.get_or_init(|| config.waiting.clone());
+    let irrelevant = if config.is_same_if_waiting { IGNORES_SETTINGS } else { Behaviours::NONE };
     parts.pending.push(Box::new(move || state.kept().is_none()));
-    behaviours::start(client, (kept, certainty), Arc::new(save), &mut parts.peer_services)
+    behaviours::start(
+        client,
+        (kept, certainty),
+        irrelevant,
+        Arc::new(save),
+        &mut parts.peer_services,
+    )
 }
 
 fn start_identity(

@@ -1,0 +1,131 @@
+//! Chooses the configuration that a node starts with, by the [earlier behaviours](crate::behaviours) of its cluster.
+//!
+//! The behaviours decide which settings count, and the settings say where the node's data and its peers are. So the settings are
+//! checked both for a new cluster and for an old one, and the data or the peers then tell which of the two it is.
+
+use std::time::{Duration, Instant};
+
+use quorate_core::SortedMap;
+use quorate_duties::behaviours::WaitingSettings;
+use quorate_members::behaviours::Certainty;
+use quorate_node::behaviours::{Behaviours, EARLIER, IGNORES_SETTINGS};
+use quorate_settings::{Finding, Row, Verdict};
+use quorate_storage::data_dir;
+use quorate_storage::vfs::DiskVfs;
+
+use super::{Config, ConfigError, StartBehaviours};
+
+/// For so long an initial member asks the others before a setting stops it. They may be starting at the same time.
+const ASKS_FOR: Duration = Duration::from_secs(5);
+const ASK_EVERY: Duration = Duration::from_millis(200);
+const UNANSWERED: &str = "No other member has answered, so this node counts as the initial member of a new cluster. If the \
+    cluster exists, start another member first, or give --initial-cluster-state existing";
+
+type Checked = Result<Config, ConfigError>;
+
+/// `keeping` checks the settings for a cluster with the given behaviours.
+pub(super) fn choose(keeping: &dyn Fn(Behaviours) -> Checked, has_data: bool) -> Checked {
+    let (new, earlier) = (keeping(Behaviours::NONE), keeping(EARLIER));
+    // A setting that earlier releases ignored may name another data directory, or other members.
+    let candidates = Vec::from_iter([&earlier, &new].into_iter().flatten());
+    let with_data = candidates
+        .iter()
+        .find(|it| matches!(data_dir::identity_at(&DiskVfs, &it.data_dir), Ok(Some(_))));
+    let with_members = candidates.iter().find(|it| it.members.len() > 1);
+    let Some(&either) = with_data.or(with_members).or(candidates.first()) else {
+        return if has_data { earlier } else { new };
+    };
+    let mut behaviours = StartBehaviours::on_disk(either);
+    // A running node corrects a wrong guess. But with the wrong settings it may not come to run.
+    if behaviours.certainty != Certainty::Known && !are_alike(&new, &earlier) {
+        let only_waiting_starts = obstacle(&new).is_some() && obstacle(&earlier).is_none();
+        let is_initial = behaviours.certainty == Certainty::Bootstrapping;
+        match ask(either, only_waiting_starts && is_initial) {
+            Some(kept) => behaviours.kept = kept,
+            None if !only_waiting_starts => {}
+            None if is_initial => {
+                let why = obstacle(&new).unwrap_or_default();
+                return Err(ConfigError::Refused(format!("{why}\n{UNANSWERED}")));
+            }
+            None => behaviours.kept = EARLIER,
+        }
+    }
+    let kept = behaviours.kept;
+    let chosen = keeping(kept);
+    let adopted = keeping(kept.without(IGNORES_SETTINGS));
+    let is_same_if_waiting = are_alike(&adopted, &keeping(kept.with(IGNORES_SETTINGS)));
+    let mut config = Config { behaviours, is_same_if_waiting, ..chosen?.unless_refused()? };
+    config.waiting = waiting(&config, new.as_ref().or(adopted.as_ref()).ok(), &adopted);
+    config.warnings.extend(warnings(&config));
+    Ok(config)
+}
+
+/// Whether a node would do the same with both configurations.
+fn are_alike(one: &Checked, other: &Checked) -> bool {
+    let (Ok(one), Ok(other)) = (one, other) else { return false };
+    let mut findings = one.review.findings().iter().chain(other.review.findings());
+    one.keyspaces == other.keyspaces
+        && !findings.any(|it| it.was_ignored)
+        && one.review.refusal() == other.review.refusal()
+}
+
+/// The message with which a node would stop.
+fn obstacle(checked: &Checked) -> Option<String> {
+    checked.as_ref().map_or_else(|error| Some(error.to_string()), |it| it.review.refusal())
+}
+
+fn ask(config: &Config, is_patient: bool) -> Option<Behaviours> {
+    let began = Instant::now();
+    loop {
+        let answer = crate::behaviours::ask(config);
+        if answer.is_some() || !is_patient || began.elapsed() >= ASKS_FOR {
+            return answer;
+        }
+        std::thread::sleep(ASK_EVERY);
+    }
+}
+
+/// The settings that have no effect in `config`, but would have one in `new`. `adopted` is the result of ending the wait.
+fn waiting(config: &Config, new: Option<&Config>, adopted: &Checked) -> WaitingSettings {
+    let own = config.review.findings();
+    let mut waiting = WaitingSettings::default();
+    if config.review.is_waiting() {
+        let refusal = obstacle(adopted).unwrap_or_default();
+        waiting.refused = refusal.lines().map(str::to_owned).collect();
+    }
+    let of_new = new.filter(|_| config.behaviours.kept != Behaviours::NONE);
+    for finding in of_new.map_or(&[][..], |it| it.review.findings()) {
+        // A cluster from feature level 14 or below may not even read the variables.
+        let is_unread = || !own.iter().any(|it| it.origin == finding.origin);
+        let waits = (finding.was_ignored && config.review.is_waiting()) || is_unread();
+        let line = finding.to_string();
+        if waits && finding.verdict != Verdict::Harmless && !waiting.refused.contains(&line) {
+            waiting.others.push(line);
+        }
+    }
+    waiting
+}
+
+/// One line for the log about all harmless settings, and one about each that waits.
+fn warnings(config: &Config) -> Vec<String> {
+    let mut by_reason = SortedMap::<&str, Vec<&str>>::new();
+    for Finding { origin, verdict, reason, .. } in config.review.findings() {
+        if *verdict == Verdict::Harmless && reason != Row::NEUTRAL {
+            by_reason.entry(reason).or_default().push(&origin.name);
+        }
+    }
+    let groups = Vec::from_iter(by_reason.into_iter().map(|(reason, mut names)| {
+        names.sort_unstable();
+        format!("{} ({reason})", names.join(", "))
+    }));
+    let mut warnings = Vec::new();
+    if !groups.is_empty() {
+        warnings.push(format!("these settings have no effect here: {}", groups.join("; ")));
+    }
+    for line in config.waiting.refused.iter().chain(&config.waiting.others) {
+        warnings.push(format!(
+            "a setting is ignored as before the upgrade, until `quorate upgrade adopt`: {line}"
+        ));
+    }
+    warnings
+}
