@@ -21,7 +21,7 @@ from restoring import run
 
 # The commands that call no cluster, with all below them.
 LOCAL = re.compile(
-    r"(up|serve|recover|cert|context|completion|version|lab|simulate|explore|torture|check history"
+    r"(up|serve|config|recover|cert|context|completion|version|lab|simulate|explore|torture|check history"
     r"|snapshot (status|restore|keygen)|backup (restore|drill|keygen))( |$)"
 )
 

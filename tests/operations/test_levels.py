@@ -1,5 +1,7 @@
 """Every cluster rises to the newest feature level, and its first shards still wait for the flags of all members."""
 
+import json
+
 import pytest
 from clusters import broker_count, http, node_ports
 from nodes import KAFKA_PORT_OFFSET, ask
@@ -123,7 +125,8 @@ def test_an_upgraded_leader_raises_a_mixed_cluster_for_its_first_grant(cluster, 
     assert levels([first]) == {18}
     upgrade(cluster, others, cluster.binary, first.arguments)
     await_newest(cluster, nodes)
-    assert "upgrade adopt" not in run(cluster, "upgrade", "status", *at(first)).stdout, "it has had a level above 14"
+    changes = json.loads(run(cluster, "upgrade", "status", "--json", *at(first)).stdout)["behaviours"]
+    assert [it["name"] for it in changes if not it["is_adopted"]] == ["foreign-settings"], "it has had a level above 14"
 
 
 def test_a_member_that_has_never_started_is_named_by_its_id(cluster):

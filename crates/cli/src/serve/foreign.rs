@@ -11,6 +11,8 @@ use crate::numbers;
 pub(crate) const ETCD: Table = Table(include_str!("etcd.txt"));
 /// The flag whose value is a list of further settings.
 const GATES: &str = "feature-gates";
+/// Earlier releases ignored this flag, and this version honours it.
+const GATEWAY: &str = "enable-grpc-gateway";
 /// The reason of the flags that etcd has dropped. They take a value or none.
 const LONG_GONE: &str = "etcd ignores it as well";
 
@@ -66,6 +68,13 @@ pub(crate) fn judge(name: &str, value: &str, origin: &Origin, review: &mut Revie
     }
     let Some(row) = ETCD.find(name) else { return false };
     match neutral_time(&row) {
+        // The node decides whether it waits.
+        _ if name == GATEWAY && value == "false" => {
+            _ = review.takes_effect(origin.clone(), row.reason)
+        }
+        _ if name == GATEWAY && value != "true" => {
+            review.refuse(origin.clone(), "write true or false")
+        }
         Some(time) if read_duration(value) == Some(time) => {
             review.ignore(origin.clone(), Row::NEUTRAL);
         }
@@ -104,7 +113,7 @@ mod tests {
             review.refusal().is_some()
         };
         assert!(stops("proxy", "on") && !stops("proxy", "off"));
-        assert!(stops("enable-grpc-gateway", "false") && !stops("enable-grpc-gateway", "true"));
+        assert!(stops(GATEWAY, "maybe") && !stops(GATEWAY, "false"));
         assert!(!stops(GATES, "InitialCorruptCheck=true, SetMemberLocalAddr=False"));
         assert!(
             stops(GATES, "LeaseCheckpoint=true,SetMemberLocalAddr=1") && stops(GATES, "New=true")

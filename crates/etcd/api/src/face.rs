@@ -78,6 +78,8 @@ pub struct EtcdConfig {
     pub bcrypt_cost: u32,
     /// Whether each change is logged, with its user and its outcome.
     pub audit: bool,
+    /// Whether the JSON gateway is served.
+    pub has_gateway: bool,
 }
 
 impl EtcdConfig {
@@ -95,6 +97,7 @@ impl EtcdConfig {
             auth_token: TokenKind::Simple { ttl: Duration::from_secs(300) },
             bcrypt_cost: BCRYPT_COST,
             audit: false,
+            has_gateway: true,
         }
     }
 

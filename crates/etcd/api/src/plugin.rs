@@ -49,6 +49,7 @@ impl EtcdPlugin {
             auth_token: self.tokens.clone(),
             bcrypt_cost: node.bcrypt_cost,
             audit: node.audit,
+            has_gateway: self.config.has_gateway,
             request_bytes_max: node.request_bytes_max,
             progress_notify_interval: self.config.progress_notify_interval,
             election_timeout: node.member.election_timeout,

@@ -47,7 +47,8 @@ impl GrpcService for EtcdService {
 
 impl HttpRoute for EtcdService {
     fn takes(&self, head: &Parts) -> bool {
-        is_grpc(head) || gateway::below_prefix(head.uri.path()).is_some()
+        is_grpc(head)
+            || (self.config.has_gateway && gateway::below_prefix(head.uri.path()).is_some())
     }
 
     fn handle(self: Arc<Self>, request: RouteRequest<'_>) -> RouteResponse<'_> {

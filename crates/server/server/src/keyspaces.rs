@@ -97,7 +97,7 @@ impl KeyspaceConfigs {
             redis: redis.check(clients).map_err(refused)?,
             kafka: kafka.check(ports, kept, review, warnings).map_err(refused)?,
             registry: registry.check(settings.max_txn_ops).map_err(refused)?,
-            etcd: etcd.check()?,
+            etcd: etcd.check(review.is_waiting())?,
         })
     }
 

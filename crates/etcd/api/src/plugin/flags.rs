@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgAction, Args};
 use quorate_frontend::flags::{BadValue, bad, count_or_none, duration, units};
 use quorate_multiraft::directory::RANGES_MAX;
 
@@ -18,6 +18,13 @@ pub struct EtcdFlags {
     #[arg(long, value_name = "TIME", env = "QUORATE_WATCH_PROGRESS_NOTIFY_INTERVAL")]
     #[arg(default_value = "10m")]
     pub watch_progress_notify_interval: String,
+
+    /// Serve the JSON gateway below /v3/; without it, the console shows neither etcd's keys nor the details of shards
+    #[arg(long, env = "QUORATE_ENABLE_GRPC_GATEWAY", action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    // It is text, because earlier releases started with any value.
+    #[arg(default_value = "true", value_name = "BOOL")]
+    pub enable_grpc_gateway: String,
 
     /// The type of login tokens: simple, or jwt and its options
     #[arg(long, value_name = "TYPE", env = "QUORATE_AUTH_TOKEN")]
@@ -38,6 +45,8 @@ pub struct EtcdKeyspaceConfig {
     pub shards: u32,
     /// The interval between a watcher's progress notifications.
     pub progress_notify_interval: Duration,
+    /// Whether the node serves the JSON gateway.
+    pub has_gateway: bool,
     /// The kind of tokens that users get.
     pub auth_token: AuthToken,
     /// The lifetime of a simple token.
@@ -54,8 +63,9 @@ pub enum AuthToken {
 }
 
 impl EtcdFlags {
-    /// Checks the flags, without reading the files that they name.
-    pub fn check(&self) -> Result<EtcdKeyspaceConfig, BadValue> {
+    /// Checks the flags, without reading the files that they name. `is_waiting` says whether the cluster still ignores the
+    /// settings that earlier releases ignored.
+    pub fn check(&self, is_waiting: bool) -> Result<EtcdKeyspaceConfig, BadValue> {
         let (flag, text) = ("watch-progress-notify-interval", &self.watch_progress_notify_interval);
         let progress_notify_interval = duration(flag, text)?;
         if progress_notify_interval < Duration::from_millis(100) {
@@ -63,6 +73,7 @@ impl EtcdFlags {
         }
         Ok(EtcdKeyspaceConfig {
             progress_notify_interval,
+            has_gateway: is_waiting || self.enable_grpc_gateway != "false",
             auth_token: auth_token(&self.auth_token)?,
             auth_token_ttl: Duration::from_secs(self.auth_token_ttl),
             shards: count_or_none("shards", self.shards, RANGES_MAX)?,

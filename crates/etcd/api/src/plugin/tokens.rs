@@ -79,13 +79,13 @@ mod tests {
 
     fn kind_of(text: String) -> Result<TokenKind, String> {
         let settings = EtcdFlags { auth_token: text, ..defaults() };
-        kind(&settings.check().unwrap()).map_err(|error| error.to_string())
+        kind(&settings.check(false).unwrap()).map_err(|error| error.to_string())
     }
 
     #[test]
     fn simple_tokens_hold_as_long_as_the_flag_says() {
         let settings = EtcdFlags { auth_token_ttl: 7, ..defaults() };
-        let found = kind(&settings.check().unwrap()).unwrap();
+        let found = kind(&settings.check(false).unwrap()).unwrap();
         assert_eq!(found, TokenKind::Simple { ttl: Duration::from_secs(7) });
     }
 
