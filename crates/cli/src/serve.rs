@@ -1,6 +1,6 @@
 //! `quorate serve`: one node, in the foreground.
 //!
-//! Open first: [`Settings`] for the flags, [`flags`] for the sources of their values, and [`foreign`] for the verdicts on etcd's flags.
+//! Open first: [`Settings`] for the flags, [`flags`] for the sources of their values, and [`foreign`] for etcd's settings.
 
 pub(crate) mod flags;
 pub(crate) mod foreign;

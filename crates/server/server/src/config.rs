@@ -52,7 +52,7 @@ pub use quorate_frontend::url::{HttpUrl, UrlFault};
 pub use settings::Settings;
 
 use crate::keyspaces::KeyspaceConfigs;
-use addresses::{client_listeners, parse_listeners, ports_of};
+use addresses::{ClientListeners, client_listeners, parse_listeners, ports_of};
 use members::{Founders, check_name};
 
 /// How many heartbeats an election timeout must span, so that one late heartbeat does not unseat a leader.
@@ -234,8 +234,8 @@ impl Config {
         start::choose(&|kept| Self::for_start_keeping(&settings, has_data, kept), has_data)
     }
 
-    /// Checks the settings as the start of a new cluster does, but reads no data and asks no member. A refused setting is no error
-    /// here: it is in the review.
+    /// Checks the settings as the start of a new cluster does, but reads no data and asks no member. A refused setting is no
+    /// error here: it is in the review.
     pub fn for_check(settings: Settings, reads_variables: bool) -> Result<Self, ConfigError> {
         let kept = if reads_variables { Behaviours::NONE } else { IGNORES_VARIABLES };
         let mut config = Self::keeping(settings, kept)?;
@@ -286,26 +286,13 @@ impl Config {
             return Err(ConfigError::SnapshotCountZero);
         }
 
-        let client = client_listeners("listen-client-urls", &settings.listen_client_urls)?;
+        let (client, [peer, http, metrics]) = listeners(&settings)?;
         let (mut listen_client, listen_client_sockets) = (client.ports, client.sockets);
-        let taken: &[_] = &[("listen-client-urls", &listen_client[..])];
-        let peer = parse_listeners("listen-peer-urls", &settings.listen_peer_urls, taken)?;
-        let taken: &[_] = &[taken[0], ("listen-peer-urls", &peer[..])];
-        let more = |flag, urls: &[String], taken: &[_]| match urls {
-            [] => Ok(Vec::new()),
-            urls => parse_listeners(flag, urls, taken),
-        };
-        let http = more("listen-client-http-urls", &settings.listen_client_http_urls, taken)?;
-        let taken: &[_] = &[taken[0], taken[1], ("listen-client-http-urls", &http[..])];
-        let metrics = more("listen-metrics-urls", &settings.listen_metrics_urls, taken)?;
 
         let data_dir = settings.data_dir();
         let mut warnings = pages::warnings(&settings);
-        let advertise_client_urls = addresses::client_urls(
-            &settings.advertise_client_urls,
-            &settings.listen_client_urls,
-            &mut warnings,
-        )?;
+        let (told, bound) = (&settings.advertise_client_urls, &settings.listen_client_urls);
+        let advertise_client_urls = addresses::client_urls(told, bound, &mut warnings)?;
         let client_tls = client_side(&settings)?.plan(&settings.tls, &data_dir, &mut warnings)?;
         let (urls, tls) = (&advertise_client_urls, client_tls.as_ref());
         let keyspaces = KeyspaceConfigs::check(
@@ -322,10 +309,8 @@ impl Config {
         let peer_side = TlsSide::peers(&settings.tls, peer_urls.clone());
         let peer_tls = peer_side.plan(&settings.tls, &data_dir, &mut warnings)?;
         let corrupt_check_time = duration("corrupt-check-time", &settings.corrupt_check_time)?;
-        let keep_alive_interval =
-            duration("grpc-keepalive-interval", &settings.grpc_keepalive_interval)?;
-        let keep_alive_timeout =
-            duration("grpc-keepalive-timeout", &settings.grpc_keepalive_timeout)?;
+        let keep_alive = duration("grpc-keepalive-interval", &settings.grpc_keepalive_interval)?;
+        let patience = duration("grpc-keepalive-timeout", &settings.grpc_keepalive_timeout)?;
         let auto_compaction = limits::auto_compaction(&settings)?;
 
         let Founders { members, node, peer_url } = members::founders(&settings, &peer_urls)?;
@@ -370,8 +355,8 @@ impl Config {
             learners_max: settings.max_learners,
             calls_per_connection_max: settings.max_concurrent_streams.max(1),
             repair_bytes_per_second: u64::from(settings.repair_mib_per_second) << 20,
-            keep_alive_interval: Some(keep_alive_interval).filter(|it| !it.is_zero()),
-            keep_alive_timeout,
+            keep_alive_interval: Some(keep_alive).filter(|it| !it.is_zero()),
+            keep_alive_timeout: patience,
             auto_compaction,
             corrupt_check_time: Some(corrupt_check_time).filter(|it| !it.is_zero()),
             bcrypt_cost: check_range("bcrypt-cost", settings.bcrypt_cost as usize, 4, 31)? as u32,
@@ -386,6 +371,22 @@ impl Config {
             warnings,
         })
     }
+}
+
+/// Where the node listens for clients; and for peers, for HTTP clients and for metrics. No address is there twice.
+fn listeners(settings: &Settings) -> Result<(ClientListeners, [Vec<Listener>; 3]), ConfigError> {
+    let client = client_listeners("listen-client-urls", &settings.listen_client_urls)?;
+    let taken: &[_] = &[("listen-client-urls", &client.ports[..])];
+    let peer = parse_listeners("listen-peer-urls", &settings.listen_peer_urls, taken)?;
+    let taken: &[_] = &[taken[0], ("listen-peer-urls", &peer[..])];
+    let more = |flag, urls: &[String], taken: &[_]| match urls {
+        [] => Ok(Vec::new()),
+        urls => parse_listeners(flag, urls, taken),
+    };
+    let http = more("listen-client-http-urls", &settings.listen_client_http_urls, taken)?;
+    let taken: &[_] = &[taken[0], taken[1], ("listen-client-http-urls", &http[..])];
+    let metrics = more("listen-metrics-urls", &settings.listen_metrics_urls, taken)?;
+    Ok((client, [peer, http, metrics]))
 }
 
 fn cluster_state(settings: &Settings) -> Result<ClusterState, ConfigError> {

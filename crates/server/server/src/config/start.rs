@@ -26,8 +26,9 @@ type Checked = Result<Config, ConfigError>;
 /// `keeping` checks the settings for a cluster with the given behaviours.
 pub(super) fn choose(keeping: &dyn Fn(Behaviours) -> Checked, has_data: bool) -> Checked {
     let (new, earlier) = (keeping(Behaviours::NONE), keeping(EARLIER));
+    let less_old = keeping(IGNORES_SETTINGS);
     // A setting that earlier releases ignored may name another data directory, or other members.
-    let candidates = Vec::from_iter([&earlier, &new].into_iter().flatten());
+    let candidates = Vec::from_iter([&earlier, &less_old, &new].into_iter().flatten());
     let with_data = candidates
         .iter()
         .find(|it| matches!(data_dir::identity_at(&DiskVfs, &it.data_dir), Ok(Some(_))));
@@ -38,16 +39,19 @@ pub(super) fn choose(keeping: &dyn Fn(Behaviours) -> Checked, has_data: bool) ->
     let mut behaviours = StartBehaviours::on_disk(either);
     // A running node corrects a wrong guess. But with the wrong settings it may not come to run.
     if behaviours.certainty != Certainty::Known && !are_alike(&new, &earlier) {
-        let only_waiting_starts = obstacle(&new).is_some() && obstacle(&earlier).is_none();
+        let refusal = obstacle(&new);
+        // The behaviours with which the node would start, if it would not in a new cluster.
+        let needed = [(IGNORES_SETTINGS, &less_old), (EARLIER, &earlier)].into_iter();
+        let needed = needed.filter(|_| refusal.is_some()).find(|it| obstacle(it.1).is_none());
         let is_initial = behaviours.certainty == Certainty::Bootstrapping;
-        match ask(either, only_waiting_starts && is_initial) {
-            Some(kept) => behaviours.kept = kept,
-            None if !only_waiting_starts => {}
-            None if is_initial => {
-                let why = obstacle(&new).unwrap_or_default();
+        match (ask(either, needed.is_some() && is_initial), needed) {
+            (Some(kept), _) => behaviours.kept = kept,
+            (None, None) => {}
+            (None, Some(_)) if is_initial => {
+                let why = refusal.unwrap_or_default();
                 return Err(ConfigError::Refused(format!("{why}\n{UNANSWERED}")));
             }
-            None => behaviours.kept = EARLIER,
+            (None, Some((kept, _))) => behaviours.kept = behaviours.kept.with(kept),
         }
     }
     let kept = behaviours.kept;
