@@ -19,7 +19,9 @@ use quorate_loops::engines;
 use quorate_loops::recovery::{draw_log_id, log_options, read_log};
 use quorate_members::behaviours::{Certainty, guess_from, question};
 use quorate_members::calls::read_member_list;
-use quorate_node::behaviours::{Behaviours, EARLIER, EARLIER_UPTO, LEVEL, kept_at};
+use quorate_node::behaviours::{
+    Behaviours, EARLIER, EARLIER_UPTO, IGNORES_SETTINGS, LEVEL, kept_at,
+};
 use quorate_node::{DEFAULT_GROUP, Durable};
 use quorate_runtime::{Routes, enquire};
 use quorate_storage::data_dir::{self, DataDir, DataDirError, Identity, LOG_NAME, Origin};
@@ -76,19 +78,6 @@ impl StartBehaviours {
         StartBehaviours { kept: Behaviours::NONE, certainty }
     }
 
-    /// Improves a guess with the first answer of another member. It blocks for a few seconds at most.
-    pub(crate) fn after_asking(self, config: &Config) -> Self {
-        let ask = || {
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-            let kept = runtime.block_on(ask_members(config));
-            // A lookup of a name may still run.
-            runtime.shutdown_background();
-            kept
-        };
-        StartBehaviours { kept: ask().unwrap_or(self.kept), ..self }
-    }
-
     /// Brings the file of an open data directory up to date. Existing data starts on a full disk too.
     pub(crate) fn keep_in(self, data_dir: &DataDir<DiskVfs>) -> Result<(), DataDirError> {
         if read(data_dir.path()) == Some(self) {
@@ -138,7 +127,7 @@ fn in_data(config: &Config, identity: &Identity) -> Option<Behaviours> {
     let data_dir = DataDir::open(&DiskVfs, path, identity, draw_log_id()).ok()?;
     // An earlier version has given it a layout, so the level is at least 17.
     if data_dir.layout().is_some() && identity.origin != Origin::Restored {
-        return Some(Behaviours::NONE);
+        return Some(IGNORES_SETTINGS);
     }
     let engine =
         LsmEngine::open(engine_dir.exists().then_some(&engine_dir)?, EngineOptions::default());
@@ -166,6 +155,15 @@ fn in_data(config: &Config, identity: &Identity) -> Option<Behaviours> {
     }
     durable.engines.remove(&DEFAULT_GROUP)?.close().ok()?;
     is_whole.then(|| if level >= LEVEL { kept } else { kept_at(level) })
+}
+
+/// The first answer of another member. It blocks for a few seconds at most.
+pub(crate) fn ask(config: &Config) -> Option<Behaviours> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+    let kept = runtime.block_on(ask_members(config));
+    // A lookup of a name may still run.
+    runtime.shutdown_background();
+    kept
 }
 
 async fn ask_members(config: &Config) -> Option<Behaviours> {
@@ -230,8 +228,8 @@ mod tests {
         for (level, in_entry, kept) in [
             (0, none, EARLIER),
             (14, none, EARLIER),
-            (15, none, none),
-            (20, none, none),
+            (15, none, IGNORES_SETTINGS),
+            (20, none, IGNORES_SETTINGS),
             (21, some, some),
         ] {
             let dir = stored(level, in_entry);

@@ -18,13 +18,14 @@ use std::time::Duration;
 use quorate_access::logins::LoginConfig;
 use quorate_admin::spans::SpanConfig;
 use quorate_core::NodeId;
+use quorate_duties::behaviours::WaitingSettings;
 use quorate_frontend::flags::{check_range, count, duration};
 use quorate_frontend::memory_size;
 use quorate_frontend::port_tls::{TlsConfig, TlsSide};
 use quorate_frontend::version::BuildVersion;
-use quorate_members::behaviours::Certainty;
-use quorate_node::behaviours::{Behaviours, EARLIER};
+use quorate_node::behaviours::{Behaviours, IGNORES_SETTINGS, IGNORES_VARIABLES};
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
+use quorate_settings::Review;
 use quorate_storage::data_dir;
 use quorate_storage::vfs::DiskVfs;
 
@@ -36,6 +37,7 @@ mod members;
 mod pages;
 mod settings;
 mod srv;
+mod start;
 
 #[cfg(test)]
 mod tests;
@@ -50,7 +52,7 @@ pub use quorate_frontend::url::{HttpUrl, UrlFault};
 pub use settings::Settings;
 
 use crate::keyspaces::KeyspaceConfigs;
-use addresses::{client_listeners, parse_listeners, ports_of};
+use addresses::{ClientListeners, client_listeners, parse_listeners, ports_of};
 use members::{Founders, check_name};
 
 /// How many heartbeats an election timeout must span, so that one late heartbeat does not unseat a leader.
@@ -193,6 +195,12 @@ pub struct Config {
     pub cors: Vec<String>,
     /// The trace collector that spans are sent to, if there is one.
     pub spans: Option<SpanConfig>,
+    /// The findings about the settings that were written for other servers.
+    pub review: Review,
+    /// The settings that wait for the operator.
+    pub waiting: WaitingSettings,
+    /// Whether the node would run the same if its cluster ignored the settings that earlier releases ignored, and if it did not.
+    pub is_same_if_waiting: bool,
     /// What was said and has no effect, for a person to read.
     pub warnings: Vec<String>,
 }
@@ -223,22 +231,21 @@ impl Config {
                 outcome => outcome?,
             }
         }
-        let keeping = |kept| Self::for_start_keeping(&settings, has_data, kept);
-        let (new, earlier) = (keeping(Behaviours::NONE), keeping(EARLIER));
-        let (either, is_alike) = match (new, earlier) {
-            (Err(error), Err(_)) if !has_data => return Err(error),
-            (Err(_), earlier) => (earlier?, false),
-            (Ok(new), earlier) => {
-                let is_alike = earlier.is_ok_and(|it| it.keyspaces == new.keyspaces);
-                (new, is_alike)
-            }
-        };
-        let mut behaviours = StartBehaviours::on_disk(&either);
-        // A running node corrects a wrong guess. But with the wrong listeners it may not come to run.
-        if behaviours.certainty != Certainty::Known && !is_alike {
-            behaviours = behaviours.after_asking(&either);
-        }
-        Ok(Config { behaviours, ..keeping(behaviours.kept)? })
+        start::choose(&|kept| Self::for_start_keeping(&settings, has_data, kept), has_data)
+    }
+
+    /// Checks the settings as the start of a new cluster does, but reads no data and asks no member. A refused setting is no
+    /// error here: it is in the review.
+    pub fn for_check(settings: Settings, reads_variables: bool) -> Result<Self, ConfigError> {
+        let kept = if reads_variables { Behaviours::NONE } else { IGNORES_VARIABLES };
+        let mut config = Self::keeping(settings, kept)?;
+        // The variables are left out on request, and not because of an upgrade.
+        config.warnings.retain(|it| !it.contains("quorate upgrade"));
+        Ok(config)
+    }
+
+    fn unless_refused(self) -> Result<Self, ConfigError> {
+        self.review.refusal().map_or(Ok(self), |why| Err(ConfigError::Refused(why)))
     }
 
     fn for_start_keeping(
@@ -264,11 +271,13 @@ impl Config {
 
     /// Checks every rule, and computes the ids. The first rule that does not hold is the error.
     pub fn from_settings(settings: Settings) -> Result<Self, ConfigError> {
-        Self::keeping(settings, Behaviours::NONE)
+        Self::keeping(settings, Behaviours::NONE)?.unless_refused()
     }
 
     /// As [`Config::from_settings`], for a cluster that keeps these earlier behaviours.
     fn keeping(settings: Settings, kept: Behaviours) -> Result<Self, ConfigError> {
+        let mut review = Review::new(kept.has(IGNORES_SETTINGS));
+        review.include(&settings.review);
         check_name(&settings.name)?;
         let cluster_state = cluster_state(&settings)?;
         check_timing(&settings)?;
@@ -277,39 +286,31 @@ impl Config {
             return Err(ConfigError::SnapshotCountZero);
         }
 
-        let client = client_listeners("listen-client-urls", &settings.listen_client_urls)?;
+        let (client, [peer, http, metrics]) = listeners(&settings)?;
         let (mut listen_client, listen_client_sockets) = (client.ports, client.sockets);
-        let taken: &[_] = &[("listen-client-urls", &listen_client[..])];
-        let peer = parse_listeners("listen-peer-urls", &settings.listen_peer_urls, taken)?;
-        let taken: &[_] = &[taken[0], ("listen-peer-urls", &peer[..])];
-        let more = |flag, urls: &[String], taken: &[_]| match urls {
-            [] => Ok(Vec::new()),
-            urls => parse_listeners(flag, urls, taken),
-        };
-        let http = more("listen-client-http-urls", &settings.listen_client_http_urls, taken)?;
-        let taken: &[_] = &[taken[0], taken[1], ("listen-client-http-urls", &http[..])];
-        let metrics = more("listen-metrics-urls", &settings.listen_metrics_urls, taken)?;
 
         let data_dir = settings.data_dir();
         let mut warnings = pages::warnings(&settings);
-        let advertise_client_urls = addresses::client_urls(
-            &settings.advertise_client_urls,
-            &settings.listen_client_urls,
-            &mut warnings,
-        )?;
+        let (told, bound) = (&settings.advertise_client_urls, &settings.listen_client_urls);
+        let advertise_client_urls = addresses::client_urls(told, bound, &mut warnings)?;
         let client_tls = client_side(&settings)?.plan(&settings.tls, &data_dir, &mut warnings)?;
         let (urls, tls) = (&advertise_client_urls, client_tls.as_ref());
-        let keyspaces =
-            KeyspaceConfigs::check(&settings, &listen_client, urls, tls, kept, &mut warnings)?;
+        let keyspaces = KeyspaceConfigs::check(
+            &settings,
+            &listen_client,
+            urls,
+            tls,
+            kept,
+            &mut review,
+            &mut warnings,
+        )?;
         listen_client.extend(http);
         let peer_urls = ports_of("listen-peer-urls", &settings.listen_peer_urls)?;
         let peer_side = TlsSide::peers(&settings.tls, peer_urls.clone());
         let peer_tls = peer_side.plan(&settings.tls, &data_dir, &mut warnings)?;
         let corrupt_check_time = duration("corrupt-check-time", &settings.corrupt_check_time)?;
-        let keep_alive_interval =
-            duration("grpc-keepalive-interval", &settings.grpc_keepalive_interval)?;
-        let keep_alive_timeout =
-            duration("grpc-keepalive-timeout", &settings.grpc_keepalive_timeout)?;
+        let keep_alive = duration("grpc-keepalive-interval", &settings.grpc_keepalive_interval)?;
+        let patience = duration("grpc-keepalive-timeout", &settings.grpc_keepalive_timeout)?;
         let auto_compaction = limits::auto_compaction(&settings)?;
 
         let Founders { members, node, peer_url } = members::founders(&settings, &peer_urls)?;
@@ -354,8 +355,8 @@ impl Config {
             learners_max: settings.max_learners,
             calls_per_connection_max: settings.max_concurrent_streams.max(1),
             repair_bytes_per_second: u64::from(settings.repair_mib_per_second) << 20,
-            keep_alive_interval: Some(keep_alive_interval).filter(|it| !it.is_zero()),
-            keep_alive_timeout,
+            keep_alive_interval: Some(keep_alive).filter(|it| !it.is_zero()),
+            keep_alive_timeout: patience,
             auto_compaction,
             corrupt_check_time: Some(corrupt_check_time).filter(|it| !it.is_zero()),
             bcrypt_cost: check_range("bcrypt-cost", settings.bcrypt_cost as usize, 4, 31)? as u32,
@@ -364,9 +365,28 @@ impl Config {
             host_whitelist: settings.host_whitelist,
             cors: settings.cors,
             spans: settings.traces.spans(),
+            review,
+            waiting: WaitingSettings::default(),
+            is_same_if_waiting: false,
             warnings,
         })
     }
+}
+
+/// Where the node listens for clients; and for peers, for HTTP clients and for metrics. No address is there twice.
+fn listeners(settings: &Settings) -> Result<(ClientListeners, [Vec<Listener>; 3]), ConfigError> {
+    let client = client_listeners("listen-client-urls", &settings.listen_client_urls)?;
+    let taken: &[_] = &[("listen-client-urls", &client.ports[..])];
+    let peer = parse_listeners("listen-peer-urls", &settings.listen_peer_urls, taken)?;
+    let taken: &[_] = &[taken[0], ("listen-peer-urls", &peer[..])];
+    let more = |flag, urls: &[String], taken: &[_]| match urls {
+        [] => Ok(Vec::new()),
+        urls => parse_listeners(flag, urls, taken),
+    };
+    let http = more("listen-client-http-urls", &settings.listen_client_http_urls, taken)?;
+    let taken: &[_] = &[taken[0], taken[1], ("listen-client-http-urls", &http[..])];
+    let metrics = more("listen-metrics-urls", &settings.listen_metrics_urls, taken)?;
+    Ok((client, [peer, http, metrics]))
 }
 
 fn cluster_state(settings: &Settings) -> Result<ClusterState, ConfigError> {

@@ -1,6 +1,7 @@
 //! The list of a server's keyspaces: their flags, their configurations and their [plug-ins](quorate_plugin).
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 
 use clap::{Arg, Args};
 use quorate_api_consul::plugin::{RegistryConfig, RegistryFlags, RegistryPlugin};
@@ -11,6 +12,7 @@ use quorate_frontend::port_tls::TlsConfig;
 use quorate_frontend::socket_file::SocketFile;
 use quorate_node::behaviours::Behaviours;
 use quorate_plugin::{KeyspacePlugin, PluginNeeds};
+use quorate_settings::Review;
 
 use crate::config::{ConfigError, Listener, Settings};
 use crate::node::ServerError;
@@ -39,6 +41,9 @@ const HELP_SECTIONS: &[&str] = &[
 ];
 /// The place at which clap lists `--help` itself.
 const PLACE_OF_HELP: usize = 999;
+
+/// The name of a `server.properties` in `quorate config check --kind`.
+pub const PROPERTIES_KIND: &str = "kafka";
 
 /// The flags of all keyspaces.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -83,15 +88,16 @@ impl KeyspaceConfigs {
         client_urls: &[String],
         tls: Option<&TlsConfig>,
         kept: Behaviours,
+        review: &mut Review,
         warnings: &mut Vec<String>,
     ) -> Result<Self, ConfigError> {
         let KeyspaceFlags { redis, etcd, kafka, registry } = &settings.keyspaces;
         let ports = ClientPorts { listen: clients, urls: client_urls, tls };
         Ok(KeyspaceConfigs {
             redis: redis.check(clients).map_err(refused)?,
-            kafka: kafka.check(ports, kept, warnings).map_err(refused)?,
+            kafka: kafka.check(ports, kept, review, warnings).map_err(refused)?,
             registry: registry.check(settings.max_txn_ops).map_err(refused)?,
-            etcd: etcd.check()?,
+            etcd: etcd.check(review.is_waiting())?,
         })
     }
 
@@ -152,6 +158,12 @@ pub fn help_order() -> impl FnMut(Arg) -> Arg {
         place = section.map_or(place + 1, |section| section * PLACE_OF_HELP / HELP_SECTIONS.len());
         arg.display_order(place)
     }
+}
+
+/// The flags with which a node reads a `server.properties`, or only the variables that stand for one.
+pub fn properties_flags(file: Option<OsString>) -> Vec<OsString> {
+    let of_file = file.map(|file| ["--kafka-config".into(), file]);
+    ["--kafka".into()].into_iter().chain(of_file.into_iter().flatten()).collect()
 }
 
 fn refused(error: impl ToString) -> ConfigError {
