@@ -73,6 +73,8 @@ METHODS: dict[str, tuple[Rule, dict[str, Any]]] = {
     "Shards.Behaviours": (USERS, {}),
     "Shards.AdoptBehaviours": (REDIS_OWNER, {"all": True}),
     "Shards.RotateTokenKey": (REDIS_OWNER, {}),
+    "Shards.RevokeCertificates": (REDIS_OWNER, {"certificates": [{"serial": "01"}]}),
+    "Shards.RevokedCertificates": (OWNER, {}),
     "Shards.ReleaseTime": (REDIS_OWNER, {}),
     "Shards.Version for doctor": (USERS, {"wants_checkup": True, "wants_bundle_part": True}),
     "Shards.Partitions": (USERS, {}),

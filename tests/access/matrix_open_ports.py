@@ -51,6 +51,7 @@ PEER_CALLS = {
     "CountChanges": (ANYONE, field(255, 1)),
     "CompareDisks": (ANYONE, field(260, b"")),
     "AskProgress": (ANYONE, field(265, b"")),
+    "CheckCertificates": (ANYONE, field(325, 1)),
     # The node reads its scripts again from their replicated registry.
     "ClearCache": (ANYONE, field(214, 1)),
     # This poll names no member as its sender. It has the field of a relayed call, which must not mark another call.

@@ -34,6 +34,7 @@ def start(cluster, *flags):
         run(cluster, "topic", "create", topic, "-b", broker(node))
     run(cluster, "acl", "add", "CN=shop,O=Example", "--allow", "read", "--topic", "legacy", "-b", broker(node))
     grant = "grant shop --etcd a --redis a --topic orders --service web --subject 4711 --certificate CN=web-1,O=Example"
+    grant += " --subject shop --certificate shop"
     for words in (
         f"user add root:{SECRET}",
         "user grant-role root root",

@@ -89,7 +89,8 @@ def test_certificates_are_strict_private_and_never_overwritten_silently(cluster)
     for line in ("client ../shop", "node n2 0.0.0.0", "node n2 db:2379", "authority --replace"):
         cert(cluster, line, code=2)
     cert(cluster, "client shop --replace")
-    assert {path.name for path in certs.iterdir() if path.read_bytes() != before.get(path)} == {"client-shop.pem", "client-shop.key"}
+    changed = {path.name for path in certs.iterdir() if path.read_bytes() != before.get(path)}
+    assert changed == {"client-shop.pem", "client-shop.key", "issued.txt"}
     (certs / "ca-peer.key").replace(certs / "ca.key")
     assert "another authority" in cert(cluster, "client ann", code=1)
 

@@ -21,7 +21,7 @@ from restoring import run
 
 # The commands that call no cluster, with all below them.
 LOCAL = re.compile(
-    r"(up|serve|recover|cert|context|completion|version|lab|simulate|explore|torture|check history"
+    r"(up|serve|recover|cert (authority|node|client|list)|context|completion|version|lab|simulate|explore|torture|check history"
     r"|snapshot (status|restore|keygen)|backup (restore|drill|keygen))( |$)"
 )
 
@@ -141,6 +141,8 @@ def manage_users(it):
     it.do("user passwd ann --interactive=false", text="another\n")
     it.do("user quota set ann --requests 10", "user quota list --json", "user quota remove ann", "revoke ann --topic t")
     it.do("user revoke-role ann shop", "role revoke-permission shop a", "role delete shop", "user delete ann")
+    it.until("cert revoke --serial 0A")
+    it.do("cert revoked --json")
     it.do("auth status --json", "auth rotate-key", "auth disable", "auth enable")
 
 

@@ -36,7 +36,7 @@ class Provider(ThreadingHTTPServer):
         modulus = bytes.fromhex(self.openssl(f"rsa -in {key_id}.key -noout -modulus").decode().partition("=")[2])
         self.key_id, self.keys = key_id, {"keys": [{"kty": "RSA", "kid": key_id, "n": encode(modulus), "e": "AQAB"}]}
 
-    def token(self, subject: str = "shop", lifetime_s: int = 3600, **changes: object) -> str:
+    def token(self, subject: str = "shop", lifetime_s: int = 3600, kind: str = "JWT", **changes: object) -> str:
         now = int(time.time())
         claims = {
             "iss": self.issuer,
@@ -45,7 +45,8 @@ class Provider(ThreadingHTTPServer):
             "iat": now,
             "exp": now + lifetime_s,
         } | changes
-        signed = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": self.key_id}, claims))
+        header = {"alg": "RS256", "kid": self.key_id, "typ": kind}
+        signed = ".".join(encode(json.dumps(part).encode()) for part in (header, claims))
         return f"{signed}.{encode(self.openssl(f'dgst -sha256 -sign {self.key_id}.key', signed.encode()))}"
 
     def wrong_tokens(self) -> dict[str, str]:

@@ -1,6 +1,7 @@
-//! `quorate cert`: authorities, and certificates for nodes and clients.
+//! `quorate cert`: authorities, certificates for nodes and clients, and their revocation.
 
 pub(crate) mod directory;
+mod revocation;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -8,6 +9,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use crate::error::CliError;
+use crate::output::CallArgs;
 use crate::print;
 use crate::quoting::shell_word;
 use directory::{AUTHORITY_DAYS, CERTIFICATE_DAYS, CertDirectory};
@@ -15,7 +17,7 @@ use directory::{AUTHORITY_DAYS, CERTIFICATE_DAYS, CertDirectory};
 /// The longest common name (RFC 5280, appendix A.1).
 const NAME_BYTES_MAX: usize = 64;
 
-/// Make an authority, and certificates for nodes and clients
+/// Make, list and revoke certificates for nodes and clients
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  quorate cert authority\n  quorate cert node n1 10.0.0.1 db1.example\n  quorate cert client shop"
@@ -65,6 +67,20 @@ enum CertCommand {
         #[arg(long)]
         replace: bool,
     },
+    /// List the certificates that were made in --dir, with their serial numbers
+    #[command(after_help = "Example:\n  quorate cert list")]
+    List {
+        /// Print a JSON array
+        #[arg(long)]
+        json: bool,
+    },
+    /// Make the cluster refuse certificates, and end their connections
+    #[command(after_help = "`quorate cert list` has the serial number of a lost certificate.\n\n\
+Example:\n  quorate cert revoke certs/client-shop.pem\n  quorate cert revoke --serial 5C0FFEE1")]
+    Revoke(Box<revocation::RevokeArgs>),
+    /// List the certificates that the cluster refuses
+    #[command(after_help = "Example:\n  quorate cert revoked")]
+    Revoked(Box<CallArgs>),
 }
 
 /// `quorate cert`
@@ -74,6 +90,9 @@ pub(crate) fn run(CertArgs { command, dir, days }: CertArgs) -> Result<(), CliEr
         Vec::from_iter(flags.iter().map(|flag| shell_word(flag))).join(" \\\n  ")
     };
     print(&match command {
+        CertCommand::List { json } => return revocation::list_issued(&certs, json),
+        CertCommand::Revoke(args) => return revocation::revoke(&certs, *args),
+        CertCommand::Revoked(flags) => return revocation::list_revoked(&flags),
         CertCommand::Authority => {
             let written = certs.create_authorities(days.unwrap_or(AUTHORITY_DAYS))?;
             format!(

@@ -30,7 +30,8 @@
 mod archive;
 mod cache;
 mod calls;
-pub mod client;
+pub mod certificates;
+mod client;
 mod connector;
 pub mod endpoint;
 pub mod error;

@@ -36,6 +36,7 @@ const GUARDED: &[&str] = &[
     "FinalizeUpgrade",
     "AdoptBehaviours",
     "RotateTokenKey",
+    "RevokeCertificates",
     "ReleaseTime",
     "Recover",
     "CreateFeed",

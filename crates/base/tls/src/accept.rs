@@ -18,13 +18,16 @@ use crate::provider::provider_with;
 use crate::revoked::RevocationFile;
 use crate::stream::Stream;
 use crate::watched::Watched;
-use crate::{verify, x509};
+use crate::{Blocklist, CertificateId, verify, x509};
 
 /// How long a handshake may take, from the first byte on.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
 
 /// The first byte of a handshake's record, and the major version behind it.
 const HANDSHAKE: [u8; 2] = [0x16, 0x03];
+
+/// What the files of one side give: its settings, their expiry, and the certificate that it shows.
+pub(crate) type Loaded<C> = (Arc<C>, Expiry, Option<CertificateId>);
 
 /// Whether a connection that begins like this uses TLS.
 pub fn looks_like_tls(beginning: &[u8]) -> bool {
@@ -34,8 +37,9 @@ pub fn looks_like_tls(beginning: &[u8]) -> bool {
 /// Performs the server's side of handshakes. Cheap to clone.
 #[derive(Clone)]
 pub struct Acceptor {
-    config: Arc<Watched<(Arc<ServerConfig>, Expiry)>>,
+    config: Arc<Watched<Loaded<ServerConfig>>>,
     revoked: Option<Arc<RevocationFile>>,
+    blocklist: Arc<Blocklist>,
 }
 
 impl std::fmt::Debug for Acceptor {
@@ -55,9 +59,9 @@ pub struct Accepted {
     pub certificate: Option<Certificate>,
 }
 
-/// A certificate that the other side has shown, and that was found good.
+/// A certificate. One from a handshake was found good.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Certificate(CertificateDer<'static>);
+pub struct Certificate(pub(crate) CertificateDer<'static>);
 
 impl Certificate {
     /// The subject as RFC 2253 writes it, such as `CN=shop,O=Example`; none if it is malformed.
@@ -98,15 +102,26 @@ impl Acceptor {
         let port = port.clone();
         let load = move || {
             let expiry = Expiry::read(Some(&port.pair), &port.authorities);
-            server_config(&port, is_optional).map(|config| (Arc::new(config), expiry))
+            let shown = CertificateId::of_file(&port.pair.cert);
+            server_config(&port, is_optional).map(|config| (Arc::new(config), expiry, shown))
         };
         let config = Watched::new(files, Box::new(load))?;
-        Ok(Acceptor { config, revoked })
+        Ok(Acceptor { config, revoked, blocklist: Arc::default() })
     }
 
     /// When the certificates expire that the next handshake would use.
     pub async fn expiry(&self) -> Expiry {
         self.config.current().await.1
+    }
+
+    /// The certificate that the next handshake would show.
+    pub async fn shown(&self) -> Option<CertificateId> {
+        self.config.current().await.2.clone()
+    }
+
+    /// The certificates that it refuses beside those of the revocation list.
+    pub fn blocklist(&self) -> &Arc<Blocklist> {
+        &self.blocklist
     }
 
     /// Shakes hands.
@@ -132,6 +147,7 @@ impl Acceptor {
                 let common_name = shown.and_then(|certificate| x509::common_name(certificate));
                 let certificate =
                     shown.map(|certificate| Certificate(certificate.clone().into_owned()));
+                self.blocklist.check(certificate.as_ref()).await.map_err(Refusal::Failed)?;
                 let stream = Stream::Tls(Box::new(stream.into()));
                 Ok(Accepted { stream, common_name, certificate })
             }

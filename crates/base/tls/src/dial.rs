@@ -8,7 +8,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use crate::accept::in_words;
+use crate::accept::{Loaded, in_words};
 use crate::error::TlsError;
 use crate::expiry::Expiry;
 use crate::key_files::{read_authorities, read_pair};
@@ -16,14 +16,15 @@ use crate::options::{Authorities, Caller};
 use crate::provider::provider;
 use crate::revoked::RevocationFile;
 use crate::stream::Stream;
-use crate::verify;
 use crate::watched::Watched;
+use crate::{Blocklist, Certificate, CertificateId, verify};
 
 /// Performs the client's side of handshakes. Cheap to clone.
 #[derive(Clone)]
 pub struct Dialer {
-    config: Arc<Watched<(Arc<ClientConfig>, Expiry)>>,
+    config: Arc<Watched<Loaded<ClientConfig>>>,
     revoked: Option<Arc<RevocationFile>>,
+    blocklist: Arc<Blocklist>,
 }
 
 impl std::fmt::Debug for Dialer {
@@ -46,15 +47,26 @@ impl Dialer {
         let caller = caller.clone();
         let load = move || {
             let expiry = Expiry::read(caller.pair.as_ref(), &caller.authorities);
-            client_config(&caller).map(|config| (Arc::new(config), expiry))
+            let shown = caller.pair.as_ref().and_then(|it| CertificateId::of_file(&it.cert));
+            client_config(&caller).map(|config| (Arc::new(config), expiry, shown))
         };
         let config = Watched::new(files, Box::new(load))?;
-        Ok(Dialer { config, revoked })
+        Ok(Dialer { config, revoked, blocklist: Arc::default() })
     }
 
     /// When the certificates expire that the next handshake would use.
     pub async fn expiry(&self) -> Expiry {
         self.config.current().await.1
+    }
+
+    /// The certificate that the next handshake would show.
+    pub async fn shown(&self) -> Option<CertificateId> {
+        self.config.current().await.2.clone()
+    }
+
+    /// The certificates that it refuses beside those of the revocation list.
+    pub fn blocklist(&self) -> &Arc<Blocklist> {
+        &self.blocklist
     }
 
     /// Shakes hands with `host`, a name or an address, which its certificate must be good for.
@@ -66,11 +78,13 @@ impl Dialer {
         let connector = TlsConnector::from(self.config.current().await.0.clone());
         let stream = connector.connect(name, tcp).await;
         let stream = stream.map_err(|error| io::Error::new(error.kind(), in_words(&error)))?;
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let refused = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
         if let Some(revoked) = &self.revoked {
-            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-            let checked = revoked.check(chain).await;
-            checked.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
+            revoked.check(chain).await.map_err(refused)?;
         }
+        let shown = chain.first().map(|it| Certificate(it.clone().into_owned()));
+        self.blocklist.check(shown.as_ref()).await.map_err(refused)?;
         Ok(Stream::Tls(Box::new(stream.into())))
     }
 }

@@ -20,6 +20,8 @@
 
 pub mod accept;
 pub mod authority;
+mod blocklist;
+mod certificate;
 pub mod dial;
 mod error;
 mod expiry;
@@ -41,6 +43,8 @@ mod watched;
 mod x509;
 
 pub use accept::{Accepted, Acceptor, Certificate, Refusal, looks_like_tls};
+pub use blocklist::{Blocklist, Standing};
+pub use certificate::{CertificateId, Purpose};
 pub use dial::Dialer;
 pub use error::TlsError;
 pub use expiry::Expiry;

@@ -18,9 +18,11 @@ const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 /// 2.5.29.19 and 2.5.29.37, encoded.
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
 const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25];
-/// 2.5.29.15, 2.5.29.17 and 2.5.29.18: key usage and alternative names. They may be critical, and are not needed here.
-const KNOWN_AND_UNREAD: [&[u8]; 3] =
-    [&[0x55, 0x1d, 0x0f], &[0x55, 0x1d, 0x11], &[0x55, 0x1d, 0x12]];
+/// 2.5.29.17, encoded, and the tag of a URI among those names.
+const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
+const URI: Tag = Tag::ContextSpecific { constructed: false, number: TagNumber::N6 };
+/// 2.5.29.15 and 2.5.29.18: key usage and the issuer's alternative names. They may be critical, and are not needed here.
+const KNOWN_AND_UNREAD: [&[u8]; 2] = [&[0x55, 0x1d, 0x0f], &[0x55, 0x1d, 0x12]];
 
 /// The parts of a certificate. Names and algorithms lack their DER header, as in [`TrustAnchor`].
 ///
@@ -42,6 +44,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) is_authority: bool,
     /// The purposes that it may be used for; none if it does not limit them.
     pub(crate) purposes: Option<Vec<&'a [u8]>>,
+    alternative_names: &'a [u8],
     pub(crate) algorithm: &'a [u8],
     pub(crate) signature: &'a [u8],
 }
@@ -79,6 +82,7 @@ pub(crate) fn parts(certificate: &[u8]) -> Option<Parts<'_>> {
         public_key,
         is_authority: false,
         purposes: None,
+        alternative_names: &[],
         algorithm,
         signature,
     };
@@ -100,6 +104,7 @@ impl<'a> Parts<'a> {
             let value = take(&mut extension, Tag::OctetString)?;
             match name {
                 BASIC_CONSTRAINTS => self.is_authority = take_flag(&mut sequence(value)?)?,
+                ALTERNATIVE_NAMES => self.alternative_names = value,
                 EXTENDED_KEY_USAGE => {
                     let mut list = sequence(value)?;
                     let purposes = std::iter::from_fn(|| take(&mut list, Tag::ObjectIdentifier));
@@ -165,6 +170,24 @@ pub(crate) fn not_after(certificate: &[u8]) -> Option<SystemTime> {
 /// The serial number of a certificate.
 pub(crate) fn serial(certificate: &[u8]) -> Option<&[u8]> {
     take(&mut from_serial(certificate)?, Tag::Integer)
+}
+
+/// The serial number of a certificate, and the name of its issuer.
+pub(crate) fn serial_and_issuer(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut fields = from_serial(certificate)?;
+    let serial = take(&mut fields, Tag::Integer)?;
+    let _algorithm = take(&mut fields, Tag::Sequence)?;
+    Some((serial, take(&mut fields, Tag::Sequence)?))
+}
+
+/// The URIs among a certificate's alternative names.
+pub(crate) fn uris(certificate: &[u8]) -> Option<Vec<&[u8]>> {
+    let (mut names, mut uris) = (sequence(parts(certificate)?.alternative_names)?, Vec::new());
+    while !names.is_finished() {
+        let name = AnyRef::decode(&mut names).ok()?;
+        uris.extend((name.tag() == URI).then(|| name.value()));
+    }
+    Some(uris)
 }
 
 /// The serial numbers in a revocation list.

@@ -7,14 +7,16 @@
 //! | `peer-NAME` | `ca-peer` | by a node to its peers |
 //!
 //! The peer port has its own authority, so a client's certificate fails in the handshake there, whatever its name is.
+//!
+//! The file `issued.txt` has a copy of each of these certificates, so that one can be revoked after its own file is gone.
 
-use std::fs::{DirBuilder, File, Permissions};
+use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use quorate_tls::PairFiles;
 use quorate_tls::authority::{Authority, Issued, Usage};
+use quorate_tls::{Certificate, PairFiles, Purpose};
 
 use crate::error::CliError;
 use crate::quoting::{self, shell_word};
@@ -24,6 +26,7 @@ pub(crate) const CERTIFICATE_DAYS: u16 = 365;
 /// The permissions of a file that only its owner may read.
 pub(crate) const SECRET_MODE: u32 = 0o600;
 const PUBLIC_MODE: u32 = 0o644;
+const RECORD: &str = "issued.txt";
 
 /// A directory of certificates. Each method that writes returns lines that name the new files.
 pub(crate) struct CertDirectory(pub(crate) PathBuf);
@@ -96,7 +99,7 @@ impl CertDirectory {
     ) -> Result<String, CliError> {
         let node = self.issue(&self.authority(), name, Usage::Server(hosts), days)?;
         let peer = self.issue(&self.peer_authority(), name, Usage::Peer(hosts), days)?;
-        save(&self.node(name), &[node, peer], replaces)
+        self.record_and_save(&self.node(name), &[node, peer], replaces)
     }
 
     pub(crate) fn issue_client(
@@ -106,7 +109,58 @@ impl CertDirectory {
         replaces: bool,
     ) -> Result<String, CliError> {
         let issued = self.issue(&self.authority(), name, Usage::Client, days)?;
-        save(&[self.client(name)], &[issued], replaces)
+        self.record_and_save(&[self.client(name)], &[issued], replaces)
+    }
+
+    /// The certificates of nodes and clients in the record, oldest first, and then those that only have a file. Each comes with
+    /// the file that still holds it.
+    pub(super) fn issued(&self) -> Result<Vec<(Certificate, Option<PathBuf>)>, CliError> {
+        let failed = |error| CliError::File { action: "read", path: self.0.clone(), error };
+        let (record, mut all) = (self.0.join(RECORD), Vec::new());
+        if record.metadata().is_ok_and(|it| it.len() > 0) {
+            let recorded = Certificate::read_all(&record).map_err(CliError::not_done)?;
+            all.extend(recorded.into_iter().map(|it| (it, None)));
+        }
+        for entry in self.0.read_dir().map_err(failed)? {
+            let path = entry.map_err(failed)?.path();
+            let Some(found) = first_in(&path).filter(|it| it.purpose() != Purpose::Authority)
+            else {
+                continue;
+            };
+            match all.iter_mut().find(|(known, _)| *known == found) {
+                Some((_, file)) => *file = Some(path),
+                None => all.push((found, Some(path))),
+            }
+        }
+        Ok(all)
+    }
+
+    /// A certificate is recorded before its file is written, and before that file is replaced.
+    fn record_and_save(
+        &self,
+        pairs: &[PairFiles],
+        issued: &[Issued],
+        replaces: bool,
+    ) -> Result<String, CliError> {
+        if !replaces {
+            refuse_existing(pairs, "add --replace to renew the certificate")?;
+        }
+        let path = self.0.join(RECORD);
+        let record = || -> io::Result<()> {
+            let mut file = OpenOptions::new().read(true).append(true).create(true).open(&path)?;
+            let recorded = io::read_to_string(&file)?;
+            // Earlier versions kept no record.
+            let old = pairs.iter().filter(|it| first_in(&it.cert).is_some());
+            let old = old.filter_map(|it| std::fs::read_to_string(&it.cert).ok());
+            let old = old.filter(|it| !recorded.contains(it) && !it.contains("PRIVATE KEY"));
+            let text = String::from_iter(
+                old.chain(issued.iter().map(|it| it.certificate.clone())).map(|it| it + "\n"),
+            );
+            file.write_all(text.as_bytes())?;
+            file.sync_all()
+        };
+        record().map_err(|error| CliError::File { action: "write", path: path.clone(), error })?;
+        save(pairs, issued, replaces)
     }
 
     fn issue(
@@ -153,9 +207,6 @@ pub(crate) fn write_file(
 }
 
 fn save(pairs: &[PairFiles], issued: &[Issued], replaces: bool) -> Result<String, CliError> {
-    if !replaces {
-        refuse_existing(pairs, "add --replace to renew the certificate")?;
-    }
     let mut lines = String::new();
     for (PairFiles { cert, key }, issued) in pairs.iter().zip(issued) {
         write_file(key, &issued.key, SECRET_MODE, replaces)?;
@@ -164,6 +215,12 @@ fn save(pairs: &[PairFiles], issued: &[Issued], replaces: bool) -> Result<String
         lines.push_str(&format!("Wrote {cert} and {key}, valid until {}.\n", issued.expires_on));
     }
     Ok(lines)
+}
+
+/// The certificate in a file with the name `X.pem`.
+fn first_in(path: &Path) -> Option<Certificate> {
+    let is_pem = path.extension().is_some_and(|it| it == "pem") && path.is_file();
+    is_pem.then(|| Certificate::read_all(path))?.ok()?.into_iter().next()
 }
 
 fn refuse_existing(pairs: &[PairFiles], advice: &str) -> Result<(), CliError> {

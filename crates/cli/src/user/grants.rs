@@ -28,7 +28,11 @@ const KINDS: [(&str, &str, &str); 13] = [
     ("node", "NAME[*]", "A node in the registry, with its checks"),
     ("consul-key", "KEY[*]", "A key in Consul's key-value store"),
     ("session", "NODE[*]", "Consul's sessions on a node; * for all"),
-    ("certificate", "NAME", "A client certificate with this name logs in as the user"),
+    (
+        "certificate",
+        "NAME",
+        "A client certificate with this subject, name or URI logs in as the user",
+    ),
     ("subject", "SUBJECT", "An OpenID token with this subject logs in as the user"),
 ];
 const RESOURCES: &str = "resources";
@@ -150,6 +154,9 @@ pub(crate) fn grant(GrantArgs { grants, user }: GrantArgs) -> Result<(), CliErro
 
 /// Whether a name is that of a file, or a subject in a form that would never match.
 fn is_mistaken_certificate_name(name: &str) -> bool {
+    if name.contains("://") {
+        return false;
+    }
     let Some((attribute, rest)) = name.split_once('=') else {
         return matches!(name.rsplit_once('.'), Some((_, "pem" | "crt")));
     };

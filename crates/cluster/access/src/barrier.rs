@@ -83,6 +83,13 @@ impl UsersBarrier {
         Box::pin(async { passed.await.map_err(|_| Error::Stopped) })
     }
 
+    /// As [`UsersBarrier::pass`], for a change that may end a login by a user's own name. Root does not check such logins, so
+    /// the barrier is needed without a further keyspace too.
+    pub fn pass_for_names(&self) -> BoxFuture<'static, Result<(), Error>> {
+        let keeps_lease = self.keeps_lease || self.cache.logins().follows_users();
+        UsersBarrier { keeps_lease, ..self.clone() }.pass()
+    }
+
     async fn run(&self) {
         let AuthCache { node, election_timeout, .. } = &*self.cache;
         if (self.admits_alone)() {

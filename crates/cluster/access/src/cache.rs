@@ -159,6 +159,8 @@ impl AuthCache {
     /// Takes the table of the local store, if it is newer than the copy.
     pub async fn load(&self) -> Result<(), Error> {
         let loaded = self.node.history(None).await?.auth;
+        // The connections of revoked certificates must be told before the lease is renewed.
+        self.logins().take(loaded.clone());
         self.table.send_if_modified(|table| {
             // The first key of a restored cluster is no change of the users.
             let age = |it: &Arc<AuthTable>| (it.version(), it.has_rotated_key());

@@ -8,10 +8,11 @@ mod identities;
 use std::future::pending;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use quorate_duties::until;
+use quorate_frontend::certificate_names::CertificateNames;
 use quorate_root::error::Error;
 use tokio::time::timeout;
 
@@ -108,6 +109,8 @@ pub struct AccessGrant {
     identity: Mutex<Option<Identity>>,
     /// The expiry of that identity, in cluster time.
     expiry_ms: AtomicU64,
+    /// The connection's certificate, to which a token may be bound.
+    shown: OnceLock<Arc<CertificateNames>>,
     /// The version of the users that last permitted the login.
     permitted_at: AtomicU64,
 }
@@ -119,6 +122,7 @@ impl AccessGrant {
             users,
             login: Mutex::new(None),
             identity: Mutex::new(None),
+            shown: OnceLock::new(),
             expiry_ms: AtomicU64::new(NEVER),
             permitted_at: AtomicU64::new(UNCHECKED),
         }

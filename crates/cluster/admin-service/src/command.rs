@@ -11,7 +11,8 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_root::error::Error as NodeError;
 
 use crate::{
-    archive, behaviours, health, quotas, recovery, restored, shards, topology, users, version,
+    archive, behaviours, certificates, health, quotas, recovery, restored, shards, topology, users,
+    version,
 };
 
 /// Executes a command. `leader` passes changes of members on to root's leader.
@@ -37,6 +38,8 @@ pub fn execute<'a>(
         Command::BehaviourList => call.run(|it| std::future::ready(behaviours::list(node, it))),
         Command::BehaviourAdopt => call.run(|it| behaviours::adopt(node, it)),
         Command::TokenKeyRotate => call.run(|it| restored::rotate_token_key(node, barrier, it)),
+        Command::CertificateRevoke => call.run(|it| certificates::revoke(call, barrier, it)),
+        Command::CertificateList => call.run(|it| certificates::list(node, it)),
         Command::TimeRelease => call.run(|it| restored::release_time(node, it)),
         Command::UserChange => call.run(|it| users::change(call, leader, barrier, it)),
         Command::UserDescribe => call.run(|it| users::describe(call, it)),
@@ -107,6 +110,9 @@ pub fn subject(command: Command, message: Bytes) -> Option<String> {
             behaviours::subject(&wire::AdoptBehavioursRequest::decode(message).ok()?)
         }
         Command::TokenKeyRotate => "the key for tokens".into(),
+        Command::CertificateRevoke => {
+            certificates::subject(&wire::RevokeCertificatesRequest::decode(message).ok()?)
+        }
         Command::TimeRelease => "the hold of time".into(),
         Command::UserChange => users::subject(&wire::ChangeUserRequest::decode(message).ok()?),
         Command::FeedDelete => part(&wire::DeleteFeedRequest::decode(message).ok()?.topic),
@@ -120,6 +126,7 @@ pub fn subject(command: Command, message: Bytes) -> Option<String> {
         | Command::Topology
         | Command::Openings
         | Command::ServiceList
+        | Command::CertificateList
         | Command::BehaviourList
         | Command::Version
         | Command::QuotaList

@@ -5,6 +5,7 @@
 //! | [`command`] | executes the commands of operators, such as the move of a replica | the encoded request, and its user |
 //! | [`console`] | answers the calls of the console, and keeps its history and events | a [`ConsoleLogin`](console::ConsoleLogin) |
 //! | [`archive`] | sets the continuous backup by command or by flags | |
+//! | [`certificates`] | revokes certificates, and has all members confirm that | |
 //! | [`hung`] | answers all requests with the cause while root's event loop hangs | |
 //! | [`address_check`] | logs the members whose peer URLs are out of date | |
 //!
@@ -18,6 +19,7 @@
 pub mod address_check;
 pub mod archive;
 mod behaviours;
+pub mod certificates;
 mod checkup;
 pub mod command;
 pub mod console;

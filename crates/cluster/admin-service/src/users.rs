@@ -3,7 +3,7 @@
 //! Each API keeps its own records of rights, and translates between them and a list of grants as a [`GrantLanguage`]. A change
 //! is planned on one version of the users, and root applies it in one entry, or refuses it if another change came first.
 
-mod login_names;
+pub(crate) mod login_names;
 
 use std::sync::Arc;
 
@@ -76,7 +76,7 @@ pub(crate) async fn change(
         Err(CommandError::Missing(_) | CommandError::Node(Error::Store(StoreError::UserNotFound)))
     );
     if let Some(barrier) = barrier.filter(|_| outcome.is_ok() || is_missing) {
-        barrier.pass().await?;
+        barrier.pass_for_names().await?;
     }
     outcome.map(|notes| wire::ChangeUserResponse { notes })
 }
@@ -104,16 +104,21 @@ async fn commit(
     let node = call.node;
     for _ in 0..ATTEMPTS_MAX {
         let table = newest_users(node, &request.user).await?;
-        let UserPlan { change, notes, .. } =
-            plan(call, UserView { table: &table, name: &request.user }, request)?;
+        let mut plan = plan(call, UserView { table: &table, name: &request.user }, request)?;
         if node.status().await?.level < LEVEL {
             leader.change_members(demand(node)).await?;
             if !await_level(node, LEVEL).await? {
                 return Err(CommandError::Refused(NO_LEVEL.into()));
             }
         }
-        match node.command(Command::Auth(AuthCommand::User(Box::new(change)))).await {
-            Ok(_) => return Ok(notes),
+        if matches!(
+            request.action(),
+            UserAction::Grant | UserAction::Revoke | UserAction::RevokeAll
+        ) {
+            login_names::review(&mut plan, &node.state(), node.status().await?.level)?;
+        }
+        match node.command(Command::Auth(AuthCommand::User(Box::new(plan.change)))).await {
+            Ok(_) => return Ok(plan.notes),
             Err(Error::Store(StoreError::Conflict)) => {}
             Err(error) => return Err(error.into()),
         }

@@ -41,6 +41,7 @@ pub(crate) async fn version(
         if request.wants_checkup { Some(checkup::run(endpoints, &status).await?) } else { None };
     if let Some(checkup) = &mut checkup {
         checkup::space::add(endpoints, node, &mut checkup.findings).await;
+        checkup.findings.extend(crate::users::login_names::finding(node, status.level).await);
     }
     Ok(wire::VersionResponse {
         number: own.number.into(),

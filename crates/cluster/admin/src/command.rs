@@ -77,6 +77,10 @@ pub enum Command {
     ServiceList,
     /// Replaces the key that signs tokens.
     TokenKeyRotate,
+    /// Revokes certificates, or takes that back.
+    CertificateRevoke,
+    /// Lists the revoked certificates.
+    CertificateList,
     /// Ends the hold of time of a restored cluster.
     TimeRelease,
     /// Lists the changes of behaviour that an upgrade leaves to the operator.
@@ -162,6 +166,8 @@ impl Command {
         Command::UserCheck,
         Command::ServiceList,
         Command::TokenKeyRotate,
+        Command::CertificateRevoke,
+        Command::CertificateList,
         Command::TimeRelease,
         Command::BehaviourList,
         Command::BehaviourAdopt,
@@ -200,6 +206,8 @@ impl Command {
             Command::UserCheck => "CheckUser",
             Command::ServiceList => "Services",
             Command::TokenKeyRotate => "RotateTokenKey",
+            Command::CertificateRevoke => "RevokeCertificates",
+            Command::CertificateList => "RevokedCertificates",
             Command::TimeRelease => "ReleaseTime",
             Command::BehaviourList => "Behaviours",
             Command::BehaviourAdopt => "AdoptBehaviours",
@@ -239,6 +247,8 @@ impl Command {
             Command::UserCheck => "users/check",
             Command::ServiceList => "services/list",
             Command::TokenKeyRotate => "users/rotatekey",
+            Command::CertificateRevoke => "certificates/revoke",
+            Command::CertificateList => "certificates/revoked",
             Command::TimeRelease => "time/release",
             Command::BehaviourList => "upgrade/behaviours",
             Command::BehaviourAdopt => "upgrade/adopt",
@@ -259,6 +269,7 @@ impl Command {
                 | Command::Topology
                 | Command::Openings
                 | Command::ServiceList
+                | Command::CertificateList
                 | Command::BehaviourList
                 | Command::Version
                 | Command::QuotaList
@@ -272,7 +283,7 @@ impl Command {
         // Those on feeds check the permissions for their keys and their topic.
         let is_on_feed = matches!(self, Command::FeedCreate | Command::FeedDelete);
         let needs_root = (self.is_change() && !is_on_feed) || self == Command::QuotaList;
-        if needs_root { OpenTo::Root } else { OpenTo::Users }
+        if needs_root || self == Command::CertificateList { OpenTo::Root } else { OpenTo::Users }
     }
 
     /// What the Redis users must permit to the client of a change, if anything.

@@ -12,7 +12,7 @@ use quorate_kv::auth::{AuthAnswer, AuthQuery};
 use quorate_kv::request::{Query, Response};
 use quorate_members::LocalMember;
 use quorate_root::error::Error;
-use quorate_tls::{Acceptor, Dialer, Expiry};
+use quorate_tls::{Acceptor, Blocklist, CertificateId, Dialer, Expiry};
 use tracing::{info, warn};
 
 use crate::wire;
@@ -145,6 +145,24 @@ impl PortSecurity {
             expiries.push(("peer-client", Expiry { authority: None, ..dialer.expiry().await }));
         }
         expiries
+    }
+
+    /// The certificates that the node shows now.
+    pub async fn shown(&self) -> Vec<CertificateId> {
+        let mut shown = Vec::new();
+        for (_, acceptor) in &self.acceptors {
+            shown.extend(acceptor.shown().await);
+        }
+        if let Some(dialer) = &self.peer_dialer {
+            shown.extend(dialer.shown().await);
+        }
+        shown
+    }
+
+    /// The blocklists of all ports with TLS, and that of the connections to peers.
+    pub fn blocklists(&self) -> Vec<Arc<Blocklist>> {
+        let of_ports = self.acceptors.iter().map(|(_, it)| it.blocklist());
+        of_ports.chain(self.peer_dialer.iter().map(Dialer::blocklist)).cloned().collect()
     }
 
     /// What is open now, with one item for each risk. A serializable answer needs no majority.

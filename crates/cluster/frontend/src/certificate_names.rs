@@ -2,15 +2,20 @@
 
 use std::str::FromStr;
 
+use quorate_tls::Certificate;
 use regex_lite::Regex;
 
 /// The names of a verified certificate. They are found once for each connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct CertificateNames {
     /// The subject as RFC 2253 writes it, such as `CN=shop,O=Example`.
     pub subject: String,
     /// The result of the [`NameRules`]; none if no rule matches.
     pub mapped: Option<String>,
+    /// Its only URI, such as `spiffe://example.org/shop`.
+    pub uri: Option<String>,
+    /// Its SHA-256, to which a token may be bound.
+    pub thumbprint: [u8; 32],
 }
 
 /// A list of `RULE:pattern/replacement/[L|U]` and `DEFAULT`, as in KIP-371. The first rule that matches the whole subject counts.
@@ -74,7 +79,29 @@ impl NameRules {
         let mapped =
             self.rules.iter().find_map(|rule| rule.replace(&rule.pattern.groups(&subject)?));
         let mapped = mapped.or_else(|| self.has_default.then(|| default.to_owned()));
-        Some(CertificateNames { subject, mapped })
+        Some(CertificateNames { subject, mapped, ..CertificateNames::default() })
+    }
+}
+
+impl CertificateNames {
+    /// The names of a certificate; none if it has no name at all.
+    ///
+    /// Without a common name, the rules are tried on the URI after the subject. The URI also stands in for an empty subject.
+    pub fn of(
+        certificate: &Certificate,
+        common_name: Option<&str>,
+        rules: &NameRules,
+    ) -> Option<Self> {
+        let (subject, uri) = (certificate.subject().unwrap_or_default(), certificate.uri());
+        let of_subject = rules.names(subject.clone(), common_name);
+        let of_uri =
+            uri.clone().filter(|_| common_name.is_none()).and_then(|it| rules.names(it, None));
+        let by_rule = |names: &Self| names.mapped.as_ref().is_some_and(|it| *it != names.subject);
+        let mapped = match (of_subject, of_uri) {
+            (Some(first), Some(second)) if !by_rule(&first) && by_rule(&second) => second.mapped,
+            (first, second) => first.or(second)?.mapped,
+        };
+        Some(CertificateNames { subject, mapped, uri, thumbprint: certificate.thumbprint() })
     }
 }
 

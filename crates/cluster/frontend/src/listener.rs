@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_tls::{Acceptor, LogThrottle, PortOrSocket, Refusal, Stream};
+use quorate_tls::{Acceptor, LogThrottle, PortOrSocket, Refusal, Standing, Stream};
 use rustix::net::sockopt;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -178,12 +178,14 @@ pub struct Connection {
 }
 
 /// The other side of a connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Caller {
     /// Its address.
     pub address: SocketAddr,
     /// Whether it speaks TLS.
     pub is_tls: bool,
+    /// Tells when its certificate is revoked. The connection must end then.
+    pub standing: Standing,
     common_name: Option<Arc<str>>,
     certified: Option<Arc<CertificateNames>>,
 }
@@ -211,17 +213,21 @@ impl Connection {
     pub async fn open(self, not_tls: &[u8]) -> Option<(Stream, Caller)> {
         let Connection { address, tcp, tls, name_rules, log_throttle } = self;
         let Some(tls) = tls else {
-            let caller = Caller { address, is_tls: false, common_name: None, certified: None };
+            let standing = Standing::default();
+            let caller =
+                Caller { address, is_tls: false, standing, common_name: None, certified: None };
             return Some((Stream::Plain(tcp), caller));
         };
         let (why, tcp) = match tls.accept(tcp).await {
             Ok(accepted) => {
                 let certified = name_rules.and_then(|rules| {
-                    let subject = accepted.certificate.as_ref()?.subject().unwrap_or_default();
-                    rules.names(subject, accepted.common_name.as_deref()).map(Arc::new)
+                    let (shown, common_name) =
+                        (accepted.certificate.as_ref()?, &accepted.common_name);
+                    CertificateNames::of(shown, common_name.as_deref(), &rules).map(Arc::new)
                 });
+                let standing = tls.blocklist().standing(accepted.certificate.as_ref());
                 let common_name = accepted.common_name.map(Arc::from);
-                let caller = Caller { address, is_tls: true, common_name, certified };
+                let caller = Caller { address, is_tls: true, standing, common_name, certified };
                 return Some((accepted.stream, caller));
             }
             Err(Refusal::Gone) => return None,

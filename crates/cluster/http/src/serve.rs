@@ -114,12 +114,18 @@ async fn accept_all(
                 let common_name = caller.shown_name();
                 tracing::debug!(%address, common_name, "a client shook hands");
             }
+            let revoked = caller.standing.revoked();
             let client = Arc::new(Client { router, caller, is_for_metrics });
             let closing = async move {
                 // The wait fails only if this task is being cut off.
                 let _ = is_closing.wait_for(|is_closing| *is_closing).await;
             };
-            if let Err(error) = client.serve(stream, limits, closing).await {
+            let served = tokio::select! {
+                biased;
+                () = revoked => return,
+                served = client.serve(stream, limits, closing) => served,
+            };
+            if let Err(error) = served {
                 tracing::debug!(error, "a connection broke");
                 if !is_tls && is_not_http(&*error) && log_throttle.is_news("not HTTP") {
                     tracing::warn!(%address, "a client speaks no HTTP to a port of http://; if it speaks TLS, write \

@@ -65,6 +65,7 @@ use crate::{Config, Root};
 /// | 19 | the archive; hosts in the registry; managed tasks and events; Redis' ordered pipelines and large values |
 /// | 20 | blobs: files that the write-ahead log shares with partitions |
 /// | 21 | the choice between earlier and new behaviours; a cluster's identity; timelines; new keys for tokens; held time |
+/// | 21 | revoked certificates, and login names that have ended |
 pub const LEVEL: Level = Level(21);
 
 /// The level that a member asks for if it has, or wants, shards of any kind.

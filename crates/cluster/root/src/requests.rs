@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::RequestId;
-use quorate_kv::auth::{AuthCommand, AuthQuery, Principal, acl, grants, quota};
+use quorate_kv::auth::{AuthCommand, AuthQuery, Principal, acl, certificates, grants, quota};
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyValue, Query, Response, Revision, TxnRequest,
 };
@@ -196,6 +196,9 @@ impl Root {
             && self.store().level() < quorate_kv::auth::rotation::LEVEL
         {
             return Err(Error::Unsupported("a new key for tokens below feature level 21"));
+        }
+        if self.store().level() < certificates::LEVEL && certificates::needs_level(command) {
+            return Err(Error::Unsupported("a revoked certificate or name below feature level 21"));
         }
         if matches!(
             command,

@@ -13,8 +13,10 @@ use bytes::Bytes;
 use quorate_access::password::PASSWORD_BYTES_MAX;
 use quorate_access::token_key::await_usable_key;
 use quorate_frontend::access::OpenTo;
+use quorate_frontend::certificate_names::CertificateNames;
 use quorate_kv::auth::{
-    Access, AuthAnswer, AuthCommand, AuthQuery, AuthResponse, Permission, Principal, TokenKey, acl,
+    Access, AuthAnswer, AuthCommand, AuthQuery, AuthResponse, Permission, Principal, ROOT,
+    TokenKey, acl,
 };
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Query, Response};
@@ -54,6 +56,7 @@ impl EtcdService {
             let mut face = EtcdService::clone(self);
             face.accepts_local_login = metadata.accepts_local_login;
             face.login_host = metadata.host;
+            face.login_certificate.clone_from(&metadata.certified_user);
             return Ok(Arc::new(face));
         }
         if method.needs_no_user() {
@@ -85,9 +88,9 @@ impl EtcdService {
         metadata: &Metadata,
     ) -> Result<Option<Principal>, Error> {
         match (&metadata.token, &metadata.certified_user) {
-            (Some(token), _) => {
+            (Some(token), shown) => {
                 // Boxed, since most calls have no token, and their futures are copied several times.
-                Box::pin(self.owner(token.to_str().unwrap_or_default())).await
+                Box::pin(self.owner(token.to_str().unwrap_or_default(), shown.as_deref())).await
             }
             (None, Some(names)) => self.owner_of_certificate(names).await,
             (None, None) => Ok(None),
@@ -95,12 +98,16 @@ impl EtcdService {
     }
 
     /// Whose a token is; none while authentication is not enabled.
-    async fn owner(&self, token: &str) -> Result<Option<Principal>, Error> {
+    async fn owner(
+        &self,
+        token: &str,
+        shown: Option<&CertificateNames>,
+    ) -> Result<Option<Principal>, Error> {
         let token = token.strip_prefix("Bearer ").unwrap_or(token);
         if let Some(principal) = self.tokens.remembered(token) {
             return Ok(Some(principal));
         }
-        let by_provider = self.owner_of_provider_token("", token).await;
+        let by_provider = self.owner_of_provider_token("", token, shown).await;
         if matches!(by_provider, Ok(Some(_))) && !self.tokens.are_needless() {
             return by_provider;
         }
@@ -178,7 +185,8 @@ impl EtcdService {
             AuthAnswer::Password(hash) => hash,
             other => unreachable!("the node answered after a password with {other:?}"),
         };
-        if self.owner_of_provider_token(&name, &password).await?.is_some() {
+        let shown = self.login_certificate.as_deref();
+        if self.owner_of_provider_token(&name, &password, shown).await?.is_some() {
             // A token of the cluster's own would outlast the provider's.
             let header = self.header(asked.revision, term);
             return Ok(wire::AuthenticateResponse { header, token: password });
@@ -427,6 +435,13 @@ impl EtcdService {
         );
         if let Some(barrier) = barrier.filter(|_| is_in_effect) {
             barrier.pass().await?;
+        }
+        // A new administrator no longer takes the tokens that have its own name.
+        if matches!(&command, AuthCommand::GrantRole { role, .. } if role == ROOT)
+            && let Some(barrier) =
+                self.auth_barrier.as_ref().filter(|_| answer.is_ok() && self.logins.takes_tokens())
+        {
+            barrier.pass_for_names().await?;
         }
         match answer? {
             (term, Response::Auth(done)) => Ok(self.header(done.revision, term)),

@@ -148,6 +148,11 @@ pub struct EtcdService {
     pub(crate) login_host: Option<std::net::IpAddr>,
     /// When the call must stop waiting for a lock, if its token is from the OpenID provider.
     pub(crate) token_expiry: Option<quorate_core::UnixMillis>,
+    /// Ends that wait too, if the client has logged in by its user's own name.
+    pub(crate) name_watch: Option<Box<quorate_access::logins::NameWatch>>,
+    /// The client's certificate, if the call is a login.
+    pub(crate) login_certificate:
+        Option<Arc<quorate_frontend::certificate_names::CertificateNames>>,
     pub(crate) passwords: Arc<Passwords>,
     pub(crate) logins: Arc<NodeLogins>,
     pub(crate) quotas: Arc<NodeQuotas>,
@@ -197,6 +202,8 @@ impl EtcdService {
             accepts_local_login: false,
             login_host: None,
             token_expiry: None,
+            name_watch: None,
+            login_certificate: None,
             passwords: Arc::new(Passwords::new(config.bcrypt_cost)),
             logins: node.state(),
             quotas: node.state(),

@@ -75,6 +75,9 @@ where
     });
     let context = span.as_ref().map(OpenSpan::context);
     let call = face.grpc_metrics.open_call(method.index(), span);
+    let is_endless = matches!(method, Method::Watch | Method::LeaseKeepAlive | Method::Observe);
+    // The watch begins before the user is looked up, so that it misses no change.
+    let name_watch = is_endless.then(|| face.name_watch_of(&metadata)).flatten().map(Box::new);
     let mut answer = if context.is_none() && !metadata.requires_leader {
         attend_to(face, method, &metadata, body).await
     } else {
@@ -92,10 +95,10 @@ where
             if method.shape() == Shape::Unary {
                 call.count_sent(0);
             }
-            if matches!(
-                method,
-                Method::Watch | Method::LeaseKeepAlive | Method::Observe | Method::HealthWatch
-            ) {
+            if let Some(watch) = name_watch {
+                messages.end_with_login(*watch);
+            }
+            if is_endless || method == Method::HealthWatch {
                 // It would never end by itself. With this error clients go on at another node; one that is cut off gives up.
                 messages.end_when(face.admin.port.stopping(), NodeError::Stopped);
                 if let Some(expiry) = face.expiry_of(&metadata) {

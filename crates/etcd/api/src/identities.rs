@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use quorate_access::logins::Identity;
+use quorate_access::logins::{Identity, NameWatch};
 use quorate_core::UnixMillis;
 use quorate_frontend::certificate_names::CertificateNames;
 use quorate_kv::auth::Principal;
+use quorate_kv::error::Error as StoreError;
 
 use crate::error::Error;
 use crate::face::EtcdService;
@@ -17,11 +18,22 @@ impl EtcdService {
         &self,
         names: &Arc<CertificateNames>,
     ) -> Result<Option<Principal>, Error> {
-        let found =
-            self.logins.principal(&self.node, &Identity::Certificate(names.clone())).await?;
+        let identity = Identity::Certificate(names.clone());
+        if let Some(found) = self.logins.principal(&self.node, &identity).await? {
+            return Ok(Some(found));
+        }
+        let table = self.logins.table();
         // As in etcd, a certificate without a common name gets the error for a missing user name.
         let name = names.mapped.as_ref().filter(|it| **it != names.subject);
-        Ok(found.or_else(|| name.map(|user| Principal { user: user.clone(), checked_at: None })))
+        // Root would take the name for that of a user, now or once such a user is added.
+        if identity.has_ended_name(&table) || name.is_some_and(|it| table.has_user(it)) {
+            return if table.is_enabled() {
+                Err(StoreError::PermissionDenied.into())
+            } else {
+                Ok(None)
+            };
+        }
+        Ok(name.map(|user| Principal { user: user.clone(), checked_at: None }))
     }
 
     /// The user of a text, if it is a valid token of the provider that [goes with](Identity::goes_with) `name`.
@@ -29,8 +41,9 @@ impl EtcdService {
         &self,
         name: &str,
         text: &str,
+        shown: Option<&CertificateNames>,
     ) -> Result<Option<Principal>, Error> {
-        let Some(identity) = self.logins.verify_token(text).await? else { return Ok(None) };
+        let Some(identity) = self.logins.verify_token(text, shown).await? else { return Ok(None) };
         let found = self.logins.principal(&self.node, &identity).await?;
         Ok(found.filter(|it| identity.goes_with(name, &it.user)))
     }
@@ -39,6 +52,7 @@ impl EtcdService {
     pub(crate) fn with_identity_of(&self, metadata: &Metadata) -> Arc<Self> {
         let mut service = self.clone();
         service.token_expiry = self.expiry_of(metadata);
+        service.name_watch = self.name_watch_of(metadata).map(Box::new);
         if let (None, Some(names)) = (&metadata.token, &metadata.certified_user) {
             service.node = self.node.clone().with_certificate_subject(&names.subject);
         }
@@ -47,7 +61,20 @@ impl EtcdService {
 
     /// When a stream must end, if its token is from the provider.
     pub(crate) fn expiry_of(&self, metadata: &Metadata) -> Option<UnixMillis> {
-        let token = metadata.token.as_ref()?.to_str().ok()?;
-        self.logins.token_expiry(token.strip_prefix("Bearer ").unwrap_or(token))
+        self.logins.token_expiry(bearer(metadata)?)
     }
+
+    /// Follows the user of a call that lasts, if it has a certificate or a token of the provider.
+    pub(crate) fn name_watch_of(&self, metadata: &Metadata) -> Option<NameWatch> {
+        let identity = match &metadata.token {
+            Some(_) => self.logins.claimed_identity(bearer(metadata)?)?,
+            None => Identity::Certificate(metadata.certified_user.clone()?),
+        };
+        Some(self.logins.watch_name(identity))
+    }
+}
+
+fn bearer(metadata: &Metadata) -> Option<&str> {
+    let token = metadata.token.as_ref()?.to_str().ok()?;
+    Some(token.strip_prefix("Bearer ").unwrap_or(token))
 }

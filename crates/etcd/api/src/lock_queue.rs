@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_access::logins::sleep_until;
+use quorate_access::logins::{NameWatch, sleep_until};
 use quorate_frontend::{spans, tasks};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::lock_queue::{self, Joined, Seen, Waiter};
@@ -63,6 +63,7 @@ impl EtcdService {
                 let reached = tokio::select! {
                     biased;
                     () = sleep_until(self.token_expiry) => Err(Error::Store(StoreError::InvalidAuthToken)),
+                    () = NameWatch::ended(self.name_watch.as_deref().cloned()) => Err(Error::Store(StoreError::PermissionDenied)),
                     reached = self.wait_for_turn(&place) => reached,
                     () = answer.closed() => Err(Error::Disconnected),
                 };

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use quorate_access::logins::{has_passed, sleep_until};
+use quorate_access::logins::{NameWatch, has_passed, sleep_until};
 use quorate_access::quotas::QuotaMeter;
 use quorate_admin::metrics::grpc::OpenCall;
 use quorate_core::UnixMillis;
+use quorate_duties::BoxFuture;
 use quorate_http::MessageStream;
 use quorate_kv::error::Error as StoreError;
 use quorate_root::error::Error as NodeError;
@@ -31,6 +32,8 @@ pub(crate) struct Outbound {
     ends: Vec<Pin<Box<dyn Future<Output = NodeError> + Send>>>,
     /// The expiry of the call's token. Messages that still wait then are not sent.
     expiry: Option<UnixMillis>,
+    /// Ends with the call's login. Messages that still wait then are not sent either.
+    login_end: Option<BoxFuture<'static, ()>>,
     /// Counts the messages for their user's quota.
     pub(crate) meter: Option<Arc<QuotaMeter>>,
 }
@@ -49,6 +52,7 @@ impl From<Receiver<Result<Bytes, Error>>> for Outbound {
             prefix_left: PREFIX_BYTES,
             ends: Vec::new(),
             expiry: None,
+            login_end: None,
             meter: None,
         }
     }
@@ -78,6 +82,11 @@ impl Outbound {
         self.end_when(sleep_until(Some(expiry)), NodeError::Store(StoreError::InvalidAuthToken));
     }
 
+    /// Ends the call when its user no longer takes its certificate or token.
+    pub(crate) fn end_with_login(&mut self, watch: NameWatch) {
+        self.login_end = Some(NameWatch::ended(Some(watch)));
+    }
+
     pub(crate) async fn recv(&mut self) -> Option<Result<Bytes, Error>> {
         std::future::poll_fn(|context| self.poll_recv(context)).await
     }
@@ -86,6 +95,10 @@ impl Outbound {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Error>>> {
+        if self.login_end.take_if(|end| end.as_mut().poll(context).is_ready()).is_some() {
+            self.expiry = Some(UnixMillis(0));
+            self.ends = vec![Box::pin(async { NodeError::Store(StoreError::PermissionDenied) })];
+        }
         let mut polled = match self.expiry.is_some_and(has_passed) {
             true if self.ends.is_empty() => Poll::Ready(None),
             true => Poll::Pending,

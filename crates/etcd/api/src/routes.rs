@@ -52,7 +52,7 @@ impl HttpRoute for EtcdService {
 
     fn handle(self: Arc<Self>, request: RouteRequest<'_>) -> RouteResponse<'_> {
         let host = Some(request.caller.address.ip());
-        let RouteRequest { head, body, certified_user, upgrade, .. } = request;
+        let RouteRequest { head, body, certified_user, upgrade, caller } = request;
         Box::pin(async move {
             let path = head.uri.path();
             let response = if is_grpc(&head) {
@@ -62,7 +62,13 @@ impl HttpRoute for EtcdService {
                 };
                 call.await.map_or_else(grpc::refusal, grpc::answered)
             } else if let Some((upgrade, in_flight)) = upgrade {
-                websocket::open(&self, &head, certified_user, upgrade, in_flight)
+                websocket::open(
+                    &self,
+                    &head,
+                    (certified_user, &caller.standing),
+                    upgrade,
+                    in_flight,
+                )
             } else {
                 let metadata =
                     Metadata { host, ..Metadata::of_json(&head.headers, certified_user) };

@@ -25,6 +25,7 @@ use quorate_frontend::certificate_names::CertificateNames;
 use quorate_frontend::memory::{Reservation, SMALL_BYTES, StallTimer};
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_frontend::tasks;
+use quorate_tls::Standing;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Mutex;
@@ -129,7 +130,7 @@ impl AsyncWrite for Counted {
 pub(crate) fn open(
     face: &Arc<EtcdService>,
     head: &Parts,
-    certified_user: Option<Arc<CertificateNames>>,
+    (certified_user, standing): (Option<Arc<CertificateNames>>, &Standing),
     upgrade: OnUpgrade,
     under_way: impl Send + 'static,
 ) -> Response<Payload> {
@@ -151,11 +152,15 @@ pub(crate) fn open(
         return text(StatusCode::SERVICE_UNAVAILABLE, TEXT, "too many connections\n");
     };
     let (metadata, protocol) = metadata(headers, certified_user);
-    let face = face.clone();
+    let (face, revoked) = (face.clone(), standing.revoked());
     tasks::spawn_unsupervised(async move {
         let _held = (open, under_way);
         match upgrade.await {
-            Ok(upgraded) => converse(&face, &path, metadata, upgraded).await,
+            Ok(upgraded) => tokio::select! {
+                biased;
+                () = revoked => {}
+                () = converse(&face, &path, metadata, upgraded) => {}
+            },
             Err(error) => tracing::debug!(%error, "a client asked for a WebSocket and left"),
         }
     });

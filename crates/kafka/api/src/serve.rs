@@ -59,7 +59,13 @@ pub(crate) async fn serve(
             {
                 session.admission.show_certificate(names).await;
             }
-            if let Err(why) = connection::serve(stream, session, stopped).await {
+            session.admission.note_certificate(caller.certified_user());
+            let served = tokio::select! {
+                biased;
+                () = caller.standing.revoked() => Err(Close::Revoked),
+                served = connection::serve(stream, session, stopped) => served,
+            };
+            if let Err(why) = served {
                 service.log_closed(caller.address, &why);
             }
         };

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime;
 use tokio::task::JoinSet;
 
-use crate::clients::Endpoints;
+use crate::clients::{Client, Endpoints};
 use crate::connection::Connection;
 use crate::monitoring::counters::Total;
 use crate::monitoring::rates::SAMPLE_EVERY;
@@ -33,6 +33,8 @@ const DENIED: &[u8] = b"-DENIED Running in protected mode: the default user has 
     or send CONFIG SET protected-mode no from its machine.\r\n";
 const DENIED_WITHIN: Duration = Duration::from_secs(1);
 const DENIED_READ_BYTES: u64 = 64 << 10;
+/// How long the client of a revoked certificate may take to read its last replies.
+const REVOKED_WITHIN: Duration = Duration::from_millis(500);
 
 /// What [`serve`] returns.
 pub type Serving = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
@@ -113,9 +115,13 @@ async fn accept_all(
             let local_ip = stream.tcp().local_addr().ok().map(|it| it.ip().to_canonical());
             let client = service.clients.add(endpoints, local_ip);
             let _open = Open { service: service.clone(), id: client.id };
-            let mut session = Session::new(service.clone(), port, client);
+            let mut session = Session::new(service.clone(), port, client.clone());
             session.show_certificate(caller.certified_user()).await;
-            let served = Connection::new(&service, session, stream, stopped).serve().await;
+            let served = tokio::select! {
+                biased;
+                () = cut_off(caller.standing.revoked(), &client) => Ok(()),
+                served = Connection::new(&service, session, stream, stopped).serve() => served,
+            };
             if let Err(error) = served {
                 tracing::debug!(address = %caller.address, %error, "a connection of the Redis API broke");
             }
@@ -129,6 +135,13 @@ async fn accept_all(
         tracing::info!("cut off connections of the Redis API with commands under way");
     }
     Ok(())
+}
+
+/// Kills a client once its certificate is `revoked`, and ends when its commands have had their time.
+async fn cut_off(revoked: impl Future<Output = ()>, client: &Client) {
+    revoked.await;
+    client.kill();
+    tokio::time::sleep(REVOKED_WITHIN).await;
 }
 
 /// Tells a client of protected mode, and closes its connection.

@@ -104,9 +104,9 @@ impl Service {
     pub(crate) async fn identify(&self, credentials: &Credentials) -> Result<Caller, ConsulError> {
         let table = self.agent.table();
         let Some(token) = credentials.token.as_ref().filter(|_| table.is_enabled()) else {
-            return Ok(Caller::of_user(
-                credentials.certificate.as_ref().and_then(|it| it.principal(&table)),
-            ));
+            let certified =
+                credentials.certificate.as_ref().and_then(|it| Caller::of_identity(&table, it));
+            return Ok(certified.unwrap_or(Caller::Anonymous));
         };
         let known = match token.contains(':') {
             true => self.logins.known(token, &table).map(|user| Caller::of_user(Some(user))),
@@ -114,28 +114,28 @@ impl Service {
         };
         match known {
             Some(caller) => Ok(caller),
-            None => Box::pin(self.log_in(token, credentials.host)).await,
+            None => Box::pin(self.log_in(token, credentials)).await,
         }
     }
 
-    async fn log_in(&self, token: &str, host: IpAddr) -> Result<Caller, ConsulError> {
+    async fn log_in(&self, token: &str, credentials: &Credentials) -> Result<Caller, ConsulError> {
         let logins = self.agent.node().state::<NodeLogins>();
         let (name, secret) = token.split_once(':').unwrap_or(("", token));
-        let identity = logins.verify_token(secret).await?;
+        let shown = match &credentials.certificate {
+            Some(Identity::Certificate(names)) => Some(&**names),
+            _ => None,
+        };
+        let identity = logins.verify_token(secret, shown).await?;
         if identity.is_none() && token.contains(':') {
-            let user = self.logins.log_in(token, host).await?;
+            let user = self.logins.log_in(token, credentials.host).await?;
             // The user may be newer than this node's copy.
             self.agent.sync().await?;
             return Ok(Caller::of_user(Some(user)));
         }
         let find = || match &identity {
             None => Caller::of_secret(&self.agent.table(), secret),
-            Some(identity) => {
-                let user = identity
-                    .principal(&self.agent.table())
-                    .filter(|it| identity.goes_with(name, &it.user))?;
-                Some(Caller::User { user, expiry: identity.expiry() })
-            }
+            Some(identity) => Caller::of_identity(&self.agent.table(), identity)
+                .filter(|it| identity.goes_with(name, &it.name())),
         };
         let has_leader = self.agent.leadership().borrow().leader.is_some();
         if has_leader && find().is_none() {

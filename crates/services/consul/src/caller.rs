@@ -1,6 +1,6 @@
 //! The sender of a request. Its rights are looked up again for each decision, so a revocation also ends a blocking query.
 
-use quorate_access::logins::has_passed;
+use quorate_access::logins::{Identity, has_passed};
 use quorate_agent::Agent;
 use quorate_core::UnixMillis;
 use quorate_kv::auth::Principal;
@@ -17,15 +17,20 @@ pub const ANONYMOUS_SECRET: &str = "anonymous";
 pub(crate) enum Caller {
     /// A client without a login. It has the rights of the anonymous token.
     Anonymous,
-    /// One of the cluster's users. A login by an OpenID token expires.
-    User { user: Principal, expiry: Option<UnixMillis> },
+    /// One of the cluster's users. A login by a certificate or an OpenID token lasts while that identity has this user.
+    User { user: Principal, identity: Option<Identity> },
     /// One of Consul's tokens. The index tells it from a later token with the same accessor.
     Token { accessor: String, create_index: u64 },
 }
 
 impl Caller {
     pub(crate) fn of_user(user: Option<Principal>) -> Self {
-        user.map_or(Caller::Anonymous, |user| Caller::User { user, expiry: None })
+        user.map_or(Caller::Anonymous, |user| Caller::User { user, identity: None })
+    }
+
+    /// None if the identity has no user.
+    pub(crate) fn of_identity(table: &AuthTable, identity: &Identity) -> Option<Self> {
+        Some(Caller::User { user: identity.principal(table)?, identity: Some(identity.clone()) })
     }
 
     /// None if no token has this secret.
@@ -63,7 +68,7 @@ impl Caller {
     pub(crate) fn expiry(&self, table: &AuthTable) -> Option<UnixMillis> {
         match self {
             Caller::Anonymous => None,
-            Caller::User { expiry, .. } => *expiry,
+            Caller::User { identity, .. } => identity.as_ref()?.expiry(),
             Caller::Token { accessor, .. } => {
                 table.policies().tokens.get(accessor)?.expires_at_ms.map(UnixMillis)
             }
@@ -74,8 +79,12 @@ impl Caller {
     pub(crate) fn rights(&self, agent: &Agent) -> Result<Rights, ConsulError> {
         let table = agent.table();
         let token = match self {
-            Caller::User { user, expiry } if table.is_enabled() => {
-                if !table.is_valid(user) || expiry.is_some_and(has_passed) {
+            Caller::User { user, identity } if table.is_enabled() => {
+                let has_ended = |it: &Identity| {
+                    it.expiry().is_some_and(has_passed)
+                        || it.principal(&table).is_none_or(|now| now.user != user.user)
+                };
+                if !table.is_valid(user) || identity.as_ref().is_some_and(has_ended) {
                     return Err(ConsulError::denied(
                         "the user is unknown, its password has changed, or its token has expired",
                     ));

@@ -871,6 +871,48 @@ pub struct VersionResponse {
 pub struct RotateTokenKeyRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RotateTokenKeyResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokedCertificate {
+    /// In hexadecimal.
+    #[prost(string, tag = "1")]
+    pub serial: ::prost::alloc::string::String,
+    /// The SHA-256 of the issuer's name in DER without its header, in hexadecimal. Empty for the certificates of all issuers.
+    #[prost(string, tag = "2")]
+    pub issuer: ::prost::alloc::string::String,
+    /// The subject or the URI, if it is known.
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    /// In milliseconds since 1970; 0 if it is not known.
+    #[prost(uint64, tag = "4")]
+    pub expires_ms: u64,
+    /// The node sets it.
+    #[prost(uint64, tag = "5")]
+    pub revoked_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RevokeCertificatesRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub certificates: ::prost::alloc::vec::Vec<RevokedCertificate>,
+    /// Accepts the certificates again.
+    #[prost(bool, tag = "2")]
+    pub undo: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokeCertificatesResponse {
+    /// The members at whose peer port no process listens.
+    #[prost(string, repeated, tag = "1")]
+    pub down: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The other members that have not confirmed the change. It is stored, and the request may be repeated.
+    #[prost(string, repeated, tag = "2")]
+    pub unconfirmed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokedCertificatesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RevokedCertificatesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub certificates: ::prost::alloc::vec::Vec<RevokedCertificate>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseTimeRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1658,6 +1700,56 @@ pub mod shards_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.shards.Shards", "RotateTokenKey"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// Revokes certificates, or takes that back, and asks all members to confirm it. It needs feature level 21.
+        pub async fn revoke_certificates(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RevokeCertificatesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RevokeCertificatesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.shards.Shards/RevokeCertificates",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.shards.Shards", "RevokeCertificates"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// Lists the revoked certificates.
+        pub async fn revoked_certificates(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RevokedCertificatesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RevokedCertificatesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.shards.Shards/RevokedCertificates",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.shards.Shards", "RevokedCertificates"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Ends the hold of time with which the cluster was restored.

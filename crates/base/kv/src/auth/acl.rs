@@ -122,7 +122,7 @@ pub struct AccessCommand {
     #[prost(string, tag = "1")]
     pub host: String,
     /// The change.
-    #[prost(oneof = "AccessChange", tags = "2, 3, 4, 5, 6, 16")]
+    #[prost(oneof = "AccessChange", tags = "2, 3, 4, 5, 6, 11, 16")]
     pub change: Option<AccessChange>,
 }
 
@@ -144,6 +144,9 @@ pub enum AccessChange {
     /// Ends these [earlier behaviours](crate::behaviours). No ACL permits it.
     #[prost(uint32, tag = "6")]
     Adopt(u32),
+    /// Changes the revoked certificates. No ACL permits it.
+    #[prost(message, tag = "11")]
+    Revocations(super::certificates::RevocationChange),
     /// Replaces the key that signs tokens. No ACL permits it.
     #[prost(message, tag = "16")]
     RotateKey(KeyRotation),

@@ -32,6 +32,9 @@ pub struct Grants {
     /// The names under which the user logs in without a password.
     #[prost(message, repeated, tag = "3")]
     pub login_names: Vec<LoginName>,
+    /// The names that no longer log in, oldest first. From level 21 on, the store keeps and extends them.
+    #[prost(message, repeated, tag = "8")]
+    pub ended_names: Vec<LoginName>,
 }
 
 /// The stored form of a [`Permission`].
@@ -122,7 +125,7 @@ impl Grants {
             Some("a grant without keys or rights")
         } else if self.login_names.len() > LOGIN_NAMES_MAX {
             Some("more than 1,024 login names for one user")
-        } else if self.login_names.iter().any(is_invalid) {
+        } else if self.login_names.iter().chain(&self.ended_names).any(is_invalid) {
             Some("a login name that is empty, or of an unknown kind")
         } else {
             self.rules.iter().find_map(Rule::fault)

@@ -110,8 +110,8 @@ pub fn hash_of_event(event: &Event) -> u64 {
     digest.finish()
 }
 
-/// A hash of all quotas, direct grants, policies and tokens. They have no history, so only stores with one version of the users
-/// can be compared. Absent records add nothing, so earlier versions compute the same hash.
+/// A hash of all quotas, direct grants, revoked certificates, policies and tokens. They have no history, so only stores with one
+/// version of the users can be compared. Absent records add nothing, so earlier versions compute the same hash.
 pub fn hash_of_access(users: &AuthTable) -> u64 {
     let mut digest = Digest::new();
     for (key, per_second) in users.quotas().iter() {
@@ -122,6 +122,7 @@ pub fn hash_of_access(users: &AuthTable) -> u64 {
         digest.add_bytes(name.as_bytes());
         digest.add_bytes(&grants.encode_to_vec());
     }
+    users.revoked_certificates().iter().for_each(|it| digest.add_bytes(&it.encode_to_vec()));
     let policies = users.policies().dump().encode_to_vec();
     if !policies.is_empty() {
         digest.add_bytes(&policies);

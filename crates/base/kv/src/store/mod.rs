@@ -16,10 +16,11 @@
 //! | key | value | what for |
 //! |---|---|---|
 //! | `h` key\* place⁻ | version | a version that is not the newest, or a tombstone; newest first |
+//! | `i`, `j` | | stay unused, because one scan reads from `h` to `k` |
 //! | `k` key | version | the newest version of a key that is there: a read of now looks nowhere else |
 //! | `m` | meta | what the store knows of itself, and how far its owner has applied |
 //! | `d` | | the directory of shards: see `directory.rs` |
-//! | `a`, `e`, `p`, `u`, `v`, `w` | | users, roles, ACLs and quotas: see `auth/mod.rs` |
+//! | `a`, `e`, `p`, `u`, `v` to `z` | | users, roles, ACLs, quotas and revoked certificates: see `auth/mod.rs` |
 //! | `b`, `c`, `l` | | leases: see `leases.rs` |
 //! | `n`, `o` | | root of a sharded keyspace: see `ledger.rs` |
 //! | `f`, `s` | | a shard of it: see `staged.rs` |

@@ -1,6 +1,7 @@
 //! Direct grants, login names, policies and tokens.
 
 use quorate_core::Mutants;
+use quorate_kv::auth::certificates::{self, RevokedCertificate};
 use quorate_kv::auth::grants::{Grants, KeyGrant, LEVEL, LoginKind, LoginName, UserChange};
 use quorate_kv::auth::policy::{Policy, PolicyChange, Token};
 use quorate_kv::auth::redis::{RedisChange, RedisUser};
@@ -8,7 +9,7 @@ use quorate_kv::auth::{Access, AuthCommand, Permission};
 use quorate_kv::error::Error;
 use quorate_kv::request::{Command, Revision};
 use quorate_kv::store::load::Load;
-use quorate_kv::store::{Store, hash_of_access};
+use quorate_kv::store::{AuthDump, Store, hash_of_access};
 use quorate_kv::wire::{decode, encode};
 
 use crate::ask::between;
@@ -28,7 +29,7 @@ fn granting(store: &Store, user: &str, certificate: &str) -> AuthCommand {
     AuthCommand::User(Box::new(UserChange {
         version,
         user: user.into(),
-        grants: Some(Grants { keys, login_names, rules: Vec::new() }),
+        grants: Some(Grants { keys, login_names, ..Grants::default() }),
         redis: Some(RedisChange { version, set, ..RedisChange::default() }),
         ..UserChange::default()
     }))
@@ -103,5 +104,38 @@ fn grants_and_tokens_are_restored_and_end_with_their_user() {
     assert!(
         store.auth().user_of_login_name(LoginKind::Certificate, "one").is_none()
             && store.auth_is_as_kept().unwrap()
+    );
+}
+
+#[test]
+fn ended_names_and_revoked_certificates_wait_for_their_level_and_are_restored() {
+    let takes_own_name =
+        |store: &Store| store.auth().takes_own_name(LoginKind::Certificate, "alice");
+    let mut store = guarded(Mutants::NONE);
+    grant(&mut store, "alice", "one").unwrap();
+    assert!(takes_own_name(&store), "earlier versions must come to the same records");
+
+    let copy = |dump| {
+        let mut load = Load::begin(quorate_engine::AnyEngine::in_memory(), Revision(-1)).unwrap();
+        load.set_auth(dump).unwrap();
+        load.into_store()
+    };
+    let revoked =
+        ["0A01", "0A"].map(|it| RevokedCertificate { serial: it.into(), ..Default::default() });
+    let mut store = copy(AuthDump { revoked: revoked.into(), ..store.dump().auth() });
+    assert!(store.level() == certificates::LEVEL && takes_own_name(&store));
+    // These grants name no ended name, and still none is dropped.
+    grant(&mut store, "alice", "two").unwrap();
+    grant(&mut store, "alice", "three").unwrap();
+    let mut store = copy(store.dump().auth());
+    assert!(!takes_own_name(&store) && store.auth().takes_own_name(LoginKind::Subject, "alice"));
+    assert!(
+        store.auth().has_ended(LoginKind::Certificate, "one") && store.auth_is_as_kept().unwrap()
+    );
+    assert_eq!(store.auth().revoked_certificates().len(), 2);
+
+    auth(&mut store, AuthCommand::DeleteUser("alice".into())).unwrap();
+    assert!(
+        !store.auth().has_ended(LoginKind::Certificate, "one") && store.auth_is_as_kept().unwrap()
     );
 }

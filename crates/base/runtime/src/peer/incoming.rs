@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::{NodeId, Protocol};
-use quorate_tls::{Accepted, Certificate, LogThrottle, Refusal, Stream, looks_like_tls};
+use quorate_tls::{Accepted, Certificate, LogThrottle, Refusal, Standing, Stream, looks_like_tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::Sender;
@@ -209,15 +209,18 @@ impl<M: Send + 'static> Acceptor<M> {
             // It serves as well as ever; only its end may go unnoticed.
             warn!(%address, %error, "cannot limit the silence on a peer's connection");
         }
-        let accepted = match tls {
-            None => return self.serve::<P, C>(Stream::Plain(tcp), address, None, place).await,
-            Some(tls) => {
-                place.run(tls.accept(tcp)).await.unwrap_or_else(|why| Err(Refusal::Failed(why)))
-            }
+        let Some(tls) = tls else {
+            let (stream, standing) = (Stream::Plain(tcp), Standing::default());
+            return self.serve::<P, C>(stream, address, (None, standing), place).await;
         };
-        match accepted {
+        match place.run(tls.accept(tcp)).await.unwrap_or_else(|why| Err(Refusal::Failed(why))) {
             Ok(Accepted { stream, certificate, .. }) => {
-                self.serve::<P, C>(stream, address, certificate, place).await;
+                let standing = tls.blocklist().standing(certificate.as_ref());
+                tokio::select! {
+                    biased;
+                    () = standing.revoked() => {}
+                    () = self.serve::<P, C>(stream, address, (certificate, standing.clone()), place) => {}
+                }
             }
             Err(Refusal::NotTls(tcp)) => {
                 self.reject(Stream::Plain(tcp), address, SPEAKS_NO_TLS.into()).await
@@ -251,7 +254,7 @@ impl<M: Send + 'static> Acceptor<M> {
         self,
         mut stream: Stream,
         address: SocketAddr,
-        certificate: Option<Certificate>,
+        (certificate, standing): (Option<Certificate>, Standing),
         mut place: Place,
     ) where
         P: Protocol<Message = M> + 'static,
@@ -289,7 +292,9 @@ impl<M: Send + 'static> Acceptor<M> {
                     if hello.event_loop > 0 {
                         stream.move_to_this_thread();
                     }
-                    acceptor.converse::<P, C>(hello, address, &mut stream, &mut buffer).await;
+                    acceptor
+                        .converse::<P, C>(hello, address, &standing, &mut stream, &mut buffer)
+                        .await;
                 });
             }
             Ok(Admitted::Enquirer(question)) => {
@@ -347,6 +352,7 @@ impl<M: Send + 'static> Acceptor<M> {
         &self,
         hello: Hello,
         address: SocketAddr,
+        standing: &Standing,
         stream: &mut Stream,
         buffer: &mut BytesMut,
     ) where
@@ -359,7 +365,12 @@ impl<M: Send + 'static> Acceptor<M> {
         }
         // If the loop is gone, so will be this connection.
         let _ = self.events.send(PeerEvent::Called { peer, address: calls_from }).await;
-        if let Err(error) = self.read::<P, C>(peer, badge, stream, buffer).await
+        let outcome = tokio::select! {
+            biased;
+            () = standing.revoked() => Err("its certificate is revoked".to_owned()),
+            outcome = self.read::<P, C>(peer, badge, stream, buffer) => outcome,
+        };
+        if let Err(error) = outcome
             && self.log_throttle.is_news(&format!("{peer} {error}"))
         {
             warn!(%peer, %address, error, "closed a peer's connection");

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgAction, Args};
 use quorate_frontend::certificate_names::NameRules;
 use quorate_frontend::flags::{BadValue, bad, duration};
 
@@ -29,6 +29,12 @@ pub struct LoginFlags {
     /// The audiences that a token may be for; required with --oidc-issuer
     #[arg(long, value_name = "NAMES", value_delimiter = ',', env = "QUORATE_OIDC_AUDIENCE")]
     oidc_audience: Vec<String>,
+
+    /// Also accept tokens without an audience, although they may be meant for another service
+    #[arg(long, env = "QUORATE_OIDC_ALLOW_NO_AUDIENCE", action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(default_value_t = false, value_name = "BOOL")]
+    oidc_allow_no_audience: bool,
 
     /// The claim of a token that names its user
     #[arg(long, value_name = "NAME", env = "QUORATE_OIDC_USER_CLAIM", default_value = "sub")]
@@ -59,6 +65,7 @@ pub struct LoginConfig {
 pub(super) struct ProviderConfig {
     pub(super) issuer: String,
     pub(super) audiences: Vec<String>,
+    pub(super) allows_no_audience: bool,
     pub(super) user_claim: String,
     pub(super) keys: KeySource,
     pub(super) refresh_every: Duration,
@@ -85,10 +92,13 @@ impl LoginFlags {
                     Err(bad("oidc-audience", audience, "it needs --oidc-issuer"))
                 }
                 (_, Some(keys)) => Err(bad("oidc-keys", keys, "it needs --oidc-issuer")),
+                _ if self.oidc_allow_no_audience => {
+                    Err(bad("oidc-allow-no-audience", "true", "it needs --oidc-issuer"))
+                }
                 _ => Ok(None),
             };
         };
-        if audiences.is_empty() {
+        if audiences.is_empty() && !self.oidc_allow_no_audience {
             return Err(bad(
                 "oidc-issuer",
                 &issuer,
@@ -108,6 +118,7 @@ impl LoginFlags {
             keys: key_source(&issuer, keys)?,
             issuer,
             audiences,
+            allows_no_audience: self.oidc_allow_no_audience,
             user_claim: self.oidc_user_claim.clone(),
             refresh_every: duration("oidc-keys-refresh", &self.oidc_keys_refresh)?,
             ca_file: self.oidc_ca_file.clone(),

@@ -7,15 +7,17 @@ use quorate_core::UnixMillis;
 use quorate_duties::BoxFuture;
 use quorate_frontend::certificate_names::CertificateNames;
 use quorate_frontend::clock;
+use quorate_kv::auth::Principal;
 use quorate_kv::auth::grants::LoginKind;
-use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::store::AuthTable;
 
 /// Cluster time may be corrected during a wait, so the wait reads it again after this time.
 const SLEEP_MS_MAX: u64 = 10_000;
 
+type Names<'a> = [Option<&'a str>; 3];
+
 /// A client that has logged in without a password.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Identity {
     /// A verified client certificate.
     Certificate(Arc<CertificateNames>),
@@ -25,6 +27,8 @@ pub enum Identity {
         name: Arc<str>,
         /// The end of the token's validity, in cluster time.
         expiry: UnixMillis,
+        /// The thumbprint of the only certificate with which the token is valid.
+        bound_to: Option<[u8; 32]>,
     },
 }
 
@@ -33,24 +37,54 @@ impl Identity {
     ///
     /// The principal of a login name has the table's revision. So root refuses it once that login name is removed.
     pub fn principal(&self, table: &AuthTable) -> Option<Principal> {
-        let by_login_name = |kind, name: &str| {
-            let user = table.user_of_login_name(kind, name)?.to_owned();
-            Some(Principal { user, checked_at: Some(table.revision()) })
-        };
-        let by_name = |name: &str| {
-            table.has_user(name).then(|| Principal { user: name.to_owned(), checked_at: None })
-        };
+        let (kind, names, own_names) = self.names();
+        for name in names.into_iter().flatten() {
+            if let Some(user) = table.user_of_login_name(kind, name) {
+                return Some(Principal {
+                    user: user.to_owned(),
+                    checked_at: Some(table.revision()),
+                });
+            }
+            // A revoked login name must not leave its credential to a later name. A user's own name is judged below.
+            if table.has_ended(kind, name) && !table.has_user(name) {
+                return None;
+            }
+        }
+        let user = own_names.into_iter().flatten().find(|name| table.has_user(name))?;
+        table
+            .takes_own_name(kind, user)
+            .then(|| Principal { user: user.to_owned(), checked_at: None })
+    }
+
+    /// Whether one of its names has ended.
+    pub fn has_ended_name(&self, table: &AuthTable) -> bool {
+        let (kind, names, _) = self.names();
+        names.into_iter().flatten().any(|name| table.has_ended(kind, name))
+    }
+
+    /// The names in the order in which they count as login names, and as the own names of users.
+    fn names(&self) -> (LoginKind, Names<'_>, Names<'_>) {
         match self {
-            Identity::Certificate(names) => by_login_name(LoginKind::Certificate, &names.subject)
-                .or_else(|| {
-                    let mapped = names.mapped.as_deref()?;
-                    by_login_name(LoginKind::Certificate, mapped)
-                        .or_else(|| by_name(mapped))
-                        .or_else(|| by_name(&names.subject))
-                }),
-            // Some providers let people choose their names, and every cluster has a user `root`.
-            Identity::Token { name, .. } => by_login_name(LoginKind::Subject, name)
-                .or_else(|| by_name(name).filter(|it| it.user != ROOT)),
+            Identity::Certificate(names) => {
+                let (uri, subject, mapped) =
+                    (names.uri.as_deref(), Some(&*names.subject), names.mapped.as_deref());
+                let own_names = if mapped.is_some() { [mapped, subject, uri] } else { [None; 3] };
+                (LoginKind::Certificate, [uri, subject, mapped], own_names)
+            }
+            Identity::Token { name, .. } => {
+                let names = [Some(&**name), None, None];
+                (LoginKind::Subject, names, names)
+            }
+        }
+    }
+
+    /// Whether it is valid on a connection with this certificate.
+    pub(super) fn is_valid_with(&self, shown: Option<&CertificateNames>) -> bool {
+        match self {
+            Identity::Token { bound_to: Some(bound_to), .. } => {
+                shown.is_some_and(|it| it.thumbprint == *bound_to)
+            }
+            _ => true,
         }
     }
 

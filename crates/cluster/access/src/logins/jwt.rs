@@ -73,10 +73,16 @@ impl<'a> Jwt<'a> {
         let audiences =
             claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
         let is_ours = |audience: &str| config.audiences.iter().any(|it| it == audience);
-        require(
-            audiences.iter().filter_map(Value::as_str).any(is_ours),
-            "its audience is not in --oidc-audience",
-        )?;
+        if audiences.iter().all(Value::is_null) {
+            require(config.allows_no_audience, "it has no audience; see --oidc-allow-no-audience")?;
+        } else {
+            require(
+                audiences.iter().filter_map(Value::as_str).any(is_ours),
+                "its audience is not in --oidc-audience",
+            )?;
+        }
+        require(!self.is_event(), "it is a logout token, or reports another event")?;
+        let bound_to = self.binding()?;
         let expiry = self.expiry().ok_or("it has no expiry")?;
         require(now < expiry, "it has expired")?;
         let has_begun =
@@ -93,7 +99,29 @@ impl<'a> Jwt<'a> {
         Ok(Identity::Token {
             name: name.ok_or("it has no name in the claim of --oidc-user-claim")?.into(),
             expiry,
+            bound_to,
         })
+    }
+
+    /// A provider signs its notices to applications with the same keys (OpenID Back-Channel Logout 1.0, RFC 8417).
+    fn is_event(&self) -> bool {
+        let kind = self.header["typ"].as_str().unwrap_or_default().to_ascii_lowercase();
+        let kind = kind.strip_prefix("application/").unwrap_or(&kind);
+        matches!(kind, "logout+jwt" | "secevent+jwt") || self.claims.get("events").is_some()
+    }
+
+    /// The thumbprint of the certificate to which the token is bound (RFC 8705). No API carries a proof for another key.
+    fn binding(&self) -> Result<Option<[u8; 32]>, &'static str> {
+        let confirmation = &self.claims["cnf"];
+        if confirmation.is_null() {
+            return Ok(None);
+        }
+        let has_one_key = confirmation.as_object().is_some_and(|it| it.len() == 1);
+        let thumbprint = confirmation["x5t#S256"].as_str().filter(|_| has_one_key).and_then(decode);
+        let thumbprint = thumbprint.and_then(|it| it.try_into().ok());
+        thumbprint
+            .map(Some)
+            .ok_or("it is bound to a key that is not a client certificate, as with DPoP")
     }
 
     /// Whether this key has made the signature.

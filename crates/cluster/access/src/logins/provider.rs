@@ -75,6 +75,10 @@ impl OpenIdProvider {
         Jwt::parse(text).filter(|it| it.is_from(&self.config.issuer))?.expiry()
     }
 
+    pub(super) fn claimed_by(&self, text: &str) -> Option<Identity> {
+        Jwt::parse(text)?.check_claims(&self.config, clock::now()).ok()
+    }
+
     pub(super) async fn verify(&self, text: &str) -> Result<Option<Identity>, Error> {
         if text.len() > TOKEN_BYTES_MAX {
             return Ok(self.refuse("it is longer than 16 KiB"));
@@ -155,7 +159,7 @@ impl OpenIdProvider {
         if read.has_failed { Err(Error::TooManyRequests) } else { Ok(read.keys) }
     }
 
-    fn refuse(&self, why: &str) -> Option<Identity> {
+    pub(super) fn refuse(&self, why: &str) -> Option<Identity> {
         if self.log_throttle.is_news(why) {
             tracing::warn!(why, "refused an OpenID token");
         }

@@ -45,8 +45,16 @@ impl AccessGrant {
         self.expiry().is_some_and(has_passed)
     }
 
+    /// Remembers the connection's certificate for the tokens that are bound to it. This is no login.
+    pub fn note_certificate(&self, names: Option<Arc<CertificateNames>>) {
+        if let Some(names) = names {
+            self.shown.get_or_init(|| names);
+        }
+    }
+
     /// Logs a new connection in, if its certificate has a user that may use the API. Another login replaces this one.
     pub fn show_certificate(&self, names: Arc<CertificateNames>) -> AccessFuture<'_> {
+        self.note_certificate(Some(names.clone()));
         self.set_login_by(None, Some(Identity::Certificate(names)));
         Box::pin(async move {
             if let Some(cache) = self.cache().filter(|it| it.has_lease() && !self.is_permitted()) {
@@ -66,7 +74,8 @@ impl AccessGrant {
         Box::pin(async move {
             let (Some(users), Some(cache)) = (&self.users, self.cache()) else { return Ok(None) };
             let logins = cache.logins();
-            let Some(identity) = logins.verify_token(text).await? else { return Ok(None) };
+            let shown = self.shown.get().map(Arc::as_ref);
+            let Some(identity) = logins.verify_token(text, shown).await? else { return Ok(None) };
             let find = || {
                 login_of(users.as_ref(), &identity).filter(|it| identity.goes_with(name, &it.user))
             };

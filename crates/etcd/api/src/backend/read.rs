@@ -18,7 +18,8 @@ use thiserror::Error;
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION,
     KEPT_BEHAVIOURS, KEY, LEASE, Lease, META, POLICIES, PREFIX_COMPACTION, QUOTA, REDIS_GUARD,
-    REDIS_REVOKED, REDIS_USER, Role, SCHEDULED_COMPACTION, User, parse_revision,
+    REDIS_REVOKED, REDIS_USER, REVOKED_CERTIFICATE, Role, SCHEDULED_COMPACTION, User,
+    parse_revision,
 };
 use crate::auth::permission;
 use crate::proto::mvccpb;
@@ -190,6 +191,9 @@ impl<'a> Backend<'a> {
                 _ if key.starts_with(REDIS_USER) => {
                     let user: RedisUser = decode(AUTH, value)?;
                     dump.redis.users.insert(user.name.clone(), user.into());
+                }
+                _ if key.starts_with(REVOKED_CERTIFICATE) => {
+                    dump.revoked.push(decode(AUTH, value)?)
                 }
                 _ if key.starts_with(QUOTA) => dump.quotas.push(decode(AUTH, value)?),
                 _ if key.starts_with(acl::BACKUP_PREFIX) => dump.acls.push(decode(AUTH, value)?),

@@ -29,6 +29,8 @@ pub(super) const REDIS_GUARD: &[u8] = b"redisGuard";
 pub(super) const REDIS_REVOKED: &[u8] = b"redisRevoked";
 /// The registry's policies and tokens in [`AUTH`], if there are any.
 pub(super) const POLICIES: &[u8] = b"registryPolicies";
+/// Each revoked certificate is in [`AUTH`] under this prefix and a number.
+pub(super) const REVOKED_CERTIFICATE: &[u8] = b"revokedCertificate";
 /// The earlier behaviours that the cluster keeps, as four bytes in [`AUTH`], if there are any.
 pub(super) const KEPT_BEHAVIOURS: &[u8] = b"keptBehaviours";
 pub(super) const CONF_STATE: &[u8] = b"confState";

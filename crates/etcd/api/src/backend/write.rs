@@ -19,8 +19,8 @@ use quorate_root::backup::Contents;
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, CONF_STATE, CONSISTENT_INDEX,
     FINISHED_COMPACTION, KEPT_BEHAVIOURS, KEY, LEASE, Lease, META, OTHERS, POLICIES,
-    PREFIX_COMPACTION, QUOTA, REDIS_GUARD, REDIS_REVOKED, REDIS_USER, REVISION_BYTES, Role,
-    SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES, User, revision_key,
+    PREFIX_COMPACTION, QUOTA, REDIS_GUARD, REDIS_REVOKED, REDIS_USER, REVISION_BYTES,
+    REVOKED_CERTIFICATE, Role, SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES, User, revision_key,
 };
 use crate::auth::permission_to_wire;
 use crate::convert;
@@ -117,8 +117,18 @@ impl BackendWriter {
 
     /// Begins the file, and writes all buckets except `key`.
     fn begin(&self, keys: Extent) -> Result<Writer, EngineError> {
-        let AuthDump { revision, enabled, users, roles, acls, redis, quotas, policies, kept } =
-            self.contents.auth();
+        let AuthDump {
+            revision,
+            enabled,
+            users,
+            roles,
+            acls,
+            redis,
+            quotas,
+            policies,
+            kept,
+            revoked,
+        } = self.contents.auth();
         let leases = self.contents.leases()?.into_iter().map(|(id, ttl_seconds)| {
             let lease = Lease { id: id.0, ttl_seconds };
             (id.0.to_be_bytes().to_vec(), lease.encode_to_vec())
@@ -139,6 +149,10 @@ impl BackendWriter {
         auth.extend((0..).zip(acls).map(|(number, acl)| (acl_key(number), acl.encode_to_vec())));
         let quota_key = |number: u32| [QUOTA, &number.to_be_bytes()[..]].concat();
         auth.extend((0..).zip(quotas).map(|(number, it)| (quota_key(number), it.encode_to_vec())));
+        let revoked_key = |number: u32| [REVOKED_CERTIFICATE, &number.to_be_bytes()[..]].concat();
+        auth.extend(
+            (0..).zip(revoked).map(|(number, it)| (revoked_key(number), it.encode_to_vec())),
+        );
         if self.has_redis_users && !redis.users.is_empty() {
             auth.push((
                 REDIS_GUARD.to_vec(),

@@ -10,7 +10,7 @@ use quorate_access::logins::NodeLogins;
 use quorate_access::quotas::NodeQuotas;
 use quorate_access::{AuthCache, UsersBarrier, token_key};
 use quorate_admin::service_manager::{self, ServiceManager};
-use quorate_admin_service::address_check;
+use quorate_admin_service::{address_check, certificates};
 use quorate_duties::behaviours::NodeBehaviours;
 use quorate_duties::{BoxFuture, busy_loops};
 use quorate_frontend::listener::BUDGET_BYTES_PER_CONNECTION;
@@ -95,6 +95,8 @@ pub(super) fn start(
     for keyspace in keyspaces.all() {
         keyspace.start(&node, &mut parts);
     }
+    NodeLogins::start(client, &config.logins, parts.security.blocklists());
+    certificates::serve(client, parts.security.clone(), &mut parts.peer_services);
     let redis_access = parts.redis_access();
     let backups = backup::start(
         member,
@@ -166,8 +168,6 @@ fn host(
     if identity.identity.origin == Origin::Restored {
         token_key::replace_restored_key(&started.client);
     }
-    let takes_certificates = config.client_tls.as_ref().is_some_and(|it| it.names_users);
-    NodeLogins::start(&started.client, &config.logins, takes_certificates);
     let keeps_lease = keyspaces.needs().iter().any(|it| it.keeps_users_lease);
     let admits_alone = AdmitsAlone::default();
     let registered = admits_alone.clone();

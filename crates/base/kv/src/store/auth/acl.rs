@@ -32,6 +32,7 @@ impl AuthTable {
                 (Operation::AlterConfigs, it.quotas.iter().any(|it| !it.key.kind().is_for_topics()))
             }
             Some(AccessChange::Adopt(_) | AccessChange::RotateKey(_)) => (Operation::Alter, true),
+            Some(AccessChange::Revocations(_)) => (Operation::Alter, true),
             _ => (Operation::Alter, false),
         };
         let may_alter = principal
@@ -60,6 +61,7 @@ impl Store {
             }
             AccessChange::Verifiers(change) => self.change_verifiers(change),
             AccessChange::Quotas(change) => self.change_quotas(&change.quotas),
+            AccessChange::Revocations(change) => self.change_revocations(change),
             AccessChange::RotateKey(rotation) => self.rotate_token_key(rotation),
             AccessChange::Adopt(ended) => {
                 self.keep_behaviours(self.auth.kept.without(Behaviours(*ended)));

@@ -7,6 +7,7 @@ use quorate_core::SortedSet;
 use super::records;
 use super::table::AuthTable;
 use crate::auth::acl::{self, Acl};
+use crate::auth::certificates::{self, RevokedCertificate};
 use crate::auth::grants::{self, Grants};
 use crate::auth::policy::PolicyChange;
 use crate::auth::quota::{self, Quota};
@@ -39,6 +40,8 @@ pub struct AuthDump {
     pub policies: PolicyChange,
     /// The earlier behaviours that the cluster keeps.
     pub kept: Behaviours,
+    /// The revoked certificates.
+    pub revoked: Vec<RevokedCertificate>,
 }
 
 /// One user.
@@ -75,6 +78,7 @@ impl AuthTable {
             redis: self.redis.clone(),
             policies: self.policies.dump(),
             kept: self.kept,
+            revoked: self.revoked.to_vec(),
             quotas: self
                 .quotas
                 .iter()
@@ -87,8 +91,18 @@ impl AuthTable {
 impl Store {
     /// Sets the users and roles of a store that has none.
     pub(in crate::store) fn load_auth(&mut self, dump: AuthDump) -> Result<(), Error> {
-        let AuthDump { revision, enabled, users, roles, acls, mut redis, quotas, policies, kept } =
-            dump;
+        let AuthDump {
+            revision,
+            enabled,
+            users,
+            roles,
+            acls,
+            mut redis,
+            quotas,
+            policies,
+            kept,
+            revoked,
+        } = dump;
         check_acls(&acls)?;
         check_quotas(&quotas)?;
         users.iter().try_for_each(|user| check_verifiers(&user.verifiers))?;
@@ -116,6 +130,15 @@ impl Store {
         if kept != Behaviours::NONE {
             self.meta.level = self.meta.level.max(behaviours::LEVEL);
         }
+        let has_ended_names =
+            |user: &UserDump| user.grants.iter().any(|it| !it.ended_names.is_empty());
+        if !revoked.is_empty() || users.iter().any(has_ended_names) {
+            self.meta.level = self.meta.level.max(certificates::LEVEL);
+        }
+        if !revoked.iter().all(RevokedCertificate::is_valid) {
+            return Err(Error::InvalidAuthMgmt);
+        }
+        revoked.iter().for_each(|certificate| self.set_revoked(certificate, true));
         self.keep_behaviours(kept);
         self.set_policies(&policies)?;
         quotas.iter().for_each(|quota| self.set_quota(quota));

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use super::ended_names;
 use super::table::{AuthTable, Role};
 use crate::auth::grants::{BYTES_MAX, Grants, KeyGrant, LoginKind, LoginName, UserChange};
-use crate::auth::{Permission, ROOT, User};
+use crate::auth::{Permission, ROOT, User, certificates};
 use crate::error::Error;
 use crate::store::Store;
 
@@ -44,6 +45,7 @@ impl AuthTable {
     pub(super) fn set_user(&mut self, name: &str, user: Option<User>) {
         if let Some(old) = self.users.remove(name).and_then(|user| user.grants) {
             self.direct_roles.remove(name);
+            self.index_ended_names(&old, false);
             for login_name in &old.login_names {
                 Arc::make_mut(&mut self.login_names).remove(login_name);
             }
@@ -52,6 +54,7 @@ impl AuthTable {
         if let Some(grants) = &user.grants {
             let role = Role::new(grants.keys.iter().map(KeyGrant::permission).collect());
             self.direct_roles.insert(name.to_owned(), Arc::new(role));
+            self.index_ended_names(grants, true);
             for login_name in &grants.login_names {
                 Arc::make_mut(&mut self.login_names).insert(login_name.clone(), name.to_owned());
             }
@@ -90,7 +93,12 @@ impl Store {
             if had.any(|name| !grants.login_names.contains(name)) {
                 user.since = revision;
             }
-            user.grants = (*grants != Grants::default()).then(|| Arc::new(grants.clone()));
+            let mut grants = grants.clone();
+            if self.meta.level >= certificates::LEVEL {
+                let before = user.grants.unwrap_or_default();
+                grants.ended_names = ended_names::after_change(name, &before, &grants);
+            }
+            user.grants = (grants != Grants::default()).then(|| Arc::new(grants));
         }
         if change.revokes_roles_and_tokens {
             user.roles.clear();

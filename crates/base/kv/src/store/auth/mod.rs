@@ -19,6 +19,7 @@
 //! | `w` user, client id, kind | the same, and a rate | a quota; since level 17 |
 //! | `x` id | name, rules | a policy of the registry; since level 18 |
 //! | `y` accessor | hash of the secret, policies | a token of the registry; since level 18 |
+//! | `z` serial number, issuer | the same, and a name | a revoked certificate; since level 21 |
 //!
 //! All of it is in memory too, for checks, and as an immutable table for watches.
 //!
@@ -30,9 +31,11 @@
 mod acl;
 mod behaviours;
 mod catalog;
+mod certificates;
 mod checks;
 mod demands;
 mod dump;
+mod ended_names;
 mod grants;
 mod policy;
 mod quota;

@@ -10,6 +10,7 @@ use quorate_engine::EngineError;
 
 use super::table::{AuthTable, Role, Settings};
 use crate::auth::acl::Acl;
+use crate::auth::certificates::RevokedCertificate;
 use crate::auth::grants::{Grants, KeyGrant};
 use crate::auth::policy::PolicyChange;
 use crate::auth::quota::{Quota, QuotaKey};
@@ -28,6 +29,7 @@ const REDIS_USER: u8 = b'v';
 const QUOTA: u8 = b'w';
 const POLICY: u8 = b'x';
 const TOKEN: u8 = b'y';
+const REVOCATION: u8 = b'z';
 
 #[derive(Clone, PartialEq, Message)]
 struct SettingsRecord {
@@ -108,6 +110,11 @@ pub(super) fn acl_record(acl: &Acl) -> Bytes {
     acl.encode_to_vec().into()
 }
 
+/// The zero keeps the records in the order of their [ids](RevokedCertificate::id).
+pub(super) fn revocation_key(certificate: &RevokedCertificate) -> Bytes {
+    key(REVOCATION, &format!("{}\0{}", certificate.serial, certificate.issuer))
+}
+
 pub(super) fn quota_key(key: &QuotaKey) -> Bytes {
     [&[QUOTA], &key.encode_to_vec()[..]].concat().into()
 }
@@ -157,6 +164,7 @@ pub(super) fn user_record(user: &User) -> Bytes {
 /// Whether a key of the map is of one of these records.
 pub(in crate::store) fn holds(raw: &[u8]) -> bool {
     raw == SETTINGS_KEY
+        || raw.first() == Some(&REVOCATION)
         || matches!(raw.first(), Some(&(ACL | ROLE | USER | REDIS_USER | QUOTA | POLICY | TOKEN)))
 }
 
@@ -196,6 +204,9 @@ pub(super) fn read(map: Map<'_>) -> Result<AuthTable, EngineError> {
     })?;
     for pair in map.scan(bounds(ACL)) {
         table.acls.insert(decode("the record of an ACL", pair?.1)?);
+    }
+    for pair in map.scan(bounds(REVOCATION)) {
+        Arc::make_mut(&mut table.revoked).push(decode("the record of a certificate", pair?.1)?);
     }
     for pair in map.scan(bounds(QUOTA)) {
         let Quota { key, per_second } = decode("the record of a quota", pair?.1)?;

@@ -7,6 +7,7 @@ use quorate_core::{Mutants, SortedMap};
 
 use super::spans::{Reach, Spans, cover, reach};
 use crate::auth::acl::Acls;
+use crate::auth::certificates::RevokedCertificate;
 use crate::auth::grants::LoginName;
 use crate::auth::policy::Policies;
 use crate::auth::quota::QuotaRates;
@@ -31,6 +32,9 @@ pub struct AuthTable {
     pub(super) direct_roles: SortedMap<String, Arc<Role>>,
     /// The user of each login name.
     pub(super) login_names: Arc<SortedMap<LoginName, String>>,
+    /// For how many users each name has ended.
+    pub(super) ended_names: Arc<SortedMap<LoginName, usize>>,
+    pub(super) revoked: Arc<Vec<RevokedCertificate>>,
 }
 
 /// What a role permits. Its users look it up here: a copy for each of thousands would take the memory of all nodes.
@@ -137,6 +141,8 @@ impl Default for AuthTable {
             kept: Behaviours::NONE,
             direct_roles: SortedMap::new(),
             login_names: Arc::default(),
+            ended_names: Arc::default(),
+            revoked: Arc::default(),
         }
     }
 }

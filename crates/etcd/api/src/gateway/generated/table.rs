@@ -76,6 +76,8 @@ pub(super) static METHODS: &[Signature] = &[
     Signature { service: "quorate.shards.Shards", name: "Behaviours", input: &QUORATE_SHARDS__BEHAVIOURS_REQUEST, output: &QUORATE_SHARDS__BEHAVIOURS_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "AdoptBehaviours", input: &QUORATE_SHARDS__ADOPT_BEHAVIOURS_REQUEST, output: &QUORATE_SHARDS__ADOPT_BEHAVIOURS_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "RotateTokenKey", input: &QUORATE_SHARDS__ROTATE_TOKEN_KEY_REQUEST, output: &QUORATE_SHARDS__ROTATE_TOKEN_KEY_RESPONSE },
+    Signature { service: "quorate.shards.Shards", name: "RevokeCertificates", input: &QUORATE_SHARDS__REVOKE_CERTIFICATES_REQUEST, output: &QUORATE_SHARDS__REVOKE_CERTIFICATES_RESPONSE },
+    Signature { service: "quorate.shards.Shards", name: "RevokedCertificates", input: &QUORATE_SHARDS__REVOKED_CERTIFICATES_REQUEST, output: &QUORATE_SHARDS__REVOKED_CERTIFICATES_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "ReleaseTime", input: &QUORATE_SHARDS__RELEASE_TIME_REQUEST, output: &QUORATE_SHARDS__RELEASE_TIME_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "ChangeUser", input: &QUORATE_SHARDS__CHANGE_USER_REQUEST, output: &QUORATE_SHARDS__CHANGE_USER_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "DescribeUser", input: &QUORATE_SHARDS__DESCRIBE_USER_REQUEST, output: &QUORATE_SHARDS__DESCRIBE_USER_RESPONSE },
@@ -886,6 +888,26 @@ pub(super) static QUORATE_SHARDS__RELEASE_TIME_REQUEST: Message = Message { fiel
 ] };
 pub(super) static QUORATE_SHARDS__RELEASE_TIME_RESPONSE: Message = Message { fields: &[
     Field { number: 1, name: "was_held", json_name: "wasHeld", kind: Kind::Bool, label: Label::Single },
+] };
+pub(super) static QUORATE_SHARDS__REVOKED_CERTIFICATE: Message = Message { fields: &[
+    Field { number: 1, name: "serial", json_name: "serial", kind: Kind::String, label: Label::Single },
+    Field { number: 2, name: "issuer", json_name: "issuer", kind: Kind::String, label: Label::Single },
+    Field { number: 3, name: "name", json_name: "name", kind: Kind::String, label: Label::Single },
+    Field { number: 4, name: "expires_ms", json_name: "expiresMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 5, name: "revoked_ms", json_name: "revokedMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
+] };
+pub(super) static QUORATE_SHARDS__REVOKED_CERTIFICATES_REQUEST: Message = Message { fields: &[
+] };
+pub(super) static QUORATE_SHARDS__REVOKED_CERTIFICATES_RESPONSE: Message = Message { fields: &[
+    Field { number: 1, name: "certificates", json_name: "certificates", kind: Kind::Message(&QUORATE_SHARDS__REVOKED_CERTIFICATE), label: Label::Repeated },
+] };
+pub(super) static QUORATE_SHARDS__REVOKE_CERTIFICATES_REQUEST: Message = Message { fields: &[
+    Field { number: 1, name: "certificates", json_name: "certificates", kind: Kind::Message(&QUORATE_SHARDS__REVOKED_CERTIFICATE), label: Label::Repeated },
+    Field { number: 2, name: "undo", json_name: "undo", kind: Kind::Bool, label: Label::Single },
+] };
+pub(super) static QUORATE_SHARDS__REVOKE_CERTIFICATES_RESPONSE: Message = Message { fields: &[
+    Field { number: 1, name: "down", json_name: "down", kind: Kind::String, label: Label::Repeated },
+    Field { number: 2, name: "unconfirmed", json_name: "unconfirmed", kind: Kind::String, label: Label::Repeated },
 ] };
 pub(super) static QUORATE_SHARDS__ROTATE_TOKEN_KEY_REQUEST: Message = Message { fields: &[
 ] };
