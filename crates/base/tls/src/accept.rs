@@ -12,7 +12,7 @@ use tokio_rustls::rustls::{self, ServerConfig};
 
 use crate::error::TlsError;
 use crate::expiry::Expiry;
-use crate::key_files::{read_authorities, read_pair};
+use crate::key_files::{Decoders, read_authorities, read_pair};
 use crate::options::{Authorities, Port};
 use crate::provider::provider_with;
 use crate::revoked::RevocationFile;
@@ -90,6 +90,15 @@ impl Acceptor {
 
     /// Reads the files. If `is_optional`, a port that demands certificates also accepts a client that shows none.
     pub fn with_optional_certificate(port: &Port, is_optional: bool) -> Result<Self, TlsError> {
+        Acceptor::with_decoders(port, is_optional, None)
+    }
+
+    /// The same, for files that may have other formats than PEM.
+    pub fn with_decoders(
+        port: &Port,
+        is_optional: bool,
+        decoders: Option<Decoders>,
+    ) -> Result<Self, TlsError> {
         let mut files = vec![port.pair.cert.clone(), port.pair.key.clone()];
         if let Authorities::File(path) = &port.authorities {
             files.push(path.clone());
@@ -97,8 +106,9 @@ impl Acceptor {
         let revoked = RevocationFile::open(port.allowed.revoked_in.as_deref())?;
         let port = port.clone();
         let load = move || {
-            let expiry = Expiry::read(Some(&port.pair), &port.authorities);
-            server_config(&port, is_optional).map(|config| (Arc::new(config), expiry))
+            let expiry = Expiry::read(Some(&port.pair), &port.authorities, decoders.as_ref());
+            server_config(&port, is_optional, decoders.as_ref())
+                .map(|config| (Arc::new(config), expiry))
         };
         let config = Watched::new(files, Box::new(load))?;
         Ok(Acceptor { config, revoked })
@@ -141,11 +151,19 @@ impl Acceptor {
     }
 }
 
-fn server_config(port: &Port, is_optional: bool) -> Result<ServerConfig, TlsError> {
+fn server_config(
+    port: &Port,
+    is_optional: bool,
+    decoders: Option<&Decoders>,
+) -> Result<ServerConfig, TlsError> {
     let builder = ServerConfig::builder_with_provider(provider_with(&port.cipher_suites))
         .with_protocol_versions(&port.versions.supported())
         .map_err(|error| TlsError::Setup(error.to_string()))?;
-    let roots = if port.demands_certificate { read_authorities(&port.authorities)? } else { None };
+    let roots = if port.demands_certificate {
+        read_authorities(&port.authorities, decoders.map(|it| &it.authorities))?
+    } else {
+        None
+    };
     let builder = match roots {
         Some(roots) => builder.with_client_cert_verifier(verify::of_clients(
             roots,
@@ -154,7 +172,8 @@ fn server_config(port: &Port, is_optional: bool) -> Result<ServerConfig, TlsErro
         )?),
         None => builder.with_no_client_auth(),
     };
-    let mut config = builder.with_cert_resolver(read_pair(&port.pair)?);
+    let mut config =
+        builder.with_cert_resolver(read_pair(&port.pair, decoders.map(|it| &it.pair))?);
     config.alpn_protocols = port.protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     Ok(config)
 }

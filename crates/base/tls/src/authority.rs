@@ -67,8 +67,9 @@ impl Authority {
         };
         let foreign =
             || unusable("another program has made it, or the key is that of another authority");
-        let certificates = key_files::certificates(&files.cert, WHAT)?;
-        let key = KeyPair::try_from(&key_files::private_key(&files.key)?).map_err(|_| foreign())?;
+        let certificates = key_files::certificates(&files.cert, WHAT, None)?;
+        let key =
+            KeyPair::try_from(&key_files::private_key(&files.key, None)?).map_err(|_| foreign())?;
         let name = name_of(&key);
         let own = certificates.iter().find(|it| x509::common_name(it).as_ref() == Some(&name));
         let expires = own.and_then(|it| x509::not_after(it)).ok_or_else(foreign)?;

@@ -45,7 +45,7 @@ impl Dialer {
         let revoked = RevocationFile::open(caller.allowed.revoked_in.as_deref())?;
         let caller = caller.clone();
         let load = move || {
-            let expiry = Expiry::read(caller.pair.as_ref(), &caller.authorities);
+            let expiry = Expiry::read(caller.pair.as_ref(), &caller.authorities, None);
             client_config(&caller).map(|config| (Arc::new(config), expiry))
         };
         let config = Watched::new(files, Box::new(load))?;
@@ -76,7 +76,7 @@ impl Dialer {
 }
 
 fn client_config(caller: &Caller) -> Result<ClientConfig, TlsError> {
-    let roots = read_authorities(&caller.authorities)?;
+    let roots = read_authorities(&caller.authorities, None)?;
     let verifier = verify::of_servers(roots, caller.allowed.clone())?;
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&caller.versions.supported())
@@ -85,7 +85,7 @@ fn client_config(caller: &Caller) -> Result<ClientConfig, TlsError> {
         .dangerous()
         .with_custom_certificate_verifier(verifier);
     let mut config = match &caller.pair {
-        Some(pair) => builder.with_client_cert_resolver(read_pair(pair)?),
+        Some(pair) => builder.with_client_cert_resolver(read_pair(pair, None)?),
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = caller.protocols.iter().map(|name| name.as_bytes().to_vec()).collect();

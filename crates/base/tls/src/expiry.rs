@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::SystemTime;
 
+use crate::key_files::{Decoder, Decoders};
 use crate::options::{Authorities, PairFiles};
 use crate::{key_files, x509};
 
@@ -16,18 +17,29 @@ pub struct Expiry {
 }
 
 impl Expiry {
-    pub(crate) fn read(pair: Option<&PairFiles>, authorities: &Authorities) -> Self {
+    pub(crate) fn read(
+        pair: Option<&PairFiles>,
+        authorities: &Authorities,
+        decoders: Option<&Decoders>,
+    ) -> Self {
         let authority = match authorities {
-            Authorities::File(path) => Expiry::of_file(path),
+            Authorities::File(path) => Expiry::of_decoded(path, decoders.map(|it| &it.authorities)),
             Authorities::System | Authorities::Anyone => None,
         };
-        Expiry { certificate: pair.and_then(|pair| Expiry::of_file(&pair.cert)), authority }
+        let certificate =
+            pair.and_then(|pair| Expiry::of_decoded(&pair.cert, decoders.map(|it| &it.pair)));
+        Expiry { certificate, authority }
     }
 
     /// The earliest expiry among the certificates in a regular file, if it can be read.
     pub fn of_file(path: &Path) -> Option<SystemTime> {
+        Expiry::of_decoded(path, None)
+    }
+
+    fn of_decoded(path: &Path, decoder: Option<&Decoder>) -> Option<SystemTime> {
         // A pipe can be read only once.
-        let found = path.is_file().then(|| key_files::certificates(path, "certificate"))?.ok()?;
+        let found =
+            path.is_file().then(|| key_files::certificates(path, "certificate", decoder))?.ok()?;
         found.iter().filter_map(|certificate| x509::not_after(certificate)).min()
     }
 }

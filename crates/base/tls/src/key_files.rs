@@ -15,11 +15,26 @@ use crate::options::{Authorities, PairFiles};
 use crate::provider::provider;
 use crate::x509;
 
+/// Turns the content of a file into PEM, or says why it cannot.
+pub type Decoder = Arc<dyn Fn(Vec<u8>) -> Result<Vec<u8>, String> + Send + Sync>;
+
+/// The decoders for a port whose files may have other formats than PEM.
+#[derive(Clone)]
+pub struct Decoders {
+    /// For the port's certificate and its key.
+    pub pair: Decoder,
+    /// For the trusted authorities.
+    pub authorities: Decoder,
+}
+
 /// Reads a certificate and its key, and sees to it that they belong together. An expired certificate is accepted here:
 /// clients will report it, and a node that refused to start would serve no client at all.
-pub(crate) fn read_pair(files: &PairFiles) -> Result<Arc<SingleCertAndKey>, TlsError> {
-    let chain = certificates(&files.cert, "certificate")?;
-    let key = keys::with_public_half(private_key(&files.key)?, &chain[0]);
+pub(crate) fn read_pair(
+    files: &PairFiles,
+    decoder: Option<&Decoder>,
+) -> Result<Arc<SingleCertAndKey>, TlsError> {
+    let chain = certificates(&files.cert, "certificate", decoder)?;
+    let key = keys::with_public_half(private_key(&files.key, decoder)?, &chain[0]);
     if let Some(ended) = x509::not_after(&chain[0])
         && ended < SystemTime::now()
     {
@@ -55,6 +70,7 @@ fn is_version_1(pair: &CertifiedKey) -> bool {
 /// The trusted authorities; none if any signature is accepted.
 pub(crate) fn read_authorities(
     authorities: &Authorities,
+    decoder: Option<&Decoder>,
 ) -> Result<Option<Arc<RootCertStore>>, TlsError> {
     const WHAT: &str = "certificate of a trusted authority";
     let mut store = RootCertStore::empty();
@@ -67,7 +83,7 @@ pub(crate) fn read_authorities(
             }
         }
         Authorities::File(path) => {
-            for certificate in certificates(path, WHAT)? {
+            for certificate in certificates(path, WHAT, decoder)? {
                 store.add(certificate).map_err(|error| TlsError::Damaged {
                     what: WHAT,
                     path: path.clone(),
@@ -86,6 +102,20 @@ pub(crate) fn read(path: &Path, what: &'static str) -> Result<Vec<u8>, TlsError>
     Ok(plain_pem(&bytes).map_or(bytes, String::into_bytes))
 }
 
+fn read_pem(
+    path: &Path,
+    what: &'static str,
+    decoder: Option<&Decoder>,
+) -> Result<Vec<u8>, TlsError> {
+    let bytes = read(path, what)?;
+    let Some(decode) = decoder else { return Ok(bytes) };
+    decode(bytes).map_err(|why| TlsError::Read {
+        what,
+        path: path.into(),
+        source: std::io::Error::other(why),
+    })
+}
+
 /// Removes what editors and `cat` put before a `BEGIN` line, because the parser would silently skip that section. Returns `None`
 /// if the bytes are no PEM.
 fn plain_pem(bytes: &[u8]) -> Option<String> {
@@ -99,8 +129,9 @@ fn plain_pem(bytes: &[u8]) -> Option<String> {
 pub(crate) fn certificates(
     path: &Path,
     what: &'static str,
+    decoder: Option<&Decoder>,
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let bytes = read(path, what)?;
+    let bytes = read_pem(path, what, decoder)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     let found = found.map_err(|error| damaged(path, what, &error))?;
     if found.is_empty() {
@@ -109,10 +140,13 @@ pub(crate) fn certificates(
     Ok(found)
 }
 
-pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+pub(crate) fn private_key(
+    path: &Path,
+    decoder: Option<&Decoder>,
+) -> Result<PrivateKeyDer<'static>, TlsError> {
     const WHAT: &str = "key";
     let path: PathBuf = path.into();
-    keys::read(&read(&path, WHAT)?).map_err(|fault| match fault {
+    keys::read(&read_pem(&path, WHAT, decoder)?).map_err(|fault| match fault {
         KeyFault::Missing => TlsError::NoKey { path },
         KeyFault::Encrypted => TlsError::EncryptedKey { path },
         KeyFault::Damaged(fault) => TlsError::Damaged { what: WHAT, path, fault },
@@ -135,7 +169,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         for form in [windows.as_bytes(), pem.trim_end().as_bytes(), utf16.as_slice()] {
             std::fs::write(&file, [form, pem.as_bytes(), form].concat()).unwrap();
-            assert_eq!(certificates(file.path(), "certificate").unwrap().len(), 3);
+            assert_eq!(certificates(file.path(), "certificate", None).unwrap().len(), 3);
         }
     }
 }

@@ -44,6 +44,7 @@ pub use accept::{Accepted, Acceptor, Certificate, Refusal, looks_like_tls};
 pub use dial::Dialer;
 pub use error::TlsError;
 pub use expiry::Expiry;
+pub use key_files::{Decoder, Decoders};
 pub use link::Link;
 pub use log_throttle::LogThrottle;
 pub use options::{Allowed, Authorities, Caller, CipherSuites, PairFiles, Port, Version, Versions};

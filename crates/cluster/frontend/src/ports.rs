@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_tls::{Acceptor, PortOrSocket, TlsError, self_signed};
+use quorate_tls::{Acceptor, Decoders, PortOrSocket, TlsError, self_signed};
 use rustix::io::Errno;
 use thiserror::Error;
 use tokio::net::TcpListener;
@@ -109,8 +109,16 @@ impl NodeSockets {
 impl ClientTls {
     /// Loads the certificates, as [`acceptor`] does.
     pub fn load(config: &Option<TlsConfig>) -> Result<Self, PortError> {
+        ClientTls::load_decoded(config, None)
+    }
+
+    /// The same, for files that may have other formats than PEM.
+    pub fn load_decoded(
+        config: &Option<TlsConfig>,
+        decoders: Option<Decoders>,
+    ) -> Result<Self, PortError> {
         Ok(ClientTls {
-            acceptor: acceptor(config, "clients")?,
+            acceptor: decoding_acceptor(config, "clients", decoders)?,
             name_rules: Arc::default(),
             names_users: config.as_ref().is_some_and(|tls| tls.names_users),
             demands_certificate: config
@@ -137,6 +145,14 @@ pub fn acceptor(
     config: &Option<TlsConfig>,
     whom: &'static str,
 ) -> Result<Option<Acceptor>, PortError> {
+    decoding_acceptor(config, whom, None)
+}
+
+fn decoding_acceptor(
+    config: &Option<TlsConfig>,
+    whom: &'static str,
+    decoders: Option<Decoders>,
+) -> Result<Option<Acceptor>, PortError> {
     let Some(TlsConfig { port, self_signed, is_certificate_optional, .. }) = config else {
         return Ok(None);
     };
@@ -144,7 +160,7 @@ pub fn acceptor(
     if let Some(SelfSigned { dir, hosts, years }) = self_signed {
         self_signed::ensure(dir, hosts, *years).map_err(failed)?;
     }
-    Acceptor::with_optional_certificate(port, *is_certificate_optional).map(Some).map_err(failed)
+    Acceptor::with_decoders(port, *is_certificate_optional, decoders).map(Some).map_err(failed)
 }
 
 /// Binds a TCP port. `whom` and `flag` are for the error.
