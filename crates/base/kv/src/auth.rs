@@ -6,6 +6,7 @@
 //! a query are checked when it is answered. So a revoked permission is never used. The API layer only identifies the user.
 
 pub mod acl;
+pub mod authorizer;
 pub mod grants;
 pub mod policy;
 pub mod quota;

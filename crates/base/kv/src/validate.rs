@@ -133,6 +133,7 @@ fn check_auth(command: &AuthCommand) -> Result<(), Error> {
             Some(
                 AccessChange::DeleteAcls(_) | AccessChange::Adopt(_) | AccessChange::RotateKey(_),
             ) => Ok(()),
+            Some(AccessChange::Authorizers(_)) => Ok(()),
             Some(AccessChange::Quotas(change)) => check_quotas(&change.quotas),
             Some(AccessChange::Verifiers(change)) => {
                 check_name(&change.user).and_then(|()| check_verifiers(&change.set))

@@ -186,6 +186,12 @@ impl Root {
             return Err(Error::Unsupported(quota::BEFORE_LEVEL));
         }
         if let Command::Auth(AuthCommand::Access(access)) = command
+            && matches!(access.change, Some(acl::AccessChange::Authorizers(_)))
+            && self.store().level() < quorate_kv::auth::authorizer::LEVEL
+        {
+            return Err(Error::Unsupported("an authorizer below feature level 21"));
+        }
+        if let Command::Auth(AuthCommand::Access(access)) = command
             && matches!(access.change, Some(acl::AccessChange::Adopt(_)))
             && self.store().level() < crate::behaviours::LEVEL
         {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use prost::{Enumeration, Message, Oneof};
 use quorate_core::{SortedMap, SortedSet};
 
+use super::authorizer::AuthorizerChange;
 use super::quota::QuotaChange;
 use super::rotation::KeyRotation;
 use super::scram::{Mechanism, Verifier};
@@ -122,7 +123,7 @@ pub struct AccessCommand {
     #[prost(string, tag = "1")]
     pub host: String,
     /// The change.
-    #[prost(oneof = "AccessChange", tags = "2, 3, 4, 5, 6, 16")]
+    #[prost(oneof = "AccessChange", tags = "2, 3, 4, 5, 6, 15, 16")]
     pub change: Option<AccessChange>,
 }
 
@@ -144,6 +145,9 @@ pub enum AccessChange {
     /// Ends these [earlier behaviours](crate::behaviours). No ACL permits it.
     #[prost(uint32, tag = "6")]
     Adopt(u32),
+    /// Changes the authorizers of members. No ACL permits it.
+    #[prost(message, tag = "15")]
+    Authorizers(AuthorizerChange),
     /// Replaces the key that signs tokens. No ACL permits it.
     #[prost(message, tag = "16")]
     RotateKey(KeyRotation),

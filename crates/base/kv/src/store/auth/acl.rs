@@ -24,7 +24,16 @@ impl AuthTable {
         if self.rights(principal, Mutants::NONE)?.require_root().is_ok() {
             return Ok(());
         }
-        let (operation, needs_root) = match &command.change {
+        let (operation, needs_root) = self.needs_of(command, level);
+        let may_alter = principal
+            .zip(command.host.parse().ok())
+            .is_some_and(|(it, address)| self.acls.permit_on_cluster(operation, &it.user, address));
+        if may_alter && !needs_root { Ok(()) } else { Err(Denial::PermissionDenied) }
+    }
+
+    /// The operation on the cluster that a change needs, and whether only the role root may make the change.
+    pub fn needs_of(&self, command: &AccessCommand, level: Level) -> (Operation, bool) {
+        match &command.change {
             Some(AccessChange::Verifiers(it)) => {
                 (Operation::Alter, self.has_rights_beyond_acls(&it.user, level))
             }
@@ -32,12 +41,9 @@ impl AuthTable {
                 (Operation::AlterConfigs, it.quotas.iter().any(|it| !it.key.kind().is_for_topics()))
             }
             Some(AccessChange::Adopt(_) | AccessChange::RotateKey(_)) => (Operation::Alter, true),
+            Some(AccessChange::Authorizers(_)) => (Operation::Alter, true),
             _ => (Operation::Alter, false),
-        };
-        let may_alter = principal
-            .zip(command.host.parse().ok())
-            .is_some_and(|(it, address)| self.acls.permit_on_cluster(operation, &it.user, address));
-        if may_alter && !needs_root { Ok(()) } else { Err(Denial::PermissionDenied) }
+        }
     }
 
     /// Whether a user has rights that no ACL can give. No ACL lets a client take over or log out such a user.
@@ -56,6 +62,10 @@ impl Store {
             AccessChange::CreateAcls(list) => self.create_acls(&list.acls),
             AccessChange::DeleteAcls(list) => {
                 self.delete_acls(&list.acls);
+                Ok(())
+            }
+            AccessChange::Authorizers(change) => {
+                self.change_authorizers(change);
                 Ok(())
             }
             AccessChange::Verifiers(change) => self.change_verifiers(change),

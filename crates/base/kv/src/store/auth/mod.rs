@@ -11,7 +11,7 @@
 //!
 //! | key | value | what for |
 //! |---|---|---|
-//! | `a` | the revision, and what tokens are signed with; since level 11, whether Redis users guard the data; since level 21, the kept behaviours and the past of the key | |
+//! | `a` | the revision, and what tokens are signed with; since level 11, whether Redis users guard the data; since level 21, the kept behaviours, the past of the key, and authorizers | |
 //! | `e` ACL | the same | a grant or denial on named resources; since level 9 |
 //! | `p` name | permissions | a role |
 //! | `u` name | password, since when, roles; since level 9, verifiers; since level 18, grants | a user |
@@ -28,6 +28,7 @@
 //! and to list all leases, to read the keys of all.
 
 mod acl;
+mod authorizer;
 mod behaviours;
 mod catalog;
 mod checks;

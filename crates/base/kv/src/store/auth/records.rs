@@ -10,6 +10,7 @@ use quorate_engine::EngineError;
 
 use super::table::{AuthTable, Role, Settings};
 use crate::auth::acl::Acl;
+use crate::auth::authorizer::Authorizer;
 use crate::auth::grants::{Grants, KeyGrant};
 use crate::auth::policy::PolicyChange;
 use crate::auth::quota::{Quota, QuotaKey};
@@ -53,6 +54,9 @@ struct SettingsRecord {
     /// Since level 21.
     #[prost(uint32, tag = "8")]
     kept_behaviours: u32,
+    /// Since level 21.
+    #[prost(message, repeated, tag = "17")]
+    authorizers: Vec<Authorizer>,
     /// Since level 21.
     #[prost(bool, tag = "18")]
     has_rotated_key: bool,
@@ -125,7 +129,7 @@ fn key(family: u8, name: &str) -> Bytes {
 }
 
 pub(super) fn settings_record(
-    AuthTable { settings, redis, policies, kept, .. }: &AuthTable,
+    AuthTable { settings, redis, policies, kept, authorizers, .. }: &AuthTable,
     token_key: Option<&TokenKey>,
 ) -> Bytes {
     let record = SettingsRecord {
@@ -139,6 +143,7 @@ pub(super) fn settings_record(
         redis_revoked: redis.revoked.clone(),
         bootstrap_index: policies.bootstrap_index,
         kept_behaviours: kept.0,
+        authorizers: authorizers.clone(),
     };
     record.encode_to_vec().into()
 }
@@ -178,6 +183,7 @@ pub(super) fn read(map: Map<'_>) -> Result<AuthTable, EngineError> {
         table.redis.ignores_roles = record.redis_ignores_roles;
         table.redis.revoked = record.redis_revoked;
         table.kept = Behaviours(record.kept_behaviours);
+        table.authorizers = record.authorizers;
         policies.bootstrap_index = Some(record.bootstrap_index);
     }
     table.redis.users = family(map, REDIS_USER, Arc::<RedisUser>::new)?;

@@ -7,6 +7,7 @@ use quorate_core::{Mutants, SortedMap};
 
 use super::spans::{Reach, Spans, cover, reach};
 use crate::auth::acl::Acls;
+use crate::auth::authorizer::Authorizer;
 use crate::auth::grants::LoginName;
 use crate::auth::policy::Policies;
 use crate::auth::quota::QuotaRates;
@@ -23,6 +24,7 @@ pub struct AuthTable {
     pub(super) users: SortedMap<String, User>,
     pub(super) roles: SortedMap<String, Arc<Role>>,
     pub(super) acls: Acls,
+    pub(super) authorizers: Vec<Authorizer>,
     pub(super) redis: RedisUsers,
     pub(super) quotas: Arc<QuotaRates>,
     pub(super) policies: Arc<Policies>,
@@ -131,6 +133,7 @@ impl Default for AuthTable {
             users: SortedMap::new(),
             roles: SortedMap::new(),
             acls: Acls::default(),
+            authorizers: Vec::new(),
             redis: RedisUsers::default(),
             quotas: Arc::default(),
             policies: Arc::default(),
