@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import os
 from base64 import b64encode
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -33,15 +33,15 @@ KINDS = ("etcd", "redis", "channel", "topic", "group", "transactional-id", "serv
 
 
 class GuardedNode:
-    def __init__(self, cluster: Cluster, guards: Sequence[str]) -> None:
-        """`guards` are PASSWORD and AUTH, in the order in which the operator sets them."""
+    def __init__(self, cluster: Cluster, guards: Sequence[str], variables: Callable[[int], dict[str, str]] = lambda _: {}) -> None:
+        """`guards` are PASSWORD and AUTH, in the order in which the operator sets them. `variables` gets the first port."""
         self.cluster, self.guards, self.has_users = cluster, guards, False
         self.tokens: dict[str, str] = {}
         [port] = node_ports(1)
         self.ports = {name: port + offset for name, offset in PORT_OFFSETS.items()}
         flags = f"--redis --redis-shards=1 --consul --kafka --kafka-port-offset={KAFKA_PORT_OFFSET} --bcrypt-cost=4"
         flags += f" --listen-metrics-urls=http://127.0.0.1:{self.ports['metrics']} --listen-dns=127.0.0.1:{self.ports['dns']}"
-        [self.node] = cluster.launch([port], [*flags.split(), "--auth-token-ttl=86400"])
+        [self.node] = cluster.launch([port], [*flags.split(), "--auth-token-ttl=86400"], lambda _: variables(port))
         cluster.until("Redis is served", lambda: ask(self.node, "DBSIZE") == 0)
         cluster.until("the registry is served", lambda: http(self.node, "/v1/catalog/services")[0] == 200)
         self.operator = cluster.connect()

@@ -23,7 +23,7 @@ use crate::{counted, print};
 use facts::Facts;
 
 /// The kinds of findings, of this command and of the nodes.
-const KINDS: &str = "backup-diverged backup-late backup-trouble bootstrapping catching-up certificate-expired \
+const KINDS: &str = "acls-not-enforced backup-diverged backup-late backup-trouble bootstrapping catching-up certificate-expired \
     certificate-expires client-as-peer clock-wrong clocks-disagree compaction-behind compaction-stuck corrupt \
     damage damage-repaired disk-error disk-full disk-hung disk-low disk-slow dns feed-stopped few-replicas \
     few-voters files-low foreign-disk inodes-full inodes-low large-packets-lost learner link-down link-slow \

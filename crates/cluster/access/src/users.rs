@@ -43,6 +43,11 @@ pub trait UserSource: Send + Sync + 'static {
         None
     }
 
+    /// Whether the cluster's users log in also while authentication is off.
+    fn always_checks_logins(&self) -> bool {
+        false
+    }
+
     /// Whether a client with this login, or without one, may use the API.
     fn permits(&self, login: Option<&VerifiedLogin>) -> bool;
 

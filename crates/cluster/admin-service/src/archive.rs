@@ -51,6 +51,12 @@ pub(crate) async fn set(
         tracing::info!(target: LOG_TARGET, "the archive gets new bases");
         return Ok(state(&endpoints.node, true).await?);
     }
+    let users = node.history(None).await?.auth;
+    if users.restricts_anonymous() && !users.redis().is_guarded {
+        let why = "an authorizer guards the topics, so a client needs a login to set the archive; run `quorate auth enable`, \
+                   or start the nodes with the archive's flags";
+        return Err(CommandError::Denied(why.into()));
+    }
     let present = node.cluster(true).await?.directory.catalog().archive.as_deref().cloned();
     let wanted = changed(present.unwrap_or_default(), request).map_err(CommandError::Invalid)?;
     check_store(node, &wanted).await?;

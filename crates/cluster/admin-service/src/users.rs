@@ -173,9 +173,10 @@ fn plan<'a>(
                 ));
             }
         }
-        _ if !table.is_enabled() && table.has_user(name) => {
-            plan.note("grants have no effect until `quorate auth enable`")
-        }
+        _ if !table.is_enabled() && table.has_user(name) => plan.note(match table.authorizers() {
+            [] => "grants have no effect until `quorate auth enable`",
+            _ => "only ACLs have an effect until `quorate auth enable`",
+        }),
         _ if user.has_role(ROOT) => {
             plan.note("the user has the role root, which permits everything")
         }

@@ -14,7 +14,13 @@ pub fn of(endpoints: &Endpoints) -> Vec<PrivateNames> {
     endpoints.keyspaces.iter().filter_map(|it| it.private_names()).collect()
 }
 
-/// Unless the user of `node` has the role root or authentication is off, replaces each private name by its prefix, `#` and its
+/// Whether the user of `node` has the role root, or nothing restricts clients.
+pub async fn may_see(node: &NodeClient) -> bool {
+    OpenTo::Root.check(node).await.is_ok()
+        && node.history(None).await.is_ok_and(|it| !it.auth.restricts_anonymous())
+}
+
+/// Unless the user of `node` [may see](may_see) them, replaces each private name by its prefix, `#` and its
 /// first shard. The renamed items move to the end, in the order of those shards.
 pub async fn hide<T>(
     endpoints: &Endpoints,
@@ -25,7 +31,7 @@ pub async fn hide<T>(
     let private = of(endpoints);
     let prefix_of = |name: &str| private.iter().map(|it| it.prefix).find(|it| name.starts_with(it));
     let is_private = |item: &mut T| prefix_of(keyspace(item)).is_some();
-    if !items.iter_mut().any(is_private) || OpenTo::Root.check(node).await.is_ok() {
+    if !items.iter_mut().any(is_private) || may_see(node).await {
         return;
     }
     let directory = node.cluster(false).await.unwrap_or_default().directory;

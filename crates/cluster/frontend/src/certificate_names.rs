@@ -19,6 +19,7 @@ pub struct CertificateNames {
 pub struct NameRules {
     rules: Vec<NameRule>,
     has_default: bool,
+    default_keeps_subject: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +36,7 @@ struct SubjectPattern(Regex);
 
 impl Default for NameRules {
     fn default() -> Self {
-        NameRules { rules: Vec::new(), has_default: true }
+        NameRules { rules: Vec::new(), has_default: true, default_keeps_subject: false }
     }
 }
 
@@ -59,17 +60,28 @@ impl FromStr for NameRules {
                 .ok_or("a $ in a replacement names no group of its pattern")?;
             rules.push(rule);
             text = match rest[usize::from(case.is_some())..].trim() {
-                "" => return Ok(NameRules { rules, has_default: false }),
+                "" => return Ok(NameRules { rules, has_default: false, ..NameRules::default() }),
                 rest => rest.strip_prefix(',').ok_or(FORM)?,
             };
         }
-        Ok(NameRules { rules, has_default: true })
+        Ok(NameRules { rules, ..NameRules::default() })
     }
 }
 
 impl NameRules {
+    /// The same rules, but `DEFAULT` gives the whole subject, as in KIP-371.
+    pub fn keeping_subjects(self) -> Self {
+        NameRules { default_keeps_subject: true, ..self }
+    }
+
+    /// Whether the list ends with `DEFAULT`.
+    pub fn has_default(&self) -> bool {
+        self.has_default
+    }
+
     /// The names of a certificate; none if it has neither a subject nor a common name.
     pub fn names(&self, subject: String, common_name: Option<&str>) -> Option<CertificateNames> {
+        let common_name = common_name.filter(|_| !self.default_keeps_subject);
         let default = Some(common_name.unwrap_or(&subject)).filter(|it| !it.is_empty())?;
         let mapped =
             self.rules.iter().find_map(|rule| rule.replace(&rule.pattern.groups(&subject)?));

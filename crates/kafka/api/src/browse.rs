@@ -18,6 +18,7 @@ use quorate_kafka_wire::{ErrorCode, RequestHeader};
 
 use crate::context::{Context, Session};
 use crate::errors::Close;
+use crate::listener::ListenerRules;
 use crate::offsets::{EARLIEST, LATEST};
 use crate::service::Service;
 use crate::{groups, metadata, offsets};
@@ -93,7 +94,8 @@ impl Browser {
         login: Option<VerifiedLogin>,
         certificate: Option<Arc<CertificateNames>>,
     ) -> Result<Self, BrowseError> {
-        let session = Session::new(service, Arc::default(), address);
+        let rules = ListenerRules { is_console: true, ..ListenerRules::default() };
+        let session = Session::new(service, Arc::new(rules), address);
         if let Some(names) = certificate {
             session.admission.show_certificate(names).await;
         } else if let Some(login) = login {

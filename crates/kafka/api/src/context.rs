@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_access::logins::Identity;
 use quorate_access::quotas::QuotaMeter;
-use quorate_access::users::{AccessDenial, AccessGrant, VerifiedLogin};
+use quorate_access::users::{AccessDenial, AccessGrant, UserSource, VerifiedLogin};
 use quorate_frontend::access::RedisLogin;
 use quorate_frontend::denials::log_denial;
 use quorate_frontend::load_samples;
@@ -45,7 +45,12 @@ const OBJECT_BYTES_MAX: usize = 1024;
 pub(crate) struct Session {
     pub(crate) service: Arc<Service>,
     pub(crate) listener: Arc<ListenerRules>,
+    /// The cluster's users, as the listener sees them.
+    pub(crate) users: Arc<dyn UserSource>,
+    /// The login of one of those users.
     pub(crate) admission: AccessGrant,
+    /// The name of a client that is none of those users: a JAAS user, or a certificate. It never becomes a `Principal`.
+    pub(crate) own_name: OnceLock<String>,
     pub(crate) throttle: ConnectionThrottle,
     /// Whether ApiVersions has named Kafka's own Java client.
     pub(crate) is_java: AtomicBool,
@@ -90,9 +95,13 @@ impl Session {
         listener: Arc<ListenerRules>,
         address: SocketAddr,
     ) -> Self {
+        let users =
+            if listener.demands_sasl { &service.sasl_users } else { &service.users }.clone();
         Session {
             listener,
-            admission: AccessGrant::new(Some(service.users.clone())),
+            admission: AccessGrant::new(Some(users.clone())),
+            users,
+            own_name: OnceLock::new(),
             throttle: ConnectionThrottle::default(),
             is_java: AtomicBool::new(false),
             surveyed: AtomicU64::new(0),
@@ -121,61 +130,52 @@ impl Session {
 
     pub(crate) fn set_login_by(&self, login: VerifiedLogin, identity: Option<Identity>) {
         self.admission.set_login_by(Some(login), identity);
+        self.forget_rights();
+    }
+
+    /// Has the next check find the rights again.
+    pub(crate) fn forget_rights(&self) {
         *self.rights.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    /// The name under which the client has its rights; none without a login.
+    pub(crate) fn user_name(&self) -> Option<String> {
+        let user = self.admission.login().as_ref().map(|it| it.user.clone());
+        user.or_else(|| self.own_name.get().cloned())
     }
 
     /// What the connection may do by the node's copy of the users. While they do not change, it takes no shared lock.
     pub(crate) fn rights(&self) -> Arc<Rights> {
         let mut known = self.rights.lock().unwrap_or_else(PoisonError::into_inner);
-        known.take_if(|(version, _)| *version != self.service.users.version());
+        known.take_if(|(version, _)| *version != self.users.version());
         let (_, rights) = known.get_or_insert_with(|| {
             let table = self.service.table.current();
-            // This check finds the user of a certificate.
-            let is_permitted = self.admission.is_permitted();
-            let login = self.admission.login().clone().filter(|_| is_permitted);
-            let mut rights = Rights::of(&table, login.as_ref(), self.address.ip());
-            if let (Rights::ByAcls(acls), Some(Identity::Certificate(names))) =
-                (&mut rights, &*self.admission.identity())
-            {
-                acls.add_principal(table.acls(), &names.subject);
-            }
-            // On a SASL listener, a Redis password is the connection's login, so a change of that password ends all access.
-            if self.listener.demands_sasl
-                && matches!(rights, Rights::GuardedByRedis)
-                && let Some(shown) = self.redis_login.get()
-                && !self.service.table.redis().admits(&table, shown, None)
-            {
-                rights = Rights::None;
-            }
-            (table.version(), Arc::new(rights))
+            (table.version(), Arc::new(self.find_rights(&table)))
         });
         rights.clone()
     }
 
     /// Whether the connection may use the API, by the node's copy of the users.
     pub(crate) fn is_permitted(&self) -> bool {
-        self.admission.is_permitted() && !self.owes_sasl_login()
-    }
-
-    /// An operator who declares a SASL listener relies on it, so it is not open while authentication is off.
-    fn owes_sasl_login(&self) -> bool {
-        self.listener.demands_sasl
-            && self.admission.login().is_none()
-            && (self.redis_login.get().is_none() || matches!(*self.rights(), Rights::None))
+        !self.admission.has_expired() && !matches!(*self.rights(), Rights::None)
     }
 
     /// Fails unless the connection may use the API now.
     pub(crate) async fn confirm(&self) -> Result<(), Close> {
-        match self.admission.confirm().await {
-            Ok(()) if self.owes_sasl_login() => return Err(Close::NoSaslLogin),
-            Ok(()) => self.was_admitted.store(true, Ordering::Relaxed),
-            Err(AccessDenial::NoLease) => return Err(Close::NoLease),
-            Err(AccessDenial::Revoked) if self.was_admitted.load(Ordering::Relaxed) => {
-                return Err(Close::Revoked);
-            }
-            Err(AccessDenial::Revoked) => return Err(Close::NoLogin),
+        if !self.admission.has_lease()
+            && self.admission.confirm().await == Err(AccessDenial::NoLease)
+        {
+            Err(Close::NoLease)
+        } else if self.is_permitted() {
+            self.was_admitted.store(true, Ordering::Relaxed);
+            Ok(())
+        } else if self.was_admitted.load(Ordering::Relaxed) {
+            Err(Close::Revoked)
+        } else if self.listener.demands_sasl {
+            Err(Close::NoSaslLogin)
+        } else {
+            Err(Close::NoLogin)
         }
-        Ok(())
     }
 
     /// Ends when the connection has lost an access that it had.
@@ -188,8 +188,6 @@ impl Session {
                 return;
             }
             change.await;
-            // An idle connection must not keep old ACLs in memory.
-            *self.rights.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
     }
 
@@ -203,8 +201,7 @@ impl Session {
 
     /// Logs a denial with the connection's user.
     pub(crate) fn log_denial(&self, action: &str, resource: &str) {
-        let user = self.admission.login().as_ref().map(|it| it.user.clone());
-        let user = user.or_else(|| self.redis_login.get().map(|it| it.user.clone()));
+        let user = self.user_name().or_else(|| self.redis_login.get().map(|it| it.user.clone()));
         log_denial("kafka", &user.unwrap_or_default(), action, resource);
     }
 
@@ -216,8 +213,7 @@ impl Session {
     /// Begins a line of the audit log.
     pub(crate) fn audit(&self, method: &'static str, object: &[&str]) -> Entry {
         Entry(self.service.config.audit.map(|log| {
-            let user = self.admission.login().as_ref().map(|it| it.user.clone());
-            let user = user.unwrap_or_default();
+            let user = self.user_name().unwrap_or_default();
             let cut = |part: &&str| part[..part.floor_char_boundary(OBJECT_BYTES_MAX)].to_owned();
             let object = object.iter().map(cut).collect();
             (log, Audited { method, user, object, outcome: None })
@@ -295,9 +291,8 @@ impl Context {
     #[inline]
     pub(crate) fn sample_load(&self, topic: &str, partition: i32) {
         if load_samples::is_due() {
-            let login = self.session.admission.login();
-            let user = login.as_ref().map_or("", |it| &it.user);
-            load_samples::record("kafka", user, topic.as_bytes(), partition);
+            let user = self.session.user_name().unwrap_or_default();
+            load_samples::record("kafka", &user, topic.as_bytes(), partition);
         }
     }
 

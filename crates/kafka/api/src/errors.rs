@@ -61,7 +61,7 @@ pub(crate) enum Close {
         "authentication is on, and the client has logged in neither by SASL nor by certificate"
     )]
     NoLogin,
-    #[error("the listener demands a login by SASL, which works after `quorate auth enable`")]
+    #[error("the listener demands a login by SASL")]
     NoSaslLogin,
     #[error("only the first listener is served below feature level 18; upgrade all members")]
     AdditionalListener,

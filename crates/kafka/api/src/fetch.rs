@@ -81,7 +81,7 @@ impl ConnectionFetches {
 
 pub(crate) async fn fetch(cx: &Context, mut request: FetchRequest) -> Result<FetchResponse, Close> {
     let service = &cx.session.service;
-    let user = cx.session.admission.login().as_ref().map(|it| it.user.clone());
+    let user = cx.session.user_name();
     let owner = SessionOwner { user, has_topic_ids: cx.version >= TOPIC_IDS_VERSION };
     let pool = &service.node.memory().subscriptions;
     let completed =

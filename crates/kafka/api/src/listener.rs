@@ -2,6 +2,8 @@
 
 use quorate_kafka_keyspace::CatalogBroker;
 
+use crate::access::jaas::JaasUsers;
+
 /// The rules of one listener. The default is the listener of a node that names none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ListenerRules {
@@ -13,6 +15,12 @@ pub(crate) struct ListenerRules {
     pub(crate) demands_sasl: bool,
     /// The SASL mechanisms that are allowed; empty for all.
     pub(crate) mechanisms: Vec<String>,
+    /// The users of its JAAS settings.
+    pub(crate) users: JaasUsers,
+    /// Whether the operator has given rules for the names of certificates.
+    pub(crate) has_name_rules: bool,
+    /// Whether the client is the console. The super users are names on the Kafka port, and do not count there.
+    pub(crate) is_console: bool,
 }
 
 impl ListenerRules {

@@ -19,6 +19,7 @@ use quorate_kv::store::AuthTable;
 use quorate_plugin::{KeyspacePlugin, NodeParts, PluginHost, PluginNeeds, RedisAccess};
 use quorate_root::levels;
 
+use crate::access::authorizer;
 use crate::access::grants::KafkaGrants;
 use crate::admin::{KafkaAdmin, KafkaView, TransactionMetrics};
 use crate::audit::Audited;
@@ -28,12 +29,15 @@ use crate::{Config, Service, Syncing, UserTable};
 pub use flags::{KafkaConfig, KafkaFlagError, KafkaFlags, KafkaKeyspaceConfig};
 pub use listeners::ClientPorts;
 pub(crate) use listeners::ListenerConfig;
+pub(crate) use listeners::names::JAAS_FILE;
+pub use listeners::stores::StoreReaders;
 use ports::BoundListener;
 
 /// The plug-in for topics, their coordinators and change feeds.
 pub struct KafkaPlugin {
     config: KafkaKeyspaceConfig,
     listeners: Vec<BoundListener>,
+    stores: StoreReaders,
 }
 
 struct NodeUserTable {
@@ -44,8 +48,8 @@ struct NodeUserTable {
 
 impl KafkaPlugin {
     /// A plug-in that has no ports yet.
-    pub fn new(config: KafkaKeyspaceConfig) -> Self {
-        KafkaPlugin { config, listeners: Vec::new() }
+    pub fn new(config: KafkaKeyspaceConfig, stores: StoreReaders) -> Self {
+        KafkaPlugin { config, listeners: Vec::new(), stores }
     }
 
     /// The settings for the cluster that the node was started with.
@@ -67,6 +71,14 @@ impl KafkaPlugin {
             vitals: node.member.vitals.clone(),
             keep_alive: node.keep_alive_interval.map(|interval| KeepAlive { interval, timeout }),
             audit: node.audit.then_some(log),
+            authorizer: api.authorizer.clone(),
+            jaas_names: api
+                .listeners
+                .iter()
+                .flat_map(|it| &it.rules.users.0)
+                .map(|it| it.name.clone())
+                .collect(),
+            is_waiting: api.is_waiting,
         };
         let table = Arc::new(NodeUserTable {
             cache: node.users.clone(),
@@ -95,7 +107,7 @@ impl KeyspacePlugin for KafkaPlugin {
         let listeners = self.config.api.iter().flat_map(|api| &api.listeners);
         let all = Vec::from_iter(listeners.clone().flat_map(|it| &it.listen).map(|at| at.address));
         for listener in listeners {
-            self.listeners.push(BoundListener::bind(listener, &all, sockets)?);
+            self.listeners.push(BoundListener::bind(listener, &all, sockets, self.stores)?);
         }
         Ok(())
     }
@@ -113,6 +125,8 @@ impl KeyspacePlugin for KafkaPlugin {
     fn start(&mut self, node: &PluginHost, parts: &mut NodeParts) {
         KafkaClient::new(&node.client).limit_partitions(node.client.memory().bytes());
         verdicts::start(&node.client);
+        let own = self.config.api.as_ref().and_then(|api| api.authorizer.clone());
+        node.client.spawn("Kafka authorizer", authorizer::keep_published(node.client.local(), own));
         progress::serve(&node.client, &mut parts.peer_services);
         let broker = self.config.api.as_ref().map(|api| BrokerSettings {
             host: api.listeners[0].advertised.host.clone(),

@@ -1,10 +1,11 @@
 //! What all connections of a node share.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use quorate_access::quotas::NodeQuotas;
 use quorate_access::users::UserSource;
+use quorate_access::{NodeUsers, scram};
 use quorate_core::NodeId;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::memory::MemoryPool;
@@ -12,10 +13,14 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::request_stats::RequestStats;
 use quorate_frontend::vitals::Vitals;
 use quorate_kafka_keyspace::KafkaClient;
+use quorate_kafka_keyspace::acl::GuardedResources;
+use quorate_kv::auth::authorizer::Authorizer;
+use quorate_kv::store::AuthTable;
 use quorate_tls::LogThrottle;
 use tokio::sync::Semaphore;
 
 use crate::access::UserTable;
+use crate::access::listener_users::ListenerUsers;
 use crate::admin::FetchMetrics;
 use crate::audit::AuditLog;
 use crate::backpressure::Backpressure;
@@ -44,6 +49,12 @@ pub struct Config {
     pub keep_alive: Option<KeepAlive>,
     /// Where changes are logged, if they are.
     pub audit: Option<AuditLog>,
+    /// The authorizer of this node's settings.
+    pub authorizer: Option<Authorizer>,
+    /// The names of the JAAS users of all listeners.
+    pub jaas_names: Vec<String>,
+    /// Whether the cluster still treats ACLs as its earlier release did. See `quorate_settings`.
+    pub is_waiting: bool,
 }
 
 /// The Kafka API of one node.
@@ -51,6 +62,12 @@ pub struct Service {
     pub(crate) node: NodeClient,
     pub(crate) topics: KafkaClient,
     pub(crate) users: Arc<dyn UserSource>,
+    /// The same users, for the listeners that demand SASL.
+    pub(crate) sasl_users: Arc<dyn UserSource>,
+    /// The secret for SCRAM's decoys while the cluster has no key.
+    pub(crate) decoy_key: Option<Vec<u8>>,
+    /// With the version of the users that they were made from.
+    pub(crate) guarded_resources: Mutex<(u64, GuardedResources)>,
     pub(crate) table: Arc<dyn UserTable>,
     pub(crate) quotas: Arc<NodeQuotas>,
     pub(crate) config: Config,
@@ -68,7 +85,7 @@ impl Service {
     /// Serves the topics of a node to the clients that `users` permits, as far as the ACLs in `table` allow.
     pub fn new(
         node: NodeClient,
-        users: Arc<dyn UserSource>,
+        users: Arc<NodeUsers>,
         table: Arc<dyn UserTable>,
         config: Config,
     ) -> Self {
@@ -79,7 +96,13 @@ impl Service {
             topics: KafkaClient::new(&node),
             quotas: node.state(),
             node,
-            users,
+            users: Arc::new(ListenerUsers {
+                users: users.clone(),
+                is_strict: config.authorizer.is_some(),
+            }),
+            sasl_users: Arc::new(ListenerUsers { users, is_strict: true }),
+            decoy_key: scram::random().map(Vec::from),
+            guarded_resources: Mutex::default(),
             table,
             permits: Arc::new(Semaphore::new(config.connections_max)),
             config,
@@ -96,6 +119,11 @@ impl Service {
     /// The counters for metrics.
     pub fn stats(&self) -> &Arc<RequestStats> {
         &self.stats
+    }
+
+    /// The authorizer in force on this node.
+    pub(crate) fn authorizer(&self, table: &AuthTable) -> Option<Authorizer> {
+        table.authorizer(self.config.authorizer.as_ref())
     }
 
     /// Logs why a connection was closed, unless that was said lately. The protocol cannot tell the client.

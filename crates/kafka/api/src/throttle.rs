@@ -78,8 +78,7 @@ impl Context {
     }
 
     fn meter_for(&self, topic_kind: Option<QuotaKind>) -> Arc<QuotaMeter> {
-        let user =
-            self.session.admission.login().as_ref().map_or(ANONYMOUS, |it| &it.user).to_owned();
+        let user = self.session.user_name().unwrap_or_else(|| ANONYMOUS.into());
         let client = QuotaClient { user, id: self.client_id.clone(), topic_kind };
         let mut last = self.session.throttle.meter();
         last.take_if(|meter| *meter.client() != client);

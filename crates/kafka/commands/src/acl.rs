@@ -214,10 +214,13 @@ async fn add(brokers: &mut Brokers, wanted: Vec<DeleteAclsFilter>) -> Result<Vec
             printable(&acl.name)
         )));
     }
+    // A broker remarks on an ACL that it does not enforce. Earlier versions do not.
+    let mut has_remark = false;
     for result in brokers.any(3, &request).await?.results {
+        has_remark |= result.error_message.as_ref().is_some_and(|it| !it.is_empty());
         check_message(result.error_code, result.error_message, "ACLs")?;
     }
-    if brokers.is_authentication_off().await {
+    if has_remark || brokers.is_authentication_off().await {
         complain(
             "the ACLs are stored, but have no effect yet: authentication is off, so every client may do everything. \
              Run `quorate user add root && quorate auth enable`.",

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use quorate_duties::LocalNode;
 use quorate_kafka_catalog::{FeedDirectory, FeedEntry};
 use quorate_kafka_keyspace::KafkaClient;
-use quorate_kafka_keyspace::acl::ClientAcls;
+use quorate_kafka_keyspace::acl::{ClientAcls, GuardedResources};
 use quorate_kv::auth::acl::{Operation, ResourceType};
+use quorate_kv::auth::quota::ANONYMOUS;
 use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::store::AuthTable;
 
@@ -57,7 +58,8 @@ pub(crate) fn may(
     operation: Operation,
     resource: (ResourceType, &str),
 ) -> bool {
-    is_allowed(users, (node.user(), node.certificate_subject()), operation, resource)
+    let user = node.user().filter(|_| users.is_enabled());
+    is_allowed(users, (user, node.certificate_subject()), operation, resource)
 }
 
 /// Whether a user's feed may write its topic. A running feed has no certificate.
@@ -71,14 +73,32 @@ fn is_allowed(
     operation: Operation,
     (kind, name): (ResourceType, &str),
 ) -> bool {
-    !users.is_enabled()
-        || user.filter(|it| users.is_valid(it)).is_some_and(|user| {
+    let authorizer = users.authorizer(None);
+    let mut acls = match user {
+        _ if !users.is_enabled() && authorizer.is_none() => return true,
+        Some(user) if users.has_role(user, ROOT) => return true,
+        Some(user) if users.is_valid(user) => {
             let mut acls = ClientAcls::new(users.acls(), &user.user, None);
             if let Some(subject) = subject {
                 acls.add_principal(users.acls(), subject);
             }
-            users.has_role(user, ROOT) || acls.operations(kind, name).has(operation)
-        })
+            acls
+        }
+        None if !users.is_enabled() => {
+            // Other super users are names on the Kafka port, and say nothing about the cluster's users.
+            if authorizer.as_ref().is_some_and(|it| it.is_super_user(ANONYMOUS)) {
+                return true;
+            }
+            ClientAcls::anonymous(users.acls(), None)
+        }
+        _ => return false,
+    };
+    if authorizer.is_some_and(|it| it.allows_without_acl)
+        && !acls.operations(kind, name).has(operation)
+    {
+        acls.permit_all_but(GuardedResources::of(users.acls()));
+    }
+    acls.operations(kind, name).has(operation)
 }
 
 /// No password is checked, so a new one changes nothing.

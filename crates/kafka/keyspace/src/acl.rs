@@ -1,6 +1,7 @@
 //! What Kafka's ACLs permit. Root [stores](quorate_kv::auth::acl) them with the users.
 //!
 //! An operation is permitted if an ACL allows it and none denies it. An ACL counts if its principal, host and resource all match.
+//! A client without a login is `User:ANONYMOUS`. Of the ACLs for `User:*`, only the denials count for it.
 
 use std::net::IpAddr;
 use std::ops::Bound;
@@ -8,8 +9,10 @@ use std::sync::Arc;
 
 use quorate_core::SortedMap;
 use quorate_kv::auth::acl::{
-    Acl, Acls, AclsByName, Effect, Operation, Pattern, PrincipalAcls, ResourceType, WILDCARD,
+    Acl, Acls, AclsByName, Effect, Operation, Pattern, PrincipalAcls, ResourceType, USER_PREFIX,
+    WILDCARD,
 };
+use quorate_kv::auth::quota::ANONYMOUS;
 
 /// A set of operations: one bit for each, at its number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,6 +23,33 @@ pub struct Operations(pub i32);
 pub struct ClientAcls {
     rules: Vec<Arc<PrincipalAcls>>,
     address: Option<IpAddr>,
+    is_anonymous: bool,
+    /// If present, the client may do everything with all other resources.
+    guarded: Option<GuardedResources>,
+}
+
+/// The resources that some ACL is about, whatever its principal. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct GuardedResources(Arc<PrincipalAcls>);
+
+impl GuardedResources {
+    /// Reads all ACLs.
+    pub fn of(acls: &Acls) -> Self {
+        let mut names = PrincipalAcls::new();
+        for acl in acls.iter() {
+            let by_name = names.entry((acl.resource_type, acl.pattern)).or_default();
+            by_name.entry(acl.name.clone()).or_default();
+        }
+        GuardedResources(Arc::new(names))
+    }
+
+    /// Whether an ACL is about a resource.
+    pub fn has(&self, resource_type: ResourceType, name: &str) -> bool {
+        let names = |pattern: Pattern| self.0.get(&(resource_type as i32, pattern as i32));
+        names(Pattern::Literal).is_some_and(|it| it.contains_key(name) || it.contains_key(WILDCARD))
+            || names(Pattern::Prefixed)
+                .is_some_and(|it| with_prefixes_of(it, name).next().is_some())
+    }
 }
 
 impl Operations {
@@ -35,7 +65,25 @@ impl Operations {
 impl ClientAcls {
     /// The ACLs for a user at an address. Without an address, they allow only what the user may do from everywhere.
     pub fn new(acls: &Acls, user: &str, address: Option<IpAddr>) -> Self {
-        ClientAcls { rules: acls.of_user(user).cloned().collect(), address }
+        let rules = acls.of_user(user).cloned().collect();
+        ClientAcls { rules, address, is_anonymous: false, guarded: None }
+    }
+
+    /// The ACLs for a client without a login.
+    pub fn anonymous(acls: &Acls, address: Option<IpAddr>) -> Self {
+        ClientAcls { is_anonymous: true, ..ClientAcls::new(acls, ANONYMOUS, address) }
+    }
+
+    /// Also permits everything with the resources that no ACL is about.
+    pub fn permit_all_but(&mut self, guarded: GuardedResources) {
+        self.guarded = Some(guarded);
+    }
+
+    /// Whether any ACL allows the client something.
+    pub fn has_allowance(&self) -> bool {
+        let by_name = self.rules.iter().flat_map(|rules| rules.values());
+        let mut all = by_name.flat_map(SortedMap::values).flatten();
+        all.any(|acl| acl.effect() == Effect::Allow && self.counts(acl))
     }
 
     /// Also counts the ACLs of another name of the client, such as the subject of its certificate.
@@ -49,6 +97,9 @@ impl ClientAcls {
 
     /// The operations that the client may do with a resource.
     pub fn operations(&self, resource_type: ResourceType, name: &str) -> Operations {
+        if self.guarded.as_ref().is_some_and(|it| !it.has(resource_type, name)) {
+            return Operations::ALL;
+        }
         let (mut allowed, mut denied) = (0, 0);
         for acl in self.matching(resource_type, name) {
             match acl.effect() {
@@ -91,7 +142,15 @@ impl ClientAcls {
         let prefixed = self.by_name(resource_type, Pattern::Prefixed);
         let matching =
             literal.chain(prefixed.flat_map(move |it| with_prefixes_of(it, name))).flatten();
-        matching.filter(move |acl| acl.is_for(self.address))
+        matching.filter(move |acl| self.counts(acl))
+    }
+
+    fn counts(&self, acl: &Acl) -> bool {
+        let needs_login = || {
+            acl.effect() == Effect::Allow
+                && acl.principal.strip_prefix(USER_PREFIX) == Some(WILDCARD)
+        };
+        acl.is_for(self.address) && !(self.is_anonymous && needs_login())
     }
 
     fn by_name(&self, of: ResourceType, pattern: Pattern) -> impl Iterator<Item = &AclsByName> {

@@ -16,7 +16,7 @@ use quorate_runtime::handle::Question;
 use quorate_runtime::tasks;
 use tokio::sync::mpsc::channel;
 
-/// With this file in its data directory, a node gives a backup to a password that no majority has confirmed.
+/// With this file in its data directory, a node gives a backup to a client whose right to it cannot be confirmed.
 const CONSENT_FILE: &str = "allow-backup";
 /// How long that file counts after it was touched, so that a forgotten file opens nothing.
 const CONSENT_FOR: Duration = Duration::from_secs(3600);
@@ -34,6 +34,18 @@ impl BackupAdmission {
     /// A node that is cut off cannot tell a lost majority from one that has revoked the password. So its operator has to say.
     async fn admit(&self, order: &Order) -> Result<(), String> {
         let users = self.node.history(None).await.map_err(|error| error.to_string())?.auth;
+        let has_topics = order.scope != BackupScope::Etcd;
+        if has_topics
+            && users.restricts_anonymous()
+            && !users.redis().is_guarded
+            && !self.has_consent()
+        {
+            log_denial("admin", "", "Save", "a backup of topics without a login");
+            return Err(format!(
+                "an authorizer guards the topics, so a backup needs a login; run `quorate auth enable`, or run \
+                 `touch {CONSENT_FILE}` in this node's data directory and try again within an hour"
+            ));
+        }
         let needs_login =
             users.is_enabled() || (users.redis().is_guarded && order.scope != BackupScope::Etcd);
         let may_trust_users = !needs_login || self.has_consent() || self.catches_up().await;

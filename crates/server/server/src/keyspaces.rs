@@ -6,7 +6,9 @@ use std::ffi::OsString;
 use clap::{Arg, Args};
 use quorate_api_consul::plugin::{RegistryConfig, RegistryFlags, RegistryPlugin};
 use quorate_api_etcd::plugin::{EtcdFlags, EtcdKeyspaceConfig, EtcdPlugin};
-use quorate_api_kafka::plugin::{ClientPorts, KafkaFlags, KafkaKeyspaceConfig, KafkaPlugin};
+use quorate_api_kafka::plugin::{
+    ClientPorts, KafkaFlags, KafkaKeyspaceConfig, KafkaPlugin, StoreReaders,
+};
 use quorate_api_redis::plugin::{RedisFlags, RedisKeyspaceConfig, RedisPlugin, Standalone};
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_frontend::socket_file::SocketFile;
@@ -126,7 +128,13 @@ impl Keyspaces {
         Ok(Keyspaces {
             redis: RedisPlugin::new(configs.redis, standalone),
             etcd: EtcdPlugin::new(configs.etcd)?,
-            kafka: KafkaPlugin::new(configs.kafka),
+            kafka: KafkaPlugin::new(
+                configs.kafka,
+                StoreReaders {
+                    pair: quorate_keystore::pair,
+                    authorities: quorate_keystore::authorities,
+                },
+            ),
             registry: RegistryPlugin::new(configs.registry),
         })
     }

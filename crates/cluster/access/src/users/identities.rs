@@ -101,9 +101,10 @@ impl AccessGrant {
     }
 }
 
-/// The login of an identity, if authentication is enabled and its user may use the API.
+/// The login of an identity, if logins are checked and its user may use the API.
 fn login_of(users: &dyn UserSource, identity: &Identity) -> Option<VerifiedLogin> {
-    let table = users.auth_cache()?.table().filter(|it| it.is_enabled())?;
+    let table =
+        users.auth_cache()?.table().filter(|it| it.is_enabled() || users.always_checks_logins())?;
     // No new password outdates this revision.
     let login = VerifiedLogin {
         user: identity.principal(&table)?.user,

@@ -36,7 +36,8 @@ pub(super) async fn of(
     let openings = endpoints.security.openings(&endpoints.node, true).await.unwrap_or_default();
     let archive = archive::state(&endpoints.node, is_root).await.unwrap_or_default();
     let now = Instant::now();
-    let hidden = if is_root { Vec::new() } else { private_names::of(endpoints) };
+    let hidden =
+        if private_names::may_see(node).await { Vec::new() } else { private_names::of(endpoints) };
     let events = lock(&console.observer).events(events_after, &hidden, now);
     let requests_per_second = lock(&console.history).newest_rate();
     Ok(json!({

@@ -24,6 +24,11 @@ const BATCH_MAX: usize = 512;
 /// About what an ACL in a response takes of memory beside its texts.
 const ACL_BYTES: usize = 256;
 
+/// The client id of Quorate's commands. They tell their user if ACLs are not enforced.
+const OWN_CLIENT_ID: &str = "quorate";
+const NOT_ENFORCED: &str = "ACLs are not enforced, so every client may do everything. Start the nodes with authorizer.class.name, \
+    or run `quorate auth enable`. `quorate acl add` stores ACLs for later";
+
 /// Kafka's numbers for any value of a field, and for all patterns that match a name.
 const ANY: i8 = 1;
 const MATCH: i8 = 2;
@@ -74,8 +79,16 @@ pub(crate) async fn describe(
 
 pub(crate) async fn create(cx: &Context, request: CreateAclsRequest) -> CreateAclsResponse {
     let permission = Change::Create.check(cx);
+    let service = &cx.session.service;
+    let enforces = |table: &AuthTable| table.is_enabled() || service.authorizer(table).is_some();
+    // This node's copy may lack another member's authorizer.
+    let is_enforced =
+        enforces(&service.table.current()) || cx.newest_users().await.is_ok_and(|it| enforces(&it));
     let checked = |acl: Acl| {
         permission.clone()?;
+        if !is_enforced && !may_prepare(cx, &acl) {
+            return Err(Refused::new(ErrorCode::SECURITY_DISABLED, NOT_ENFORCED));
+        }
         acl.fault().map_or(Ok(acl), |why| Err(Refused::new(ErrorCode::INVALID_REQUEST, why)))
     };
     let acls: Vec<_> = request.creations.into_iter().map(acl_of).map(checked).collect();
@@ -83,9 +96,23 @@ pub(crate) async fn create(cx: &Context, request: CreateAclsRequest) -> CreateAc
     let results = acls.iter().map(|acl| {
         let refused = acl.as_ref().map_or_else(Some, |acl| failures.get(acl));
         let (error_code, error_message) = cx.report(refused.cloned());
-        AclCreationResult { error_code, error_message }
+        let remark = (!is_enforced && refused.is_none()).then(|| NOT_ENFORCED.into());
+        AclCreationResult { error_code, error_message: error_message.or(remark) }
     });
     CreateAclsResponse { results: results.collect(), ..Default::default() }
+}
+
+/// Whether a client may store an ACL that is not enforced yet.
+///
+/// A client with a certificate or a Redis password belongs to a cluster that is being prepared for logins. It may store an
+/// allowance, which is true already. A denial would be false.
+fn may_prepare(cx: &Context, acl: &Acl) -> bool {
+    let session = &cx.session;
+    let has_certificate = session.admission.identity().is_some();
+    let is_known = has_certificate || session.redis_login.get().is_some();
+    cx.config().is_waiting
+        || cx.client_id == OWN_CLIENT_ID
+        || (is_known && acl.effect() == Effect::Allow)
 }
 
 pub(crate) async fn delete(

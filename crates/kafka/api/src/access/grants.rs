@@ -8,11 +8,13 @@ use quorate_admin::users::{
 };
 use quorate_admin::wire::{CheckUserRequest, CheckUserResponse, DescribeUserResponse, Grant};
 use quorate_kafka_catalog::is_topic_name;
-use quorate_kafka_keyspace::acl::ClientAcls;
+use quorate_kafka_keyspace::acl::{ClientAcls, GuardedResources};
+use quorate_kv::auth::ROOT;
 use quorate_kv::auth::acl::{
     Acl, CLUSTER_NAME, Effect, Operation, Pattern, ResourceType, USER_PREFIX, WILDCARD,
 };
 use quorate_kv::auth::grants::LoginKind;
+use quorate_kv::auth::quota::ANONYMOUS;
 
 const TOPIC: &str = "topic";
 const GROUP: &str = "group";
@@ -142,9 +144,13 @@ impl GrantLanguage for KafkaGrants {
         let address = address
             .map_err(|_| CommandError::Invalid("the client's host must be an IP address".into()))?;
         let (mut is_allowed, mut grants) = (false, Vec::new());
+        let is_anonymous = user.name == ANONYMOUS && !user.table.has_user(ANONYMOUS);
         // Each certificate is a login of its own, with the ACLs of the user and of its subject.
         for subject in std::iter::once(None).chain(subjects(user).into_iter().map(Some)) {
-            let mut acls = ClientAcls::new(user.table.acls(), user.name, address);
+            let mut acls = match is_anonymous {
+                true => ClientAcls::anonymous(user.table.acls(), address),
+                false => ClientAcls::new(user.table.acls(), user.name, address),
+            };
             if let Some(subject) = subject {
                 acls.add_principal(user.table.acls(), subject);
             }
@@ -156,7 +162,26 @@ impl GrantLanguage for KafkaGrants {
                 }
             }
         }
-        Ok(user.general_verdict().unwrap_or_else(|| verdict(is_allowed, grants)))
+        let by_acls = verdict(is_allowed, grants);
+        let allowed = |reason: &str| CheckUserResponse {
+            is_allowed: true,
+            reason: reason.into(),
+            grants: Vec::new(),
+        };
+        let is_enabled = user.table.is_enabled();
+        Ok(match user.table.authorizer(None).filter(|_| !user.has_role(ROOT)) {
+            Some(it) if it.is_super_user(user.name) => allowed("super.users names it"),
+            Some(it)
+                if it.allows_without_acl
+                    && !(is_anonymous && is_enabled)
+                    && !GuardedResources::of(user.table.acls()).has(resource_type, name) =>
+            {
+                allowed("no ACL is about it, and allow.everyone.if.no.acl.found is true")
+            }
+            Some(_) => by_acls,
+            None if is_anonymous && is_enabled => by_acls,
+            None => user.general_verdict().unwrap_or(by_acls),
+        })
     }
 }
 

@@ -1,26 +1,28 @@
-//! Logins and permissions. `quorate_kafka_keyspace::acl` has the rules of ACLs.
+//! Logins and permissions. `rights.rs` says who a client is, and `quorate_kafka_keyspace::acl` has the rules of ACLs.
 //!
 //! Each handler checks the topics and groups of its request before it looks them up, so a refusal never tells what exists.
 //! Checks use the node's copy of the users. Changes of ACLs and verifiers are checked again when root applies them.
 
 pub(crate) mod acls;
+pub(crate) mod authorizer;
 pub(crate) mod credentials;
 pub(crate) mod grants;
+pub(crate) mod jaas;
+pub(crate) mod listener_users;
 pub(crate) mod quotas;
 mod redis_guard;
+mod rights;
 pub(crate) mod sasl;
 mod scram;
 #[cfg(test)]
 mod tests;
 
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use quorate_access::users::VerifiedLogin;
 use quorate_duties::LocalNode;
 use quorate_kafka_keyspace::TopicError;
-use quorate_kafka_keyspace::acl::{ClientAcls, Operations};
 use quorate_kafka_wire::ErrorCode;
 pub(crate) use quorate_kv::auth::acl::Operation;
 use quorate_kv::auth::acl::{AccessChange, AccessCommand, CLUSTER_NAME, ResourceType};
@@ -30,9 +32,11 @@ use quorate_kv::request::{Command, Response};
 use quorate_kv::store::AuthTable;
 use quorate_plugin::RedisAccess;
 use quorate_root::error::Error;
+use quorate_root::levels;
 
 use crate::context::Context;
 use crate::errors::Refused;
+pub(crate) use rights::Rights;
 
 /// The requests that change ACLs and verifiers have no timeout of their own.
 const TIMEOUT_MS: i32 = 30_000;
@@ -64,47 +68,13 @@ pub(crate) enum Resource<'a> {
     TransactionalId(&'a str),
 }
 
-/// What one connection may do, as of one version of the users.
-#[derive(Debug)]
-pub(crate) enum Rights {
-    /// Authentication is off, or the user has the role root.
-    All,
-    /// Authentication is off, but some operations need a Redis password. See `redis_guard.rs`.
-    GuardedByRedis,
-    ByAcls(ClientAcls),
-    None,
-}
-
-impl Rights {
-    pub(crate) fn of(table: &AuthTable, login: Option<&VerifiedLogin>, address: IpAddr) -> Self {
-        match login.map(principal).filter(|it| table.is_valid(it)) {
-            _ if !table.is_enabled() && table.redis().is_guarded => Rights::GuardedByRedis,
-            _ if !table.is_enabled() => Rights::All,
-            Some(it) if table.has_role(&it, ROOT) => Rights::All,
-            Some(it) => Rights::ByAcls(ClientAcls::new(table.acls(), &it.user, Some(address))),
-            None => Rights::None,
-        }
-    }
-
-    fn operations(&self, resource: Resource<'_>) -> Operations {
-        match (self, resource) {
-            (Rights::All | Rights::GuardedByRedis, _) => Operations::ALL,
-            (Rights::None, _) => Operations::default(),
-            (Rights::ByAcls(acls), resource) => {
-                let (resource_type, name) = resource.type_and_name();
-                acls.operations(resource_type, name)
-            }
-        }
-    }
-}
-
 impl Context {
     /// Whether the connection may do an operation now.
     pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        match &*self.session.rights() {
-            Rights::GuardedByRedis => self.passes_redis_guard(operation, resource),
-            rights => rights.operations(resource).has(operation),
-        }
+        let rights = self.session.rights();
+        rights.operations(resource).has(operation)
+            && (!matches!(*rights, Rights::GuardedByRedis(_))
+                || self.passes_redis_guard(operation, resource))
     }
 
     /// The same, with Kafka's error for a refusal.
@@ -134,11 +104,9 @@ impl Context {
 
     /// Fails unless the connection may have a producer id.
     pub(crate) fn check_producer(&self, transactional_id: Option<&str>) -> Result<(), ErrorCode> {
-        match (transactional_id, &*self.session.rights()) {
+        match (transactional_id, self.session.rights().acls()) {
             (Some(id), _) => self.check(Operation::Write, Resource::TransactionalId(id)),
-            (None, Rights::ByAcls(it)) if it.permit_any(ResourceType::Topic, Operation::Write) => {
-                Ok(())
-            }
+            (None, Some(it)) if it.permit_any(ResourceType::Topic, Operation::Write) => Ok(()),
             (None, _) => self.check(Operation::IdempotentWrite, Resource::Cluster),
         }
     }
@@ -167,8 +135,10 @@ impl Context {
     /// Has root make a change, and returns the revision of the users after it.
     async fn change_users(&self, node: &LocalNode, change: AccessChange) -> Result<u64, Refused> {
         let command = AccessCommand { host: self.address.ip().to_string(), change: Some(change) };
-        let command = Command::Auth(AuthCommand::Access(Box::new(command)));
-        let answer = node.command(command).await;
+        let answer = match self.proposer(node, &command).await? {
+            Some(node) => node.command(Command::Auth(AuthCommand::Access(Box::new(command)))).await,
+            None => Err(Error::Store(StoreError::PermissionDenied)),
+        };
         if matches!(answer, Err(Error::Store(StoreError::PermissionDenied))) {
             self.deny(Operation::Alter, Resource::Cluster);
         }
@@ -176,6 +146,26 @@ impl Context {
             (_, Response::Auth(response)) => Ok(response.auth_revision),
             (_, other) => unreachable!("the node answered a change of users with {other:?}"),
         }
+    }
+
+    /// The node as it proposes a change; none if the client may not make that change.
+    ///
+    /// Root's store judges only the cluster's users, by their ACLs, after `auth enable`. This node judges in all other cases.
+    async fn proposer(
+        &self,
+        of_user: &LocalNode,
+        command: &AccessCommand,
+    ) -> Result<Option<LocalNode>, Refused> {
+        let table = self.session.service.table.current();
+        let has_authorizer = self.session.service.authorizer(&table).is_some();
+        if !has_authorizer && (!table.is_enabled() || of_user.user().is_some()) {
+            return Ok(Some(of_user.clone()));
+        }
+        let table = self.newest_users().await?;
+        let (operation, needs_root) = table.needs_of(command, levels::LEVEL);
+        let has_role = !needs_root || of_user.user().is_some_and(|it| table.has_role(it, ROOT));
+        Ok((has_role && self.may(operation, Resource::Cluster))
+            .then(|| authorizer::as_root(of_user)))
     }
 
     /// Waits until every node goes by the changes so far. That includes those of an earlier attempt that timed out.

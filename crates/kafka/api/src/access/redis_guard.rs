@@ -4,23 +4,30 @@
 use quorate_frontend::access::{RedisLogin, RedisNeed};
 use quorate_kafka_catalog::FeedDirectory;
 
-use super::{Operation, Resource, Rights};
+use super::{Operation, Resource};
 use crate::context::{Context, Session};
 
 impl Session {
     /// Whether a Redis password is set, and authentication is off.
     pub(crate) fn is_guarded_by_redis(&self) -> bool {
-        matches!(*self.rights(), Rights::GuardedByRedis)
+        let table = self.service.table.current();
+        !table.is_enabled() && table.redis().is_guarded
     }
 
-    /// Takes a Redis user's password, and returns whether the connection may go on. The password is checked again at each use.
+    /// Takes a Redis user's password, and returns whether the connection may go on without another login. The password is
+    /// checked again at each use.
     pub(super) async fn show_redis_password(&self, user: &str, password: &str) -> bool {
         let (table, login) = (
             self.service.table.current(),
             RedisLogin { user: user.into(), password: password.into() },
         );
         if self.service.table.redis().admits(&table, &login, None) {
-            return self.redis_login.set(login).is_ok();
+            // An authorizer knows no Redis users.
+            let needs_user = self.service.authorizer(&table).is_some()
+                && (self.listener.demands_sasl || table.has_user(user));
+            return self.redis_login.set(login).is_ok() && !needs_user;
+        } else if self.users.always_checks_logins() {
+            return false;
         }
         if !table.has_user(user) || table.redis().users.contains_key(user) {
             self.admission.delay_refusal(user.as_bytes(), password.as_bytes()).await;

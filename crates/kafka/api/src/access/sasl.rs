@@ -57,7 +57,13 @@ enum Expected {
     Password,
     ScramName(Mechanism),
     /// With the login that the proof would give.
-    ScramProof(Box<Challenge>, VerifiedLogin),
+    ScramProof(Box<Challenge>, Claim),
+}
+
+/// The user that a client claims to be.
+enum Claim {
+    OfCluster(VerifiedLogin),
+    OfListener(String),
 }
 
 pub(crate) async fn handshake(
@@ -69,7 +75,7 @@ pub(crate) async fn handshake(
     if let Err(close @ Close::NoLease) = session.confirm().await {
         return Err(close);
     }
-    let is_needless = session.service.users.permits(None)
+    let is_needless = session.users.permits(None)
         && !(request.mechanism == PLAIN && session.is_guarded_by_redis());
     let mut state = session.login_state();
     let is_renewal = matches!(state.step, Step::Done) && session.admission.expiry().is_some();
@@ -147,7 +153,11 @@ async fn take_token(session: &Session, token: &[u8]) -> Result<Result<String, Re
         Step::Token(Expected::ScramName(mechanism)) => {
             (challenge(session, mechanism, token).await?, "Authentication failed: no SCRAM message")
         }
-        Step::Token(Expected::ScramProof(challenge, login)) => {
+        Step::Token(Expected::ScramProof(challenge, Claim::OfListener(name))) => (
+            conclude_for_jaas(session, &name, token, challenge.finish(token)).await?,
+            WRONG_FOR_SCRAM,
+        ),
+        Step::Token(Expected::ScramProof(challenge, Claim::OfCluster(login))) => {
             (check_proof(session, &challenge, login, token).await?, WRONG_FOR_SCRAM)
         }
         other => {
@@ -161,6 +171,10 @@ async fn take_token(session: &Session, token: &[u8]) -> Result<Result<String, Re
 
 async fn check_password(session: &Session, token: &[u8]) -> Result<Option<String>, Close> {
     let Some((user, password)) = credentials(token) else { return Ok(None) };
+    if session.listener.users.own_plain() {
+        let answer = session.listener.users.admit(user, password).then(String::new);
+        return conclude_for_jaas(session, user, password.as_bytes(), answer).await;
+    }
     let by_token = session.admission.check_token(user, password).await;
     if let Some((login, identity)) = by_token.map_err(|_| Close::LoginUnchecked)? {
         let entry = session.audit("SaslAuthenticate", &[&login.user]);
@@ -168,15 +182,17 @@ async fn check_password(session: &Session, token: &[u8]) -> Result<Option<String
     }
     let entry = session.audit("SaslAuthenticate", &[user]);
     if session.is_guarded_by_redis() {
-        if !session.show_redis_password(user, password).await {
+        if session.show_redis_password(user, password).await {
+            entry.finish(ErrorCode::NONE);
+            session.forget_rights();
+            session.login_state().step = Step::Done;
+            return Ok(Some(String::new()));
+        } else if !session.users.always_checks_logins() {
             return conclude(session, user, entry, None, None).await;
         }
-        entry.finish(ErrorCode::NONE);
-        session.login_state().step = Step::Done;
-        return Ok(Some(String::new()));
     }
     let host = session.address.ip().to_string();
-    let checked = session.service.users.log_in(user.into(), password.into(), host).await;
+    let checked = session.users.log_in(user.into(), password.into(), host).await;
     let login = checked.map_err(|_| Close::NoLease)?;
     conclude(session, user, entry, login.map(|login| (login, String::new())), None).await
 }
@@ -202,18 +218,26 @@ async fn challenge(
     // The user may be newer than this node's copy.
     session.service.table.refresh().await.map_err(|_| Close::NoLease)?;
     let table = session.service.table.current();
-    // Without a key, authentication was just switched off. The client finds that out when it connects again.
-    let (key, nonce) = table.token_key().zip(random()).ok_or(Close::LoginFailed)?;
-    let decoy = decoy(mechanism, &first.user, &key.0);
-    let verifiers = table.verifiers(&first.user).unwrap_or_default();
-    let verifier = verifiers.iter().find(|it| it.mechanism() == mechanism).cloned();
-    let (answer, challenge) = first.challenge(verifier.unwrap_or(decoy), &BASE64.encode(nonce));
-    let login = VerifiedLogin {
-        user: first.user,
-        revision: table.revision(),
-        credential: Credential::Cluster,
+    // The cluster has a key only after `auth enable`.
+    let own_key = session.service.decoy_key.as_ref().map(|it| &it[..]);
+    let key = table.token_key().map(|it| &it.0[..]).or(own_key);
+    let (key, nonce) = key.zip(random()).ok_or(Close::LoginFailed)?;
+    let decoy = decoy(mechanism, &first.user, key);
+    let (verifier, claim) = match session.listener.users.verifier(&first.user, &decoy) {
+        Some(verifier) => (verifier, Claim::OfListener(first.user.clone())),
+        None => {
+            let verifiers = table.verifiers(&first.user).unwrap_or_default();
+            let verifier = verifiers.iter().find(|it| it.mechanism() == mechanism).cloned();
+            let login = VerifiedLogin {
+                user: first.user.clone(),
+                revision: table.revision(),
+                credential: Credential::Cluster,
+            };
+            (verifier.unwrap_or(decoy), Claim::OfCluster(login))
+        }
     };
-    session.login_state().step = Step::Token(Expected::ScramProof(Box::new(challenge), login));
+    let (answer, challenge) = first.challenge(verifier, &BASE64.encode(nonce));
+    session.login_state().step = Step::Token(Expected::ScramProof(Box::new(challenge), claim));
     Ok(Some(answer))
 }
 
@@ -225,7 +249,7 @@ async fn check_proof(
 ) -> Result<Option<String>, Close> {
     let (service, entry) = (&session.service, session.audit("SaslAuthenticate", &[&login.user]));
     // The password may have changed since the challenge.
-    let answer = challenge.finish(token).filter(|_| service.users.permits(Some(&login)));
+    let answer = challenge.finish(token).filter(|_| session.users.permits(Some(&login)));
     let lacks_verifiers =
         service.table.current().verifiers(&login.user).is_some_and(<[_]>::is_empty);
     if lacks_verifiers && service.log_throttle.is_news("no verifier") {
@@ -238,6 +262,26 @@ async fn check_proof(
         session.admission.delay_refusal(login.user.as_bytes(), token).await;
     }
     conclude(session, &login.user, entry, answer.map(|answer| (login.clone(), answer)), None).await
+}
+
+/// Ends the login of a JAAS user. `answer` is the server's last token, if the `secret` was right.
+async fn conclude_for_jaas(
+    session: &Session,
+    name: &str,
+    secret: &[u8],
+    answer: Option<String>,
+) -> Result<Option<String>, Close> {
+    let entry = session.audit("SaslAuthenticate", &[name]);
+    // Only the user of a token can renew its login.
+    if answer.is_none() || session.admission.expiry().is_some() {
+        session.admission.delay_refusal(name.as_bytes(), secret).await;
+        return conclude(session, name, entry, None, None).await;
+    }
+    entry.finish(ErrorCode::NONE);
+    session.own_name.get_or_init(|| name.to_owned());
+    session.forget_rights();
+    session.login_state().step = Step::Done;
+    session.confirm().await.map(|()| answer)
 }
 
 /// Ends a login. If it has succeeded, returns the server's last token.

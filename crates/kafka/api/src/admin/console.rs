@@ -78,7 +78,9 @@ impl DataView for KafkaView {
                 "sizes" => browser.sizes(topics).await.map_err(refusal)?,
                 "configs" => browser.configs(name).await.map_err(refusal)?,
                 "members" => browser.members(name).await.map_err(refusal)?,
-                "records" if self.has_guarded_listener && self.service.users.permits(None) => {
+                "records"
+                    if self.has_guarded_listener && !self.service.table.current().is_enabled() =>
+                {
                     let why = "a Kafka listener demands a login, so records are shown only after `quorate auth enable`";
                     return Err(Refusal::Denied(why.into()));
                 }

@@ -10,8 +10,8 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use quorate_admin::private_names;
 use quorate_core::SortedMap;
-use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_groups::{GroupProgress, Offset};
 use quorate_kafka_keyspace::progress::{self, GetGroupProgress};
@@ -66,7 +66,8 @@ pub(super) async fn collect(node: &NodeClient, names_max: Option<usize>) -> Box<
         let names_max = match names_max {
             Some(count) => count,
             // A scraper has no user, so it passes this check only while authentication is off.
-            None => OpenTo::Root.check(node).await.map_or(0, |()| NAMES_MAX),
+            None if private_names::may_see(node).await => NAMES_MAX,
+            None => 0,
         };
         metrics.add_topics(&client, &catalog, names_max).await;
         metrics.add_groups(&client, &catalog, names_max).await;

@@ -167,7 +167,7 @@ fn beat_of(cx: &Context, request: ConsumerGroupHeartbeatRequest) -> Result<Beat,
         PartitionIds { all }
     });
     let who = Identity { member: request.member_id, instance: request.instance_id };
-    let user = cx.session.admission.login().as_ref().map(|it| it.user.clone());
+    let user = cx.session.user_name();
     Ok(Beat {
         membership: Membership { who, generation: request.member_epoch },
         client_id: shortened(&cx.client_id).into(),

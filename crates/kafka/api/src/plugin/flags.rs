@@ -6,6 +6,7 @@ use clap::{ArgAction, Args};
 use quorate_frontend::flags::{BadValue, count, units};
 use quorate_kafka_catalog::SettingValues;
 use quorate_kafka_wire::REQUEST_BYTES_MAX;
+use quorate_kv::auth::authorizer::Authorizer;
 use quorate_root::behaviours::{Behaviours, IGNORES_VARIABLES};
 use quorate_settings::Review;
 use thiserror::Error;
@@ -110,6 +111,10 @@ pub struct KafkaKeyspaceConfig {
 pub struct KafkaConfig {
     /// At least one.
     pub(crate) listeners: Vec<ListenerConfig>,
+    /// The node's authorizer.
+    pub(crate) authorizer: Option<Authorizer>,
+    /// Whether the settings that earlier releases ignored still wait.
+    pub(crate) is_waiting: bool,
     /// How many partitions a topic has if its creator does not say.
     pub partitions: u32,
     /// Whether a client's first use of a topic creates it.
@@ -124,7 +129,7 @@ impl KafkaFlags {
         &self,
         clients: ClientPorts<'_>,
         kept: Behaviours,
-        _review: &mut Review,
+        review: &mut Review,
         warnings: &mut Vec<String>,
     ) -> Result<KafkaKeyspaceConfig, KafkaFlagError> {
         let quota_bytes = Some(self.kafka_quota_bytes).filter(|bytes| *bytes > 0);
@@ -136,7 +141,7 @@ impl KafkaFlags {
                 "the KAFKA_… variables are ignored, as they were before this cluster's upgrade; see `quorate upgrade status`".into(),
             );
         }
-        let api = api(self, &mut properties, clients, warnings)?;
+        let api = api(self, &mut properties, clients, review, warnings)?;
         let rack = self.kafka.then(|| properties.take("broker.rack")).flatten();
         let rack = rack.map(|it| it.value).filter(|it| !it.is_empty());
         if self.kafka {
@@ -153,6 +158,7 @@ fn api(
     settings: &KafkaFlags,
     properties: &mut Properties,
     clients: ClientPorts<'_>,
+    review: &mut Review,
     warnings: &mut Vec<String>,
 ) -> Result<Option<KafkaConfig>, KafkaFlagError> {
     if !settings.kafka {
@@ -173,17 +179,20 @@ fn api(
     // The variables may be meant for another program. An open port never stands in for a secured one, though.
     let may_ignore =
         !has_file && settings.kafka_protocols.is_none() && !properties.secures_listeners();
-    let listeners = match listeners::read(settings, properties, clients, warnings) {
+    let mut listeners = match listeners::read(settings, properties, clients, review, warnings) {
         Err(error) if may_ignore => {
             let of_flags =
-                listeners::read(settings, &mut Properties::default(), clients, warnings)?;
+                listeners::read(settings, &mut Properties::default(), clients, review, warnings)?;
             warnings.push(format!("{error}; the KAFKA_… variables for listeners are ignored"));
             of_flags
         }
         outcome => outcome?,
     };
+    listeners::users::take(&mut listeners, properties, review);
     Ok(Some(KafkaConfig {
         listeners,
+        authorizer: listeners::authorizer::take(properties, review),
+        is_waiting: review.is_waiting(),
         partitions: count("kafka-partitions", settings.kafka_partitions, PARTITIONS_MAX)?,
         creates_topics: settings.kafka_auto_create_topics,
         settings: startup::take(properties, has_file, warnings)?,
@@ -207,7 +216,14 @@ mod tests {
         let starts = |advertised: &str| {
             let mut properties = Properties::default();
             properties.add_variable("KAFKA_ADVERTISED_LISTENERS", advertised);
-            api(&flags, &mut properties, ClientPorts::default(), &mut Vec::new()).is_ok()
+            api(
+                &flags,
+                &mut properties,
+                ClientPorts::default(),
+                &mut Review::default(),
+                &mut Vec::new(),
+            )
+            .is_ok()
         };
         assert!(starts("OTHER://127.0.0.1:8") && !starts("SSL://127.0.0.1:8"));
     }
@@ -222,7 +238,10 @@ mod tests {
                 let flags = KafkaFlags { kafka: true, kafka_protocols, ..defaults() };
                 let (mut properties, mut warnings) = (Properties::default(), Vec::new());
                 properties.add_variable(variable, "PLAINTEXT://127.0.0.1:9092");
-                let config = api(&flags, &mut properties, clients, &mut warnings).unwrap().unwrap();
+                let config =
+                    api(&flags, &mut properties, clients, &mut Review::default(), &mut warnings)
+                        .unwrap()
+                        .unwrap();
                 assert_eq!(config.listeners[0].listen[0].is_tls, protocols.is_none());
                 assert_eq!(warnings.iter().any(|it| it.starts_with(variable)), protocols.is_none());
             }

@@ -3,15 +3,21 @@
 //! A node that names no listener has one without a name, beside its client ports. A client speaks TLS to all brokers or to none.
 //! So if a client port has TLS, that listener is only beside such ports.
 
+pub(super) mod authorizer;
+mod jaas_syntax;
+pub(super) mod names;
 mod security;
+pub(super) mod stores;
 #[cfg(test)]
 mod tests;
+pub(super) mod users;
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_frontend::ports::Listener;
 use quorate_frontend::url::HttpUrl;
+use quorate_settings::Review;
 
 use super::flags::{KafkaFlagError, KafkaFlags};
 use crate::listener::ListenerRules;
@@ -59,6 +65,7 @@ pub(super) fn read(
     flags: &KafkaFlags,
     properties: &mut Properties,
     clients: ClientPorts<'_>,
+    review: &mut Review,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<ListenerConfig>, KafkaFlagError> {
     let controllers = properties.take("controller.listener.names");
@@ -85,7 +92,7 @@ pub(super) fn read(
             advertised.iter().find(|it| it.name == name || (it.name.is_empty() && index == 0));
         let named = own.or(told).filter(|_| !name.is_empty());
         let (rules, tls) = match named {
-            Some(endpoint) => security.of(endpoint, properties, clients.tls)?,
+            Some(endpoint) => security.of(endpoint, properties, clients.tls, review)?,
             None => {
                 (ListenerRules::default(), ListenerTls { is_on: has_tls, ..Default::default() })
             }

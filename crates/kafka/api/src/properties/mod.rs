@@ -10,7 +10,10 @@ mod tests;
 use std::path::Path;
 
 use quorate_core::SortedMap;
+use quorate_settings::{Origin, Place};
 use thiserror::Error;
+
+use crate::plugin::JAAS_FILE;
 
 /// How the names of variables begin that are for Kafka's scripts or for clients, or that Kubernetes sets for a service.
 const NO_SETTINGS: &str = "home version debug jmx log4j tools.log4j port service bootstrap brokers";
@@ -35,8 +38,7 @@ pub(crate) struct Property {
     pub(crate) value: String,
     /// The variable's name, or the name in the file.
     written: String,
-    /// The file and the line, unless it is a variable.
-    place: Option<String>,
+    place: Place,
 }
 
 /// The settings that no part of the node has taken yet, by their [keys](key).
@@ -46,18 +48,22 @@ pub(crate) struct Properties(SortedMap<String, Property>);
 impl Property {
     /// The value of a flag that stands for a setting.
     pub(crate) fn of_flag(flag: &str, value: &str) -> Self {
-        Property { value: value.into(), written: flag.into(), place: None }
+        Property { value: value.into(), written: flag.into(), place: Place::Flag }
     }
 
     /// Whether the setting comes from a `KAFKA_…` variable.
     pub(crate) fn is_variable(&self) -> bool {
-        self.place.is_none() && self.written.starts_with("KAFKA_")
+        self.place == Place::Variable
+    }
+
+    /// The name and the place of the setting.
+    pub(crate) fn origin(&self) -> Origin {
+        Origin::new(&self.written, self.place.clone())
     }
 
     /// An error that names the variable, or the file and the line. It does not show the value.
     pub(crate) fn refuse(&self, why: &str) -> PropertyError {
-        let place = self.place.as_ref().map(|place| format!("{place}: ")).unwrap_or_default();
-        PropertyError(format!("{place}{}: {why}", self.written))
+        PropertyError(format!("{}: {why}", self.origin()))
     }
 }
 
@@ -86,14 +92,17 @@ impl Properties {
         let Some(name) = variable.strip_prefix(BITNAMI).or(variable.strip_prefix("KAFKA_")) else {
             return;
         };
-        let (key, value) = (key(name), unquoted(value));
+        let (key, value) = match jaas_file(variable, value) {
+            Some(path) => (key(JAAS_FILE), path),
+            None => (key(name), unquoted(value)),
+        };
         let is_overruled = self.0.get(&key).is_some_and(|it| it.written.starts_with(BITNAMI));
         // An empty policy keeps all records.
         let is_set = !value.is_empty() || variable == "KAFKA_LOG_CLEANUP_POLICY";
         if is_set && !is_overruled && is_setting(&key, value) {
             self.0.insert(
                 key,
-                Property { value: value.into(), written: variable.into(), place: None },
+                Property { value: value.into(), written: variable.into(), place: Place::Variable },
             );
         }
     }
@@ -140,6 +149,20 @@ fn unquoted(value: &str) -> &str {
         value.strip_prefix(quote)?.strip_suffix(quote).filter(|it| !it.contains(quote))
     };
     within('"').or(within('\'')).unwrap_or(value)
+}
+
+/// The file that Java's options name for logins. Java takes it also after two equals signs.
+fn jaas_file<'a>(variable: &str, value: &'a str) -> Option<&'a str> {
+    let path = |option: &'a str| {
+        unquoted(option).strip_prefix("-D")?.strip_prefix(JAAS_FILE)?.strip_prefix('=')
+    };
+    let path = unquoted(value)
+        .split_whitespace()
+        .rev()
+        .find_map(path)
+        .filter(|_| variable == "KAFKA_OPTS")?;
+    let path = unquoted(path.trim_start_matches('='));
+    Some(path.strip_prefix("file:").unwrap_or(path))
 }
 
 fn is_setting(key: &str, value: &str) -> bool {

@@ -7,25 +7,18 @@ use std::sync::Arc;
 
 use quorate_frontend::certificate_names::NameRules;
 use quorate_frontend::port_tls::TlsConfig;
+use quorate_settings::Review;
 use quorate_tls::{Authorities, PairFiles, Port, Version, Versions};
 
+use super::names::{
+    ANY_PASSWORD, CLIENT_AUTH, KEY_PASSWORD, KEYSTORE, KEYSTORE_PASSWORD, MECHANISMS, NAME_RULES,
+    TRUSTSTORE, TRUSTSTORE_PASSWORD, VERSIONS,
+};
+use super::stores::{Password, StorePasswords};
 use super::{Endpoint, ListenerConfig, items};
 use crate::listener::ListenerRules;
 use crate::properties::{Properties, Property, PropertyError};
 
-const MECHANISMS: &str = "sasl.enabled.mechanisms";
-const CLIENT_AUTH: &str = "ssl.client.auth";
-const VERSIONS: &str = "ssl.enabled.protocols";
-const NAME_RULES: &str = "ssl.principal.mapping.rules";
-/// The settings of a store: its path, its name in [`SECRETS_DIR`], its format, and its content.
-const KEYSTORE: [&str; 4] =
-    ["ssl.keystore.location", "ssl.keystore.filename", "ssl.keystore.type", "ssl.keystore.key"];
-const TRUSTSTORE: [&str; 4] = [
-    "ssl.truststore.location",
-    "ssl.truststore.filename",
-    "ssl.truststore.type",
-    "ssl.truststore.certificates",
-];
 /// Where the images of Apache and Confluent look for a store.
 const SECRETS_DIR: &str = "/etc/kafka/secrets";
 
@@ -37,6 +30,7 @@ pub(crate) struct ListenerTls {
     pub(crate) own: Option<TlsConfig>,
     /// None for the rules of `--client-cert-user-rules`.
     pub(crate) name_rules: Option<Arc<NameRules>>,
+    pub(crate) passwords: StorePasswords,
 }
 
 /// The settings that hold for all listeners.
@@ -59,6 +53,7 @@ impl SecuritySettings {
         endpoint: &Endpoint<'_>,
         properties: &mut Properties,
         of_clients: Option<&TlsConfig>,
+        review: &mut Review,
     ) -> Result<(ListenerRules, ListenerTls), PropertyError> {
         let (demands_sasl, is_tls) = self.protocol(endpoint)?;
         let name = endpoint.name.clone();
@@ -66,9 +61,13 @@ impl SecuritySettings {
         // A SASL listener asks for certificates only by a setting with its own prefix (KIP-684).
         let shared = self.shared.0.iter().filter(|it| !demands_sasl || it.0 != CLIENT_AUTH);
         settings.0.extend(shared.cloned());
-        let tls = if is_tls { settings.tls(endpoint, of_clients)? } else { ListenerTls::default() };
+        let tls = if is_tls {
+            settings.tls(endpoint, of_clients, review)?
+        } else {
+            ListenerTls::default()
+        };
         let mechanisms = settings.mechanisms()?;
-        Ok((ListenerRules { name, is_additional: false, demands_sasl, mechanisms }, tls))
+        Ok((ListenerRules { name, demands_sasl, mechanisms, ..ListenerRules::default() }, tls))
     }
 
     /// Warnings about the settings that no listener has a use for.
@@ -106,8 +105,10 @@ impl SecuritySettings {
 impl NamedSettings {
     fn take(prefix: &str, properties: &mut Properties) -> Self {
         let mut found = Vec::new();
-        for name in [[MECHANISMS, CLIENT_AUTH, VERSIONS, NAME_RULES], KEYSTORE, TRUSTSTORE].concat()
-        {
+        let others =
+            [[MECHANISMS, CLIENT_AUTH, VERSIONS, NAME_RULES], KEYSTORE, TRUSTSTORE].concat();
+        let passwords = [KEYSTORE_PASSWORD, KEY_PASSWORD, TRUSTSTORE_PASSWORD].concat();
+        for name in [others, passwords, vec![ANY_PASSWORD]].concat() {
             let setting = properties.take(&format!("{prefix}{name}"));
             found.extend(setting.filter(|it| !it.value.is_empty()).map(|it| (name, it)));
         }
@@ -132,6 +133,7 @@ impl NamedSettings {
         &self,
         endpoint: &Endpoint<'_>,
         of_clients: Option<&TlsConfig>,
+        review: &mut Review,
     ) -> Result<ListenerTls, PropertyError> {
         let keystore = self.store(KEYSTORE)?.map(|path| with_keystore(path, of_clients));
         let Some(mut tls) = keystore.or_else(|| of_clients.cloned()) else {
@@ -164,13 +166,17 @@ impl NamedSettings {
                 .ok_or_else(|| list.refuse("name TLSv1.2 or TLSv1.3"))?;
             tls.port.versions = Versions { min, max };
         }
-        let parse = |it: &Property| it.value.parse::<NameRules>().map_err(|why| it.refuse(why));
-        let name_rules = self.get(NAME_RULES).map(parse).transpose()?.map(Arc::new);
+        let name_rules = self.name_rules(review)?;
+        let passwords = StorePasswords {
+            keystore: self.password(KEYSTORE_PASSWORD),
+            key: self.password(KEY_PASSWORD),
+            truststore: self.password(TRUSTSTORE_PASSWORD),
+        };
         let is_own = of_clients != Some(&tls);
-        Ok(ListenerTls { is_on: true, own: is_own.then_some(tls), name_rules })
+        Ok(ListenerTls { is_on: true, own: is_own.then_some(tls), name_rules, passwords })
     }
 
-    /// The file of a store, which must be in PEM.
+    /// The file of a store. As in Java, its content decides about its format.
     fn store(&self, names: [&str; 4]) -> Result<Option<PathBuf>, PropertyError> {
         let [location, file_name, format, content] = names.map(|name| self.get(name));
         if let Some(content) = content {
@@ -178,15 +184,37 @@ impl NamedSettings {
                 .refuse(&format!("put the PEM text into a file, and name that in {}", names[0])));
         }
         let Some(file) = location.or(file_name) else { return Ok(None) };
-        let is_pem = match format {
-            Some(format) => format.value.eq_ignore_ascii_case("PEM"),
-            None => ![".jks", ".p12", ".pfx"].iter().any(|end| file.value.ends_with(*end)),
+        let is_known = |it: &Property| {
+            ["JKS", "PKCS12", "PEM"].contains(&it.value.to_ascii_uppercase().as_str())
         };
-        if !is_pem {
-            let why = "only PEM is read; convert the store with `openssl pkcs12 -nodes -in STORE -out store.pem`";
-            return Err(format.unwrap_or(file).refuse(why));
+        if let Some(format) = format.filter(|it| !is_known(it)) {
+            return Err(format.refuse(
+                "write JKS, PKCS12 or PEM; `keytool -importkeystore` converts other stores",
+            ));
         }
         Ok(Some(Path::new(if location.is_some() { "" } else { SECRETS_DIR }).join(&file.value)))
+    }
+
+    fn password(&self, [text, file]: [&str; 2]) -> Option<Password> {
+        let (name, setting) =
+            self.0.iter().find(|it| [text, file, ANY_PASSWORD].contains(&it.0))?;
+        Some(match *name == file {
+            true => Password::File(Path::new(SECRETS_DIR).join(&setting.value)),
+            false => Password::Text(setting.value.clone()),
+        })
+    }
+
+    fn name_rules(&self, review: &mut Review) -> Result<Option<Arc<NameRules>>, PropertyError> {
+        let Some(setting) = self.get(NAME_RULES) else { return Ok(None) };
+        let rules = setting.value.parse::<NameRules>().map_err(|why| setting.refuse(why))?;
+        let effect = "DEFAULT gives a certificate's whole subject, and not its common name";
+        // Several listeners may share the setting.
+        let keeps_subjects = match review.findings().iter().any(|it| it.origin == setting.origin())
+        {
+            true => !review.is_waiting(),
+            false => rules.has_default() && review.takes_effect(setting.origin(), effect),
+        };
+        Ok(Some(Arc::new(if keeps_subjects { rules.keeping_subjects() } else { rules })))
     }
 }
 

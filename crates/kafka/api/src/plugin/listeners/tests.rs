@@ -18,7 +18,8 @@ fn listeners(words: &str) -> Result<Vec<ListenerConfig>, String> {
     let listen = [Listener { address: "0.0.0.0:2379".parse().unwrap(), is_tls: false }];
     let urls = ["http://db:2379".to_owned()];
     let clients = ClientPorts { listen: &listen, urls: &urls, tls: None };
-    read(&flags, &mut properties, clients, &mut Vec::new()).map_err(|error| error.to_string())
+    read(&flags, &mut properties, clients, &mut Review::default(), &mut Vec::new())
+        .map_err(|error| error.to_string())
 }
 
 #[test]
@@ -62,7 +63,10 @@ fn a_listener_that_cannot_work_is_refused_with_its_flag_or_variable() {
         ("LISTENERS=CONTROLLER://:1", "KAFKA_LISTENERS"),
         ("LISTENERS=PLAINTEXT://:1,plaintext://:2", "KAFKA_LISTENERS"),
         ("LISTENERS=SSL://:1", "KAFKA_LISTENERS"),
-        ("LISTENERS=SSL://:1 SSL_KEYSTORE_LOCATION=a.jks", "KAFKA_SSL_KEYSTORE_LOCATION"),
+        (
+            "LISTENERS=SSL://:1 SSL_KEYSTORE_LOCATION=a SSL_KEYSTORE_TYPE=JCEKS",
+            "KAFKA_SSL_KEYSTORE_TYPE",
+        ),
         (
             "LISTENERS=SSL://:1 SSL_KEYSTORE_LOCATION=a SSL_CLIENT_AUTH=required",
             "KAFKA_SSL_CLIENT_AUTH",
@@ -70,6 +74,38 @@ fn a_listener_that_cannot_work_is_refused_with_its_flag_or_variable() {
         ("LISTENERS=SASL_PLAINTEXT://:1 SASL_ENABLED_MECHANISMS=GSSAPI", "KAFKA_SASL_ENABLED"),
     ] {
         assert!(listeners(words).unwrap_err().starts_with(culprit), "{words}");
+    }
+}
+
+#[test]
+fn a_bad_security_setting_stops_a_new_cluster_and_waits_in_an_earlier_one() {
+    const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+    const JAAS: &str = "LISTENER_NAME_SASL__PLAINTEXT_PLAIN_SASL_JAAS_CONFIG";
+    for (name, value) in [
+        ("AUTHORIZER_CLASS_NAME", "com.example.Authorizer".into()),
+        ("SUPER_USERS", "User:ann;bob".into()),
+        ("ALLOW_EVERYONE_IF_NO_ACL_FOUND", "yes".into()),
+        ("CLIENT_USERS", "ann".into()),
+        ("OPTS", "-Xmx1g -Djava.security.auth.login.config=missing.conf".into()),
+        (JAAS, "com.example.Module required user_ann=\"hidden\";".into()),
+        (JAAS, format!("{PLAIN} user_ann=\"hidden;")),
+        (JAAS, format!("{PLAIN} user_ann=\"${{hidden}}\";")),
+    ] {
+        for is_waiting in [false, true] {
+            let (mut properties, mut review) = (Properties::default(), Review::new(is_waiting));
+            properties.add_variable(
+                "KAFKA_AUTHORIZER_CLASS_NAME",
+                "kafka.security.authorizer.AclAuthorizer",
+            );
+            properties.add_variable(&format!("KAFKA_{name}"), &value);
+            let mut all = listeners("LISTENERS=SASL_PLAINTEXT://:1").unwrap();
+            users::take(&mut all, &mut properties, &mut review);
+            let authorizer = authorizer::take(&mut properties, &mut review);
+            assert!(all[0].rules.users.0.is_empty() && (authorizer.is_none() || !is_waiting));
+            let refusal = review.refusal().unwrap_or_default();
+            assert_eq!(refusal.starts_with(&format!("KAFKA_{name}: ")), !is_waiting, "{value}");
+            assert!(!refusal.contains("hidden"));
+        }
     }
 }
 
