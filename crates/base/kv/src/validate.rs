@@ -133,6 +133,7 @@ fn check_auth(command: &AuthCommand) -> Result<(), Error> {
             Some(
                 AccessChange::DeleteAcls(_) | AccessChange::Adopt(_) | AccessChange::RotateKey(_),
             ) => Ok(()),
+            Some(AccessChange::Authorizers(_)) => Ok(()),
             // The store checks them, as it does those of a backup.
             Some(AccessChange::Revocations(_)) => Ok(()),
             Some(AccessChange::Quotas(change)) => check_quotas(&change.quotas),

@@ -52,15 +52,16 @@ impl CertificateId {
     }
 
     /// The id of the first certificate in a regular file. A pipe can be read only once.
-    pub(crate) fn of_file(path: &Path) -> Option<Self> {
-        Some(path.is_file().then(|| Certificate::read_all(path))?.ok()?.first()?.id())
+    pub(crate) fn of_file(path: &Path, decoder: Option<&crate::Decoder>) -> Option<Self> {
+        let found = path.is_file().then(|| key_files::certificates(path, "certificate", decoder))?;
+        Some(Certificate(found.ok()?.into_iter().next()?).id())
     }
 }
 
 impl Certificate {
     /// The certificates in a PEM file: at least one. It checks no signature.
     pub fn read_all(path: &Path) -> Result<Vec<Self>, TlsError> {
-        let found = key_files::certificates(path, "certificate")?;
+        let found = key_files::certificates(path, "certificate", None)?;
         if found.iter().any(|it| x509::not_after(it).is_none()) {
             let fault = "a certificate is malformed".into();
             return Err(TlsError::Damaged { what: "certificate", path: path.into(), fault });

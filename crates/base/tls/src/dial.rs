@@ -46,8 +46,8 @@ impl Dialer {
         let revoked = RevocationFile::open(caller.allowed.revoked_in.as_deref())?;
         let caller = caller.clone();
         let load = move || {
-            let expiry = Expiry::read(caller.pair.as_ref(), &caller.authorities);
-            let shown = caller.pair.as_ref().and_then(|it| CertificateId::of_file(&it.cert));
+            let expiry = Expiry::read(caller.pair.as_ref(), &caller.authorities, None);
+            let shown = caller.pair.as_ref().and_then(|it| CertificateId::of_file(&it.cert, None));
             client_config(&caller).map(|config| (Arc::new(config), expiry, shown))
         };
         let config = Watched::new(files, Box::new(load))?;
@@ -90,7 +90,7 @@ impl Dialer {
 }
 
 fn client_config(caller: &Caller) -> Result<ClientConfig, TlsError> {
-    let roots = read_authorities(&caller.authorities)?;
+    let roots = read_authorities(&caller.authorities, None)?;
     let verifier = verify::of_servers(roots, caller.allowed.clone())?;
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&caller.versions.supported())
@@ -99,7 +99,7 @@ fn client_config(caller: &Caller) -> Result<ClientConfig, TlsError> {
         .dangerous()
         .with_custom_certificate_verifier(verifier);
     let mut config = match &caller.pair {
-        Some(pair) => builder.with_client_cert_resolver(read_pair(pair)?),
+        Some(pair) => builder.with_client_cert_resolver(read_pair(pair, None)?),
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = caller.protocols.iter().map(|name| name.as_bytes().to_vec()).collect();

@@ -48,6 +48,7 @@ pub use certificate::{CertificateId, Purpose};
 pub use dial::Dialer;
 pub use error::TlsError;
 pub use expiry::Expiry;
+pub use key_files::{Decoder, Decoders};
 pub use link::Link;
 pub use log_throttle::LogThrottle;
 pub use options::{Allowed, Authorities, Caller, CipherSuites, PairFiles, Port, Version, Versions};
