@@ -55,6 +55,8 @@ PEER_CALLS = {
     "ClearCache": (ANYONE, field(214, 1)),
     # This poll names no member as its sender. It has the field of a relayed call, which must not mark another call.
     "ArchiveCall": (REDIS_OWNER, varint(181 << 3 | 1) + bytes(8) + field(183, 1) + field(185, b"")),
+    # Only a member that has Kafka's list of controllers admits a node that adds itself.
+    "Enrol": (REDIS_OWNER, field(340, "http://127.0.0.1:1")),
     # These need the ticket of a member.
     "ForwardChange": (REDIS_OWNER, field(2, field(1, 2) + field(2, 1))),
     "ViewCall": (REDIS_OWNER, field(16, b"")),

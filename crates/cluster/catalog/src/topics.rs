@@ -24,7 +24,7 @@ pub struct BrokerRegistry {
     /// The brokers, in the order of their ids.
     #[prost(message, repeated, tag = "1")]
     pub brokers: Vec<BrokerEntry>,
-    /// The highest broker id so far. None is used twice.
+    /// The highest broker id that the cluster has chosen. It chooses none twice.
     #[prost(uint32, tag = "2")]
     pub last_broker_id: u32,
     /// All producer ids that were given out are below this one.
@@ -60,6 +60,9 @@ pub struct BrokerRegistry {
     /// The settings that all brokers share. Since level 18.
     #[prost(message, optional, tag = "40")]
     pub settings: Option<SettingsRecord>,
+    /// The cluster's id for clients, if an operator has chosen one. Since level 21.
+    #[prost(string, optional, tag = "59")]
+    pub cluster_id: Option<String>,
 }
 
 /// The topics that were deleted last. A late commit for one of them must not count for a new topic of its name.
@@ -90,7 +93,7 @@ pub struct DeletedTopic {
 /// A member that serves Kafka clients, or has done so.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct BrokerEntry {
-    /// Its number for clients, from 1. It stays for as long as the node is a member.
+    /// Its number for clients. It stays for as long as the node is a member, unless an operator chooses another.
     #[prost(uint32, tag = "1")]
     pub id: u32,
     /// The node.

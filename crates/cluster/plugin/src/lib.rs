@@ -111,6 +111,18 @@ pub struct PluginHost {
     pub audit: bool,
 }
 
+/// The error with which a task among [`NodeParts::listeners`] stops a node whose settings contradict its cluster.
+#[derive(Debug)]
+pub struct UnfitSettings(pub String);
+
+impl std::fmt::Display for UnfitSettings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for UnfitSettings {}
+
 /// The type of [`PluginHost::admits_alone`].
 pub type AdmitsAlone = Arc<OnceLock<Arc<dyn Fn() -> bool + Send + Sync>>>;
 

@@ -20,7 +20,7 @@
 //! | `tools/` | reassignments, elections, log directories, the quorum, and metadata in pages |
 //! | `metadata.rs`, `topics.rs`, `configs/` | describe the cluster, and change its topics |
 //! | `access/` | logs a connection in, says what it may do, and changes ACLs, SCRAM verifiers and quotas |
-//! | `properties/` | reads the `KAFKA_…` variables and a `server.properties` |
+//! | `properties/` | reads the `KAFKA_…` variables and a `server.properties`, and has the table of Kafka's settings |
 //! | `sizes.rs` | limits a batch by the memory budget and the feature level |
 //! | `throttle.rs` | slows down a client that is over its quota |
 //! | `errors.rs`, `audit.rs` | turn failures into Kafka's codes, and describe changes for the audit log |

@@ -110,7 +110,7 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
         let (host, port) = cx.address_of(broker)?;
         Some(MetadataResponseBroker { node_id: broker.id, host, port, rack: broker.zone.clone() })
     }));
-    response.cluster_id = Some(cx.config().cluster_id.clone());
+    response.cluster_id = Some(cluster_id(cx, &catalog));
     response.controller_id = own_id(cx, &catalog);
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = cx.authorized_operations(Resource::Cluster);
@@ -259,7 +259,7 @@ pub(crate) async fn describe_cluster(
         let rack = broker.zone.clone();
         Some(DescribeClusterBroker { broker_id: broker.id, host, port, rack, is_fenced })
     }));
-    response.cluster_id = cx.config().cluster_id.clone();
+    response.cluster_id = cluster_id(cx, &catalog);
     response.controller_id = own_id(cx, &catalog);
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = cx.authorized_operations(Resource::Cluster);
@@ -269,6 +269,10 @@ pub(crate) async fn describe_cluster(
 
 fn is_up(cx: &Context, broker: &CatalogBroker) -> bool {
     broker.is_available || broker.node == cx.config().me
+}
+
+fn cluster_id(cx: &Context, catalog: &TopicCatalog) -> String {
+    catalog.chosen_cluster_id().unwrap_or(&cx.config().cluster_id).into()
 }
 
 fn own_id(cx: &Context, catalog: &TopicCatalog) -> i32 {

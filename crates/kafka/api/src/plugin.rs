@@ -3,6 +3,7 @@
 mod flags;
 mod listeners;
 mod ports;
+mod shape;
 
 use std::sync::Arc;
 
@@ -16,7 +17,9 @@ use quorate_kafka_catalog::{BrokerListener, SettingValues};
 use quorate_kafka_keyspace::brokers::{self, BrokerSettings};
 use quorate_kafka_keyspace::{KafkaClient, progress, verdicts};
 use quorate_kv::store::AuthTable;
-use quorate_plugin::{KeyspacePlugin, NodeParts, PluginHost, PluginNeeds, RedisAccess};
+use quorate_plugin::{
+    KeyspacePlugin, NodeParts, PluginHost, PluginNeeds, RedisAccess, UnfitSettings,
+};
 use quorate_root::levels;
 
 use crate::access::grants::KafkaGrants;
@@ -29,6 +32,7 @@ pub use flags::{KafkaConfig, KafkaFlagError, KafkaFlags, KafkaKeyspaceConfig};
 pub use listeners::ClientPorts;
 pub(crate) use listeners::ListenerConfig;
 use ports::BoundListener;
+pub use shape::{DataDirSource, NodeData, NodeFlags, Quorum, Seat, Shape};
 
 /// The plug-in for topics, their coordinators and change feeds.
 pub struct KafkaPlugin {
@@ -77,6 +81,13 @@ impl KafkaPlugin {
         for listener in self.listeners.drain(..) {
             listener.start(&service, &api.settings, node, parts);
         }
+        let (refusal, stopping) = (brokers::refusal(&node.client), node.stopping());
+        parts.listeners.spawn(async move {
+            tokio::select! {
+                why = refusal => Err(std::io::Error::other(UnfitSettings(why))),
+                () = stopping => Ok(()),
+            }
+        });
         parts.needs_scram = true;
         let metrics = &mut parts.mounts.metrics;
         metrics.insert(0, Arc::new(TransactionMetrics(node.client.state())));
@@ -103,7 +114,7 @@ impl KeyspacePlugin for KafkaPlugin {
     fn needs(&self) -> PluginNeeds {
         let is_served = self.config.api.is_some();
         PluginNeeds {
-            level: is_served.then_some(levels::WITH_SHARDS),
+            level: (is_served || self.config.controller.is_some()).then_some(levels::WITH_SHARDS),
             quota: Some(quorate_kafka_keyspace::quota(self.config.quota_bytes)),
             has_connections: is_served,
             keeps_users_lease: is_served,
@@ -121,8 +132,12 @@ impl KeyspacePlugin for KafkaPlugin {
             event_loops: node.event_loops,
             has_zone: node.has_zone,
             for_cluster: api.settings.clone(),
+            ids: api.ids.clone(),
         });
-        parts.pending.push(Box::new(brokers::start(&node.client, broker)));
+        match &self.config.controller {
+            Some(settings) => brokers::start_controller(&node.client, settings.clone()),
+            None => parts.pending.push(Box::new(brokers::start(&node.client, broker))),
+        }
         let redis = parts.redis_access();
         let may_read: RedisCheck = Arc::new(move |table, feed| {
             redis.keeps_reader(table, feed.redis_user.clone(), feed.creator.clone(), &feed.prefix)

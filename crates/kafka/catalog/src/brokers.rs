@@ -7,6 +7,15 @@ use quorate_core::NodeId;
 use quorate_multiraft::directory::Directory;
 use quorate_raft::Membership;
 
+/// The ids that an operator has chosen for a broker and its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BrokerIds {
+    /// `node.id`
+    pub broker: Option<u32>,
+    /// `CLUSTER_ID`
+    pub cluster: Option<String>,
+}
+
 /// Reads and changes the brokers of a directory.
 pub trait BrokerDirectory {
     /// The brokers that were last started with the Kafka API, in the order of their ids. Some may be members no more.
@@ -26,6 +35,57 @@ pub trait BrokerDirectory {
 
     /// The next directory, in which a member serves no Kafka clients. It keeps its broker id. None if nothing changes.
     fn close_broker(&self, node: NodeId) -> Option<Directory>;
+}
+
+impl BrokerIds {
+    /// Why a member cannot have these ids, if it cannot.
+    pub fn conflict(
+        &self,
+        directory: &Directory,
+        node: NodeId,
+        root: &Membership,
+    ) -> Option<String> {
+        let registry = directory.catalog().registry.as_ref()?;
+        if let Some((own, known)) = self.cluster.as_ref().zip(registry.cluster_id.as_ref())
+            && own != known
+        {
+            return Some(format!(
+                "CLUSTER_ID is {own}, but the cluster has the id {known}; give all brokers that one"
+            ));
+        }
+        let mut others = registry
+            .brokers
+            .iter()
+            .filter(|it| it.node != node.0 && root.get(NodeId(it.node)).is_some());
+        let BrokerEntry { id, host, port, .. } = others.find(|it| Some(it.id) == self.broker)?;
+        Some(format!(
+            "node.id is {id}, but the broker at {host}:{port} has that id; choose another, or remove that member"
+        ))
+    }
+
+    /// Gives a registered broker and its cluster those of these ids that are free. Returns whether that changes `next`.
+    pub fn assign(&self, next: &mut Directory, node: NodeId, root: &Membership) -> bool {
+        let mut catalog = next.catalog().clone();
+        let registry = catalog.registry_mut();
+        let names_cluster = registry.cluster_id.is_none() && self.cluster.is_some();
+        if names_cluster {
+            registry.cluster_id.clone_from(&self.cluster);
+        }
+        let brokers = &mut registry.brokers;
+        brokers.retain(|it| root.get(NodeId(it.node)).is_some());
+        let free = self.broker.filter(|id| brokers.iter().all(|it| it.id != *id));
+        let change = free.zip(brokers.iter().position(|it| it.node == node.0));
+        if let Some((id, place)) = change {
+            let broker = BrokerEntry { id, ..brokers.remove(place) };
+            brokers.insert(brokers.partition_point(|it| it.id < id), broker);
+        }
+        let is_changed = names_cluster || change.is_some();
+        if is_changed {
+            catalog.note_health(|node| !next.is_unavailable(node));
+            *next.catalog_mut() = catalog;
+        }
+        is_changed
+    }
 }
 
 impl BrokerDirectory for Directory {
@@ -58,7 +118,13 @@ impl BrokerDirectory for Directory {
             Some(known) => *known = BrokerEntry { id: known.id, ..broker },
             None if root.get(node).is_some() => {
                 registry.last_broker_id += 1;
-                registry.brokers.push(BrokerEntry { id: registry.last_broker_id, ..broker });
+                while registry.brokers.iter().any(|it| it.id == registry.last_broker_id) {
+                    registry.last_broker_id += 1;
+                }
+                let place = registry.brokers.partition_point(|it| it.id < registry.last_broker_id);
+                registry
+                    .brokers
+                    .insert(place, BrokerEntry { id: registry.last_broker_id, ..broker });
             }
             None => {}
         }

@@ -27,7 +27,7 @@ pub use quorate_catalog::topics::{
     BrokerEntry, BrokerListener, COORDINATOR_KEYSPACE, TOPIC_PREFIX, TOPIC_REPLICAS,
 };
 
-pub use brokers::BrokerDirectory;
+pub use brokers::{BrokerDirectory, BrokerIds};
 pub use capacity::{CapacityRefusal, TopicCapacity};
 pub use deletions::remembering_deletions;
 pub use feeds::{FEED_SETTING, FORMER_REDIS_FEED_SETTING, FeedDirectory, FeedRefusal};

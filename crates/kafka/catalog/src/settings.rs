@@ -145,13 +145,17 @@ impl SettingsDirectory for Directory {
         }
         members.retain(|it| root.get(NodeId(it.node)).is_some());
         // A member that has published nothing yet counts as a broker without settings.
-        let brokers = root.members.len() - members.iter().filter(|it| it.values.is_empty()).count();
+        let no_brokers = members
+            .iter()
+            .filter(|it| it.values.is_empty() || is_controller(self, NodeId(it.node)));
+        let brokers = root.members.len() - no_brokers.count();
+        let of_broker = own.filter(|_| !is_controller(self, node));
         let mut concerned = if own.is_some() { before.clone() } else { SettingValues::new() };
         members.iter().for_each(|it| concerned.extend(it.values.clone()));
         record.precedes_topics |= !concerned.is_empty() && self.topics_created() == 0;
         for key in concerned.into_keys() {
             // Only an operator's new value shortens a retention. An upgrade, a restore or a departing member does not.
-            let is_new = own.map_or(!is_listed, |own| own.get(&key) != before.get(&key));
+            let is_new = of_broker.map_or(!is_listed, |own| own.get(&key) != before.get(&key));
             let may_shorten = is_new && (record.precedes_topics || !before.is_empty());
             match agree(&record, &key, brokers, may_shorten) {
                 Some(value) => record.agreed.insert(key, value),
@@ -170,6 +174,12 @@ pub fn topic_key(config: &str) -> String {
 /// The value of a setting that keeps most data; none unless the setting decides when data is deleted.
 pub fn longest_retention(key: &str) -> Option<&'static str> {
     RETENTIONS.iter().find(|it| it.0 == key).map(|it| it.2)
+}
+
+/// Whether a member is drained and no broker. Its settings count, but a retention need not wait for them.
+fn is_controller(directory: &Directory, node: NodeId) -> bool {
+    directory.placement().is_some_and(|it| it.is_draining(node))
+        && directory.catalog().brokers().all(|it| it.node != node.0)
 }
 
 /// The next agreed value of a setting that some member has, or has just dropped.

@@ -8,10 +8,12 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_duties::behaviours::NodeBehaviours;
 use quorate_duties::service::Role;
-use quorate_duties::{LocalNode, log_start_wait};
-use quorate_kafka_catalog::{BrokerListener, SettingValues};
+use quorate_duties::{BoxFuture, LocalNode, log_start_wait};
+use quorate_kafka_catalog::{BrokerIds, BrokerListener, SettingValues};
+use quorate_multiraft::directory::PlacementChange;
 use quorate_root::error::Error;
 use quorate_root::levels::KAFKA;
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::{KafkaClient, TopicError};
@@ -40,7 +42,13 @@ pub struct BrokerSettings {
     pub has_zone: bool,
     /// The settings for the cluster that the node was started with.
     pub for_cluster: SettingValues,
+    /// The ids that the operator has chosen.
+    pub ids: BrokerIds,
 }
+
+/// Why this node cannot become a broker, once that is known.
+#[derive(Default)]
+struct Refusal(watch::Sender<Option<String>>);
 
 /// Starts the duty, with settings if the node serves the Kafka API. The result says whether the node has yet to register.
 pub fn start(node: &LocalNode, settings: Option<BrokerSettings>) -> impl Fn() -> bool + use<> {
@@ -64,6 +72,37 @@ pub fn start(node: &LocalNode, settings: Option<BrokerSettings>) -> impl Fn() ->
     move || is_pending.load(SeqCst)
 }
 
+/// Starts the duty of a node that is only a controller: it gives its replicas to the brokers, and publishes its settings.
+pub fn start_controller(node: &LocalNode, settings: SettingValues) {
+    let client = KafkaClient::new(node);
+    node.spawn("controller", async move {
+        let (me, own) = (client.me(), Some(&settings).filter(|it| !it.is_empty()));
+        // The operator may undo the drain.
+        let mut was_drained = false;
+        while let Ok(catalog) = client.catalog(false).await {
+            was_drained |= catalog.directory().placement().is_some_and(|it| it.is_draining(me));
+            if catalog.broker_of(me).is_some() {
+                client.close_broker(me).await.ok();
+            } else if was_drained {
+                client.publish_settings(own).await.ok();
+            } else if !catalog.brokers.is_empty() {
+                client.change_placement(PlacementChange::Drain(me)).await.ok();
+            }
+            client.next_round(if was_drained { CHECK_CLOSED_EVERY } else { READ_EVERY }).await;
+        }
+    });
+}
+
+/// Ends only if this node cannot become a broker with the ids that it was given, and says why.
+pub fn refusal(node: &LocalNode) -> BoxFuture<'static, String> {
+    let state = node.state::<Refusal>();
+    Box::pin(async move {
+        let mut refusals = state.0.subscribe();
+        let why = refusals.wait_for(Option::is_some).await.ok();
+        why.and_then(|it| it.clone()).unwrap_or_default()
+    })
+}
+
 async fn register(client: &KafkaClient, settings: &BrokerSettings) {
     let (began, mut warn_at) = (client.uptime(), client.uptime() + WARN_AFTER);
     while let Err(why) = attempt(client, settings, client.uptime() - began > LEADER_FIRST).await {
@@ -75,7 +114,13 @@ async fn register(client: &KafkaClient, settings: &BrokerSettings) {
         }
         client.sleep(READ_EVERY).await;
     }
-    if let Some(broker) = client.cached_catalog().broker_of(client.me()) {
+    let catalog = client.cached_catalog();
+    if let Some(broker) = catalog.broker_of(client.me()) {
+        if let Some(why) =
+            settings.ids.conflict(catalog.directory(), client.me(), &catalog.cluster.members)
+        {
+            warn!("this broker keeps the ids that it has: {why}");
+        }
         let BrokerSettings { host, port, .. } = settings;
         let address =
             if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
@@ -120,7 +165,11 @@ async fn attempt(
         client.create_coordinators(settings.event_loops).await?;
     }
     client.publish_settings(Some(&settings.for_cluster)).await?;
-    client.register_broker(client.me(), (&settings.host, settings.port), &settings.listeners).await
+    let BrokerSettings { host, port, listeners, ids, .. } = settings;
+    client.register_broker(client.me(), (host, *port), listeners, ids).await?.map_err(|why| {
+        client.state::<Refusal>().0.send_replace(Some(why));
+        TopicError::NotReady
+    })
 }
 
 async fn keep_catalog(client: KafkaClient) {

@@ -42,6 +42,7 @@ mod srv;
 mod tests;
 
 pub use crate::behaviours::StartBehaviours;
+pub use crate::enrolment::Enrolment;
 pub use error::ConfigError;
 pub use identity::{Beginning, cluster_id, member_id};
 pub(crate) use limits::check_zone;
@@ -50,7 +51,7 @@ pub use quorate_frontend::ports::Listener;
 pub use quorate_frontend::url::{HttpUrl, UrlFault};
 pub use settings::Settings;
 
-use crate::keyspaces::KeyspaceConfigs;
+use crate::keyspaces::{self, KeyspaceConfigs};
 use addresses::{client_listeners, parse_listeners, ports_of};
 use members::{Founders, check_name};
 
@@ -112,6 +113,8 @@ pub struct Config {
     pub peer_url: HttpUrl,
     /// Whether it begins the cluster or joins it, if it has no data yet.
     pub cluster_state: ClusterState,
+    /// Whether it adds itself to the cluster, and admits others that do.
+    pub enrolment: Enrolment,
     /// Whether it begins one without having heard from every member.
     pub founds_with_majority: bool,
     /// Whether it keeps the cluster's feature level from rising until the upgrade is finalized.
@@ -278,8 +281,9 @@ impl Config {
     }
 
     /// As [`Config::from_settings`], for a cluster that keeps these earlier behaviours.
-    fn keeping(settings: Settings, kept: Behaviours) -> Result<Self, ConfigError> {
+    fn keeping(mut settings: Settings, kept: Behaviours) -> Result<Self, ConfigError> {
         let mut review = Review::new(kept.has(IGNORES_SETTINGS));
+        let enrolment = keyspaces::apply_shape(&mut settings, kept, &mut review)?;
         check_name(&settings.name)?;
         let cluster_state = cluster_state(&settings)?;
         check_timing(&settings)?;
@@ -382,6 +386,7 @@ impl Config {
             host_whitelist: settings.host_whitelist,
             cors: settings.cors,
             spans: settings.traces.spans(),
+            enrolment,
             review,
             warnings,
         })

@@ -1,19 +1,26 @@
 //! The list of a server's keyspaces: their flags, their configurations and their [plug-ins](quorate_plugin).
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use clap::{Arg, Args};
 use quorate_api_consul::plugin::{RegistryConfig, RegistryFlags, RegistryPlugin};
 use quorate_api_etcd::plugin::{EtcdFlags, EtcdKeyspaceConfig, EtcdPlugin};
-use quorate_api_kafka::plugin::{ClientPorts, KafkaFlags, KafkaKeyspaceConfig, KafkaPlugin};
+use quorate_api_kafka::plugin::{
+    ClientPorts, DataDirSource, KafkaFlags, KafkaKeyspaceConfig, KafkaPlugin, NodeData, NodeFlags,
+    Quorum, Seat,
+};
 use quorate_api_redis::plugin::{RedisFlags, RedisKeyspaceConfig, RedisPlugin, Standalone};
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_frontend::socket_file::SocketFile;
 use quorate_node::behaviours::Behaviours;
 use quorate_plugin::{KeyspacePlugin, PluginNeeds};
 use quorate_settings::Review;
+use quorate_storage::data_dir::{Origin, identity_at};
+use quorate_storage::vfs::DiskVfs;
 
-use crate::config::{ConfigError, Listener, Settings};
+use crate::config::{ConfigError, Enrolment, HttpUrl, Listener, Settings};
+use crate::founders;
 use crate::node::ServerError;
 
 /// The first flag of each section of `quorate serve --help`. Any other flag follows the flag that is declared before it.
@@ -144,6 +151,82 @@ impl Keyspaces {
     pub(crate) fn needs(&mut self) -> Vec<PluginNeeds> {
         self.all().iter().map(|it| it.needs()).collect()
     }
+}
+
+/// Sets the flags that Kafka's settings stand for: the data directory, the members and the peer port.
+pub(crate) fn apply_shape(
+    settings: &mut Settings,
+    kept: Behaviours,
+    review: &mut Review,
+) -> Result<Enrolment, ConfigError> {
+    // The checks of the flags report the invalid URLs.
+    let urls = |texts: &[String]| {
+        Vec::from_iter(texts.iter().filter_map(|it| HttpUrl::with_any_port(it).ok()))
+    };
+    let (listen_peer, advertised) =
+        (urls(&settings.listen_peer_urls), urls(&settings.initial_advertise_peer_urls));
+    let mut names = Vec::from_iter(settings.initial_cluster.iter().map(|it| it.split('=').next()));
+    names.dedup();
+    let (tls, defaults) = (&settings.tls, Settings::default());
+    let flags = NodeFlags {
+        data_dir: &settings.data_dir(),
+        data_dir_source: match &settings.data_dir {
+            None => DataDirSource::Default,
+            Some(dir) if std::env::var_os("QUORATE_DATA_DIR").is_some_and(|it| *dir == *it) => {
+                DataDirSource::Variable
+            }
+            Some(_) => DataDirSource::Operator,
+        },
+        members: match settings.discovery_srv.is_empty() {
+            true => Some(names.len()).filter(|count| *count > 0),
+            false => Some(usize::MAX),
+        },
+        listen_peer: &listen_peer,
+        is_listen_peer_default: settings.listen_peer_urls == defaults.listen_peer_urls,
+        advertised_peer: advertised.first(),
+        encrypts_peers: tls.peer_cert_file.is_some() || tls.peer_auto_tls,
+        authenticates_peers: tls.peer_cert_file.is_some() && tls.peer_trusted_ca_file.is_some(),
+        data_in,
+    };
+    let shape = settings.keyspaces.kafka.shape(flags, kept, review).map_err(refused)?;
+    let data_dir = shape.data_dir.unwrap_or_else(|| settings.data_dir());
+    // The default directory has the node's name, which may change below.
+    settings.data_dir = Some(data_dir);
+    let Some(Quorum { others, name, url, listen, seat, is_controller, cluster_id }) = shape.quorum
+    else {
+        return Ok(Enrolment::default());
+    };
+    if settings.name == defaults.name {
+        settings.name = name;
+    }
+    let members = others.into_iter().chain([(settings.name.clone(), url)]);
+    settings.initial_cluster = members.map(|(name, url)| format!("{name}={url}")).collect();
+    if listen_peer.len() == settings.listen_peer_urls.len() {
+        settings.listen_peer_urls = listen.iter().map(HttpUrl::to_string).collect();
+    }
+    let (enrols, wants_vote) = (seat != Seat::Initial, seat == Seat::Voter);
+    if enrols {
+        settings.initial_cluster_state = "existing".into();
+    }
+    Ok(Enrolment {
+        admits: is_controller,
+        enrols,
+        wants_vote,
+        label: cluster_id.unwrap_or_default(),
+    })
+}
+
+fn data_in(dir: &Path) -> Option<NodeData> {
+    let identity = match identity_at(&DiskVfs, dir) {
+        Ok(identity) => identity?,
+        // A damaged or unreadable directory is not an empty one. The start reports what is wrong with it.
+        Err(_) => return dir.join("IDENTITY").exists().then_some(NodeData::Member),
+    };
+    let founders = founders::read(dir, &identity).filter(|_| identity.origin == Origin::Founded);
+    Some(match founders.as_deref() {
+        Some([only]) => NodeData::Alone(only.peer_url.clone()),
+        _ => NodeData::Member,
+    })
 }
 
 /// Gives each flag its place in the help, where the keyspaces' flags stand among the node's. It is for `Command::mut_args`.

@@ -34,6 +34,7 @@ mod callers;
 mod clocks;
 mod cluster_identity;
 mod disk_reserve;
+mod enrolment;
 mod event_loops;
 mod founders;
 mod layout;

@@ -187,9 +187,10 @@ fn why_it_ended(config: &Config, end: End) -> Result<(), ServerError> {
             data_dir: config.data_dir.display().to_string(),
             peer_url: config.peer_url.to_string(),
         }),
-        End::Lost(Ok(outcome)) => {
-            outcome.map_err(|error| ServerError::PortLost(quorate_api_etcd::Error::Accept(error)))
-        }
+        End::Lost(Ok(outcome)) => outcome.map_err(|error| match error.downcast() {
+            Ok(unfit) => ServerError::Unfit(unfit),
+            Err(error) => ServerError::PortLost(quorate_api_etcd::Error::Accept(error)),
+        }),
         End::Lost(Err(failed)) => match failed.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             Err(_cancelled) => Ok(()),

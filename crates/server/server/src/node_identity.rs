@@ -25,6 +25,7 @@ use thiserror::Error;
 use tracing::{info, warn};
 
 use crate::config::{ClusterState, Config, HttpUrl, Member};
+use crate::enrolment::Answer;
 use crate::founders;
 
 /// How long a node that is to join looks for a member that answers.
@@ -96,6 +97,11 @@ pub enum JoinError {
         /// Whose it is.
         owner: String,
     },
+    /// The node wants to add itself to a cluster that has another id for its clients.
+    #[error(
+        "the cluster at {0} has another CLUSTER_ID than this node; give all of its nodes the same"
+    )]
+    OtherLabel(HttpUrl),
     /// The list of members names one that is none.
     #[error(
         "--initial-cluster has {listed}, which is no member; the members are {}; give these",
@@ -274,12 +280,8 @@ async fn join(config: &Config, routes: &Routes) -> Result<NodeIdentity, JoinErro
         for (other, url) in
             others.iter().flat_map(|other| other.peer_urls().map(move |url| (other, url)))
         {
-            let answer = enquire(&url.address(), routes, &[], ANSWER_WITHIN).await;
-            match answer
-                .map_err(|it| PeerError::Unanswered(it.to_string()))
-                .and_then(read_member_list)
-            {
-                Ok((cluster, roll)) => return place_in(config, cluster, &roll),
+            match join_through(url, config, routes).await {
+                Ok(outcome) => return outcome,
                 Err(failure) => {
                     attempts.push_str(&format!("\n  {} at {url}: {failure}", other.name));
                 }
@@ -294,6 +296,29 @@ async fn join(config: &Config, routes: &Routes) -> Result<NodeIdentity, JoinErro
             info!("no member of the cluster answers yet: {attempts}");
         }
         tokio::time::sleep(TRY_EVERY).await;
+    }
+}
+
+/// Asks one member. A node that may add itself does so first.
+async fn join_through(
+    url: &HttpUrl,
+    config: &Config,
+    routes: &Routes,
+) -> Result<Result<NodeIdentity, JoinError>, PeerError> {
+    let (address, mut may_enrol) = (url.address(), config.enrolment.enrols);
+    loop {
+        let answer = enquire(&address, routes, &[], ANSWER_WITHIN).await;
+        let (cluster, roll) =
+            read_member_list(answer.map_err(|it| PeerError::Unanswered(it.to_string()))?)?;
+        let outcome = place_in(config, cluster, &roll);
+        if !std::mem::take(&mut may_enrol) || !matches!(outcome, Err(JoinError::Unknown { .. })) {
+            return Ok(outcome);
+        }
+        match config.enrolment.ask((&address, routes), cluster, &config.peer_url).await? {
+            Answer::Admitted => {}
+            Answer::Closed => return Ok(outcome),
+            Answer::OtherLabel => return Ok(Err(JoinError::OtherLabel(url.clone()))),
+        }
     }
 }
 
@@ -318,7 +343,9 @@ fn place_in(config: &Config, cluster: u64, roll: &Members) -> Result<NodeIdentit
         let owner = own.info.name.clone();
         return Err(JoinError::OtherName { name, url, owner });
     }
-    if let Some(stranger) = config.members.iter().find(|member| at(&member.peer_url).is_none()) {
+    // The list of a node that adds itself has only addresses to ask at.
+    let mut listed = config.members.iter().filter(|_| !config.enrolment.enrols);
+    if let Some(stranger) = listed.find(|member| at(&member.peer_url).is_none()) {
         let members = roll.members.iter().flat_map(|member| {
             let own = member.node == own.node;
             let name = if own { &config.name } else { &member.info.name };

@@ -4,59 +4,53 @@ use std::time::Duration;
 
 use quorate_kafka_catalog::{SettingValues, SettingsDirectory, longest_retention};
 use quorate_kafka_keyspace::{KafkaClient, TopicCatalog};
+use quorate_settings::{Origin, Review};
 
-use super::cluster::{COARSE_TIMES, Setting, check_bounds, crossed_bounds};
+use super::cluster::{COARSE_TIMES, Setting, crossed_bounds};
 use super::table::Values;
-use crate::properties::{Properties, Property, PropertyError};
+use crate::properties::Properties;
 
 const COMPARE_EVERY: Duration = Duration::from_secs(3);
-/// Parts of the names of the settings that are stored without effect.
-const WITHOUT_EFFECT: &str =
-    "flush delete.delay index preallocate jitter lz4 zstd unclean local remote throttled dirs";
 
 /// Takes the cluster's settings from a node's variables and file.
 ///
-/// Without a file, an invalid value is only a warning: the variable may be meant for another program on the same host.
+/// Earlier releases started in spite of an invalid variable, so its refusal may wait. The node then goes on without it.
 pub(crate) fn take(
     properties: &mut Properties,
     has_file: bool,
+    review: &mut Review,
     warnings: &mut Vec<String>,
-) -> Result<SettingValues, PropertyError> {
-    let mut values = SettingValues::new();
+) -> SettingValues {
+    let (mut values, mut origins) = (SettingValues::new(), Vec::new());
+    let mut refuse = |origin: Origin, why: &str, has_stopped: bool| match has_stopped {
+        true => review.refuse_always(origin, why),
+        false => review.refuse(origin, why),
+    };
     for setting in Setting::all() {
-        let Some(property) = take_in_any_unit(properties, setting.name()).transpose() else {
-            continue;
-        };
-        let checked = property.and_then(|it| {
-            setting
-                .check(&it.value)
-                .map_err(|refused| it.refuse(&refused.message.unwrap_or_default()))
-        });
-        match (checked, longest_retention(&setting.key())) {
-            (Ok(value), _) => {
-                if value != setting.default_value()
-                    && WITHOUT_EFFECT.split(' ').any(|part| setting.name().contains(part))
-                {
-                    warnings.push(format!("the Kafka setting {} has no effect", setting.name()));
-                }
+        let Some((origin, value)) = take_in_any_unit(properties, setting.name()) else { continue };
+        match value.and_then(|it| setting.check(&it).map_err(|it| it.message.unwrap_or_default())) {
+            Ok(value) => {
                 values.insert(setting.key(), value);
+                origins.push((setting.name(), origin));
             }
-            (Err(error), _) if has_file && !is_missing_feature(setting) => return Err(error),
-            // The default could delete data that the operator has meant to keep.
-            (Err(error), Some(longest)) => {
-                warnings.push(format!(
-                    "{error}; until that is corrected, \"{longest}\" counts, which keeps most data"
-                ));
-                values.insert(setting.key(), longest.into());
+            Err(why) => {
+                // The default could delete data that the operator has meant to keep.
+                if let Some(longest) = longest_retention(&setting.key()) {
+                    warnings.push(format!(
+                        "until {origin} is corrected, \"{longest}\" counts, which keeps most data"
+                    ));
+                    values.insert(setting.key(), longest.into());
+                }
+                refuse(origin, &why, has_file && !is_missing_feature(setting));
             }
-            (Err(error), None) => warnings.push(format!("{error}, so the setting is ignored")),
         }
     }
-    if has_file {
-        check_bounds(&|key| values.get(key).cloned()).map_err(PropertyError)?;
+    while let Some((dropped, why)) = drop_crossed_bound(&mut values) {
+        if let Some((_, origin)) = origins.iter().find(|it| it.0 == dropped) {
+            refuse(origin.clone(), &why, has_file);
+        }
     }
-    while drop_crossed_bound(&mut values, warnings).is_some() {}
-    Ok(values)
+    values
 }
 
 /// Logs each setting whose value in the cluster is not the node's own, and again when that value changes.
@@ -99,35 +93,32 @@ fn difference(setting: Setting, own: &SettingValues, catalog: &TopicCatalog) -> 
 }
 
 /// Removes one of two bounds that contradict each other. The lower bound goes last, because it may be a retention.
-fn drop_crossed_bound(values: &mut SettingValues, warnings: &mut Vec<String>) -> Option<()> {
+fn drop_crossed_bound(values: &mut SettingValues) -> Option<(&'static str, String)> {
     let (least, most) = crossed_bounds(&|key| values.get(key).cloned())?;
     let dropped = [most, least]
         .into_iter()
         .filter_map(Setting::find)
         .find(|it| values.contains_key(&it.key()))?;
     values.remove(&dropped.key());
-    warnings.push(format!("{least} is above {most}, so {} is ignored", dropped.name()));
-    Some(())
+    Some((dropped.name(), format!("{least} is above {most}")))
 }
 
 /// Takes a setting under all its names. A time is converted to milliseconds.
 fn take_in_any_unit(
     properties: &mut Properties,
     name: &str,
-) -> Result<Option<Property>, PropertyError> {
-    let mut found = properties.take(name);
+) -> Option<(Origin, Result<String, String>)> {
+    let mut found = properties.take(name).map(|it| (it.origin(), Ok(it.value)));
     for (coarse, _, unit_ms) in COARSE_TIMES.into_iter().filter(|it| it.1 == name) {
-        if let Some(mut property) = properties.take(coarse).filter(|_| found.is_none()) {
-            let Ok(count) = property.value.parse::<i64>() else {
-                return Err(
-                    property.refuse(&format!("\"{:.100}\" is no whole number", property.value))
-                );
+        if let Some(property) = properties.take(coarse).filter(|_| found.is_none()) {
+            let time_ms = match property.value.parse::<i64>() {
+                Ok(count) => Ok(count.saturating_mul(unit_ms).max(-1).to_string()),
+                Err(_) => Err(format!("\"{:.100}\" is no whole number", property.value)),
             };
-            property.value = count.saturating_mul(unit_ms).max(-1).to_string();
-            found = Some(property);
+            found = Some((property.origin(), time_ms));
         }
     }
-    Ok(found)
+    found
 }
 
 fn is_missing_feature(setting: Setting) -> bool {
@@ -143,10 +134,10 @@ mod tests {
         for (unit, value) in units {
             properties.add_variable(&format!("KAFKA_LOG_RETENTION_{unit}"), value);
         }
-        let values =
-            take(&mut properties, true, &mut Vec::new()).map_err(|error| error.to_string())?;
-        assert!(properties.warnings().is_empty());
-        Ok(values["topic/retention.ms"].clone())
+        let mut review = Review::default();
+        let values = take(&mut properties, false, &mut review, &mut Vec::new());
+        assert!(properties.is_empty());
+        review.refusal().map_or(Ok(values["topic/retention.ms"].clone()), Err)
     }
 
     #[test]
@@ -157,14 +148,14 @@ mod tests {
     }
 
     #[test]
-    fn without_a_file_no_variable_stops_a_node_or_deletes_by_the_default() {
-        let (mut properties, mut warnings) = (Properties::default(), Vec::new());
+    fn while_settings_wait_no_variable_stops_a_node_or_deletes_by_the_default() {
+        let (mut properties, mut review) = (Properties::default(), Review::new(true));
         properties.add_variable("KAFKA_COMPRESSION_TYPE", "none");
         properties.add_variable("KAFKA_GROUP_MAX_SESSION_TIMEOUT_MS", "1");
         properties.add_variable("KAFKA_LOG_RETENTION_HOURS", "1y");
-        let values = take(&mut properties, false, &mut warnings).unwrap();
+        let values = take(&mut properties, false, &mut review, &mut Vec::new());
         assert_eq!(values, SettingValues::from([("topic/retention.ms".into(), "-1".into())]));
-        assert_eq!(warnings.len(), 3);
+        assert_eq!((review.findings().len(), review.refusal()), (3, None));
     }
 
     #[test]

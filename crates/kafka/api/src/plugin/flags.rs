@@ -4,13 +4,14 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
 use quorate_frontend::flags::{BadValue, count, units};
-use quorate_kafka_catalog::SettingValues;
-use quorate_kafka_wire::REQUEST_BYTES_MAX;
+use quorate_frontend::url::HttpUrl;
+use quorate_kafka_catalog::{BrokerIds, SettingValues};
 use quorate_root::behaviours::{Behaviours, IGNORES_VARIABLES};
 use quorate_settings::Review;
 use thiserror::Error;
 
 use super::listeners::{self, ClientPorts, ListenerConfig};
+use super::shape::{NodeFlags, Role, Shape, host_name};
 use crate::configs::startup;
 use crate::properties::{Properties, PropertyError};
 
@@ -97,6 +98,8 @@ pub enum KafkaFlagError {
 pub struct KafkaKeyspaceConfig {
     /// The Kafka API, if the node serves it.
     pub api: Option<KafkaConfig>,
+    /// The settings for the cluster, if the node is only a controller.
+    pub controller: Option<SettingValues>,
     /// The largest total size of this node's replicas of partitions.
     pub quota_bytes: Option<u64>,
     /// The value of `broker.rack`, which is the zone of a node without `--zone`.
@@ -110,6 +113,8 @@ pub struct KafkaKeyspaceConfig {
 pub struct KafkaConfig {
     /// At least one.
     pub(crate) listeners: Vec<ListenerConfig>,
+    /// The ids that the operator has chosen.
+    pub(crate) ids: BrokerIds,
     /// How many partitions a topic has if its creator does not say.
     pub partitions: u32,
     /// Whether a client's first use of a topic creates it.
@@ -119,33 +124,79 @@ pub struct KafkaConfig {
 }
 
 impl KafkaFlags {
+    /// The flags of the node that Kafka's settings stand for. Call it before [`KafkaFlags::check`], with the same review.
+    pub fn shape(
+        &self,
+        node: NodeFlags<'_>,
+        kept: Behaviours,
+        review: &mut Review,
+    ) -> Result<Shape, KafkaFlagError> {
+        Ok(if self.kafka {
+            Shape::read(&self.properties(kept)?, node, review)
+        } else {
+            Shape::default()
+        })
+    }
+
     /// Checks the flags, for a cluster that keeps these earlier behaviours.
     pub fn check(
         &self,
         clients: ClientPorts<'_>,
         kept: Behaviours,
-        _review: &mut Review,
+        review: &mut Review,
         warnings: &mut Vec<String>,
     ) -> Result<KafkaKeyspaceConfig, KafkaFlagError> {
-        let quota_bytes = Some(self.kafka_quota_bytes).filter(|bytes| *bytes > 0);
-        let mut properties = Properties::read(self.kafka_config.as_deref().filter(|_| self.kafka))?;
-        if !kept.has(IGNORES_VARIABLES) {
-            properties = properties.with_variables();
-        } else if self.kafka && !Properties::default().with_variables().is_empty() {
+        let given = self.properties(kept)?;
+        let mut config = KafkaKeyspaceConfig {
+            api: None,
+            controller: None,
+            quota_bytes: Some(self.kafka_quota_bytes).filter(|bytes| *bytes > 0),
+            rack: None,
+            metrics_names: self.kafka_metrics_names,
+        };
+        if !self.kafka {
+            self.warn_of_unused(&given, warnings);
+            return Ok(config);
+        }
+        if kept.has(IGNORES_VARIABLES) && !Properties::default().with_variables().is_empty() {
             warnings.push(
                 "the KAFKA_… variables are ignored, as they were before this cluster's upgrade; see `quorate upgrade status`".into(),
             );
         }
-        let api = api(self, &mut properties, clients, warnings)?;
-        let rack = self.kafka.then(|| properties.take("broker.rack")).flatten();
-        let rack = rack.map(|it| it.value).filter(|it| !it.is_empty());
-        if self.kafka {
-            warnings.extend(properties.warnings());
-        } else if self.kafka_config.is_some() || !properties.warnings().is_empty() {
+        let mut properties = given.clone();
+        if !review.is_waiting() && Role::read(&given, &mut Review::default()).is_only_controller {
+            let has_file = self.kafka_config.is_some();
+            config.controller = Some(startup::take(
+                &mut properties.take_for_controller(),
+                has_file,
+                review,
+                warnings,
+            ));
+        } else {
+            config.api = Some(api(self, &mut properties, clients, review, warnings)?);
+        }
+        config.rack = properties.take("broker.rack").map(|it| it.value).filter(|it| !it.is_empty());
+        given.judge(&properties, review);
+        Ok(config)
+    }
+
+    fn properties(&self, kept: Behaviours) -> Result<Properties, PropertyError> {
+        let of_file = Properties::read(self.kafka_config.as_deref().filter(|_| self.kafka))?;
+        Ok(if kept.has(IGNORES_VARIABLES) { of_file } else { of_file.with_variables() })
+    }
+
+    fn warn_of_unused(&self, properties: &Properties, warnings: &mut Vec<String>) {
+        let addresses = [
+            ("listen", &self.kafka_listen),
+            ("advertise", &self.kafka_advertise),
+            ("protocols", &self.kafka_protocols),
+        ];
+        let given = addresses.into_iter().filter(|(_, value)| value.is_some());
+        warnings.extend(given.map(|(it, _)| format!("--kafka-{it} has no effect without --kafka")));
+        if self.kafka_config.is_some() || !properties.is_empty() {
             warnings
                 .push("KAFKA_… variables and --kafka-config have no effect without --kafka".into());
         }
-        Ok(KafkaKeyspaceConfig { api, quota_bytes, rack, metrics_names: self.kafka_metrics_names })
     }
 }
 
@@ -153,26 +204,22 @@ fn api(
     settings: &KafkaFlags,
     properties: &mut Properties,
     clients: ClientPorts<'_>,
+    review: &mut Review,
     warnings: &mut Vec<String>,
-) -> Result<Option<KafkaConfig>, KafkaFlagError> {
-    if !settings.kafka {
-        let addresses = [
-            ("listen", &settings.kafka_listen),
-            ("advertise", &settings.kafka_advertise),
-            ("protocols", &settings.kafka_protocols),
-        ];
-        let given = addresses.into_iter().filter(|(_, value)| value.is_some());
-        warnings.extend(given.map(|(it, _)| format!("--kafka-{it} has no effect without --kafka")));
-        return Ok(None);
-    }
-    let other_size = properties
-        .take("socket.request.max.bytes")
-        .filter(|it| it.value != REQUEST_BYTES_MAX.to_string());
-    warnings.extend(other_size.map(|it| it.refuse("the limit is always 100 MiB").to_string()));
-    let has_file = settings.kafka_config.is_some();
-    // The variables may be meant for another program. An open port never stands in for a secured one, though.
-    let may_ignore =
-        !has_file && settings.kafka_protocols.is_none() && !properties.secures_listeners();
+) -> Result<KafkaConfig, KafkaFlagError> {
+    let (is_waiting, has_file) = (review.is_waiting(), settings.kafka_config.is_some());
+    let ids = if is_waiting {
+        BrokerIds::default()
+    } else {
+        Role::read(properties, &mut Review::default()).ids
+    };
+    let urls = if is_waiting { None } else { follow_images(settings, properties, clients) };
+    let clients = ClientPorts { urls: urls.as_ref().map_or(clients.urls, |it| &it[..]), ..clients };
+    // Earlier releases started in spite of unusable variables. An open port never stands in for a secured one, though.
+    let may_ignore = is_waiting
+        && !has_file
+        && settings.kafka_protocols.is_none()
+        && !properties.secures_listeners();
     let listeners = match listeners::read(settings, properties, clients, warnings) {
         Err(error) if may_ignore => {
             let of_flags =
@@ -182,12 +229,32 @@ fn api(
         }
         outcome => outcome?,
     };
-    Ok(Some(KafkaConfig {
+    Ok(KafkaConfig {
+        ids,
         listeners,
         partitions: count("kafka-partitions", settings.kafka_partitions, PARTITIONS_MAX)?,
         creates_topics: settings.kafka_auto_create_topics,
-        settings: startup::take(properties, has_file, warnings)?,
-    }))
+        settings: startup::take(properties, has_file, review, warnings),
+    })
+}
+
+/// Gives a broker's listeners the defaults of Kafka's images: they listen on all addresses, and advertise the machine's name.
+/// Returns the client URLs from which they are to take that name.
+fn follow_images(
+    flags: &KafkaFlags,
+    properties: &mut Properties,
+    clients: ClientPorts<'_>,
+) -> Option<[String; 1]> {
+    if !properties.describes_broker() || flags.kafka_listen.is_some() {
+        return None;
+    }
+    properties.derive_listeners();
+    properties.get("listeners")?;
+    let urls = clients.urls.iter().filter_map(|it| it.parse::<HttpUrl>().ok());
+    let mut addresses = urls.map(|it| it.socket_addr().map(|it| it.ip()));
+    let are_local =
+        addresses.all(|it| it.is_some_and(|ip| ip.is_loopback() || ip.is_unspecified()));
+    Some([format!("http://{}:1", host_name().filter(|_| are_local)?)])
 }
 
 #[cfg(test)]
@@ -198,18 +265,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unusable_variables_for_listeners_stop_a_node_only_if_they_ask_for_security() {
+    fn unusable_variables_for_listeners_wait_unless_they_ask_for_security() {
         let flags = KafkaFlags {
             kafka: true,
             kafka_listen: Some("PLAINTEXT://127.0.0.1:7".into()),
             ..defaults()
         };
-        let starts = |advertised: &str| {
+        let starts = |advertised: &str, is_waiting| {
             let mut properties = Properties::default();
             properties.add_variable("KAFKA_ADVERTISED_LISTENERS", advertised);
-            api(&flags, &mut properties, ClientPorts::default(), &mut Vec::new()).is_ok()
+            api(
+                &flags,
+                &mut properties,
+                ClientPorts::default(),
+                &mut Review::new(is_waiting),
+                &mut Vec::new(),
+            )
+            .is_ok()
         };
-        assert!(starts("OTHER://127.0.0.1:8") && !starts("SSL://127.0.0.1:8"));
+        assert!(starts("OTHER://127.0.0.1:8", true) && !starts("SSL://127.0.0.1:8", true));
+        assert!(!starts("OTHER://127.0.0.1:8", false));
     }
 
     #[test]
@@ -222,7 +297,9 @@ mod tests {
                 let flags = KafkaFlags { kafka: true, kafka_protocols, ..defaults() };
                 let (mut properties, mut warnings) = (Properties::default(), Vec::new());
                 properties.add_variable(variable, "PLAINTEXT://127.0.0.1:9092");
-                let config = api(&flags, &mut properties, clients, &mut warnings).unwrap().unwrap();
+                let config =
+                    api(&flags, &mut properties, clients, &mut Review::new(true), &mut warnings)
+                        .unwrap();
                 assert_eq!(config.listeners[0].listen[0].is_tls, protocols.is_none());
                 assert_eq!(warnings.iter().any(|it| it.starts_with(variable)), protocols.is_none());
             }

@@ -15,7 +15,7 @@ use quorate_frontend::url::HttpUrl;
 
 use super::flags::{KafkaFlagError, KafkaFlags};
 use crate::listener::ListenerRules;
-use crate::properties::{Properties, Property, PropertyError};
+use crate::properties::{Properties, Property, PropertyError, items};
 use security::{ListenerTls, SecuritySettings};
 
 /// Root's directory holds the name and the host of each listener, so they are bounded.
@@ -195,7 +195,7 @@ fn endpoints<'a>(
     }
     if !(1..=LISTENERS_MAX).contains(&found.len()) {
         let why = format!(
-            "give 1 to {LISTENERS_MAX} listeners for clients; Quorate needs no controllers"
+            "give 1 to {LISTENERS_MAX} listeners for clients, or set process.roles=controller"
         );
         return Err(list.refuse(&why));
     }
@@ -247,9 +247,4 @@ fn advertised_address(
     };
     let host = host.unwrap_or_else(|| address.ip().to_string());
     HttpUrl { is_tls, host, port: told.map_or(address.port(), |it| it.url.port) }
-}
-
-/// The items of a list with commas. A compose file may spread it over several lines.
-fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|it| !it.is_empty())
 }

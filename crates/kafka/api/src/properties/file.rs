@@ -7,6 +7,8 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use quorate_settings::Place;
+
 use super::{Properties, Property, PropertyError, key, unquoted};
 
 const BYTES_MAX: usize = 1 << 20;
@@ -41,7 +43,7 @@ pub(super) fn parse(file: &str, bytes: &[u8]) -> Result<Properties, PropertyErro
         }
         line.push_str(part);
         let (name, value) = split(&line);
-        let place = Some(format!("{file}, line {}", index + 1));
+        let place = Place::Line(file.into(), index + 1);
         properties
             .0
             .insert(key(name), Property { value: unescaped(value), written: name.into(), place });

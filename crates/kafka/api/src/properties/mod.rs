@@ -1,27 +1,22 @@
 //! The settings that a node is started with under Kafka's names: from `KAFKA_…` variables and from a `server.properties`.
 //!
-//! Each part of the node [takes](Properties::take) the settings that it implements. The remainder is
-//! [reported](Properties::warnings), by name only, because a value may be a password.
+//! Each part of the node [takes](Properties::take) the settings that it implements. Then the table in `settings.txt`
+//! [judges](Properties::judge) all of them, by name only, because a value may be a password.
 
 mod file;
 #[cfg(test)]
 mod tests;
+mod verdicts;
 
 use std::path::Path;
 
 use quorate_core::SortedMap;
+use quorate_settings::{Origin, Place};
 use thiserror::Error;
 
+const CLUSTER_ID: &str = "CLUSTER_ID";
 /// How the names of variables begin that are for Kafka's scripts or for clients, or that Kubernetes sets for a service.
 const NO_SETTINGS: &str = "home version debug jmx log4j tools.log4j port service bootstrap brokers";
-/// How the names of settings begin that are about parts of Kafka which Quorate does not have.
-const NEEDLESS: &str = "process.roles controller zookeeper inter.broker security.inter.broker \
-    sasl.mechanism.inter.broker sasl.mechanism.controller kraft enable.kraft num.network.threads num.io.threads \
-    num.recovery.threads num.replica replica.fetch background.threads socket.send socket.receive offsets.topic \
-    transaction.state.log share.coordinator log.retention.check log.cleaner.threads log.cleaner.backoff confluent metric \
-    replica.selector max.incremental.fetch controlled.shutdown group.coordinator";
-/// Parts of the names of settings with which Kafka keeps clients out.
-const OF_ACCESS: [&str; 5] = ["authorizer", ".users", ".passwords", "allow.everyone", "jaas"];
 
 /// Why a node cannot start with a setting, or with its file of settings.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -35,29 +30,32 @@ pub(crate) struct Property {
     pub(crate) value: String,
     /// The variable's name, or the name in the file.
     written: String,
-    /// The file and the line, unless it is a variable.
-    place: Option<String>,
+    place: Place,
 }
 
 /// The settings that no part of the node has taken yet, by their [keys](key).
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Properties(SortedMap<String, Property>);
 
 impl Property {
     /// The value of a flag that stands for a setting.
     pub(crate) fn of_flag(flag: &str, value: &str) -> Self {
-        Property { value: value.into(), written: flag.into(), place: None }
+        Property { value: value.into(), written: flag.into(), place: Place::Flag }
     }
 
     /// Whether the setting comes from a `KAFKA_…` variable.
     pub(crate) fn is_variable(&self) -> bool {
-        self.place.is_none() && self.written.starts_with("KAFKA_")
+        self.place == Place::Variable
+    }
+
+    /// The name and the place of the setting.
+    pub(crate) fn origin(&self) -> Origin {
+        Origin::new(&self.written, self.place.clone())
     }
 
     /// An error that names the variable, or the file and the line. It does not show the value.
     pub(crate) fn refuse(&self, why: &str) -> PropertyError {
-        let place = self.place.as_ref().map(|place| format!("{place}: ")).unwrap_or_default();
-        PropertyError(format!("{place}{}: {why}", self.written))
+        PropertyError(format!("{}: {why}", self.origin()))
     }
 }
 
@@ -71,6 +69,16 @@ impl Properties {
     pub(crate) fn with_variables(mut self) -> Self {
         for (name, value) in std::env::vars_os() {
             self.add_variable(&name.to_string_lossy(), &value.to_string_lossy());
+        }
+        // The images of Apache and Confluent read this one without a prefix.
+        let id = std::env::var(CLUSTER_ID).unwrap_or_default();
+        if self.describes_broker() && !unquoted(&id).is_empty() {
+            let id = Property {
+                value: unquoted(&id).into(),
+                written: CLUSTER_ID.into(),
+                place: Place::Variable,
+            };
+            self.0.insert("cluster.id".into(), id);
         }
         self
     }
@@ -93,9 +101,14 @@ impl Properties {
         if is_set && !is_overruled && is_setting(&key, value) {
             self.0.insert(
                 key,
-                Property { value: value.into(), written: variable.into(), place: None },
+                Property { value: value.into(), written: variable.into(), place: Place::Variable },
             );
         }
+    }
+
+    /// The setting with one of Kafka's names, unless it is empty.
+    pub(crate) fn get(&self, name: &str) -> Option<&Property> {
+        self.0.get(&key(name)).filter(|it| !it.value.is_empty())
     }
 
     /// Removes the setting with one of Kafka's names, such as `broker.rack`. The value is empty if the file has `name=`.
@@ -113,18 +126,33 @@ impl Properties {
             .any(|(key, it)| secures(key) || (key.contains("listener") && secures(&it.value)))
     }
 
-    /// The warnings about the settings that were not taken.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let mut by_reason = SortedMap::<&str, Vec<String>>::new();
-        for (key, property) in &self.0 {
-            let name = format!("{:.100}", property.written).escape_debug().to_string();
-            by_reason.entry(why_ignored(key)).or_default().push(name);
-        }
-        let warning = |(why, names): (&str, Vec<String>)| {
-            format!("these Kafka settings are ignored, because {why}: {}", names.join(", "))
-        };
-        by_reason.into_iter().map(warning).collect()
+    /// Whether the settings are surely those of a broker, and not variables of a client on the same host.
+    pub(crate) fn describes_broker(&self) -> bool {
+        let signs = ["process.roles", "controller.quorum.voters", "zookeeper.connect"];
+        signs.into_iter().any(|name| self.get(name).is_some())
     }
+
+    /// Takes the cluster's settings that Kafka's controllers apply. Its brokers apply all others.
+    pub(crate) fn take_for_controller(&mut self) -> Properties {
+        let names = ["default.replication.factor", "delete.topic.enable", "num.partitions"];
+        Properties(names.into_iter().filter_map(|it| Some((it.into(), self.take(it)?))).collect())
+    }
+
+    /// Has the node listen at the ports of its advertised listeners, on all addresses, unless `listeners` is set.
+    pub(crate) fn derive_listeners(&mut self) {
+        let Some(advertised) = self.get("advertised.listeners") else { return };
+        let any_host =
+            |it: &str| Some(format!("{}://:{}", it.split_once("://")?.0, it.rsplit_once(':')?.1));
+        let value = Vec::from_iter(items(&advertised.value).filter_map(any_host)).join(",");
+        if self.get("listeners").is_none() {
+            self.0.insert("listeners".into(), Property { value, ..advertised.clone() });
+        }
+    }
+}
+
+/// The items of a list with commas. A compose file may spread it over several lines.
+pub(crate) fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|it| !it.is_empty())
 }
 
 /// A name in lower case with single dots. The images disagree on how a variable spells `_` and `-`, so a key has neither.
@@ -148,25 +176,6 @@ fn is_setting(key: &str, value: &str) -> bool {
         [".service.host", ".service.port", ".port."].iter().any(|part| key.contains(part))
             || (key.ends_with(".port") && value.contains("://"));
     !is_link && !key.ends_with("opts") && !begins_with_any(key, NO_SETTINGS)
-}
-
-fn why_ignored(key: &str) -> &'static str {
-    match key {
-        "log.dir" | "log.dirs" | "metadata.log.dir" => {
-            "all data is in --data-dir, which must be on a lasting volume"
-        }
-        "node.id" | "broker.id" | "cluster.id" => "the cluster chooses its ids",
-        "controller.quorum.voters" | "controller.quorum.bootstrap.servers" => {
-            "--initial-cluster names the members"
-        }
-        "advertised.host.name" | "advertised.port" => "advertised.listeners has replaced them",
-        "create.topics" => "`quorate topic create` creates topics",
-        _ if begins_with_any(key, NEEDLESS) => "Quorate needs nothing in their place",
-        _ if OF_ACCESS.iter().any(|part| key.contains(part)) => {
-            "only `quorate user add` and `quorate auth enable` keep clients out"
-        }
-        _ => "they are misspelled or not supported",
-    }
 }
 
 fn begins_with_any(key: &str, beginnings: &str) -> bool {

@@ -1,9 +1,11 @@
+use quorate_settings::{Review, Verdict};
+
 use super::*;
 
 fn value(file: &[u8], name: &str) -> String {
     let mut properties = file::parse("server.properties", file).unwrap();
     let value = properties.take(name).unwrap().value;
-    assert_eq!(properties.warnings(), Vec::<String>::new());
+    assert!(properties.is_empty());
     value
 }
 
@@ -60,6 +62,38 @@ fn only_settings_are_reported_and_without_their_values() {
     {
         properties.add_variable(&format!("KAFKA_{name}"), "tcp://127.0.0.1:9092");
     }
-    let warning = "these Kafka settings are ignored, because they are misspelled or not supported: KAFKA_TYPO";
-    assert_eq!(properties.warnings(), [warning]);
+    let mut review = Review::default();
+    properties.judge(&properties, &mut review);
+    let findings = Vec::from_iter(review.findings().iter().map(ToString::to_string));
+    assert_eq!(findings, ["KAFKA_TYPO: Kafka 4.4 has no such setting"]);
+}
+
+#[test]
+fn a_verdict_follows_the_value_also_behind_the_prefix_of_a_listener() {
+    for (name, harmless, refused) in [
+        ("log.cleaner.enable", "TRUE", "false"),
+        ("max.connections.per.ip", "100", "0"),
+        ("max.connections.per.ip.overrides", "a:1,[::1]:5", "a:1,b:0"),
+        ("producer.id.expiration.ms", "1000", "86400001"),
+        ("socket.request.max.bytes", "104857600", "1000"),
+        ("group.coordinator.rebalance.protocols", "consumer, classic", "classic"),
+        ("listener.name.sasl_ssl.scram-sha-256.connections.max.reauth.ms", "0", "1"),
+        ("listener.name.outside.principal.builder.class", "", "com.example.Names"),
+    ] {
+        let verdicts = [harmless, refused].map(|value| {
+            let properties = file::parse("f", format!("{name}={value}").as_bytes()).unwrap();
+            let mut review = Review::default();
+            properties.judge(&properties, &mut review);
+            review.findings()[0].verdict
+        });
+        assert_eq!(verdicts, [Verdict::Harmless, Verdict::Refused], "{name}");
+    }
+}
+
+#[test]
+fn the_table_has_each_name_once_and_as_a_variable_spells_it() {
+    let mut names = Vec::from_iter(verdicts::TABLE.rows().iter().map(|it| it.name));
+    names.sort_unstable();
+    assert_eq!(names.windows(2).find(|it| it[0] == it[1]), None);
+    assert_eq!(names.iter().find(|it| key(it) != **it || !is_setting(it, "")), None);
 }

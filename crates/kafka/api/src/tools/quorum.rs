@@ -1,6 +1,7 @@
 //! DescribeQuorum. Root stands for Kafka's metadata log: its voters are the controllers, and its learners the observers.
 
 use quorate_core::NodeId;
+use quorate_duties::service::Member;
 use quorate_kafka_keyspace::{TopicCatalog, TopicError, progress};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
@@ -60,15 +61,21 @@ async fn of_root(cx: &Context) -> Result<(QuorumState, Vec<QuorumNode>), Refused
     let asked = members.iter().map(|it| (it.clone(), Vec::new())).collect();
     let answers = progress::of_members(node, asked).await;
     let mut state = QuorumState {
-        leader_id: id_of(&catalog, status.leader.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?),
+        leader_id: id_of(
+            &catalog,
+            &members,
+            status.leader.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?,
+        ),
         leader_epoch: status.term.try_into().unwrap_or(i32::MAX),
         high_watermark: status.commit_index as i64,
         ..Default::default()
     };
     let (now_ms, mut nodes) = (node.cluster_time().0 as i64, Vec::new());
     for member in &members {
-        let mut replica =
-            QuorumReplica { replica_id: id_of(&catalog, member.node), ..Default::default() };
+        let mut replica = QuorumReplica {
+            replica_id: id_of(&catalog, &members, member.node),
+            ..Default::default()
+        };
         if let Some(answer) = answers.get(&member.node) {
             // The members answer at different moments. Entries since the first one would show as lag.
             replica.log_end_offset = answer.root_index.min(status.commit_index) as i64;
@@ -89,8 +96,13 @@ async fn of_root(cx: &Context) -> Result<(QuorumState, Vec<QuorumNode>), Refused
     Ok((state, nodes))
 }
 
-fn id_of(catalog: &TopicCatalog, node: NodeId) -> i32 {
-    catalog.broker_of(node).map_or((FIRST_OTHER_ID + node.0 % FIRST_OTHER_ID) as i32, |it| it.id)
+/// A process that is only a controller has its `node.id` in its name.
+fn id_of(catalog: &TopicCatalog, members: &[Member], node: NodeId) -> i32 {
+    let name = members.iter().find(|it| it.node == node).map(|it| it.info.name.as_str());
+    let named = name.and_then(|it| it.strip_prefix("node-")?.parse::<i32>().ok());
+    let named = named.filter(|id| *id >= 0 && catalog.brokers.iter().all(|it| it.id != *id));
+    let known = catalog.broker_of(node).map(|it| it.id).or(named);
+    known.unwrap_or((FIRST_OTHER_ID + node.0 % FIRST_OTHER_ID) as i32)
 }
 
 fn listener(address: &str) -> Option<QuorumListener> {

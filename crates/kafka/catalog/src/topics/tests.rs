@@ -119,6 +119,27 @@ fn a_broker_keeps_its_id_and_no_id_is_used_twice() {
     assert!(register(closed, 70, 5, &after).brokers().eq(directory.brokers()));
 }
 
+#[test]
+fn a_chosen_id_is_taken_only_from_no_member() {
+    let members = root([70, 80, 90]);
+    let ids =
+        |id, cluster: &str| crate::BrokerIds { broker: Some(id), cluster: Some(cluster.into()) };
+    let register = |directory: Directory, node| {
+        directory.register_broker(NodeId(node), ("h", 1), &[], &members).expect("it is new")
+    };
+    let mut directory = register(first(1), 70);
+    assert!(ids(2, "a").assign(&mut directory, NodeId(70), &members));
+    directory = register(register(directory, 80), 90);
+    assert!(ids(0, "a").assign(&mut directory, NodeId(90), &members));
+    assert!(!ids(2, "b").assign(&mut directory, NodeId(80), &members));
+    assert!(directory.brokers().map(|it| (it.id, it.node)).eq([(0, 90), (2, 70), (3, 80)]));
+    let conflict = |ids: crate::BrokerIds, members: &Membership| {
+        ids.conflict(&directory, NodeId(80), members).is_some()
+    };
+    assert!(conflict(ids(2, "a"), &members) && conflict(ids(3, "b"), &members));
+    assert!(!conflict(ids(3, "a"), &members) && !conflict(ids(2, "a"), &root([80])));
+}
+
 fn with_brokers(nodes: &[u64]) -> Directory {
     let register =
         |it: Directory, node: &u64| it.register_broker(NodeId(*node), ("h", 1), &[], &root(1..=3));

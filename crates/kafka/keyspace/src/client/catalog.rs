@@ -43,7 +43,7 @@ pub struct TopicCatalog {
 /// A member that serves Kafka clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CatalogBroker {
-    /// Its number for clients, from 1.
+    /// Its number for clients.
     pub id: i32,
     /// The node.
     pub node: NodeId,
@@ -201,6 +201,11 @@ impl TopicCatalog {
     /// Whether this node has seen another [lister](TopicCatalog::lister) within some time before its present `uptime`.
     pub fn has_new_lister(&self, uptime: Duration, within: Duration) -> bool {
         self.lister_changed_at.is_some_and(|at| uptime.saturating_sub(at) < within)
+    }
+
+    /// The cluster's id for clients, if an operator has chosen one.
+    pub fn chosen_cluster_id(&self) -> Option<&str> {
+        self.directory().catalog().registry.as_ref()?.cluster_id.as_deref()
     }
 
     /// The directory that it was made from.

@@ -8,12 +8,12 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_duties::event_loops::ClusterView;
 use quorate_kafka_catalog::{
-    BrokerDirectory, BrokerListener, NewTopic, OFFSETS_TOPIC_ID, SettingsDirectory, TopicCapacity,
-    TopicDirectory, TopicRefusal, remembering_deletions,
+    BrokerDirectory, BrokerIds, BrokerListener, NewTopic, OFFSETS_TOPIC_ID, SettingsDirectory,
+    TopicCapacity, TopicDirectory, TopicRefusal, remembering_deletions,
 };
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
-use quorate_root::levels::{KAFKA, KAFKA_EXTENSIONS, MANY_PARTITIONS, REPLICA_COUNTS};
+use quorate_root::levels::{BROKER_IDS, KAFKA, KAFKA_EXTENSIONS, MANY_PARTITIONS, REPLICA_COUNTS};
 
 use super::placement::with_assignments;
 use super::{CatalogTopic, TopicId};
@@ -194,7 +194,8 @@ impl KafkaClient {
         .await
     }
 
-    /// Records where Kafka clients reach a member. It gets a broker id, unless it has one.
+    /// Records where Kafka clients reach a member. It gets the chosen id, or else any, unless it has one.
+    /// The inner error says why a new broker cannot have the chosen ids. A known broker then keeps those that it has.
     ///
     /// # Errors
     /// See [`TopicError`].
@@ -203,11 +204,25 @@ impl KafkaClient {
         node: NodeId,
         address: (&str, u16),
         listeners: &[BrokerListener],
-    ) -> Result<(), TopicError> {
+        ids: &BrokerIds,
+    ) -> Result<Result<(), String>, TopicError> {
         self.change(|cluster| {
             let listeners = if cluster.level >= KAFKA_EXTENSIONS.0 { listeners } else { &[] };
             let directory = with_coordinators(cluster)?;
-            Ok((directory.register_broker(node, address, listeners, &cluster.members), ()))
+            let registered = directory.register_broker(node, address, listeners, &cluster.members);
+            if cluster.level < BROKER_IDS.0 {
+                return Ok((registered, Ok(())));
+            }
+            let mut known = directory.catalog().registry.iter().flat_map(|it| &it.brokers);
+            if known.all(|it| it.node != node.0)
+                && let Some(why) = ids.conflict(directory, node, &cluster.members)
+            {
+                return Ok((None, Err(why)));
+            }
+            let is_changed = registered.is_some();
+            let mut next = registered.unwrap_or_else(|| directory.successor());
+            let is_changed = ids.assign(&mut next, node, &cluster.members) || is_changed;
+            Ok((is_changed.then_some(next), Ok(())))
         })
         .await
     }

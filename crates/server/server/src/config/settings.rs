@@ -280,7 +280,7 @@ impl Settings {
         )
     }
 
-    pub(super) fn data_dir(&self) -> PathBuf {
+    pub(crate) fn data_dir(&self) -> PathBuf {
         let dir = self.data_dir.clone();
         dir.unwrap_or_else(|| PathBuf::from(format!("{}.quorate", self.name)))
     }

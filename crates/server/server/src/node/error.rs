@@ -154,6 +154,9 @@ pub enum ServerError {
         "this node has learned which behaviours of an earlier release its cluster keeps, and needs another start to apply them"
     )]
     MustStartAgain,
+    /// The settings of the node contradict its cluster.
+    #[error(transparent)]
+    Unfit(quorate_plugin::UnfitSettings),
     /// A client port was lost.
     #[error(transparent)]
     PortLost(quorate_api_etcd::Error),

@@ -70,6 +70,7 @@ pub(super) fn start(
     let sample_busy = move || runtime.pulses.sample_busy(busy_loops::EXCUSED_MAX);
     busy_loops::start(client, config.election_timeout, Box::new(sample_busy));
     tasks::spawn("clock", clocks::run(client.local(), member.vitals.clone()));
+    config.enrolment.serve(member, &mut parts.peer_services);
     quorate_duties::tickets::serve(client, &mut parts.peer_services);
     member.start(config.corrupt_check_time, &mut parts.peer_services);
     let (runtime, dirs) =

@@ -253,6 +253,7 @@ async fn become_broker(node: LocalNode) {
             event_loops,
             has_zone: false,
             for_cluster: [].into(),
+            ids: Default::default(),
         }),
     ));
 }
