@@ -21,7 +21,7 @@ ENTRYPOINT ["sh", "-c", "case $1 in -* | *.conf) exec redis-server \"$@\" ;; *) 
 CMD ["redis-server"]
 
 # With --build-context build=DIR, the files come from DIR/rootfs, and no registry is needed.
-FROM scratch
+FROM scratch AS node
 COPY --from=build /rootfs /
 COPY --from=build --chown=65532:65532 /rootfs/var/empty /var/lib/quorate
 ENV PATH=/usr/local/bin:/bin QUORATE_DATA_DIR=/var/lib/quorate
@@ -30,3 +30,17 @@ VOLUME /var/lib/quorate
 # 6379 and 6380 are open with --redis, 9092 with --kafka, and 8600 with --consul --listen-dns 0.0.0.0:8600.
 EXPOSE 2379 2380 6379 6380 8600 8600/udp 9092
 CMD ["quorate", "serve"]
+
+# With --target kafka: an image for the compose files of Kafka. A new volume takes its owner from the folder that it is mounted at.
+FROM node AS kafka
+COPY --from=build --chown=65532:65532 /rootfs/var/empty /var/lib/kafka
+COPY --from=build --chown=65532:65532 /rootfs/var/empty /var/lib/kafka/data
+COPY --from=build --chown=65532:65532 /rootfs/var/empty /bitnami
+COPY --from=build --chown=65532:65532 /rootfs/var/empty /bitnami/kafka
+COPY --from=build --chown=65532:65532 /rootfs/var/empty /bitnami/kafka/data
+COPY --from=build --chown=65532:65532 /rootfs/var/empty /tmp/kafka-logs
+COPY --from=build --chown=65532:65532 /rootfs/var/empty /tmp/kraft-combined-logs
+ENV QUORATE_KAFKA=true
+
+# The last stage is the default.
+FROM node

@@ -30,6 +30,14 @@ FOUR_SHARDS = ("--redis", "--redis-shards", "4")
 NO_ELECTIONS = ("--election-timeout", "5000")
 
 
+class NodeWithoutFlags(Node):
+    """A node that takes its name, its data directory and its peers from its variables."""
+
+    def start(self) -> None:
+        self.flags = {"--listen-client-urls": self.flags["--listen-client-urls"]}
+        super().start()
+
+
 class Cluster:
     """Nodes of `quorate serve` on 127.0.0.1, with default settings unless a test names others."""
 
@@ -90,6 +98,14 @@ class Cluster:
         for index in range(len(ports)):
             self._launch_node(index, ports, directory or self.directory, arguments, environment(index))
         return self.nodes
+
+    def launch_without_flags(self, port: int, environment: Mapping[str, str]) -> Node:
+        """Starts a node as a container does, with only its client port as a flag, and does not wait."""
+        index = len(self.nodes)
+        node = NodeWithoutFlags(self.binary, index, [port] * (index + 1), self.directory, None, (), environment)
+        self.cleanup.callback(node.kill)
+        self.nodes.append(node)
+        return node
 
     def await_ready(self, node: Node) -> None:
         """Waits until the node's `/readyz` answers 200."""

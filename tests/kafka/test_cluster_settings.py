@@ -65,7 +65,7 @@ def test_variables_and_a_file_set_defaults_that_clients_can_change(cluster):
     file.write_bytes(b'\xef\xbb\xbfnum.partitions=9\r\nmessage.max.bytes : "500" # small\r\ndelete.topic.enable=FALSE')
     variables = {"KAFKA_CFG_NUM_PARTITIONS": "2", "KAFKA_PORT": "tcp://127.0.0.1:1", "KAFKA_MISSPELLED": "s3cr3t"}
     (node,) = cluster.start_kafka(1, ["--kafka-config", str(file)], lambda _: variables)
-    cluster.until("the log names the unknown variable", lambda: "supported: KAFKA_MISSPELLED" in node.log.read_text())
+    cluster.until("the log names the unknown variable", lambda: "KAFKA_MISSPELLED (Kafka 4.4 has no" in node.log.read_text())
     broker, log = connect(cluster, node), node.log.read_text()
     assert "s3cr3t" not in log and " KAFKA_PORT" not in log
     assert sources(cluster, broker, "default.replication.factor") == [("1", DEFAULT)]

@@ -220,6 +220,10 @@ fn api(
         && !has_file
         && settings.kafka_protocols.is_none()
         && !properties.secures_listeners();
+    let client_auth = properties
+        .get("ssl.client.auth")
+        .filter(|it| it.value.eq_ignore_ascii_case("required"))
+        .cloned();
     let listeners = match listeners::read(settings, properties, clients, warnings) {
         Err(error) if may_ignore => {
             let of_flags =
@@ -229,6 +233,14 @@ fn api(
         }
         outcome => outcome?,
     };
+    if let Some(setting) = client_auth.filter(|_| {
+        listeners.iter().any(|it| it.rules.name.is_empty() && it.listen.iter().any(|at| at.is_tls))
+    }) {
+        review.refuse(
+            setting.origin(),
+            "it holds only for a listener with a name; give listeners, or --client-cert-auth",
+        );
+    }
     Ok(KafkaConfig {
         ids,
         listeners,

@@ -35,6 +35,12 @@ impl Properties {
 /// In `listener.name.NAME.MECHANISM.SETTING`, the name and the mechanism may have any number of words.
 fn row_of(key: &str) -> Option<Row> {
     const WORDS_MAX: usize = 32;
+    // Bitnami's `KAFKA_TLS_NAME_CLIENT_AUTH` is for one listener.
+    let key = if key.starts_with("tls.") && key.ends_with(".client.auth") {
+        "tls.client.auth"
+    } else {
+        key
+    };
     let Some(rest) = key.strip_prefix("listener.name.") else { return TABLE.find(key) };
     rest.match_indices('.').take(WORDS_MAX).find_map(|(at, _)| TABLE.find(&rest[at + 1..]))
 }

@@ -47,6 +47,8 @@ pub(super) fn choose(keeping: &dyn Fn(Behaviours) -> Checked, has_data: bool) ->
                 let why = obstacle(&new).unwrap_or_default();
                 return Err(ConfigError::Refused(format!("{why}\n{UNANSWERED}")));
             }
+            // Without its settings, a node that adds itself would bootstrap a cluster of its own.
+            None if either.enrolment.enrols => {}
             None => behaviours.kept = EARLIER,
         }
     }
