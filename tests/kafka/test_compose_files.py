@@ -71,7 +71,7 @@ def await_brokers(services, wait):
 
 def write_records(brokers):
     def is_created():
-        answer = ask(port_of(brokers[0]), "CreateTopics", 7, Topics=[new_topic(TOPIC, PARTITIONS)], TimeoutMs=WITHIN_S * 1000)
+        answer = ask(port_of(brokers[0]), "CreateTopics", 7, Topics=[new_topic(TOPIC, PARTITIONS)], timeoutMs=WITHIN_S * 1000)
         return error_codes(answer) <= {TOPIC_ALREADY_EXISTS}
 
     until("the topic exists", is_created)
@@ -99,7 +99,9 @@ def check(services, wait):
     if any(it.settings.get("delete.topic.enable") == "false" for it in controllers):
 
         def is_protected():
-            return error_codes(ask(port_of(brokers[0]), "DeleteTopics", 4, TopicNames=["none"], TimeoutMs=5000)) == {TOPIC_DELETION_DISABLED}
+            ask(port_of(brokers[0]), "CreateTopics", 7, Topics=[new_topic("spare")], timeoutMs=WITHIN_S * 1000)
+            answer = ask(port_of(brokers[0]), "DeleteTopics", 4, TopicNames=["spare"], TimeoutMs=WITHIN_S * 1000)
+            return error_codes(answer) == {TOPIC_DELETION_DISABLED}
 
         wait("the controllers' setting holds", is_protected)
     return brokers
@@ -171,7 +173,7 @@ def test_controllers_keep_no_records_and_a_broker_returns_with_an_empty_volume(c
     shutil.rmtree(services[-1].volume)
     nodes[-1].start()
     await_records(await_brokers(services, cluster.until))
-    assert len(json.loads(run(cluster, "member", "list", "--json", *at(nodes[0])).stdout)["members"]) == len(services)
+    assert len(json.loads(run(cluster, "member", "list", "--json", *at(nodes[0])).stdout)) == len(services)
 
 
 @pytest.mark.full

@@ -39,7 +39,7 @@ def findings(cluster, lines, variables=None):
     report = json.loads(done.stdout)
     assert report["error"] is None and report["is_accepted"] == (done.returncode == 0)
     assert len(report["settings"]) == len({it["name"] for it in report["settings"]})
-    return {it["name"]: it for it in report["settings"]}
+    return {it["name"]: it for it in report["settings"] if it["source"] != "flag"}
 
 
 def refused(found):
