@@ -1,6 +1,6 @@
 //! Finds a node's fellow members in Kafka's list of controllers.
 //!
-//! The brokers of one Kafka cluster must never become separate clusters. So settings that leave the other members open are refused.
+//! The brokers of one Kafka cluster must never become separate clusters. So settings that name no members are refused.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs, UdpSocket};
