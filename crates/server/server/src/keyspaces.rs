@@ -9,7 +9,7 @@ use quorate_api_consul::plugin::{RegistryConfig, RegistryFlags, RegistryPlugin};
 use quorate_api_etcd::plugin::{EtcdFlags, EtcdKeyspaceConfig, EtcdPlugin};
 use quorate_api_kafka::plugin::{
     ClientPorts, DataDirSource, KafkaFlags, KafkaKeyspaceConfig, KafkaPlugin, NodeData, NodeFlags,
-    Quorum, Seat,
+    Quorum, Seat, StoreReaders,
 };
 use quorate_api_redis::plugin::{RedisFlags, RedisKeyspaceConfig, RedisPlugin, Standalone};
 use quorate_frontend::port_tls::TlsConfig;
@@ -133,7 +133,13 @@ impl Keyspaces {
         Ok(Keyspaces {
             redis: RedisPlugin::new(configs.redis, standalone),
             etcd: EtcdPlugin::new(configs.etcd)?,
-            kafka: KafkaPlugin::new(configs.kafka),
+            kafka: KafkaPlugin::new(
+                configs.kafka,
+                StoreReaders {
+                    pair: quorate_keystore::pair,
+                    authorities: quorate_keystore::authorities,
+                },
+            ),
             registry: RegistryPlugin::new(configs.registry),
         })
     }

@@ -6,6 +6,7 @@ use clap::{ArgAction, Args};
 use quorate_frontend::flags::{BadValue, count, units};
 use quorate_frontend::url::HttpUrl;
 use quorate_kafka_catalog::{BrokerIds, SettingValues};
+use quorate_kv::auth::authorizer::Authorizer;
 use quorate_root::behaviours::{Behaviours, IGNORES_VARIABLES};
 use quorate_settings::Review;
 use thiserror::Error;
@@ -115,6 +116,10 @@ pub struct KafkaConfig {
     pub(crate) listeners: Vec<ListenerConfig>,
     /// The ids that the operator has chosen.
     pub(crate) ids: BrokerIds,
+    /// The node's authorizer.
+    pub(crate) authorizer: Option<Authorizer>,
+    /// Whether the settings that earlier releases ignored still wait.
+    pub(crate) is_waiting: bool,
     /// How many partitions a topic has if its creator does not say.
     pub partitions: u32,
     /// Whether a client's first use of a topic creates it.
@@ -224,10 +229,10 @@ fn api(
         .get("ssl.client.auth")
         .filter(|it| it.value.eq_ignore_ascii_case("required"))
         .cloned();
-    let listeners = match listeners::read(settings, properties, clients, warnings) {
+    let mut listeners = match listeners::read(settings, properties, clients, review, warnings) {
         Err(error) if may_ignore => {
             let of_flags =
-                listeners::read(settings, &mut Properties::default(), clients, warnings)?;
+                listeners::read(settings, &mut Properties::default(), clients, review, warnings)?;
             warnings.push(format!("{error}; the KAFKA_… variables for listeners are ignored"));
             of_flags
         }
@@ -241,9 +246,12 @@ fn api(
             "it holds only for a listener with a name; give listeners, or --client-cert-auth",
         );
     }
+    listeners::users::take(&mut listeners, properties, review);
     Ok(KafkaConfig {
         ids,
         listeners,
+        authorizer: listeners::authorizer::take(properties, review),
+        is_waiting: review.is_waiting(),
         partitions: count("kafka-partitions", settings.kafka_partitions, PARTITIONS_MAX)?,
         creates_topics: settings.kafka_auto_create_topics,
         settings: startup::take(properties, has_file, review, warnings),

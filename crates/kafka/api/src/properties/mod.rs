@@ -14,6 +14,8 @@ use quorate_core::SortedMap;
 use quorate_settings::{Origin, Place};
 use thiserror::Error;
 
+use crate::plugin::JAAS_FILE;
+
 const CLUSTER_ID: &str = "CLUSTER_ID";
 /// How the names of variables begin that are for Kafka's scripts or for clients, or that Kubernetes sets for a service.
 const NO_SETTINGS: &str = "home version debug jmx log4j tools.log4j port service bootstrap brokers";
@@ -94,7 +96,10 @@ impl Properties {
         let Some(name) = variable.strip_prefix(BITNAMI).or(variable.strip_prefix("KAFKA_")) else {
             return;
         };
-        let (key, value) = (key(name), unquoted(value));
+        let (key, value) = match jaas_file(variable, value) {
+            Some(path) => (key(JAAS_FILE), path),
+            None => (key(name), unquoted(value)),
+        };
         let is_overruled = self.0.get(&key).is_some_and(|it| it.written.starts_with(BITNAMI));
         // An empty policy keeps all records.
         let is_set = !value.is_empty() || variable == "KAFKA_LOG_CLEANUP_POLICY";
@@ -168,6 +173,20 @@ fn unquoted(value: &str) -> &str {
         value.strip_prefix(quote)?.strip_suffix(quote).filter(|it| !it.contains(quote))
     };
     within('"').or(within('\'')).unwrap_or(value)
+}
+
+/// The file that Java's options name for logins. Java takes it also after two equals signs.
+fn jaas_file<'a>(variable: &str, value: &'a str) -> Option<&'a str> {
+    let path = |option: &'a str| {
+        unquoted(option).strip_prefix("-D")?.strip_prefix(JAAS_FILE)?.strip_prefix('=')
+    };
+    let path = unquoted(value)
+        .split_whitespace()
+        .rev()
+        .find_map(path)
+        .filter(|_| variable == "KAFKA_OPTS")?;
+    let path = unquoted(path.trim_start_matches('='));
+    Some(path.strip_prefix("file:").unwrap_or(path))
 }
 
 fn is_setting(key: &str, value: &str) -> bool {
