@@ -51,6 +51,8 @@ pub(super) fn choose(keeping: &dyn Fn(Behaviours) -> Checked, has_data: bool) ->
                 let why = refusal.unwrap_or_default();
                 return Err(ConfigError::Refused(format!("{why}\n{UNANSWERED}")));
             }
+            // Without its settings, a node that adds itself would bootstrap a cluster of its own.
+            (None, Some(_)) if either.enrolment.enrols => {}
             (None, Some((kept, _))) => behaviours.kept = behaviours.kept.with(kept),
         }
     }
