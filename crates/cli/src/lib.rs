@@ -12,6 +12,7 @@
 //!
 //! Open first: `serve.rs`, `up.rs`, `kv_commands.rs`.
 
+mod access;
 mod agent;
 mod arguments;
 mod auth;
@@ -112,7 +113,7 @@ const HELP_GROUPS: &[(&str, &[&str])] = &[
         "Back up, restore and migrate",
         &["backup", "snapshot", "recover", "salvage", "make-mirror", "redis"],
     ),
-    ("Control access", &["auth", "user", "grant", "revoke", "role", "acl", "cert"]),
+    ("Control access", &["auth", "user", "grant", "revoke", "role", "access", "acl", "cert"]),
     ("Measure, test and learn", &["bench", "check", "torture", "simulate", "explore", "lab"]),
     ("Set up this tool", &["context", "completion", "version"]),
 ];
@@ -177,6 +178,7 @@ enum Command {
     Grant(Box<user::grants::GrantArgs>),
     Revoke(Box<user::grants::RevokeArgs>),
     Role(Box<role::RoleArgs>),
+    Access(Box<access::AccessArgs>),
     Context(Box<context::ContextArgs>),
     Cert(Box<cert::CertArgs>),
     Bench(Box<bench::BenchArgs>),
@@ -259,6 +261,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Grant(args) => user::grants::grant(*args),
         Command::Revoke(args) => user::grants::revoke(*args),
         Command::Role(args) => role::run(*args),
+        Command::Access(args) => access::run(*args),
         Command::Context(args) => context::run(*args),
         Command::Cert(args) => cert::run(*args),
         Command::Bench(args) => bench::run(*args),

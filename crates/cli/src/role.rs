@@ -7,6 +7,9 @@ use quorate_client::proto::etcdserverpb::{
     AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest, AuthRoleGetResponse,
     AuthRoleGrantPermissionRequest, AuthRoleListRequest, AuthRoleRevokePermissionRequest,
 };
+use quorate_client::proto::shards::{ChangeRoleRequest, DescribeRoleRequest, Grant, UserAction};
+use quorate_client::{Client, ClientError};
+use quorate_kv::reserved;
 use serde_json::{Value, json};
 
 use crate::error::CliError;
@@ -14,11 +17,13 @@ use crate::fields::Fields;
 use crate::kv_commands::request::{BEYOND_EVERY_KEY, KeyRange, after_prefix};
 use crate::output::{CallArgs, WriteOut};
 use crate::quoting::printable;
+use crate::user::grants::{self, GrantFlags};
+use crate::{complain, is_etcdctl};
 
-/// Add and remove roles, and set which keys they permit to read and write
+/// Add and remove roles, and set what they permit on all APIs
 #[derive(Debug, Args)]
 #[command(after_help = "The role root permits everything.\n\n\
-Example:\n  quorate role add shop\n  quorate role grant-permission shop readwrite shop/ --prefix\n  quorate role get shop")]
+Example:\n  quorate role add shop\n  quorate role grant shop --etcd shop/ --topic orders\n  quorate role get shop")]
 pub(crate) struct RoleArgs {
     #[command(subcommand)]
     command: RoleCommand,
@@ -38,7 +43,15 @@ enum RoleCommand {
     /// List the roles
     #[command(after_help = "Example:\n  quorate role list --json")]
     List(CallArgs),
-    /// Let a role read or write keys
+    /// Give a role rights on all APIs, or give it to a group of the OpenID provider
+    #[command(
+        after_help = "Each flag may be repeated.\n\nExample:\n  quorate role grant shop --redis 'shop:*' --topic orders --oidc-group shop-team"
+    )]
+    Grant(WithGrants),
+    /// Take rights or groups from a role
+    #[command(after_help = "Example:\n  quorate role revoke shop --topic orders")]
+    Revoke(WithGrants),
+    /// Let a role read or write etcd keys
     #[command(
         after_help = "Example:\n  quorate role grant-permission shop readwrite shop/ --prefix"
     )]
@@ -86,6 +99,15 @@ struct Named {
     flags: CallArgs,
 }
 
+#[derive(Debug, Args)]
+struct WithGrants {
+    #[command(flatten)]
+    grants: GrantFlags<true>,
+
+    #[command(flatten)]
+    role: Named,
+}
+
 /// `quorate role`
 pub(crate) fn run(args: RoleArgs) -> Result<(), CliError> {
     match args.command {
@@ -99,17 +121,9 @@ pub(crate) fn run(args: RoleArgs) -> Result<(), CliError> {
             let answer = flags.endpoints.call(async |client| client.role_delete(request).await)?;
             flags.done(answer.header, || format!("Role {} deleted", printable(&role)))
         }
-        RoleCommand::Get(Named { role, flags }) => {
-            let request = AuthRoleGetRequest { role: role.clone() };
-            let answer = flags.endpoints.call(async |client| client.role_get(request).await)?;
-            if flags.output.write_out()? == Some(WriteOut::Fields) {
-                return as_fields(&answer).print();
-            }
-            let all: Value = answer.perm.iter().map(as_json).collect();
-            flags
-                .output
-                .show(answer.header, json!({ "perm": all }), || in_words(&role, &answer.perm))
-        }
+        RoleCommand::Get(role) => get(&role),
+        RoleCommand::Grant(args) => change(args, UserAction::Grant, "granted to"),
+        RoleCommand::Revoke(args) => change(args, UserAction::Revoke, "revoked from"),
         RoleCommand::List(flags) => {
             let request = AuthRoleListRequest {};
             let answer = flags.endpoints.call(async |client| client.role_list(request).await)?;
@@ -120,6 +134,7 @@ pub(crate) fn run(args: RoleArgs) -> Result<(), CliError> {
         }
         RoleCommand::GrantPermission { role, permission, keys, flags } => {
             let (key, range_end) = keys.bounds();
+            let reaches_registry = reaches_registry(&key, &range_end);
             let perm_type = match permission {
                 Permitted::Read => Type::Read,
                 Permitted::Write => Type::Write,
@@ -130,9 +145,73 @@ pub(crate) fn run(args: RoleArgs) -> Result<(), CliError> {
             let request = AuthRoleGrantPermissionRequest { name: role.clone(), perm };
             let answer =
                 flags.endpoints.call(async |client| client.role_grant_permission(request).await)?;
+            if reaches_registry && !is_etcdctl() {
+                complain(
+                    "note: the service registry keeps its records below /quorate/registry/, so this also gives rights there",
+                );
+            }
             flags.done(answer.header, || format!("Role {} updated", printable(&role)))
         }
         RoleCommand::RevokePermission { role, keys, flags } => revoke(role, keys, &flags),
+    }
+}
+
+fn get(Named { role, flags }: &Named) -> Result<(), CliError> {
+    let write_out = flags.output.write_out()?;
+    let (answer, listed) = flags.endpoints.call(async |client| {
+        let answer = client.role_get(AuthRoleGetRequest { role: role.clone() }).await?;
+        let lists_grants = write_out.is_none() && !is_etcdctl();
+        Ok((answer, if lists_grants { describe(client, role).await? } else { None }))
+    })?;
+    if write_out == Some(WriteOut::Fields) {
+        return as_fields(&answer).print();
+    }
+    let mut fields = json!({ "perm": Value::from_iter(answer.perm.iter().map(as_json)) });
+    if let Some(listed) = &listed {
+        fields["grants"] = grants::as_json(listed);
+    }
+    flags.output.show(answer.header, fields, || {
+        // A role with only etcd's permissions is shown as etcdctl shows it.
+        let further = listed.filter(|it| it.len() > answer.perm.len());
+        let table = further.map(|it| format!("\n{}", grants::as_table(&it)));
+        in_words(role, &answer.perm) + &table.unwrap_or_default()
+    })
+}
+
+/// A role's grants on all APIs; none from an etcd or an earlier version.
+async fn describe(client: &Client, role: &str) -> Result<Option<Vec<Grant>>, ClientError> {
+    match client.describe_role(DescribeRoleRequest { role: role.into() }).await {
+        Err(ClientError::Refused { message, .. }) if message.starts_with("unknown ") => Ok(None),
+        Err(ClientError::Refused { message, .. }) if !message.starts_with("etcdserver:") => {
+            complain(&format!("this leaves out the role's grants on other APIs: {message}"));
+            Ok(None)
+        }
+        described => described.map(|it| Some(it.grants)),
+    }
+}
+
+fn change(
+    WithGrants { grants, role }: WithGrants,
+    action: UserAction,
+    done: &str,
+) -> Result<(), CliError> {
+    let Named { role, flags } = role;
+    let request = ChangeRoleRequest { role: role.clone(), action: action.into(), grants: grants.0 };
+    for note in flags.endpoints.call(async |client| client.change_role(request).await)?.notes {
+        complain(&format!("note: {note}"));
+    }
+    flags.output.show(None, json!({ "role": role }), || {
+        format!("Rights {done} role {}\n", printable(&role))
+    })
+}
+
+fn reaches_registry(key: &[u8], range_end: &[u8]) -> bool {
+    match range_end {
+        [] => reserved::holds(key),
+        end => {
+            key < reserved::END.as_bytes()
+                && (end == BEYOND_EVERY_KEY || end > reserved::PREFIX.as_bytes())
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use quorate_client::proto::etcdserverpb::{
     AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGetResponse, AuthUserGrantRoleRequest,
     AuthUserListRequest, AuthUserRevokeRoleRequest, ResponseHeader,
 };
-use quorate_client::proto::shards::{ChangeUserRequest, DescribeUserRequest, UserAction};
+use quorate_client::proto::shards::{ChangeUserRequest, DescribeUserRequest, Grant, UserAction};
 use quorate_client::{Client, ClientError};
 use serde_json::json;
 
@@ -77,8 +77,18 @@ enum UserCommand {
     #[command(after_help = "Example:\n  quorate user list --json")]
     List(CallArgs),
     /// Change the password of a user
-    #[command(after_help = "Example:\n  quorate user passwd ann")]
+    #[command(
+        after_help = "Examples:\n  quorate user passwd ann\n  quorate user passwd shop --keep-old\n  quorate user passwd shop --drop-old"
+    )]
     Passwd {
+        /// The present password goes on working beside the new one, until --drop-old
+        #[arg(long)]
+        keep_old: bool,
+
+        /// Set no password, but end the old one and the logins with it
+        #[arg(long, conflicts_with = "keep_old")]
+        drop_old: bool,
+
         #[command(flatten)]
         user: Named,
 
@@ -154,7 +164,13 @@ pub(crate) fn run(args: UserArgs) -> Result<(), CliError> {
         UserCommand::Can(args) => grants::can(args),
         UserCommand::Quota(command) => quota::run(command),
         UserCommand::List(flags) => list(&flags),
-        UserCommand::Passwd { user: Named { name, flags }, typed } => {
+        UserCommand::Passwd { drop_old: true, user, .. } => {
+            overlap(&user, UserAction::DropOldPassword, String::new())
+        }
+        UserCommand::Passwd { keep_old: true, user, typed, .. } => {
+            overlap(&user, UserAction::KeepOldPassword, typed.new_password(&user.name)?)
+        }
+        UserCommand::Passwd { user: Named { name, flags }, typed, .. } => {
             let password = typed.new_password(&name)?;
             let header =
                 flags.endpoints.call(async |client| set_password(client, name, password).await)?;
@@ -176,6 +192,23 @@ pub(crate) fn run(args: UserArgs) -> Result<(), CliError> {
             flags.done(header, || words)
         }
     }
+}
+
+/// Begins or ends the time in which a user has two passwords.
+fn overlap(
+    Named { name, flags }: &Named,
+    action: UserAction,
+    password: String,
+) -> Result<(), CliError> {
+    let request = ChangeUserRequest { password, ..grants::request(name, action) };
+    flags.endpoints.call(async |client| grants::change(client, request).await)?;
+    let keeps = action == UserAction::KeepOldPassword;
+    flags.output.show(None, json!({ "user": name, "has_old_password": keeps }), || match keeps {
+        true => {
+            "Password updated; the old one works until `quorate user passwd --drop-old`\n".into()
+        }
+        false => "The old password has ended\n".into(),
+    })
 }
 
 /// Scripts pass the listed names to etcd's calls, so the users that only Redis has are in a note.
@@ -212,14 +245,32 @@ fn get(has_detail: bool, Named { name, flags }: &Named) -> Result<(), CliError> 
         }
         Ok((user, permitted, described))
     })?;
-    let listed = described.map(|it| it.grants);
-    let fields = json!({ "roles": answer.roles, "grants": listed.as_deref().map(grants::as_json) });
+    let listed = described.as_ref().map(|it| &it.grants[..]);
+    let mut fields = json!({ "roles": answer.roles, "grants": listed.map(grants::as_json) });
+    let mut further = String::new();
+    if let Some(user) = &described {
+        fields["effective_rights"] = grants::as_json(&user.effective_rights);
+        fields["has_old_password"] = user.has_old_password.into();
+        let is_listed = |it: &Grant| {
+            let is_same = |other: &Grant| other.kind == it.kind && other.name == it.name;
+            it.source.split(", ").all(|source| {
+                user.grants.iter().any(|other| is_same(other) && other.source.contains(source))
+            })
+        };
+        if !user.effective_rights.iter().all(is_listed) {
+            further = format!("\nEffective rights:\n{}", grants::as_table(&user.effective_rights));
+        }
+        if user.has_old_password {
+            further +=
+                "\nThe old password still logs in; `quorate user passwd --drop-old` ends it.\n";
+        }
+    }
     flags.output.show(answer.header, fields, || {
         let roles: Vec<String> = answer.roles.iter().map(|role| printable(role)).collect();
         let roles = if has_detail { permitted } else { format!("Roles: {}\n", roles.join(" ")) };
         let table =
-            listed.filter(|it| !it.is_empty()).map(|it| format!("\n{}", grants::as_table(&it)));
-        format!("User: {}\n{roles}{}", printable(name), table.unwrap_or_default())
+            listed.filter(|it| !it.is_empty()).map(|it| format!("\n{}", grants::as_table(it)));
+        format!("User: {}\n{roles}{}{further}", printable(name), table.unwrap_or_default())
     })
 }
 

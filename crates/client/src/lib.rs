@@ -42,6 +42,7 @@ mod quotas;
 mod recipes;
 mod requests;
 mod resilience;
+mod roles;
 mod routed;
 mod shards;
 mod snapshot;

@@ -44,6 +44,10 @@ const GUARDED: &[&str] = &[
     "ChangeUser",
     "DescribeUser",
     "CheckUser",
+    "ChangeRole",
+    "DescribeRole",
+    "ApplyAccess",
+    "ExportAccess",
 ];
 
 /// The name of a Redis user, a space and its password.

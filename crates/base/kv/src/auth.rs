@@ -10,8 +10,10 @@ pub mod grants;
 pub mod policy;
 pub mod quota;
 pub mod redis;
+pub mod roles;
 pub mod rotation;
 pub mod scram;
+pub mod shared_map;
 
 use std::fmt;
 use std::sync::Arc;
@@ -25,6 +27,7 @@ use acl::AccessCommand;
 use grants::{Grants, UserChange};
 use policy::PolicyChange;
 use redis::RedisChange;
+use roles::{AuthBatch, OldPassword, PasswordOverlap, RoleDefinition};
 use scram::Verifier;
 
 /// The user that must exist before authentication can be enabled, and the role that may do everything.
@@ -38,6 +41,20 @@ pub struct Principal {
     /// The revision of the users and roles at which the password was checked. It is void once the password has changed, or
     /// the user was deleted and added again. None if no password was checked, as with a certificate.
     pub checked_at: Option<u64>,
+    /// The groups of the login's OpenID token that were [attached](crate::store::AuthTable::attached_groups) to a role.
+    pub groups: Vec<String>,
+}
+
+impl Principal {
+    /// A login without groups.
+    pub fn new(user: String, checked_at: Option<u64>) -> Self {
+        Principal { user, checked_at, groups: Vec::new() }
+    }
+
+    /// The same login with only its user's own rights, as work that outlasts the login has them.
+    pub fn without_groups(&self) -> Self {
+        Principal::new(self.user.clone(), self.checked_at)
+    }
 }
 
 /// What a permission is for.
@@ -161,6 +178,12 @@ pub enum AuthCommand {
     User(Box<UserChange>),
     /// A change of the registry's policies and tokens. It needs [`grants::LEVEL`].
     Policies(Box<PolicyChange>),
+    /// Several changes in one entry. It needs [`roles::LEVEL`].
+    Batch(AuthBatch),
+    /// Creates or replaces a role. It needs [`roles::LEVEL`].
+    SetRole(Box<RoleDefinition>),
+    /// Gives a user a second password, or ends its old one. It needs [`roles::LEVEL`].
+    Overlap(Box<PasswordOverlap>),
 }
 
 impl AuthCommand {
@@ -264,4 +287,5 @@ pub(crate) struct User {
     pub(crate) roles: SortedSet<String>,
     /// None instead of empty grants.
     pub(crate) grants: Option<Arc<Grants>>,
+    pub(crate) old_password: Option<Arc<OldPassword>>,
 }

@@ -12,6 +12,7 @@ use quorate_core::{SortedMap, SortedSet};
 
 use crate::auth::acl::{AccessChange, Acl};
 use crate::auth::quota::Quota;
+use crate::auth::roles::BATCH_COMMANDS_MAX;
 use crate::auth::scram::Verifier;
 use crate::auth::{AuthCommand, PasswordHash, TokenKey};
 use crate::error::Error;
@@ -140,6 +141,21 @@ fn check_auth(command: &AuthCommand) -> Result<(), Error> {
         },
         AuthCommand::Redis(change) => change.set.iter().try_for_each(|user| check_name(&user.name)),
         AuthCommand::User(change) => check_acls(&change.created_acls),
+        AuthCommand::Batch(batch) if batch.commands.len() > BATCH_COMMANDS_MAX => {
+            Err(Error::TooManyOperations)
+        }
+        AuthCommand::Batch(batch) => batch.commands.iter().try_for_each(|command| {
+            if command.may_be_in_batch() {
+                check_auth(command)
+            } else {
+                Err(Error::InvalidAuthMgmt)
+            }
+        }),
+        AuthCommand::SetRole(role) => check_name(&role.name),
+        AuthCommand::Overlap(change) => {
+            check_password(&PasswordHash(change.hash.clone().unwrap_or_default()))?;
+            check_verifiers(&change.verifiers)
+        }
         AuthCommand::AddRole(name) => check_name(name),
         AuthCommand::GrantPermission { permission: Some(permission), .. } => {
             // That there must be a key is for the store to say, in its turn.

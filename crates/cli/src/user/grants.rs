@@ -31,6 +31,10 @@ const KINDS: [(&str, &str, &str); 13] = [
     ("certificate", "NAME", "A client certificate with this name logs in as the user"),
     ("subject", "SUBJECT", "An OpenID token with this subject logs in as the user"),
 ];
+/// The kinds that only a user has, and the kind that only a role has.
+const LOGIN_KINDS: [&str; 2] = ["certificate", "subject"];
+const OIDC_GROUP: (&str, &str, &str) =
+    ("oidc-group", "GROUP", "An OpenID token with this group has the role");
 const RESOURCES: &str = "resources";
 
 /// Give a user rights on all APIs, in one step
@@ -82,13 +86,19 @@ pub(super) struct CanArgs {
     flags: CallArgs,
 }
 
-/// The grants that the flags of [`KINDS`] name.
+/// The grants that the flags of a user or a role name.
 #[derive(Debug)]
-struct GrantFlags(Vec<Grant>);
+pub(crate) struct GrantFlags<const OF_ROLE: bool = false>(pub(crate) Vec<Grant>);
 
-impl Args for GrantFlags {
+/// The kinds of grants of a user or a role.
+pub(crate) fn kinds(of_role: bool) -> Vec<(&'static str, &'static str, &'static str)> {
+    let common = KINDS.into_iter().filter(|(kind, ..)| !(of_role && LOGIN_KINDS.contains(kind)));
+    common.chain(of_role.then_some(OIDC_GROUP)).collect()
+}
+
+impl<const OF_ROLE: bool> Args for GrantFlags<OF_ROLE> {
     fn augment_args(mut command: Command) -> Command {
-        for (kind, value, help) in KINDS {
+        for (kind, value, help) in kinds(OF_ROLE) {
             let flag = Arg::new(kind).long(kind).value_name(value).help(help);
             command = command.arg(flag.action(ArgAction::Append).group(RESOURCES));
         }
@@ -108,14 +118,14 @@ impl Args for GrantFlags {
     }
 }
 
-impl FromArgMatches for GrantFlags {
+impl<const OF_ROLE: bool> FromArgMatches for GrantFlags<OF_ROLE> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let rights = ["read", "write"]
             .into_iter()
             .find(|it| matches.get_flag(&format!("{it}-only")))
             .unwrap_or_default();
         let mut grants = Vec::new();
-        for (kind, ..) in KINDS {
+        for (kind, ..) in kinds(OF_ROLE) {
             for name in matches.get_many::<String>(kind).into_iter().flatten() {
                 grants.push(Grant {
                     kind: kind.into(),
@@ -149,7 +159,7 @@ pub(crate) fn grant(GrantArgs { grants, user }: GrantArgs) -> Result<(), CliErro
 }
 
 /// Whether a name is that of a file, or a subject in a form that would never match.
-fn is_mistaken_certificate_name(name: &str) -> bool {
+pub(crate) fn is_mistaken_certificate_name(name: &str) -> bool {
     let Some((attribute, rest)) = name.split_once('=') else {
         return matches!(name.rsplit_once('.'), Some((_, "pem" | "crt")));
     };
@@ -237,12 +247,12 @@ pub(super) fn request(name: &str, action: UserAction) -> ChangeUserRequest {
     ChangeUserRequest { user: name.into(), action: action.into(), ..ChangeUserRequest::default() }
 }
 
-pub(super) fn as_json(grants: &[Grant]) -> Value {
+pub(crate) fn as_json(grants: &[Grant]) -> Value {
     let fields = |it: &Grant| json!({ "kind": it.kind, "name": it.name, "rights": it.rights, "source": it.source });
     grants.iter().map(fields).collect()
 }
 
-pub(super) fn as_table(grants: &[Grant]) -> String {
+pub(crate) fn as_table(grants: &[Grant]) -> String {
     let row =
         |it: &Grant| vec![it.kind.clone(), it.name.clone(), it.source.clone(), it.rights.clone()];
     let header = ["kind", "name", "source", "rights"].map(|title| (title, Align::Left));

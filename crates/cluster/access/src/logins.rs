@@ -10,6 +10,7 @@
 mod failures;
 mod fetch;
 mod flags;
+mod groups;
 mod identity;
 pub mod jwt;
 mod provider;
@@ -94,7 +95,11 @@ impl NodeLogins {
         node: &LocalNode,
         identity: &Identity,
     ) -> Result<Option<Principal>, Error> {
-        let table = self.table.borrow().clone();
+        let mut table = self.table.borrow().clone();
+        if identity.has_groups() {
+            // The copy follows the store with a delay, and a group may have got its first role a moment ago.
+            table = node.history(None).await?.auth;
+        }
         match identity.principal(&table) {
             // Many clusters have client certificates and no users. Their requests must not pay for another read.
             None if table.is_enabled() || identity.expiry().is_some() => {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal};
+use quorate_kv::auth::{AuthAnswer, AuthQuery, PasswordHash};
 use quorate_root::error::Error;
 
 use crate::AuthCache;
@@ -22,10 +22,16 @@ impl NodeUsers {
     /// may lack a role that was just granted.
     pub fn recall(&self, user: &str, password: &str) -> Option<VerifiedLogin> {
         let table = self.cache.has_lease().then(|| self.cache.table())??;
-        let is_right =
-            table.is_enabled() && self.passwords.remembers(password, table.password(user)?);
-        let (revision, credential) = (table.revision(), Credential::Cluster);
-        is_right.then(|| VerifiedLogin { user: user.to_owned(), revision, credential })
+        let remembers = |hash: &PasswordHash| self.passwords.remembers(password, hash);
+        let revision = match table.is_enabled() {
+            true if remembers(table.password(user)?) => table.revision(),
+            true => {
+                let (old, revision) = table.old_password(user)?;
+                remembers(&PasswordHash(old.hash.clone())).then_some(revision)?
+            }
+            false => return None,
+        };
+        Some(login_at(user.to_owned(), revision))
     }
 
     /// A login, if this is the user's password. `source` is the client's host, or empty.
@@ -41,18 +47,20 @@ impl NodeUsers {
             _ => None,
         };
         // A password that could not be checked is not a wrong one: the client may try again.
-        if !self
-            .passwords
-            .check(password, hash, source)
-            .await
-            .map_err(|_| Error::TooManyRequests)?
-        {
-            return Ok(None);
+        let unchecked = |_| Error::TooManyRequests;
+        let mut revision = Some(read.auth_revision);
+        if !self.passwords.check(password.clone(), hash, source).await.map_err(unchecked)? {
+            let table = self.cache.node.history(None).await?.auth;
+            revision = self
+                .passwords
+                .check_old(&table, &user, password, source)
+                .await
+                .map_err(unchecked)?;
         }
+        let Some(revision) = revision else { return Ok(None) };
         // The user or its role may be newer than the cache.
         self.cache.refresh().await?;
-        let login =
-            VerifiedLogin { user, revision: read.auth_revision, credential: Credential::Cluster };
+        let login = login_at(user, revision);
         Ok(self.permits(Some(&login)).then_some(login))
     }
 
@@ -65,17 +73,21 @@ impl NodeUsers {
     ) -> Result<Option<VerifiedLogin>, Error> {
         let table = self.cache.table().ok_or(Error::NoLeader)?;
         let hash = table.password(&user).cloned();
-        let is_right = self
-            .passwords
-            .check(password, hash, source)
-            .await
-            .map_err(|_| Error::TooManyRequests)?;
-        Ok(is_right.then(|| VerifiedLogin {
-            user,
-            revision: table.revision(),
-            credential: Credential::Cluster,
-        }))
+        let unchecked = |_| Error::TooManyRequests;
+        let mut revision = Some(table.revision());
+        if !self.passwords.check(password.clone(), hash, source).await.map_err(unchecked)? {
+            revision = self
+                .passwords
+                .check_old(&table, &user, password, source)
+                .await
+                .map_err(unchecked)?;
+        }
+        Ok(revision.map(|revision| login_at(user, revision)))
     }
+}
+
+fn login_at(user: String, revision: u64) -> VerifiedLogin {
+    VerifiedLogin { user, revision, credential: Credential::Cluster, groups: Vec::new() }
 }
 
 impl UserSource for NodeUsers {
@@ -95,10 +107,7 @@ impl UserSource for NodeUsers {
 
     fn permits(&self, login: Option<&VerifiedLogin>) -> bool {
         let Some(table) = self.cache.table() else { return false };
-        let is_permitted = |VerifiedLogin { user, revision, .. }: &VerifiedLogin| {
-            table.is_valid(&Principal { user: user.clone(), checked_at: Some(*revision) })
-        };
-        !table.is_enabled() || login.is_some_and(is_permitted)
+        !table.is_enabled() || login.is_some_and(|it| table.is_valid(&it.principal()))
     }
 
     fn version(&self) -> u64 {

@@ -12,6 +12,7 @@
 //! one place in the queues of others.
 
 mod memory;
+mod overlap;
 mod queues;
 
 use std::sync::Arc;

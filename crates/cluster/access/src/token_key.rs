@@ -46,7 +46,7 @@ impl RestoredKey {
 /// Has the cluster of a restored node draw its first key, unless it has one.
 pub fn replace_restored_key(node: &LocalNode) {
     node.state::<RestoredKey>().is_provisional.store(true, Ordering::Release);
-    let root = node.on_behalf_of(Principal { user: ROOT.into(), checked_at: None });
+    let root = node.on_behalf_of(Principal::new(ROOT.into(), None));
     node.spawn("first key for tokens", draw_first_key(root));
 }
 

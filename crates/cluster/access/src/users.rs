@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_duties::until;
+use quorate_kv::auth::Principal;
 use quorate_root::error::Error;
 use tokio::time::timeout;
 
@@ -68,6 +69,16 @@ pub struct VerifiedLogin {
     pub revision: u64,
     /// What was checked.
     pub credential: Credential,
+    /// See [`Principal::groups`].
+    pub groups: Vec<String>,
+}
+
+impl VerifiedLogin {
+    /// The login as root and the copies of the users check it.
+    pub fn principal(&self) -> Principal {
+        let (user, groups) = (self.user.clone(), self.groups.clone());
+        Principal { user, checked_at: Some(self.revision), groups }
+    }
 }
 
 /// What a [`VerifiedLogin`] rests on.

@@ -41,6 +41,10 @@ pub fn execute<'a>(
         Command::UserChange => call.run(|it| users::change(call, leader, barrier, it)),
         Command::UserDescribe => call.run(|it| users::describe(call, it)),
         Command::UserCheck => call.run(|it| users::check(call, it)),
+        Command::RoleChange => call.run(|it| users::roles::change(call, barrier, it)),
+        Command::RoleDescribe => call.run(|it| users::roles::describe(call, it)),
+        Command::AccessApply => call.run(|it| users::apply::apply(call, barrier, it)),
+        Command::AccessExport => call.run(|it| users::apply::export(call, it)),
         Command::QuotaSet => call.run(|it| quotas::set(node, leader, it)),
         Command::QuotaList => call.run(|it| quotas::list(node, it)),
         Command::ArchiveSet => call.run(|it| archive::set(endpoints, node, leader, it)),
@@ -109,11 +113,19 @@ pub fn subject(command: Command, message: Bytes) -> Option<String> {
         Command::TokenKeyRotate => "the key for tokens".into(),
         Command::TimeRelease => "the hold of time".into(),
         Command::UserChange => users::subject(&wire::ChangeUserRequest::decode(message).ok()?),
+        Command::RoleChange => {
+            users::roles::subject(wire::ChangeRoleRequest::decode(message).ok()?)
+        }
+        Command::AccessApply => {
+            users::apply::subject(&wire::ApplyAccessRequest::decode(message).ok()?)?
+        }
         Command::FeedDelete => part(&wire::DeleteFeedRequest::decode(message).ok()?.topic),
         Command::ShardList
         | Command::FeedList
         | Command::UserDescribe
         | Command::UserCheck
+        | Command::RoleDescribe
+        | Command::AccessExport
         | Command::Placement
         | Command::RangeList
         | Command::PartitionList

@@ -3,7 +3,11 @@
 //! Each API keeps its own records of rights, and translates between them and a list of grants as a [`GrantLanguage`]. A change
 //! is planned on one version of the users, and root applies it in one entry, or refuses it if another change came first.
 
+pub(crate) mod apply;
+mod effective;
 mod login_names;
+mod passwords;
+pub(crate) mod roles;
 
 use std::sync::Arc;
 
@@ -25,6 +29,7 @@ use quorate_kv::store::AuthTable;
 use quorate_root::error::Error;
 
 use login_names::LoginNames;
+use roles::Groups;
 
 /// How often a change is planned again after other changes came first.
 const ATTEMPTS_MAX: usize = 32;
@@ -47,9 +52,13 @@ pub(crate) async fn describe(
     }
     let table = newest_users(call.node, &request.user).await?;
     let has_level = call.node.status().await?.level >= LEVEL;
+    let user = UserView { table: &table, name: &request.user };
+    let found = description(call, user)?;
     Ok(wire::DescribeUserResponse {
         has_level,
-        ..description(call, UserView { table: &table, name: &request.user })?
+        effective_rights: effective::rights(call, user, &found.grants),
+        has_old_password: table.old_password(user.name).is_some(),
+        ..found
     })
 }
 
@@ -69,7 +78,12 @@ pub(crate) async fn change(
     barrier: Option<&UsersBarrier>,
     request: wire::ChangeUserRequest,
 ) -> Result<wire::ChangeUserResponse, CommandError> {
-    let outcome = commit(call, leader, &request).await;
+    let outcome = match request.action() {
+        UserAction::KeepOldPassword | UserAction::DropOldPassword => {
+            passwords::change(call, &request).await
+        }
+        _ => commit(call, leader, &request).await,
+    };
     // A client that has timed out in the barrier repeats its revocation, and takes "no such grant" for success.
     let is_missing = matches!(
         outcome,
@@ -158,12 +172,7 @@ fn plan<'a>(
     }
     match action {
         UserAction::RevokeAll | UserAction::Delete => {
-            plan.change.revokes_roles_and_tokens = true;
-            plan.change.deletes_user = action == UserAction::Delete;
-            if let Ok(grants) = plan.grants() {
-                (grants.keys, grants.rules) = (Vec::new(), Vec::new());
-            }
-            languages(call).for_each(|language| language.revoke_all(&mut plan));
+            revoke_all(&mut plan, action == UserAction::Delete, &call.endpoints.grant_languages);
         }
         UserAction::SetSeparatePassword => {
             let is_set = languages(call).any(|it| it.set_password(&mut plan, &request.password));
@@ -184,19 +193,34 @@ fn plan<'a>(
     Ok(plan)
 }
 
+fn revoke_all(plan: &mut UserPlan<'_>, deletes_user: bool, languages: &[Arc<dyn GrantLanguage>]) {
+    plan.change.revokes_roles_and_tokens = true;
+    plan.change.deletes_user = deletes_user;
+    if let Ok(grants) = plan.grants() {
+        (grants.keys, grants.rules) = (Vec::new(), Vec::new());
+    }
+    languages.iter().for_each(|language| language.revoke_all(plan));
+}
+
+/// Checks the name and the rights of a grant in a request.
+fn edit_of(grant: &wire::Grant, revokes: bool) -> Result<GrantEdit<'_>, CommandError> {
+    let wire::Grant { kind, name, rights, .. } = grant;
+    if name.is_empty() || name.len() > NAME_BYTES_MAX {
+        return Err(CommandError::Invalid(format!("--{kind} needs a name of 1 to 1,024 bytes")));
+    }
+    let rights = if rights.is_empty() { ReadWrite::BOTH } else { ReadWrite::parse(rights)? };
+    Ok(GrantEdit { kind, name, rights, revokes })
+}
+
 fn edit(
     call: &CommandCall<'_>,
     plan: &mut UserPlan<'_>,
     grant: &wire::Grant,
     revokes: bool,
 ) -> Result<(), CommandError> {
-    let wire::Grant { kind, name, rights, .. } = grant;
-    let language = language_of(call, kind)?;
-    if name.is_empty() || name.len() > NAME_BYTES_MAX {
-        return Err(CommandError::Invalid(format!("--{kind} needs a name of 1 to 1,024 bytes")));
-    }
-    let rights = if rights.is_empty() { ReadWrite::BOTH } else { ReadWrite::parse(rights)? };
-    let is_changed = language.edit(plan, GrantEdit { kind, name, rights, revokes })?;
+    let language = language_of(call, &grant.kind)?;
+    let edit @ GrantEdit { kind, name, rights, .. } = edit_of(grant, revokes)?;
+    let is_changed = language.edit(plan, edit)?;
     if !is_changed && !revokes && rights != ReadWrite::BOTH {
         plan.note("the user had such a grant already, and keeps all its rights; `quorate revoke` takes rights away");
     }
@@ -222,10 +246,13 @@ fn description(
     if user.has_role(ROOT) {
         found.grants.push(listed("all", "*", "all", "role root"));
     }
-    languages(call).for_each(|language| language.describe(user, &mut found));
-    for (key, rate) in
-        user.table.quotas().iter().filter(|(key, _)| key.user.as_deref() == Some(user.name))
-    {
+    for language in languages(call) {
+        language.describe(user, &mut found);
+        if language.kinds() != Groups.kinds() {
+            user.describe_roles(language, &mut found);
+        }
+    }
+    for (key, rate) in user.table.quotas_of(user.name) {
         let client = key.client_id.as_deref().map(|id| format!("client id {}", label(Some(id))));
         found.grants.push(listed(
             "quota",
@@ -247,7 +274,7 @@ fn languages<'a>(call: &CommandCall<'a>) -> impl Iterator<Item = &'a dyn GrantLa
         .grant_languages
         .iter()
         .map(|it| -> &'a dyn GrantLanguage { &**it })
-        .chain([login_names])
+        .chain([login_names, &Groups])
 }
 
 fn language_of<'a>(

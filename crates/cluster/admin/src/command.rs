@@ -73,6 +73,14 @@ pub enum Command {
     UserDescribe,
     /// Says whether a user's request would be allowed.
     UserCheck,
+    /// Changes one role on all APIs.
+    RoleChange,
+    /// Lists a role's grants on all APIs.
+    RoleDescribe,
+    /// Makes users, roles and grants equal to a list.
+    AccessApply,
+    /// Lists all users, roles and grants.
+    AccessExport,
     /// Lists the registry's instances and checks.
     ServiceList,
     /// Replaces the key that signs tokens.
@@ -160,6 +168,10 @@ impl Command {
         Command::UserChange,
         Command::UserDescribe,
         Command::UserCheck,
+        Command::RoleChange,
+        Command::RoleDescribe,
+        Command::AccessApply,
+        Command::AccessExport,
         Command::ServiceList,
         Command::TokenKeyRotate,
         Command::TimeRelease,
@@ -198,6 +210,10 @@ impl Command {
             Command::UserChange => "ChangeUser",
             Command::UserDescribe => "DescribeUser",
             Command::UserCheck => "CheckUser",
+            Command::RoleChange => "ChangeRole",
+            Command::RoleDescribe => "DescribeRole",
+            Command::AccessApply => "ApplyAccess",
+            Command::AccessExport => "ExportAccess",
             Command::ServiceList => "Services",
             Command::TokenKeyRotate => "RotateTokenKey",
             Command::TimeRelease => "ReleaseTime",
@@ -237,6 +253,10 @@ impl Command {
             Command::UserChange => "users/change",
             Command::UserDescribe => "users/describe",
             Command::UserCheck => "users/check",
+            Command::RoleChange => "roles/change",
+            Command::RoleDescribe => "roles/describe",
+            Command::AccessApply => "access/apply",
+            Command::AccessExport => "access/export",
             Command::ServiceList => "services/list",
             Command::TokenKeyRotate => "users/rotatekey",
             Command::TimeRelease => "time/release",
@@ -253,6 +273,8 @@ impl Command {
                 | Command::FeedList
                 | Command::UserDescribe
                 | Command::UserCheck
+                | Command::RoleDescribe
+                | Command::AccessExport
                 | Command::Placement
                 | Command::RangeList
                 | Command::PartitionList
@@ -271,7 +293,8 @@ impl Command {
     pub fn open_to(self) -> OpenTo {
         // Those on feeds check the permissions for their keys and their topic.
         let is_on_feed = matches!(self, Command::FeedCreate | Command::FeedDelete);
-        let needs_root = (self.is_change() && !is_on_feed) || self == Command::QuotaList;
+        let needs_root = (self.is_change() && !is_on_feed)
+            || matches!(self, Command::QuotaList | Command::AccessExport);
         if needs_root { OpenTo::Root } else { OpenTo::Users }
     }
 

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use quorate_kv::auth::grants::{Grants, UserChange};
+use quorate_kv::auth::roles::RoleDefinition;
 use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::store::AuthTable;
 
@@ -19,7 +20,7 @@ pub trait GrantLanguage: fmt::Debug + Send + Sync + 'static {
     /// The API's kinds of resources. Each is a flag of `quorate grant`.
     fn kinds(&self) -> &'static [&'static str];
 
-    /// Adds the user's rights on this API to a description.
+    /// Adds the user's own rights on this API to a description.
     fn describe(&self, user: UserView<'_>, found: &mut DescribeUserResponse);
 
     /// The names of the users that only this API has.
@@ -29,6 +30,26 @@ pub trait GrantLanguage: fmt::Debug + Send + Sync + 'static {
 
     /// Adds one grant or revocation to a plan. Returns whether that changes the user's records.
     fn edit(&self, plan: &mut UserPlan<'_>, edit: GrantEdit<'_>) -> Result<bool, CommandError>;
+
+    /// A role's rights on this API. A grant has the same lines for a role as for a user, except for their source.
+    fn describe_role(&self, _: &AuthTable, _: &RoleDefinition, _source: &str) -> Vec<Grant> {
+        Vec::new()
+    }
+
+    /// As [`GrantLanguage::edit`], for a role.
+    fn edit_role(&self, _: &mut RolePlan, edit: GrantEdit<'_>) -> Result<bool, CommandError> {
+        Err(edit.invalid("only a user can have this"))
+    }
+
+    /// The rights on this API that a user has without a grant that names them.
+    fn implied_rights(&self, _: UserView<'_>) -> Vec<Grant> {
+        Vec::new()
+    }
+
+    /// Ends the passwords that the API keeps for a user beside the cluster's. Returns whether there were any.
+    fn end_own_passwords(&self, _: &mut UserPlan<'_>) -> bool {
+        false
+    }
 
     /// Revokes the rights in the API's own records, and removes those records if the plan deletes the user.
     fn revoke_all(&self, _: &mut UserPlan<'_>) {}
@@ -66,6 +87,15 @@ pub struct UserPlan<'a> {
     pub notes: Vec<String>,
 }
 
+/// A role while the APIs edit their parts.
+#[derive(Debug, Default)]
+pub struct RolePlan {
+    /// The role after the edits so far.
+    pub role: RoleDefinition,
+    /// The notes for the operator.
+    pub notes: Vec<String>,
+}
+
 /// One grant that is given or revoked.
 #[derive(Clone, Copy, Debug)]
 pub struct GrantEdit<'a> {
@@ -91,12 +121,20 @@ pub struct ReadWrite {
 impl UserView<'_> {
     /// The user after a login that is valid now.
     pub fn principal(self) -> Principal {
-        Principal { user: self.name.into(), checked_at: None }
+        Principal::new(self.name.into(), None)
     }
 
     /// Whether the user has a role, also while authentication is off.
     pub fn has_role(self, role: &str) -> bool {
         self.table.has_role(&self.principal(), role)
+    }
+
+    /// Adds what the user's roles permit on one API to a description.
+    pub fn describe_roles(self, language: &dyn GrantLanguage, found: &mut DescribeUserResponse) {
+        for (name, role) in self.table.roles_of(&self.principal()) {
+            let (role, source) = (role.definition(name), format!("role {name}"));
+            found.grants.extend(language.describe_role(self.table, &role, &source));
+        }
     }
 
     /// The answer to every check, if no grant matters: without authentication, for root, and for a name that is no user.
@@ -132,9 +170,21 @@ impl UserPlan<'_> {
 
     /// Tells the operator about an effect that may be unexpected.
     pub fn note(&mut self, text: &str) {
-        if !self.notes.iter().any(|known| known == text) {
-            self.notes.push(text.into());
-        }
+        add_note(&mut self.notes, text);
+    }
+}
+
+impl RolePlan {
+    /// See [`UserPlan::note`].
+    pub fn note(&mut self, text: &str) {
+        add_note(&mut self.notes, text);
+    }
+}
+
+/// Adds a note, unless the list has it.
+pub fn add_note(notes: &mut Vec<String>, text: &str) {
+    if !notes.iter().any(|known| known == text) {
+        notes.push(text.into());
     }
 }
 
@@ -161,7 +211,7 @@ impl<'a> GrantEdit<'a> {
     /// Refuses the edit, and with it the whole change.
     pub fn invalid(self, why: &str) -> CommandError {
         CommandError::Invalid(format!(
-            "--{} {}: {why}; the user was not changed",
+            "--{} {}: {why}; nothing was changed",
             self.kind,
             part(self.name)
         ))

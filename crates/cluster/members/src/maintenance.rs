@@ -190,7 +190,7 @@ impl MemberMaintenance {
         let Some(target) = compactor.tick(now, revision, compact_revision, leads) else { return };
         let compaction = async {
             // While authentication is enabled, only the user root may compact.
-            let root = Principal { user: ROOT.to_owned(), checked_at: None };
+            let root = Principal::new(ROOT.to_owned(), None);
             let command = Command::Compact(CompactRequest { revision: target, physical: false });
             self.local.node.on_behalf_of(root).command(command).await?;
             self.local.node.follow_compaction(target, Duration::ZERO).await

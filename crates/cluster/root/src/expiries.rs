@@ -159,7 +159,7 @@ impl Root {
             return;
         }
         // This user exists and may do everything, as long as authentication is enabled.
-        let user = || Principal { user: ROOT.into(), checked_at: None };
+        let user = || Principal::new(ROOT.into(), None);
         let user = state.store.auth().is_enabled().then(user);
         let end = |id| (id, wire::encode_for(user.as_ref(), &Command::LeaseRevoke(id)));
         self.end_overdue(overdue.into_iter().map(end).collect(), cx);

@@ -82,6 +82,9 @@ pub const TIMELINES: Level = Level(quorate_multiraft::log_hash::LEVEL);
 /// The level from which on an archive is compressed, merges its small pieces, and may be thinned out: version 2 of its format.
 pub const LEAN_ARCHIVE: Level = Level(21);
 
+/// The level from which on roles may have grants on all APIs and groups, and users may have a second password.
+pub const ROLES: Level = quorate_kv::auth::roles::LEVEL;
+
 /// The level from which on the directory may hold time.
 pub const TIME_HOLD: Level = Level(21);
 

@@ -214,6 +214,11 @@ impl Root {
         {
             return Err(Error::Unsupported(grants::BEFORE_LEVEL));
         }
+        if matches!(command, Command::Auth(it) if it.needs_roles_level())
+            && self.store().level() < quorate_kv::auth::roles::LEVEL
+        {
+            return Err(Error::Unsupported(quorate_kv::auth::roles::BEFORE_LEVEL));
+        }
         // The replica itself has higher limits, so a flood of writes leaves room for renewals, probes and root's own entries.
         if !matches!(command, Command::LeaseRenew(_))
             && !self.raft().has_room_for_proposal(&self.config.raft)

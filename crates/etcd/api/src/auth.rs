@@ -184,16 +184,21 @@ impl EtcdService {
             return Ok(wire::AuthenticateResponse { header, token: password });
         }
         let host = self.login_host.map(|it| it.to_string()).unwrap_or_default();
+        let mut revision = Some(asked.auth_revision);
         if !self.passwords.check(password.clone(), hash, &host).await? {
+            let users = self.node.history(None).await?.auth;
+            revision = self.passwords.check_old(&users, &name, password.clone(), &host).await?;
+        }
+        let Some(revision) = revision else {
             self.logins.failures.delay(name.as_bytes(), password.as_bytes()).await;
             return Err(Error::AuthFailed);
-        }
+        };
         // If the password was changed meanwhile, the token is of a revision before that, and counts for nothing.
         let token = if is_local {
-            self.local_tokens.give(&name, asked.auth_revision)
+            self.local_tokens.give(&name, revision)
         } else {
             let key = self.token_key().await?.ok_or(StoreError::AuthNotEnabled)?.key;
-            self.tokens.give(&name, asked.auth_revision, &key)
+            self.tokens.give(&name, revision, &key)
         };
         let token = token.ok_or(Error::CannotSign)?;
         Ok(wire::AuthenticateResponse { header: self.header(asked.revision, term), token })
@@ -277,7 +282,19 @@ impl EtcdService {
         request: wire::AuthUserGrantRoleRequest,
     ) -> Result<wire::AuthUserGrantRoleResponse, Error> {
         let wire::AuthUserGrantRoleRequest { user, role } = request;
-        let header = self.change_auth(AuthCommand::GrantRole { user, role }).await?;
+        let header = self.change_auth(AuthCommand::GrantRole { user, role: role.clone() }).await?;
+        // The other APIs check a role's grants by their copies of the users.
+        if let Some(barrier) = &self.auth_barrier
+            && self
+                .node
+                .history(None)
+                .await?
+                .auth
+                .role(&role)
+                .is_some_and(|it| !it.grants.is_empty())
+        {
+            barrier.pass().await?;
+        }
         Ok(wire::AuthUserGrantRoleResponse { header })
     }
 
@@ -479,6 +496,9 @@ fn affects_connections(command: &AuthCommand) -> bool {
         | AuthCommand::Access(_)
         | AuthCommand::User(_)
         | AuthCommand::Policies(_)
+        | AuthCommand::Batch(_)
+        | AuthCommand::SetRole(_)
+        | AuthCommand::Overlap(_)
         | AuthCommand::Redis(_) => true,
         AuthCommand::SetPassword { is_new, .. } => !is_new,
         AuthCommand::AddUser { .. }

@@ -42,7 +42,7 @@ pub(crate) async fn read_without_probes(
 ) -> Result<(u64, RangeResponse), Error> {
     let (needs, serializable) = ([(Access::Read, request.range.clone())], request.serializable);
     require(node, user, &needs).await?;
-    let root = node.on_behalf_of(Principal { user: ROOT.to_owned(), checked_at: None });
+    let root = node.on_behalf_of(Principal::new(ROOT.to_owned(), None));
     let (term, Response::Range(mut range)) =
         root.query(Query::Range(request), serializable).await?
     else {

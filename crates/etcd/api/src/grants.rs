@@ -3,17 +3,22 @@
 use bytes::Bytes;
 use quorate_admin::command::CommandError;
 use quorate_admin::users::{
-    DIRECT, GrantEdit, GrantLanguage, ReadWrite, UserPlan, UserView, listed, verdict,
+    DIRECT, GrantEdit, GrantLanguage, ReadWrite, RolePlan, UserPlan, UserView, listed, verdict,
 };
 use quorate_admin::wire::{CheckUserRequest, CheckUserResponse, DescribeUserResponse, Grant};
 use quorate_kv::auth::grants::KeyGrant;
+use quorate_kv::auth::roles::RoleDefinition;
 use quorate_kv::auth::{Access, Permission};
 use quorate_kv::request::{KeyRange, RangeEnd};
+use quorate_kv::reserved;
+use quorate_kv::store::AuthTable;
 
 const PREFIX: &str = "etcd";
 const KEY: &str = "etcd-key";
 /// No key is empty, so a range from here on has all keys.
 const FIRST_KEY: &[u8] = &[0];
+const REGISTRY_TOO: &str = "the service registry keeps its records below /quorate/registry/, so this grant on etcd keys also gives \
+    rights on services, Consul's keys or sessions; `quorate user get` lists the effective rights";
 
 #[derive(Debug)]
 pub(crate) struct EtcdGrants;
@@ -24,24 +29,26 @@ impl GrantLanguage for EtcdGrants {
     }
 
     fn describe(&self, user: UserView<'_>, found: &mut DescribeUserResponse) {
-        found.grants.extend(grants(user, &|_| true));
+        let direct = user.table.grants(user.name).into_iter().flat_map(|it| &it.keys);
+        found.grants.extend(direct.map(|it| as_grant(&it.permission(), DIRECT)));
     }
 
     fn edit(&self, plan: &mut UserPlan<'_>, edit: GrantEdit<'_>) -> Result<bool, CommandError> {
-        let range = if edit.kind == KEY {
-            only(edit.name)
-        } else {
-            with_prefix(edit.name_or_prefix()?.0.as_bytes())
-        };
-        let keys = &mut plan.grants()?.keys;
-        let place = keys.iter().position(|it| it.permission().range == range);
-        let had =
-            place.map_or(ReadWrite::NONE, |at| rights_of(keys.remove(at).permission().access));
-        let has = edit.applied_to(had);
-        if has != ReadWrite::NONE {
-            keys.push(KeyGrant::new(&Permission { range, access: access_of(has) }));
+        if reaches_registry(edit)? {
+            plan.note(REGISTRY_TOO);
         }
-        Ok(has != had)
+        edit_keys(&mut plan.grants()?.keys, edit)
+    }
+
+    fn describe_role(&self, _: &AuthTable, role: &RoleDefinition, source: &str) -> Vec<Grant> {
+        role.keys.iter().map(|it| as_grant(&it.permission(), source)).collect()
+    }
+
+    fn edit_role(&self, plan: &mut RolePlan, edit: GrantEdit<'_>) -> Result<bool, CommandError> {
+        if reaches_registry(edit)? {
+            plan.note(REGISTRY_TOO);
+        }
+        edit_keys(&mut plan.role.keys, edit)
     }
 
     fn check(
@@ -61,12 +68,34 @@ impl GrantLanguage for EtcdGrants {
     }
 }
 
+fn range_of(edit: GrantEdit<'_>) -> Result<KeyRange, CommandError> {
+    if edit.kind == KEY {
+        return Ok(only(edit.name));
+    }
+    Ok(with_prefix(edit.name_or_prefix()?.0.as_bytes()))
+}
+
+fn reaches_registry(edit: GrantEdit<'_>) -> Result<bool, CommandError> {
+    Ok(!edit.revokes && range_of(edit)?.within(&reserved::keys()).is_some())
+}
+
+fn edit_keys(keys: &mut Vec<KeyGrant>, edit: GrantEdit<'_>) -> Result<bool, CommandError> {
+    let range = range_of(edit)?;
+    let place = keys.iter().position(|it| it.permission().range == range);
+    let had = place.map_or(ReadWrite::NONE, |at| rights_of(keys.remove(at).permission().access));
+    let has = edit.applied_to(had);
+    if has != ReadWrite::NONE {
+        keys.push(KeyGrant::new(&Permission { range, access: access_of(has) }));
+    }
+    Ok(has != had)
+}
+
 fn grants(user: UserView<'_>, is_wanted: &dyn Fn(&Permission) -> bool) -> Vec<Grant> {
     let direct =
         user.table.grants(user.name).into_iter().flat_map(|it| &it.keys).map(KeyGrant::permission);
     let mut found: Vec<Grant> = direct.filter(is_wanted).map(|it| as_grant(&it, DIRECT)).collect();
-    for (role, permissions) in user.table.roles_of(user.name) {
-        let source = format!("role {role}");
+    for (name, role) in user.table.roles_of(&user.principal()) {
+        let (source, permissions) = (format!("role {name}"), &role.permissions);
         found.extend(permissions.iter().filter(|it| is_wanted(it)).map(|it| as_grant(it, &source)));
     }
     found

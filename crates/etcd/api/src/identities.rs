@@ -21,7 +21,7 @@ impl EtcdService {
             self.logins.principal(&self.node, &Identity::Certificate(names.clone())).await?;
         // As in etcd, a certificate without a common name gets the error for a missing user name.
         let name = names.mapped.as_ref().filter(|it| **it != names.subject);
-        Ok(found.or_else(|| name.map(|user| Principal { user: user.clone(), checked_at: None })))
+        Ok(found.or_else(|| name.map(|user| Principal::new(user.clone(), None))))
     }
 
     /// The user of a text, if it is a valid token of the provider that [goes with](Identity::goes_with) `name`.

@@ -67,8 +67,7 @@ impl LocalTokens {
         validation.validate_exp = false;
         let Claims { username: user, revision, exp } =
             jsonwebtoken::decode(token, &key, &validation).ok()?.claims;
-        (self.started.elapsed().as_secs() < exp)
-            .then_some(Principal { user, checked_at: Some(revision) })
+        (self.started.elapsed().as_secs() < exp).then_some(Principal::new(user, Some(revision)))
     }
 }
 
@@ -111,7 +110,7 @@ mod tests {
     fn a_local_token_holds_only_in_its_process_and_for_a_short_time() {
         let (mut own, other) = (LocalTokens::new(), LocalTokens::new());
         let token = own.give("root", 7).unwrap().split_off(PREFIX.len());
-        assert_eq!(own.owner(&token), Some(Principal { user: "root".into(), checked_at: Some(7) }));
+        assert_eq!(own.owner(&token), Some(Principal::new("root".into(), Some(7))));
         assert_eq!(other.owner(&token), None, "it has no key");
         other.give("root", 7).unwrap();
         assert_eq!(other.owner(&token), None, "it has another key");

@@ -263,8 +263,9 @@ impl Method {
             | Method::UserAdd
             | Method::UserChangePassword
             | Method::UserGrantRole => true,
-            // These two show the rules of Redis users.
+            // These show the rules of Redis users.
             Method::Admin(Command::UserDescribe | Command::UserCheck) => true,
+            Method::Admin(Command::RoleDescribe | Command::AccessExport) => true,
             Method::Admin(command) => command.is_change() && command != Command::RangeSplit,
             _ => false,
         }

@@ -46,7 +46,7 @@ impl Reserved {
     /// Whether there may be keys to keep. The client need not be allowed to read them.
     pub(crate) async fn is_used(&self, node: &NodeClient) -> Result<bool, Error> {
         let Some(marker) = &self.marker else { return Ok(true) };
-        let root = node.on_behalf_of(Principal { user: ROOT.to_owned(), checked_at: None });
+        let root = node.on_behalf_of(Principal::new(ROOT.to_owned(), None));
         let (_, read) =
             root.query(Query::Range(RangeRequest::of(KeyRange::only(marker))), false).await?;
         Ok(matches!(read, Response::Range(range) if range.count > 0))

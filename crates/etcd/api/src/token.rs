@@ -300,7 +300,7 @@ impl Tokens {
             }
             TokenKind::Jwt(_) => left,
         }?;
-        let principal = Principal { user, checked_at: Some(revision) };
+        let principal = Principal::new(user, Some(revision));
         let now = Instant::now();
         let mut remembered = self.remembered.lock().unwrap_or_else(PoisonError::into_inner);
         if remembered.len() >= REMEMBERED_MIN && remembered.len() == remembered.capacity() {
@@ -372,7 +372,7 @@ mod tests {
         let kind = TokenKind::Simple { ttl: Duration::from_secs(300) };
         let (one, other) = (tokens_of(1, kind.clone()), tokens_of(2, kind));
         let token = one.give("alice", 7, &key("ours")).unwrap();
-        let alice = Principal { user: "alice".into(), checked_at: Some(7) };
+        let alice = Principal::new("alice".into(), Some(7));
         assert_eq!(other.remembered(&token), None);
         assert_eq!(other.look_at(&token, &key("theirs")), None);
         assert_eq!(other.look_at(&token, &key("ours")), Some(alice.clone()));
@@ -390,7 +390,7 @@ mod tests {
         };
         let nobodys = key("of no meaning here");
         let token = jwt(b"k", 60).give("bob", 3, &nobodys).unwrap();
-        let bob = Principal { user: "bob".into(), checked_at: Some(3) };
+        let bob = Principal::new("bob".into(), Some(3));
         assert_eq!(jwt(b"k", 60).look_at(&token, &nobodys), Some(bob));
         assert_eq!(jwt(b"l", 60).look_at(&token, &nobodys), None);
         let over = jwt(b"k", 0).give("bob", 3, &nobodys).unwrap();
@@ -427,7 +427,7 @@ mod tests {
                 tokens_of(1, TokenKind::Jwt(config.unwrap()))
             };
             let token = tokens(Some(private.as_bytes())).give("eve", 4, &nobodys).unwrap();
-            let eve = Principal { user: "eve".into(), checked_at: Some(4) };
+            let eve = Principal::new("eve".into(), Some(4));
             let checking = tokens(None);
             assert_eq!(checking.give("eve", 4, &nobodys), None, "{method}");
             assert_eq!(checking.look_at(&token, &nobodys), Some(eve), "{method}");

@@ -60,9 +60,10 @@ pub(crate) fn may(
     is_allowed(users, (node.user(), node.certificate_subject()), operation, resource)
 }
 
-/// Whether a user's feed may write its topic. A running feed has no certificate.
+/// Whether a user's feed may write its topic. A running feed has no certificate, and no groups.
 pub(crate) fn may_deliver(users: &AuthTable, user: Option<&Principal>, topic: &str) -> bool {
-    is_allowed(users, (user, None), Operation::Write, (ResourceType::Topic, topic))
+    let user = user.map(Principal::without_groups);
+    is_allowed(users, (user.as_ref(), None), Operation::Write, (ResourceType::Topic, topic))
 }
 
 fn is_allowed(
@@ -73,7 +74,7 @@ fn is_allowed(
 ) -> bool {
     !users.is_enabled()
         || user.filter(|it| users.is_valid(it)).is_some_and(|user| {
-            let mut acls = ClientAcls::new(users.acls(), &user.user, None);
+            let mut acls = ClientAcls::new(users.acls(), &user.user, None).with_roles(users, user);
             if let Some(subject) = subject {
                 acls.add_principal(users.acls(), subject);
             }
@@ -83,5 +84,5 @@ fn is_allowed(
 
 /// No password is checked, so a new one changes nothing.
 fn creator_of(feed: &FeedEntry) -> Option<Principal> {
-    feed.creator.clone().map(|user| Principal { user, checked_at: None })
+    feed.creator.clone().map(|user| Principal::new(user, None))
 }

@@ -158,6 +158,15 @@ pub async fn create(node: &LocalNode, new: NewFeed) -> Result<u64, FeedError> {
     }
     let (catalog, users) =
         (KafkaClient::new(node).catalog(true).await?, node.history(None).await?.auth);
+    if let Some(user) = node.user().filter(|it| !it.groups.is_empty()) {
+        let own = user.without_groups();
+        let may_read = is_redis || users.may_read(Some(&own), &etcd::with_prefix(&prefix));
+        if !may_read || !may_deliver(&users, Some(&own), &topic) {
+            return Err(FeedError::Denied(
+                "a feed outlasts your token, so it needs a user that has its rights without the token's groups",
+            ));
+        }
+    }
     if !may(&users, node, Operation::Write, (ResourceType::Topic, &topic))
         || !may_deliver(&users, node.user(), &topic)
     {

@@ -47,5 +47,5 @@ pub fn start(node: &LocalNode, redis_check: RedisCheck) -> FeedSurvey {
 
 /// The relays check the permissions of a feed's creator themselves.
 fn as_root(node: &LocalNode) -> KafkaClient {
-    KafkaClient::new(&node.on_behalf_of(Principal { user: ROOT.to_owned(), checked_at: None }))
+    KafkaClient::new(&node.on_behalf_of(Principal::new(ROOT.to_owned(), None)))
 }

@@ -7,9 +7,11 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use quorate_core::SortedMap;
+use quorate_kv::auth::Principal;
 use quorate_kv::auth::acl::{
     Acl, Acls, AclsByName, Effect, Operation, Pattern, PrincipalAcls, ResourceType, WILDCARD,
 };
+use quorate_kv::store::AuthTable;
 
 /// A set of operations: one bit for each, at its number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,6 +38,12 @@ impl ClientAcls {
     /// The ACLs for a user at an address. Without an address, they allow only what the user may do from everywhere.
     pub fn new(acls: &Acls, user: &str, address: Option<IpAddr>) -> Self {
         ClientAcls { rules: acls.of_user(user).cloned().collect(), address }
+    }
+
+    /// Also counts the ACLs of a login's roles.
+    pub fn with_roles(mut self, users: &AuthTable, login: &Principal) -> Self {
+        self.rules.extend(users.roles_of(login).iter().filter_map(|(_, role)| role.acls.clone()));
+        self
     }
 
     /// Also counts the ACLs of another name of the client, such as the subject of its certificate.

@@ -191,6 +191,7 @@ impl UserSource for OneUser {
                 user,
                 revision: 1,
                 credential: Credential::Cluster,
+                groups: Vec::new(),
             }))
         })
     }

@@ -80,7 +80,7 @@ impl Agent {
             me,
             datacenter,
             anonymous: node.clone(),
-            root: node.on_behalf_of(Principal { user: ROOT.into(), checked_at: None }),
+            root: node.on_behalf_of(Principal::new(ROOT.into(), None)),
             view: RwLock::new(View::new(Mutants::NONE).in_datacenter(datacenter)),
             revision: watch::Sender::default(),
             users: watch::Sender::default(),

@@ -64,9 +64,7 @@ impl Logins {
         let check = self.check(token);
         let checking = check.get_or_try_init(|| async {
             let login = self.users.log_in(user.into(), password.into(), host.to_string()).await?;
-            Ok::<_, ConsulError>(
-                login.map(|it| Principal { user: it.user, checked_at: Some(it.revision) }),
-            )
+            Ok::<_, ConsulError>(login.map(|it| Principal::new(it.user, Some(it.revision))))
         });
         checking
             .await?

@@ -1,6 +1,7 @@
-//! Executes the calls under `/v1/acl/`. Policies and tokens are stored with the users, and their index is the users' revision.
+//! Executes the calls under `/v1/acl/`. Their records are stored with the users, and their index is the users' revision.
 
 mod change;
+mod roles;
 mod show;
 pub(crate) mod time;
 
@@ -10,12 +11,12 @@ use bytes::Bytes;
 use http::{Response, StatusCode};
 use quorate_frontend::clock;
 use quorate_frontend::plain_http::text;
-use quorate_kv::auth::{Access, AuthCommand};
+use quorate_kv::auth::Access;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Command;
 use quorate_registry::rights::Rights;
 use quorate_root::error::Error;
-use quorate_root::levels::GRANTS;
+use quorate_root::levels::{GRANTS, ROLES};
 
 use crate::call::{AclQuery, AclWrite, ReadOptions};
 use crate::caller::Caller;
@@ -58,9 +59,11 @@ impl Service {
             }
         }
         let rights = authorize()?;
+        let is_of_role = matches!(query, AclQuery::Role(_) | AclQuery::RoleNamed(_));
         let Some(selection) = show::select(rights.table(), query, caller, secret) else {
-            // An absent record has Consul's status 403, but is no denial for the log.
-            return Ok(ConsulError::acl_not_found().into_response());
+            // An absent record has Consul's status, 403 or 404, but is no denial for the log.
+            let absent = if is_of_role { roles::not_found() } else { ConsulError::acl_not_found() };
+            return Ok(absent.into_response());
         };
         let body = self.answers.encode(selection).await?;
         let mut response =
@@ -80,12 +83,10 @@ impl Service {
             authorize_acl(&rights, Access::Write)?;
             let (change, reply) = change::plan(rights.table(), write, caller, clock::now().0)?;
             self.raise_level(GRANTS, "the first policy or token").await?;
-            match self
-                .agent
-                .node()
-                .command(Command::Auth(AuthCommand::Policies(Box::new(change))))
-                .await
-            {
+            if change.needs_roles_level() {
+                self.raise_level(ROLES, "a role").await?;
+            }
+            match self.agent.node().command(Command::Auth(change)).await {
                 Ok(_) => {
                     // A stale read on this node is to see the change. The change has happened even if this wait fails.
                     let _ = self.agent.sync().await;

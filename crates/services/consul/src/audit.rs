@@ -37,6 +37,9 @@ impl Line {
             AclWrite::CreatePolicy(policy) => ("PolicyCreate", &policy.name),
             AclWrite::UpdatePolicy(policy) => ("PolicyUpdate", &policy.name),
             AclWrite::DeletePolicy(id) => ("PolicyDelete", id),
+            AclWrite::CreateRole(new) => ("RoleCreate", &new.name),
+            AclWrite::UpdateRole(new) => ("RoleUpdate", &new.name),
+            AclWrite::DeleteRole(id) => ("RoleDelete", id),
         };
         (method, part(subject))
     }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use quorate_kv::auth::policy::{Policy, Token};
+use quorate_kv::auth::roles::ConsulRole;
 use quorate_registry::records::Status;
 use quorate_registry::topic::Topic;
 use quorate_registry::write::{Heartbeat, Write};
@@ -26,7 +27,7 @@ pub enum Call {
     Dns(Vec<u8>),
     /// A read of policies or tokens.
     AclRead(AclQuery, ReadOptions),
-    /// A change of a policy or a token.
+    /// A change of a policy, a role or a token.
     AclWrite(Box<AclWrite>),
 }
 
@@ -81,8 +82,14 @@ pub enum AclQuery {
     OwnToken,
     /// `acl/token/ACCESSOR`
     Token(String),
-    /// `acl/tokens`, only those with this policy unless the id is empty
-    Tokens(String),
+    /// `acl/tokens`, only those with the policy and the role that have these ids. An empty id matches all.
+    Tokens(String, String),
+    /// `acl/role/ID`
+    Role(String),
+    /// `acl/role/name/NAME`
+    RoleNamed(String),
+    /// `acl/roles`, only those with this policy unless the id is empty
+    Roles(String),
     /// `acl/policy/ID`
     Policy(String),
     /// `acl/policy/name/NAME`
@@ -110,6 +117,22 @@ pub enum AclWrite {
     UpdatePolicy(Policy),
     /// `DELETE acl/policy/ID`
     DeletePolicy(String),
+    /// `PUT acl/role`
+    CreateRole(RoleRequest),
+    /// `PUT acl/role/ID`
+    UpdateRole(RoleRequest),
+    /// `DELETE acl/role/ID`
+    DeleteRole(String),
+}
+
+/// A role as its client describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RoleRequest {
+    pub(crate) name: String,
+    /// The fields that are stored as they are.
+    pub(crate) role: ConsulRole,
+    /// As [`TokenRequest::policies`].
+    pub(crate) policies: Vec<(String, String)>,
 }
 
 /// A token as its client describes it.
@@ -120,6 +143,8 @@ pub struct TokenRequest {
     pub(crate) secret: String,
     /// The id and the name of each policy. The name counts if the id is empty.
     pub(crate) policies: Vec<(String, String)>,
+    /// The same for each role.
+    pub(crate) roles: Vec<(String, String)>,
     /// 0 for none.
     pub(crate) ttl_ms: u64,
 }

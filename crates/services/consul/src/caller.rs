@@ -80,7 +80,7 @@ impl Caller {
                         "the user is unknown, its password has changed, or its token has expired",
                     ));
                 }
-                return Ok(Rights::of_user(table.clone(), user));
+                return Ok(Rights::of_user(table.clone(), user, agent.datacenter()));
             }
             Caller::Token { accessor, create_index } if table.is_enabled() => {
                 let token = table
@@ -95,6 +95,7 @@ impl Caller {
             _ => builtin::anonymous(table.policies()),
         };
         let is_empty = token.policies.is_empty()
+            && token.roles.is_empty()
             && token.service_identities.is_empty()
             && token.node_identities.is_empty();
         if table.is_enabled() && *self == Caller::Anonymous && is_empty {

@@ -21,23 +21,26 @@ const KEYS_FIRST: usize = 16;
 const KEYS_MAX: usize = 512;
 
 #[derive(Debug)]
-pub(crate) struct RegistryAdmin;
+pub(crate) struct RegistryAdmin {
+    pub(crate) datacenter: &'static str,
+}
 
 impl KeyspaceAdmin for RegistryAdmin {
     fn execute<'a>(&self, call: &'a CommandCall<'_>) -> Option<Executing<'a>> {
         if call.command != Command::ServiceList {
             return None;
         }
-        Some(call.run(|it| list(call.node, it)))
+        Some(call.run(|it| list(call.node, self.datacenter, it)))
     }
 }
 
 /// A page ends with a record that the user may read, so the next request needs no hidden key.
 async fn list(
     node: &NodeClient,
+    datacenter: &'static str,
     request: ServicesRequest,
 ) -> Result<ServicesResponse, CommandError> {
-    let root = node.on_behalf_of(Principal { user: ROOT.to_owned(), checked_at: None });
+    let root = node.on_behalf_of(Principal::new(ROOT.to_owned(), None));
     let mut page = ServicesResponse { revision: request.revision, ..ServicesResponse::default() };
     let (mut after, mut limit, mut page_bytes) = (request.after, KEYS_FIRST, 0);
     loop {
@@ -52,7 +55,7 @@ async fn list(
         };
         page.revision = revision.unwrap_or(found.revision).0;
         // The users are at least as new as the records, so the page has nothing that was written after a revocation.
-        let rights = rights_of_user(node).await?;
+        let rights = rights_of_user(node, datacenter).await?;
         let (is_last, mut longest) = (found.kvs.len() < limit, 1_usize);
         for mut kv in found.kvs {
             after = kv.key.clone();
@@ -74,10 +77,10 @@ async fn list(
 }
 
 /// Refuses a user that has no right on any service.
-async fn rights_of_user(node: &NodeClient) -> Result<Rights, Error> {
-    let no_user = Principal { user: String::new(), checked_at: None };
+async fn rights_of_user(node: &NodeClient, datacenter: &str) -> Result<Rights, Error> {
+    let no_user = Principal::new(String::new(), None);
     let table = node.history(None).await?.auth;
-    let rights = Rights::of_user(table, node.user().unwrap_or(&no_user));
+    let rights = Rights::of_user(table, node.user().unwrap_or(&no_user), datacenter);
     if rights.has_any(Resource::Service) {
         Ok(rights)
     } else {

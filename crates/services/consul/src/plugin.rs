@@ -75,10 +75,10 @@ impl KeyspacePlugin for RegistryPlugin {
     }
 
     fn start(&mut self, node: &PluginHost, parts: &mut NodeParts) {
-        parts.grant_languages.push(Arc::new(RegistryGrants));
-        parts.admins.push(Arc::new(RegistryAdmin));
         // Every answer borrows the name, and a process starts this plug-in once.
         let datacenter: &'static str = self.config.datacenter.clone().leak();
+        parts.grant_languages.push(Arc::new(RegistryGrants { datacenter }));
+        parts.admins.push(Arc::new(RegistryAdmin { datacenter }));
         let agent = Agent::start(&node.client, node.client.me(), self.config.is_served, datacenter);
         agent.report_heartbeats(&mut parts.peer_services);
         if !self.config.is_served {

@@ -44,8 +44,7 @@ impl QuotaUsage {
         if is_free || !service.quotas.is_active() {
             return Ok(());
         }
-        let user = (*caller != Caller::Anonymous)
-            .then(|| Principal { user: caller.name(), checked_at: None });
+        let user = (*caller != Caller::Anonymous).then(|| Principal::new(caller.name(), None));
         let meter = self.meter.insert(QuotaMeter::of_user(&service.quotas, user.as_ref()));
         let mut stopped = service.stopped.clone();
         let admitted = tokio::select! {

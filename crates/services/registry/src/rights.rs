@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a token | the rules of its policies and identities |
 //! | a user | the rules that were granted to it, and its permissions on the etcd keys of the records |
+//! | both | also the rules, policies and identities of its roles |
 //!
 //! One rule decides, as in Consul: see [`rules`]. A rule that denies also overrides a user's permissions on etcd keys.
 //! A token is no user, so it has no right in another API.
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use quorate_kv::auth::policy::{Disposition, Policy, Resource, Rule, Token};
 use quorate_kv::auth::{Access, Principal, ROOT};
 use quorate_kv::request::KeyRange;
-use quorate_kv::store::AuthTable;
+use quorate_kv::store::{AuthTable, Role};
 
 use crate::layout::{self, Section};
 use crate::nodes::{self, local_id, node_of};
@@ -33,6 +34,7 @@ pub struct Rights {
     /// The [normalized](rules::normalize) rules of the user, or of the token's identities.
     own: Vec<Rule>,
     policies: Vec<Arc<Policy>>,
+    roles: Vec<Arc<Role>>,
 }
 
 /// The grant that decides a request.
@@ -82,21 +84,44 @@ impl MissingRight {
 }
 
 impl Rights {
-    /// The rights of a user. A login that is no longer valid has none.
-    pub fn of_user(table: Arc<AuthTable>, user: &Principal) -> Self {
+    /// The rights of a user in a datacenter. A login that is no longer valid has none.
+    pub fn of_user(table: Arc<AuthTable>, user: &Principal, datacenter: &str) -> Self {
         let is_unlimited = !table.is_enabled() || table.has_role(user, ROOT);
+        let roles = table.roles_of(user).into_iter().map(|(_, role)| role.clone()).collect();
         let user = table.is_valid(user).then(|| user.clone());
         let grants = user.as_ref().and_then(|user| table.grants(&user.user));
-        let own = rules::normalize(grants.map(|it| it.rules.clone()).unwrap_or_default());
-        Rights { table, user, is_unlimited, own, policies: Vec::new() }
+        let own = grants.map(|it| it.rules.clone()).unwrap_or_default();
+        Rights { user, is_unlimited, ..Rights::of(table, own, &[], roles, datacenter) }
     }
 
     /// The rights of a token in a datacenter.
     pub fn of_token(table: Arc<AuthTable>, token: &Token, datacenter: &str) -> Self {
-        let policies = token.policies.iter().filter_map(|id| builtin::policy(table.policies(), id));
+        let own =
+            builtin::identity_rules(&token.service_identities, &token.node_identities, datacenter);
+        let roles = token.roles.iter().filter_map(|name| table.role(name)).cloned().collect();
+        Rights::of(table, own, &token.policies, roles, datacenter)
+    }
+
+    /// The rights that some rules, the policies with these ids, and some roles give together.
+    fn of(
+        table: Arc<AuthTable>,
+        mut own: Vec<Rule>,
+        policies: &[String],
+        roles: Vec<Arc<Role>>,
+        datacenter: &str,
+    ) -> Self {
+        let mut ids = Vec::from_iter(policies);
+        for role in roles.iter().filter_map(|it| it.grants.consul.as_ref()) {
+            ids.extend(&role.policies);
+            own.extend(builtin::identity_rules(
+                &role.service_identities,
+                &role.node_identities,
+                datacenter,
+            ));
+        }
+        let policies = ids.into_iter().filter_map(|id| builtin::policy(table.policies(), id));
         let policies: Vec<Arc<Policy>> =
             policies.filter(|it| counts_in(datacenter, &it.datacenters)).cloned().collect();
-        let mut own = builtin::identity_rules(token, datacenter);
         // Earlier versions have stored the names of nodes as they were written.
         for resource in [Resource::Node, Resource::Session, Resource::Agent] {
             let stored = policies.iter().flat_map(|it| rules::under(&it.rules, resource, ""));
@@ -105,7 +130,7 @@ impl Rights {
             );
         }
         let own = rules::normalize(own);
-        Rights { is_unlimited: !table.is_enabled(), table, user: None, own, policies }
+        Rights { is_unlimited: !table.is_enabled(), table, user: None, own, policies, roles }
     }
 
     /// Adds the rules about prepared queries, which `parse` reads from a policy's text. Earlier versions have accepted such rules
@@ -133,6 +158,11 @@ impl Rights {
     /// The users that these rights were taken from.
     pub fn table(&self) -> &Arc<AuthTable> {
         &self.table
+    }
+
+    /// All rules that count for the caller.
+    pub fn rules(&self) -> impl Iterator<Item = &Rule> {
+        self.lists().flatten()
     }
 
     /// Decides a request on a resource. Sessions and agents have the name of their node, and `Acl` has the empty name.
@@ -252,7 +282,8 @@ impl Rights {
     }
 
     fn lists(&self) -> impl Iterator<Item = &[Rule]> {
-        self.policies.iter().map(|policy| &policy.rules[..]).chain([&self.own[..]])
+        let of_roles = self.roles.iter().map(|role| &role.grants.rules[..]);
+        self.policies.iter().map(|policy| &policy.rules[..]).chain(of_roles).chain([&self.own[..]])
     }
 
     fn rule(&self, resource: Resource, name: &str) -> Option<&Rule> {

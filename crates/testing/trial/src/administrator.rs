@@ -38,7 +38,7 @@ impl Administrator {
 
     /// The principal of its requests. None is needed until authentication is enabled, but it may be unknown whether it is.
     pub(crate) fn principal() -> Principal {
-        Principal { user: ROOT.to_owned(), checked_at: None }
+        Principal::new(ROOT.to_owned(), None)
     }
 
     /// What was under way is answered, or never will be.

@@ -202,6 +202,9 @@ impl Permissions {
             | AuthCommand::Access(_)
             | AuthCommand::Redis(_)
             | AuthCommand::User(_)
+            | AuthCommand::Batch(_)
+            | AuthCommand::SetRole(_)
+            | AuthCommand::Overlap(_)
             | AuthCommand::Policies(_) => {
                 unreachable!("no client of the trial has verifiers or ACLs")
             }

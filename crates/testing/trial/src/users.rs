@@ -158,8 +158,8 @@ impl Users {
             let principal = match (clients.rng().below(16), self.sessions.get(name)) {
                 (0, _) => None,
                 // It comes with a certificate.
-                (1, _) => Some(Principal { user: name.to_owned(), checked_at: None }),
-                (_, Some(at)) => Some(Principal { user: name.to_owned(), checked_at: Some(*at) }),
+                (1, _) => Some(Principal::new(name.to_owned(), None)),
+                (_, Some(at)) => Some(Principal::new(name.to_owned(), Some(*at))),
                 (_, None) => {
                     self.log_in(name, clients);
                     continue;

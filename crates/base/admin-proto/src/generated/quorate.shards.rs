@@ -71,6 +71,91 @@ pub struct DescribeUserResponse {
     /// The users that only Redis has, without `default`.
     #[prost(string, repeated, tag = "6")]
     pub separate_users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The rights from all sources, with one line for each resource. It includes those that no grant names.
+    #[prost(message, repeated, tag = "7")]
+    pub effective_rights: ::prost::alloc::vec::Vec<Grant>,
+    /// Whether the user's old password still logs in.
+    #[prost(bool, tag = "8")]
+    pub has_old_password: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeRoleRequest {
+    #[prost(string, tag = "1")]
+    pub role: ::prost::alloc::string::String,
+    /// GRANT or REVOKE.
+    #[prost(enumeration = "UserAction", tag = "2")]
+    pub action: i32,
+    #[prost(message, repeated, tag = "3")]
+    pub grants: ::prost::alloc::vec::Vec<Grant>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeRoleRequest {
+    #[prost(string, tag = "1")]
+    pub role: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeRoleResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub grants: ::prost::alloc::vec::Vec<Grant>,
+}
+/// A user or a role.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AccessHolder {
+    #[prost(bool, tag = "1")]
+    pub is_role: bool,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// A user's roles have the kind `role`. In a request, an error about a grant begins with the grant's source.
+    #[prost(message, repeated, tag = "3")]
+    pub grants: ::prost::alloc::vec::Vec<Grant>,
+    /// In a request: where the holder is written, such as `line 7`.
+    #[prost(string, tag = "4")]
+    pub source: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AccessDifference {
+    /// `add` or `remove`; `keep` for a right that stays because no grant can name it.
+    #[prost(string, tag = "1")]
+    pub action: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_role: bool,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    /// Absent if the user or role itself is added or removed.
+    #[prost(message, optional, tag = "4")]
+    pub grant: ::core::option::Option<Grant>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ApplyAccessRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub holders: ::prost::alloc::vec::Vec<AccessHolder>,
+    /// The digest from an earlier response. With 0, nothing changes. The call fails if the difference has another digest now.
+    #[prost(uint64, tag = "2")]
+    pub digest: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ApplyAccessResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub differences: ::prost::alloc::vec::Vec<AccessDifference>,
+    /// Never 0.
+    #[prost(uint64, tag = "2")]
+    pub digest: u64,
+    /// Effects that the operator may not expect.
+    #[prost(string, repeated, tag = "3")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The users that have no password after the change, and can be given one.
+    #[prost(string, repeated, tag = "4")]
+    pub users_without_password: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportAccessRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExportAccessResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub holders: ::prost::alloc::vec::Vec<AccessHolder>,
+    /// The rights that no grant can name.
+    #[prost(message, repeated, tag = "2")]
+    pub kept: ::prost::alloc::vec::Vec<AccessDifference>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckUserRequest {
@@ -961,6 +1046,10 @@ pub enum UserAction {
     Delete = 4,
     /// Replaces the passwords that a Redis user has apart from the cluster's.
     SetSeparatePassword = 5,
+    /// Sets a new password, and keeps the present one as the old password. It needs feature level 21.
+    KeepOldPassword = 6,
+    /// Ends the old password, and the logins with it.
+    DropOldPassword = 7,
 }
 impl UserAction {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -975,6 +1064,8 @@ impl UserAction {
             Self::RevokeAll => "REVOKE_ALL",
             Self::Delete => "DELETE",
             Self::SetSeparatePassword => "SET_SEPARATE_PASSWORD",
+            Self::KeepOldPassword => "KEEP_OLD_PASSWORD",
+            Self::DropOldPassword => "DROP_OLD_PASSWORD",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -986,6 +1077,8 @@ impl UserAction {
             "REVOKE_ALL" => Some(Self::RevokeAll),
             "DELETE" => Some(Self::Delete),
             "SET_SEPARATE_PASSWORD" => Some(Self::SetSeparatePassword),
+            "KEEP_OLD_PASSWORD" => Some(Self::KeepOldPassword),
+            "DROP_OLD_PASSWORD" => Some(Self::DropOldPassword),
             _ => None,
         }
     }
@@ -1758,6 +1851,106 @@ pub mod shards_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.shards.Shards", "CheckUser"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// Changes one role on all APIs, in one step. It needs feature level 21.
+        pub async fn change_role(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeRoleRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeUserResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.shards.Shards/ChangeRole",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.shards.Shards", "ChangeRole"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// Lists a role's grants on all APIs.
+        pub async fn describe_role(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeRoleRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeRoleResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.shards.Shards/DescribeRole",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.shards.Shards", "DescribeRole"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// Makes users, roles and grants equal to a list, in one step. It needs feature level 21.
+        pub async fn apply_access(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ApplyAccessRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApplyAccessResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.shards.Shards/ApplyAccess",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.shards.Shards", "ApplyAccess"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// Lists all users, roles and grants, in the form that ApplyAccess takes.
+        pub async fn export_access(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportAccessRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportAccessResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.shards.Shards/ExportAccess",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.shards.Shards", "ExportAccess"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Reads one page of the registry's instances and checks that the user may read.

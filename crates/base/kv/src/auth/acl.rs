@@ -12,6 +12,7 @@ use quorate_core::{SortedMap, SortedSet};
 use super::quota::QuotaChange;
 use super::rotation::KeyRotation;
 use super::scram::{Mechanism, Verifier};
+use super::shared_map::SharedMap;
 use crate::request::Level;
 
 /// The feature level from which on a store may have verifiers and ACLs.
@@ -105,7 +106,7 @@ pub struct Acl {
 /// All ACLs, by principal. A copy shares the ACLs of the principals that do not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acls {
-    by_principal: SortedMap<String, Arc<PrincipalAcls>>,
+    by_principal: SharedMap<String, Arc<PrincipalAcls>>,
     count: usize,
 }
 
@@ -261,28 +262,51 @@ impl Acls {
 
     /// Adds an ACL, unless it exists.
     pub fn insert(&mut self, acl: Acl) {
-        let rules = Arc::make_mut(self.by_principal.entry(acl.principal.clone()).or_default());
-        let by_name = rules.entry((acl.resource_type, acl.pattern)).or_default();
-        self.count += usize::from(by_name.entry(acl.name.clone()).or_default().insert(acl));
+        self.set(std::slice::from_ref(&acl), true);
     }
 
-    pub(crate) fn remove(&mut self, acl: &Acl) {
-        let kind = (acl.resource_type, acl.pattern);
-        let Some(rules) = self.by_principal.get_mut(&acl.principal) else { return };
-        let rules = Arc::make_mut(rules);
-        let Some(by_name) = rules.get_mut(&kind) else { return };
-        let Some(same) = by_name.get_mut(&acl.name) else { return };
-        self.count -= usize::from(same.remove(acl));
-        if same.is_empty() {
-            by_name.remove(&acl.name);
-        }
-        if by_name.is_empty() {
-            rules.remove(&kind);
-        }
-        if rules.is_empty() {
-            self.by_principal.remove(&acl.principal);
+    /// Adds or removes ACLs. Those of a principal are copied only once.
+    pub(crate) fn set(&mut self, acls: &[Acl], are_present: bool) {
+        let mut acls = Vec::from_iter(acls);
+        acls.sort_unstable_by_key(|acl| &acl.principal);
+        for run in acls.chunk_by(|one, next| one.principal == next.principal) {
+            let principal = &run[0].principal;
+            let known = self.by_principal.get(principal);
+            let mut rules = known.map(|it| PrincipalAcls::clone(it)).unwrap_or_default();
+            for acl in run {
+                match are_present {
+                    true => self.count += usize::from(index_acl(&mut rules, Acl::clone(acl))),
+                    false => self.count -= usize::from(remove_acl(&mut rules, acl)),
+                }
+            }
+            if rules.is_empty() {
+                self.by_principal.remove(principal);
+            } else {
+                self.by_principal.insert(principal.clone(), Arc::new(rules));
+            }
         }
     }
+}
+
+/// Returns whether the ACL is new.
+pub(crate) fn index_acl(rules: &mut PrincipalAcls, acl: Acl) -> bool {
+    let by_name = rules.entry((acl.resource_type, acl.pattern)).or_default();
+    by_name.entry(acl.name.clone()).or_default().insert(acl)
+}
+
+/// Returns whether the ACL was there.
+fn remove_acl(rules: &mut PrincipalAcls, acl: &Acl) -> bool {
+    let kind = (acl.resource_type, acl.pattern);
+    let Some(by_name) = rules.get_mut(&kind) else { return false };
+    let Some(same) = by_name.get_mut(&acl.name) else { return false };
+    let was_there = same.remove(acl);
+    if same.is_empty() {
+        by_name.remove(&acl.name);
+    }
+    if by_name.is_empty() {
+        rules.remove(&kind);
+    }
+    was_there
 }
 
 /// An address, and how many of its first bits count.

@@ -14,7 +14,7 @@ pub const LEVEL: Level = Level(18);
 /// The feature that a cluster below [`LEVEL`] names in its refusal.
 pub const BEFORE_LEVEL: &str =
     "grants, policies and tokens before all members are upgraded to feature level 18";
-/// The most bytes of all users' [`Grants`]. Every node has all of them in memory.
+/// The most bytes of all users' [`Grants`] and the grants of roles. Every node has all of them in memory.
 pub const BYTES_MAX: usize = 8 << 20;
 const LOGIN_NAMES_MAX: usize = 1024;
 /// The memory that one grant or rule takes beside its name.
@@ -111,15 +111,10 @@ impl Grants {
 
     /// Describes the first grant that cannot be stored.
     pub(crate) fn fault(&self) -> Option<&'static str> {
-        let is_void = |it: &KeyGrant| {
-            it.start.is_empty()
-                || it.permission().range.is_empty()
-                || !(it.may_read || it.may_write)
-        };
         let is_invalid =
             |it: &LoginName| it.name.is_empty() || LoginKind::try_from(it.kind).is_err();
-        if self.keys.iter().any(is_void) {
-            Some("a grant without keys or rights")
+        if let Some(fault) = self.keys.iter().find_map(KeyGrant::fault) {
+            Some(fault)
         } else if self.login_names.len() > LOGIN_NAMES_MAX {
             Some("more than 1,024 login names for one user")
         } else if self.login_names.iter().any(is_invalid) {
@@ -143,6 +138,13 @@ impl KeyGrant {
             may_read: access.includes(Access::Read),
             may_write: access.includes(Access::Write),
         }
+    }
+
+    pub(crate) fn fault(&self) -> Option<&'static str> {
+        let is_void = self.start.is_empty()
+            || self.permission().range.is_empty()
+            || !(self.may_read || self.may_write);
+        is_void.then_some("a grant without keys or rights")
     }
 
     /// The keys, and the rights on them.

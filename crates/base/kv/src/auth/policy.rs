@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::{Enumeration, Message};
-use quorate_core::SortedMap;
+use quorate_core::SortedSet;
 
 use super::grants::ENTRY_BYTES;
+use super::shared_map::{NameIndex, SharedMap};
 
 /// The most bytes of all policies and tokens. Every node has all of them in memory.
 pub const BYTES_MAX: usize = 8 << 20;
@@ -143,18 +144,29 @@ pub struct Token {
     /// Consul's `ModifyIndex`.
     #[prost(uint64, tag = "12")]
     pub modify_index: u64,
+    /// The names of the token's roles. It has only their rights in the registry. Since level 21.
+    #[prost(string, repeated, tag = "13")]
+    pub roles: Vec<String>,
 }
 
 /// All policies and tokens.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policies {
     /// The policies by id.
-    pub policies: SortedMap<String, Arc<Policy>>,
+    pub policies: SharedMap<String, Arc<Policy>>,
     /// The tokens by accessor.
-    pub tokens: SortedMap<String, Arc<Token>>,
+    pub tokens: SharedMap<String, Arc<Token>>,
     /// The index of the bootstrap; 0 before it.
     pub bootstrap_index: u64,
-    by_secret: SortedMap<Bytes, Arc<Token>>,
+    by_secret: SharedMap<Bytes, Arc<Token>>,
+    /// The ids of policies by their names in lower case.
+    by_name: NameIndex,
+    /// The accessors of tokens by their users, their roles, and the [times](time_key) of their expiry.
+    by_user: NameIndex,
+    by_role: NameIndex,
+    by_expiry: NameIndex,
+    /// The size that counts against [`BYTES_MAX`].
+    bytes: usize,
 }
 
 /// A change of policies and tokens. The registry's API has checked that its client may make it.
@@ -178,6 +190,12 @@ pub struct PolicyChange {
     /// Replaces [`Policies::bootstrap_index`].
     #[prost(uint64, optional, tag = "6")]
     pub bootstrap_index: Option<u64>,
+}
+
+impl PolicyChange {
+    pub(crate) fn links_roles(&self) -> bool {
+        self.set_tokens.iter().any(|token| !token.roles.is_empty())
+    }
 }
 
 impl Rule {
@@ -205,19 +223,38 @@ impl Policies {
     }
 
     /// The tokens that belong to a user.
-    pub fn tokens_of(&self, user: &str) -> impl Iterator<Item = &Arc<Token>> {
-        self.tokens.values().filter(move |token| token.user.as_deref() == Some(user))
+    pub fn tokens_of<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a Arc<Token>> {
+        self.by_user.get(user).filter_map(|accessor| self.tokens.get(accessor))
+    }
+
+    /// The tokens that have a role.
+    pub fn tokens_with_role<'a>(&'a self, role: &'a str) -> impl Iterator<Item = &'a Arc<Token>> {
+        self.by_role.get(role).filter_map(|accessor| self.tokens.get(accessor))
+    }
+
+    /// The accessors of the tokens that have expired by a time.
+    pub fn expired_tokens(&self, now_ms: u64) -> Vec<String> {
+        self.by_expiry.up_to(time_key(now_ms)).cloned().collect()
+    }
+
+    /// The stored policy with a name, in any case.
+    pub fn policy_named(&self, name: &str) -> Option<&Arc<Policy>> {
+        self.policies.get(self.by_name.get(&name.to_ascii_lowercase()).next()?)
     }
 
     pub(crate) fn apply(&mut self, change: &PolicyChange) {
         for id in &change.deleted_policies {
-            self.policies.remove(id);
-        }
-        for accessor in &change.deleted_tokens {
-            self.tokens.remove(accessor);
+            self.set_policy(id, None);
         }
         for policy in &change.set_policies {
-            self.policies.insert(policy.id.clone(), Arc::new(policy.clone()));
+            self.set_policy(&policy.id, Some(policy));
+        }
+        // Tokens may trade their secrets, so all old entries leave the indexes before a new one comes.
+        let set = change.set_tokens.iter().map(|token| &token.accessor);
+        let touched = SortedSet::from_iter(set.chain(&change.deleted_tokens));
+        touched.iter().for_each(|accessor| self.index_token(accessor, false));
+        for accessor in &change.deleted_tokens {
+            self.tokens.remove(accessor);
         }
         for token in &change.set_tokens {
             // A decoded hash shares the bytes of its log entry, and would keep them in memory.
@@ -225,9 +262,42 @@ impl Policies {
             self.tokens
                 .insert(token.accessor.clone(), Arc::new(Token { secret_hash, ..token.clone() }));
         }
-        self.by_secret.clear();
-        self.by_secret.extend(self.tokens.values().map(|it| (it.secret_hash.clone(), it.clone())));
+        touched.iter().for_each(|accessor| self.index_token(accessor, true));
         self.bootstrap_index = change.bootstrap_index.unwrap_or(self.bootstrap_index);
+    }
+
+    fn set_policy(&mut self, id: &str, policy: Option<&Policy>) {
+        let bytes = |it: &Policy| it.encoded_len() + ENTRY_BYTES * it.rules.len() + RECORD_BYTES;
+        if let Some(old) = self.policies.get(id) {
+            self.bytes -= bytes(old);
+            self.by_name.set(&old.name.to_ascii_lowercase(), id, false);
+            self.policies.remove(id);
+        }
+        if let Some(policy) = policy {
+            self.bytes += bytes(policy);
+            self.by_name.set(&policy.name.to_ascii_lowercase(), id, true);
+            self.policies.insert(id.to_owned(), Arc::new(policy.clone()));
+        }
+    }
+
+    /// Adds a stored token to the indexes and the size, or takes it out of them.
+    fn index_token(&mut self, accessor: &str, is_present: bool) {
+        let Some(token) = self.tokens.get(accessor) else { return };
+        let entries = token.service_identities.len() + token.node_identities.len();
+        let bytes =
+            token.encoded_len() + ENTRY_BYTES * (entries + token.roles.len()) + RECORD_BYTES;
+        if is_present {
+            self.bytes += bytes;
+            self.by_secret.insert(token.secret_hash.clone(), token.clone());
+        } else {
+            self.bytes -= bytes;
+            self.by_secret.remove(&token.secret_hash);
+        }
+        token.user.iter().for_each(|user| self.by_user.set(user, accessor, is_present));
+        token.roles.iter().for_each(|role| self.by_role.set(role, accessor, is_present));
+        if let Some(end_ms) = token.expires_at_ms {
+            self.by_expiry.set(&time_key(end_ms), accessor, is_present);
+        }
     }
 
     /// The change that creates these records in an empty store.
@@ -240,20 +310,22 @@ impl Policies {
         }
     }
 
-    /// Describes why these records cannot be stored, if they cannot.
-    pub(crate) fn fault(&self) -> Option<&'static str> {
-        let policies =
-            self.policies.values().map(|it| it.encoded_len() + ENTRY_BYTES * it.rules.len());
-        let identities = |it: &Token| it.service_identities.len() + it.node_identities.len();
-        let tokens = self.tokens.values().map(|it| it.encoded_len() + ENTRY_BYTES * identities(it));
-        if policies.chain(tokens).map(|bytes| bytes + RECORD_BYTES).sum::<usize>() > BYTES_MAX {
+    /// Describes why these records cannot be stored after a change, if they cannot.
+    pub(crate) fn fault(&self, change: &PolicyChange) -> Option<&'static str> {
+        if self.bytes > BYTES_MAX {
             Some("more than 8 MiB of policies and tokens")
         } else if self.by_secret.len() < self.tokens.len() {
             Some("two tokens with one secret")
         } else {
-            self.policies.values().flat_map(|it| &it.rules).find_map(Rule::fault)
+            let changed = change.set_policies.iter().filter_map(|it| self.policies.get(&it.id));
+            changed.flat_map(|it| &it.rules).find_map(Rule::fault)
         }
     }
+}
+
+/// A time as a text that has the order of times.
+fn time_key(time_ms: u64) -> String {
+    format!("{time_ms:016x}")
 }
 
 impl fmt::Debug for Token {

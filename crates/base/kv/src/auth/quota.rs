@@ -1,8 +1,8 @@
 //! The quotas of users and clients, as the store keeps them. Each node enforces them by itself, in `quorate-access`.
 
 use prost::{Enumeration, Message};
-use quorate_core::SortedMap;
 
+use super::shared_map::SharedMap;
 use crate::request::Level;
 
 /// The feature level from which on a store may have quotas.
@@ -65,7 +65,7 @@ pub struct QuotaChange {
 }
 
 /// The rates of all quotas. No rate is 0.
-pub type QuotaRates = SortedMap<QuotaKey, u64>;
+pub type QuotaRates = SharedMap<QuotaKey, u64>;
 
 impl QuotaKind {
     /// The name in commands and in the audit log.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_core::SortedMap;
 
+use super::shared_map::SharedMap;
 use crate::request::Level;
 
 /// The feature level from which on a store may have Redis users.
@@ -49,7 +49,7 @@ pub struct RedisUser {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RedisUsers {
     /// By their names.
-    pub users: SortedMap<String, Arc<RedisUser>>,
+    pub users: SharedMap<String, Arc<RedisUser>>,
     /// Whether the rules keep a client without a password from changing them.
     pub is_guarded: bool,
     /// Whether authentication was enabled while they did. Any etcd client could have done that, and made itself `root`. So

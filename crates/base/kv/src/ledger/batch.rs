@@ -45,17 +45,22 @@ pub struct Attempt {
     user: Option<String>,
     #[prost(uint64, optional, tag = "4")]
     checked_at: Option<u64>,
+    /// Since level 21, before which no group is attached to a role.
+    #[prost(string, repeated, tag = "5")]
+    groups: Vec<String>,
 }
 
 impl Attempt {
     /// Root judges the permissions of `user`, if the commit asks for that.
     pub fn new(commit: Commit, holder: Option<Holder>, user: Option<&Principal>) -> Self {
         let checked_at = user.and_then(|it| it.checked_at);
-        Attempt { commit, holder, user: user.map(|it| it.user.clone()), checked_at }
+        let groups = user.map(|it| it.groups.clone()).unwrap_or_default();
+        Attempt { commit, holder, user: user.map(|it| it.user.clone()), checked_at, groups }
     }
 
     pub(crate) fn principal(&self) -> Option<Principal> {
-        self.user.clone().map(|user| Principal { user, checked_at: self.checked_at })
+        let user = self.user.clone()?;
+        Some(Principal { user, checked_at: self.checked_at, groups: self.groups.clone() })
     }
 }
 

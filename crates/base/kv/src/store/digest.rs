@@ -110,8 +110,8 @@ pub fn hash_of_event(event: &Event) -> u64 {
     digest.finish()
 }
 
-/// A hash of all quotas, direct grants, policies and tokens. They have no history, so only stores with one version of the users
-/// can be compared. Absent records add nothing, so earlier versions compute the same hash.
+/// A hash of all quotas, grants, old passwords, policies and tokens. They have no history, so only stores with one version of the
+/// users can be compared. Absent records add nothing, so earlier versions compute the same hash.
 pub fn hash_of_access(users: &AuthTable) -> u64 {
     let mut digest = Digest::new();
     for (key, per_second) in users.quotas().iter() {
@@ -121,6 +121,13 @@ pub fn hash_of_access(users: &AuthTable) -> u64 {
     for (name, grants) in users.user_names().filter_map(|name| Some((name, users.grants(name)?))) {
         digest.add_bytes(name.as_bytes());
         digest.add_bytes(&grants.encode_to_vec());
+    }
+    for (name, role) in users.roles().filter(|(_, role)| !role.grants.is_empty()) {
+        digest.add_bytes(name.as_bytes());
+        digest.add_bytes(&role.grants.encode_to_vec());
+    }
+    for (old, _) in users.user_names().filter_map(|name| users.old_password(name)) {
+        digest.add_bytes(&old.encode_to_vec());
     }
     let policies = users.policies().dump().encode_to_vec();
     if !policies.is_empty() {
@@ -136,7 +143,7 @@ fn add_users(auth: &AuthDump, digest: &mut Digest) {
         user.verifiers.iter().for_each(|it| digest.add_bytes(&it.encode_to_vec()));
         user.roles.iter().for_each(|it| digest.add_bytes(it.as_bytes()));
     }
-    for (name, permissions) in &auth.roles {
+    for (name, permissions, _) in &auth.roles {
         digest.add_bytes(name.as_bytes());
         for permission in permissions {
             digest.add(permission.access as i64);

@@ -127,7 +127,7 @@ use quorate_engine::{
 use crate::request::{Level, Revision};
 pub use answer::{Answered, Applied, PreparedAnswer};
 use arena::Arena;
-pub use auth::{AuthDump, AuthTable, UserDump};
+pub use auth::{AuthDump, AuthTable, Role, UserDump};
 use changes::Followers;
 pub use changes::{Changes, Detail, PageOfChanges, Portion, PreparedChanges};
 pub use digest::{PreparedDigest, hash_of_access, hash_of_event, hash_of_revisions};

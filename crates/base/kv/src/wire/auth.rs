@@ -5,14 +5,16 @@ use bytes::Bytes;
 use super::messages::{self, AuthChange, RoleAndRange, SetPassword, UserAndPassword, UserAndRole};
 use super::{WireError, decoding, encoding};
 use crate::auth::acl::{AccessChange, AccessCommand};
+use crate::auth::roles::AuthBatch;
 use crate::auth::{Access, AuthCommand, PasswordHash, Permission, Principal, TokenKey};
 
 pub(super) fn encode_principal(principal: &Principal) -> messages::Principal {
-    messages::Principal { user: principal.user.clone(), checked_at: principal.checked_at }
+    let Principal { user, checked_at, groups } = principal.clone();
+    messages::Principal { user, checked_at, groups }
 }
 
 pub(super) fn principal(message: messages::Principal) -> Principal {
-    Principal { user: message.user, checked_at: message.checked_at }
+    Principal { user: message.user, checked_at: message.checked_at, groups: message.groups }
 }
 
 pub(super) fn encode(command: &AuthCommand) -> messages::Auth {
@@ -52,6 +54,12 @@ pub(super) fn encode(command: &AuthCommand) -> messages::Auth {
         AuthCommand::Access(command) => AuthChange::Access((**command).clone()),
         AuthCommand::User(change) => AuthChange::User(change.clone()),
         AuthCommand::Policies(change) => AuthChange::Policies(change.clone()),
+        AuthCommand::Batch(AuthBatch { version, commands }) => {
+            let commands = commands.iter().map(encode).collect();
+            AuthChange::Batch(messages::AuthBatch { version: *version, commands })
+        }
+        AuthCommand::SetRole(role) => AuthChange::SetRole(role.clone()),
+        AuthCommand::Overlap(change) => AuthChange::Overlap(change.clone()),
         AuthCommand::Redis(change) => AuthChange::Redis((**change).clone()),
     };
     messages::Auth { change: Some(change) }
@@ -95,6 +103,12 @@ pub(super) fn decode(message: messages::Auth) -> Result<AuthCommand, WireError> 
         AuthChange::Access(command) => AuthCommand::Access(Box::new(command)),
         AuthChange::User(change) => AuthCommand::User(change),
         AuthChange::Policies(change) => AuthCommand::Policies(change),
+        AuthChange::Batch(messages::AuthBatch { version, commands }) => {
+            let commands = commands.into_iter().map(decode).collect::<Result<_, _>>()?;
+            AuthCommand::Batch(AuthBatch { version, commands })
+        }
+        AuthChange::SetRole(role) => AuthCommand::SetRole(role),
+        AuthChange::Overlap(change) => AuthCommand::Overlap(change),
         AuthChange::Redis(change) => AuthCommand::Redis(Box::new(change)),
     })
 }

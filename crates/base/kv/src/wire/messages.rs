@@ -8,6 +8,7 @@ use crate::auth::acl::AccessCommand;
 use crate::auth::grants::UserChange;
 use crate::auth::policy::PolicyChange;
 use crate::auth::redis::RedisChange;
+use crate::auth::roles::{PasswordOverlap, RoleDefinition};
 use crate::auth::scram::Verifier;
 use crate::ledger::LedgerCommand;
 use crate::request::{DirectoryRecord, RecordPointsRequest};
@@ -30,6 +31,9 @@ pub(super) struct Principal {
     pub(super) user: String,
     #[prost(uint64, optional, tag = "2")]
     pub(super) checked_at: Option<u64>,
+    /// Since level 21, before which no group is attached to a role.
+    #[prost(string, repeated, tag = "3")]
+    pub(super) groups: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
@@ -99,7 +103,10 @@ pub(super) struct RaiseLevel {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Auth {
-    #[prost(oneof = "AuthChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
+    #[prost(
+        oneof = "AuthChange",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
+    )]
     pub(super) change: Option<AuthChange>,
 }
 
@@ -143,6 +150,23 @@ pub(super) enum AuthChange {
     /// Since level 18.
     #[prost(message, tag = "16")]
     Policies(Box<PolicyChange>),
+    /// Since level 21.
+    #[prost(message, tag = "17")]
+    Batch(AuthBatch),
+    /// Since level 21.
+    #[prost(message, tag = "18")]
+    SetRole(Box<RoleDefinition>),
+    /// Since level 21.
+    #[prost(message, tag = "19")]
+    Overlap(Box<PasswordOverlap>),
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct AuthBatch {
+    #[prost(uint64, tag = "1")]
+    pub(super) version: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub(super) commands: Vec<Auth>,
 }
 
 #[derive(Clone, PartialEq, Message)]

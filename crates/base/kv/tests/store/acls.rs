@@ -96,7 +96,7 @@ fn the_permission_to_change_access_is_checked_when_the_change_is_applied() {
         name: CLUSTER_NAME.into(),
         ..allow(Operation::Alter)
     };
-    let alice = Principal { user: "alice".into(), checked_at: None };
+    let alice = Principal::new("alice".into(), None);
     let may = |store: &Store, command: Command| store.authorize(Some(&alice), &command).is_ok();
     assert!(!may(&with(&[Acl { host: "10.0.0.9".into(), ..alter.clone() }]), create(&[])));
     let denial = Acl {
@@ -135,7 +135,7 @@ fn no_verifier_outlives_its_password() {
     assert_eq!(count(&store, "alice"), Some(0));
 
     apply(&mut store, &change_verifiers("bob", &[], &[Mechanism::Sha256])).unwrap();
-    let login = Principal { user: "bob".into(), checked_at: Some(store.auth().revision()) };
+    let login = Principal::new("bob".into(), Some(store.auth().revision()));
     apply(&mut store, &change_verifiers("bob", &[], &[Mechanism::Sha512])).unwrap();
     assert!(store.auth().is_valid(&login));
     let delete = change_verifiers("bob", &[Mechanism::Sha256], &[]);
@@ -175,7 +175,7 @@ fn set_quota(user: &str, kind: QuotaKind) -> Command {
 
 #[test]
 fn an_acl_permits_only_changes_of_the_quotas_on_topics() {
-    let alice = Principal { user: "alice".into(), checked_at: None };
+    let alice = Principal::new("alice".into(), None);
     let may = |operation, kind| {
         let acl = Acl {
             resource_type: ResourceType::Cluster.into(),
@@ -237,7 +237,7 @@ fn no_acl_permits_the_choice_of_behaviours() {
     };
     let store = with(&[all]);
     let may = |user: &str| {
-        let user = Principal { user: user.into(), checked_at: None };
+        let user = Principal::new(user.into(), None);
         store.authorize(Some(&user), &command(AccessChange::Adopt(1))).is_ok()
     };
     assert!(may("root") && !may("alice"));

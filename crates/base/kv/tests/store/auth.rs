@@ -64,7 +64,7 @@ pub(crate) fn guarded(mutants: Mutants) -> Store {
 }
 
 pub(crate) fn principal(store: &Store, user: &str) -> Principal {
-    Principal { user: user.into(), checked_at: Some(revision(store)) }
+    Principal::new(user.into(), Some(revision(store)))
 }
 
 fn may(store: &Store, user: &str, command: &Command) -> bool {

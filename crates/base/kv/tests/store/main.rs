@@ -19,6 +19,7 @@ mod prepared;
 mod reads;
 mod recoveries;
 mod redis_users;
+mod roles;
 mod rotation;
 mod snapshots;
 mod transactions;

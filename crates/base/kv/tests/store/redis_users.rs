@@ -33,7 +33,7 @@ fn a_change_holds_only_for_its_version_and_within_the_limit_and_makes_no_user_of
     let many = setting(&store, (0..USERS_MAX).map(|it| user(&it.to_string())).collect(), false);
     assert!(matches!(change(&mut store, many), Err(Error::Unsupported(_))));
     assert!(store.auth().redis().users.len() == 1 && store.auth_is_as_kept().unwrap());
-    assert!(!store.auth().is_valid(&Principal { user: "ann".into(), checked_at: None }));
+    assert!(!store.auth().is_valid(&Principal::new("ann".into(), None)));
 }
 
 #[test]
@@ -50,6 +50,10 @@ fn roles_are_ignored_if_authentication_came_after_the_guard_also_in_a_restored_s
     load.set_auth(store.dump().auth()).unwrap();
     let mut copy = load.into_store();
     let redis = copy.auth().redis();
-    assert!(redis.is_guarded && redis.ignores_roles && redis.users["default"].rules == ["on"]);
+    assert!(
+        redis.is_guarded
+            && redis.ignores_roles
+            && redis.users.get("default").unwrap().rules == ["on"]
+    );
     assert!(copy.level() == LEVEL && copy.auth_is_as_kept().unwrap());
 }

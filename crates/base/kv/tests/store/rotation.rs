@@ -18,7 +18,7 @@ fn rotation(key: &'static str, is_first: bool) -> AuthCommand {
 }
 
 fn login(store: &Store, user: &str) -> Principal {
-    Principal { user: user.into(), checked_at: Some(store.auth().revision()) }
+    Principal::new(user.into(), Some(store.auth().revision()))
 }
 
 fn stand_in(_: &[u8]) -> Bytes {

@@ -417,7 +417,7 @@ fn told_after_revocation(mutants: Mutants) -> Vec<Notice> {
     let mut hub = Hub::new(history(&mut store), LIMITS, mutants);
     hub.open(StreamId(1));
     let watch = |range, user: &str| Watch {
-        principal: Some(Principal { user: user.to_owned(), checked_at: None }),
+        principal: Some(Principal::new(user.to_owned(), None)),
         ..Watch::of(range)
     };
     let wider = KeyRange { start: self::name(0), end: RangeEnd::Unbounded };

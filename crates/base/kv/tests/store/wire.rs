@@ -78,7 +78,7 @@ fn changes_of_users_and_who_asks_for_them_survive_the_log() {
         let command = Command::Auth(change);
         assert_eq!(decode(encode(&command)), Ok(command.clone()));
         for checked_at in [None, Some(0), Some(7)] {
-            let principal = Principal { user: name(), checked_at };
+            let principal = Principal::new(name(), checked_at);
             let entry = encode_for(Some(&principal), &command);
             assert_eq!(decode_with_principal(entry), Ok((Some(principal), command.clone())));
         }

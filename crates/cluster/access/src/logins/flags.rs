@@ -34,6 +34,10 @@ pub struct LoginFlags {
     #[arg(long, value_name = "NAME", env = "QUORATE_OIDC_USER_CLAIM", default_value = "sub")]
     oidc_user_claim: String,
 
+    /// The claim of a token that lists its groups; `quorate role grant --oidc-group` gives a group a role
+    #[arg(long, value_name = "NAME", env = "QUORATE_OIDC_GROUPS_CLAIM", default_value = "groups")]
+    oidc_groups_claim: String,
+
     /// The file or URL of the provider's keys, as a JWK set; by default the issuer is asked for it
     #[arg(long, value_name = "PLACE", env = "QUORATE_OIDC_KEYS")]
     oidc_keys: Option<String>,
@@ -60,6 +64,7 @@ pub(super) struct ProviderConfig {
     pub(super) issuer: String,
     pub(super) audiences: Vec<String>,
     pub(super) user_claim: String,
+    pub(super) groups_claim: String,
     pub(super) keys: KeySource,
     pub(super) refresh_every: Duration,
     pub(super) ca_file: Option<PathBuf>,
@@ -109,6 +114,7 @@ impl LoginFlags {
             issuer,
             audiences,
             user_claim: self.oidc_user_claim.clone(),
+            groups_claim: self.oidc_groups_claim.clone(),
             refresh_every: duration("oidc-keys-refresh", &self.oidc_keys_refresh)?,
             ca_file: self.oidc_ca_file.clone(),
         }))

@@ -23,6 +23,8 @@ pub enum Identity {
     Token {
         /// The value of the claim that names the user.
         name: Arc<str>,
+        /// The values of the claim that lists the groups.
+        groups: Arc<[String]>,
         /// The end of the token's validity, in cluster time.
         expiry: UnixMillis,
     },
@@ -32,14 +34,13 @@ impl Identity {
     /// The user that has this identity as a login name, or else as its own name.
     ///
     /// The principal of a login name has the table's revision. So root refuses it once that login name is removed.
-    pub fn principal(&self, table: &AuthTable) -> Option<Principal> {
+    pub(super) fn user(&self, table: &AuthTable) -> Option<Principal> {
         let by_login_name = |kind, name: &str| {
             let user = table.user_of_login_name(kind, name)?.to_owned();
-            Some(Principal { user, checked_at: Some(table.revision()) })
+            Some(Principal::new(user, Some(table.revision())))
         };
-        let by_name = |name: &str| {
-            table.has_user(name).then(|| Principal { user: name.to_owned(), checked_at: None })
-        };
+        let by_name =
+            |name: &str| table.has_user(name).then(|| Principal::new(name.to_owned(), None));
         match self {
             Identity::Certificate(names) => by_login_name(LoginKind::Certificate, &names.subject)
                 .or_else(|| {

@@ -92,6 +92,7 @@ impl<'a> Jwt<'a> {
             .filter(|it| (1..=NAME_BYTES_MAX).contains(&it.len()));
         Ok(Identity::Token {
             name: name.ok_or("it has no name in the claim of --oidc-user-claim")?.into(),
+            groups: super::groups::in_claim(claims, &config.groups_claim),
             expiry,
         })
     }

@@ -18,7 +18,7 @@ fn client(user: &str, id: &str) -> QuotaClient {
 
 fn with(key: QuotaKey, per_second: u64) -> Arc<NodeQuotas> {
     let quotas = Arc::<NodeQuotas>::default();
-    quotas.set_rates(1, &Arc::new([(key, per_second)].into()));
+    quotas.set_rates(1, &Arc::new([(key, per_second)].into_iter().collect()));
     quotas
 }
 

@@ -9,6 +9,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use quorate_core::UnixMillis;
 use quorate_duties::BoxFuture;
 use quorate_frontend::certificate_names::CertificateNames;
+use quorate_kv::auth::Principal;
 use quorate_root::error::Error;
 use tokio::time::timeout;
 
@@ -91,7 +92,11 @@ impl AccessGrant {
         let mut login = self.login();
         let Some(identity) = self.identity().clone() else { return users.permits(login.as_ref()) };
         match login_of(users, &identity) {
-            Some(found) => *login.get_or_insert_with(|| found.clone()) == found,
+            Some(found) if login.as_ref().is_some_and(|it| it.user != found.user) => false,
+            Some(found) => {
+                *login = Some(found);
+                true
+            }
             None => users.permits(None),
         }
     }
@@ -104,11 +109,8 @@ impl AccessGrant {
 /// The login of an identity, if authentication is enabled and its user may use the API.
 fn login_of(users: &dyn UserSource, identity: &Identity) -> Option<VerifiedLogin> {
     let table = users.auth_cache()?.table().filter(|it| it.is_enabled())?;
+    let Principal { user, groups, .. } = identity.principal(&table)?;
     // No new password outdates this revision.
-    let login = VerifiedLogin {
-        user: identity.principal(&table)?.user,
-        revision: u64::MAX,
-        credential: Credential::Cluster,
-    };
+    let login = VerifiedLogin { user, revision: u64::MAX, credential: Credential::Cluster, groups };
     users.permits(Some(&login)).then_some(login)
 }

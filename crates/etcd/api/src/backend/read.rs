@@ -197,7 +197,7 @@ impl<'a> Backend<'a> {
             }
         }
         for entry in self.entries(AUTH_USERS)? {
-            let User { name, password, roles, options, verifiers, grants } =
+            let User { name, password, roles, options, verifiers, grants, old_password } =
                 decode(AUTH_USERS, entry?.value)?;
             let has_password = !options.is_some_and(|options| options.no_password);
             let password = text(AUTH_USERS, &password)?;
@@ -208,14 +208,15 @@ impl<'a> Backend<'a> {
                 verifiers,
                 roles,
                 grants,
+                old_password,
             });
         }
         for entry in self.entries(AUTH_ROLES)? {
-            let Role { name, permissions } = decode(AUTH_ROLES, entry?.value)?;
+            let Role { name, permissions, grants } = decode(AUTH_ROLES, entry?.value)?;
             let permissions = permissions.into_iter().map(permission).collect::<Result<_, _>>();
             let permissions =
                 permissions.map_err(|_| damaged(AUTH_ROLES, "a permission is for nothing"))?;
-            dump.roles.push((text(AUTH_ROLES, &name)?, permissions));
+            dump.roles.push((text(AUTH_ROLES, &name)?, permissions, grants.unwrap_or_default()));
         }
         Ok(dump)
     }

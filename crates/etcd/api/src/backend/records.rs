@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 use quorate_kv::auth::grants::Grants;
+use quorate_kv::auth::roles::{OldPassword, RoleGrants};
 use quorate_kv::auth::scram::Verifier;
 use quorate_kv::request::Revision;
 
@@ -71,6 +72,9 @@ pub(super) struct User {
     /// Only Quorate has this field.
     #[prost(message, optional, tag = "101")]
     pub(super) grants: Option<Grants>,
+    /// Only Quorate has this field.
+    #[prost(message, optional, tag = "102")]
+    pub(super) old_password: Option<OldPassword>,
 }
 
 /// A role.
@@ -81,6 +85,9 @@ pub(super) struct Role {
     /// Sorted by key, since etcd uses a binary search.
     #[prost(message, repeated, tag = "2")]
     pub(super) permissions: Vec<authpb::Permission>,
+    /// Only Quorate has this field.
+    #[prost(message, optional, tag = "100")]
+    pub(super) grants: Option<RoleGrants>,
 }
 
 /// The key of a change. `sub` is the number of changes before it at the same revision.

@@ -126,9 +126,10 @@ impl BackendWriter {
         let mut leases: Bucket = leases.collect();
         // As bytes, ids below zero come last.
         leases.stable_sort();
-        let roles = roles.into_iter().map(|(name, permissions)| {
+        let roles = roles.into_iter().map(|(name, permissions, grants)| {
             let permissions = permissions.into_iter().map(permission_to_wire).collect();
-            let role = Role { name: name.clone().into(), permissions };
+            let grants = Some(grants).filter(|it| !it.is_empty());
+            let role = Role { name: name.clone().into(), permissions, grants };
             (name.into_bytes(), role.encode_to_vec())
         });
         let mut auth = vec![
@@ -243,7 +244,7 @@ fn record(event: &Event) -> KeyValue {
 }
 
 fn user(user: UserDump) -> (Vec<u8>, Vec<u8>) {
-    let UserDump { name, password, verifiers, roles, grants } = user;
+    let UserDump { name, password, verifiers, roles, grants, old_password } = user;
     let options = UserAddOptions { no_password: password.is_none() };
     let password = password.map_or(Vec::new(), |PasswordHash(hash)| hash.into_bytes());
     let record = User {
@@ -253,6 +254,7 @@ fn user(user: UserDump) -> (Vec<u8>, Vec<u8>) {
         options: Some(options),
         verifiers,
         grants,
+        old_password,
     };
     (name.into_bytes(), record.encode_to_vec())
 }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use quorate_admin::command::CommandError;
 use quorate_admin::users::{
-    DIRECT, GrantEdit, GrantLanguage, ReadWrite, UserPlan, UserView, listed, verdict,
+    DIRECT, GrantEdit, GrantLanguage, ReadWrite, RolePlan, UserPlan, UserView, listed, verdict,
 };
 use quorate_admin::wire::{CheckUserRequest, CheckUserResponse, DescribeUserResponse, Grant};
 use quorate_kafka_catalog::is_topic_name;
@@ -13,11 +13,15 @@ use quorate_kv::auth::acl::{
     Acl, CLUSTER_NAME, Effect, Operation, Pattern, ResourceType, USER_PREFIX, WILDCARD,
 };
 use quorate_kv::auth::grants::LoginKind;
+use quorate_kv::auth::roles::{ROLE_PREFIX, RoleDefinition};
+use quorate_kv::store::AuthTable;
 
 const TOPIC: &str = "topic";
 const GROUP: &str = "group";
 const TRANSACTIONAL_ID: &str = "transactional-id";
 const CLUSTER: &str = "cluster";
+const ONLY_BY_ACL: &str =
+    "only `quorate acl` changes the ACLs on the cluster, and those for all users";
 const OPERATIONS: [(Operation, &str); 10] = [
     (Operation::Read, "read"),
     (Operation::Write, "write"),
@@ -46,58 +50,43 @@ impl GrantLanguage for KafkaGrants {
         if found.is_cluster_user {
             acls.extend(acls_of(user, true));
         }
-        found.grants.extend(as_grants(user, &acls));
+        found.grants.extend(as_grants(user.name, &acls));
     }
 
     fn edit(&self, plan: &mut UserPlan<'_>, edit: GrantEdit<'_>) -> Result<bool, CommandError> {
-        let resource_type = resource_type(edit.kind);
-        if resource_type == ResourceType::Cluster || plan.user.name == WILDCARD {
-            return Err(edit.invalid(
-                "only `quorate acl` changes the ACLs on the cluster, and those for all users",
-            ));
+        if plan.user.name == WILDCARD {
+            return Err(edit.invalid(ONLY_BY_ACL));
         }
-        let (pattern, name) = match edit.name_or_prefix()? {
-            ("", _) => (Pattern::Literal, WILDCARD),
-            (prefix, true) => (Pattern::Prefixed, prefix),
-            (name, false) => (Pattern::Literal, name),
-        };
-        let mut held = acls_of(plan.user, false);
-        held.retain(|it| it.resource_type() == resource_type);
+        let held = acls_of(plan.user, false);
+        let named = named_acls(edit, &format!("{USER_PREFIX}{}", plan.user.name), &held)?;
         if edit.revokes {
-            held.retain(|it| {
-                it.effect() == Effect::Allow && it.pattern() == pattern && it.name == name
-            });
-            let revoked = revoked(held, edit)?;
-            plan.change.deleted_acls.extend(revoked.iter().copied().cloned());
-            return Ok(!revoked.is_empty());
-        }
-        // The wildcard stands for some further character, or for none.
-        let is_possible = is_topic_name(name) || is_topic_name(&edit.name.replace('*', "a"));
-        if resource_type == ResourceType::Topic && !is_possible {
-            return Err(
-                edit.invalid("no topic can have this name; repeat the flag for several topics")
-            );
+            plan.change.deleted_acls.extend_from_slice(&named);
+            return Ok(!named.is_empty());
         }
         // Only the cluster's users can log in to this API.
         plan.grants()?;
-        if held.iter().any(|it| it.effect() == Effect::Deny) {
+        let resource_type = resource_type(edit.kind);
+        if held.iter().any(|it| it.resource_type() == resource_type && it.effect() == Effect::Deny)
+        {
             plan.note("the user also has ACLs that deny, and a denial wins over a grant; see `quorate user get`");
         }
-        let mut is_new = false;
-        for operation in operations(resource_type, edit.rights) {
-            let acl = Acl {
-                resource_type: resource_type.into(),
-                pattern: pattern.into(),
-                name: name.into(),
-                principal: format!("{USER_PREFIX}{}", plan.user.name),
-                host: WILDCARD.into(),
-                operation: (*operation).into(),
-                effect: Effect::Allow.into(),
-            };
-            is_new |= !held.contains(&&acl);
-            plan.change.created_acls.push(acl);
-        }
-        Ok(is_new)
+        plan.change.created_acls.extend_from_slice(&named);
+        Ok(named.iter().any(|acl| !held.contains(&acl)))
+    }
+
+    fn describe_role(&self, _: &AuthTable, role: &RoleDefinition, source: &str) -> Vec<Grant> {
+        let grants = as_grants("", &Vec::from_iter(&role.grants.acls));
+        grants.into_iter().map(|it| Grant { source: source.into(), ..it }).collect()
+    }
+
+    fn edit_role(&self, plan: &mut RolePlan, edit: GrantEdit<'_>) -> Result<bool, CommandError> {
+        let (principal, held) =
+            (format!("{ROLE_PREFIX}{}", plan.role.name), &mut plan.role.grants.acls);
+        let (named, before) = (named_acls(edit, &principal, &Vec::from_iter(&*held))?, held.len());
+        held.retain(|acl| !named.contains(acl));
+        held.extend(named.into_iter().filter(|_| !edit.revokes));
+        held.sort_unstable();
+        Ok(held.len() != before)
     }
 
     fn revoke_all(&self, plan: &mut UserPlan<'_>) {
@@ -144,13 +133,14 @@ impl GrantLanguage for KafkaGrants {
         let (mut is_allowed, mut grants) = (false, Vec::new());
         // Each certificate is a login of its own, with the ACLs of the user and of its subject.
         for subject in std::iter::once(None).chain(subjects(user).into_iter().map(Some)) {
-            let mut acls = ClientAcls::new(user.table.acls(), user.name, address);
+            let mut acls = ClientAcls::new(user.table.acls(), user.name, address)
+                .with_roles(user.table, &user.principal());
             if let Some(subject) = subject {
                 acls.add_principal(user.table.acls(), subject);
             }
             let (allows, deciding) = decide(&acls, resource_type, name, operation);
             is_allowed |= allows;
-            for grant in as_grants(user, &deciding) {
+            for grant in as_grants(user.name, &deciding) {
                 if !grants.contains(&grant) {
                     grants.push(grant);
                 }
@@ -158,6 +148,44 @@ impl GrantLanguage for KafkaGrants {
         }
         Ok(user.general_verdict().unwrap_or_else(|| verdict(is_allowed, grants)))
     }
+}
+
+/// The ACLs that a grant gives a principal, or those of its ACLs that a revocation removes.
+fn named_acls(
+    edit: GrantEdit<'_>,
+    principal: &str,
+    held: &[&Acl],
+) -> Result<Vec<Acl>, CommandError> {
+    let resource_type = resource_type(edit.kind);
+    if resource_type == ResourceType::Cluster {
+        return Err(edit.invalid(ONLY_BY_ACL));
+    }
+    let (pattern, name) = match edit.name_or_prefix()? {
+        ("", _) => (Pattern::Literal, WILDCARD),
+        (prefix, true) => (Pattern::Prefixed, prefix),
+        (name, false) => (Pattern::Literal, name),
+    };
+    if edit.revokes {
+        let mut held = held.to_vec();
+        held.retain(|it| it.resource_type() == resource_type && it.effect() == Effect::Allow);
+        held.retain(|it| it.pattern() == pattern && it.name == name);
+        return Ok(revoked(held, edit)?.into_iter().cloned().collect());
+    }
+    // The wildcard stands for some further character, or for none.
+    let is_possible = is_topic_name(name) || is_topic_name(&edit.name.replace('*', "a"));
+    if resource_type == ResourceType::Topic && !is_possible {
+        return Err(edit.invalid("no topic can have this name; repeat the flag for several topics"));
+    }
+    let acl = |operation: &Operation| Acl {
+        resource_type: resource_type.into(),
+        pattern: pattern.into(),
+        name: name.into(),
+        principal: principal.into(),
+        host: WILDCARD.into(),
+        operation: (*operation).into(),
+        effect: Effect::Allow.into(),
+    };
+    Ok(operations(resource_type, edit.rights).iter().map(acl).collect())
 }
 
 /// Whether a client may do an operation, and the ACLs that decide so.
@@ -237,7 +265,7 @@ fn is_for_all(acl: &Acl) -> bool {
 }
 
 /// One line for each run of ACLs that differ only in their operations.
-fn as_grants(user: UserView<'_>, acls: &[&Acl]) -> Vec<Grant> {
+fn as_grants(user: &str, acls: &[&Acl]) -> Vec<Grant> {
     let as_grant = |same: &[&Acl]| {
         let acl = same[0];
         let kind = match acl.resource_type() {
@@ -256,8 +284,9 @@ fn as_grants(user: UserView<'_>, acls: &[&Acl]) -> Vec<Grant> {
             format!("{}{}", acl.name, if acl.pattern() == Pattern::Prefixed { "*" } else { "" });
         let source = match acl.principal.strip_prefix(USER_PREFIX) {
             Some(WILDCARD) => "all users".to_owned(),
-            Some(subject) if subject != user.name => format!("certificate {subject}"),
-            _ => DIRECT.to_owned(),
+            Some(subject) if subject != user => format!("certificate {subject}"),
+            Some(_) => DIRECT.to_owned(),
+            None => acl.principal.replacen(ROLE_PREFIX, "role ", 1),
         };
         listed(kind, &name, &format!("{effect}{words}{host}"), &source)
     };

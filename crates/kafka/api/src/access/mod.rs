@@ -81,7 +81,9 @@ impl Rights {
             _ if !table.is_enabled() && table.redis().is_guarded => Rights::GuardedByRedis,
             _ if !table.is_enabled() => Rights::All,
             Some(it) if table.has_role(&it, ROOT) => Rights::All,
-            Some(it) => Rights::ByAcls(ClientAcls::new(table.acls(), &it.user, Some(address))),
+            Some(it) => Rights::ByAcls(
+                ClientAcls::new(table.acls(), &it.user, Some(address)).with_roles(table, &it),
+            ),
             None => Rights::None,
         }
     }
@@ -226,7 +228,7 @@ impl<'a> Resource<'a> {
 }
 
 fn principal(login: &VerifiedLogin) -> Principal {
-    Principal { user: login.user.clone(), checked_at: Some(login.revision) }
+    login.principal()
 }
 
 fn refusal(error: Error) -> Refused {

@@ -207,11 +207,15 @@ async fn challenge(
     let decoy = decoy(mechanism, &first.user, &key.0);
     let verifiers = table.verifiers(&first.user).unwrap_or_default();
     let verifier = verifiers.iter().find(|it| it.mechanism() == mechanism).cloned();
-    let (answer, challenge) = first.challenge(verifier.unwrap_or(decoy), &BASE64.encode(nonce));
+    let (answer, mut challenge) = first.challenge(verifier.unwrap_or(decoy), &BASE64.encode(nonce));
+    challenge.old = table.old_password(&first.user).and_then(|(old, revision)| {
+        Some((old.verifiers.iter().find(|it| it.mechanism() == mechanism)?.clone(), revision))
+    });
     let login = VerifiedLogin {
         user: first.user,
         revision: table.revision(),
         credential: Credential::Cluster,
+        groups: Vec::new(),
     };
     session.login_state().step = Step::Token(Expected::ScramProof(Box::new(challenge), login));
     Ok(Some(answer))
@@ -220,12 +224,17 @@ async fn challenge(
 async fn check_proof(
     session: &Session,
     challenge: &Challenge,
-    login: VerifiedLogin,
+    mut login: VerifiedLogin,
     token: &[u8],
 ) -> Result<Option<String>, Close> {
     let (service, entry) = (&session.service, session.audit("SaslAuthenticate", &[&login.user]));
+    let answer = challenge.finish(token).or_else(|| {
+        let (answer, revision) = challenge.finish_by_old(token)?;
+        login.revision = revision;
+        Some(answer)
+    });
     // The password may have changed since the challenge.
-    let answer = challenge.finish(token).filter(|_| service.users.permits(Some(&login)));
+    let answer = answer.filter(|_| service.users.permits(Some(&login)));
     let lacks_verifiers =
         service.table.current().verifiers(&login.user).is_some_and(<[_]>::is_empty);
     if lacks_verifiers && service.log_throttle.is_news("no verifier") {

@@ -16,6 +16,8 @@ pub(super) struct ClientFirst<'a> {
 /// An exchange that awaits the client's proof.
 pub(super) struct Challenge {
     verifier: Verifier,
+    /// The verifier of the user's old password, which has the same salt, and the revision of a login with that password.
+    pub(super) old: Option<(Verifier, u64)>,
     /// The values that the client's last message must have for `c` and for `r`.
     binding: String,
     nonce: String,
@@ -45,20 +47,30 @@ impl<'a> ClientFirst<'a> {
         let (nonce, salt) = (format!("{}{own_nonce}", self.nonce), BASE64.encode(&verifier.salt));
         let answer = format!("r={nonce},s={salt},i={}", verifier.iterations);
         let (binding, messages) = (BASE64.encode(self.header), format!("{},{answer}", self.bare));
-        (answer, Challenge { verifier, binding, nonce, messages })
+        (answer, Challenge { verifier, old: None, binding, nonce, messages })
     }
 }
 
 impl Challenge {
     /// The server's last message, if the client's last one proves its password.
     pub(super) fn finish(&self, token: &[u8]) -> Option<String> {
+        self.finish_by(&self.verifier, token)
+    }
+
+    /// The same for the old password, with the revision of the login.
+    pub(super) fn finish_by_old(&self, token: &[u8]) -> Option<(String, u64)> {
+        let (verifier, revision) = self.old.as_ref()?;
+        Some((self.finish_by(verifier, token)?, *revision))
+    }
+
+    fn finish_by(&self, verifier: &Verifier, token: &[u8]) -> Option<String> {
         let (signed, proof) = str::from_utf8(token).ok()?.rsplit_once(",p=")?;
         let mut fields = signed.split(',');
         let is_ours = fields.next()?.strip_prefix("c=")? == self.binding
             // Older librdkafka sends its own nonce twice, and Kafka accepts that too.
             && fields.next()?.strip_prefix("r=")?.ends_with(&self.nonce);
         let messages = format!("{},{signed}", self.messages);
-        let signature = check_proof(&self.verifier, &messages, &BASE64.decode(proof).ok()?)?;
+        let signature = check_proof(verifier, &messages, &BASE64.decode(proof).ok()?)?;
         is_ours.then(|| format!("v={}", BASE64.encode(signature)))
     }
 }

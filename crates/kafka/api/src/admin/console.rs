@@ -57,6 +57,7 @@ impl DataView for KafkaView {
                 revision: it.checked_at.unwrap_or(u64::MAX),
                 user: it.user,
                 credential: Credential::Cluster,
+                groups: it.groups,
             });
             let browser =
                 Browser::open(self.service.clone(), request.caller, login, request.certificate)

@@ -15,20 +15,19 @@ use std::sync::{Arc, Mutex};
 use quorate_access::quotas::NodeQuotas;
 use quorate_core::SortedSet;
 use quorate_kv::auth::redis::{RedisChange, RedisUser};
+pub(super) use quorate_kv::auth::roles::REDIS_ROLE;
 use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::store::AuthTable;
 
 use super::configured::Configured;
 use super::rights::Rights;
+use super::roles::RoleRights;
 use super::selector::Source;
 use super::user::{User, sha256};
 use super::{DEFAULT, log};
 use crate::keyspace::{Asking, Unavailable, UserSource, VerifiedLogin};
 use crate::mutex::lock;
 use crate::service::Service;
-
-/// The role that opens the Redis API to one of the cluster's users.
-pub(super) const REDIS_ROLE: &str = "redis";
 
 /// A change that root is asked for.
 pub type Changing<'a> = Pin<Box<dyn Future<Output = Result<(), ChangeError>> + Send + 'a>>;
@@ -100,6 +99,7 @@ pub struct Acl {
     /// Changes through one node take turns, so that they do not outdate each other.
     pub(super) changing: tokio::sync::Mutex<()>,
     parsed: Mutex<HashMap<String, Parsed>>,
+    pub(super) role_rights: Mutex<RoleRights>,
 }
 
 /// A stored user, and the account that its rules give.
@@ -138,6 +138,7 @@ impl Acl {
             configured,
             changing: tokio::sync::Mutex::default(),
             parsed: Mutex::default(),
+            role_rights: Mutex::default(),
         }
     }
 
@@ -285,7 +286,7 @@ pub(super) fn roles_apply(table: &AuthTable) -> bool {
 
 /// The role of one of the cluster's users; none if a login at the revision `checked_at` has ended.
 pub(super) fn role_of(table: &AuthTable, name: &str, checked_at: Option<u64>) -> Option<Role> {
-    let principal = Principal { user: name.to_owned(), checked_at };
+    let principal = Principal::new(name.to_owned(), checked_at);
     let roles = [(ROOT, Role::Root), (REDIS_ROLE, Role::Redis)].into_iter();
     roles
         .filter(|(it, _)| roles_apply(table) && table.has_role(&principal, it))
@@ -295,7 +296,7 @@ pub(super) fn role_of(table: &AuthTable, name: &str, checked_at: Option<u64>) ->
 
 /// Whether a role opens the Redis API to one of the cluster's users, or would if authentication were enabled now.
 pub(super) fn enters_by_role(table: &AuthTable, name: &str) -> bool {
-    let principal = Principal { user: name.to_owned(), checked_at: None };
+    let principal = Principal::new(name.to_owned(), None);
     let would_apply = !table.is_enabled() && !table.redis().is_guarded;
     (roles_apply(table) || would_apply)
         && [ROOT, REDIS_ROLE].iter().any(|role| table.has_role(&principal, role))

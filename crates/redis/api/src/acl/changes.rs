@@ -89,7 +89,9 @@ impl Acl {
         let keeps_access = command.changes_password() && self.store.has_grants_level().await?;
         let edit = |table: &AuthTable| {
             let mut edit = Edit::default();
-            for name in table.user_names().filter(|name| loses_access(table, name, command)) {
+            for name in
+                named_users(table, command).iter().filter(|name| loses_access(table, name, command))
+            {
                 let Some(mut user) = self.account(table, name).map(|it| it.user.clone()) else {
                     continue;
                 };
@@ -164,7 +166,7 @@ impl Acl {
         is_replaced: impl Fn(&RedisUser) -> bool,
     ) -> Edit {
         let mut edit = Edit { is_configured: true, takes_over: true, ..Edit::default() };
-        for (name, record) in &table.redis().users {
+        for (name, record) in table.redis().users.iter() {
             if is_replaced(record)
                 && name != DEFAULT
                 && !users.contains_key(name)
@@ -390,7 +392,12 @@ impl Acl {
         {
             let revision = login.as_ref().map_or(0, |login| login.revision);
             let credential = Credential::Author(user.credentials());
-            author.set_login(Some(VerifiedLogin { user: name.to_owned(), revision, credential }));
+            author.set_login(Some(VerifiedLogin {
+                user: name.to_owned(),
+                revision,
+                credential,
+                groups: Vec::new(),
+            }));
         }
     }
 }
@@ -412,10 +419,24 @@ fn means_cluster_password(user: &User, rules: &[Bytes]) -> bool {
         && !rules.iter().any(removes_password)
 }
 
+/// The users whose logins a change may end.
+fn named_users(table: &AuthTable, command: &AuthCommand) -> Vec<String> {
+    match command {
+        AuthCommand::DeleteUser(user)
+        | AuthCommand::ChangePassword { name: user, .. }
+        | AuthCommand::SetPassword { name: user, .. }
+        | AuthCommand::RevokeRole { user, .. } => {
+            Vec::from_iter(table.has_user(user).then(|| user.clone()))
+        }
+        AuthCommand::DeleteRole(role) if role == REDIS_ROLE => table.users_of(role),
+        _ => Vec::new(),
+    }
+}
+
 /// Whether a change ends the Redis logins of one of the cluster's users. While roles give no access to Redis data, the cluster's
 /// users have no say about Redis users. All Redis clients share `default`.
 fn loses_access(table: &AuthTable, name: &str, command: &AuthCommand) -> bool {
-    let principal = Principal { user: name.to_owned(), checked_at: None };
+    let principal = Principal::new(name.to_owned(), None);
     let is_only_way_in = |role: &str| {
         let held = [ROOT, REDIS_ROLE].into_iter().filter(|it| table.has_role(&principal, it));
         name != ROOT && held.eq([role])

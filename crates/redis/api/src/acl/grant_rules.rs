@@ -139,6 +139,25 @@ pub(super) fn apply(user: &mut User, edit: GrantEdit<'_>) -> Result<bool, &'stat
     Ok(all != before)
 }
 
+/// A user with the grants of some roles too. All their keys share one selector, so a command may use keys of several roles.
+pub(super) fn joined(mut user: User, roles: &[User]) -> Result<User, &'static str> {
+    let mut all: Vec<Patterns> = selectors(&user).map(Patterns::of).collect();
+    for granted in roles.iter().flat_map(selectors).map(Patterns::of).filter(Patterns::holds_grants)
+    {
+        for (pattern, rights) in &granted.keys {
+            let edit =
+                GrantEdit { kind: KEYS, name: &text(pattern), rights: *rights, revokes: false };
+            find_or_add(&mut all, APPLICATION).edit_keys(pattern, edit);
+        }
+        for pattern in &granted.channels {
+            grant_channels(&mut all, pattern, granted.channel_rights());
+        }
+    }
+    user.selectors = all[1..].iter().map(Patterns::selector).collect::<Result<_, _>>()?;
+    user.root = all[0].selector()?;
+    Ok(user)
+}
+
 /// A selector's lines in a list of grants. `is_wanted` gets the kind and the pattern of each.
 pub(super) fn grants_of(
     selector: &Selector,

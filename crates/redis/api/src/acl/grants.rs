@@ -6,9 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_admin::command::CommandError;
 use quorate_admin::users::{
-    GrantEdit, GrantLanguage, ReadWrite, UserPlan, UserView, listed, verdict,
+    GrantEdit, GrantLanguage, ReadWrite, RolePlan, UserPlan, UserView, listed, verdict,
 };
-use quorate_admin::wire::{CheckUserRequest, CheckUserResponse, DescribeUserResponse};
+use quorate_admin::wire::{CheckUserRequest, CheckUserResponse, DescribeUserResponse, Grant};
+use quorate_kv::auth::roles::RoleDefinition;
 use quorate_kv::store::AuthTable;
 use quorate_redis::database::Database;
 use quorate_redis::pattern;
@@ -17,6 +18,7 @@ use super::DEFAULT;
 use super::accounts::{Acl, REDIS_ROLE, Role, enters_by_role, role_of, roles_apply};
 use super::changes::Edit;
 use super::grant_rules::{self, CHANNELS, KEYS, grants_of, is_handmade, selectors};
+use super::roles::{ByRoles, as_user};
 use super::selector::{Selector, Source};
 use super::user::{User, valid_name};
 use crate::commands::spec::Spec;
@@ -31,6 +33,8 @@ const DESTRUCTIVE: [&[&[u8]]; 5] = [
     &[b"config", b"set", b"name", b"value"],
     &[b"acl", b"setuser", b"default"],
 ];
+
+const NO_PREFIX: &str = "a Redis pattern without a final * is no prefix";
 
 /// The Redis rules as grants.
 pub(crate) struct RedisGrants(pub(crate) Arc<Acl>);
@@ -150,7 +154,7 @@ impl GrantLanguage for RedisGrants {
         let Some(mut user) = user else { return Ok(false) };
         let is_changed = grant_rules::apply(&mut user, edit).map_err(|why| edit.invalid(why))?;
         if !edit.revokes && edit.name.ends_with(':') {
-            plan.note("a Redis pattern without a final * is no prefix");
+            plan.note(NO_PREFIX);
         }
         // Rules beyond a user's limits could not be read back.
         User::new(false)
@@ -158,6 +162,39 @@ impl GrantLanguage for RedisGrants {
             .map_err(|error| edit.invalid(&error.for_log()))?;
         self.store(plan, Some(user));
         Ok(is_changed)
+    }
+
+    fn describe_role(&self, _: &AuthTable, role: &RoleDefinition, source: &str) -> Vec<Grant> {
+        let user = as_user(&role.grants);
+        let grants = selectors(&user).flat_map(|it| grants_of(it, &|_, _| true));
+        grants.map(|it| Grant { source: source.into(), ..it }).collect()
+    }
+
+    fn edit_role(&self, plan: &mut RolePlan, edit: GrantEdit<'_>) -> Result<bool, CommandError> {
+        if plan.role.name == REDIS_ROLE {
+            return Err(
+                edit.invalid("the role redis permits everything on Redis; use another role")
+            );
+        }
+        let mut user = as_user(&plan.role.grants);
+        let is_changed = grant_rules::apply(&mut user, edit).map_err(|why| edit.invalid(why))?;
+        if !edit.revokes && edit.name.ends_with(':') {
+            plan.note(NO_PREFIX);
+        }
+        let rules = if user.selectors.is_empty() { Vec::new() } else { user.rules() };
+        User::new(false)
+            .with(&rules, false, Source::Store)
+            .map_err(|error| edit.invalid(&error.for_log()))?;
+        plan.role.grants.redis_rules = rules;
+        Ok(is_changed)
+    }
+
+    fn end_own_passwords(&self, plan: &mut UserPlan<'_>) -> bool {
+        let has_own = |user: &User| has_own_password(user) && roles_apply(plan.user.table);
+        let Some(mut user) = self.planned(plan).filter(has_own) else { return false };
+        (user.is_nopass, user.passwords) = (false, Vec::new());
+        self.store(plan, Some(user));
+        true
     }
 
     fn revoke_all(&self, plan: &mut UserPlan<'_>) {
@@ -196,7 +233,33 @@ impl GrantLanguage for RedisGrants {
             user: name.to_owned(),
             revision: table.revision(),
             credential: Credential::Cluster,
+            groups: Vec::new(),
         };
+        let is_used = |kind: &str, granted: &[u8]| match command.channels_in(&words) {
+            Some(channels) => {
+                kind == CHANNELS && channels.names.iter().any(|it| pattern::matches(granted, it))
+            }
+            None => {
+                kind == KEYS
+                    && command.key_uses(&words).iter().any(|it| pattern::matches(granted, it.key))
+            }
+        };
+        if self.0.by_roles(table, &login) == ByRoles::Grants {
+            let rights = self.0.rights_with_roles(table, &login);
+            if let Some(Err(refusal)) =
+                rights.as_ref().map(|it| it.check(command, &words, Database::FIRST))
+            {
+                return Ok(because(false, &refusal.detailed()));
+            }
+            let mut found = DescribeUserResponse::default();
+            self.describe(view, &mut found);
+            view.describe_roles(self, &mut found);
+            found.grants.retain(|it| is_used(&it.kind, it.name.as_bytes()));
+            return Ok(CheckUserResponse {
+                grants: found.grants,
+                ..because(true, "its grants on Redis include this command")
+            });
+        }
         let enters = table.is_enabled() && self.0.holds(table, &login);
         let account = self
             .0
@@ -214,15 +277,6 @@ impl GrantLanguage for RedisGrants {
         if !table.redis().users.contains_key(name) {
             return Ok(verdict(true, vec![listed(KEYS, "*", "all", "role redis")]));
         }
-        let is_used = |kind: &str, granted: &[u8]| match command.channels_in(&words) {
-            Some(channels) => {
-                kind == CHANNELS && channels.names.iter().any(|it| pattern::matches(granted, it))
-            }
-            None => {
-                kind == KEYS
-                    && command.key_uses(&words).iter().any(|it| pattern::matches(granted, it.key))
-            }
-        };
         let deciding =
             selectors(&account.user).find(|it| it.check(command, &words, Database::FIRST).is_ok());
         let grants = deciding.map(|it| grants_of(it, &is_used)).unwrap_or_default();

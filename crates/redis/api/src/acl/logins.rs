@@ -9,6 +9,7 @@ use quorate_kv::store::AuthTable;
 use super::DEFAULT;
 use super::accounts::{Account, Acl, Role, role_of, roles_apply, takes_any_password};
 use super::rights::Rights;
+use super::roles::ByRoles;
 use super::user::sha256;
 use crate::keyspace::{
     AccessFuture, Credential, LoggingIn, Unavailable, UserSource, VerifiedLogin,
@@ -75,7 +76,12 @@ impl Acl {
     /// A login, if a Redis user that is on has the name of a verified certificate.
     pub(crate) fn certified_login(&self, name: &str) -> Option<VerifiedLogin> {
         let (table, credential) = (self.table(), Credential::RedisCertificate);
-        let login = VerifiedLogin { user: name.to_owned(), revision: table.revision(), credential };
+        let login = VerifiedLogin {
+            user: name.to_owned(),
+            revision: table.revision(),
+            credential,
+            groups: Vec::new(),
+        };
         self.holds(&table, &login).then_some(login)
     }
 
@@ -118,6 +124,7 @@ impl Acl {
             user: it.user.clone(),
             revision: it.checked_at.unwrap_or(table.revision()),
             credential: Credential::Cluster,
+            groups: Vec::new(),
         });
         let may_read = |login: &VerifiedLogin| {
             self.holds(table, login) && self.reads_prefix(table, login, prefix)
@@ -134,6 +141,7 @@ impl Acl {
                     user,
                     revision: table.revision(),
                     credential: Credential::Cluster,
+                    groups: Vec::new(),
                 };
                 !table.is_enabled()
                     || (self.holds(table, &login) && self.reads_prefix(table, &login, prefix))
@@ -154,6 +162,11 @@ impl Acl {
     }
 
     fn rights_in(&self, table: &AuthTable, login: Option<&VerifiedLogin>) -> Option<Arc<Rights>> {
+        match login.map(|login| (login, self.by_roles(table, login))) {
+            Some((_, ByRoles::Everything)) => return None,
+            Some((login, ByRoles::Grants)) => return self.rights_with_roles(table, login),
+            _ => {}
+        }
         let name = match login {
             Some(VerifiedLogin { credential: Credential::Cluster, .. }) if !table.is_enabled() => {
                 DEFAULT
@@ -177,7 +190,12 @@ impl Acl {
     }
 
     pub(super) fn holds(&self, table: &AuthTable, login: &VerifiedLogin) -> bool {
-        let VerifiedLogin { user: name, revision, credential } = login;
+        self.holds_own(table, login) || self.by_roles(table, login) != ByRoles::Nothing
+    }
+
+    /// Whether a login opens the Redis user with its name.
+    pub(super) fn holds_own(&self, table: &AuthTable, login: &VerifiedLogin) -> bool {
+        let VerifiedLogin { user: name, revision, credential, .. } = login;
         let account = self.account(table, name);
         let same = account.as_ref().filter(|it| it.since <= *revision).map(|it| &it.user);
         match credential {
@@ -189,10 +207,7 @@ impl Acl {
                 }
                 None => {
                     account.is_some_and(|it| it.user.is_on && it.user.needs_no_role)
-                        && table.is_valid(&Principal {
-                            user: name.clone(),
-                            checked_at: Some(*revision),
-                        })
+                        && table.is_valid(&Principal::new(name.clone(), Some(*revision)))
                 }
             },
             Credential::Redis(digest) => same.is_some_and(|user| {
@@ -250,5 +265,10 @@ impl UserSource for Acl {
 /// The login that a password would give, if it is right.
 fn redis_login(table: &AuthTable, name: &str, password: &[u8]) -> VerifiedLogin {
     let credential = Credential::Redis(sha256(password));
-    VerifiedLogin { user: name.to_owned(), revision: table.revision(), credential }
+    VerifiedLogin {
+        user: name.to_owned(),
+        revision: table.revision(),
+        credential,
+        groups: Vec::new(),
+    }
 }

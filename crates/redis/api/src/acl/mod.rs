@@ -7,6 +7,7 @@
 //! | `grants.rs`, `grant_rules.rs` | show and edit the rules as the grants of `quorate grant` |
 //! | `cluster_store.rs` | keeps the users in root, and stores the configured users at the start |
 //! | `changes.rs`, `logins.rs` | change the stored users; decide who may log in, and whose login still holds |
+//! | `roles.rs` | adds the grants of a login's roles |
 //! | `revoked.rs` | keeps an old ACL file from restoring the logins that were taken away |
 //! | `accounts.rs` | reads the users from this node's copy of the cluster's |
 //! | `configured.rs`, `log.rs` | read and write ACL files; keep `ACL LOG` |
@@ -24,6 +25,7 @@ pub(crate) mod log;
 mod logins;
 mod revoked;
 pub(crate) mod rights;
+mod roles;
 pub(crate) mod selector;
 #[cfg(test)]
 mod tests;

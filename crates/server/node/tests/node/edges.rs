@@ -249,7 +249,7 @@ fn state(node: &Driven) -> State {
 }
 
 fn root() -> Principal {
-    Principal { user: ROOT.to_owned(), checked_at: None }
+    Principal::new(ROOT.to_owned(), None)
 }
 
 /// Asks a lone node for these commands, and starts it again: with what its store had made durable, and without.

@@ -1,25 +1,30 @@
-//! Turns a write of policies or tokens into a change of the store, with its reply. It does no I/O.
+//! Turns a write of policies, roles or tokens into a change of the store, with its reply. It does no I/O.
 
 use bytes::Bytes;
 use http::StatusCode;
-use quorate_kv::auth::ROOT;
 use quorate_kv::auth::policy::{Policies, Policy, PolicyChange, Token};
+use quorate_kv::auth::roles::{AuthBatch, ConsulRole};
+use quorate_kv::auth::{AuthCommand, ROOT};
 use quorate_kv::store::AuthTable;
 use quorate_registry::rights::builtin::{self, ANONYMOUS, MANAGEMENT};
 use serde_json::Value;
 
+use super::roles;
 use super::show::{self, HIDDEN};
-use crate::call::{AclWrite, TokenRequest};
+use crate::call::{AclWrite, RoleRequest, TokenRequest};
 use crate::caller::{ANONYMOUS_SECRET, Caller, hash_secret};
 use crate::failure::ConsulError;
 
 struct Draft<'a> {
+    table: &'a AuthTable,
     stored: &'a Policies,
     caller: &'a Caller,
     now_ms: u64,
     /// The revision of the users after the change.
     index: u64,
     change: PolicyChange,
+    /// The changes of roles. They follow `change` in one batch.
+    of_roles: Vec<AuthCommand>,
 }
 
 /// Each change also deletes the tokens that have expired.
@@ -28,13 +33,13 @@ pub(super) fn plan(
     write: &AclWrite,
     caller: &Caller,
     now_ms: u64,
-) -> Result<(PolicyChange, Value), ConsulError> {
+) -> Result<(AuthCommand, Value), ConsulError> {
     let stored = table.policies();
-    let expired = stored.tokens.values().filter(|it| builtin::has_expired(it, now_ms));
-    let deleted_tokens = expired.map(|it| it.accessor.clone()).collect();
+    let deleted_tokens = stored.expired_tokens(now_ms);
     let change =
         PolicyChange { version: table.version(), deleted_tokens, ..PolicyChange::default() };
-    let mut draft = Draft { stored, caller, now_ms, index: table.revision() + 1, change };
+    let (index, of_roles) = (table.revision() + 1, Vec::new());
+    let mut draft = Draft { table, stored, caller, now_ms, index, change, of_roles };
     let reply = match write {
         AclWrite::Bootstrap(request) => draft.bootstrap(request)?,
         AclWrite::CreateToken(request) => {
@@ -58,8 +63,22 @@ pub(super) fn plan(
             draft.change.deleted_policies.push(id.clone());
             Value::Bool(true)
         }
+        AclWrite::CreateRole(request) => draft.set_role(request, true)?,
+        AclWrite::UpdateRole(request) => draft.set_role(request, false)?,
+        AclWrite::DeleteRole(id) => {
+            if let Some((name, role)) = roles::with_id(table, id) {
+                draft.of_roles.push(roles::deletion(table, name, role)?);
+            }
+            Value::Bool(true)
+        }
     };
-    Ok((draft.change, reply))
+    let Draft { change, mut of_roles, .. } = draft;
+    let change = AuthCommand::Policies(Box::new(change));
+    if of_roles.is_empty() {
+        return Ok((change, reply));
+    }
+    of_roles.insert(0, change);
+    Ok((AuthCommand::Batch(AuthBatch { version: table.version(), commands: of_roles }), reply))
 }
 
 impl<'a> Draft<'a> {
@@ -103,6 +122,10 @@ impl<'a> Draft<'a> {
             Caller::Token { accessor, .. } => self.token(accessor)?.user.clone(),
             Caller::Anonymous => None,
         };
+        refuse_if(
+            user.as_ref().is_some_and(|name| !self.table.has_user(name)),
+            "a token must belong to a user, and this login has only groups; see `quorate user add`",
+        )?;
         let secret_hash = Bytes::copy_from_slice(&hash_secret(secret));
         Ok(self.set_token(
             Token {
@@ -129,9 +152,15 @@ impl<'a> Draft<'a> {
             new.expires_at_ms.is_some() && new.expires_at_ms != old.expires_at_ms,
             "a token's expiration cannot change",
         )?;
-        let Token { description, policies, service_identities, node_identities, .. } = new;
-        let token =
-            Token { description, policies, service_identities, node_identities, ..old.clone() };
+        let Token { description, policies, service_identities, node_identities, roles, .. } = new;
+        let token = Token {
+            description,
+            policies,
+            service_identities,
+            node_identities,
+            roles,
+            ..old.clone()
+        };
         Ok(self.set_token(token, if is_placeholder { HIDDEN } else { &request.secret }))
     }
 
@@ -150,23 +179,51 @@ impl<'a> Draft<'a> {
 
     fn set_token(&mut self, mut token: Token, secret: &str) -> Value {
         token.modify_index = self.index;
-        let reply = show::token(self.stored, &token, Some(secret));
+        let reply = show::token(self.table, &token, Some(secret));
         self.change.set_tokens.push(token);
         reply
     }
 
-    /// The requested token, with the ids of its policies and the time of its expiry.
-    fn resolve(&self, request: &TokenRequest) -> Result<Token, ConsulError> {
-        let mut token = request.token.clone();
-        for (id, name) in &request.policies {
+    fn set_role(&mut self, request: &RoleRequest, is_new: bool) -> Result<Value, ConsulError> {
+        let fields =
+            ConsulRole { policies: self.policy_ids(&request.policies)?, ..request.role.clone() };
+        let (commands, reply) =
+            roles::set(self.table, &request.name, fields, is_new, &mut self.change)?;
+        self.of_roles = commands;
+        Ok(reply)
+    }
+
+    fn policy_ids(&self, links: &[(String, String)]) -> Result<Vec<String>, ConsulError> {
+        let mut ids = Vec::new();
+        for (id, name) in links {
             let (found, given) = match id.as_str() {
-                "" => (builtin::policies(self.stored).find(|it| it.name == *name), name),
+                "" => {
+                    (builtin::policy_named(self.stored, name).filter(|it| it.name == *name), name)
+                }
                 _ => (builtin::policy(self.stored, id), id),
             };
             let policy = found
                 .ok_or_else(|| ConsulError::invalid(format!("No such ACL policy: {given:?}")))?;
-            if !token.policies.contains(&policy.id) {
-                token.policies.push(policy.id.clone());
+            if !ids.contains(&policy.id) {
+                ids.push(policy.id.clone());
+            }
+        }
+        Ok(ids)
+    }
+
+    /// The requested token, with the ids of its policies, the names of its roles, and the time of its expiry.
+    fn resolve(&self, request: &TokenRequest) -> Result<Token, ConsulError> {
+        let mut token =
+            Token { policies: self.policy_ids(&request.policies)?, ..request.token.clone() };
+        for (id, name) in &request.roles {
+            let (found, given) = match id.as_str() {
+                "" => (roles::named(self.table, name).map(|_| name.as_str()), name),
+                _ => (roles::with_id(self.table, id).map(|(name, _)| name), id),
+            };
+            let role = found
+                .ok_or_else(|| ConsulError::invalid(format!("No such ACL role: {given:?}")))?;
+            if !token.roles.iter().any(|known| known == role) {
+                token.roles.push(role.into());
             }
         }
         if request.ttl_ms > 0 {
@@ -176,7 +233,7 @@ impl<'a> Draft<'a> {
     }
 
     fn token(&self, accessor: &str) -> Result<&'a Token, ConsulError> {
-        let found = builtin::tokens(self.stored, self.now_ms).find(|it| it.accessor == accessor);
+        let found = builtin::token(self.stored, accessor, self.now_ms);
         found.map(|it| &**it).ok_or_else(|| {
             ConsulError::new(StatusCode::NOT_FOUND, "ACL not found: no token has this AccessorID")
         })
@@ -196,8 +253,8 @@ impl<'a> Draft<'a> {
     }
 
     fn set_policy(&mut self, policy: &Policy, create_index: u64) -> Result<Value, ConsulError> {
-        let is_taken = builtin::policies(self.stored)
-            .any(|it| it.name.eq_ignore_ascii_case(&policy.name) && it.id != policy.id);
+        let is_taken =
+            builtin::policy_named(self.stored, &policy.name).is_some_and(|it| it.id != policy.id);
         refuse_if(
             is_taken,
             &format!("Invalid Policy: A Policy with Name {:?} already exists", policy.name),

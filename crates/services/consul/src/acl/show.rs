@@ -1,4 +1,4 @@
-//! The JSON of policies and tokens.
+//! The JSON of policies, roles and tokens.
 
 use std::sync::Arc;
 
@@ -7,12 +7,13 @@ use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 use quorate_frontend::clock;
 use quorate_kv::auth::policy::{Identity, Policies, Policy, Token};
+use quorate_kv::auth::roles::ConsulRole;
 use quorate_kv::store::AuthTable;
 use quorate_registry::rights::builtin;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::time;
+use super::{roles, time};
 use crate::call::AclQuery;
 use crate::caller::{ANONYMOUS_SECRET, Caller};
 use crate::json;
@@ -30,9 +31,9 @@ pub(super) fn select(
 ) -> Option<Selection> {
     let (stored, now_ms) = (table.policies(), clock::now().0);
     let one_token = |accessor: &str| {
-        let found = builtin::tokens(stored, now_ms).find(|it| it.accessor == accessor)?;
+        let found = builtin::token(stored, accessor, now_ms)?;
         Some(token(
-            stored,
+            table,
             found,
             Some(if caller.accessor() == Some(accessor) { secret } else { HIDDEN }),
         ))
@@ -42,7 +43,7 @@ pub(super) fn select(
         AclQuery::Token(accessor) => one_token(&accessor)?,
         AclQuery::Policy(id) => policy(builtin::policy(stored, &id)?, true),
         AclQuery::PolicyNamed(name) => {
-            policy(builtin::policies(stored).find(|it| it.name == name)?, true)
+            policy(builtin::policy_named(stored, &name).filter(|it| it.name == name)?, true)
         }
         AclQuery::Policies => {
             let all = Vec::from_iter(builtin::policies(stored).cloned());
@@ -51,13 +52,36 @@ pub(super) fn select(
                 json::list(all.iter().map(|it| policy(it, false)))
             }));
         }
-        AclQuery::Tokens(id) => {
+        AclQuery::Role(id) => {
+            let (name, found) = roles::with_id(table, &id)?;
+            role(stored, name, &roles::fields_of(name, found))
+        }
+        AclQuery::RoleNamed(name) => {
+            role(stored, &name, &roles::fields_of(&name, roles::named(table, &name)?))
+        }
+        AclQuery::Roles(id) => {
+            let all =
+                roles::all(table).map(|(name, it)| (name.to_owned(), roles::fields_of(name, it)));
+            let all =
+                Vec::from_iter(all.filter(|(_, it)| id.is_empty() || it.policies.contains(&id)));
+            let bytes =
+                all.iter().map(|(name, it)| RECORD_BYTES + name.len() + 2 * it.encoded_len());
+            let (bytes, table) = (bytes.sum(), table.clone());
+            return Some(Selection::new(bytes, move || {
+                json::list(all.iter().map(|(name, it)| role(table.policies(), name, it)))
+            }));
+        }
+        AclQuery::Tokens(id, role_id) => {
+            let role = roles::with_id(table, &role_id).map(|(name, _)| name);
             let wanted = builtin::tokens(stored, now_ms)
-                .filter(|it| id.is_empty() || it.policies.contains(&id));
+                .filter(|it| id.is_empty() || it.policies.contains(&id))
+                .filter(|it| {
+                    role_id.is_empty() || it.roles.iter().any(|name| Some(name.as_str()) == role)
+                });
             let (all, table) = (Vec::from_iter(wanted.cloned()), table.clone());
             let bytes = all.iter().map(|it| RECORD_BYTES + 2 * it.encoded_len()).sum();
             return Some(Selection::new(bytes, move || {
-                json::list(all.iter().map(|it| token(table.policies(), it, None)))
+                json::list(all.iter().map(|it| token(&table, it, None)))
             }));
         }
     };
@@ -82,17 +106,14 @@ pub(super) fn policy(policy: &Policy, has_rules: bool) -> Value {
 }
 
 /// A token in a list has no `secret`.
-pub(super) fn token(stored: &Policies, token: &Token, secret: Option<&str>) -> Value {
+pub(super) fn token(table: &AuthTable, token: &Token, secret: Option<&str>) -> Value {
     let mut shown = json!({ "Description": token.description, "Local": token.is_local });
-    let policies = token.policies.iter().filter_map(|id| builtin::policy(stored, id));
-    let node = |it: &Identity| json!({ "NodeName": it.name, "Datacenter": it.datacenters.first() });
-    let lists: [(&str, Vec<Value>); 3] = [
-        ("Policies", policies.map(|it| json!({ "ID": it.id, "Name": it.name })).collect()),
-        ("ServiceIdentities", token.service_identities.iter().map(service_identity).collect()),
-        ("NodeIdentities", token.node_identities.iter().map(node).collect()),
-    ];
-    for (name, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
-        shown[name] = Value::Array(list);
+    let identities = [&token.service_identities[..], &token.node_identities];
+    add_links(&mut shown, table.policies(), &token.policies, identities);
+    let link =
+        |name: &String| Some(json!({ "ID": roles::id_of(name, table.role(name)?), "Name": name }));
+    if !token.roles.is_empty() {
+        shown["Roles"] = token.roles.iter().filter_map(link).collect();
     }
     shown["Hash"] = hash(&shown);
     shown["AccessorID"] = json!(token.accessor);
@@ -110,6 +131,40 @@ pub(super) fn token(stored: &Policies, token: &Token, secret: Option<&str>) -> V
     (shown["CreateIndex"], shown["ModifyIndex"]) =
         (token.create_index.into(), token.modify_index.into());
     shown
+}
+
+pub(super) fn role(stored: &Policies, name: &str, role: &ConsulRole) -> Value {
+    let mut shown = json!({ "Name": name, "Description": role.description });
+    add_links(
+        &mut shown,
+        stored,
+        &role.policies,
+        [&role.service_identities, &role.node_identities],
+    );
+    shown["Hash"] = hash(&shown);
+    shown["ID"] = json!(role.id);
+    (shown["CreateIndex"], shown["ModifyIndex"]) =
+        (role.create_index.into(), role.modify_index.into());
+    shown
+}
+
+/// Adds the policies with these ids, and the identities of services and of nodes.
+fn add_links(
+    shown: &mut Value,
+    stored: &Policies,
+    ids: &[String],
+    [services, nodes]: [&[Identity]; 2],
+) {
+    let policies = ids.iter().filter_map(|id| builtin::policy(stored, id));
+    let node = |it: &Identity| json!({ "NodeName": it.name, "Datacenter": it.datacenters.first() });
+    let lists: [(&str, Vec<Value>); 3] = [
+        ("Policies", policies.map(|it| json!({ "ID": it.id, "Name": it.name })).collect()),
+        ("ServiceIdentities", services.iter().map(service_identity).collect()),
+        ("NodeIdentities", nodes.iter().map(node).collect()),
+    ];
+    for (name, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
+        shown[name] = Value::Array(list);
+    }
 }
 
 fn service_identity(identity: &Identity) -> Value {

@@ -1,13 +1,14 @@
-//! The calls about policies and tokens.
+//! The calls about policies, roles and tokens.
 
 use http::Method;
 use quorate_kv::auth::policy::{Identity, Policy, Token};
+use quorate_kv::auth::roles::ConsulRole;
 
 use super::fields::{Fields, malformed};
 use super::params::Params;
 use super::{Request, limited, name, not_allowed, rules, split, uuid};
 use crate::acl::time;
-use crate::call::{AclQuery, AclWrite, Call, Query, TokenRequest};
+use crate::call::{AclQuery, AclWrite, Call, Query, RoleRequest, TokenRequest};
 use crate::failure::ConsulError;
 
 /// The most policies of a token, and the most identities of each kind. Each request looks at all of them.
@@ -29,12 +30,13 @@ pub(super) fn call(
         }
         Ok(Some(Call::AclRead(query, params.options(&Query::Nodes)?)))
     };
+    let filter = |name| -> Result<String, ConsulError> {
+        Ok(limited(params.get(name).unwrap_or_default())?.into())
+    };
     let write = match (kind, id.as_str(), last) {
-        ("tokens", "", "") => {
-            return read(AclQuery::Tokens(
-                limited(params.get("policy").unwrap_or_default())?.into(),
-            ));
-        }
+        ("tokens", "", "") => return read(AclQuery::Tokens(filter("policy")?, filter("role")?)),
+        ("roles", "", "") => return read(AclQuery::Roles(filter("policy")?)),
+        ("role", "name", _) => return read(AclQuery::RoleNamed(name(last, "role name")?)),
         ("policies", "", "") => return read(AclQuery::Policies),
         ("token", "self", "") => return read(AclQuery::OwnToken),
         ("policy", "name", _) => return read(AclQuery::PolicyNamed(name(last, "policy name")?)),
@@ -67,6 +69,10 @@ pub(super) fn call(
         ("policy", _, "") if method == Method::GET => return read(AclQuery::Policy(id)),
         ("policy", _, "") if method == Method::DELETE => AclWrite::DeletePolicy(id),
         ("policy", _, "") => AclWrite::UpdatePolicy(policy(request, id)?),
+        ("role", "", "") => AclWrite::CreateRole(role(request, uuid((request.random)()?))?),
+        ("role", _, "") if method == Method::GET => return read(AclQuery::Role(id)),
+        ("role", _, "") if method == Method::DELETE => AclWrite::DeleteRole(id),
+        ("role", _, "") => AclWrite::UpdateRole(role(request, id)?),
         _ => return Ok(None),
     };
     Ok(Some(Call::AclWrite(Box::new(write))))
@@ -98,31 +104,16 @@ fn policy(request: Request<'_>, id: String) -> Result<Policy, ConsulError> {
 }
 
 fn token(request: Request<'_>) -> Result<TokenRequest, ConsulError> {
-    let (mut fields, mut policies) = (body(request)?, Vec::new());
+    let mut fields = body(request)?;
     let mut token = Token {
         accessor: fields.take::<String>("AccessorID")?.to_ascii_lowercase(),
         description: fields.take("Description")?,
         is_local: fields.take("Local")?,
+        service_identities: service_identities(&mut fields)?,
+        node_identities: node_identities(&mut fields)?,
         ..Token::default()
     };
-    for mut link in links(&mut fields, "Policies")? {
-        policies.push((link.take("ID")?, link.take("Name")?));
-        link.finish()?;
-    }
-    for mut link in links(&mut fields, "ServiceIdentities")? {
-        token.service_identities.push(Identity {
-            name: plain_name(&mut link, "ServiceName")?,
-            datacenters: datacenters(&mut link)?,
-        });
-        link.finish()?;
-    }
-    for mut link in links(&mut fields, "NodeIdentities")? {
-        let datacenters = vec![plain_name(&mut link, "Datacenter")?];
-        token
-            .node_identities
-            .push(Identity { name: plain_name(&mut link, "NodeName")?, datacenters });
-        link.finish()?;
-    }
+    let (policies, roles) = (named(&mut fields, "Policies")?, named(&mut fields, "Roles")?);
     let (secret, ttl_ms) = (fields.take("SecretID")?, fields.milliseconds("ExpirationTTL")?);
     // Go writes the year 1 for a time that is not set.
     if let Some(end) =
@@ -133,7 +124,51 @@ fn token(request: Request<'_>) -> Result<TokenRequest, ConsulError> {
             Some(time::parse(&end).filter(|_| ttl_ms == 0).ok_or_else(|| malformed(why))?);
     }
     fields.finish()?;
-    Ok(TokenRequest { token, secret, policies, ttl_ms })
+    Ok(TokenRequest { token, secret, policies, roles, ttl_ms })
+}
+
+fn role(request: Request<'_>, id: String) -> Result<RoleRequest, ConsulError> {
+    let mut fields = body(request)?;
+    let role = ConsulRole {
+        id: same_id(id, &fields.take::<String>("ID")?)?,
+        description: fields.take("Description")?,
+        service_identities: service_identities(&mut fields)?,
+        node_identities: node_identities(&mut fields)?,
+        ..ConsulRole::default()
+    };
+    let (name, policies) = (plain_name(&mut fields, "Name")?, named(&mut fields, "Policies")?);
+    fields.finish()?;
+    Ok(RoleRequest { name, role, policies })
+}
+
+/// The id and the name in each link to a policy or a role.
+fn named(fields: &mut Fields, field: &str) -> Result<Vec<(String, String)>, ConsulError> {
+    let mut all = Vec::new();
+    for mut link in links(fields, field)? {
+        all.push((link.take("ID")?, link.take("Name")?));
+        link.finish()?;
+    }
+    Ok(all)
+}
+
+fn service_identities(fields: &mut Fields) -> Result<Vec<Identity>, ConsulError> {
+    let mut all = Vec::new();
+    for mut link in links(fields, "ServiceIdentities")? {
+        let name = plain_name(&mut link, "ServiceName")?;
+        all.push(Identity { name, datacenters: datacenters(&mut link)? });
+        link.finish()?;
+    }
+    Ok(all)
+}
+
+fn node_identities(fields: &mut Fields) -> Result<Vec<Identity>, ConsulError> {
+    let mut all = Vec::new();
+    for mut link in links(fields, "NodeIdentities")? {
+        let datacenters = vec![plain_name(&mut link, "Datacenter")?];
+        all.push(Identity { name: plain_name(&mut link, "NodeName")?, datacenters });
+        link.finish()?;
+    }
+    Ok(all)
 }
 
 /// Checks the ids that the client has chosen, and draws the others.
@@ -164,7 +199,9 @@ fn same_id(id: String, in_body: &str) -> Result<String, ConsulError> {
 
 fn links(fields: &mut Fields, field: &str) -> Result<Vec<Fields>, ConsulError> {
     let links = Some(fields.objects(field)?).filter(|all| all.len() <= LINKS_MAX);
-    links.ok_or_else(|| malformed(format_args!("{field}: a token has at most {LINKS_MAX}")))
+    links.ok_or_else(|| {
+        malformed(format_args!("{field}: a token or a role has at most {LINKS_MAX}"))
+    })
 }
 
 fn datacenters(fields: &mut Fields) -> Result<Vec<String>, ConsulError> {

@@ -16,14 +16,13 @@ const PARAMS_MAX: usize = 128;
 
 /// As in Consul, a call ignores the parameters that it does not know. These ask for other records than the call would give, so
 /// they are refused, unless their value says that they are not used.
-const REFUSED: [(&str, &[&str]); 9] = [
+const REFUSED: [(&str, &[&str]); 8] = [
     ("ns", &["", "default", "*"]),
     ("partition", &["", "default"]),
     ("peer", &[""]),
     ("sameness-group", &[""]),
     ("connect", &["", "false"]),
     ("ingress", &["", "false"]),
-    ("role", &[""]),
     ("authmethod", &[""]),
     ("servicename", &[""]),
 ];

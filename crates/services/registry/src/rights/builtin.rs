@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use quorate_kv::auth::policy::{Disposition, Policies, Policy, Resource, Rule, Token};
+use quorate_kv::auth::policy::{Disposition, Identity, Policies, Policy, Resource, Rule, Token};
 
 use super::{counts_in, rules};
 
@@ -56,6 +56,20 @@ pub fn policies(stored: &Policies) -> impl Iterator<Item = &Arc<Policy>> {
         .chain(stored.policies.values().filter(|it| it.id != MANAGEMENT))
 }
 
+/// A policy by its name, in any case.
+pub fn policy_named<'a>(stored: &'a Policies, name: &str) -> Option<&'a Arc<Policy>> {
+    let built_in = || policy(stored, MANAGEMENT).filter(|it| it.name.eq_ignore_ascii_case(name));
+    stored.policy_named(name).or_else(built_in)
+}
+
+/// The token with an accessor, unless it has expired.
+pub fn token<'a>(stored: &'a Policies, accessor: &str, now_ms: u64) -> Option<&'a Arc<Token>> {
+    if accessor == ANONYMOUS {
+        return Some(anonymous(stored));
+    }
+    stored.tokens.get(accessor).filter(|it| !has_expired(it, now_ms))
+}
+
 /// The anonymous token. It has no hash of a secret.
 pub fn anonymous(stored: &Policies) -> &Arc<Token> {
     stored.tokens.get(ANONYMOUS).unwrap_or(&*ANONYMOUS_TOKEN)
@@ -76,18 +90,20 @@ pub fn has_expired(token: &Token, now_ms: u64) -> bool {
 }
 
 /// An identity may write its own service or node, and discover all services.
-pub(super) fn identity_rules(token: &Token, datacenter: &str) -> Vec<Rule> {
+pub(super) fn identity_rules(
+    services: &[Identity],
+    nodes: &[Identity],
+    datacenter: &str,
+) -> Vec<Rule> {
     let write = |resource, name: &str| Rule::new(resource, name, false, Disposition::Write);
     let read_all = |resource| Rule::new(resource, "", true, Disposition::Read);
     let mut all = Vec::new();
-    for service in
-        token.service_identities.iter().filter(|it| counts_in(datacenter, &it.datacenters))
-    {
+    for service in services.iter().filter(|it| counts_in(datacenter, &it.datacenters)) {
         let proxy = format!("{}-sidecar-proxy", service.name);
         all.extend([write(Resource::Service, &service.name), write(Resource::Service, &proxy)]);
         all.extend([read_all(Resource::Service), read_all(Resource::Node)]);
     }
-    for node in token.node_identities.iter().filter(|it| counts_in(datacenter, &it.datacenters)) {
+    for node in nodes.iter().filter(|it| counts_in(datacenter, &it.datacenters)) {
         all.extend([write(Resource::Node, &node.name), read_all(Resource::Service)]);
     }
     all

@@ -83,15 +83,15 @@ impl Store {
         if !new.is_empty() {
             self.count_change();
         }
-        for acl in new {
-            self.add_acl(acl.clone());
-        }
+        self.add_acls(&Vec::from_iter(new.into_iter().cloned()));
         Ok(())
     }
 
-    pub(super) fn add_acl(&mut self, acl: Acl) {
-        self.pending.set(records::acl_key(&acl), Some(records::acl_record(&acl)));
-        Arc::make_mut(&mut self.auth).acls.insert(acl);
+    pub(super) fn add_acls(&mut self, acls: &[Acl]) {
+        for acl in acls {
+            self.pending.set(records::acl_key(acl), Some(records::acl_record(acl)));
+        }
+        Arc::make_mut(&mut self.auth).acls.set(acls, true);
     }
 
     pub(super) fn delete_acls(&mut self, acls: &[Acl]) {
@@ -101,8 +101,8 @@ impl Store {
         }
         for acl in present {
             self.pending.set(records::acl_key(acl), None);
-            Arc::make_mut(&mut self.auth).acls.remove(acl);
         }
+        Arc::make_mut(&mut self.auth).acls.set(acls, false);
     }
 
     fn change_verifiers(&mut self, change: &VerifierChange) -> Result<(), Error> {
@@ -125,6 +125,9 @@ impl Store {
         let revision = self.count_change();
         if ends_logins {
             user.since = revision;
+            if let Some(old) = &mut user.old_password {
+                Arc::make_mut(old).verifiers.retain(|it| !changed.contains(&it.mechanism));
+            }
         }
         user.verifiers.retain(|it| !changed.contains(&it.mechanism));
         user.verifiers.extend_from_slice(set);

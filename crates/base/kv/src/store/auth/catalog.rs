@@ -21,11 +21,11 @@ impl AuthTable {
 
     /// Whether a user's roles and grants name any key of a range.
     pub fn permits_any(&self, user: &Principal, range: &KeyRange) -> bool {
-        let roles = self.roles_of(&user.user);
+        let roles = self.roles_of(user);
         let direct =
             self.grants(&user.user).into_iter().flat_map(|it| &it.keys).map(KeyGrant::permission);
         let mut all =
-            roles.into_iter().flat_map(|(_, permissions)| permissions).cloned().chain(direct);
+            roles.into_iter().flat_map(|(_, role)| &role.permissions).cloned().chain(direct);
         all.any(|permission| permission.range.within(range).is_some())
     }
 }

@@ -88,11 +88,7 @@ impl Store {
         match query {
             AuthQuery::SomeUser => Ok(()),
             AuthQuery::User(user) if user == name => Ok(()),
-            AuthQuery::Role(role)
-                if self.auth.users.get(name).is_some_and(|user| user.roles.contains(role)) =>
-            {
-                Ok(())
-            }
+            AuthQuery::Role(role) if rights.has_role(role) => Ok(()),
             _ => rights.require_root(),
         }
     }

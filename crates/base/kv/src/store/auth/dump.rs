@@ -5,12 +5,14 @@ use std::sync::Arc;
 use quorate_core::SortedSet;
 
 use super::records;
+use super::roles::Role;
 use super::table::AuthTable;
 use crate::auth::acl::{self, Acl};
 use crate::auth::grants::{self, Grants};
 use crate::auth::policy::PolicyChange;
 use crate::auth::quota::{self, Quota};
 use crate::auth::redis::{self, RedisUser, RedisUsers};
+use crate::auth::roles::{self, OldPassword, RoleGrants};
 use crate::auth::scram::Verifier;
 use crate::auth::{PasswordHash, Permission, TokenKey, User};
 use crate::behaviours::{self, Behaviours};
@@ -27,8 +29,8 @@ pub struct AuthDump {
     pub enabled: Option<TokenKey>,
     /// In the order of their names.
     pub users: Vec<UserDump>,
-    /// Each role's name and permissions, in the order of the names.
-    pub roles: Vec<(String, Vec<Permission>)>,
+    /// Each role's name, permissions and further grants, in the order of the names.
+    pub roles: Vec<(String, Vec<Permission>, RoleGrants)>,
     /// The grants and denials on named resources.
     pub acls: Vec<Acl>,
     /// The users that Redis clients manage.
@@ -54,6 +56,8 @@ pub struct UserDump {
     pub roles: Vec<String>,
     /// Its direct grants and login names.
     pub grants: Option<Grants>,
+    /// Its second password.
+    pub old_password: Option<OldPassword>,
 }
 
 impl AuthTable {
@@ -64,8 +68,12 @@ impl AuthTable {
             verifiers: user.verifiers.clone(),
             roles: user.roles.iter().cloned().collect(),
             grants: user.grants.as_deref().cloned(),
+            old_password: user.old_password.as_deref().cloned(),
         });
-        let roles = self.roles.iter().map(|(name, role)| (name.clone(), role.permissions.clone()));
+        let roles = self
+            .roles
+            .iter()
+            .map(|(name, role)| (name.clone(), role.permissions.clone(), role.grants.clone()));
         AuthDump {
             revision: self.settings.revision,
             enabled: self.token_key().cloned(),
@@ -94,7 +102,7 @@ impl Store {
         users.iter().try_for_each(|user| check_verifiers(&user.verifiers))?;
         let names = users.iter().map(|user| records::user_key(&user.name));
         let names = names.chain(redis.users.keys().map(|name| records::redis_user_key(name)));
-        for key in names.chain(roles.iter().map(|(name, _)| records::role_key(name))) {
+        for key in names.chain(roles.iter().map(|(name, ..)| records::role_key(name))) {
             self.check_fits(&key)?;
         }
         if !acls.is_empty() || users.iter().any(|user| !user.verifiers.is_empty()) {
@@ -116,30 +124,44 @@ impl Store {
         if kept != Behaviours::NONE {
             self.meta.level = self.meta.level.max(behaviours::LEVEL);
         }
+        if let Some(fault) = roles.iter().find_map(|(.., grants)| grants.fault()) {
+            return Err(Error::Unsupported(fault));
+        }
+        if policies.links_roles()
+            || roles.iter().any(|(.., grants)| !grants.is_empty())
+            || users.iter().any(|user| user.old_password.is_some())
+        {
+            self.meta.level = self.meta.level.max(roles::LEVEL);
+        }
         self.keep_behaviours(kept);
         self.set_policies(&policies)?;
         quotas.iter().for_each(|quota| self.set_quota(quota));
-        for acl in acls {
-            self.add_acl(acl);
-        }
+        self.add_acls(&acls);
         let settings = &mut Arc::make_mut(&mut self.auth).settings;
         settings.revision = settings.revision.max(revision);
         let since = settings.revision;
         settings.enabled = enabled.map(|key| (key, since));
-        for (name, user) in &mut redis.users {
-            *user = Arc::new(RedisUser { since, ..RedisUser::clone(user) });
-            self.pending.set(records::redis_user_key(name), Some(records::redis_user_record(user)));
+        for (name, user) in redis.users.clone().iter() {
+            let user = RedisUser { since, ..RedisUser::clone(user) };
+            self.pending
+                .set(records::redis_user_key(name), Some(records::redis_user_record(&user)));
+            redis.users.insert(name.clone(), Arc::new(user));
         }
-        Arc::make_mut(&mut self.auth).redis = redis;
+        let table = Arc::make_mut(&mut self.auth);
+        table.redis_bytes = redis.users.values().map(|user| user.bytes()).sum();
+        table.redis = redis;
         self.keep_settings();
-        for (name, permissions) in roles {
-            self.set_role(&name, Some(permissions));
+        for (name, permissions, grants) in roles {
+            self.set_role(&name, Some(Role::new(permissions, grants)));
         }
-        for UserDump { name, password, verifiers, roles, grants } in users {
+        for UserDump { name, password, verifiers, roles, grants, old_password } in users {
             grants.iter().try_for_each(|grants| self.auth.check_grants(&name, grants))?;
             let grants = grants.map(Arc::new);
             let roles = roles.into_iter().collect::<SortedSet<_>>();
-            self.set_user(&name, Some(User { password, verifiers, since, roles, grants }));
+            old_password.iter().try_for_each(|old| check_verifiers(&old.verifiers))?;
+            let old_password = old_password.map(Arc::new);
+            let user = User { password, verifiers, since, roles, grants, old_password };
+            self.set_user(&name, Some(user));
         }
         Ok(())
     }

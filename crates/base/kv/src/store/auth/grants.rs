@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use super::table::{AuthTable, Role};
+use super::roles::Role;
+use super::table::AuthTable;
 use crate::auth::grants::{BYTES_MAX, Grants, KeyGrant, LoginKind, LoginName, UserChange};
-use crate::auth::{Permission, ROOT, User};
+use crate::auth::roles::RoleGrants;
+use crate::auth::{ROOT, User};
 use crate::error::Error;
 use crate::store::Store;
 
@@ -30,30 +32,26 @@ impl AuthTable {
             .map(String::as_str)
     }
 
-    /// A user's roles, each with its permissions.
-    pub fn roles_of(&self, user: &str) -> Vec<(&str, &[Permission])> {
-        let names = self.users.get(user).into_iter().flat_map(|user| &user.roles);
-        names
-            .map(|name| {
-                (name.as_str(), self.roles.get(name).map_or(&[][..], |it| &it.permissions[..]))
-            })
-            .collect()
-    }
-
     /// Adds, replaces or removes a user, with the indexes of its grants.
     pub(super) fn set_user(&mut self, name: &str, user: Option<User>) {
-        if let Some(old) = self.users.remove(name).and_then(|user| user.grants) {
+        if let Some(old) = self.users.get(name).and_then(|user| user.grants.clone()) {
+            self.grants_bytes -= old.bytes();
             self.direct_roles.remove(name);
             for login_name in &old.login_names {
-                Arc::make_mut(&mut self.login_names).remove(login_name);
+                self.login_names.remove(login_name);
             }
         }
-        let Some(user) = user else { return };
+        let Some(user) = user else {
+            self.users.remove(name);
+            return;
+        };
         if let Some(grants) = &user.grants {
-            let role = Role::new(grants.keys.iter().map(KeyGrant::permission).collect());
+            self.grants_bytes += grants.bytes();
+            let permissions = grants.keys.iter().map(KeyGrant::permission).collect();
+            let role = Role::new(permissions, RoleGrants::default());
             self.direct_roles.insert(name.to_owned(), Arc::new(role));
             for login_name in &grants.login_names {
-                Arc::make_mut(&mut self.login_names).insert(login_name.clone(), name.to_owned());
+                self.login_names.insert(login_name.clone(), name.to_owned());
             }
         }
         self.users.insert(name.to_owned(), user);
@@ -77,7 +75,7 @@ impl Store {
             self.change_redis_users(redis)?;
         }
         self.delete_acls(&change.deleted_acls);
-        change.created_acls.iter().for_each(|acl| self.add_acl(acl.clone()));
+        self.add_acls(&change.created_acls);
         let (name, revision) = (change.user.as_str(), self.count_change());
         let Ok(mut user) = self.user(name) else {
             if change.deletes_user {
@@ -113,9 +111,8 @@ impl Store {
         if let Some(grants) = &change.grants {
             self.user(&change.user)?;
             self.auth.check_grants(&change.user, grants)?;
-            let others = self.auth.users.iter().filter(|(name, _)| **name != change.user);
-            let others = others.filter_map(|(_, user)| user.grants.as_deref());
-            if others.chain([grants]).map(Grants::bytes).sum::<usize>() > BYTES_MAX {
+            let replaced = self.auth.grants(&change.user).map_or(0, Grants::bytes);
+            if self.auth.grants_bytes - replaced + grants.bytes() > BYTES_MAX {
                 return Err(Error::Unsupported("more than 8 MiB of grants; use prefixes"));
             }
         }

@@ -13,8 +13,8 @@
 //! |---|---|---|
 //! | `a` | the revision, and what tokens are signed with; since level 11, whether Redis users guard the data; since level 21, the kept behaviours and the past of the key | |
 //! | `e` ACL | the same | a grant or denial on named resources; since level 9 |
-//! | `p` name | permissions | a role |
-//! | `u` name | password, since when, roles; since level 9, verifiers; since level 18, grants | a user |
+//! | `p` name | permissions; since level 21, groups and grants on the other APIs | a role |
+//! | `u` name | password, since when, roles; since level 9, verifiers; since level 18, grants; since level 21, an old password | a user |
 //! | `v` name | rules, since when | a Redis user; since level 11 |
 //! | `w` user, client id, kind | the same, and a rate | a quota; since level 17 |
 //! | `x` id | name, rules | a policy of the registry; since level 18 |
@@ -38,6 +38,7 @@ mod policy;
 mod quota;
 mod records;
 mod redis;
+mod roles;
 mod rotation;
 mod sharded;
 mod spans;
@@ -59,8 +60,8 @@ use crate::error::Error;
 use crate::request::KeyRange;
 pub use dump::{AuthDump, UserDump};
 pub(super) use records::holds;
+pub use roles::Role;
 pub use table::AuthTable;
-use table::Role;
 
 /// The users and roles in a map.
 pub(super) fn read(map: Map<'_>) -> Result<Arc<AuthTable>, EngineError> {
@@ -95,6 +96,9 @@ impl Store {
             AuthCommand::Redis(change) => self.change_redis_users(change)?,
             AuthCommand::User(change) => self.change_user(change)?,
             AuthCommand::Policies(change) => self.change_policies(change)?,
+            AuthCommand::Batch(batch) => self.change_in_batch(batch)?,
+            AuthCommand::SetRole(role) => self.define_role(role)?,
+            AuthCommand::Overlap(change) => self.overlap_passwords(change)?,
             AuthCommand::GrantRole { user, role } => self.grant_role(user, role)?,
             AuthCommand::RevokeRole { user, role } => self.revoke_role(user, role)?,
             AuthCommand::AddRole(name) => self.add_role(name)?,
@@ -200,6 +204,7 @@ impl Store {
         let mut user = self.user(name)?;
         user.since = self.count_change();
         user.verifiers.clear();
+        user.old_password = None;
         if user.password.is_some() {
             (user.password, user.verifiers) = (Some(password.clone()), verifiers.to_vec());
         }
@@ -242,7 +247,7 @@ impl Store {
         }
         self.check_fits(&records::role_key(name))?;
         self.count_change();
-        self.set_role(name, Some(Vec::new()));
+        self.set_permissions(name, Vec::new());
         Ok(())
     }
 
@@ -251,6 +256,7 @@ impl Store {
             return Err(Error::InvalidAuthMgmt);
         }
         self.role(name)?;
+        self.unlink_tokens_from(name)?;
         self.count_change();
         for holder in self.auth.users_of(name) {
             let mut user = self.user(&holder)?;
@@ -280,7 +286,7 @@ impl Store {
             }
         }
         self.count_change();
-        self.set_role(role, Some(permissions));
+        self.set_permissions(role, permissions);
         Ok(())
     }
 
@@ -292,7 +298,7 @@ impl Store {
             return Err(Error::PermissionNotGranted);
         }
         self.count_change();
-        self.set_role(role, Some(permissions));
+        self.set_permissions(role, permissions);
         Ok(())
     }
 
@@ -336,16 +342,15 @@ impl Store {
         self.remove_orphaned_quotas(name);
     }
 
-    fn set_role(&mut self, name: &str, permissions: Option<Vec<Permission>>) {
-        let record = permissions.as_deref().map(records::role_record);
-        self.pending.set(records::role_key(name), record);
-        let table = Arc::make_mut(&mut self.auth);
-        match permissions {
-            Some(permissions) => {
-                table.roles.insert(name.to_owned(), Arc::new(Role::new(permissions)))
-            }
-            None => table.roles.remove(name),
-        };
+    /// Replaces a role's permissions on etcd's keys. The role keeps its other grants.
+    fn set_permissions(&mut self, name: &str, permissions: Vec<Permission>) {
+        let grants = self.auth.roles.get(name).map(|it| it.grants.clone());
+        self.set_role(name, Some(Role::new(permissions, grants.unwrap_or_default())));
+    }
+
+    fn set_role(&mut self, name: &str, role: Option<Role>) {
+        self.pending.set(records::role_key(name), role.as_ref().map(records::role_record));
+        Arc::make_mut(&mut self.auth).set_role(name, role);
     }
 
     /// Whether the users and roles in memory are those in the engine, for tests.

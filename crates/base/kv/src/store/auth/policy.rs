@@ -35,7 +35,7 @@ impl Store {
     pub(super) fn set_policies(&mut self, change: &PolicyChange) -> Result<(), Error> {
         let mut next = Policies::clone(&self.auth.policies);
         next.apply(change);
-        if let Some(fault) = next.fault() {
+        if let Some(fault) = next.fault(change) {
             return Err(Error::Unsupported(fault));
         }
         let mut records = Vec::new();

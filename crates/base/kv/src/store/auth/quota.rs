@@ -19,6 +19,12 @@ impl AuthTable {
         &self.quotas
     }
 
+    /// The quotas that name a user.
+    pub fn quotas_of<'a>(&'a self, user: &'a str) -> impl Iterator<Item = (&'a QuotaKey, &'a u64)> {
+        let from_user = self.quotas.iter_from(&|key| key.user.as_deref() >= Some(user));
+        from_user.take_while(move |(key, _)| key.user.as_deref() == Some(user))
+    }
+
     /// Whether a user of any API has this name. Users with one name share their quotas.
     pub fn has_user_on_any_api(&self, name: &str) -> bool {
         self.users.contains_key(name)
@@ -46,7 +52,7 @@ impl Store {
         if quota.per_second > 0 {
             rates.insert(quota.key.clone(), quota.per_second);
             self.pending.set(key, Some(quota.encode_to_vec().into()));
-        } else if rates.remove(&quota.key).is_some() {
+        } else if rates.remove(&quota.key) {
             self.pending.set(key, None);
         }
     }
@@ -57,9 +63,7 @@ impl Store {
         if name.is_empty() || self.auth.has_user_on_any_api(name) {
             return;
         }
-        let first = QuotaKey { user: Some(name.to_owned()), client_id: None, kind: 0 };
-        let keys = self.auth.quotas.range(&first..).map(|(key, _)| key);
-        for key in Vec::from_iter(keys.take_while(|key| key.user == first.user).cloned()) {
+        for key in Vec::from_iter(self.auth.quotas_of(name).map(|(key, _)| key.clone())) {
             self.set_quota(&Quota { key, per_second: 0 });
         }
     }

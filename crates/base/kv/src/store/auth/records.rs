@@ -5,17 +5,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_core::SortedMap;
 use quorate_engine::EngineError;
 
-use super::table::{AuthTable, Role, Settings};
+use super::roles::Role;
+use super::table::{AuthTable, Settings};
 use crate::auth::acl::Acl;
 use crate::auth::grants::{Grants, KeyGrant};
 use crate::auth::policy::PolicyChange;
 use crate::auth::quota::{Quota, QuotaKey};
 use crate::auth::redis::RedisUser;
+use crate::auth::roles::{OldPassword, RoleGrants};
 use crate::auth::scram::Verifier;
-use crate::auth::{PasswordHash, Permission, TokenKey, User};
+use crate::auth::{PasswordHash, TokenKey, User};
 use crate::behaviours::Behaviours;
 use crate::store::layout::{Bounds, damaged};
 use crate::store::map::Map;
@@ -76,12 +77,18 @@ struct UserRecord {
     /// Since level 18.
     #[prost(message, optional, tag = "5")]
     grants: Option<Grants>,
+    /// Since level 21.
+    #[prost(message, optional, tag = "6")]
+    old_password: Option<OldPassword>,
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct RoleRecord {
     #[prost(message, repeated, tag = "1")]
     permissions: Vec<KeyGrant>,
+    /// Since level 21.
+    #[prost(message, optional, tag = "2")]
+    grants: Option<RoleGrants>,
 }
 
 pub(super) fn user_key(name: &str) -> Bytes {
@@ -149,6 +156,7 @@ pub(super) fn user_record(user: &User) -> Bytes {
         verifiers: user.verifiers.clone(),
         since: user.since,
         grants: user.grants.as_deref().cloned(),
+        old_password: user.old_password.as_deref().cloned(),
         roles: user.roles.iter().cloned().collect(),
     };
     record.encode_to_vec().into()
@@ -160,9 +168,10 @@ pub(in crate::store) fn holds(raw: &[u8]) -> bool {
         || matches!(raw.first(), Some(&(ACL | ROLE | USER | REDIS_USER | QUOTA | POLICY | TOKEN)))
 }
 
-pub(super) fn role_record(permissions: &[Permission]) -> Bytes {
-    let permissions = permissions.iter().map(KeyGrant::new);
-    RoleRecord { permissions: permissions.collect() }.encode_to_vec().into()
+pub(super) fn role_record(role: &Role) -> Bytes {
+    let permissions = role.permissions.iter().map(KeyGrant::new).collect();
+    let grants = (!role.grants.is_empty()).then(|| role.grants.clone());
+    RoleRecord { permissions, grants }.encode_to_vec().into()
 }
 
 /// All users and roles in a map.
@@ -180,23 +189,31 @@ pub(super) fn read(map: Map<'_>) -> Result<AuthTable, EngineError> {
         table.kept = Behaviours(record.kept_behaviours);
         policies.bootstrap_index = Some(record.bootstrap_index);
     }
-    table.redis.users = family(map, REDIS_USER, Arc::<RedisUser>::new)?;
+    table.redis.users = family(map, REDIS_USER, Arc::<RedisUser>::new)?.into_iter().collect();
+    table.redis_bytes = table.redis.users.values().map(|user| user.bytes()).sum();
     let users = family(map, USER, |record: UserRecord| User {
         password: record.password.map(PasswordHash),
         verifiers: record.verifiers,
         since: record.since,
         roles: record.roles.into_iter().collect(),
         grants: record.grants.map(Arc::new),
+        old_password: record.old_password.map(Arc::new),
     })?;
     for (name, user) in users {
         table.set_user(&name, Some(user));
     }
-    table.roles = family(map, ROLE, |record: RoleRecord| {
-        Arc::new(Role::new(record.permissions.iter().map(KeyGrant::permission).collect()))
+    let roles = family(map, ROLE, |record: RoleRecord| {
+        let permissions = record.permissions.iter().map(KeyGrant::permission).collect();
+        Role::new(permissions, record.grants.unwrap_or_default())
     })?;
-    for pair in map.scan(bounds(ACL)) {
-        table.acls.insert(decode("the record of an ACL", pair?.1)?);
+    for (name, role) in roles {
+        table.set_role(&name, Some(role));
     }
+    let mut acls = Vec::new();
+    for pair in map.scan(bounds(ACL)) {
+        acls.push(decode("the record of an ACL", pair?.1)?);
+    }
+    table.acls.set(&acls, true);
     for pair in map.scan(bounds(QUOTA)) {
         let Quota { key, per_second } = decode("the record of a quota", pair?.1)?;
         Arc::make_mut(&mut table.quotas).insert(key, per_second);
@@ -216,14 +233,14 @@ fn family<R: Message + Default, T>(
     map: Map<'_>,
     family: u8,
     make: impl Fn(R) -> T,
-) -> Result<SortedMap<String, T>, EngineError> {
-    let mut found = SortedMap::new();
+) -> Result<Vec<(String, T)>, EngineError> {
+    let mut found = Vec::new();
     for pair in map.scan(bounds(family)) {
         let (raw, record) = pair?;
         let what = format!("the record {raw:?} of a user or a role");
         let name = String::from_utf8(raw[1..].to_vec())
             .map_err(|error| damaged(what.clone(), error.to_string()))?;
-        found.insert(name, make(decode(&what, record)?));
+        found.push((name, make(decode(&what, record)?)));
     }
     Ok(found)
 }

@@ -14,16 +14,17 @@ impl Store {
         if change.version != self.auth.version() {
             return Err(Error::AuthOldRevision);
         }
-        let mut redis = self.auth.redis.clone();
+        let (mut redis, mut bytes) = (self.auth.redis.clone(), self.auth.redis_bytes);
         for name in &change.deleted {
+            bytes -= redis.users.get(name).map_or(0, |old| old.bytes());
             redis.users.remove(name);
         }
         for user in &change.set {
             self.check_fits(&records::redis_user_key(&user.name))?;
             let since = redis.users.get(&user.name).map_or(self.auth.revision() + 1, |it| it.since);
+            bytes = bytes + user.bytes() - redis.users.get(&user.name).map_or(0, |old| old.bytes());
             redis.users.insert(user.name.clone(), Arc::new(RedisUser { since, ..user.clone() }));
         }
-        let bytes: usize = redis.users.values().map(|user| user.bytes()).sum();
         if redis.users.len() > USERS_MAX || bytes > BYTES_MAX {
             return Err(Error::Unsupported(
                 "more than 16,384 Redis users, or 8 MiB of their rules",
@@ -42,7 +43,8 @@ impl Store {
                 self.pending.set(key, user.map(|user| records::redis_user_record(user)));
             }
         }
-        Arc::make_mut(&mut self.auth).redis = redis;
+        let table = Arc::make_mut(&mut self.auth);
+        (table.redis, table.redis_bytes) = (redis, bytes);
         change.deleted.iter().for_each(|name| self.remove_orphaned_quotas(name));
         self.count_change();
         Ok(())

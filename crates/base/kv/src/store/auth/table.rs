@@ -1,56 +1,48 @@
 //! All users and roles, and what each user may do.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use quorate_core::{Mutants, SortedMap};
+use quorate_core::Mutants;
 
+use super::roles::Role;
 use super::spans::{Reach, Spans, cover, reach};
 use crate::auth::acl::Acls;
 use crate::auth::grants::LoginName;
 use crate::auth::policy::Policies;
 use crate::auth::quota::QuotaRates;
 use crate::auth::redis::RedisUsers;
+use crate::auth::roles::EXTERNAL_PREFIX;
 use crate::auth::scram::Verifier;
-use crate::auth::{Access, Denial, PasswordHash, Permission, Principal, ROOT, TokenKey, User};
+use crate::auth::shared_map::{NameIndex, SharedMap};
+use crate::auth::{Access, Denial, PasswordHash, Principal, ROOT, TokenKey, User};
 use crate::behaviours::Behaviours;
 use crate::request::{KeyRange, RangeEnd};
 
-/// All users and roles as of some entry of the log.
+/// Stands for an [external user](EXTERNAL_PREFIX), which has nothing but the roles of its groups.
+static EXTERNAL_USER: LazyLock<User> = LazyLock::new(User::default);
+
+/// All users and roles as of some entry of the log. A copy shares all records, and no change reads them all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthTable {
     pub(super) settings: Settings,
-    pub(super) users: SortedMap<String, User>,
-    pub(super) roles: SortedMap<String, Arc<Role>>,
+    pub(super) users: SharedMap<String, User>,
+    pub(super) roles: SharedMap<String, Arc<Role>>,
     pub(super) acls: Acls,
     pub(super) redis: RedisUsers,
     pub(super) quotas: Arc<QuotaRates>,
     pub(super) policies: Arc<Policies>,
     pub(super) kept: Behaviours,
     /// Each user's direct grants on keys, in the form of a role.
-    pub(super) direct_roles: SortedMap<String, Arc<Role>>,
+    pub(super) direct_roles: SharedMap<String, Arc<Role>>,
     /// The user of each login name.
-    pub(super) login_names: Arc<SortedMap<LoginName, String>>,
-}
-
-/// What a role permits. Its users look it up here: a copy for each of thousands would take the memory of all nodes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Role {
-    /// In the order of their keys.
-    pub(super) permissions: Vec<Permission>,
-    readable: Spans,
-    writable: Spans,
-}
-
-impl Role {
-    pub(super) fn new(permissions: Vec<Permission>) -> Self {
-        let spans = |access| {
-            let granted = permissions.iter().filter(move |other| other.access.includes(access));
-            Spans::of(granted.map(|permission| &permission.range))
-        };
-        let (readable, writable) = (spans(Access::Read), spans(Access::Write));
-        Role { permissions, readable, writable }
-    }
+    pub(super) login_names: SharedMap<LoginName, String>,
+    /// The roles of each group.
+    pub(super) group_roles: NameIndex,
+    /// The size of the grants of all users and roles.
+    pub(super) grants_bytes: usize,
+    /// The size of all Redis users.
+    pub(super) redis_bytes: usize,
 }
 
 /// What is neither of a user nor of a role.
@@ -69,12 +61,26 @@ pub(super) struct Settings {
 pub(super) struct Rights<'a> {
     table: &'a AuthTable,
     user: &'a User,
+    groups: &'a [String],
     direct: Option<&'a Arc<Role>>,
 }
 
 impl<'a> Rights<'a> {
     fn is_root(self) -> bool {
-        self.user.roles.contains(ROOT)
+        self.has_role(ROOT)
+    }
+
+    pub(super) fn has_role(self, role: &str) -> bool {
+        self.user.roles.contains(role) || self.roles_by_groups().any(|other| other == role)
+    }
+
+    /// A name may come more than once.
+    pub(super) fn role_names(self) -> impl Iterator<Item = &'a String> + Clone {
+        self.user.roles.iter().chain(self.roles_by_groups())
+    }
+
+    fn roles_by_groups(self) -> impl Iterator<Item = &'a String> + Clone {
+        self.groups.iter().flat_map(move |group| self.table.group_roles.get(group))
     }
 
     /// Refuses what needs to be permitted everything.
@@ -108,7 +114,7 @@ impl<'a> Rights<'a> {
     }
 
     fn spans(self, access: Access) -> impl Iterator<Item = &'a Spans> + Clone {
-        let roles = self.user.roles.iter().filter_map(move |role| self.table.roles.get(role));
+        let roles = self.role_names().filter_map(move |role| self.table.roles.get(role));
         let roles = roles.chain(self.direct);
         roles.map(move |role| if access == Access::Read { &role.readable } else { &role.writable })
     }
@@ -128,15 +134,18 @@ impl Default for AuthTable {
                 has_rotated_key: false,
                 is_key_archived: false,
             },
-            users: SortedMap::new(),
-            roles: SortedMap::new(),
+            users: SharedMap::default(),
+            roles: SharedMap::default(),
             acls: Acls::default(),
             redis: RedisUsers::default(),
             quotas: Arc::default(),
             policies: Arc::default(),
             kept: Behaviours::NONE,
-            direct_roles: SortedMap::new(),
-            login_names: Arc::default(),
+            direct_roles: SharedMap::default(),
+            login_names: SharedMap::default(),
+            group_roles: NameIndex::default(),
+            grants_bytes: 0,
+            redis_bytes: 0,
         }
     }
 }
@@ -192,9 +201,9 @@ impl AuthTable {
         self.rights(Some(principal), Mutants::NONE).is_ok()
     }
 
-    /// Whether a principal's login is still valid, and its user has a role.
+    /// Whether a principal's login is still valid, and its user or one of its groups has a role.
     pub fn has_role(&self, principal: &Principal, role: &str) -> bool {
-        self.rights(Some(principal), Mutants::NONE).is_ok_and(|it| it.user.roles.contains(role))
+        self.rights(Some(principal), Mutants::NONE).is_ok_and(|it| it.has_role(role))
     }
 
     /// Whether a user is known, and may not do everything. Only then the keys that are bound to a lease matter.
@@ -238,14 +247,18 @@ impl AuthTable {
     }
 
     /// What a principal may do, while authentication is enabled.
-    pub(super) fn rights(
-        &self,
-        principal: Option<&Principal>,
+    pub(super) fn rights<'a>(
+        &'a self,
+        principal: Option<&'a Principal>,
         mutants: Mutants,
-    ) -> Result<Rights<'_>, Denial> {
+    ) -> Result<Rights<'a>, Denial> {
         let principal = principal.ok_or(Denial::UserEmpty)?;
         let since = self.settings.enabled.as_ref().map_or(0, |(_, since)| *since);
-        let user = self.users.get(&principal.user);
+        let user = self.users.get(&principal.user).or_else(|| {
+            let is_external = principal.user.starts_with(EXTERNAL_PREFIX)
+                && !self.attached_groups(&principal.groups).is_empty();
+            is_external.then(|| &*EXTERNAL_USER)
+        });
         if let Some(checked_at) = principal.checked_at {
             // A user that is gone may be there again, and would be another one.
             let holds = user.is_some_and(|user| checked_at >= user.since.max(since));
@@ -255,11 +268,11 @@ impl AuthTable {
         }
         let user = user.ok_or(Denial::PermissionDenied)?;
         let direct = user.grants.as_ref().and_then(|_| self.direct_roles.get(&principal.user));
-        Ok(Rights { table: self, user, direct })
+        Ok(Rights { table: self, user, groups: &principal.groups, direct })
     }
 
     /// The users of a role.
-    pub(super) fn users_of(&self, role: &str) -> Vec<String> {
+    pub fn users_of(&self, role: &str) -> Vec<String> {
         let users = self.users.iter().filter(|(_, user)| user.roles.contains(role));
         users.map(|(name, _)| name.clone()).collect()
     }

@@ -1,7 +1,7 @@
 // The view of users with their grants on all APIs. A user without the role root sees only itself.
 import { gateway } from "./api.js";
 import { panes, parameter, searchForm, show, showList } from "./browse.js";
-import { badge, empty, facts, fill, heading, nameText, notice, table, withCode } from "./dom.js";
+import { badge, empty, facts, fill, h, heading, nameText, notice, table, withCode } from "./dom.js";
 import { answering } from "./members.js";
 import { byName, decode, encode } from "./text.js";
 
@@ -34,6 +34,9 @@ async function describe(bytes) {
   const user = await gateway("users/describe", { user: name });
   const { roles = [] } = user.is_cluster_user ? await gateway("auth/user/get", { name }) : {};
   const row = (grant) => [grant.kind, nameText(grant.name ?? ""), grant.rights, grant.source];
-  return [facts([["Roles", roles.length ? nameText(roles.join(", "), 1024) : "none"], user.has_separate_password && ["Redis password", "its own"]]),
-    user.grants ? showList(user.grants, (page) => table("grants.stacks", ["Kind", "Name", "Rights", "Source"], page.map(row))) : empty("This user has no grants.")];
+  const list = (id, grants) => showList(grants, (page) => table(`${id}.stacks`, ["Kind", "Name", "Rights", "Source"], page.map(row)));
+  return [facts([["Roles", roles.length ? nameText(roles.join(", "), 1024) : "none"], user.has_separate_password && ["Redis password", "its own"],
+    user.has_old_password && ["Old password", "still logs in"]]),
+    user.grants ? list("grants", user.grants) : empty("This user has no grants."),
+    user.effective_rights && [h("h2", "Effective rights"), list("grants.effective", user.effective_rights)]];
 }

@@ -80,6 +80,10 @@ pub(super) static METHODS: &[Signature] = &[
     Signature { service: "quorate.shards.Shards", name: "ChangeUser", input: &QUORATE_SHARDS__CHANGE_USER_REQUEST, output: &QUORATE_SHARDS__CHANGE_USER_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "DescribeUser", input: &QUORATE_SHARDS__DESCRIBE_USER_REQUEST, output: &QUORATE_SHARDS__DESCRIBE_USER_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "CheckUser", input: &QUORATE_SHARDS__CHECK_USER_REQUEST, output: &QUORATE_SHARDS__CHECK_USER_RESPONSE },
+    Signature { service: "quorate.shards.Shards", name: "ChangeRole", input: &QUORATE_SHARDS__CHANGE_ROLE_REQUEST, output: &QUORATE_SHARDS__CHANGE_USER_RESPONSE },
+    Signature { service: "quorate.shards.Shards", name: "DescribeRole", input: &QUORATE_SHARDS__DESCRIBE_ROLE_REQUEST, output: &QUORATE_SHARDS__DESCRIBE_ROLE_RESPONSE },
+    Signature { service: "quorate.shards.Shards", name: "ApplyAccess", input: &QUORATE_SHARDS__APPLY_ACCESS_REQUEST, output: &QUORATE_SHARDS__APPLY_ACCESS_RESPONSE },
+    Signature { service: "quorate.shards.Shards", name: "ExportAccess", input: &QUORATE_SHARDS__EXPORT_ACCESS_REQUEST, output: &QUORATE_SHARDS__EXPORT_ACCESS_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "Services", input: &QUORATE_SHARDS__SERVICES_REQUEST, output: &QUORATE_SHARDS__SERVICES_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "SetQuota", input: &QUORATE_SHARDS__SET_QUOTA_REQUEST, output: &QUORATE_SHARDS__SET_QUOTA_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "Quotas", input: &QUORATE_SHARDS__QUOTAS_REQUEST, output: &QUORATE_SHARDS__QUOTAS_RESPONSE },
@@ -572,6 +576,18 @@ pub(super) static MVCCPB__KEY_VALUE: Message = Message { fields: &[
     Field { number: 5, name: "value", json_name: "value", kind: Kind::Bytes, label: Label::Single },
     Field { number: 6, name: "lease", json_name: "lease", kind: Kind::Integer(Integer::I64), label: Label::Single },
 ] };
+pub(super) static QUORATE_SHARDS__ACCESS_DIFFERENCE: Message = Message { fields: &[
+    Field { number: 1, name: "action", json_name: "action", kind: Kind::String, label: Label::Single },
+    Field { number: 2, name: "is_role", json_name: "isRole", kind: Kind::Bool, label: Label::Single },
+    Field { number: 3, name: "name", json_name: "name", kind: Kind::String, label: Label::Single },
+    Field { number: 4, name: "grant", json_name: "grant", kind: Kind::Message(&QUORATE_SHARDS__GRANT), label: Label::Single },
+] };
+pub(super) static QUORATE_SHARDS__ACCESS_HOLDER: Message = Message { fields: &[
+    Field { number: 1, name: "is_role", json_name: "isRole", kind: Kind::Bool, label: Label::Single },
+    Field { number: 2, name: "name", json_name: "name", kind: Kind::String, label: Label::Single },
+    Field { number: 3, name: "grants", json_name: "grants", kind: Kind::Message(&QUORATE_SHARDS__GRANT), label: Label::Repeated },
+    Field { number: 4, name: "source", json_name: "source", kind: Kind::String, label: Label::Single },
+] };
 pub(super) static QUORATE_SHARDS__ADD_DATA_NODE_REQUEST: Message = Message { fields: &[
     Field { number: 1, name: "peer_urls", json_name: "peerUrls", kind: Kind::String, label: Label::Repeated },
 ] };
@@ -592,6 +608,16 @@ pub(super) static QUORATE_SHARDS__API_PORT: Message = Message { fields: &[
     Field { number: 4, name: "host", json_name: "host", kind: Kind::String, label: Label::Single },
     Field { number: 5, name: "port", json_name: "port", kind: Kind::Integer(Integer::U32), label: Label::Single },
     Field { number: 6, name: "has_tls", json_name: "hasTls", kind: Kind::Bool, label: Label::Single },
+] };
+pub(super) static QUORATE_SHARDS__APPLY_ACCESS_REQUEST: Message = Message { fields: &[
+    Field { number: 1, name: "holders", json_name: "holders", kind: Kind::Message(&QUORATE_SHARDS__ACCESS_HOLDER), label: Label::Repeated },
+    Field { number: 2, name: "digest", json_name: "digest", kind: Kind::Integer(Integer::U64), label: Label::Single },
+] };
+pub(super) static QUORATE_SHARDS__APPLY_ACCESS_RESPONSE: Message = Message { fields: &[
+    Field { number: 1, name: "differences", json_name: "differences", kind: Kind::Message(&QUORATE_SHARDS__ACCESS_DIFFERENCE), label: Label::Repeated },
+    Field { number: 2, name: "digest", json_name: "digest", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 3, name: "notes", json_name: "notes", kind: Kind::String, label: Label::Repeated },
+    Field { number: 4, name: "users_without_password", json_name: "usersWithoutPassword", kind: Kind::String, label: Label::Repeated },
 ] };
 pub(super) static QUORATE_SHARDS__ARCHIVE_REQUEST: Message = Message { fields: &[
     Field { number: 1, name: "check", json_name: "check", kind: Kind::Bool, label: Label::Single },
@@ -638,6 +664,11 @@ pub(super) static QUORATE_SHARDS__BEHAVIOUR_CHANGE: Message = Message { fields: 
 pub(super) static QUORATE_SHARDS__CATALOG_RECORD: Message = Message { fields: &[
     Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, label: Label::Single },
     Field { number: 2, name: "value", json_name: "value", kind: Kind::Bytes, label: Label::Single },
+] };
+pub(super) static QUORATE_SHARDS__CHANGE_ROLE_REQUEST: Message = Message { fields: &[
+    Field { number: 1, name: "role", json_name: "role", kind: Kind::String, label: Label::Single },
+    Field { number: 2, name: "action", json_name: "action", kind: Kind::Enum(&QUORATE_SHARDS__USER_ACTION), label: Label::Single },
+    Field { number: 3, name: "grants", json_name: "grants", kind: Kind::Message(&QUORATE_SHARDS__GRANT), label: Label::Repeated },
 ] };
 pub(super) static QUORATE_SHARDS__CHANGE_USER_REQUEST: Message = Message { fields: &[
     Field { number: 1, name: "user", json_name: "user", kind: Kind::String, label: Label::Single },
@@ -701,6 +732,12 @@ pub(super) static QUORATE_SHARDS__DELETE_FEED_REQUEST: Message = Message { field
 ] };
 pub(super) static QUORATE_SHARDS__DELETE_FEED_RESPONSE: Message = Message { fields: &[
 ] };
+pub(super) static QUORATE_SHARDS__DESCRIBE_ROLE_REQUEST: Message = Message { fields: &[
+    Field { number: 1, name: "role", json_name: "role", kind: Kind::String, label: Label::Single },
+] };
+pub(super) static QUORATE_SHARDS__DESCRIBE_ROLE_RESPONSE: Message = Message { fields: &[
+    Field { number: 1, name: "grants", json_name: "grants", kind: Kind::Message(&QUORATE_SHARDS__GRANT), label: Label::Repeated },
+] };
 pub(super) static QUORATE_SHARDS__DESCRIBE_USER_REQUEST: Message = Message { fields: &[
     Field { number: 1, name: "user", json_name: "user", kind: Kind::String, label: Label::Single },
     Field { number: 2, name: "lists_separate_users", json_name: "listsSeparateUsers", kind: Kind::Bool, label: Label::Single },
@@ -712,6 +749,14 @@ pub(super) static QUORATE_SHARDS__DESCRIBE_USER_RESPONSE: Message = Message { fi
     Field { number: 4, name: "has_separate_password", json_name: "hasSeparatePassword", kind: Kind::Bool, label: Label::Single },
     Field { number: 5, name: "has_level", json_name: "hasLevel", kind: Kind::Bool, label: Label::Single },
     Field { number: 6, name: "separate_users", json_name: "separateUsers", kind: Kind::String, label: Label::Repeated },
+    Field { number: 7, name: "effective_rights", json_name: "effectiveRights", kind: Kind::Message(&QUORATE_SHARDS__GRANT), label: Label::Repeated },
+    Field { number: 8, name: "has_old_password", json_name: "hasOldPassword", kind: Kind::Bool, label: Label::Single },
+] };
+pub(super) static QUORATE_SHARDS__EXPORT_ACCESS_REQUEST: Message = Message { fields: &[
+] };
+pub(super) static QUORATE_SHARDS__EXPORT_ACCESS_RESPONSE: Message = Message { fields: &[
+    Field { number: 1, name: "holders", json_name: "holders", kind: Kind::Message(&QUORATE_SHARDS__ACCESS_HOLDER), label: Label::Repeated },
+    Field { number: 2, name: "kept", json_name: "kept", kind: Kind::Message(&QUORATE_SHARDS__ACCESS_DIFFERENCE), label: Label::Repeated },
 ] };
 pub(super) static QUORATE_SHARDS__FEED: Message = Message { fields: &[
     Field { number: 1, name: "id", json_name: "id", kind: Kind::Integer(Integer::U64), label: Label::Single },
@@ -992,6 +1037,8 @@ static QUORATE_SHARDS__USER_ACTION: Enum = Enum { values: &[
     ("REVOKE_ALL", 3),
     ("DELETE", 4),
     ("SET_SEPARATE_PASSWORD", 5),
+    ("KEEP_OLD_PASSWORD", 6),
+    ("DROP_OLD_PASSWORD", 7),
 ] };
 pub(super) static QUORATE_SHARDS__VERSION_REQUEST: Message = Message { fields: &[
     Field { number: 10, name: "ports_of", json_name: "portsOf", kind: Kind::String, label: Label::Single },

@@ -1,0 +1,42 @@
+//! The groups of an OpenID token, and the roles that they give.
+//!
+//! A group gives only the roles that an operator has attached to it. Its name alone means nothing.
+
+use std::sync::Arc;
+
+use quorate_kv::auth::Principal;
+use quorate_kv::auth::roles::EXTERNAL_PREFIX;
+use quorate_kv::store::AuthTable;
+use serde_json::Value;
+
+use super::Identity;
+
+impl Identity {
+    /// The identity's user, with its groups. A token without a user is an [external user](EXTERNAL_PREFIX) if a group has a role.
+    pub fn principal(&self, table: &AuthTable) -> Option<Principal> {
+        let Identity::Token { name, groups, .. } = self else { return self.user(table) };
+        let groups = table.attached_groups(groups);
+        let user = self.user(table).or_else(|| {
+            let name = format!("{EXTERNAL_PREFIX}{name}");
+            // The revision keeps the login from passing to a user that gets this name later.
+            let is_external = !groups.is_empty() && !table.has_user(&name);
+            is_external.then(|| Principal::new(name, Some(table.revision())))
+        })?;
+        Some(Principal { groups, ..user })
+    }
+
+    pub(super) fn has_groups(&self) -> bool {
+        matches!(self, Identity::Token { groups, .. } if !groups.is_empty())
+    }
+}
+
+/// The texts in a claim, which is one text or a list. Unless a claim has exactly this name, dots lead into nested objects.
+pub(super) fn in_claim(claims: &Value, name: &str) -> Arc<[String]> {
+    let claim =
+        claims.get(name).unwrap_or_else(|| name.split('.').fold(claims, |it, key| &it[key]));
+    let values = claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice);
+    let mut groups = Vec::from_iter(values.iter().filter_map(Value::as_str).map(String::from));
+    groups.sort_unstable();
+    groups.dedup();
+    groups.into()
+}

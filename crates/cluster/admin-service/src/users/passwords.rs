@@ -1,0 +1,61 @@
+//! Lets a user have two passwords while its clients change from one to the other.
+
+use quorate_access::password::Passwords;
+use quorate_admin::command::{CommandCall, CommandError};
+use quorate_admin::users::{UserPlan, UserView};
+use quorate_admin::wire::{ChangeUserRequest, UserAction};
+use quorate_kv::auth::AuthCommand;
+use quorate_kv::auth::roles::PasswordOverlap;
+
+use super::roles::{commit_batch, overtaken};
+use super::{ATTEMPTS_MAX, description, languages, newest_users};
+
+/// Keeps or drops a user's old password. Returns the notes for the operator.
+pub(super) async fn change(
+    call: &CommandCall<'_>,
+    request: &ChangeUserRequest,
+) -> Result<Vec<String>, CommandError> {
+    for _ in 0..ATTEMPTS_MAX {
+        let table = newest_users(call.node, &request.user).await?;
+        let user = UserView { table: &table, name: &request.user };
+        let has_separate_password = description(call, user)?.has_separate_password;
+        let change = if request.action() == UserAction::KeepOldPassword {
+            if let Some(why) = objection(call, user, has_separate_password, &request.password) {
+                return Err(CommandError::Refused(format!("the password was not changed: {why}")));
+            }
+            let hashed = Passwords::overlap(&table, user.name, request.password.clone()).await;
+            hashed
+                .map_err(|error| CommandError::Refused(error.to_string()))?
+                .ok_or_else(|| CommandError::Invalid("the user has this password already".into()))?
+        } else if table.old_password(user.name).is_some() {
+            PasswordOverlap { user: user.name.into(), ..PasswordOverlap::default() }
+        } else {
+            return Err(CommandError::Missing("the user has no old password".into()));
+        };
+        if commit_batch(call.node, &table, vec![AuthCommand::Overlap(Box::new(change))]).await? {
+            return Ok(Vec::new());
+        }
+    }
+    Err(overtaken())
+}
+
+/// Why a user cannot get a second password.
+fn objection(
+    call: &CommandCall<'_>,
+    user: UserView<'_>,
+    has_separate_password: bool,
+    password: &str,
+) -> Option<&'static str> {
+    let mut trial = UserPlan { user, change: Default::default(), notes: Vec::new() };
+    if has_separate_password || languages(call).any(|it| it.end_own_passwords(&mut trial)) {
+        Some("the user has Redis passwords of its own; `ACL SETUSER` adds and removes those")
+    } else if user.table.old_password(user.name).is_some() {
+        Some(
+            "the user has two passwords already; end the old one with `quorate user passwd --drop-old`",
+        )
+    } else if user.table.password(user.name).is_none() {
+        Some("the user logs in without a password")
+    } else {
+        password.is_empty().then_some("the new password is empty")
+    }
+}
