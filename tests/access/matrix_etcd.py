@@ -91,6 +91,10 @@ METHODS: dict[str, tuple[Rule, dict[str, Any]]] = {
     "Shards.ChangeUser": (REDIS_OWNER, {"user": "canary", "action": 3}),
     "Shards.DescribeUser": (REDIS_OWNER, {"user": "canary"}),
     "Shards.CheckUser": (REDIS_OWNER, {"user": "canary", "kind": "redis", "words": ["GET", "canary"]}),
+    "Shards.ChangeRole": (REDIS_OWNER, {"role": "canary", "action": 1, "grants": [{"kind": "redis", "name": "*"}]}),
+    "Shards.DescribeRole": (REDIS_OWNER, {"role": "canary"}),
+    "Shards.ApplyAccess": (REDIS_OWNER, {}),
+    "Shards.ExportAccess": (REDIS_OWNER, {}),
 }
 
 

@@ -50,7 +50,8 @@ CONSUL = {
     # These are refused before `auth enable` too.
     REDIS_OWNER: """PUT acl/bootstrap, PUT acl/policy, GET acl/policies, GET acl/policy/name/NAME, GET acl/policy/ID,
         PUT acl/policy/ID, DELETE acl/policy/ID, PUT acl/token, PUT acl/token/ID/clone, GET acl/token/ID, PUT acl/token/ID,
-        DELETE acl/token/ID, GET acl/tokens, GET acl/token/self""",
+        DELETE acl/token/ID, GET acl/tokens, GET acl/token/self,
+        PUT acl/role, GET acl/roles, GET acl/role/name/NAME, GET acl/role/ID, PUT acl/role/ID, DELETE acl/role/ID""",
 }
 CONSUL_BODIES = {
     "PUT agent/heartbeat": {"Node": "new", "ID": ANONYMOUS_TOKEN, "Address": "127.0.0.1", "TTL": "1h"},
@@ -63,6 +64,8 @@ CONSUL_BODIES = {
     **{call: {"Name": "new", "Service": {"Service": "canary"}} for call in ("POST query", "PUT query/ID")},
     "PUT acl/policy": {"Name": "new"},
     "PUT acl/policy/ID": {"Name": "new"},
+    "PUT acl/role": {"Name": "new"},
+    "PUT acl/role/ID": {"Name": "new"},
 }
 CONSOLE: dict[str, tuple[Rule, dict[str, object]]] = {
     "login": (OWNER, {"name": "canary", "password": "wrong"}),

@@ -33,8 +33,9 @@ KINDS = ("etcd", "redis", "channel", "topic", "group", "transactional-id", "serv
 
 
 class GuardedNode:
-    def __init__(self, cluster: Cluster, guards: Sequence[str]) -> None:
-        """`guards` are PASSWORD and AUTH, in the order in which the operator sets them."""
+    def __init__(self, cluster: Cluster, guards: Sequence[str], by_role: bool = False) -> None:
+        """`guards` are PASSWORD and AUTH, in the order in which the operator sets them. `by_role` puts the grants into a role."""
+        self.by_role = by_role
         self.cluster, self.guards, self.has_users = cluster, guards, False
         self.tokens: dict[str, str] = {}
         [port] = node_ports(1)
@@ -99,7 +100,16 @@ class GuardedNode:
         self.etcd("auth/role/grant", name="canary", perm={"key": b64(MARKER)})
         for user, role in ("root", "root"), (DELETED, "root"), ("canary", "canary"):
             self.etcd("auth/user/grant", user=user, role=role)
-        self.command("grant", LIMITED, "--topic=own-feed", *(f"--{kind}=own" for kind in KINDS))
+        grants = "--topic=own-feed", *(f"--{kind}=own" for kind in KINDS)
+        # The limited user must not gain the rights of a role that it does not have, whatever that role's name.
+        for role in LIMITED, "own":
+            self.etcd("auth/role/add", name=role)
+        self.command("role", "grant", LIMITED, *(f"--{kind}=*" for kind in KINDS), f"--oidc-group={MARKER}")
+        if self.by_role:
+            self.command("role", "grant", "own", *grants)
+            self.etcd("auth/user/grant", user=LIMITED, role="own")
+        else:
+            self.command("grant", LIMITED, *grants)
         self.redis("ACL", "SETUSER", "canary", "on", ">other", f"~{REDIS_MARKER}", "+get")
         if self.guards[0] == PASSWORD:
             # The cluster's passwords then open no Redis data.

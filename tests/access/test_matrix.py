@@ -34,7 +34,8 @@ def mismatches(node, row):
 # The order matters: roles open Redis data only if `auth enable` came first.
 @pytest.mark.parametrize("guards", [(PASSWORD,), (AUTH,), (PASSWORD, AUTH), (AUTH, PASSWORD)], ids="-then-".join)
 def test_each_route_answers_as_its_row_says_and_no_canary_leaks_or_changes(cluster, guards):
-    node = GuardedNode(cluster, guards)
+    # In one case, the limited user has all its grants through a role.
+    node = GuardedNode(cluster, guards, by_role=guards == (AUTH, PASSWORD))
     faults = differences("the port", node.listening_ports(), node.ports.values())
     rows = [row for table in TABLES for row in table(node, faults)]
     node.command("user", "delete", DELETED)

@@ -1,8 +1,5 @@
 """TLS, logins, ACLs and the audit log on the Kafka port."""
 
-import base64
-import hashlib
-import hmac
 import json
 import subprocess
 from contextlib import closing
@@ -15,6 +12,7 @@ from kafka_protocol import batch, specification
 from nodes import KAFKA_PORT_OFFSET
 from oracle_access import ALTER, CLUSTER, DENY, READ, TOPIC, acl, create, requests, transaction_requests, upsertion
 from restoring import at, restore, run
+from scram_client import scram
 
 TOPIC_REFUSED, GROUP_REFUSED, CLUSTER_REFUSED, TRANSACTION_REFUSED = 29, 30, 31, 53
 UNSUPPORTED_SASL_MECHANISM, ILLEGAL_SASL_STATE, SASL_AUTHENTICATION_FAILED = 33, 34, 58
@@ -24,31 +22,6 @@ ROOT = ("--user", f"root:{SECRET}")
 
 def connect(cluster, node, user=None):
     return cluster.cleanup.enter_context(closing(Connection(node.kafka_port, user)))
-
-
-def scram(connection, user, password=SECRET, bits=256, version=1, meanwhile=lambda: None):
-    """Logs in. Returns the salt and iterations of the challenge, and the message of a refusal."""
-
-    def send(token):
-        if version == 0:
-            connection.send_frame(token.encode())
-            return connection.receive_frame().decode(), None
-        answer = connection.ask("SaslAuthenticate", 2, AuthBytes=token.encode())
-        assert answer["ErrorCode"] in (0, SASL_AUTHENTICATION_FAILED)
-        return answer["AuthBytes"].decode(), answer["ErrorMessage"]
-
-    digest, first = f"sha{bits}", f"n={user},r=nonce"
-    assert connection.ask("SaslHandshake", version, Mechanism=f"SCRAM-SHA-{bits}")["ErrorCode"] == 0
-    challenge, _ = send(f"n,,{first}")
-    nonce, salt, iterations = (field[2:] for field in challenge.split(","))
-    salted = hashlib.pbkdf2_hmac(digest, password.encode(), base64.b64decode(salt), int(iterations))
-    client_key, server_key = (hmac.digest(salted, name, digest) for name in (b"Client Key", b"Server Key"))
-    messages = f"{first},{challenge},c=biws,r={nonce}".encode()
-    signature = hmac.digest(hashlib.new(digest, client_key).digest(), messages, digest)
-    meanwhile()
-    answer, refusal = send(f"c=biws,r={nonce},p={base64.b64encode(bytes(map(int.__xor__, client_key, signature))).decode()}")
-    assert refusal or base64.b64decode(answer[2:]) == hmac.digest(server_key, messages, digest)
-    return (salt, iterations), refusal
 
 
 def assert_closed(connection):

@@ -244,6 +244,7 @@ class TestHealthyCluster:
             (item("groups", f"reader {MARKUP}"), ".detail", rf"{markup}.*read\s+0\s+2\s+3.*no members"),
             (item("leases", "abc"), ".panes", rf"abc\s+\d+ min\s+60 min.*{markup}"),
             (item("users", "shop"), ".grants tr", r"etcd\s.*<script>"),
+            (item("users", "shop"), ".effective tr", r"etcd\s.*<script>"),
             ("feeds", ".feeds tr", rf"fed\s+redis {markup}"),
             ("hosts", ".hosts tr", rf"db-1\s+127.0.0.1\s+none\s+{markup}"),
             (item("tasks", "mail", db="3"), ".detail", r"Claims\s+paused"),
