@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use quorate_duties::until;
 use quorate_frontend::certificate_names::CertificateNames;
+use quorate_kv::auth::Principal;
 use quorate_root::error::Error;
 use tokio::time::timeout;
 
@@ -74,6 +75,16 @@ pub struct VerifiedLogin {
     pub revision: u64,
     /// What was checked.
     pub credential: Credential,
+    /// See [`Principal::groups`].
+    pub groups: Vec<String>,
+}
+
+impl VerifiedLogin {
+    /// The login as root and the copies of the users check it.
+    pub fn principal(&self) -> Principal {
+        let (user, groups) = (self.user.clone(), self.groups.clone());
+        Principal { user, checked_at: Some(self.revision), groups }
+    }
 }
 
 /// What a [`VerifiedLogin`] rests on.

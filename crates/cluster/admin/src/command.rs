@@ -73,6 +73,14 @@ pub enum Command {
     UserDescribe,
     /// Says whether a user's request would be allowed.
     UserCheck,
+    /// Changes one role on all APIs.
+    RoleChange,
+    /// Lists a role's grants on all APIs.
+    RoleDescribe,
+    /// Makes users, roles and grants equal to a list.
+    AccessApply,
+    /// Lists all users, roles and grants.
+    AccessExport,
     /// Lists the registry's instances and checks.
     ServiceList,
     /// Replaces the key that signs tokens.
@@ -164,6 +172,10 @@ impl Command {
         Command::UserChange,
         Command::UserDescribe,
         Command::UserCheck,
+        Command::RoleChange,
+        Command::RoleDescribe,
+        Command::AccessApply,
+        Command::AccessExport,
         Command::ServiceList,
         Command::TokenKeyRotate,
         Command::CertificateRevoke,
@@ -204,6 +216,10 @@ impl Command {
             Command::UserChange => "ChangeUser",
             Command::UserDescribe => "DescribeUser",
             Command::UserCheck => "CheckUser",
+            Command::RoleChange => "ChangeRole",
+            Command::RoleDescribe => "DescribeRole",
+            Command::AccessApply => "ApplyAccess",
+            Command::AccessExport => "ExportAccess",
             Command::ServiceList => "Services",
             Command::TokenKeyRotate => "RotateTokenKey",
             Command::CertificateRevoke => "RevokeCertificates",
@@ -245,6 +261,10 @@ impl Command {
             Command::UserChange => "users/change",
             Command::UserDescribe => "users/describe",
             Command::UserCheck => "users/check",
+            Command::RoleChange => "roles/change",
+            Command::RoleDescribe => "roles/describe",
+            Command::AccessApply => "access/apply",
+            Command::AccessExport => "access/export",
             Command::ServiceList => "services/list",
             Command::TokenKeyRotate => "users/rotatekey",
             Command::CertificateRevoke => "certificates/revoke",
@@ -263,6 +283,8 @@ impl Command {
                 | Command::FeedList
                 | Command::UserDescribe
                 | Command::UserCheck
+                | Command::RoleDescribe
+                | Command::AccessExport
                 | Command::Placement
                 | Command::RangeList
                 | Command::PartitionList
@@ -282,8 +304,9 @@ impl Command {
     pub fn open_to(self) -> OpenTo {
         // Those on feeds check the permissions for their keys and their topic.
         let is_on_feed = matches!(self, Command::FeedCreate | Command::FeedDelete);
-        let needs_root = (self.is_change() && !is_on_feed) || self == Command::QuotaList;
-        if needs_root || self == Command::CertificateList { OpenTo::Root } else { OpenTo::Users }
+        let needs_root = (self.is_change() && !is_on_feed)
+            || matches!(self, Command::QuotaList | Command::AccessExport | Command::CertificateList);
+        if needs_root { OpenTo::Root } else { OpenTo::Users }
     }
 
     /// What the Redis users must permit to the client of a change, if anything.

@@ -86,6 +86,9 @@ pub const LEAN_ARCHIVE: Level = Level(21);
 /// The level from which on an operator may choose the ids of Kafka's brokers and of their cluster.
 pub const BROKER_IDS: Level = Level(21);
 
+/// The level from which on roles may have grants on all APIs and groups, and users may have a second password.
+pub const ROLES: Level = quorate_kv::auth::roles::LEVEL;
+
 /// The level from which on the directory may hold time.
 pub const TIME_HOLD: Level = Level(21);
 

@@ -33,7 +33,7 @@ impl EtcdService {
                 Ok(None)
             };
         }
-        Ok(name.map(|user| Principal { user: user.clone(), checked_at: None }))
+        Ok(name.map(|user| Principal::new(user.clone(), None)))
     }
 
     /// The user of a text, if it is a valid token of the provider that [goes with](Identity::goes_with) `name`.

@@ -62,9 +62,10 @@ pub(crate) fn may(
     is_allowed(users, (user, node.certificate_subject()), operation, resource)
 }
 
-/// Whether a user's feed may write its topic. A running feed has no certificate.
+/// Whether a user's feed may write its topic. A running feed has no certificate, and no groups.
 pub(crate) fn may_deliver(users: &AuthTable, user: Option<&Principal>, topic: &str) -> bool {
-    is_allowed(users, (user, None), Operation::Write, (ResourceType::Topic, topic))
+    let user = user.map(Principal::without_groups);
+    is_allowed(users, (user.as_ref(), None), Operation::Write, (ResourceType::Topic, topic))
 }
 
 fn is_allowed(
@@ -78,7 +79,7 @@ fn is_allowed(
         _ if !users.is_enabled() && authorizer.is_none() => return true,
         Some(user) if users.has_role(user, ROOT) => return true,
         Some(user) if users.is_valid(user) => {
-            let mut acls = ClientAcls::new(users.acls(), &user.user, None);
+            let mut acls = ClientAcls::new(users.acls(), &user.user, None).with_roles(users, user);
             if let Some(subject) = subject {
                 acls.add_principal(users.acls(), subject);
             }
@@ -96,12 +97,12 @@ fn is_allowed(
     if authorizer.is_some_and(|it| it.allows_without_acl)
         && !acls.operations(kind, name).has(operation)
     {
-        acls.permit_all_but(GuardedResources::of(users.acls()));
+        acls.permit_all_but(GuardedResources::of(users));
     }
     acls.operations(kind, name).has(operation)
 }
 
 /// No password is checked, so a new one changes nothing.
 fn creator_of(feed: &FeedEntry) -> Option<Principal> {
-    feed.creator.clone().map(|user| Principal { user, checked_at: None })
+    feed.creator.clone().map(|user| Principal::new(user, None))
 }

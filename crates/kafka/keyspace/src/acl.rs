@@ -8,11 +8,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use quorate_core::SortedMap;
+use quorate_kv::auth::Principal;
 use quorate_kv::auth::acl::{
     Acl, Acls, AclsByName, Effect, Operation, Pattern, PrincipalAcls, ResourceType, USER_PREFIX,
     WILDCARD,
 };
 use quorate_kv::auth::quota::ANONYMOUS;
+use quorate_kv::store::AuthTable;
 
 /// A set of operations: one bit for each, at its number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,10 +35,11 @@ pub struct ClientAcls {
 pub struct GuardedResources(Arc<PrincipalAcls>);
 
 impl GuardedResources {
-    /// Reads all ACLs.
-    pub fn of(acls: &Acls) -> Self {
+    /// Reads all ACLs, also those of roles.
+    pub fn of(users: &AuthTable) -> Self {
         let mut names = PrincipalAcls::new();
-        for acl in acls.iter() {
+        let of_roles = users.roles().flat_map(|(_, role)| &role.grants.acls);
+        for acl in users.acls().iter().chain(of_roles) {
             let by_name = names.entry((acl.resource_type, acl.pattern)).or_default();
             by_name.entry(acl.name.clone()).or_default();
         }
@@ -84,6 +87,12 @@ impl ClientAcls {
         let by_name = self.rules.iter().flat_map(|rules| rules.values());
         let mut all = by_name.flat_map(SortedMap::values).flatten();
         all.any(|acl| acl.effect() == Effect::Allow && self.counts(acl))
+    }
+
+    /// Also counts the ACLs of a login's roles.
+    pub fn with_roles(mut self, users: &AuthTable, login: &Principal) -> Self {
+        self.rules.extend(users.roles_of(login).iter().filter_map(|(_, role)| role.acls.clone()));
+        self
     }
 
     /// Also counts the ACLs of another name of the client, such as the subject of its certificate.

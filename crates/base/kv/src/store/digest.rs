@@ -110,8 +110,8 @@ pub fn hash_of_event(event: &Event) -> u64 {
     digest.finish()
 }
 
-/// A hash of all quotas, direct grants, revoked certificates, policies and tokens. They have no history, so only stores with one
-/// version of the users can be compared. Absent records add nothing, so earlier versions compute the same hash.
+/// A hash of all quotas, grants, old passwords, revoked certificates, policies and tokens. They have no history, so only stores
+/// with one version of the users can be compared. Absent records add nothing, so earlier versions compute the same hash.
 pub fn hash_of_access(users: &AuthTable) -> u64 {
     let mut digest = Digest::new();
     for (key, per_second) in users.quotas().iter() {
@@ -123,6 +123,13 @@ pub fn hash_of_access(users: &AuthTable) -> u64 {
         digest.add_bytes(&grants.encode_to_vec());
     }
     users.revoked_certificates().iter().for_each(|it| digest.add_bytes(&it.encode_to_vec()));
+    for (name, role) in users.roles().filter(|(_, role)| !role.grants.is_empty()) {
+        digest.add_bytes(name.as_bytes());
+        digest.add_bytes(&role.grants.encode_to_vec());
+    }
+    for (old, _) in users.user_names().filter_map(|name| users.old_password(name)) {
+        digest.add_bytes(&old.encode_to_vec());
+    }
     let policies = users.policies().dump().encode_to_vec();
     if !policies.is_empty() {
         digest.add_bytes(&policies);
@@ -137,7 +144,7 @@ fn add_users(auth: &AuthDump, digest: &mut Digest) {
         user.verifiers.iter().for_each(|it| digest.add_bytes(&it.encode_to_vec()));
         user.roles.iter().for_each(|it| digest.add_bytes(it.as_bytes()));
     }
-    for (name, permissions) in &auth.roles {
+    for (name, permissions, _) in &auth.roles {
         digest.add_bytes(name.as_bytes());
         for permission in permissions {
             digest.add(permission.access as i64);

@@ -25,6 +25,8 @@ pub enum Identity {
     Token {
         /// The value of the claim that names the user.
         name: Arc<str>,
+        /// The values of the claim that lists the groups.
+        groups: Arc<[String]>,
         /// The end of the token's validity, in cluster time.
         expiry: UnixMillis,
         /// The thumbprint of the only certificate with which the token is valid.
@@ -36,14 +38,11 @@ impl Identity {
     /// The user that has this identity as a login name, or else as its own name.
     ///
     /// The principal of a login name has the table's revision. So root refuses it once that login name is removed.
-    pub fn principal(&self, table: &AuthTable) -> Option<Principal> {
+    pub(super) fn user(&self, table: &AuthTable) -> Option<Principal> {
         let (kind, names, own_names) = self.names();
         for name in names.into_iter().flatten() {
             if let Some(user) = table.user_of_login_name(kind, name) {
-                return Some(Principal {
-                    user: user.to_owned(),
-                    checked_at: Some(table.revision()),
-                });
+                return Some(Principal::new(user.to_owned(), Some(table.revision())));
             }
             // A revoked login name must not leave its credential to a later name. A user's own name is judged below.
             if table.has_ended(kind, name) && !table.has_user(name) {
@@ -53,7 +52,7 @@ impl Identity {
         let user = own_names.into_iter().flatten().find(|name| table.has_user(name))?;
         table
             .takes_own_name(kind, user)
-            .then(|| Principal { user: user.to_owned(), checked_at: None })
+            .then(|| Principal::new(user.to_owned(), None))
     }
 
     /// Whether one of its names has ended.

@@ -216,7 +216,7 @@ impl<'a> Resource<'a> {
 }
 
 fn principal(login: &VerifiedLogin) -> Principal {
-    Principal { user: login.user.clone(), checked_at: Some(login.revision) }
+    login.principal()
 }
 
 fn refusal(error: Error) -> Refused {

@@ -118,6 +118,9 @@ impl Session {
             None if certificate.is_none() || self.listener.is_console => {
                 return self.anonymous_rights(table, authorizer);
             }
+            None if identity.as_ref().is_some_and(|it| it.has_ended_name(table)) => {
+                return Rights::None;
+            }
             // If a user has the name, that user has refused the certificate.
             None => match certified.filter(|name| authorizer.is_some() && !table.has_user(name)) {
                 Some(name) => (self.own_name.get_or_init(|| name.to_owned()).as_str(), Some(name)),
@@ -129,6 +132,9 @@ impl Session {
             return Rights::All;
         }
         let mut acls = ClientAcls::new(table.acls(), name, Some(self.address.ip()));
+        if let Some(login) = &login {
+            acls = acls.with_roles(table, &principal(login));
+        }
         if let Some(names) = certificate {
             acls.add_principal(table.acls(), &names.subject);
         }
@@ -167,7 +173,7 @@ impl Session {
         let mut known =
             self.service.guarded_resources.lock().unwrap_or_else(PoisonError::into_inner);
         if known.0 != table.version() {
-            *known = (table.version(), GuardedResources::of(table.acls()));
+            *known = (table.version(), GuardedResources::of(table));
         }
         known.1.clone()
     }

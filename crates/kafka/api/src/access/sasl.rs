@@ -232,11 +232,16 @@ async fn challenge(
                 user: first.user.clone(),
                 revision: table.revision(),
                 credential: Credential::Cluster,
+                groups: Vec::new(),
             };
             (verifier.unwrap_or(decoy), Claim::OfCluster(login))
         }
     };
-    let (answer, challenge) = first.challenge(verifier, &BASE64.encode(nonce));
+    let (answer, mut challenge) = first.challenge(verifier, &BASE64.encode(nonce));
+    let old = table.old_password(&first.user).filter(|_| matches!(claim, Claim::OfCluster(_)));
+    challenge.old = old.and_then(|(old, revision)| {
+        Some((old.verifiers.iter().find(|it| it.mechanism() == mechanism)?.clone(), revision))
+    });
     session.login_state().step = Step::Token(Expected::ScramProof(Box::new(challenge), claim));
     Ok(Some(answer))
 }
@@ -244,12 +249,17 @@ async fn challenge(
 async fn check_proof(
     session: &Session,
     challenge: &Challenge,
-    login: VerifiedLogin,
+    mut login: VerifiedLogin,
     token: &[u8],
 ) -> Result<Option<String>, Close> {
     let (service, entry) = (&session.service, session.audit("SaslAuthenticate", &[&login.user]));
+    let answer = challenge.finish(token).or_else(|| {
+        let (answer, revision) = challenge.finish_by_old(token)?;
+        login.revision = revision;
+        Some(answer)
+    });
     // The password may have changed since the challenge.
-    let answer = challenge.finish(token).filter(|_| session.users.permits(Some(&login)));
+    let answer = answer.filter(|_| session.users.permits(Some(&login)));
     let lacks_verifiers =
         service.table.current().verifiers(&login.user).is_some_and(<[_]>::is_empty);
     if lacks_verifiers && service.log_throttle.is_news("no verifier") {

@@ -3,8 +3,6 @@
 //! A certificate has several names, and the rules that derive them are settings of each port. So the store cannot tell as which
 //! user a certificate would log in without its login name. It remembers the revoked name instead.
 
-use std::sync::Arc;
-
 use super::table::AuthTable;
 use crate::auth::ROOT;
 use crate::auth::grants::{Grants, LoginKind, LoginName};
@@ -33,10 +31,11 @@ impl AuthTable {
     /// Adds a user's ended names to the index, or removes them.
     pub(super) fn index_ended_names(&mut self, grants: &Grants, adds: bool) {
         for name in &grants.ended_names {
-            let index = Arc::make_mut(&mut self.ended_names);
-            let users = index.remove(name).unwrap_or(0);
+            let users = self.ended_names.get(name).copied().unwrap_or(0);
             if adds || users > 1 {
-                index.insert(name.clone(), if adds { users + 1 } else { users - 1 });
+                self.ended_names.insert(name.clone(), if adds { users + 1 } else { users - 1 });
+            } else {
+                self.ended_names.remove(name);
             }
         }
     }
