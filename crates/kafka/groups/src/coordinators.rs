@@ -189,11 +189,12 @@ impl Coordinators {
             return self.shards.answer(shard, origin, answer, cx);
         }
         if GroupState::access(&request) == Access::Write {
+            let members_max = self.members_max(shard, &request, cx);
             let Request { group, command, .. } = request;
             return self.propose(
                 shard,
                 origin,
-                Entry { group, command: Some(command), ..Entry::default() },
+                Entry { group, command: Some(command), members_max, ..Entry::default() },
                 cx,
             );
         }
@@ -202,6 +203,25 @@ impl Coordinators {
             self.awaiting.insert(id, (shard, request.clone()));
         }
         self.shards.read(shard, id, request, cx);
+    }
+
+    /// The limit that an entry names, if the group may have outgrown that of earlier versions when the entry is applied.
+    fn members_max(&self, shard: GroupId, request: &Request, cx: &Context<'_>) -> Option<u32> {
+        let named = match &request.command {
+            Command::Join(_) | Command::Beat(_) => 1,
+            Command::Leave(leave) => leave.members.len(),
+            _ => return None,
+        };
+        let replica = self.shards.get(shard)?;
+        let group = replica.state.store.group(&request.group);
+        let present = group.members.len() + group.reserved.len();
+        // Each entry before this one adds at most one member.
+        let unapplied = replica.raft.log().last_index().0.saturating_sub(replica.applied().0);
+        // A large group proves the level, also to a leader whose copy of root is behind.
+        let has_level = cx.host.root().level >= limits::LARGE_GROUPS_LEVEL
+            || present > limits::EARLIER_MEMBERS_MAX;
+        let is_needed = present + unapplied as usize + named > limits::EARLIER_MEMBERS_MAX;
+        (has_level && is_needed).then_some(limits::MEMBERS_MAX as u32)
     }
 
     /// The answer to a request that needs neither the log nor a majority.

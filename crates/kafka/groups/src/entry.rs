@@ -26,6 +26,9 @@ pub(crate) struct Entry {
     /// The cluster's time, for the [journal](crate::journal). Since level 18.
     #[prost(uint64, optional, tag = "58")]
     pub(crate) cluster_ms: Option<u64>,
+    /// The most members of the group, if that is more than earlier versions allow. Since level 21.
+    #[prost(uint32, optional, tag = "75")]
+    pub(crate) members_max: Option<u32>,
 }
 
 /// What a leader proposes when one of its timers has run out.

@@ -9,7 +9,11 @@ use crate::{Command, Commit, Identity, Join, Partition, Refusal, Request};
 /// The longest id of a group, a member or an instance, and the longest name of a client, a protocol or a topic.
 pub const NAME_BYTES_MAX: usize = 1024;
 /// The most members of a group, with the ids that are reserved for new ones.
-pub const MEMBERS_MAX: usize = 1000;
+pub const MEMBERS_MAX: usize = 4000;
+/// The same for an entry that names no limit. Earlier versions know no other.
+pub(crate) const EARLIER_MEMBERS_MAX: usize = 1000;
+/// The feature level from which on an entry may name its limit.
+pub(crate) const LARGE_GROUPS_LEVEL: u32 = 21;
 /// The most pairs of a member and one of its topics, with the consumer protocol. Each epoch visits them all in one entry.
 pub const SUBSCRIPTIONS_MAX: usize = 1 << 18;
 /// The most protocols of a member.

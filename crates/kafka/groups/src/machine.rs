@@ -15,6 +15,7 @@ use quorate_multiraft::{Model, Opened, Shards};
 use quorate_raft::Raft;
 
 use crate::entry::{self, Entry};
+use crate::limits::EARLIER_MEMBERS_MAX;
 use crate::snapshot::{Reader, Writer};
 use crate::store::{Store, damaged};
 use crate::table::newer_format;
@@ -52,8 +53,9 @@ impl GroupState {
     /// Applies the payload of an entry.
     pub(crate) fn apply_payload(&mut self, payload: &Bytes) -> Result<Reply, Stop> {
         let unknown = || Stop::Unknown(newer_format());
-        let Entry { command, timeout, group, now_ms, cluster_ms } =
+        let Entry { command, timeout, group, now_ms, cluster_ms, members_max } =
             entry::decode(payload).ok_or_else(unknown)?;
+        self.store.members_max = members_max.map_or(EARLIER_MEMBERS_MAX, |it| it as usize);
         let plan = self.store.plan_journal(cluster_ms)?;
         let reply = match (command, timeout) {
             (Some(command), None) => {

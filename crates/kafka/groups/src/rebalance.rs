@@ -8,11 +8,11 @@ use std::sync::Arc;
 use quorate_core::{Mutants, SortedMap};
 
 use crate::group::{Group, Member};
-use crate::limits::{MEMBERS_MAX, ensure};
+use crate::limits::ensure;
 use crate::{Identity, Join, Joined, Leave, Outcomes, Phase, Refusal, Reply, Sync};
 
 impl Group {
-    pub(crate) fn join(&mut self, join: Join) -> Result<Reply, Refusal> {
+    pub(crate) fn join(&mut self, join: Join, members_max: usize) -> Result<Reply, Refusal> {
         self.head.has_consumer_protocol &= !self.members.is_empty();
         let who = join.who.clone();
         let holder = who.instance.as_ref().and_then(|it| self.holder_of(it)).cloned();
@@ -25,7 +25,7 @@ impl Group {
         self.check_protocols(&join, former_id.as_ref())?;
         let former = former_id.and_then(|id| self.members.remove_entry(&id));
         ensure(
-            self.members.len() + self.reserved.len() < MEMBERS_MAX,
+            self.members.len() + self.reserved.len() < members_max,
             Refusal::GROUP_MAX_SIZE_REACHED,
         )?;
         if join.is_new && join.confirms_id && !is_known && who.instance.is_none() {

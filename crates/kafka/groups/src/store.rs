@@ -57,6 +57,8 @@ pub(crate) struct Store {
     pub(crate) mutants: Mutants,
     /// What the groups count towards [`SHARD_BYTES_MAX`].
     pub(crate) bytes: usize,
+    /// The limit of the entry that is being applied.
+    pub(crate) members_max: usize,
     /// Stands in for a group that does not exist.
     absent: Group,
 }
@@ -74,6 +76,7 @@ impl Store {
             changed: None,
             mutants,
             bytes: 0,
+            members_max: limits::EARLIER_MEMBERS_MAX,
             absent: Group::default(),
         }
     }
@@ -125,18 +128,21 @@ impl Store {
         if let Err(refusal) = limits::check(&request) {
             return Ok(Reply::Refused(refusal));
         }
-        let (id, mutants) = (request.group.as_str(), self.mutants);
+        let (id, mutants, members_max) = (request.group.as_str(), self.mutants, self.members_max);
         match request.command {
-            Command::Join(join) => {
-                Ok(self.change(id, Refusal::GROUP_MAX_SIZE_REACHED, |group| group.join(*join)))
-            }
+            Command::Join(join) => Ok(self.change(id, Refusal::GROUP_MAX_SIZE_REACHED, |group| {
+                group.join(*join, members_max)
+            })),
             Command::Sync(sync) => {
                 Ok(self.change(id, Refusal::MESSAGE_TOO_LARGE, |group| group.sync(sync, mutants)))
             }
             Command::Beat(beat) if beat.version.is_some() => {
                 Ok(self.change(id, Refusal::GROUP_MAX_SIZE_REACHED, |group| {
-                    group.beat(&beat, mutants)
+                    group.beat(&beat, members_max, mutants)
                 }))
+            }
+            Command::Leave(leave) if leave.members.len() > members_max => {
+                Ok(Reply::Refused(Refusal::INVALID_REQUEST))
             }
             Command::Leave(leave) => Ok(self.shrink(id, |group| group.leave(&leave))),
             Command::Commit(commit) => self.commit_offsets(id, commit),

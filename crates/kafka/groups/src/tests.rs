@@ -11,7 +11,7 @@ use quorate_multiraft::directory::{Directory, ShardEntry};
 use quorate_multiraft::model::{Export, Import, Stop, Storage};
 
 use crate::entry::{self, Entry, Timeout};
-use crate::limits::{MEMBERS_MAX, METADATA_BYTES_MAX};
+use crate::limits::{EARLIER_MEMBERS_MAX, METADATA_BYTES_MAX};
 use crate::settings::Settings;
 use crate::timers::Timers;
 use crate::*;
@@ -353,13 +353,20 @@ fn limits_refuse_and_change_nothing() {
     }
     shard.group = "many".into();
     shard.state.store.change("many", Refusal::NONE, |group| {
-        group.reserved.extend((1..MEMBERS_MAX).map(|it| (it.to_string(), Default::default())));
+        group
+            .reserved
+            .extend((1..EARLIER_MEMBERS_MAX).map(|it| (it.to_string(), Default::default())));
         Ok(DONE)
     });
     assert_eq!(
         [shard.join(new("a")), shard.join(new("b")), shard.join(again("a"))],
-        [PENDING, full, PENDING]
+        [PENDING, full.clone(), PENDING]
     );
+    let joins = ["b", "c"].map(|member| {
+        let command = Some(Command::Join(Box::new(new(member))));
+        shard.apply(Entry { command, members_max: Some(1001), ..Entry::default() })
+    });
+    assert_eq!(joins, [PENDING, full], "an entry names its own limit");
     shard.group = "g".into();
     let commit = |topic| {
         let offset = |it| Offset {

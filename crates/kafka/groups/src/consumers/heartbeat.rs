@@ -6,7 +6,7 @@ use quorate_core::Mutants;
 
 use super::{Beat, Consumer, JOINING, PAUSED, PartitionId, PartitionIds, Standing};
 use crate::group::{Group, Member};
-use crate::limits::{MEMBERS_MAX, ensure};
+use crate::limits::ensure;
 use crate::{Membership, Refusal, Reply};
 
 impl Group {
@@ -33,7 +33,12 @@ impl Group {
     }
 
     /// Applies a heartbeat.
-    pub(crate) fn beat(&mut self, beat: &Beat, mutants: Mutants) -> Result<Reply, Refusal> {
+    pub(crate) fn beat(
+        &mut self,
+        beat: &Beat,
+        members_max: usize,
+        mutants: Mutants,
+    ) -> Result<Reply, Refusal> {
         let (id, epoch) = (&beat.membership.who.member, beat.membership.generation);
         let sender = self.sender_of(beat)?.cloned();
         let version = sender.as_ref().and_then(|it| self.consumer(it)).map_or(0, |it| it.1.version);
@@ -48,7 +53,7 @@ impl Group {
             has_changed = true;
         }
         let former = sender.and_then(|it| self.members.remove(&it)).unwrap_or_default();
-        let has_room = self.members.len() + self.reserved.len() < MEMBERS_MAX;
+        let has_room = self.members.len() + self.reserved.len() < members_max;
         ensure(has_room, Refusal::GROUP_MAX_SIZE_REACHED)?;
         let before = former.consumer.as_deref().cloned().unwrap_or_default();
         let consumer = beat.update_consumer(before.clone());
