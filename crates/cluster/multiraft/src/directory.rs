@@ -53,6 +53,9 @@ const FIRST_GROUP: u32 = 1 << 10;
 /// The most shards that the keyspace begins with.
 pub const SHARDS_MAX: u32 = 1 << 10;
 
+/// The most partitions that a named keyspace begins with. One entry of root's log creates them all.
+pub const KEYSPACE_PARTITIONS_MAX: u32 = 10_000;
+
 /// The shards of all keyspaces.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Directory {

@@ -152,6 +152,9 @@ pub const HOSTS: Level = Level(19);
 /// The level from which on a cluster may have more than 4,096 partitions. Earlier versions cannot survey so many.
 pub const MANY_PARTITIONS: Level = Level(17);
 
+/// The level from which on a topic may have more than 1,024 partitions.
+pub const WIDE_TOPICS: Level = Level(21);
+
 /// The level from which on a prefix of Redis keys may be eventual.
 pub const EVENTUAL: Level = Level(12);
 

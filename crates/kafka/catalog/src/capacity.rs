@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use quorate_multiraft::directory::{Directory, Kind};
 use thiserror::Error;
 
-use crate::ClusterSettings;
+use crate::{ClusterSettings, TopicDirectory};
 
 /// The most partitions of all topics together.
 const PARTITIONS_MAX: usize = 50_000;
 /// The same while a member may run an earlier version.
 const EARLIER_PARTITIONS_MAX: usize = 4_096;
+/// The most partitions of one topic while a member may run an earlier version.
+const EARLIER_TOPIC_PARTITIONS_MAX: usize = 1_024;
 /// The most bytes of all topics in the directory. A backup has the directory in one frame, with the list of its states.
 const DIRECTORY_BYTES_MAX: usize = 40 << 20;
 
@@ -30,6 +32,8 @@ const BUDGET_PARTS: usize = 4;
 pub struct TopicCapacity {
     /// Whether the feature level allows more than 4,096 partitions.
     pub has_level: bool,
+    /// Whether it allows more than 1,024 partitions in one topic.
+    pub has_wide_topics: bool,
     /// The memory budget of this node, if it has one. It stands for the budgets of all members.
     pub memory_bytes: Option<usize>,
 }
@@ -45,6 +49,11 @@ pub enum CapacityRefusal {
         "all topics together have at most {EARLIER_PARTITIONS_MAX} partitions until all members are upgraded"
     )]
     EarlierPartitions,
+    /// The number of one topic's partitions before the feature level.
+    #[error(
+        "a topic has at most {EARLIER_TOPIC_PARTITIONS_MAX} partitions until all members are upgraded"
+    )]
+    EarlierTopicPartitions,
     /// The size of the directory.
     #[error("the names, settings and placement of all topics together take at most {} MiB", DIRECTORY_BYTES_MAX >> 20)]
     DirectoryBytes,
@@ -73,6 +82,10 @@ impl TopicCapacity {
             return Ok(());
         } else if partitions > EARLIER_PARTITIONS_MAX && !self.has_level {
             return Err(CapacityRefusal::EarlierPartitions);
+        } else if !self.has_wide_topics
+            && next.topics().any(|it| it.shards.len() > EARLIER_TOPIC_PARTITIONS_MAX)
+        {
+            return Err(CapacityRefusal::EarlierTopicPartitions);
         } else if partitions > PARTITIONS_MAX {
             return Err(CapacityRefusal::Partitions);
         }

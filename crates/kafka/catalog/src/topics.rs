@@ -8,7 +8,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_catalog::KeyspaceRecord;
 use quorate_catalog::topics::{COORDINATOR_KEYSPACE, TOPIC_PREFIX, TOPIC_REPLICAS};
-use quorate_multiraft::directory::{Directory, Keyspace, Kind, REPLICAS, SHARDS_MAX, ShardEntry};
+use quorate_multiraft::directory::{
+    Directory, KEYSPACE_PARTITIONS_MAX, Keyspace, Kind, REPLICAS, ShardEntry,
+};
 use quorate_raft::Membership;
 
 use crate::CapacityRefusal;
@@ -19,7 +21,7 @@ use crate::internal::{OFFSETS_TOPIC_ID, is_reserved_name};
 /// The number of coordinator shards. It never changes, because a hash of a group's id chooses among them.
 pub const COORDINATORS: u32 = 16;
 /// The most partitions of one topic.
-pub const TOPIC_PARTITIONS_MAX: u32 = SHARDS_MAX;
+pub const TOPIC_PARTITIONS_MAX: u32 = KEYSPACE_PARTITIONS_MAX;
 /// The most bytes in the names and values of one topic's settings, without the lists of throttled replicas.
 pub const SETTINGS_BYTES_MAX: usize = 4096;
 /// How many producer ids a node takes at a time: one for each microsecond of a millisecond.

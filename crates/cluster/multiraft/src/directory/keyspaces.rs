@@ -6,7 +6,7 @@ use quorate_placement::balancer::NodeLoads;
 use quorate_raft::Membership;
 
 use super::placement::checked_replicas;
-use super::{Directory, REPLICAS, SHARDS_MAX, ShardEntry};
+use super::{Directory, KEYSPACE_PARTITIONS_MAX, REPLICAS, ShardEntry};
 
 const NAME_BYTES_MAX: usize = 255;
 /// By how much a restore or a recovery raises the leader epochs of a partition. The lost group may have had later terms than any
@@ -179,8 +179,8 @@ impl Directory {
         if self.keyspace(name).is_some() || [SLOT_KEYSPACE, RANGE_KEYSPACE].contains(&name) {
             return Err("a second keyspace of that name");
         }
-        if !(1..=SHARDS_MAX).contains(&partitions) {
-            return Err("so many shards; a keyspace begins with 1 to 1,024");
+        if !(1..=KEYSPACE_PARTITIONS_MAX).contains(&partitions) {
+            return Err("so many shards; a keyspace begins with 1 to 10,000");
         }
         let mut next = self.clone();
         let (name, replicas) = (name.into(), checked_replicas(replicas)?);

@@ -13,9 +13,6 @@ use super::listeners::{self, ClientPorts, ListenerConfig};
 use crate::configs::startup;
 use crate::properties::{Properties, PropertyError};
 
-/// The most partitions of a topic that a client's first use creates.
-const PARTITIONS_MAX: u32 = 1024;
-
 /// The flags of `quorate serve` for Kafka.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct KafkaFlags {
@@ -55,7 +52,7 @@ pub struct KafkaFlags {
     #[arg(long, value_name = "FILE", env = "QUORATE_KAFKA_CONFIG")]
     pub kafka_config: Option<PathBuf>,
 
-    /// How many partitions a topic has if its creator does not say, up to 1,024
+    /// How many partitions a topic has if its creator does not say, up to 10,000
     #[arg(long, value_name = "N", env = "QUORATE_KAFKA_PARTITIONS")]
     #[arg(default_value_t = 1)]
     pub kafka_partitions: usize,
@@ -182,7 +179,11 @@ fn api(
     };
     Ok(Some(KafkaConfig {
         listeners,
-        partitions: count("kafka-partitions", settings.kafka_partitions, PARTITIONS_MAX)?,
+        partitions: count(
+            "kafka-partitions",
+            settings.kafka_partitions,
+            quorate_kafka_catalog::TOPIC_PARTITIONS_MAX,
+        )?,
         creates_topics: settings.kafka_auto_create_topics,
         settings: startup::take(properties, has_file, warnings)?,
     }))

@@ -74,8 +74,11 @@ fn partitions_are_limited_by_level_number_and_memory_and_a_new_topic_encodes_onl
     for id in 1..=51 {
         let next = directory.create_topic(&topic(&format!("t{id}"), 1_000), [id; 16], &root)?;
         assert_eq!(next.records_since(&directory).records.len(), 1_001);
-        let capacity =
-            |has_level, mib: usize| TopicCapacity { has_level, memory_bytes: Some(mib << 20) };
+        let capacity = |has_level, mib: usize| TopicCapacity {
+            has_level,
+            has_wide_topics: false,
+            memory_bytes: Some(mib << 20),
+        };
         let refusal = |has_level, mib| capacity(has_level, mib).check(&directory, &next).err();
         assert_eq!(refusal(false, 4_096), (id > 4).then_some(CapacityRefusal::EarlierPartitions));
         assert_eq!(refusal(true, 4_096), (id > 50).then_some(CapacityRefusal::Partitions));
@@ -83,6 +86,19 @@ fn partitions_are_limited_by_level_number_and_memory_and_a_new_topic_encodes_onl
         assert_eq!(capacity(false, 1).check(&next, &directory), Ok(()), "a deletion is allowed");
         directory = next;
     }
+    Ok(())
+}
+
+#[test]
+fn a_wide_topic_waits_for_its_level() -> Result<(), TopicRefusal> {
+    let (root, empty) = (root(1..=3), first(1));
+    let narrow = empty.create_topic(&topic("a", 1_024), [1; 16], &root)?;
+    let wide = narrow.grow_topic([1; 16], 1_025, &root)?;
+    let capacity =
+        |has_wide_topics| TopicCapacity { has_level: true, has_wide_topics, memory_bytes: None };
+    assert_eq!(capacity(false).check(&empty, &narrow), Ok(()));
+    assert_eq!(capacity(false).check(&narrow, &wide), Err(CapacityRefusal::EarlierTopicPartitions));
+    assert_eq!(capacity(true).check(&narrow, &wide), Ok(()));
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use quorate_kafka_catalog::{
 };
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
-use quorate_root::levels::{KAFKA, KAFKA_EXTENSIONS, MANY_PARTITIONS, REPLICA_COUNTS};
+use quorate_root::levels::{KAFKA, KAFKA_EXTENSIONS, MANY_PARTITIONS, REPLICA_COUNTS, WIDE_TOPICS};
 
 use super::placement::with_assignments;
 use super::{CatalogTopic, TopicId};
@@ -231,6 +231,7 @@ impl KafkaClient {
     pub(super) fn capacity(&self, cluster: &ClusterView) -> TopicCapacity {
         TopicCapacity {
             has_level: cluster.level >= MANY_PARTITIONS.0,
+            has_wide_topics: cluster.level >= WIDE_TOPICS.0,
             memory_bytes: self.kafka.memory_bytes.get().copied(),
         }
     }
