@@ -155,6 +155,9 @@ pub const MANY_PARTITIONS: Level = Level(17);
 /// The level from which on a topic may have more than 1,024 partitions.
 pub const WIDE_TOPICS: Level = Level(21);
 
+/// The level from which on an entry of a partition may let a new producer begin above sequence 0.
+pub const FIRST_SEQUENCES: Level = Level(21);
+
 /// The level from which on a prefix of Redis keys may be eventual.
 pub const EVENTUAL: Level = Level(12);
 

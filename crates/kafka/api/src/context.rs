@@ -24,6 +24,7 @@ use crate::access::sasl::LoginState;
 use crate::audit::{Audited, Entry};
 use crate::errors::{self, Close, Refused};
 use crate::fetch::ConnectionFetches;
+use crate::first_sequences::FailedBatches;
 use crate::frames::SMALL_BYTES;
 use crate::listener::ListenerRules;
 use crate::service::{Config, Service};
@@ -47,6 +48,7 @@ pub(crate) struct Session {
     pub(crate) listener: Arc<ListenerRules>,
     pub(crate) admission: AccessGrant,
     pub(crate) throttle: ConnectionThrottle,
+    pub(crate) failed_batches: FailedBatches,
     /// Whether ApiVersions has named Kafka's own Java client.
     pub(crate) is_java: AtomicBool,
     /// The stamp of the last lookup of a group's topics. See `groups/subscriptions.rs`.
@@ -94,6 +96,7 @@ impl Session {
             listener,
             admission: AccessGrant::new(Some(service.users.clone())),
             throttle: ConnectionThrottle::default(),
+            failed_batches: FailedBatches::default(),
             is_java: AtomicBool::new(false),
             surveyed: AtomicU64::new(0),
             address,

@@ -13,6 +13,7 @@
 //! | `browse.rs` | runs the reads of the console in a session |
 //! | `apis.rs` | the table of APIs, for dispatch, ApiVersions and the docs |
 //! | `produce.rs`, `backpressure.rs`, `fetch.rs`, `offsets.rs` | write and read partitions |
+//! | `first_sequences.rs` | tells whether a new producer may begin above sequence 0 |
 //! | `leader_hints.rs` | names the leader of a partition in a refusal |
 //! | `offsets_topic/` | shows the coordinators' journals as `__consumer_offsets` |
 //! | `copies.rs`, `closed.rs` | write the topics that follow another cluster, and keep producers out |
@@ -26,7 +27,7 @@
 //! | `errors.rs`, `audit.rs` | turn failures into Kafka's codes, and describe changes for the audit log |
 //! | `context.rs`, `listener.rs`, `service.rs` | what one request, one connection, one listener and all connections have |
 //!
-//! What must never live here: a rule about data, and Raft. The API never repeats a write: the client does.
+//! What must never live here: a rule about data, and Raft. The API never repeats a write that may have happened: the client does.
 //!
 //! Open first: `apis.rs`, `connection.rs`, `produce.rs`.
 
@@ -43,6 +44,7 @@ mod context;
 mod copies;
 mod errors;
 mod fetch;
+mod first_sequences;
 mod frames;
 mod groups;
 mod leader_hints;

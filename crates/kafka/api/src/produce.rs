@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use quorate_frontend::memory::Reservation;
-use quorate_kafka_groups::transactions::Producer;
+use quorate_kafka_groups::transactions::{Producer, Ticket};
 use quorate_kafka_keyspace::{CatalogTopic, Failure, KafkaClient, KafkaShard, TopicCatalog};
-use quorate_kafka_log::{Command, Reply};
+use quorate_kafka_log::{Command, Refusal, Reply};
 use quorate_kafka_wire::batch::{
     self, BatchError, BatchHeader, Compression, Rejected, Rules, Validated,
 };
@@ -28,6 +28,7 @@ use crate::closed;
 use crate::configs::rules::{TopicRules, beyond_majority};
 use crate::context::{self, Context, deadline};
 use crate::errors::{self, Close, Refused};
+use crate::first_sequences::BatchPlace;
 use crate::leader_hints::{self, needs_hint};
 use crate::offsets::{has_all, partition};
 use crate::sizes::{BatchLimit, USUAL_BATCH_BYTES_MAX};
@@ -51,8 +52,17 @@ pub(crate) struct SentBatches {
 /// One batch of a request.
 struct Append {
     index: i32,
-    sent: Result<Appending, Rejection>,
+    place: Option<BatchPlace>,
+    sent: Result<(Appending, Option<Box<SecondAttempt>>), Rejection>,
     entry: Entry,
+}
+
+/// What a batch is sent again with if it is its producer's first. See [`first_sequences`](crate::first_sequences).
+struct SecondAttempt {
+    shard: KafkaShard,
+    batch: Bytes,
+    ticket: Option<Ticket>,
+    awaited: Option<usize>,
 }
 
 /// Why a batch was not sent to its partition.
@@ -115,11 +125,12 @@ pub(crate) async fn send_all(cx: &Context, request: ProduceRequest) -> SentBatch
             }
             checked_bytes += data.records.as_ref().map_or(0, Bytes::len);
             let (index, entry) = (data.index, cx.audit("Produce", &topic.name));
+            let place = data.records.as_ref().and_then(|it| BatchPlace::of(&topic.name, index, it));
             let sent = match refusal {
                 Some(code) => Err(code.into()),
                 None => send(cx, &catalog, &topic.name, data, acks, tickets.as_ref()).await,
             };
-            appends.push(Append { index, sent, entry });
+            appends.push(Append { index, place, sent, entry });
         }
         topics.push((topic.name, appends));
     }
@@ -170,7 +181,7 @@ async fn send(
     data: PartitionProduceData,
     acks: i16,
     tickets: Option<&Tickets>,
-) -> Result<Appending, Rejection> {
+) -> Result<(Appending, Option<Box<SecondAttempt>>), Rejection> {
     cx.check(Operation::Write, Resource::Topic(name))?;
     let (topic, shard) = partition(catalog, name, data.index)?;
     closed::check(topic)?;
@@ -197,10 +208,21 @@ async fn send(
             begins_at_zero: transactions::begins_at_zero(cx),
         },
     };
+    let again = match &command {
+        _ if header.base_sequence <= 0 || !catalog.takes_any_first_sequence() => None,
+        Command::Append(batch) => Some((batch.clone(), None)),
+        Command::AppendInTransaction { batch, ticket, begins_at_zero: false } => {
+            Some((batch.clone(), Some(*ticket)))
+        }
+        _ => None,
+    };
+    let again = again.map(|(batch, ticket)| {
+        Box::new(SecondAttempt { shard: shard.clone(), batch, ticket, awaited })
+    });
     let append = || cx.node().command_partition(shard, command);
     let backpressure = &cx.session.service.backpressure;
     if awaited.is_none() && growth.is_none() {
-        return Ok(backpressure.admit(shard.group, header.size_bytes, append).await);
+        return Ok((backpressure.admit(shard.group, header.size_bytes, append).await, again));
     }
     let append_and_wait = || {
         let (appending, node, shard) = (append(), cx.node().clone(), shard.clone());
@@ -210,7 +232,34 @@ async fn send(
             replicated(&node, &shard, awaited, reply).await
         }
     };
-    Ok(backpressure.admit(shard.group, header.size_bytes, append_and_wait).await)
+    Ok((backpressure.admit(shard.group, header.size_bytes, append_and_wait).await, again))
+}
+
+impl SecondAttempt {
+    async fn send(self, cx: &Context) -> Result<Reply, Failure> {
+        let SecondAttempt { shard, batch, ticket, awaited } = self;
+        let command = Command::AppendAnywhere(batch, ticket);
+        let reply = cx.node().command_partition(&shard, command).await?;
+        replicated(cx.node(), &shard, awaited, reply).await
+    }
+}
+
+/// The partition's last word on a batch.
+async fn outcome(
+    cx: &Context,
+    place: Option<BatchPlace>,
+    (appending, again): (Appending, Option<Box<SecondAttempt>>),
+) -> Result<Reply, Failure> {
+    let reply = appending.await?;
+    match again.zip(place) {
+        Some((again, place))
+            if matches!(reply, Reply::Refused(Refusal::OutOfOrderSequenceNumber))
+                && !cx.session.failed_batches.precede(place) =>
+        {
+            Box::pin(again.send(cx)).await
+        }
+        _ => Ok(reply),
+    }
 }
 
 /// Gives the reply to a write once the `awaited` number of replicas hold the write.
@@ -292,10 +341,10 @@ fn reject(cx: &Context, mut rejected: Rejected) -> Rejection {
 }
 
 async fn finish(cx: &Context, append: Append, deadline: Instant) -> PartitionProduceResponse {
-    let Append { index, sent, entry } = append;
+    let Append { index, place, sent, entry } = append;
     let mut response = PartitionProduceResponse { index, ..Default::default() };
     let refused = match sent {
-        Ok(reply) => match timeout_at(deadline, reply).await {
+        Ok(sent) => match timeout_at(deadline, outcome(cx, place, sent)).await {
             Ok(Ok(Reply::Appended { base_offset, append_time_ms, start_offset })) => {
                 response.base_offset = base_offset;
                 response.log_append_time_ms = append_time_ms;
@@ -316,6 +365,9 @@ async fn finish(cx: &Context, append: Append, deadline: Instant) -> PartitionPro
             Some(Refused::new(error.code(), error.to_string()))
         }
     };
+    if let Some(place) = place {
+        cx.session.failed_batches.note(place, refused.is_some());
+    }
     (response.error_code, response.error_message) = cx.report(refused);
     entry.finish(response.error_code);
     response

@@ -139,6 +139,7 @@ impl KafkaClient {
                 _,
                 log::Command::Append(_)
                     | log::Command::AppendInTransaction { .. }
+                    | log::Command::AppendAnywhere(..)
                     | log::Command::Copy(_)
             )
         );

@@ -56,6 +56,9 @@ pub(crate) struct Append {
     /// Whether a producer that is unknown here begins at sequence 0, however old its id is.
     #[prost(bool, tag = "7")]
     pub(crate) begins_at_zero: bool,
+    /// Whether such a producer may begin at any sequence, however new its id is. From feature level 21 on.
+    #[prost(bool, tag = "24")]
+    pub(crate) begins_anywhere: bool,
 }
 
 /// The end of a transaction. The other fields are those of an [`Append`].

@@ -155,7 +155,8 @@ impl Log {
         let (id, epoch) = (header.producer_id, header.producer_epoch.into());
         let claim = (id >= 0).then_some(Claim { id, epoch, first_sequence, last_sequence });
         self.producers.first_new_id = self.producers.first_new_id.max(append.first_new_producer);
-        if let Some(claim) = claim
+        let is_free = |claim: &Claim| append.begins_anywhere && !self.producers.knows(claim.id);
+        if let Some(claim) = claim.filter(|it| !is_free(it))
             && let Some(first_copy) = self.producers.check(claim, mutants)?
         {
             return Ok(self.reply(first_copy));

@@ -23,6 +23,8 @@ use crate::{
 pub struct Partition {
     pub(crate) volume: Volume,
     pub(crate) follower_reads: FollowerReads,
+    /// The last term that this replica has led, and the tick at which it began to.
+    pub(crate) led_since: (Term, u64),
 }
 
 /// A read that waits for a read index.
@@ -176,7 +178,14 @@ impl Model for Partition {
     fn open(mut volume: Volume, mutants: &Mutants) -> Opened<Self> {
         volume.mutants = *mutants;
         let stop = volume.load().err();
-        Opened { state: Partition { volume, follower_reads: FollowerReads::default() }, stop }
+        Opened {
+            state: Partition {
+                volume,
+                follower_reads: FollowerReads::default(),
+                led_since: (Term(0), 0),
+            },
+            stop,
+        }
     }
 
     fn close(self) -> Volume {

@@ -17,7 +17,7 @@ use quorate_multiraft::{
     Config, Context, Event, Failure, Fill, Host, Replica, SURVEY_TICKS, Shards, Volumes,
     first_marker,
 };
-use quorate_raft::Membership;
+use quorate_raft::{Membership, Term};
 
 use crate::batch::Batch;
 use crate::copies::Copied;
@@ -38,6 +38,10 @@ use crate::{
 const TIMED_SEGMENTS_MAX: usize = 4_096;
 /// The longest long poll. The caller may be gone long before.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The term of a partition's first leader, unless the first election fails.
+const FIRST_TERM: Term = Term(2);
+/// How long a client waits for a former leader's answer: the default of `request.timeout.ms`.
+const FORMER_LEADER_WITHIN: Duration = Duration::from_secs(30);
 
 type Answer = Result<Reply, Failure>;
 
@@ -208,6 +212,17 @@ impl Partitions {
         replica.filter(|it| it.raft.membership().members.contains_key(&me))
     }
 
+    /// Whether no client can still have a batch in flight to a former leader. A later batch must not overtake that one.
+    fn has_led_for_long(&self, group: GroupId) -> bool {
+        let Some(Replica { raft, state, .. }) = self.leader(group) else { return false };
+        let (term, since) = state.led_since;
+        let ticks = u32::try_from(self.shards.ticks().saturating_sub(since)).unwrap_or(u32::MAX);
+        let is_long = self.shards.config().tick_interval * ticks >= FORMER_LEADER_WITHIN;
+        raft.term() <= FIRST_TERM
+            || raft.membership().members.len() == 1
+            || (term == raft.term() && is_long)
+    }
+
     /// The replica here, if it leads, or else if it may serve consumers as a follower.
     fn serving(&self, group: GroupId, allows_follower: bool) -> Option<&Replica<Partition>> {
         let follower = || followers::serving(&self.shards, group).filter(|_| allows_follower);
@@ -338,8 +353,11 @@ impl Partitions {
             Command::AppendInTransaction { ticket, begins_at_zero, .. } => {
                 (Some(ticket), begins_at_zero)
             }
+            Command::AppendAnywhere(_, ticket) => (ticket, false),
             _ => (None, false),
         };
+        let begins_anywhere =
+            matches!(command, Command::AppendAnywhere(..)) && self.has_led_for_long(group);
         let allows_follower = matches!(command, Command::Fetch { allows_follower: true, .. });
         let Some(replica) = self.serving(group, allows_follower) else {
             // The search for hanging transactions asks one broker about all its replicas.
@@ -351,7 +369,11 @@ impl Partitions {
             return asked.map(|it| Some(it.state.producers())).ok_or(Failure::Unavailable);
         };
         let (question, leader_epoch) = match command {
-            Command::Append(_) | Command::AppendInTransaction { .. } if replica.is_full() => {
+            Command::Append(_)
+            | Command::AppendInTransaction { .. }
+            | Command::AppendAnywhere(..)
+                if replica.is_full() =>
+            {
                 return Err(Failure::NoSpace);
             }
             Command::Append(batch)
@@ -363,13 +385,15 @@ impl Partitions {
             {
                 return Ok(Some(Reply::Refused(Refusal::InvalidProducerEpoch)));
             }
-            Command::Append(batch) | Command::AppendInTransaction { batch, .. } => {
+            Command::Append(batch)
+            | Command::AppendInTransaction { batch, .. }
+            | Command::AppendAnywhere(batch, _) => {
                 let settings = settings.ok_or(Failure::Unavailable)?;
                 let Some(append) = prepare((batch, ticket), &settings, self.next_producer, now)
                 else {
                     return Ok(Some(Reply::Refused(Refusal::InvalidRecord)));
                 };
-                let append = Append { begins_at_zero, ..append };
+                let append = Append { begins_at_zero, begins_anywhere, ..append };
                 let id = self.propose(group, Change::Append(append), now, cx);
                 self.clients.insert(id, client);
                 return Ok(None);
@@ -463,7 +487,11 @@ impl Partitions {
     }
 
     fn after_step(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        let ticks = self.shards.ticks();
         let answers = self.shards.get_mut(group).map(|replica| {
+            if replica.raft.is_leader() && replica.state.led_since.0 != replica.raft.term() {
+                replica.state.led_since = (replica.raft.term(), ticks);
+            }
             followers::spread_commit(replica, cx);
             replica.state.volume.folder.set_only_copy(replica.is_only_copy());
             replica.state.volume.note_logged(replica.raft.durable_index());
@@ -546,5 +574,6 @@ fn prepare(
         next_producer,
         ticket,
         begins_at_zero: false,
+        begins_anywhere: false,
     })
 }

@@ -80,6 +80,10 @@ impl Producers {
         self.by_id.values().cloned().collect()
     }
 
+    pub(crate) fn knows(&self, id: i64) -> bool {
+        self.by_id.contains_key(&id)
+    }
+
     /// Whether a producer has written with a later epoch.
     pub(crate) fn is_fenced(&self, id: i64, epoch: i32) -> bool {
         self.by_id.get(&id).is_some_and(|known| epoch < known.epoch)

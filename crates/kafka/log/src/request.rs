@@ -47,6 +47,9 @@ pub enum Command {
         /// Whether a producer that is unknown here begins at sequence 0, as those of KIP-890 do.
         begins_at_zero: bool,
     },
+    /// Appends a batch whose producer may be unknown here and still begin above sequence 0. The caller knows of no earlier batch
+    /// that this one would overtake, and has checked that the cluster has feature level 21.
+    AppendAnywhere(Bytes, Option<Ticket>),
     /// Gives [`Reply::Waited`] once so many replicas hold all that is committed now, or all voters if they are fewer.
     /// It fails if that takes long.
     AwaitReplicas(usize),

@@ -213,6 +213,11 @@ impl TopicCatalog {
         self.cluster.level >= quorate_root::levels::KAFKA_TRANSACTIONS.0
     }
 
+    /// Whether the cluster's feature level lets a new producer begin above sequence 0.
+    pub fn takes_any_first_sequence(&self) -> bool {
+        self.cluster.level >= quorate_root::levels::FIRST_SEQUENCES.0
+    }
+
     /// Whether the cluster's feature level allows the settings and records that level 17 does not know.
     pub fn has_extensions(&self) -> bool {
         self.cluster.level >= quorate_root::levels::KAFKA_EXTENSIONS.0
