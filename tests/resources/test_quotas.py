@@ -176,6 +176,28 @@ def test_kafka_reports_the_throttle_time_and_mutes_the_connection(cluster):
     assert [it.result(WITHIN_S)["ErrorCode"] for it in waiting] == [0, 0]
 
 
+def test_request_percentage_throttles_only_its_client(cluster):
+    [node] = cluster.start_kafka()
+    broker, ours = kafka(cluster, node), {"client-id": "test"}
+
+    def throttle_ms():
+        return broker.ask("Metadata", 12, Topics=None)["ThrottleTimeMs"]
+
+    # One microsecond a second is less than any request takes.
+    cluster.until("a quota is set", lambda: alter(broker, {"client-id": "other"}, request_percentage=0.0001) == 0)
+    assert throttle_ms() == 0
+    for rate in (0, -1, 0.00001, float("nan"), float("inf")):
+        assert alter(broker, ours, request_percentage=rate) == INVALID_REQUEST
+    assert alter(broker, ours, request_percentage=0.0001) == 0
+    cluster.until("the client is throttled", lambda: 0 < throttle_ms() <= 1000)
+    assert alter(broker, ours, request_percentage=12.5) == 0
+    components = [{"EntityType": "client-id", "MatchType": 0, "Match": "test"}]
+    [entry] = broker.ask("DescribeClientQuotas", 1, Components=components)["Entries"]
+    assert [(it["Key"], it["Value"]) for it in entry["Values"]] == [("request_percentage", 12.5)]
+    assert alter(broker, ours, request_percentage=None) == 0
+    cluster.until("the client is free", lambda: throttle_ms() == 0)
+
+
 def test_kafka_checks_and_filters_quotas(cluster):
     [node] = cluster.start_kafka()
     broker, ann = kafka(cluster, node), {"user": "ann"}
@@ -191,7 +213,7 @@ def test_kafka_checks_and_filters_quotas(cluster):
     assert alter(broker, ann, validate_only=True, producer_byte_rate=9) == 0
     for rate in (0, -1, 1.5, float("nan"), float("inf")):
         assert alter(broker, ann, consumer_byte_rate=9, producer_byte_rate=rate) == INVALID_REQUEST
-    for key in ("request_percentage", "controller_mutation_rate", "requests"):
+    for key in ("controller_mutation_rate", "requests"):
         assert alter(broker, ann, **{key: 9}) == INVALID_REQUEST
     for entity in ({}, {"user": ""}, {"ip": None}, {"user": "u" * 2000}):
         assert alter(broker, entity, producer_byte_rate=9) == INVALID_REQUEST

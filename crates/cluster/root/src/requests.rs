@@ -186,6 +186,13 @@ impl Root {
             return Err(Error::Unsupported(quota::BEFORE_LEVEL));
         }
         if let Command::Auth(AuthCommand::Access(access)) = command
+            && let Some(acl::AccessChange::Quotas(change)) = &access.change
+            && change.quotas.iter().any(|it| it.key.kind() == quota::QuotaKind::RequestMicros)
+            && self.store().level() < quota::TIME_LEVEL
+        {
+            return Err(Error::Unsupported("a quota of time before all members are upgraded"));
+        }
+        if let Command::Auth(AuthCommand::Access(access)) = command
             && matches!(access.change, Some(acl::AccessChange::Adopt(_)))
             && self.store().level() < crate::behaviours::LEVEL
         {

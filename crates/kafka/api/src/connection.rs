@@ -27,6 +27,7 @@ use crate::context::{Context, Reply, Session};
 use crate::errors::Close;
 use crate::frames::{self, Frames, SMALL_BYTES};
 use crate::long_requests::{self, FieldStream};
+use crate::throttle::WorkTimer;
 
 /// How long requests in flight may take after the client has closed its side, or the node has begun to stop.
 pub(crate) const LAST_REPLIES_WITHIN: Duration = Duration::from_secs(2);
@@ -147,7 +148,8 @@ async fn begin<'a>(
     let began = (!may_wait).then(Instant::now);
     let operation = || Operation { system: "kafka", service: "kafka", method: api.key.name() };
     let span = session.service.node.spans().and_then(|spans| spans.sample(None, operation));
-    let beginning = (api.begin)(cx, body);
+    let timer = cx.timer.clone();
+    let beginning = WorkTimer::count(timer.as_ref(), (api.begin)(cx, body));
     let reply = match span {
         None => beginning.await?,
         Some(span) => {
@@ -155,6 +157,7 @@ async fn begin<'a>(
             Box::pin(reply_sampled(session.clone(), reply, span.may_wait(may_wait)))
         }
     };
+    let reply = WorkTimer::count(timer.as_ref(), reply);
     Ok(InFlight { reply, needs_access, began, _share, memory })
 }
 

@@ -28,7 +28,7 @@ use crate::first_sequences::FailedBatches;
 use crate::frames::SMALL_BYTES;
 use crate::listener::ListenerRules;
 use crate::service::{Config, Service};
-use crate::throttle::ConnectionThrottle;
+use crate::throttle::{ConnectionThrottle, WorkTimer};
 
 const LOGIN_WITHIN: Duration = Duration::from_secs(30);
 /// How long a request waits for root to confirm the catalog. That is about one election.
@@ -73,6 +73,8 @@ pub(crate) struct Context {
     pub(crate) client_id: String,
     /// None unless the request counts for quotas.
     pub(crate) meter: Option<Arc<QuotaMeter>>,
+    /// None unless the request counts for a quota of time.
+    pub(crate) timer: Option<Arc<WorkTimer>>,
     pub(crate) address: SocketAddr,
     /// False for the console, which asks all members about all partitions and expects errors.
     pub(crate) counts_errors: bool,
@@ -234,6 +236,7 @@ impl Context {
             version: header.api_version,
             client_id: header.client_id.unwrap_or_default(),
             meter: None,
+            timer: None,
             counts_errors: true,
             address: session.address,
             correlation_id: header.correlation_id,

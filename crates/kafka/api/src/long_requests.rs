@@ -54,6 +54,8 @@ pub(crate) async fn begin(
     session.confirm().await?;
     let mut cx = Context::new(session.clone(), header);
     cx.await_quota(api.key, length).await?;
+    // The time of this request is mostly a wait for its bytes.
+    cx.timer = None;
     let limit = BatchLimit::of(&cx, &cx.node().cached_catalog());
     if api.key == ApiKey::Produce {
         let (part, response) = (ProduceRequest::default(), ProduceResponse::default());

@@ -2,10 +2,16 @@
 //!
 //! The request that exceeds the quota is executed, and its response has `throttle_time_ms`. The connection is then *muted* for
 //! that time: its next counted request waits, in case the client does not.
+//!
+//! `request_percentage` counts the time for which the connection's thread works on a request. A wait for a partition, for records
+//! or for a quota is no work.
 
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use quorate_access::quotas::{QuotaClient, QuotaMeter};
+use quorate_duties::BoxFuture;
 use quorate_kafka_wire::{ApiKey, Response};
 use quorate_kv::auth::quota::{ANONYMOUS, QuotaKind};
 
@@ -16,6 +22,39 @@ use crate::frames::SMALL_BYTES;
 /// The meter of a connection's last counted request.
 #[derive(Default)]
 pub(crate) struct ConnectionThrottle(Mutex<Option<Arc<QuotaMeter>>>);
+
+/// Charges the work on one request to a quota of time.
+pub(crate) struct WorkTimer {
+    meter: Arc<QuotaMeter>,
+    /// The beginning of the work that is not charged yet.
+    since: Mutex<Instant>,
+}
+
+impl WorkTimer {
+    /// The same future. If there is a timer, each poll is charged.
+    pub(crate) fn count<T: 'static>(
+        timer: Option<&Arc<Self>>,
+        mut work: BoxFuture<'static, T>,
+    ) -> BoxFuture<'static, T> {
+        let Some(timer) = timer.cloned() else { return work };
+        Box::pin(poll_fn(move |context| {
+            timer.restart();
+            let polled = work.as_mut().poll(context);
+            timer.charge();
+            polled
+        }))
+    }
+
+    fn charge(&self) {
+        self.meter.charge_time(self.restart().elapsed());
+    }
+
+    /// Returns the previous beginning.
+    fn restart(&self) -> Instant {
+        let mut since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut since, Instant::now())
+    }
+}
 
 impl ConnectionThrottle {
     /// Leaves a large request in the socket while the connection is muted, so that the request holds no memory.
@@ -49,6 +88,9 @@ impl Context {
             self.session.confirm().await?;
         }
         meter.charge(1, bytes);
+        self.timer = meter.limits_time().then(|| {
+            Arc::new(WorkTimer { meter: meter.clone(), since: Mutex::new(Instant::now()) })
+        });
         self.meter = Some(meter);
         Ok(())
     }
@@ -69,6 +111,9 @@ impl Context {
 
     /// Tells the client for how long its connection is muted.
     pub(crate) fn report_throttle(&self, response: &mut impl Response) {
+        if let Some(timer) = &self.timer {
+            timer.charge();
+        }
         response.set_throttle_time_ms(self.throttle_time_ms());
     }
 
@@ -80,7 +125,7 @@ impl Context {
     fn meter_for(&self, topic_kind: Option<QuotaKind>) -> Arc<QuotaMeter> {
         let user =
             self.session.admission.login().as_ref().map_or(ANONYMOUS, |it| &it.user).to_owned();
-        let client = QuotaClient { user, id: self.client_id.clone(), topic_kind };
+        let client = QuotaClient { user, id: self.client_id.clone(), topic_kind, is_timed: true };
         let mut last = self.session.throttle.meter();
         last.take_if(|meter| *meter.client() != client);
         last.get_or_insert_with(|| QuotaMeter::new(&self.session.service.quotas, client)).clone()

@@ -9,6 +9,8 @@ use crate::request::Level;
 pub const LEVEL: Level = Level(17);
 /// The feature that a cluster below [`LEVEL`] names in its refusal.
 pub const BEFORE_LEVEL: &str = "quotas before all members are upgraded to feature level 17";
+/// The feature level from which on a store may have quotas of [time](QuotaKind::RequestMicros).
+pub const TIME_LEVEL: Level = Level(21);
 /// The most quotas of a cluster. Every node has all of them in memory.
 pub const QUOTAS_MAX: usize = 16_384;
 /// The user of a client that has not logged in.
@@ -29,6 +31,8 @@ pub enum QuotaKind {
     ProducedBytes = 3,
     /// The bytes that are read from topics.
     FetchedBytes = 4,
+    /// The microseconds that a node works on the requests of a client of topics.
+    RequestMicros = 21,
 }
 
 /// Names a quota. An empty name makes it the default for each user or client id that has no quota of its own.
@@ -75,12 +79,16 @@ impl QuotaKind {
             QuotaKind::Bytes => "bytes",
             QuotaKind::ProducedBytes => "producer_byte_rate",
             QuotaKind::FetchedBytes => "consumer_byte_rate",
+            QuotaKind::RequestMicros => "request_microseconds",
         }
     }
 
     /// Whether the kind limits only the clients of topics. Only those clients have ids.
     pub fn is_for_topics(self) -> bool {
-        matches!(self, QuotaKind::ProducedBytes | QuotaKind::FetchedBytes)
+        matches!(
+            self,
+            QuotaKind::ProducedBytes | QuotaKind::FetchedBytes | QuotaKind::RequestMicros
+        )
     }
 }
 

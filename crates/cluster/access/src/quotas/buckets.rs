@@ -15,6 +15,9 @@ use super::{QuotaClient, lock};
 const BURST: Duration = Duration::from_secs(1);
 /// The most debt of a bucket.
 const DEBT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// The same for a quota of time, with the burst. As in Kafka, it delays a request by a second at most: a pause of the process
+/// counts as work, and must not lock a client out.
+const TIME_DEBT_MAX: Duration = Duration::from_secs(2);
 /// With so many buckets, the further clients of a default quota share one bucket.
 pub(super) const BUCKETS_MAX: usize = 16_384;
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
@@ -25,6 +28,7 @@ pub(super) const QUEUED_BYTES_MAX: usize = 8 << 20;
 #[derive(Debug)]
 pub(super) struct QuotaBucket {
     pub(super) per_second: u64,
+    debt_max: Duration,
     full_at: Mutex<Instant>,
     /// Admits waiting requests in the order of their arrival.
     pub(super) queue: tokio::sync::Mutex<()>,
@@ -41,10 +45,11 @@ pub(super) struct QuotaBuckets {
 }
 
 impl QuotaBucket {
-    fn full(per_second: u64, now: Instant) -> Arc<Self> {
+    fn full(kind: QuotaKind, per_second: u64, now: Instant) -> Arc<Self> {
         let queue_bytes = Semaphore::new(QUEUED_BYTES_MAX);
         Arc::new(QuotaBucket {
             per_second,
+            debt_max: if kind == QuotaKind::RequestMicros { TIME_DEBT_MAX } else { DEBT_MAX },
             full_at: Mutex::new(now),
             queue: Default::default(),
             queue_bytes,
@@ -60,7 +65,7 @@ impl QuotaBucket {
     pub(super) fn take(&self, tokens: usize, now: Instant) {
         let nanos = (tokens as u64).saturating_mul(1_000_000_000) / self.per_second.max(1);
         let mut full_at = lock(&self.full_at);
-        *full_at = (now.max(*full_at) + Duration::from_nanos(nanos)).min(now + DEBT_MAX);
+        *full_at = (now.max(*full_at) + Duration::from_nanos(nanos)).min(now + self.debt_max);
     }
 }
 
@@ -86,7 +91,12 @@ impl QuotaBuckets {
                 hash = hash_of((key.user.as_ref(), key.client_id.as_ref()));
             }
         }
-        Some(self.by_hash.entry(hash).or_insert_with(|| QuotaBucket::full(per_second, now)).clone())
+        Some(
+            self.by_hash
+                .entry(hash)
+                .or_insert_with(|| QuotaBucket::full(kind, per_second, now))
+                .clone(),
+        )
     }
 
     /// The most specific quota. A name goes before the default, and the user decides before the client id.

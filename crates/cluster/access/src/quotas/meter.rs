@@ -29,6 +29,8 @@ pub struct QuotaClient {
     pub id: String,
     /// A further kind of quota that counts the client's bytes.
     pub topic_kind: Option<QuotaKind>,
+    /// Whether the API [counts the time](QuotaMeter::charge_time) of requests.
+    pub is_timed: bool,
 }
 
 /// A request was not executed, because the queue of its quota is full.
@@ -83,14 +85,32 @@ impl QuotaMeter {
 
     /// The client's lowest quota of bytes.
     pub fn bytes_per_second(&self) -> Option<usize> {
-        self.lowest_rate(|kind| kind != QuotaKind::Requests)
+        self.lowest_rate(|kind| !matches!(kind, QuotaKind::Requests | QuotaKind::RequestMicros))
     }
 
     /// Counts traffic, and mutes the meter if that leaves a bucket in debt.
     pub fn charge(&self, requests: usize, bytes: usize) {
+        self.take(requests, bytes, 0);
+    }
+
+    /// The same for the time that the node has worked on a request.
+    pub fn charge_time(&self, time: Duration) {
+        self.take(0, 0, time.as_nanos().div_ceil(1_000).try_into().unwrap_or(usize::MAX));
+    }
+
+    /// Whether the client has a quota of time.
+    pub fn limits_time(&self) -> bool {
+        self.lowest_rate(|kind| kind == QuotaKind::RequestMicros).is_some()
+    }
+
+    fn take(&self, requests: usize, bytes: usize, micros: usize) {
         let mut is_over = false;
         for limit in &mut self.limits().list {
-            let tokens = if limit.kind == QuotaKind::Requests { requests } else { bytes };
+            let tokens = match limit.kind {
+                QuotaKind::Requests => requests,
+                QuotaKind::RequestMicros => micros,
+                QuotaKind::Bytes | QuotaKind::ProducedBytes | QuotaKind::FetchedBytes => bytes,
+            };
             if tokens > 0 {
                 let now = Instant::now();
                 limit.bucket.take(tokens, now);
@@ -165,6 +185,7 @@ impl QuotaMeter {
             let (mut buckets, now) = (lock(&self.quotas.buckets), Instant::now());
             let kinds =
                 [QuotaKind::Requests, QuotaKind::Bytes].into_iter().chain(self.client.topic_kind);
+            let kinds = kinds.chain(self.client.is_timed.then_some(QuotaKind::RequestMicros));
             let list = kinds.filter_map(|kind| {
                 let bucket = buckets.of(&self.client, kind, now)?;
                 Some(MeterLimit { kind, muted_until: now + bucket.debt(now), bucket })

@@ -13,7 +13,12 @@ fn key(user: Option<&str>, id: Option<&str>, kind: QuotaKind) -> QuotaKey {
 }
 
 fn client(user: &str, id: &str) -> QuotaClient {
-    QuotaClient { user: user.into(), id: id.into(), topic_kind: Some(ProducedBytes) }
+    QuotaClient {
+        user: user.into(),
+        id: id.into(),
+        topic_kind: Some(ProducedBytes),
+        is_timed: false,
+    }
 }
 
 fn with(key: QuotaKey, per_second: u64) -> Arc<NodeQuotas> {

@@ -23,6 +23,9 @@ const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";
 const IP: &str = "ip";
 const KINDS: [QuotaKind; 2] = [QuotaKind::ProducedBytes, QuotaKind::FetchedBytes];
+/// Kafka's key for [`QuotaKind::RequestMicros`], in percent of one thread.
+const PERCENTAGE: &str = "request_percentage";
+const MICROS_PER_PERCENT: f64 = 10_000.0;
 
 /// Kafka's numbers for how a filter matches a name.
 const MATCH_EXACT: i8 = 0;
@@ -128,10 +131,11 @@ fn matching(rates: &QuotaRates, filter: &DescribeClientQuotasRequest) -> Vec<Quo
         if !has_all || (filter.strict && entity.len() > filter.components.len()) {
             continue;
         }
-        let value = QuotaValue {
-            key: key.kind().name().into(),
-            value: (*per_second as f64).to_bits().cast_signed(),
+        let (name, rate) = match key.kind() {
+            QuotaKind::RequestMicros => (PERCENTAGE, *per_second as f64 / MICROS_PER_PERCENT),
+            kind => (kind.name(), *per_second as f64),
         };
+        let value = QuotaValue { key: name.into(), value: rate.to_bits().cast_signed() };
         // The quotas of one entity are neighbours in the map.
         match entries.last_mut().filter(|last| last.entity == entity) {
             Some(last) => last.values.push(value),
@@ -182,7 +186,14 @@ fn rate_of(
     QuotaOperation { key, value, remove }: &QuotaOperation,
 ) -> Result<Option<(QuotaKind, u64)>, Refused> {
     let rate = f64::from_bits(value.cast_unsigned());
-    let is_unsupported = matches!(key.as_str(), "request_percentage" | "controller_mutation_rate");
+    if key == PERCENTAGE {
+        let micros = if *remove { 0 } else { (rate * MICROS_PER_PERCENT).round() as u64 };
+        return match *remove || (rate.is_finite() && micros > 0) {
+            true => Ok(Some((QuotaKind::RequestMicros, micros))),
+            false => Err(invalid("request_percentage must be at least 0.0001")),
+        };
+    }
+    let is_unsupported = key == "controller_mutation_rate";
     match KINDS.into_iter().find(|kind| kind.name() == key) {
         Some(kind) if *remove => Ok(Some((kind, 0))),
         Some(kind) if rate.fract() == 0.0 && (1.0..=i64::MAX as f64).contains(&rate) => {
@@ -193,7 +204,9 @@ fn rate_of(
         None if is_unsupported => Err(invalid(&format!(
             "{key} is not supported; use `quorate user quota set USER --requests COUNT`"
         ))),
-        None => Err(invalid("a quota's key is producer_byte_rate or consumer_byte_rate")),
+        None => Err(invalid(
+            "a quota's key is producer_byte_rate, consumer_byte_rate or request_percentage",
+        )),
     }
 }
 
