@@ -46,6 +46,7 @@ const NAMED_RECORD_BYTES: usize = 256;
 /// The batches of a request by topic, while their partitions have yet to answer.
 pub(crate) struct SentBatches {
     topics: Vec<(String, Vec<Append>)>,
+    catalog: Arc<TopicCatalog>,
     deadline: Instant,
 }
 
@@ -53,13 +54,12 @@ pub(crate) struct SentBatches {
 struct Append {
     index: i32,
     place: Option<BatchPlace>,
-    sent: Result<(Appending, Option<Box<SecondAttempt>>), Rejection>,
+    sent: Result<(Appending, Option<SecondAttempt>), Rejection>,
     entry: Entry,
 }
 
 /// What a batch is sent again with if it is its producer's first. See [`first_sequences`](crate::first_sequences).
 struct SecondAttempt {
-    shard: KafkaShard,
     batch: Bytes,
     ticket: Option<Ticket>,
     awaited: Option<usize>,
@@ -134,7 +134,7 @@ pub(crate) async fn send_all(cx: &Context, request: ProduceRequest) -> SentBatch
         }
         topics.push((topic.name, appends));
     }
-    SentBatches { topics, deadline: deadline(timeout_ms) }
+    SentBatches { topics, catalog, deadline: deadline(timeout_ms) }
 }
 
 impl SentBatches {
@@ -143,7 +143,8 @@ impl SentBatches {
         for (name, appends) in self.topics {
             let mut partition_responses = Vec::with_capacity(appends.len());
             for append in appends {
-                partition_responses.push(finish(cx, append, self.deadline).await);
+                partition_responses
+                    .push(finish(cx, (&self.catalog, &name), append, self.deadline).await);
             }
             response.responses.push(TopicProduceResponse { name, partition_responses });
         }
@@ -181,7 +182,7 @@ async fn send(
     data: PartitionProduceData,
     acks: i16,
     tickets: Option<&Tickets>,
-) -> Result<(Appending, Option<Box<SecondAttempt>>), Rejection> {
+) -> Result<(Appending, Option<SecondAttempt>), Rejection> {
     cx.check(Operation::Write, Resource::Topic(name))?;
     let (topic, shard) = partition(catalog, name, data.index)?;
     closed::check(topic)?;
@@ -216,9 +217,7 @@ async fn send(
         }
         _ => None,
     };
-    let again = again.map(|(batch, ticket)| {
-        Box::new(SecondAttempt { shard: shard.clone(), batch, ticket, awaited })
-    });
+    let again = again.map(|(batch, ticket)| SecondAttempt { batch, ticket, awaited });
     let append = || cx.node().command_partition(shard, command);
     let backpressure = &cx.session.service.backpressure;
     if awaited.is_none() && growth.is_none() {
@@ -235,30 +234,27 @@ async fn send(
     Ok((backpressure.admit(shard.group, header.size_bytes, append_and_wait).await, again))
 }
 
-impl SecondAttempt {
-    async fn send(self, cx: &Context) -> Result<Reply, Failure> {
-        let SecondAttempt { shard, batch, ticket, awaited } = self;
-        let command = Command::AppendAnywhere(batch, ticket);
-        let reply = cx.node().command_partition(&shard, command).await?;
-        replicated(cx.node(), &shard, awaited, reply).await
-    }
-}
-
-/// The partition's last word on a batch.
-async fn outcome(
-    cx: &Context,
-    place: Option<BatchPlace>,
-    (appending, again): (Appending, Option<Box<SecondAttempt>>),
-) -> Result<Reply, Failure> {
-    let reply = appending.await?;
-    match again.zip(place) {
-        Some((again, place))
-            if matches!(reply, Reply::Refused(Refusal::OutOfOrderSequenceNumber))
-                && !cx.session.failed_batches.precede(place) =>
+impl Append {
+    /// Waits for the partition's last word. `shard` is only called for a second attempt.
+    async fn outcome<'a>(
+        cx: &Context,
+        (appending, again): (Appending, Option<SecondAttempt>),
+        place: Option<BatchPlace>,
+        shard: impl FnOnce() -> Option<&'a KafkaShard>,
+    ) -> Result<Reply, Failure> {
+        let reply = appending.await?;
+        if matches!(reply, Reply::Refused(Refusal::OutOfOrderSequenceNumber))
+            && place.is_some_and(|it| !cx.session.failed_batches.precede(it))
+            && let Some((SecondAttempt { batch, ticket, awaited }, shard)) = again.zip(shard())
         {
-            Box::pin(again.send(cx)).await
+            let appending =
+                cx.node().command_partition(shard, Command::AppendAnywhere(batch, ticket));
+            return Box::pin(async move {
+                replicated(cx.node(), shard, awaited, appending.await?).await
+            })
+            .await;
         }
-        _ => Ok(reply),
+        Ok(reply)
     }
 }
 
@@ -340,11 +336,17 @@ fn reject(cx: &Context, mut rejected: Rejected) -> Rejection {
     Rejection::Batch(rejected)
 }
 
-async fn finish(cx: &Context, append: Append, deadline: Instant) -> PartitionProduceResponse {
+async fn finish(
+    cx: &Context,
+    (catalog, topic): (&TopicCatalog, &str),
+    append: Append,
+    deadline: Instant,
+) -> PartitionProduceResponse {
     let Append { index, place, sent, entry } = append;
     let mut response = PartitionProduceResponse { index, ..Default::default() };
+    let shard = || partition(catalog, topic, index).ok().map(|(_, shard)| shard);
     let refused = match sent {
-        Ok(sent) => match timeout_at(deadline, outcome(cx, place, sent)).await {
+        Ok(sent) => match timeout_at(deadline, Append::outcome(cx, sent, place, shard)).await {
             Ok(Ok(Reply::Appended { base_offset, append_time_ms, start_offset })) => {
                 response.base_offset = base_offset;
                 response.log_append_time_ms = append_time_ms;
