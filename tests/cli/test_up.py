@@ -172,12 +172,11 @@ def test_the_commands_of_the_readme_work_beside_a_cluster_on_the_default_ports(c
     preamble = f"""{PATIENT_CLIENTS}quorate() {{ '{cluster.binary}' "$@" --timeout {WITHIN_S}s; }}"""
     check_page(README.read_text().replace("target/release/quorate", "quorate"), with_clients(), preamble, beside)
 
-    # Scripts for earlier releases reach the default ports whatever the variable says. The flag never does.
+    # A command that names a cluster never uses the default ports.
     dead = f"unix://{cluster.directory}/dead"
     for line in "topic list", "task info mail":
         command = f"QUORATE_ENDPOINTS={dead} {' '.join(beside)} {cluster.binary} {line} 2>&1"
-        assert "in place of QUORATE_ENDPOINTS" in shell(command)
-        assert "cannot connect" in shell(f"! {command} --endpoints {dead}")
+        assert "cannot connect" in shell(f"! {command}")
 
     lab = cluster.cleanup.enter_context(subprocess.Popen([*beside, cluster.binary, "lab", "serve"], stdout=subprocess.PIPE, text=True))
     cluster.cleanup.callback(lab.kill)

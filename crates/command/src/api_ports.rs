@@ -1,12 +1,11 @@
 //! Learns from the client ports where the members serve an API that has ports of its own.
 
-use std::net::IpAddr;
-
 use quorate_client::proto::shards::{ApiPort, VersionRequest};
 use quorate_client::{ClientError, Credentials, Dialer, Endpoint};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::addresses::{is_local_host, is_same, of_port as address};
 use crate::endpoints::{EndpointArgs, Nodes};
 use crate::error::CliError;
 use crate::survey::survey;
@@ -52,7 +51,7 @@ impl PortApi {
     ) -> Result<ApiAccess, CliError> {
         flags.ignore_etcdctl();
         if !given.is_empty() {
-            flags.ignore_endpoints();
+            flags.use_api_ports(self.name, given.clone());
         }
         let nodes = flags.nodes()?.with_local_login();
         let members = if given.is_empty() { self.locate(flags, &nodes).await? } else { Vec::new() };
@@ -99,30 +98,22 @@ impl PortApi {
     /// At least one port. All have TLS, or none has.
     async fn locate(self, flags: &EndpointArgs, nodes: &Nodes) -> Result<Vec<ApiPort>, CliError> {
         let learned = self.learn(nodes).await;
-        if !nodes.are_named || flags.are_from_variable() {
-            // The default port wins while it is open. It may be a `redis-server`, which has no client port. And a script
-            // for an earlier release, in which the variable had no effect here, must not change another cluster.
+        if !nodes.are_named {
+            // The default port wins while it is open. It may be a `redis-server`, which has no client port.
             let default = self.default_at("127.0.0.1", flags.tls().dialer(false, &[])?.is_some());
             let at = address(&default);
-            // A node on this machine may advertise the default port under another name, as it does in a container.
-            let is_here = nodes.are_named
-                && nodes
-                    .endpoints
-                    .iter()
-                    .all(|it| it.to_string().strip_suffix(":2379").is_some_and(is_local));
-            let is_learned = learned
-                .iter()
-                .flatten()
-                .any(|it| address(it) == at || (is_here && it.port == default.port));
-            let is_down = !nodes.are_named
-                && matches!(learned, Err(CliError::Client(ClientError::AllFailed(_))));
+            let is_learned = learned.iter().flatten().any(|it| is_same(&address(it), &at));
+            let is_down = matches!(learned, Err(CliError::Client(ClientError::AllFailed(_))));
             let connecting = timeout(nodes.options.connect_timeout, TcpStream::connect(&at));
             if is_down || (!is_learned && matches!(connecting.await, Ok(Ok(_)))) {
-                if nodes.are_named {
-                    complain(&format!(
-                        "the open default port {at} is used in place of QUORATE_ENDPOINTS; to choose, give --endpoints or {}",
+                // A node on this machine may advertise the default port under another name, as it does in a container.
+                let has_other_ports =
+                    learned.is_ok_and(|all| all.iter().all(|it| it.port != default.port));
+                if has_other_ports && nodes.user.is_some() {
+                    return Err(CliError::Misuse(format!(
+                        "the login may be for the cluster on this machine, or for another server at {at}; to choose, give --endpoints or {}",
                         self.flag
-                    ));
+                    )));
                 }
                 return Ok(vec![default]);
             }
@@ -178,12 +169,14 @@ impl PortApi {
         let Some(mut ports) =
             version.filter(|it| it.feature_level_known >= TELLS_PORTS_FROM).map(|it| it.ports)
         else {
+            // This is a guess, so a login does not follow it.
             return Ok(Vec::from_iter(
-                (port == "2379").then(|| self.default_at(host, endpoint.has_tls())),
+                (port == "2379" && !nodes.has_login())
+                    .then(|| self.default_at(host, endpoint.has_tls())),
             ));
         };
         // A remote node that advertises 127.0.0.1 must not send the command to a server on this machine.
-        for port in ports.iter_mut().filter(|it| is_local(&it.host) && !is_local(host)) {
+        for port in ports.iter_mut().filter(|it| is_local_host(&it.host) && !is_local_host(host)) {
             port.host = host.into();
         }
         if !ports.is_empty()
@@ -220,15 +213,6 @@ impl PortApi {
     fn default_at(self, host: &str, has_tls: bool) -> ApiPort {
         ApiPort { host: host.into(), port: self.default_port.into(), has_tls, ..ApiPort::default() }
     }
-}
-
-fn address(ApiPort { host, port, .. }: &ApiPort) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
-fn is_local(host: &str) -> bool {
-    host == "localhost"
-        || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback() || it.is_unspecified())
 }
 
 #[cfg(test)]

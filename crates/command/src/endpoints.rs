@@ -1,9 +1,10 @@
 //! The nodes that a command speaks to.
 
+mod login;
 mod source;
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
@@ -11,9 +12,11 @@ use quorate_client::{Client, ClientError, Credentials, Endpoint, Options};
 pub use quorate_terminal::units::{positive_seconds, positive_time as time};
 use quorate_tls::{Allowed, Authorities, Caller, Dialer, PairFiles, Versions};
 
+use crate::addresses::is_local;
 use crate::error::CliError;
 use crate::{complain, diagnosis, is_etcdctl, numbers, password, wait_for};
-use source::EndpointSource;
+pub use login::{ADDRESS_VARIABLES, OWN_PASSWORD};
+use source::LoginSource;
 
 /// The client ports of `quorate up` with its defaults.
 pub const UP_ENDPOINTS: &str =
@@ -27,7 +30,7 @@ const ETCDCTL_ENDPOINT: &str = "127.0.0.1:2379";
 pub struct EndpointArgs {
     // Clap takes a value out of the matches when it fills its field, so this field comes first.
     #[command(flatten)]
-    source: EndpointSource,
+    source: LoginSource,
 
     /// Nodes to ask, HOST:PORT,… [default: 127.0.0.1:2379,2389,…,2419, as `quorate up` has them]
     #[arg(long, value_name = "LIST", value_delimiter = ',', env = "QUORATE_ENDPOINTS")]
@@ -96,6 +99,13 @@ pub struct EndpointArgs {
 
     #[arg(skip)]
     ignores_etcdctl: bool,
+
+    /// The name of an API and its ports, for a command that was given those in place of endpoints.
+    #[arg(skip)]
+    api_ports: Option<(&'static str, Vec<String>)>,
+
+    #[arg(skip)]
+    verdicts: login::Verdicts,
 }
 
 /// Flags of etcdctl that have no effect here. Scripts that use them still run.
@@ -334,6 +344,9 @@ impl Nodes {
         endpoints: &[Endpoint],
         options: Options,
     ) -> Result<Client, ClientError> {
+        if !self.may_log_in_at(endpoints) {
+            return Client::new(endpoints, options);
+        }
         let client = match &self.user {
             Some(user) if self.has_local_login => {
                 Client::with_local_login(endpoints, options, user.clone())
@@ -361,16 +374,28 @@ impl Nodes {
 
     /// One endpoint, with the same user and options.
     pub fn alone(&self, endpoint: Endpoint) -> Nodes {
+        let may_log_in = self.may_log_in_at(std::slice::from_ref(&endpoint));
         Nodes {
             names: vec![endpoint.to_string()],
             endpoints: vec![endpoint],
             are_named: true,
             options: self.options,
             dialer: self.dialer.clone(),
-            user: self.user.clone(),
+            user: self.user.clone().filter(|_| may_log_in),
             has_local_login: self.has_local_login,
-            redis_login: self.redis_login.clone(),
+            redis_login: self.redis_login.clone().filter(|_| may_log_in),
         }
+    }
+
+    /// A remote member that advertises 127.0.0.1 must not send the login to a server on this machine.
+    fn may_log_in_at(&self, endpoints: &[Endpoint]) -> bool {
+        let has_local = |all: &[Endpoint]| all.iter().any(|it| is_local(&it.to_string()));
+        has_local(&self.endpoints) || !has_local(endpoints)
+    }
+
+    /// Whether there is a password or a token to send.
+    pub(crate) fn has_login(&self) -> bool {
+        self.user.is_some() || self.redis_login.is_some()
     }
 
     /// Each endpoint with its name as it was written. With `is_cluster`, each client URL of each member instead.
@@ -442,34 +467,15 @@ impl EndpointArgs {
         &self.endpoints
     }
 
-    /// Drops the endpoints, for a command that was given other ports.
-    pub(crate) fn ignore_endpoints(&mut self) {
+    /// Drops the endpoints, for a command that was given the ports of an API.
+    pub(crate) fn use_api_ports(&mut self, api: &'static str, ports: Vec<String>) {
         self.endpoints.clear();
-    }
-
-    /// Makes `QUORATE_ENDPOINTS` win over the default port of an API, for a command that no earlier release has.
-    pub fn treat_variable_as_flag(&mut self) {
-        self.source.is_variable = false;
-    }
-
-    /// Whether only `QUORATE_ENDPOINTS` names the endpoints.
-    pub(crate) fn are_from_variable(&self) -> bool {
-        self.source.is_variable
+        self.api_ports = Some((api, ports));
     }
 
     /// Whether a context has filled in these flags.
     pub fn has_context(&self) -> bool {
         self.context.as_ref().is_some_and(|name| !name.is_empty())
-    }
-
-    /// Whether the login is an OpenID token.
-    pub fn has_token(&self) -> bool {
-        self.user.is_none() && self.oidc_token_file.is_some()
-    }
-
-    /// The file of the OpenID token, if that is the login.
-    pub fn token_file(&self) -> Option<&Path> {
-        self.oidc_token_file.as_deref().filter(|_| self.has_token())
     }
 
     fn reads_etcdctl(&self) -> bool {
@@ -480,13 +486,25 @@ impl EndpointArgs {
         text_variable(name).filter(|_| self.reads_etcdctl())
     }
 
-    /// The nodes and the login. It may ask for a password, and connects to nothing.
-    pub fn nodes(&self) -> Result<Nodes, CliError> {
+    fn named_endpoints(&self) -> Option<Vec<String>> {
         let named = match &*self.endpoints {
             [] => self.etcdctl_variable("ETCDCTL_ENDPOINTS").map(|list| split(&list)),
             named => Some(named.iter().flat_map(|list| split(list)).collect()),
         };
-        let named = named.or_else(|| is_etcdctl().then(|| split(ETCDCTL_ENDPOINT)));
+        named.or_else(|| is_etcdctl().then(|| split(ETCDCTL_ENDPOINT)))
+    }
+
+    /// The addresses that the command sends its login to first.
+    fn targets(&self) -> Vec<String> {
+        match &self.api_ports {
+            Some((_, ports)) => ports.clone(),
+            None => self.named_endpoints().unwrap_or_else(|| split(UP_ENDPOINTS)),
+        }
+    }
+
+    /// The nodes and the login. It may ask for a password, and may ask the cluster of the variables for its addresses.
+    pub fn nodes(&self) -> Result<Nodes, CliError> {
+        let named = self.named_endpoints();
         let are_named = named.is_some();
         let named: Vec<String> = named.unwrap_or_else(|| split(UP_ENDPOINTS));
         let endpoints = parse(&named)?;
@@ -510,15 +528,6 @@ impl EndpointArgs {
         Ok(nodes)
     }
 
-    /// The Redis user, if a flag or a variable names one or its password.
-    pub fn redis_login(&self) -> Option<Credentials> {
-        let password = self.redis_password_file.as_ref().or(self.redis_password.as_ref());
-        (self.redis_user.is_some() || password.is_some()).then(|| Credentials {
-            name: self.redis_user.clone().unwrap_or_default(),
-            password: password.cloned().unwrap_or_default(),
-        })
-    }
-
     /// The timeout, if a flag or a variable names one.
     pub fn given_timeout(&self) -> Option<Duration> {
         let given = self.timeout.map(Duration::from_secs_f64).or(self.command_timeout);
@@ -538,17 +547,6 @@ impl EndpointArgs {
     /// How these nodes are spoken to in TLS.
     pub fn tls(&self) -> TlsChoice {
         self.tls.choice(self.reads_etcdctl())
-    }
-
-    /// The user. Asks for the password if no flag and no variable has it.
-    fn user(&self) -> Result<Option<Credentials>, CliError> {
-        let Some(user) = self.user.clone().or_else(|| self.etcdctl_variable("ETCDCTL_USER")) else {
-            return self.oidc_token_file.as_deref().map(crate::token::read).transpose();
-        };
-        let given = self.password_file.as_ref().or(self.password.as_ref());
-        let password = || given.cloned().or_else(|| self.etcdctl_variable("ETCDCTL_PASSWORD"));
-        let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";
-        credentials(user, password, advice).map(Some)
     }
 }
 

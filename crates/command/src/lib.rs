@@ -6,6 +6,7 @@
 //!
 //! Open first: [`endpoints`], [`error`], [`output`].
 
+pub mod addresses;
 pub mod advice;
 pub mod api_ports;
 pub mod diagnosis;

@@ -88,8 +88,7 @@ pub(super) struct PartArgs {
 
 /// `quorate backup restore-part`
 pub(super) fn run(args: PartArgs) -> Result<(), CliError> {
-    let PartArgs { source, mut endpoints, ports, replace: replaces, .. } = args;
-    endpoints.treat_variable_as_flag();
+    let PartArgs { source, endpoints, ports, replace: replaces, .. } = args;
     let parent = args.scratch_dir.unwrap_or_else(std::env::temp_dir);
     let scratch = snapshot::scratch_folder(&parent);
     let scratch = scratch.map_err(|error| CliError::File {

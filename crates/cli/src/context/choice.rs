@@ -9,7 +9,7 @@ use clap::{Arg, ArgMatches, Command};
 use quorate_command::api_ports::PORTS_FLAG;
 
 use super::file::{Contexts, values};
-use crate::endpoints::variable;
+use crate::endpoints::{ADDRESS_VARIABLES, variable};
 use crate::error::CliError;
 use crate::{complain, is_etcdctl};
 
@@ -34,12 +34,16 @@ const OF_ONE_CLUSTER: [&str; 8] = [
     "insecure-transport",
 ];
 
+/// The flags whose variables hold a password, which may be meant for another cluster too.
+const PASSWORDS: [&str; 2] = ["password", "redis-password"];
+
 /// The changes with which a command line must be parsed again.
 #[derive(Default)]
 pub(crate) struct ClusterChoice {
     /// Flags with their new defaults. Clap keeps those for as long as the program runs.
     defaults: Vec<(&'static str, &'static str)>,
     ignores_variables: bool,
+    ignores_passwords: bool,
 }
 
 impl ClusterChoice {
@@ -69,9 +73,17 @@ impl ClusterChoice {
         let is_inherited = |id: &str| source(id) == Some(ValueSource::EnvVariable);
         let named = leaf.get_one::<String>("context");
         let is_off = named.is_some_and(String::is_empty);
+        // Passwords in variables belong to `QUORATE_CONTEXT` if no other variable names a user or a cluster.
+        let context_of_passwords = variable("QUORATE_CONTEXT").filter(|_| {
+            ADDRESS_VARIABLES.iter().chain(&["QUORATE_USER"]).all(|it| variable(it).is_none())
+        });
         if (is_typed("endpoints") || is_typed(PORTS_FLAG)) && (is_off || !is_typed("context")) {
-            return Ok((is_inherited(PORTS_FLAG) || (is_inherited("context") && !is_off))
-                .then(Self::default));
+            return Ok((is_inherited(PORTS_FLAG) || (is_inherited("context") && !is_off)).then(
+                || ClusterChoice {
+                    ignores_passwords: !is_off && context_of_passwords.is_some(),
+                    ..Self::default()
+                },
+            ));
         }
         let has_addresses = is_inherited("endpoints")
             || is_inherited(PORTS_FLAG)
@@ -89,7 +101,9 @@ impl ClusterChoice {
                 defaults.push((flag, &*value.to_owned().leak()));
             }
         }
-        Ok(Some(ClusterChoice { defaults, ignores_variables: named.is_some() }))
+        let ignores_passwords =
+            named.is_some_and(|name| context_of_passwords.is_none_or(|it| it != name.as_str()));
+        Ok(Some(ClusterChoice { defaults, ignores_variables: named.is_some(), ignores_passwords }))
     }
 
     /// Changes the flags of a command and its subcommands.
@@ -106,6 +120,7 @@ impl ClusterChoice {
         if flag == "context"
             || arg.get_id() == PORTS_FLAG
             || (self.ignores_variables && OF_ONE_CLUSTER.contains(&flag))
+            || (self.ignores_passwords && PASSWORDS.contains(&flag))
         {
             arg = arg.env(Resettable::Reset);
         }

@@ -9,6 +9,7 @@ use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
 use quorate_client::proto::shards::ApiPort;
 use quorate_client::{Credentials, Dialer};
+use quorate_command::addresses::is_local;
 use quorate_command::api_ports::{ApiAccess, PORTS_FLAG, PortApi};
 use quorate_command::endpoints::{EndpointArgs, HEADING};
 use quorate_command::error::CliError;
@@ -75,6 +76,8 @@ enum Mechanism {
 #[derive(Default)]
 pub(crate) struct Brokers {
     seeds: Vec<String>,
+    /// Whether the command was given only brokers on other machines.
+    is_remote: bool,
     members: Vec<ApiPort>,
     /// The value of `--timeout`.
     metadata_within: Option<Duration>,
@@ -143,6 +146,7 @@ impl Brokers {
     }
 
     async fn discover(mut self) -> Result<Self, CliError> {
+        self.is_remote = !self.seeds.iter().any(|it| is_local(it));
         let cluster = self.metadata(Some(&[])).await?;
         let others = cluster.brokers.iter().map(|it| address(&it.host, it.port));
         let others = Vec::from_iter(others.filter(|it| !self.seeds.contains(it)));
@@ -394,6 +398,11 @@ impl Brokers {
     ) -> Result<(IdleConnection, R::Response), BrokerError> {
         let mut connection = match known.filter(|it| Instant::now() < it.stale_at) {
             Some(idle) => idle.connection,
+            None if self.is_remote && self.options.login.is_some() && is_local(broker) => {
+                return Err(BrokerError::Unreachable(io::Error::other(
+                    "a broker on another machine advertises this address, so the login is not sent there",
+                )));
+            }
             None => BrokerConnection::open(broker, &self.options).await?,
         };
         let response = connection.call(version, request).await?;

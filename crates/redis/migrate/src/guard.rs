@@ -9,6 +9,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use quorate_command::endpoints::OWN_PASSWORD;
 use quorate_redis::Slot;
 
 use crate::deadlines::Held;
@@ -35,7 +36,7 @@ impl DeadlineGuard {
     pub(crate) fn start(password: Option<&str>) -> io::Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(std::env::args_os().skip(1)).env(VARIABLE, "1");
-        command.envs(password.map(|password| ("QUORATE_PASSWORD", password)));
+        command.envs(password.map(|password| (OWN_PASSWORD, password)));
         // In its own process group, it outlives Ctrl-C and a closed terminal.
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         command.spawn().map(DeadlineGuard)
