@@ -87,6 +87,7 @@ METHODS: dict[str, tuple[Rule, dict[str, Any]]] = {
     "Shards.Archive": (USERS, {}),
     "Shards.SetArchive": (REDIS_OWNER, {"stop": True}),
     "Shards.Quotas": (OWNER, {}),
+    "Shards.Connections": (REDIS_OWNER, {"user": "canary"}),
     "Shards.SetQuota": (REDIS_OWNER, {"user": "canary", "requests_per_second": 1}),
     "Shards.ChangeUser": (REDIS_OWNER, {"user": "canary", "action": 3}),
     "Shards.DescribeUser": (REDIS_OWNER, {"user": "canary"}),

@@ -138,6 +138,7 @@ def use_registry(it):
 def manage_users(it):
     it.do("user add ann:secret", "role add shop", "role grant-permission shop read a", "user grant-role ann shop", "grant ann --topic t")
     it.do("user get ann --json", "user list --json", "role get shop --json", "role list --json", "user can ann topic write t")
+    it.do("user connections ann --json")
     it.do("user passwd ann --interactive=false", text="another\n")
     it.do("user quota set ann --requests 10", "user quota list --json", "user quota remove ann", "revoke ann --topic t")
     it.do("user revoke-role ann shop", "role revoke-permission shop a", "role delete shop", "user delete ann")

@@ -122,7 +122,7 @@ def test_a_client_is_served_only_while_its_login_is_valid(cluster):
     assert scram(connect(cluster, node), "ada", "changed-password")[1]
 
     assert ("CreateTopics", "", "orders", "Ok") in audited(node)
-    assert ("SaslAuthenticate", "", "nobody", "SASL_AUTHENTICATION_FAILED") in audited(node)
+    assert ("SaslAuthenticate", "", '"(unknown)"', "SASL_AUTHENTICATION_FAILED") in audited(node)
     assert ("Produce", "ada", "orders", "Ok") in audited(node)
     assert SECRET not in node.log.read_text()
     node.stop()

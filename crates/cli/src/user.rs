@@ -1,5 +1,6 @@
 //! `quorate user`: users and their roles, which have an effect when authentication is on.
 
+mod connections;
 pub(crate) mod grants;
 mod quota;
 
@@ -73,6 +74,9 @@ enum UserCommand {
         after_help = "Example:\n  quorate user can shop topic write orders\n  quorate user can shop redis GET shop:1"
     )]
     Can(grants::CanArgs),
+    /// List a user's open connections on all members and APIs; the exit code is 1 if a member does not answer
+    #[command(after_help = "Example:\n  quorate user connections ann --json")]
+    Connections(Named),
     /// List the users
     #[command(after_help = "Example:\n  quorate user list --json")]
     List(CallArgs),
@@ -153,6 +157,7 @@ pub(crate) fn run(args: UserArgs) -> Result<(), CliError> {
         UserCommand::Get { detail, user } => get(detail, &user),
         UserCommand::Can(args) => grants::can(args),
         UserCommand::Quota(command) => quota::run(command),
+        UserCommand::Connections(Named { name, flags }) => connections::run(&name, &flags),
         UserCommand::List(flags) => list(&flags),
         UserCommand::Passwd { user: Named { name, flags }, typed } => {
             let password = typed.new_password(&name)?;

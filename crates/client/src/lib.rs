@@ -31,6 +31,7 @@ mod archive;
 mod cache;
 mod calls;
 pub mod client;
+mod connections;
 mod connector;
 pub mod endpoint;
 pub mod error;

@@ -44,6 +44,7 @@ const GUARDED: &[&str] = &[
     "ChangeUser",
     "DescribeUser",
     "CheckUser",
+    "Connections",
 ];
 
 /// The name of a Redis user, a space and its password.

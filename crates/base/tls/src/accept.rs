@@ -69,6 +69,16 @@ impl Certificate {
     pub fn is_good_for(&self, host: &str) -> bool {
         verify::is_good_for(&self.0, host)
     }
+
+    /// The serial number as `openssl x509 -serial` prints it; none if it is malformed.
+    pub fn serial_text(&self) -> Option<String> {
+        let bytes = match crate::x509::serial(&self.0)? {
+            // This byte only keeps the number positive.
+            [0, rest @ ..] if !rest.is_empty() => rest,
+            all => all,
+        };
+        Some(bytes.iter().map(|byte| format!("{byte:02X}")).collect())
+    }
 }
 
 /// Why no hands were shaken.

@@ -12,6 +12,7 @@
 //! | [`password`], [`scram`] | hash and check passwords |
 //! | [`signing`] | makes and checks the signatures of tokens |
 //! | [`token_key`] | draws a new key for tokens, after a restore or for an operator |
+//! | [`labels`] | names credentials and users for the logs |
 //! | [`quotas`] | slows down the clients that are over their quotas |
 //!
 //! What must never live here: what a grant means in one API, or that API's messages.
@@ -20,6 +21,7 @@
 
 mod barrier;
 mod cache;
+pub mod labels;
 pub mod level;
 #[expect(
     clippy::disallowed_methods,

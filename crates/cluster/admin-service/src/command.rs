@@ -11,7 +11,8 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_root::error::Error as NodeError;
 
 use crate::{
-    archive, behaviours, health, quotas, recovery, restored, shards, topology, users, version,
+    archive, behaviours, connections, health, quotas, recovery, restored, shards, topology, users,
+    version,
 };
 
 /// Executes a command. `leader` passes changes of members on to root's leader.
@@ -41,6 +42,7 @@ pub fn execute<'a>(
         Command::UserChange => call.run(|it| users::change(call, leader, barrier, it)),
         Command::UserDescribe => call.run(|it| users::describe(call, it)),
         Command::UserCheck => call.run(|it| users::check(call, it)),
+        Command::ConnectionList => call.run(|it| connections::list(endpoints, it)),
         Command::QuotaSet => call.run(|it| quotas::set(node, leader, it)),
         Command::QuotaList => call.run(|it| quotas::list(node, it)),
         Command::ArchiveSet => call.run(|it| archive::set(endpoints, node, leader, it)),
@@ -119,6 +121,7 @@ pub fn subject(command: Command, message: Bytes) -> Option<String> {
         | Command::PartitionList
         | Command::Topology
         | Command::Openings
+        | Command::ConnectionList
         | Command::ServiceList
         | Command::BehaviourList
         | Command::Version

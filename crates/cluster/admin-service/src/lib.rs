@@ -20,6 +20,7 @@ pub mod archive;
 mod behaviours;
 mod checkup;
 pub mod command;
+mod connections;
 pub mod console;
 mod health;
 pub mod hung;

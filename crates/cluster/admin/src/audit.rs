@@ -1,9 +1,11 @@
 //! The audit log: one line for each request that changes data, if it is enabled.
 //!
 //! A line has the target `audit`, the fields of [`Change`], and `code`. An executed request adds the fields of its [`Outcome`],
-//! and a refused one adds `refusal`.
+//! and a refused one adds `refusal`. The origin is in the fields `address`, `credential` and `credential_id`.
 
 use std::fmt::{Display, Write};
+
+use quorate_frontend::origin::ClientOrigin;
 
 /// A request that changes data.
 #[derive(Clone, Copy, Debug)]
@@ -12,6 +14,8 @@ pub struct Change<'a> {
     pub method: &'a str,
     /// The user that sent the request; empty if there is none.
     pub user: &'a str,
+    /// The client's address and credential.
+    pub origin: &'a ClientOrigin,
     /// The keys or other objects, each quoted with [`part`]. It must never contain values or passwords.
     pub subject: &'a str,
 }
@@ -27,15 +31,21 @@ pub struct Outcome {
 
 impl Change<'_> {
     /// Logs that the request was executed.
-    pub fn log_executed(self, Outcome { succeeded, lease }: Outcome) {
-        let Change { method, user, subject } = self;
-        tracing::info!(target: "audit", method, user, subject, code = "Ok", succeeded, lease);
+    pub fn log_executed(self, outcome: Outcome) {
+        self.log("Ok", None, outcome);
     }
 
     /// Logs that the request was refused, with the code and the text that its client gets.
     pub fn log_refused(self, code: &str, refusal: &dyn Display) {
-        let Change { method, user, subject } = self;
-        tracing::info!(target: "audit", method, user, subject, code, %refusal);
+        self.log(code, Some(refusal), Outcome::default());
+    }
+
+    fn log(self, code: &str, refusal: Option<&dyn Display>, Outcome { succeeded, lease }: Outcome) {
+        let Change { method, user, origin, subject } = self;
+        let (address, refusal) = (origin.address.as_str(), refusal.map(tracing::field::display));
+        let (credential, credential_id) =
+            (origin.credential.kind.name(), origin.credential.id.as_deref());
+        tracing::info!(target: "audit", method, user, subject, code, succeeded, lease, refusal, address, credential, credential_id);
     }
 }
 

@@ -73,6 +73,8 @@ pub enum Command {
     UserDescribe,
     /// Says whether a user's request would be allowed.
     UserCheck,
+    /// Lists a user's open connections on one node.
+    ConnectionList,
     /// Lists the registry's instances and checks.
     ServiceList,
     /// Replaces the key that signs tokens.
@@ -160,6 +162,7 @@ impl Command {
         Command::UserChange,
         Command::UserDescribe,
         Command::UserCheck,
+        Command::ConnectionList,
         Command::ServiceList,
         Command::TokenKeyRotate,
         Command::TimeRelease,
@@ -198,6 +201,7 @@ impl Command {
             Command::UserChange => "ChangeUser",
             Command::UserDescribe => "DescribeUser",
             Command::UserCheck => "CheckUser",
+            Command::ConnectionList => "Connections",
             Command::ServiceList => "Services",
             Command::TokenKeyRotate => "RotateTokenKey",
             Command::TimeRelease => "ReleaseTime",
@@ -237,6 +241,7 @@ impl Command {
             Command::UserChange => "users/change",
             Command::UserDescribe => "users/describe",
             Command::UserCheck => "users/check",
+            Command::ConnectionList => "users/connections",
             Command::ServiceList => "services/list",
             Command::TokenKeyRotate => "users/rotatekey",
             Command::TimeRelease => "time/release",
@@ -258,6 +263,7 @@ impl Command {
                 | Command::PartitionList
                 | Command::Topology
                 | Command::Openings
+                | Command::ConnectionList
                 | Command::ServiceList
                 | Command::BehaviourList
                 | Command::Version
@@ -271,7 +277,8 @@ impl Command {
     pub fn open_to(self) -> OpenTo {
         // Those on feeds check the permissions for their keys and their topic.
         let is_on_feed = matches!(self, Command::FeedCreate | Command::FeedDelete);
-        let needs_root = (self.is_change() && !is_on_feed) || self == Command::QuotaList;
+        let needs_root = (self.is_change() && !is_on_feed)
+            || matches!(self, Command::QuotaList | Command::ConnectionList);
         if needs_root { OpenTo::Root } else { OpenTo::Users }
     }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_frontend::certificate_names::CertificateNames;
+use quorate_frontend::origin::CredentialLabel;
 use quorate_kv::auth::Principal;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -66,6 +67,8 @@ pub struct ViewRequest {
     pub certificate: Option<Arc<CertificateNames>>,
     /// The browser's address.
     pub caller: SocketAddr,
+    /// Names the call's token or certificate.
+    pub credential: CredentialLabel,
 }
 
 /// Why a call has no answer. No call changes anything, so each may be repeated.

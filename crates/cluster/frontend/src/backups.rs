@@ -7,6 +7,7 @@ use quorate_runtime::Handle;
 use tokio::sync::mpsc::Receiver;
 
 use crate::access::RedisLogin;
+use crate::origin::ClientOrigin;
 
 /// Takes cuts. An error says why there is none, and what to do.
 pub type Backups = Handle<Order, Result<Cut, String>>;
@@ -20,12 +21,19 @@ pub struct Order {
     pub excluded: Vec<String>,
     /// Needed if a Redis password guards the data.
     pub redis_login: RedisLogin,
+    /// The client, for the log of denials.
+    pub origin: ClientOrigin,
 }
 
 impl Order {
     /// A request with no other proof than the client's login to the etcd API.
     pub fn anonymous(scope: BackupScope) -> Self {
-        Order { scope, excluded: Vec::new(), redis_login: RedisLogin::default() }
+        Order {
+            scope,
+            excluded: Vec::new(),
+            redis_login: RedisLogin::default(),
+            origin: ClientOrigin::default(),
+        }
     }
 }
 

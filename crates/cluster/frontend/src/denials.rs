@@ -1,13 +1,16 @@
 //! Logs the requests that are denied for lack of a login or a permission, in one form for all APIs.
 //!
-//! A client chooses how often it is denied, so the lines are bounded. Within a minute, a denial is logged once, and each API has
-//! a limit for one user and a limit for all. The field `omitted` counts the denials of that API since its previous line.
+//! A client chooses how often it is denied, so the lines are bounded. Within a minute, a denial is logged once for a host and a
+//! credential, and each API has a limit for one user and a limit for all.
+//! The field `omitted` counts the denials of that API since its previous line.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorate_core::{SortedMap, SortedSet};
+
+use crate::origin::ClientOrigin;
 
 const WINDOW: Duration = Duration::from_secs(60);
 const USER_LINES_MAX: usize = 100;
@@ -44,18 +47,39 @@ impl Window {
 
 /// Logs that `user` was denied `action` on `resource`. `user` is empty for a client without a login.
 ///
-/// `api` is in lower case, such as `etcd`. Long texts are cut. No argument may contain a value, a password or a token.
+/// `api` is in lower case, such as `etcd`. Long texts are cut. No argument may contain a value, a password or a token. That
+/// includes a name that no user has: see [`UNKNOWN_USER`](crate::origin::UNKNOWN_USER).
 #[cold]
-pub fn log_denial(api: &'static str, user: &str, action: &str, resource: &str) {
+pub fn log_denial(
+    api: &'static str,
+    user: &str,
+    origin: &ClientOrigin,
+    action: &str,
+    resource: &str,
+) {
     let [user, action, resource] =
         [user, action, resource].map(|text| &text[..text.floor_char_boundary(FIELD_BYTES_MAX)]);
-    let (who, what) = (hash(&[user]), hash(&[action, resource]));
+    let (credential, credential_id) =
+        (origin.credential.kind.name(), origin.credential.id.as_deref());
+    let what =
+        hash(&[action, resource, origin.host(), credential, credential_id.unwrap_or_default()]);
+    let (who, address) = (hash(&[user]), origin.address.as_str());
     let mut windows = WINDOWS.lock().unwrap_or_else(PoisonError::into_inner);
     let admitted = windows.entry(api).or_default().admit(Instant::now(), who, what);
     drop(windows);
     if let Some(omitted) = admitted {
         let omitted = Some(omitted).filter(|count| *count > 0);
-        tracing::warn!(api, user, action, resource, omitted, "access denied");
+        tracing::warn!(
+            api,
+            user,
+            action,
+            resource,
+            address,
+            credential,
+            credential_id,
+            omitted,
+            "access denied"
+        );
     }
 }
 

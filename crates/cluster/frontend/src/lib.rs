@@ -13,6 +13,7 @@
 //! | [`memory`] | has the pools that requests and replies are reserved from |
 //! | [`access`] | checks that a user may send a request that names no keys |
 //! | [`denials`] | logs each denied request, within bounds |
+//! | [`origin`], [`connections`] | name the address and the credential of a client, and list the connections of a user |
 //! | [`plain_http`] | builds HTTP responses, and lets another API share the client port |
 //! | [`duration`] | parses durations like `1h30m` |
 //! | [`node_client`] | runs calls and duties in the real process |
@@ -38,6 +39,7 @@ pub mod backups;
 mod blocking;
 pub mod certificate_names;
 pub mod clock;
+pub mod connections;
 pub mod denials;
 pub mod dual_stack;
 pub mod duration;
@@ -48,6 +50,7 @@ pub mod listener;
 pub mod load_samples;
 pub mod memory_size;
 pub mod node_client;
+pub mod origin;
 pub mod plain_http;
 pub mod port_tls;
 pub mod ports;

@@ -13,6 +13,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::certificate_names::{CertificateNames, NameRules};
+use crate::connections::ClientConnection;
+use crate::origin::{CredentialKind, CredentialLabel};
 
 /// How long to wait before accepting again when the process has run out of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -178,12 +180,14 @@ pub struct Connection {
 }
 
 /// The other side of a connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Caller {
     /// Its address.
     pub address: SocketAddr,
     /// Whether it speaks TLS.
     pub is_tls: bool,
+    /// What its requests share.
+    pub connection: Arc<ClientConnection>,
     common_name: Option<Arc<str>>,
     certified: Option<Arc<CertificateNames>>,
 }
@@ -211,7 +215,9 @@ impl Connection {
     pub async fn open(self, not_tls: &[u8]) -> Option<(Stream, Caller)> {
         let Connection { address, tcp, tls, name_rules, log_throttle } = self;
         let Some(tls) = tls else {
-            let caller = Caller { address, is_tls: false, common_name: None, certified: None };
+            let connection = ClientConnection::new(address, CredentialLabel::default());
+            let caller =
+                Caller { address, is_tls: false, connection, common_name: None, certified: None };
             return Some((Stream::Plain(tcp), caller));
         };
         let (why, tcp) = match tls.accept(tcp).await {
@@ -221,7 +227,17 @@ impl Connection {
                     rules.names(subject, accepted.common_name.as_deref()).map(Arc::new)
                 });
                 let common_name = accepted.common_name.map(Arc::from);
-                let caller = Caller { address, is_tls: true, common_name, certified };
+                let label =
+                    accepted.certificate.as_ref().zip(certified.as_ref()).map(|(it, names)| {
+                        let id = format!(
+                            "serial={} subject={}",
+                            it.serial_text().unwrap_or_default(),
+                            names.subject
+                        );
+                        CredentialLabel::new(CredentialKind::Certificate, &id)
+                    });
+                let connection = ClientConnection::new(address, label.unwrap_or_default());
+                let caller = Caller { address, is_tls: true, connection, common_name, certified };
                 return Some((accepted.stream, caller));
             }
             Err(Refusal::Gone) => return None,

@@ -1,7 +1,6 @@
 //! HTTP responses whose whole body is known, and APIs that consist of them.
 
 use std::fmt::Debug;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -10,6 +9,7 @@ use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode, header};
 
 use crate::certificate_names::CertificateNames;
+use crate::connections::ClientConnection;
 
 /// The content type of plain text.
 pub const TEXT: &str = "text/plain; charset=utf-8";
@@ -35,8 +35,8 @@ pub struct HttpRequest {
     pub head: Parts,
     /// Its body.
     pub body: Bytes,
-    /// The client's address.
-    pub caller: SocketAddr,
+    /// The client's connection.
+    pub connection: Arc<ClientConnection>,
     /// The user that the client's certificate logs in.
     pub certified_user: Option<Arc<CertificateNames>>,
     /// Whether a browser has sent it for a page whose origin `--cors` does not name. That includes the node's own origin, which a

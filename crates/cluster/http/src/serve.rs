@@ -15,6 +15,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use quorate_frontend::connections;
 use quorate_frontend::head_timeout::{HeadTimeout, Requests, UnderWay};
 use quorate_frontend::listener::{Caller, ClientListener, KeepAlive};
 use quorate_tls::{LogThrottle, Stream};
@@ -109,6 +110,7 @@ async fn accept_all(
             let _open = router.port.open_connection(permit);
             let address = accepted.address();
             let Some((stream, caller)) = accepted.open(NOT_TLS).await else { return };
+            connections::register(caller.connection.clone());
             let is_tls = caller.is_tls;
             if is_tls {
                 let common_name = caller.shown_name();

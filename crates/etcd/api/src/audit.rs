@@ -9,10 +9,12 @@
 use bytes::Bytes;
 use prost::Message;
 use quorate_admin::audit::{Change, Outcome, member, part};
+use quorate_frontend::origin::ClientOrigin;
 
 use crate::error::Error;
 use crate::face::EtcdService;
 use crate::grpc::{PREFIX_BYTES, Payload};
+use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::proto::etcdserverpb::{self as wire, request_op::Request};
 use crate::proto::{v3electionpb, v3lockpb};
@@ -23,22 +25,35 @@ pub(crate) fn subject(method: Method, message: &Bytes) -> Option<String> {
 }
 
 /// Logs a request that was executed or refused.
-pub(crate) fn log(
+pub(crate) async fn log(
     face: &EtcdService,
     method: Method,
-    subject: &str,
-    answer: Result<&Payload, &Error>,
+    (metadata, request): (&Metadata, &Bytes),
+    subject: String,
+    answer: Result<(Outcome, ClientOrigin), &Error>,
 ) {
     let user = face.node.user().map_or("", |principal| &principal.user);
-    let change = Change { method: method.name(), user, subject };
     match answer {
-        Ok(answer) => change.log_executed(outcome(method, answer)),
-        Err(refusal) => change.log_refused(&format!("{:?}", refusal.code()), refusal),
+        Ok((outcome, origin)) => {
+            Change { method: method.name(), user, origin: &origin, subject: &subject }
+                .log_executed(outcome)
+        }
+        Err(refusal) => {
+            let shown = face.without_unknown_user(method, request, subject.clone()).await;
+            // The errors of the operators' commands may quote the name.
+            let text = match method {
+                Method::Admin(_) if shown != subject => "the request names an unknown user".into(),
+                _ => refusal.to_string(),
+            };
+            let origin = &metadata.origin_of(method, request, None);
+            Change { method: method.name(), user, origin, subject: &shown }
+                .log_refused(&format!("{:?}", refusal.code()), &text);
+        }
     }
 }
 
 /// What only the answer tells: whether the conditions of a transaction held, and the id of a new lease.
-fn outcome(method: Method, answer: &Payload) -> Outcome {
+pub(crate) fn outcome(method: Method, answer: &Payload) -> Outcome {
     let mut outcome = Outcome::default();
     let Payload::Whole { data, .. } = answer else { return outcome };
     let message = data.slice(PREFIX_BYTES.min(data.len())..);

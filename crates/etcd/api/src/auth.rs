@@ -53,7 +53,7 @@ impl EtcdService {
         if method == Method::Authenticate {
             let mut face = EtcdService::clone(self);
             face.accepts_local_login = metadata.accepts_local_login;
-            face.login_host = metadata.host;
+            face.call = Some(Arc::new(metadata.clone()));
             return Ok(Arc::new(face));
         }
         if method.needs_no_user() {
@@ -178,12 +178,15 @@ impl EtcdService {
             AuthAnswer::Password(hash) => hash,
             other => unreachable!("the node answered after a password with {other:?}"),
         };
-        if self.owner_of_provider_token(&name, &password).await?.is_some() {
+        if let Some(owner) = self.owner_of_provider_token(&name, &password).await? {
+            self.call.iter().for_each(|call| call.note_login(&owner.user, &password));
             // A token of the cluster's own would outlast the provider's.
             let header = self.header(asked.revision, term);
             return Ok(wire::AuthenticateResponse { header, token: password });
         }
-        let host = self.login_host.map(|it| it.to_string()).unwrap_or_default();
+        // The logins of one host wait for each other.
+        let connection = self.call.as_ref().and_then(|call| call.connection.as_ref());
+        let host = connection.map(|it| it.address.ip().to_string()).unwrap_or_default();
         if !self.passwords.check(password.clone(), hash, &host).await? {
             self.logins.failures.delay(name.as_bytes(), password.as_bytes()).await;
             return Err(Error::AuthFailed);
@@ -196,6 +199,7 @@ impl EtcdService {
             self.tokens.give(&name, asked.auth_revision, &key)
         };
         let token = token.ok_or(Error::CannotSign)?;
+        self.call.iter().for_each(|call| call.note_login(&name, &token));
         Ok(wire::AuthenticateResponse { header: self.header(asked.revision, term), token })
     }
 

@@ -10,6 +10,7 @@ use quorate_admin::console::{self, Answering, DataView, PAGE_ITEMS, Refusal, Vie
 use quorate_admin_service::console::ConsoleLogin;
 use quorate_duties::BoxFuture;
 use quorate_frontend::certificate_names::CertificateNames;
+use quorate_frontend::origin::{ClientOrigin, CredentialLabel};
 use quorate_http::{RouteRequest, RouteResponse};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
@@ -37,11 +38,12 @@ struct KeysRequest {
 impl ConsoleLogin for EtcdService {
     /// Works as `/v3/auth/authenticate` does. A node without a leader gives a local login.
     fn log_in(self: Arc<Self>, request: RouteRequest<'_>) -> RouteResponse<'_> {
-        let host = Some(request.caller.address.ip());
+        let connection = Some(request.caller.connection.clone());
         let RouteRequest { head, body, certified_user, .. } = request;
         let metadata = Metadata {
             accepts_local_login: true,
-            host,
+            connection,
+            is_console: true,
             ..Metadata::of(&head.headers, certified_user)
         };
         Box::pin(async move {
@@ -63,8 +65,8 @@ impl ConsoleLogin for EtcdService {
         )
     }
 
-    fn has_token(&self, headers: &HeaderMap) -> bool {
-        Metadata::of(headers, None).token.is_some()
+    fn token_label(&self, headers: &HeaderMap) -> Option<CredentialLabel> {
+        Metadata::of(headers, None).token_label()
     }
 
     fn status_of(&self, user: Option<&Principal>, error: NodeError) -> Status {
@@ -91,7 +93,9 @@ impl DataView for EtcdService {
                 return Err(Refusal::UnknownCall);
             }
             let as_user = request.user.map(|user| self.asked_by(user));
-            Ok(keys(as_user.as_deref().unwrap_or(self), console::parse(&request.body)?).await?)
+            let origin = ClientOrigin::new(request.caller, request.credential);
+            Ok(keys(as_user.as_deref().unwrap_or(self), &origin, console::parse(&request.body)?)
+                .await?)
         })
     }
 }
@@ -111,7 +115,11 @@ async fn read_keys(face: &EtcdService, request: RangeRequest) -> Result<(u64, An
 }
 
 /// A node without a leader reads its own copy, and says so.
-async fn keys(face: &EtcdService, request: KeysRequest) -> Result<Value, Status> {
+async fn keys(
+    face: &EtcdService,
+    origin: &ClientOrigin,
+    request: KeysRequest,
+) -> Result<Value, Status> {
     let decode = |text: &str| {
         let bytes = BASE64.decode(text).map(Bytes::from);
         bytes.map_err(|_| Status::invalid_argument("a key is not in base64"))
@@ -126,8 +134,9 @@ async fn keys(face: &EtcdService, request: KeysRequest) -> Result<Value, Status>
         () = face.admin.leaderless() => (true, read(true).await),
         answer = read(false) => (false, answer),
     };
-    let log =
-        |error: &_| denials::log_request(face, Method::Range, &audit::keys(&start, &end), error);
+    let log = |error: &_| {
+        denials::log_request_of(face, origin, Method::Range, &audit::keys(&start, &end), error)
+    };
     let page = match face.verdict(answer).inspect_err(log)? {
         (_, Answer::Range(page)) => page,
         (_, other) => unreachable!("the node answered a read with {other:?}"),

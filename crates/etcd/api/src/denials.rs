@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_duties::BoxFuture;
 use quorate_frontend::denials::log_denial;
+use quorate_frontend::origin::ClientOrigin;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::RangeEnd;
 use quorate_kv::store::AuthTable;
@@ -14,6 +16,7 @@ use crate::error::Error;
 use crate::face::EtcdService;
 use crate::metadata::Metadata;
 use crate::method::Method;
+use crate::origin::named_user;
 use crate::proto::etcdserverpb::{self as wire, request_op::Request};
 use crate::proto::v3electionpb::LeaderRequest;
 
@@ -22,37 +25,67 @@ const READS_MAX: usize = 16;
 
 /// Logs a failed call, if it lacked a login or a permission. There is no `message` if the call failed before that was read.
 #[cold]
-pub(crate) fn log_call(
-    face: &EtcdService,
+pub(crate) fn log_call<'a>(
+    face: &'a EtcdService,
     method: Method,
-    metadata: &Metadata,
-    message: Option<Bytes>,
+    metadata: &'a Metadata,
+    message: Option<&'a Bytes>,
+    error: &Error,
+) -> BoxFuture<'a, ()> {
+    let is_denial = is_denial(error);
+    Box::pin(async move {
+        if !is_denial {
+            return;
+        }
+        let api =
+            if matches!(method, Method::Admin(_) | Method::BackupSave) { "admin" } else { "etcd" };
+        let resource = match message.and_then(|it| Some((it, resource(method, it.clone())?))) {
+            Some((message, resource)) => face.without_unknown_user(method, message, resource).await,
+            None => "cluster".into(),
+        };
+        let claimed = match message {
+            Some(message) if method == Method::Authenticate => {
+                named_user(method, message).unwrap_or_default()
+            }
+            _ => metadata.redis_login().user,
+        };
+        let user = match face.node.user() {
+            Some(principal) => &principal.user,
+            None => face.known_name(&claimed).await,
+        };
+        let origin =
+            message.map_or_else(|| metadata.origin(), |it| metadata.origin_of(method, it, None));
+        log_denial(api, user, &origin, method.name(), &resource);
+    })
+}
+
+/// Logs a failed request within a stream, if it lacked a login or a permission.
+#[cold]
+pub(crate) fn log_request(face: &EtcdService, method: Method, resource: &str, error: &Error) {
+    log_request_of(face, &face.origin(), method, resource, error);
+}
+
+/// The same for a call of the console.
+pub(crate) fn log_request_of(
+    face: &EtcdService,
+    origin: &ClientOrigin,
+    method: Method,
+    resource: &str,
     error: &Error,
 ) {
     if is_denial(error) {
-        let api =
-            if matches!(method, Method::Admin(_) | Method::BackupSave) { "admin" } else { "etcd" };
-        let resource =
-            message.and_then(|it| resource(method, it)).unwrap_or_else(|| "cluster".into());
-        let user = match face.node.user() {
-            _ if method == Method::Authenticate => resource.clone(),
-            Some(principal) => principal.user.clone(),
-            None => metadata.redis_login().user,
-        };
-        log_denial(api, &user, method.name(), &resource);
-    }
-}
-
-/// Logs a failed request within a stream or of the console, if it lacked a login or a permission.
-#[cold]
-pub(crate) fn log_request(face: &EtcdService, method: Method, resource: &str, error: &Error) {
-    if is_denial(error) {
-        log_denial("etcd", face.node.user().map_or("", |it| &it.user), method.name(), resource);
+        log_denial(
+            "etcd",
+            face.node.user().map_or("", |it| &it.user),
+            origin,
+            method.name(),
+            resource,
+        );
     }
 }
 
 /// Logs a watch that these users do not permit. The refusal itself names neither user nor keys.
-pub(crate) fn log_watch(watch: &Watch, users: &AuthTable) {
+pub(crate) fn log_watch(watch: &Watch, users: &AuthTable, metadata: &Metadata) {
     if !users.may_read(watch.principal.as_ref(), &watch.range) {
         let end: &[u8] = match &watch.range.end {
             RangeEnd::Single => &[],
@@ -62,6 +95,7 @@ pub(crate) fn log_watch(watch: &Watch, users: &AuthTable) {
         log_denial(
             "etcd",
             watch.principal.as_ref().map_or("", |it| &it.user),
+            &metadata.origin(),
             "Watch",
             &keys(&watch.range.start, end),
         );

@@ -27,6 +27,7 @@ use crate::error::Error;
 use crate::grants::EtcdGrants;
 use crate::leader::LeaderMonitor;
 use crate::local_login::LocalTokens;
+use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::reserved::Reserved;
@@ -144,8 +145,8 @@ pub struct EtcdService {
     pub(crate) local_tokens: Arc<LocalTokens>,
     /// Whether the call is a login that may be [local](crate::local_login).
     pub(crate) accepts_local_login: bool,
-    /// The client's host, if the call is a login.
-    pub(crate) login_host: Option<std::net::IpAddr>,
+    /// The metadata of the call, if that is a login or a stream.
+    pub(crate) call: Option<Arc<Metadata>>,
     /// When the call must stop waiting for a lock, if its token is from the OpenID provider.
     pub(crate) token_expiry: Option<quorate_core::UnixMillis>,
     pub(crate) passwords: Arc<Passwords>,
@@ -195,7 +196,7 @@ impl EtcdService {
             tokens: tokens(&config, RunClock::start(), &node),
             local_tokens: Arc::new(LocalTokens::new()),
             accepts_local_login: false,
-            login_host: None,
+            call: None,
             token_expiry: None,
             passwords: Arc::new(Passwords::new(config.bcrypt_cost)),
             logins: node.state(),
@@ -260,6 +261,11 @@ impl EtcdService {
     pub(crate) async fn clock_of(&self, node: NodeId) -> Option<ClockReading> {
         let asked = self.clocks.as_ref()?.ask(node);
         tokio::time::timeout(CLOCK_WITHIN, asked).await.ok()?.ok()?
+    }
+
+    /// The same, for a stream that may be denied after it has begun.
+    pub(crate) fn for_stream(&self, metadata: &Metadata) -> Arc<Self> {
+        Arc::new(EtcdService { call: Some(Arc::new(metadata.clone())), ..self.clone() })
     }
 
     /// The face for the calls of one user.

@@ -170,11 +170,18 @@ where
     let is_unseen = face.needs_no_look(method, metadata);
     let mut caller = match is_unseen {
         true => face.clone(),
-        false => face
-            .on_behalf_of(method, metadata)
-            .await
-            .inspect_err(|error| denials::log_call(face, method, metadata, None, error))?,
+        false => match face.on_behalf_of(method, metadata).await {
+            Ok(caller) => caller,
+            Err(error) => {
+                denials::log_call(face, method, metadata, None, &error).await;
+                return Err(error);
+            }
+        },
     };
+    if method.shape() != Shape::Unary {
+        caller = caller.for_stream(metadata);
+    }
+    caller.node.user().iter().for_each(|it| metadata.note_user(&it.user));
     if method == Method::LeaseKeepAlive {
         return Ok(Payload::stream(caller.lease_keep_alive(inbound(body))));
     }
@@ -198,19 +205,23 @@ where
     };
     if is_unseen && answer.as_ref().is_err_and(Error::asks_for_user) {
         caller = face.on_behalf_of(method, metadata).await?;
+        caller.node.user().iter().for_each(|it| metadata.note_user(&it.user));
         answer = match method.endangers_redis_data() {
             true => boxed(|| carry_out_guarded(&caller, method, metadata, request.clone())).await,
             false => carry_out(&caller, method, metadata, request.clone()).await,
         };
     }
     if let Err(error) = &answer {
-        denials::log_call(&caller, method, metadata, Some(request), error);
+        denials::log_call(&caller, method, metadata, Some(&request), error).await;
     }
     if let (Some(meter), Ok(answer)) = (meter, &mut answer) {
         quota::charge(meter, answer);
     }
     if let Some(subject) = subject.flatten() {
-        audit::log(&caller, method, &subject, answer.as_ref());
+        let outcome = answer
+            .as_ref()
+            .map(|it| (audit::outcome(method, it), metadata.origin_of(method, &request, Some(it))));
+        boxed(|| audit::log(&caller, method, (metadata, &request), subject, outcome)).await;
     }
     answer
 }

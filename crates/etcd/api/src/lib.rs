@@ -49,6 +49,7 @@ mod long_read;
 mod maintenance;
 mod metadata;
 mod method;
+mod origin;
 mod outbound;
 mod previous_values;
 mod quota;

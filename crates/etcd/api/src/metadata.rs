@@ -1,6 +1,5 @@
 //! The metadata of a call: the headers that say how to answer it, and for which user.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -8,6 +7,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use http::{HeaderMap, HeaderValue};
 use quorate_frontend::access::RedisLogin;
 use quorate_frontend::certificate_names::CertificateNames;
+use quorate_frontend::connections::ClientConnection;
 use quorate_frontend::spans::TRACEPARENT;
 
 use crate::compression::Encoding;
@@ -36,8 +36,10 @@ pub(crate) struct Metadata {
     pub(crate) token: Option<HeaderValue>,
     /// The names of the client's certificate, if certificates log users in.
     pub(crate) certified_user: Option<Arc<CertificateNames>>,
-    /// The client's host, if it is known. The logins of one host wait for each other.
-    pub(crate) host: Option<IpAddr>,
+    /// The client's connection, if it is known.
+    pub(crate) connection: Option<Arc<ClientConnection>>,
+    /// Whether the call is the login of the console.
+    pub(crate) is_console: bool,
     /// Whether the call is to fail if there is no leader.
     pub(crate) requires_leader: bool,
     /// Whether a node without a leader may check the password against its own copy of the users.
@@ -85,7 +87,8 @@ impl Metadata {
         Metadata {
             token: plain_token.or(authorization).map(token),
             certified_user,
-            host: None,
+            connection: None,
+            is_console: false,
             requires_leader: requires_leader == Some(REQUIRES_LEADER.1.as_bytes()),
             accepts_local_login: local_login.is_some(),
             is_json: false,

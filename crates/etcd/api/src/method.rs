@@ -263,8 +263,10 @@ impl Method {
             | Method::UserAdd
             | Method::UserChangePassword
             | Method::UserGrantRole => true,
-            // These two show the rules of Redis users.
-            Method::Admin(Command::UserDescribe | Command::UserCheck) => true,
+            // These show the rules or the clients of Redis users.
+            Method::Admin(Command::UserDescribe | Command::UserCheck | Command::ConnectionList) => {
+                true
+            }
             Method::Admin(command) => command.is_change() && command != Command::RangeSplit,
             _ => false,
         }

@@ -33,7 +33,7 @@ impl GrpcService for EtcdService {
             Err(error) => return Box::pin(std::future::ready(refusal(error))),
         };
         let metadata = Metadata {
-            host: Some(caller.address.ip()),
+            connection: Some(caller.connection.clone()),
             ..Metadata::of_fields(head.headers(), caller.certified_user())
         };
         Box::pin(async move {
@@ -51,21 +51,24 @@ impl HttpRoute for EtcdService {
     }
 
     fn handle(self: Arc<Self>, request: RouteRequest<'_>) -> RouteResponse<'_> {
-        let host = Some(request.caller.address.ip());
+        let connection = Some(request.caller.connection.clone());
         let RouteRequest { head, body, certified_user, upgrade, .. } = request;
         Box::pin(async move {
             let path = head.uri.path();
             let response = if is_grpc(&head) {
-                let metadata = Metadata { host, ..Metadata::of(&head.headers, certified_user) };
+                let metadata =
+                    Metadata { connection, ..Metadata::of(&head.headers, certified_user) };
                 let call = async {
                     grpc::call(&self, grpc::method_at(&self, path)?, metadata, body).await
                 };
                 call.await.map_or_else(grpc::refusal, grpc::answered)
             } else if let Some((upgrade, in_flight)) = upgrade {
-                websocket::open(&self, &head, certified_user, upgrade, in_flight)
+                let metadata =
+                    Metadata { connection, ..Metadata::of_json(&head.headers, certified_user) };
+                websocket::open(&self, &head, metadata, upgrade, in_flight)
             } else {
                 let metadata =
-                    Metadata { host, ..Metadata::of_json(&head.headers, certified_user) };
+                    Metadata { connection, ..Metadata::of_json(&head.headers, certified_user) };
                 gateway::respond(&self, &head.method, path, metadata, body).await
             };
             response.map(Payload::erase)

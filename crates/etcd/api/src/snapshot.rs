@@ -12,6 +12,7 @@ use bytes::Bytes;
 use quorate_frontend::access::{OpenTo, RedisLogin};
 use quorate_frontend::backups::{BackupScope, Cut, Order};
 use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::origin::{ClientOrigin, CredentialKind};
 use quorate_frontend::tasks;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::store::dump::MEMORY_BYTES;
@@ -50,6 +51,12 @@ impl EtcdService {
         &self,
         order: Order,
     ) -> Result<Receiver<Result<Bytes, Error>>, Error> {
+        let mut order = Order { origin: self.origin(), ..order };
+        if order.origin.credential.kind == CredentialKind::None
+            && !order.redis_login.password.is_empty()
+        {
+            order.origin.credential = CredentialKind::Password.into();
+        }
         let readers = self.node.readers().clone();
         let under_way = readers.begin_long_answer()?;
         // A node without a usable store refuses the call, so that the client tries another.
@@ -103,6 +110,7 @@ pub(crate) fn order(request: SelectiveSaveRequest) -> Order {
         scope,
         excluded,
         redis_login: RedisLogin { user: redis_user, password: redis_password },
+        origin: ClientOrigin::default(),
     }
 }
 

@@ -158,8 +158,9 @@ impl Call {
                             self.meter.get_or_insert_with(|| {
                                 QuotaMeter::of_user(&self.face.quotas, principal.as_ref())
                             });
+                            principal.iter().for_each(|it| self.metadata.note_user(&it.user));
                             let (id, watch) = (create.watch_id, watch(create, principal));
-                            denials::log_watch(&watch, &history.auth);
+                            denials::log_watch(&watch, &history.auth, &self.metadata);
                             Order::Create { stream, id, watch, history }
                         }
                         // Refuse only the watch: then clients log in again. If the whole call ended, they would give up.
@@ -167,6 +168,7 @@ impl Call {
                             log_denial(
                                 "etcd",
                                 "",
+                                &self.metadata.origin(),
                                 "Watch",
                                 &crate::audit::keys(&create.key, &create.range_end),
                             );

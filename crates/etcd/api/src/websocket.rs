@@ -21,7 +21,6 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use hyper::body::Body;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
-use quorate_frontend::certificate_names::CertificateNames;
 use quorate_frontend::memory::{Reservation, SMALL_BYTES, StallTimer};
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_frontend::tasks;
@@ -129,7 +128,7 @@ impl AsyncWrite for Counted {
 pub(crate) fn open(
     face: &Arc<EtcdService>,
     head: &Parts,
-    certified_user: Option<Arc<CertificateNames>>,
+    metadata: Metadata,
     upgrade: OnUpgrade,
     under_way: impl Send + 'static,
 ) -> Response<Payload> {
@@ -150,7 +149,7 @@ pub(crate) fn open(
     let Some(open) = face.admin.port.try_open_connection() else {
         return text(StatusCode::SERVICE_UNAVAILABLE, TEXT, "too many connections\n");
     };
-    let (metadata, protocol) = metadata(headers, certified_user);
+    let (metadata, protocol) = with_token(headers, metadata);
     let face = face.clone();
     tasks::spawn_unsupervised(async move {
         let _held = (open, under_way);
@@ -179,11 +178,7 @@ fn accept(key: &HeaderValue) -> HeaderValue {
 }
 
 /// The metadata of the call, and the protocol to confirm if the client has sent its token there.
-fn metadata(
-    headers: &HeaderMap,
-    certified_user: Option<Arc<CertificateNames>>,
-) -> (Metadata, Option<HeaderValue>) {
-    let metadata = Metadata::of_json(headers, certified_user);
+fn with_token(headers: &HeaderMap, metadata: Metadata) -> (Metadata, Option<HeaderValue>) {
     let protocols = headers.get(header::SEC_WEBSOCKET_PROTOCOL).and_then(|said| said.to_str().ok());
     let token =
         protocols.and_then(|said| said.strip_prefix(BEARER)?.trim_start().strip_prefix(','));

@@ -1,5 +1,6 @@
 //! Describes logins and the requests that change something, for the audit log. Records and passwords are left out.
 
+use quorate_frontend::origin::{ClientOrigin, UNKNOWN_USER};
 use quorate_kafka_wire::ErrorCode;
 
 /// Writes one line of the audit log.
@@ -12,8 +13,12 @@ pub struct Audited {
     pub method: &'static str,
     /// The user of the connection; empty if there is none.
     pub user: String,
+    /// The client's address and credential.
+    pub origin: ClientOrigin,
     /// The topic, group or user that it is about, or the parts of an ACL. They are untrusted.
     pub object: Vec<String>,
+    /// Whether the object is a name that no user had. It may be a password, and is logged only after a success.
+    pub is_secret: bool,
     /// The code of the reply; none if the change may have happened.
     pub outcome: Option<ErrorCode>,
 }
@@ -32,7 +37,10 @@ impl Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        if let Some((log, audited)) = &self.0 {
+        if let Some((log, audited)) = &mut self.0 {
+            if audited.is_secret && audited.outcome != Some(ErrorCode::NONE) {
+                audited.object = vec![UNKNOWN_USER.into()];
+            }
             log(audited);
         }
     }

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use quorate_access::users::VerifiedLogin;
 use quorate_core::NodeId;
 use quorate_frontend::certificate_names::CertificateNames;
+use quorate_frontend::origin::CredentialLabel;
 use quorate_kafka_wire::messages::{
     ListGroupsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
     OffsetFetchRequest, OffsetFetchRequestGroup,
@@ -89,11 +90,12 @@ impl Browser {
     /// See [`BrowseError`].
     pub async fn open(
         service: Arc<Service>,
-        address: SocketAddr,
+        (address, credential): (SocketAddr, CredentialLabel),
         login: Option<VerifiedLogin>,
         certificate: Option<Arc<CertificateNames>>,
     ) -> Result<Self, BrowseError> {
         let session = Session::new(service, Arc::default(), address);
+        session.show(credential);
         if let Some(names) = certificate {
             session.admission.show_certificate(names).await;
         } else if let Some(login) = login {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_access::labels;
 use quorate_access::logins::Identity;
 use quorate_access::quotas::QuotaMeter;
 use quorate_access::users::{AccessDenial, AccessGrant, VerifiedLogin};
@@ -14,6 +15,7 @@ use quorate_frontend::access::RedisLogin;
 use quorate_frontend::denials::log_denial;
 use quorate_frontend::load_samples;
 use quorate_frontend::memory::{MemoryRefusal, Reservation};
+use quorate_frontend::origin::CredentialLabel;
 use quorate_frontend::request_stats::OpenConnection;
 use quorate_kafka_keyspace::{CatalogBroker, KafkaClient, TopicCatalog};
 use quorate_kafka_wire::{ErrorCode, RequestHeader, Response};
@@ -54,6 +56,9 @@ pub(crate) struct Session {
     /// The stamp of the last lookup of a group's topics. See `groups/subscriptions.rs`.
     pub(crate) surveyed: AtomicU64,
     pub(crate) address: SocketAddr,
+    pub(crate) certificate: CredentialLabel,
+    /// The credential that replaces the certificate. See [`Session::show`].
+    pub(crate) shown: Mutex<CredentialLabel>,
     login_state: Mutex<LoginState>,
     /// The Redis user that the client has shown while authentication was off.
     pub(crate) redis_login: OnceLock<RedisLogin>,
@@ -102,6 +107,8 @@ impl Session {
             is_java: AtomicBool::new(false),
             surveyed: AtomicU64::new(0),
             address,
+            certificate: CredentialLabel::default(),
+            shown: Mutex::default(),
             login_state: Mutex::default(),
             redis_login: OnceLock::new(),
             rights: Mutex::default(),
@@ -110,6 +117,11 @@ impl Session {
             stats: service.stats.open_connection(),
             service,
         }
+    }
+
+    /// The same, with the label of the client's certificate.
+    pub(crate) fn with_certificate(self, certificate: CredentialLabel) -> Self {
+        Session { certificate, ..self }
     }
 
     pub(crate) fn login_state(&self) -> MutexGuard<'_, LoginState> {
@@ -206,11 +218,15 @@ impl Session {
         }
     }
 
+    /// The user of the connection's login, or of its Redis password.
+    pub(crate) fn user(&self) -> Option<String> {
+        let user = self.admission.login().as_ref().map(|it| it.user.clone());
+        user.or_else(|| self.redis_login.get().map(|it| it.user.clone()))
+    }
+
     /// Logs a denial with the connection's user.
     pub(crate) fn log_denial(&self, action: &str, resource: &str) {
-        let user = self.admission.login().as_ref().map(|it| it.user.clone());
-        let user = user.or_else(|| self.redis_login.get().map(|it| it.user.clone()));
-        log_denial("kafka", &user.unwrap_or_default(), action, resource);
+        log_denial("kafka", &self.user().unwrap_or_default(), &self.origin(), action, resource);
     }
 
     /// The last error code that was counted since the previous call.
@@ -224,8 +240,13 @@ impl Session {
             let user = self.admission.login().as_ref().map(|it| it.user.clone());
             let user = user.unwrap_or_default();
             let cut = |part: &&str| part[..part.floor_char_boundary(OBJECT_BYTES_MAX)].to_owned();
+            let names_user = matches!(method, "SaslAuthenticate" | "AlterUserScramCredentials");
+            let is_secret = names_user
+                && object
+                    .iter()
+                    .any(|it| labels::known_name(&self.service.table.current(), it) != *it);
             let object = object.iter().map(cut).collect();
-            (log, Audited { method, user, object, outcome: None })
+            (log, Audited { method, user, origin: self.origin(), object, is_secret, outcome: None })
         }))
     }
 }

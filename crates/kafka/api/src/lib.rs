@@ -25,6 +25,7 @@
 //! | `sizes.rs` | limits a batch by the memory budget and the feature level |
 //! | `throttle.rs` | slows down a client that is over its quota |
 //! | `errors.rs`, `audit.rs` | turn failures into Kafka's codes, and describe changes for the audit log |
+//! | `origin.rs` | names a client's address and credential |
 //! | `context.rs`, `listener.rs`, `service.rs` | what one request, one connection, one listener and all connections have |
 //!
 //! What must never live here: a rule about data, and Raft. The API never repeats a write that may have happened: the client does.
@@ -53,6 +54,7 @@ mod long_requests;
 mod metadata;
 mod offsets;
 mod offsets_topic;
+mod origin;
 pub mod plugin;
 mod produce;
 mod properties;

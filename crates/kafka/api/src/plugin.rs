@@ -167,9 +167,9 @@ fn entry_of(ListenerConfig { rules, advertised, .. }: &ListenerConfig) -> Option
     })
 }
 
-fn log(Audited { method, user, object, outcome }: &Audited) {
+fn log(Audited { method, user, origin, object, outcome, .. }: &Audited) {
     let subject = object.iter().map(part).collect::<Vec<_>>().join(" ");
-    let change = audit::Change { method, user, subject: &subject };
+    let change = audit::Change { method, user, origin, subject: &subject };
     match outcome {
         Some(code) if code.is_error() => {
             change.log_refused(&code.to_string(), &"the reply is an error");

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use quorate_duties::behaviours::NodeBehaviours;
+use quorate_frontend::connections;
 use quorate_frontend::listener::ClientListener;
 use quorate_root::behaviours::IGNORES_CERTIFICATES;
 use tokio::runtime;
@@ -50,7 +51,11 @@ pub(crate) async fn serve(
             if is_elsewhere {
                 stream.move_to_this_thread();
             }
-            let session = Arc::new(Session::new(service.clone(), rules, caller.address));
+            let session = Arc::new(
+                Session::new(service.clone(), rules, caller.address)
+                    .with_certificate(caller.connection.certificate.clone()),
+            );
+            connections::register(session.clone());
             // The releases that ignored certificates had no listeners with names.
             let is_ignored = session.listener.name.is_empty()
                 && service.node.state::<NodeBehaviours>().keeps(IGNORES_CERTIFICATES);

@@ -70,6 +70,10 @@ impl Access {
         Access { patience: Arc::new(Patience::new(busy_after_ms)), ..self }
     }
 
+    pub(crate) fn admission(&self) -> &AccessGrant {
+        &self.admission
+    }
+
     /// Cancelled when the connection's input has ended.
     pub(crate) fn departure(&self) -> &Cancellation {
         &self.patience.departure

@@ -2,6 +2,8 @@
 //! an error may quote an argument.
 
 use bytes::Bytes;
+use quorate_access::labels;
+use quorate_frontend::origin::{ClientOrigin, CredentialLabel, UNKNOWN_USER};
 use quorate_redis::database::Database;
 
 use crate::commands::spec::{Flag, Spec};
@@ -16,6 +18,8 @@ pub type AuditLog = fn(&Audited<'_>);
 pub struct Audited<'a> {
     /// The user of the connection.
     pub user: &'a str,
+    /// The client's address and credential. A login has the credential that it shows.
+    pub origin: &'a ClientOrigin,
     /// The command, or those of a transaction that write.
     pub changes: &'a [Change],
     /// Whether the request is `EXEC`.
@@ -52,7 +56,10 @@ pub enum Outcome {
 struct Entry {
     log: AuditLog,
     user: String,
+    origin: ClientOrigin,
     changes: Vec<Change>,
+    /// The change with its names as they were sent, if the success of the request proves that they are users.
+    if_done: Option<Change>,
     is_transaction: bool,
     outcome: Outcome,
 }
@@ -64,12 +71,33 @@ pub(crate) struct Pending(Option<Box<Entry>>);
 impl Pending {
     pub(crate) fn new(
         log: AuditLog,
-        user: String,
-        changes: Vec<Change>,
+        (user, origin): (String, ClientOrigin),
+        mut changes: Vec<Change>,
         is_transaction: bool,
+        is_user: &dyn Fn(&str) -> bool,
     ) -> Self {
+        let proves_user = |it: &&Change| {
+            !is_transaction && matches!(it.command.as_str(), "AUTH" | "HELLO" | "ACL SETUSER")
+        };
+        let if_done = changes.first().filter(proves_user).cloned();
+        let names_users = |it: &&mut Change| {
+            matches!(it.command.as_str(), "AUTH" | "HELLO" | "ACL SETUSER" | "ACL DELUSER")
+        };
+        for name in changes.iter_mut().filter(names_users).flat_map(|it| &mut it.objects) {
+            if !str::from_utf8(name).is_ok_and(is_user) {
+                *name = Bytes::from_static(UNKNOWN_USER.as_bytes());
+            }
+        }
         let outcome = Outcome::Uncertain;
-        Pending(Some(Box::new(Entry { log, user, changes, is_transaction, outcome })))
+        Pending(Some(Box::new(Entry {
+            log,
+            user,
+            origin,
+            changes,
+            if_done,
+            is_transaction,
+            outcome,
+        })))
     }
 
     /// Logs the request with its reply.
@@ -81,13 +109,18 @@ impl Pending {
             None if entry.is_transaction && *reply == Value::NullArray => Outcome::Discarded,
             None => Outcome::Done,
         };
+        if entry.outcome == Outcome::Done
+            && let Some(change) = entry.if_done.take()
+        {
+            entry.changes = vec![change];
+        }
     }
 }
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        let Entry { log, user, changes, is_transaction, outcome } = &*self;
-        log(&Audited { user, changes, is_transaction: *is_transaction, outcome: *outcome });
+        let Entry { log, user, origin, changes, is_transaction, outcome, .. } = &*self;
+        log(&Audited { user, origin, changes, is_transaction: *is_transaction, outcome: *outcome });
     }
 }
 
@@ -99,7 +132,11 @@ pub(crate) fn describe(spec: &Spec, words: &[Bytes], database: Database) -> Opti
         // With more words, none is known to be a name and not a part of a password.
         "auth" if words.len() == 3 => change(None, vec![words[1].clone()]),
         "auth" => change(None, vec![Bytes::from_static(b"default")]),
-        "hello" => change(None, Some(users_of_hello(words)).filter(|users| !users.is_empty())?),
+        "hello" => change(
+            None,
+            Some(Vec::from_iter(logins_of_hello(words).into_iter().map(|it| it.0.clone())))
+                .filter(|users| !users.is_empty())?,
+        ),
         "acl" | "config" | "function" | "script" => describe_subcommand(spec.name, words)?,
         "bgsave" | "flushall" | "save" => change(None, Vec::new()),
         "eventual.alter" | "eventual.declare" | "eventual.undeclare" | "swapdb" => {
@@ -128,13 +165,24 @@ fn describe_subcommand(name: &str, words: &[Bytes]) -> Option<Change> {
     Some(Change { command, database: None, objects })
 }
 
-/// The users in `HELLO version [AUTH user password] [SETNAME name]`. The options may be in any order, and may be repeated.
-fn users_of_hello(words: &[Bytes]) -> Vec<Bytes> {
+/// The credential that a request shows, if it is a login.
+pub(crate) fn shown_credential(spec: &Spec, words: &[Bytes]) -> Option<CredentialLabel> {
+    let password = match spec.name {
+        "auth" => words.last()?,
+        "hello" => logins_of_hello(words).pop()?.1,
+        _ => return None,
+    };
+    Some(labels::of_password(str::from_utf8(password).unwrap_or_default()))
+}
+
+/// The users and passwords in `HELLO version [AUTH user password] [SETNAME name]`. The options may be in any order,
+/// and may be repeated.
+fn logins_of_hello(words: &[Bytes]) -> Vec<(&Bytes, &Bytes)> {
     let (mut options, mut found) = (words.get(2..).unwrap_or_default(), Vec::new());
     loop {
         options = match options {
-            [option, user, _, rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
-                found.push(user.clone());
+            [option, user, password, rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
+                found.push((user, password));
                 rest
             }
             [_, _, rest @ ..] => rest,

@@ -1,19 +1,22 @@
 //! The clients that are connected, as other clients see and control them.
 
 pub(crate) mod filter;
+mod origin;
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use quorate_core::SortedMap;
+use quorate_frontend::origin::CredentialLabel;
 use quorate_redis::database::Database;
 use quorate_tls::Stream;
 use tokio::sync::oneshot;
 
+use crate::access::Access;
 use crate::batcher::Departure;
 use crate::inbox::Inbox;
 use crate::monitoring::counters::{Counters, ThreadCounters, Total};
@@ -68,6 +71,9 @@ pub(crate) enum Gauge {
 pub(crate) struct About {
     pub(crate) name: String,
     pub(crate) user: String,
+    /// The login of its present session.
+    pub(crate) access: Weak<Access>,
+    pub(crate) certificate: CredentialLabel,
     pub(crate) library: String,
     pub(crate) library_version: String,
     /// Whether it has said `CLIENT CAPA redirect`.
@@ -169,6 +175,8 @@ impl Clients {
         let about = About {
             name: String::new(),
             user: "default".into(),
+            access: Weak::new(),
+            certificate: CredentialLabel::default(),
             library: String::new(),
             library_version: String::new(),
             takes_redirects: false,

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_frontend::connections;
 use quorate_frontend::listener::ClientListener;
 use quorate_runtime::beat;
 use quorate_tls::{LogThrottle, Stream};
@@ -113,6 +114,8 @@ async fn accept_all(
             let local_ip = stream.tcp().local_addr().ok().map(|it| it.ip().to_canonical());
             let client = service.clients.add(endpoints, local_ip);
             let _open = Open { service: service.clone(), id: client.id };
+            client.about().certificate = caller.connection.certificate.clone();
+            connections::register(client.clone());
             let mut session = Session::new(service.clone(), port, client);
             session.show_certificate(caller.certified_user()).await;
             let served = Connection::new(&service, session, stream, stopped).serve().await;

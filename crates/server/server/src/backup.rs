@@ -41,7 +41,8 @@ impl BackupAdmission {
         if may_trust_users {
             return Ok(());
         }
-        log_denial("admin", &order.redis_login.user, "Save", "a backup without a majority");
+        let user = quorate_access::labels::known_name(&users, &order.redis_login.user);
+        log_denial("admin", user, &order.origin, "Save", "a backup without a majority");
         Err(format!(
             "this node reaches no majority, so the password may have been revoked; ask another node, or run \
              `touch {CONSENT_FILE}` in this node's data directory and try again within an hour"

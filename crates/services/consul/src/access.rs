@@ -9,8 +9,11 @@ use std::sync::{Arc, Mutex};
 
 use http::header::AUTHORIZATION;
 use http::request::Parts;
+use quorate_access::labels;
 use quorate_access::logins::{Identity, NodeLogins};
 use quorate_access::users::UserSource;
+use quorate_frontend::connections::ClientConnection;
+use quorate_frontend::origin::{ClientOrigin, CredentialKind, CredentialLabel};
 use quorate_kv::auth::Principal;
 use quorate_kv::store::AuthTable;
 use sha2::{Digest, Sha256};
@@ -30,6 +33,7 @@ pub(crate) struct Credentials {
     pub(crate) certificate: Option<Identity>,
     /// Hosts take turns in the queue of password checks.
     pub(crate) host: IpAddr,
+    pub(crate) connection: Arc<ClientConnection>,
 }
 
 /// The check of one token. All requests that bring the token meanwhile wait for it.
@@ -92,6 +96,31 @@ impl Logins {
 }
 
 impl Credentials {
+    /// The client, with the label of what it has shown. A `login` with its name is added to those of the connection.
+    pub(crate) fn origin(&self, login: Option<(&Caller, &str)>) -> ClientOrigin {
+        let token = self.token.as_deref().unwrap_or_default().as_bytes();
+        let credential = match login.filter(|(caller, _)| **caller != Caller::Anonymous) {
+            Some((caller, name)) => {
+                self.connection.note_login("consul", name, token, &|| self.label(Some(caller)))
+            }
+            None => self.label(None),
+        };
+        ClientOrigin::new(self.connection.address, credential)
+    }
+
+    fn label(&self, caller: Option<&Caller>) -> CredentialLabel {
+        match (caller, &self.token) {
+            (Some(Caller::Token { accessor, .. }), _) => {
+                CredentialLabel::new(CredentialKind::ConsulToken, accessor)
+            }
+            (_, Some(token)) => token
+                .split_once(':')
+                .map_or_else(|| labels::of_token(token), |(_, it)| labels::of_password(it)),
+            (_, None) if self.certificate.is_some() => self.connection.certificate.clone(),
+            (_, None) => CredentialLabel::default(),
+        }
+    }
+
     /// The user that a failed login has named. Any other text might be part of a secret.
     pub(crate) fn claimed_user(&self, table: &AuthTable) -> String {
         let pair = self.token.as_ref().and_then(|token| token.split_once(':'));

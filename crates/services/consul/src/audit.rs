@@ -1,6 +1,7 @@
 //! Writes changes to the [audit log](quorate_admin::audit).
 
 use quorate_admin::audit::{self, Change, part};
+use quorate_frontend::origin::ClientOrigin;
 use quorate_registry::nodes;
 use quorate_registry::write::{KeyOperation, Removal, Verb, Write};
 
@@ -12,18 +13,19 @@ pub(crate) struct Line {
     method: &'static str,
     subject: String,
     user: String,
+    origin: ClientOrigin,
     is_logged: bool,
 }
 
 impl Line {
     /// None for a call that changes no record.
-    pub(crate) fn of(call: &Call, user: String) -> Option<Self> {
+    pub(crate) fn of(call: &Call, user: String, origin: ClientOrigin) -> Option<Self> {
         let (method, subject) = match call {
             Call::Write(write) => Self::of_write(write)?,
             Call::AclWrite(write) => Self::of_acl(write),
             _ => return None,
         };
-        Some(Line { method, subject, user, is_logged: false })
+        Some(Line { method, subject, user, origin, is_logged: false })
     }
 
     fn of_acl(write: &AclWrite) -> (&'static str, String) {
@@ -96,7 +98,12 @@ impl Line {
     }
 
     fn change(&self) -> Change<'_> {
-        Change { method: self.method, user: &self.user, subject: &self.subject }
+        Change {
+            method: self.method,
+            user: &self.user,
+            origin: &self.origin,
+            subject: &self.subject,
+        }
     }
 }
 

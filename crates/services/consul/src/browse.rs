@@ -3,6 +3,7 @@
 //! Like a stale query, it reads this node's view, so it needs no majority.
 
 use quorate_admin::console::{self, Answering, DataView, PAGE_ITEMS, Refusal, ViewRequest};
+use quorate_frontend::origin::ClientOrigin;
 use quorate_kv::auth::Access;
 use quorate_registry::nodes;
 use quorate_registry::records::Instance;
@@ -62,7 +63,8 @@ impl DataView for Service {
                 })
             });
             let mut items = listed.map_err(|failure| {
-                failure.log_if_denied(&caller.name(), "services");
+                let origin = ClientOrigin::new(request.caller, request.credential.clone());
+                failure.log_if_denied(&caller.name(), &origin, "services");
                 Refusal::Denied(failure.text)
             })?;
             let next = items.get(PAGE_ITEMS).map(|item| item["name"].clone());

@@ -7,6 +7,7 @@ use http::{Response, StatusCode};
 use quorate_agent::WriteError;
 use quorate_frontend::denials::log_denial;
 use quorate_frontend::memory::MemoryRefusal;
+use quorate_frontend::origin::ClientOrigin;
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_kv::error::Error as StoreError;
 use quorate_registry::rights::MissingRight;
@@ -67,11 +68,11 @@ impl ConsulError {
     }
 
     /// Logs a denial with the right that was missing, or else with what was `requested`.
-    pub(crate) fn log_if_denied(&self, user: &str, requested: &str) {
+    pub(crate) fn log_if_denied(&self, user: &str, origin: &ClientOrigin, requested: &str) {
         match &self.missing {
-            Some(missing) => log_denial("consul", user, missing.action, &missing.resource),
+            Some(missing) => log_denial("consul", user, origin, missing.action, &missing.resource),
             None if self.status == StatusCode::FORBIDDEN => {
-                log_denial("consul", user, "request", requested)
+                log_denial("consul", user, origin, "request", requested)
             }
             None => {}
         }

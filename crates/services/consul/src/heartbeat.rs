@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
+use quorate_frontend::origin::ClientOrigin;
 use quorate_frontend::plain_http::text;
 use quorate_registry::nodes;
 use quorate_registry::write::{Heartbeat, Write};
@@ -19,10 +20,11 @@ impl Service {
         &self,
         heartbeat: &Heartbeat,
         caller: &Caller,
+        origin: &ClientOrigin,
     ) -> Result<Response<Bytes>, ConsulError> {
         caller.rights(&self.agent)?.change_node(&heartbeat.node.name)?;
         if self.agent.read(|view| view.lease_for(heartbeat)).is_none() {
-            self.join(Write::Join(Box::new(heartbeat.clone())), caller).await?;
+            self.join(Write::Join(Box::new(heartbeat.clone())), caller, origin).await?;
         }
         let node = nodes::key(&heartbeat.node.name);
         let (lease, version) =
@@ -35,10 +37,15 @@ impl Service {
         Ok(text(StatusCode::OK, JSON, json::encode(&reply)))
     }
 
-    async fn join(&self, write: Write, caller: &Caller) -> Result<(), ConsulError> {
+    async fn join(
+        &self,
+        write: Write,
+        caller: &Caller,
+        origin: &ClientOrigin,
+    ) -> Result<(), ConsulError> {
         self.agent.sync().await?;
         let line = if self.config.audit {
-            audit::Line::of(&Call::Write(write.clone()), caller.name())
+            audit::Line::of(&Call::Write(write.clone()), caller.name(), origin.clone())
         } else {
             None
         };

@@ -97,21 +97,27 @@ impl Service {
     }
 
     async fn answer(&self, request: HttpRequest) -> Result<Response<Bytes>, ConsulError> {
-        let HttpRequest { head, body, caller, certified_user, is_from_page } = request;
+        let HttpRequest { head, body, connection, certified_user, is_from_page } = request;
         let path = head.uri.path();
         let path = path[..path.floor_char_boundary(LOGGED_PATH_BYTES)].to_owned();
-        if is_from_page && !head.method.is_safe() {
-            let denial = ConsulError::denied(
-                "a web page has sent this request, and --cors does not name its origin",
-            );
-            denial.log_if_denied("", &path);
-            return Err(denial);
-        }
-        let caller = match caller.ip().to_canonical() {
+        let caller = match connection.address.ip().to_canonical() {
             // The client of a Unix socket.
             address if address.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
             address => address,
         };
+        let credentials = Credentials {
+            token: access::token(&head),
+            certificate: certified_user.map(Identity::Certificate),
+            host: caller,
+            connection,
+        };
+        if is_from_page && !head.method.is_safe() {
+            let denial = ConsulError::denied(
+                "a web page has sent this request, and --cors does not name its origin",
+            );
+            denial.log_if_denied("", &credentials.origin(None), &path);
+            return Err(denial);
+        }
         let node = head
             .headers
             .get(NODE_HEADER)
@@ -131,11 +137,6 @@ impl Service {
                 .get(header::ACCEPT)
                 .is_some_and(|it| it.as_bytes().starts_with(b"text/plain"));
         }
-        let credentials = Credentials {
-            token: access::token(&head),
-            certificate: certified_user.map(Identity::Certificate),
-            host: caller,
-        };
         let span = self.agent.node().spans().and_then(|spans| span::begin(spans, &head));
         let mut usage = QuotaUsage::new(head.uri.path().len() + body.len());
         // A blocking query must not keep them for minutes. The body of a write carries its reservation.
@@ -182,7 +183,13 @@ impl Service {
             Ok((caller, _)) => caller.name(),
             Err(_) => credentials.claimed_user(&self.agent.table()),
         };
-        let line = if self.config.audit { audit::Line::of(&call, user.clone()) } else { None };
+        let origin =
+            credentials.origin(login.as_ref().ok().map(|(caller, _)| (caller, user.as_str())));
+        let line = if self.config.audit {
+            audit::Line::of(&call, user.clone(), origin.clone())
+        } else {
+            None
+        };
         // A blocking query must not keep a password in memory.
         let is_token = matches!(login, Ok((Caller::Token { .. }, _)));
         let secret = credentials.token.filter(|_| is_token && matches!(call, Call::AclRead(..)));
@@ -204,7 +211,9 @@ impl Service {
                     has_succeeded = !matches!(outcome, Outcome::Failed(_));
                     Ok(reply.with(outcome))
                 }
-                Call::Heartbeat(heartbeat) => Box::pin(self.heartbeat(&heartbeat, &caller)).await,
+                Call::Heartbeat(heartbeat) => {
+                    Box::pin(self.heartbeat(&heartbeat, &caller, &origin)).await
+                }
                 Call::Dns(query) => self.resolve(&query, &caller, is_synced),
                 Call::AclRead(query, options) => {
                     let secret = secret.as_deref().unwrap_or_default();
@@ -217,7 +226,7 @@ impl Service {
         if let Some(line) = line {
             line.log(response.as_ref().map(|_| has_succeeded));
         }
-        response.inspect_err(|failure| failure.log_if_denied(&user, path))
+        response.inspect_err(|failure| failure.log_if_denied(&user, &origin, path))
     }
 
     /// Makes the cluster rise to the feature level that a `feature` needs.

@@ -14,6 +14,42 @@ pub struct SetQuotaRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetQuotaResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConnectionsRequest {
+    /// A user's name, or `token:ACCESSOR` for one of Consul's tokens.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ConnectionsResponse {
+    /// The node that answers.
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    /// The oldest first.
+    #[prost(message, repeated, tag = "2")]
+    pub connections: ::prost::alloc::vec::Vec<OpenConnection>,
+    /// How many further connections the answer has no room for.
+    #[prost(uint64, tag = "3")]
+    pub omitted: u64,
+    /// Whether the node knows the name. A deleted user may still have connections.
+    #[prost(bool, tag = "4")]
+    pub is_known: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpenConnection {
+    /// `etcd`, `console`, `consul`, `redis` or `kafka`.
+    #[prost(string, tag = "1")]
+    pub api: ::prost::alloc::string::String,
+    /// These three are as in the audit log.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub credential: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub credential_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub age_seconds: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Grant {
     /// A flag of `quorate grant` without its dashes. A list also has other kinds, such as `quota`.
     #[prost(string, tag = "1")]
@@ -1758,6 +1794,31 @@ pub mod shards_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.shards.Shards", "CheckUser"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// Lists a user's open connections on the node that answers.
+        pub async fn connections(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConnectionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConnectionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.shards.Shards/Connections",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.shards.Shards", "Connections"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Reads one page of the registry's instances and checks that the user may read.

@@ -7,6 +7,7 @@ use quorate_core::UnixMillis;
 use quorate_duties::BoxFuture;
 use quorate_frontend::certificate_names::CertificateNames;
 use quorate_frontend::clock;
+use quorate_frontend::origin::CredentialLabel;
 use quorate_kv::auth::grants::LoginKind;
 use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::store::AuthTable;
@@ -21,6 +22,8 @@ pub enum Identity {
     Certificate(Arc<CertificateNames>),
     /// A verified token of the OpenID provider.
     Token {
+        /// Names the token in the logs.
+        label: CredentialLabel,
         /// The value of the claim that names the user.
         name: Arc<str>,
         /// The end of the token's validity, in cluster time.

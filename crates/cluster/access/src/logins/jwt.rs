@@ -9,11 +9,12 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, DecodingKey};
 use quorate_core::UnixMillis;
+use quorate_frontend::origin::{CredentialKind, CredentialLabel};
 use serde_json::Value;
 
 use super::Identity;
 use super::flags::ProviderConfig;
-use crate::signing;
+use crate::{labels, signing};
 
 pub(super) const TOKEN_BYTES_MAX: usize = 16 << 10;
 const NAME_BYTES_MAX: usize = 255;
@@ -56,6 +57,15 @@ impl<'a> Jwt<'a> {
         self.claims["iss"].as_str() == Some(issuer)
     }
 
+    /// Names the token by its claims `jti` and `sub`. A hash of the signature stands in for a missing `jti`.
+    pub(crate) fn label(&self) -> CredentialLabel {
+        let id = self.claims["jti"]
+            .as_str()
+            .map_or_else(|| labels::fingerprint(self.signature), String::from);
+        let subject = self.claims["sub"].as_str().unwrap_or_default();
+        CredentialLabel::new(CredentialKind::Token, &format!("id={id} subject={subject}"))
+    }
+
     /// The time of the claim `exp`.
     pub fn expiry(&self) -> Option<UnixMillis> {
         time(&self.claims["exp"])
@@ -91,6 +101,7 @@ impl<'a> Jwt<'a> {
             .as_str()
             .filter(|it| (1..=NAME_BYTES_MAX).contains(&it.len()));
         Ok(Identity::Token {
+            label: self.label(),
             name: name.ok_or("it has no name in the claim of --oidc-user-claim")?.into(),
             expiry,
         })

@@ -96,7 +96,7 @@ impl AccessGrant {
         }
     }
 
-    fn cache(&self) -> Option<&AuthCache> {
+    pub(crate) fn cache(&self) -> Option<&AuthCache> {
         self.users.as_ref()?.auth_cache()
     }
 }

@@ -10,7 +10,6 @@
 //! The page asks all members. So the user's certificate logs in if the page comes from a member's client URL, too.
 
 use std::fmt::Debug;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -22,7 +21,9 @@ use quorate_admin::endpoints::{Endpoints, JSON};
 use quorate_duties::BoxFuture;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::certificate_names::CertificateNames;
+use quorate_frontend::connections::ClientConnection;
 use quorate_frontend::denials::log_denial;
+use quorate_frontend::origin::{ClientOrigin, CredentialLabel};
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_http::status::json_error;
 use quorate_http::{HttpRoute, ResponseBody, RouteRequest, RouteResponse, pages};
@@ -30,7 +31,7 @@ use quorate_kv::auth::Principal;
 use quorate_root::error::Error;
 use serde::Deserialize;
 use serde_json::Value;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{Console, PREFIX, lock, report};
 
@@ -63,8 +64,8 @@ pub trait ConsoleLogin: Debug + Send + Sync {
         reads_data: bool,
     ) -> BoxFuture<'static, Result<Option<Principal>, Status>>;
 
-    /// Whether a call has a token, which takes precedence over its certificate.
-    fn has_token(&self, headers: &HeaderMap) -> bool;
+    /// The label of a call's token, which takes precedence over its certificate.
+    fn token_label(&self, headers: &HeaderMap) -> Option<CredentialLabel>;
 
     /// The status that a user gets for an error of the node.
     fn status_of(&self, user: Option<&Principal>, error: Error) -> Status;
@@ -75,7 +76,7 @@ struct ConsoleCall<'a> {
     console: &'a Console,
     head: Parts,
     body: Bytes,
-    caller: SocketAddr,
+    connection: Arc<ClientConnection>,
     certified_user: Option<Arc<CertificateNames>>,
 }
 
@@ -114,7 +115,13 @@ async fn respond(console: &Console, mut request: RouteRequest<'_>) -> Response<R
     }
     let RouteRequest { head, body, caller, certified_user, .. } = request;
     let call = match console.endpoints.port.read_body(body, BODY_BYTES_MAX).await {
-        Ok(body) => ConsoleCall { console, head, body, caller: caller.address, certified_user },
+        Ok(body) => ConsoleCall {
+            console,
+            head,
+            body,
+            connection: caller.connection.clone(),
+            certified_user,
+        },
         Err((status, why)) => return text(status, TEXT, why),
     };
     match call.answer().await {
@@ -146,7 +153,7 @@ impl ConsoleCall<'_> {
         let open_to = if has_keys { OpenTo::Root } else { OpenTo::Users };
         let admitted = open_to.check(node).await;
         if matches!(admitted, Err(Error::Store(_))) {
-            log_denial("admin", node.user().map_or("", |it| &it.user), "console", name);
+            self.log_denial(node.user());
         }
         admitted.map_err(failed)?;
         match name {
@@ -183,8 +190,9 @@ impl ConsoleCall<'_> {
         }
         let (call, body) = (call.to_owned(), self.body.clone());
         let certificate =
-            self.certified_user.clone().filter(|_| !login.has_token(&self.head.headers));
-        let request = ViewRequest { call, body, user, certificate, caller: self.caller };
+            self.certified_user.clone().filter(|_| login.token_label(&self.head.headers).is_none());
+        let (caller, credential) = (self.connection.address, self.credential());
+        let request = ViewRequest { call, body, user, certificate, caller, credential };
         tokio::select! {
             answer = view.answer(request) => answer.map_err(status),
             () = endpoints.leaderless(), if view.needs_leader() => Err(login.status_of(None, Error::NoLeader)),
@@ -226,11 +234,33 @@ impl ConsoleCall<'_> {
         let Console { endpoints, login, .. } = self.console;
         let identify =
             || login.clone().identify(&self.head.headers, self.certified_user.clone(), reads_data);
-        tokio::select! {
+        let user = tokio::select! {
             biased;
             user = identify() => user,
             () = endpoints.leaderless() => identify().await,
+        };
+        match &user {
+            Ok(Some(principal)) => {
+                let label = self.credential();
+                let id = label.id.as_deref().unwrap_or_default().as_bytes();
+                self.connection.note_login("console", &principal.user, id, &|| label.clone());
+            }
+            Err(status) if status.code() == Code::Unauthenticated => self.log_denial(None),
+            _ => {}
         }
+        user
+    }
+
+    fn credential(&self) -> CredentialLabel {
+        let certificate =
+            || self.certified_user.as_ref().map(|_| self.connection.certificate.clone());
+        self.console.login.token_label(&self.head.headers).or_else(certificate).unwrap_or_default()
+    }
+
+    fn log_denial(&self, user: Option<&Principal>) {
+        let name = self.head.uri.path().strip_prefix(PREFIX).unwrap_or_default();
+        let origin = ClientOrigin::new(self.connection.address, self.credential());
+        log_denial("admin", user.map_or("", |it| &it.user), &origin, "console", name);
     }
 }
 

@@ -11,11 +11,13 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use quorate_access::labels;
 use quorate_access::logins::{Identity, NodeLogins};
 use quorate_access::scram::{Mechanism, decoy, random};
 use quorate_access::users::{Credential, VerifiedLogin};
 use quorate_frontend::clock;
 use quorate_frontend::denials::log_denial;
+use quorate_frontend::origin::CredentialKind;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -161,6 +163,7 @@ async fn take_token(session: &Session, token: &[u8]) -> Result<Result<String, Re
 
 async fn check_password(session: &Session, token: &[u8]) -> Result<Option<String>, Close> {
     let Some((user, password)) = credentials(token) else { return Ok(None) };
+    session.show(labels::of_password(password));
     let by_token = session.admission.check_token(user, password).await;
     if let Some((login, identity)) = by_token.map_err(|_| Close::LoginUnchecked)? {
         let entry = session.audit("SaslAuthenticate", &[&login.user]);
@@ -183,6 +186,7 @@ async fn check_password(session: &Session, token: &[u8]) -> Result<Option<String
 
 async fn check_bearer(session: &Session, message: &[u8]) -> Result<Option<String>, Close> {
     let Some((name, token)) = bearer(message) else { return Ok(None) };
+    session.show(labels::of_token(token));
     let checked = session.admission.check_token(&name, token).await;
     let (login, identity) = checked.map_err(|_| Close::LoginUnchecked)?.unzip();
     if login.is_none() {
@@ -199,6 +203,7 @@ async fn challenge(
     token: &[u8],
 ) -> Result<Option<String>, Close> {
     let Some(first) = ClientFirst::parse(token) else { return Ok(None) };
+    session.show(CredentialKind::Password.into());
     // The user may be newer than this node's copy.
     session.service.table.refresh().await.map_err(|_| Close::NoLease)?;
     let table = session.service.table.current();
@@ -251,7 +256,8 @@ async fn conclude(
     let renewed = session.admission.expiry().and_then(|_| session.admission.login().clone());
     let success = success.filter(|(login, _)| renewed.is_none_or(|it| it.user == login.user));
     let Some((login, answer)) = success else {
-        log_denial("kafka", user, "SaslAuthenticate", "cluster");
+        let user = labels::known_name(&session.service.table.current(), user);
+        log_denial("kafka", user, &session.origin(), "SaslAuthenticate", "cluster");
         entry.finish(ErrorCode::SASL_AUTHENTICATION_FAILED);
         return Ok(None);
     };

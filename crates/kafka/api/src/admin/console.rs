@@ -58,9 +58,13 @@ impl DataView for KafkaView {
                 user: it.user,
                 credential: Credential::Cluster,
             });
-            let browser =
-                Browser::open(self.service.clone(), request.caller, login, request.certificate)
-                    .await;
+            let browser = Browser::open(
+                self.service.clone(),
+                (request.caller, request.credential),
+                login,
+                request.certificate,
+            )
+            .await;
             let browser = browser.map_err(refusal)?;
             let answer = match request.call.as_str() {
                 "topics" => topic_page(browser.topics(&from, PAGE_ITEMS + 1).await),

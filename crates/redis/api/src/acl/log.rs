@@ -6,6 +6,7 @@ use std::sync::Mutex;
 
 use quorate_frontend::clock::now;
 use quorate_frontend::denials::log_denial;
+use quorate_frontend::origin::ClientOrigin;
 
 use crate::mutex::lock;
 use crate::resp::value::Value;
@@ -15,6 +16,9 @@ const ENTRIES_MAX: usize = 10_000;
 /// A refusal counts for an equal one among the newest entries, if that is not older than this.
 const GROUPED_ENTRIES: usize = 10;
 const GROUPED_MS: u64 = 60_000;
+
+/// How the error of a refusal within a script begins.
+pub(crate) const IN_SCRIPT: &str = "ERR ACL failure in script";
 
 static LOG: Mutex<Log> =
     Mutex::new(Log { entries: VecDeque::new(), max_len: 128, next_id: 0, counts: [0; 5] });
@@ -64,11 +68,8 @@ impl Reason {
 }
 
 /// Counts and logs a refusal. `client` is the connection's line of `CLIENT LIST`.
-pub(crate) fn record(event: Event, client: &str) {
-    // A failed login has a line of its own, with the client's address.
-    if event.reason != Reason::Auth {
-        log_denial("redis", &event.user, event.reason.name(), &event.object);
-    }
+pub(crate) fn record(event: Event, client: &str, origin: &ClientOrigin) {
+    log_denial("redis", &event.user, origin, event.reason.name(), &event.object);
     let (client, now_ms) = (super::rights::shown(client.trim_end().as_bytes()), now().0);
     let log = &mut *lock(&LOG);
     log.counts[event.reason as usize] += 1;

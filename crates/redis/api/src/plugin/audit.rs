@@ -4,7 +4,7 @@ use quorate_admin::audit::{self, part};
 
 use crate::audit::{Audited, Change, Outcome};
 
-pub(crate) fn log(&Audited { user, changes, is_transaction, outcome }: &Audited<'_>) {
+pub(crate) fn log(&Audited { user, origin, changes, is_transaction, outcome }: &Audited<'_>) {
     let (method, subject) = match changes {
         [change] if !is_transaction => (change.command.as_str(), objects(change).join(" ")),
         _ => {
@@ -12,7 +12,7 @@ pub(crate) fn log(&Audited { user, changes, is_transaction, outcome }: &Audited<
             ("EXEC", changes.iter().map(named).collect::<Vec<_>>().join(", "))
         }
     };
-    let change = audit::Change { method, user, subject: &subject };
+    let change = audit::Change { method, user, origin, subject: &subject };
     match outcome {
         Outcome::Done | Outcome::Discarded => {
             let succeeded = is_transaction.then_some(outcome == Outcome::Done);

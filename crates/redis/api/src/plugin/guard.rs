@@ -6,12 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_access::labels;
 use quorate_access::logins::NodeLogins;
 use quorate_duties::BoxFuture;
 use quorate_frontend::access::{RedisGuard, RedisLogin, RedisNeed, RedisPasswords};
 use quorate_frontend::backups::{BackupScope, Order};
 use quorate_frontend::denials::log_denial;
 use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::origin::ClientOrigin;
 use quorate_kv::auth::Principal;
 use quorate_kv::store::AuthTable;
 use quorate_plugin::{RedisAccess, answer_each};
@@ -62,7 +64,13 @@ impl AclGuard {
         }
     }
 
-    async fn admit(&self, login: &RedisLogin, purpose: Purpose<'_>) -> Result<(), String> {
+    /// A backup is refused within its stream, where the etcd API does not see the reason. So it has an `origin` for the log.
+    async fn admit(
+        &self,
+        login: &RedisLogin,
+        purpose: Purpose<'_>,
+        origin: Option<&ClientOrigin>,
+    ) -> Result<(), String> {
         // The flag is read first: the store has the configured users before it is set.
         let is_ready = self.acl.is_ready();
         let (table, is_newest) = self.users().await?;
@@ -73,9 +81,14 @@ impl AclGuard {
         if self.acl.admits(&table, &login.user, login.password.as_bytes(), purpose) {
             return Ok(());
         }
-        // A backup is refused within its stream, where the etcd API does not see the reason.
-        if matches!(purpose, Purpose::Backup) {
-            log_denial("admin", &login.user, "Save", "the Redis data");
+        if let Some(origin) = origin {
+            log_denial(
+                "admin",
+                labels::known_name(&table, &login.user),
+                origin,
+                "Save",
+                "the Redis data",
+            );
         }
         self.delay_refusal(login).await;
         let rights = match purpose {
@@ -121,7 +134,7 @@ impl RedisAccess for AclGuard {
                     RedisNeed::Prefix(prefix, user) => {
                         guard.admit_reader(&login, user.as_ref(), &prefix).await
                     }
-                    other => guard.admit(&login, purpose_of(&other)).await.map(|()| None),
+                    other => guard.admit(&login, purpose_of(&other), None).await.map(|()| None),
                 })
             }
         });
@@ -132,7 +145,7 @@ impl RedisAccess for AclGuard {
         match order.scope {
             BackupScope::Etcd => Box::pin(async { Ok(()) }),
             BackupScope::All | BackupScope::Salvage => {
-                Box::pin(self.admit(&order.redis_login, Purpose::Backup))
+                Box::pin(self.admit(&order.redis_login, Purpose::Backup, Some(&order.origin)))
             }
         }
     }

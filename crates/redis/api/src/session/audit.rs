@@ -39,6 +39,12 @@ impl Session {
         if changes.is_empty() {
             return Pending::default();
         }
-        Pending::new(log, self.client.about().user.clone(), changes, is_open)
+        let mut origin = self.client.origin();
+        if let Some(credential) = audit::shown_credential(spec, request) {
+            origin.credential = credential;
+        }
+        let user = self.client.about().user.clone();
+        let is_user = |name: &str| self.access.admission().known_name(name) == name;
+        Pending::new(log, (user, origin), changes, is_open, &is_user)
     }
 }

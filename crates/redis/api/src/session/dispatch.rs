@@ -101,6 +101,7 @@ impl Session {
                 Operation::Keyed(keyed) => {
                     if is_alone && let Some(value) = self.ask_with_others(&keyed).await {
                         audit.finish(&value);
+                        self.log_if_script_denied(&value);
                         self.tell_alone(&keyed, &call, &value, output).await?;
                         return Ok(Vec::new());
                     }
@@ -236,6 +237,7 @@ impl Session {
                 }
             };
             std::mem::take(audit).finish(&value);
+            self.log_if_script_denied(&value);
             call.take_if(|call| !self.report_reply(call, &value));
             self.show_script();
             if !*is_silent {
@@ -285,7 +287,7 @@ impl Session {
             return Err(wrong_arity(spec.name));
         }
         if !self.may_ask() && !spec.is(Flag::NoAuth) {
-            log_denial("redis", "", "command", spec.name);
+            log_denial("redis", "", &self.client.origin(), "command", spec.name);
             return Err(NO_AUTH.into());
         }
         self.check_rights(spec, request)?;

@@ -4,8 +4,10 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_access::labels;
 use quorate_access::logins::Identity;
 use quorate_frontend::certificate_names::CertificateNames;
+use quorate_frontend::origin::ClientOrigin;
 use quorate_root::behaviours::IGNORES_CERTIFICATES;
 
 use super::client::is_name;
@@ -13,7 +15,6 @@ use super::state::Session;
 use crate::access::{NO_AUTH, REVOKED, UNCHECKED};
 use crate::acl::DEFAULT;
 use crate::acl::log::Reason;
-use crate::acl::rights::shown;
 use crate::answer::{self, REDIS_VERSION};
 use crate::keyspace::{Unavailable, VerifiedLogin};
 use crate::output::Output;
@@ -52,7 +53,7 @@ async fn log_in(
         match check(session, user, password).await {
             Ok(Some((login, identity))) => (Some(login), identity),
             Ok(None) => {
-                log_failure(session, command, user);
+                log_failure(session, command, user, password);
                 session.access.delay_refusal(user, password).await;
                 return Some(Value::error(WRONG));
             }
@@ -92,12 +93,18 @@ async fn check(
 }
 
 /// `ACL LOG` counts each failure. The node's log has a line a minute for each user and host, so a client cannot fill the disk.
-fn log_failure(session: &Session, command: &str, user: &[u8]) {
-    let user = shown(user);
+fn log_failure(session: &Session, command: &str, user: &[u8], password: &[u8]) {
+    let user = session.access.admission().known_name(&String::from_utf8_lossy(user)).to_owned();
+    let credential = labels::of_password(str::from_utf8(password).unwrap_or_default());
     if session.service.failed_logins.is_news(&format!("{} {user}", host_of(session))) {
         tracing::warn!(?user, address = %session.client.address(), "a client of the Redis API showed a wrong password");
     }
-    session.log_refusal(Reason::Auth, command.into(), user);
+    session.log_refusal(
+        Reason::Auth,
+        command.into(),
+        user,
+        &ClientOrigin { credential, ..session.client.origin() },
+    );
 }
 
 fn host_of(session: &Session) -> String {

@@ -7,6 +7,7 @@ use std::io;
 
 use bytes::Bytes;
 use quorate_frontend::denials::log_denial;
+use quorate_frontend::origin::ClientOrigin;
 use quorate_redis::message::{Topic, TopicKind};
 
 use super::state::Session;
@@ -63,7 +64,7 @@ impl Session {
             return Err(NO_AUTH);
         }
         if let Some(rights) = self.rights.as_ref().filter(|it| !it.permits(&[b"monitor"])) {
-            log_denial("redis", &rights.user, "command", "monitor");
+            log_denial("redis", &rights.user, &self.client.origin(), "command", "monitor");
             return Err("NOPERM the busiest keys need the permission for MONITOR");
         }
         self.access
@@ -104,9 +105,9 @@ impl Session {
             return Err(wrong_arity(subcommand.name));
         }
         if let Some((reason, object)) = refusal.reason() {
-            self.log_refusal(reason, object, rights.user.clone());
+            self.log_refusal(reason, object, rights.user.clone(), &self.client.origin());
         } else {
-            log_denial("redis", &rights.user, "command", spec.name);
+            log_denial("redis", &rights.user, &self.client.origin(), "command", spec.name);
         }
         let error = refusal.error();
         if spec.name != "exec" {
@@ -116,9 +117,25 @@ impl Session {
         Err(format!("EXECABORT Transaction discarded because of: {error}").into())
     }
 
-    pub(super) fn log_refusal(&self, reason: Reason, object: String, user: String) {
+    pub(super) fn log_refusal(
+        &self,
+        reason: Reason,
+        object: String,
+        user: String,
+        origin: &ClientOrigin,
+    ) {
         let context = if self.is_in_transaction() { "multi" } else { "toplevel" };
-        log::record(Event { reason, context, object, user }, &self.client.line());
+        log::record(Event { reason, context, object, user }, &self.client.line(), origin);
+    }
+
+    /// Logs the client of a script that a refusal has ended. The shard's leader logs the command, but knows no client.
+    #[inline]
+    pub(super) fn log_if_script_denied(&self, reply: &Value) {
+        if let (Some(rights), Value::Encoded(bytes)) = (&self.rights, reply)
+            && bytes.strip_prefix(b"-").is_some_and(|it| it.starts_with(log::IN_SCRIPT.as_bytes()))
+        {
+            log_denial("redis", &rights.user, &self.client.origin(), "command", "script");
+        }
     }
 
     /// The rules that a script of this connection runs under; none if the user may do everything.

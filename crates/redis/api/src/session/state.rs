@@ -129,12 +129,13 @@ impl Replies {
 
 impl Session {
     pub(crate) fn new(service: Arc<Service>, port: Port, client: Arc<Client>) -> Self {
+        let access =
+            Access::new(service.keyspace.clone(), service.users.clone(), service.acl.clone());
+        let access = Arc::new(access.with_threshold(service.scripts.time_limit_ms.clone()));
+        client.about().access = Arc::downgrade(&access);
         Session {
             subscriber: Subscriber::new(service.hub.clone(), client.clone()),
-            access: Arc::new(
-                Access::new(service.keyspace.clone(), service.users.clone(), service.acl.clone())
-                    .with_threshold(service.scripts.time_limit_ms.clone()),
-            ),
+            access,
             rights: None,
             rights_version: UNCHECKED,
             certificate: None,

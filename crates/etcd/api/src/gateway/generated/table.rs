@@ -80,6 +80,7 @@ pub(super) static METHODS: &[Signature] = &[
     Signature { service: "quorate.shards.Shards", name: "ChangeUser", input: &QUORATE_SHARDS__CHANGE_USER_REQUEST, output: &QUORATE_SHARDS__CHANGE_USER_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "DescribeUser", input: &QUORATE_SHARDS__DESCRIBE_USER_REQUEST, output: &QUORATE_SHARDS__DESCRIBE_USER_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "CheckUser", input: &QUORATE_SHARDS__CHECK_USER_REQUEST, output: &QUORATE_SHARDS__CHECK_USER_RESPONSE },
+    Signature { service: "quorate.shards.Shards", name: "Connections", input: &QUORATE_SHARDS__CONNECTIONS_REQUEST, output: &QUORATE_SHARDS__CONNECTIONS_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "Services", input: &QUORATE_SHARDS__SERVICES_REQUEST, output: &QUORATE_SHARDS__SERVICES_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "SetQuota", input: &QUORATE_SHARDS__SET_QUOTA_REQUEST, output: &QUORATE_SHARDS__SET_QUOTA_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "Quotas", input: &QUORATE_SHARDS__QUOTAS_REQUEST, output: &QUORATE_SHARDS__QUOTAS_RESPONSE },
@@ -679,6 +680,15 @@ pub(super) static QUORATE_SHARDS__CONFIGURE_REQUEST: Message = Message { fields:
 ] };
 pub(super) static QUORATE_SHARDS__CONFIGURE_RESPONSE: Message = Message { fields: &[
 ] };
+pub(super) static QUORATE_SHARDS__CONNECTIONS_REQUEST: Message = Message { fields: &[
+    Field { number: 1, name: "user", json_name: "user", kind: Kind::String, label: Label::Single },
+] };
+pub(super) static QUORATE_SHARDS__CONNECTIONS_RESPONSE: Message = Message { fields: &[
+    Field { number: 1, name: "member", json_name: "member", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 2, name: "connections", json_name: "connections", kind: Kind::Message(&QUORATE_SHARDS__OPEN_CONNECTION), label: Label::Repeated },
+    Field { number: 3, name: "omitted", json_name: "omitted", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 4, name: "is_known", json_name: "isKnown", kind: Kind::Bool, label: Label::Single },
+] };
 pub(super) static QUORATE_SHARDS__CREATE_FEED_REQUEST: Message = Message { fields: &[
     Field { number: 1, name: "topic", json_name: "topic", kind: Kind::String, label: Label::Single },
     Field { number: 2, name: "keyspace", json_name: "keyspace", kind: Kind::String, label: Label::Single },
@@ -801,6 +811,13 @@ pub(super) static QUORATE_SHARDS__OPENINGS_REQUEST: Message = Message { fields: 
 ] };
 pub(super) static QUORATE_SHARDS__OPENINGS_RESPONSE: Message = Message { fields: &[
     Field { number: 1, name: "openings", json_name: "openings", kind: Kind::Message(&QUORATE_SHARDS__OPENING), label: Label::Repeated },
+] };
+pub(super) static QUORATE_SHARDS__OPEN_CONNECTION: Message = Message { fields: &[
+    Field { number: 1, name: "api", json_name: "api", kind: Kind::String, label: Label::Single },
+    Field { number: 2, name: "address", json_name: "address", kind: Kind::String, label: Label::Single },
+    Field { number: 3, name: "credential", json_name: "credential", kind: Kind::String, label: Label::Single },
+    Field { number: 4, name: "credential_id", json_name: "credentialId", kind: Kind::String, label: Label::Single },
+    Field { number: 5, name: "age_seconds", json_name: "ageSeconds", kind: Kind::Integer(Integer::U64), label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__PARTITION: Message = Message { fields: &[
     Field { number: 1, name: "id", json_name: "id", kind: Kind::Integer(Integer::U32), label: Label::Single },

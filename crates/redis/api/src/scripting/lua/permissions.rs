@@ -5,11 +5,12 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use mlua::{LuaString, Variadic};
+use quorate_frontend::origin::ClientOrigin;
 use quorate_redis::database::Database;
 use quorate_redis::script::Call;
 
 use super::errors::coded;
-use crate::acl::log::{self, Event};
+use crate::acl::log::{self, Event, IN_SCRIPT};
 use crate::acl::rights::Rights;
 use crate::commands::spec::Spec;
 use crate::commands::table;
@@ -57,7 +58,7 @@ impl Permissions {
                 user: self.rights.user.clone(),
             });
         }
-        Err(format!("ERR ACL failure in script: {}", refusal.text()).into())
+        Err(format!("{IN_SCRIPT}: {}", refusal.text()).into())
     }
 
     /// The script has selected a database.
@@ -67,7 +68,7 @@ impl Permissions {
 
     /// Logs the refusals. It is not called for a run that is aborted, because the script may be run again.
     pub(super) fn log(&mut self) {
-        self.refused.drain(..).for_each(|event| log::record(event, ""));
+        self.refused.drain(..).for_each(|event| log::record(event, "", &ClientOrigin::default()));
     }
 }
 
