@@ -15,7 +15,7 @@ use super::{QuotaClient, lock};
 const BURST: Duration = Duration::from_secs(1);
 /// The most debt of a bucket.
 const DEBT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// The same for a quota of time, with the burst. As in Kafka, it delays a request by a second at most: a pause of the process
+/// The same for a quota of time, with the burst. It delays a request by a second at most: a pause of the process
 /// counts as work, and must not lock a client out.
 const TIME_DEBT_MAX: Duration = Duration::from_secs(2);
 /// With so many buckets, the further clients of a default quota share one bucket.
