@@ -1,7 +1,7 @@
 //! Lists the open connections of a user, on all APIs of this process.
 //!
-//! A connection is [registered](register) once, and is asked for its logins only when an operator wants the list. So most requests
-//! cost nothing. HTTP has a login for each request, which a [`ClientConnection`] compares with the previous one.
+//! A connection is [registered](register) once, and is asked for its logins only when an operator wants the list. So most
+//! requests cost nothing. HTTP has a login for each request, which a [`ClientConnection`] compares with the previous one.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::net::SocketAddr;
