@@ -49,6 +49,7 @@ const GUARDED: &[&str] = &[
     "DescribeRole",
     "ApplyAccess",
     "ExportAccess",
+    "Connections",
 ];
 
 /// The name of a Redis user, a space and its password.

@@ -111,7 +111,8 @@ impl Acceptor {
         let port = port.clone();
         let load = move || {
             let expiry = Expiry::read(Some(&port.pair), &port.authorities, decoders.as_ref());
-            let shown = CertificateId::of_file(&port.pair.cert, decoders.as_ref().map(|it| &it.pair));
+            let shown =
+                CertificateId::of_file(&port.pair.cert, decoders.as_ref().map(|it| &it.pair));
             server_config(&port, is_optional, decoders.as_ref())
                 .map(|config| (Arc::new(config), expiry, shown))
         };

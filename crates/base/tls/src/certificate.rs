@@ -53,7 +53,8 @@ impl CertificateId {
 
     /// The id of the first certificate in a regular file. A pipe can be read only once.
     pub(crate) fn of_file(path: &Path, decoder: Option<&crate::Decoder>) -> Option<Self> {
-        let found = path.is_file().then(|| key_files::certificates(path, "certificate", decoder))?;
+        let found =
+            path.is_file().then(|| key_files::certificates(path, "certificate", decoder))?;
         Some(Certificate(found.ok()?.into_iter().next()?).id())
     }
 }

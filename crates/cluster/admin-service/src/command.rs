@@ -11,8 +11,8 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_root::error::Error as NodeError;
 
 use crate::{
-    archive, behaviours, certificates, health, quotas, recovery, restored, shards, topology, users,
-    version,
+    archive, behaviours, certificates, connections, health, quotas, recovery, restored, shards,
+    topology, users, version,
 };
 
 /// Executes a command. `leader` passes changes of members on to root's leader.
@@ -48,6 +48,7 @@ pub fn execute<'a>(
         Command::RoleDescribe => call.run(|it| users::roles::describe(call, it)),
         Command::AccessApply => call.run(|it| users::apply::apply(call, barrier, it)),
         Command::AccessExport => call.run(|it| users::apply::export(call, it)),
+        Command::ConnectionList => call.run(|it| connections::list(endpoints, it)),
         Command::QuotaSet => call.run(|it| quotas::set(node, leader, it)),
         Command::QuotaList => call.run(|it| quotas::list(node, it)),
         Command::ArchiveSet => call.run(|it| archive::set(endpoints, node, leader, it)),
@@ -137,6 +138,7 @@ pub fn subject(command: Command, message: Bytes) -> Option<String> {
         | Command::PartitionList
         | Command::Topology
         | Command::Openings
+        | Command::ConnectionList
         | Command::ServiceList
         | Command::CertificateList
         | Command::BehaviourList

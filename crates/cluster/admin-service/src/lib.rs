@@ -22,6 +22,7 @@ mod behaviours;
 pub mod certificates;
 mod checkup;
 pub mod command;
+mod connections;
 pub mod console;
 mod health;
 pub mod hung;

@@ -81,6 +81,8 @@ pub enum Command {
     AccessApply,
     /// Lists all users, roles and grants.
     AccessExport,
+    /// Lists a user's open connections on one node.
+    ConnectionList,
     /// Lists the registry's instances and checks.
     ServiceList,
     /// Replaces the key that signs tokens.
@@ -176,6 +178,7 @@ impl Command {
         Command::RoleDescribe,
         Command::AccessApply,
         Command::AccessExport,
+        Command::ConnectionList,
         Command::ServiceList,
         Command::TokenKeyRotate,
         Command::CertificateRevoke,
@@ -220,6 +223,7 @@ impl Command {
             Command::RoleDescribe => "DescribeRole",
             Command::AccessApply => "ApplyAccess",
             Command::AccessExport => "ExportAccess",
+            Command::ConnectionList => "Connections",
             Command::ServiceList => "Services",
             Command::TokenKeyRotate => "RotateTokenKey",
             Command::CertificateRevoke => "RevokeCertificates",
@@ -265,6 +269,7 @@ impl Command {
             Command::RoleDescribe => "roles/describe",
             Command::AccessApply => "access/apply",
             Command::AccessExport => "access/export",
+            Command::ConnectionList => "users/connections",
             Command::ServiceList => "services/list",
             Command::TokenKeyRotate => "users/rotatekey",
             Command::CertificateRevoke => "certificates/revoke",
@@ -290,6 +295,7 @@ impl Command {
                 | Command::PartitionList
                 | Command::Topology
                 | Command::Openings
+                | Command::ConnectionList
                 | Command::ServiceList
                 | Command::CertificateList
                 | Command::BehaviourList
@@ -305,7 +311,13 @@ impl Command {
         // Those on feeds check the permissions for their keys and their topic.
         let is_on_feed = matches!(self, Command::FeedCreate | Command::FeedDelete);
         let needs_root = (self.is_change() && !is_on_feed)
-            || matches!(self, Command::QuotaList | Command::AccessExport | Command::CertificateList);
+            || matches!(
+                self,
+                Command::QuotaList
+                    | Command::AccessExport
+                    | Command::CertificateList
+                    | Command::ConnectionList
+            );
         if needs_root { OpenTo::Root } else { OpenTo::Users }
     }
 

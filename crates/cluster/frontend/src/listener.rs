@@ -13,6 +13,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::certificate_names::{CertificateNames, NameRules};
+use crate::connections::ClientConnection;
+use crate::origin::{CredentialKind, CredentialLabel};
 
 /// How long to wait before accepting again when the process has run out of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -186,6 +188,8 @@ pub struct Caller {
     pub is_tls: bool,
     /// Tells when its certificate is revoked. The connection must end then.
     pub standing: Standing,
+    /// What its requests share.
+    pub connection: Arc<ClientConnection>,
     common_name: Option<Arc<str>>,
     certified: Option<Arc<CertificateNames>>,
 }
@@ -214,8 +218,15 @@ impl Connection {
         let Connection { address, tcp, tls, name_rules, log_throttle } = self;
         let Some(tls) = tls else {
             let standing = Standing::default();
-            let caller =
-                Caller { address, is_tls: false, standing, common_name: None, certified: None };
+            let connection = ClientConnection::new(address, CredentialLabel::default());
+            let caller = Caller {
+                address,
+                is_tls: false,
+                standing,
+                connection,
+                common_name: None,
+                certified: None,
+            };
             return Some((Stream::Plain(tcp), caller));
         };
         let (why, tcp) = match tls.accept(tcp).await {
@@ -227,7 +238,15 @@ impl Connection {
                 });
                 let standing = tls.blocklist().standing(accepted.certificate.as_ref());
                 let common_name = accepted.common_name.map(Arc::from);
-                let caller = Caller { address, is_tls: true, standing, common_name, certified };
+                let label =
+                    accepted.certificate.as_ref().zip(certified.as_ref()).map(|(it, names)| {
+                        let mut id = format!("serial={} subject={}", it.id().serial, names.subject);
+                        id.extend(names.uri.iter().flat_map(|uri| [" uri=", uri]));
+                        CredentialLabel::new(CredentialKind::Certificate, &id)
+                    });
+                let connection = ClientConnection::new(address, label.unwrap_or_default());
+                let caller =
+                    Caller { address, is_tls: true, standing, connection, common_name, certified };
                 return Some((accepted.stream, caller));
             }
             Err(Refusal::Gone) => return None,

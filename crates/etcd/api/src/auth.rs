@@ -55,8 +55,7 @@ impl EtcdService {
         if method == Method::Authenticate {
             let mut face = EtcdService::clone(self);
             face.accepts_local_login = metadata.accepts_local_login;
-            face.login_host = metadata.host;
-            face.login_certificate.clone_from(&metadata.certified_user);
+            face.call = Some(Arc::new(metadata.clone()));
             return Ok(Arc::new(face));
         }
         if method.needs_no_user() {
@@ -185,13 +184,16 @@ impl EtcdService {
             AuthAnswer::Password(hash) => hash,
             other => unreachable!("the node answered after a password with {other:?}"),
         };
-        let shown = self.login_certificate.as_deref();
-        if self.owner_of_provider_token(&name, &password, shown).await?.is_some() {
+        let shown = self.call.as_ref().and_then(|call| call.certified_user.as_deref());
+        if let Some(owner) = self.owner_of_provider_token(&name, &password, shown).await? {
+            self.call.iter().for_each(|call| call.note_login(&owner.user, &password));
             // A token of the cluster's own would outlast the provider's.
             let header = self.header(asked.revision, term);
             return Ok(wire::AuthenticateResponse { header, token: password });
         }
-        let host = self.login_host.map(|it| it.to_string()).unwrap_or_default();
+        // The logins of one host wait for each other.
+        let connection = self.call.as_ref().and_then(|call| call.connection.as_ref());
+        let host = connection.map(|it| it.address.ip().to_string()).unwrap_or_default();
         let mut revision = Some(asked.auth_revision);
         if !self.passwords.check(password.clone(), hash, &host).await? {
             let users = self.node.history(None).await?.auth;
@@ -209,6 +211,7 @@ impl EtcdService {
             self.tokens.give(&name, revision, &key)
         };
         let token = token.ok_or(Error::CannotSign)?;
+        self.call.iter().for_each(|call| call.note_login(&name, &token));
         Ok(wire::AuthenticateResponse { header: self.header(asked.revision, term), token })
     }
 

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use quorate_access::users::VerifiedLogin;
 use quorate_core::NodeId;
 use quorate_frontend::certificate_names::CertificateNames;
+use quorate_frontend::origin::CredentialLabel;
 use quorate_kafka_wire::messages::{
     ListGroupsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
     OffsetFetchRequest, OffsetFetchRequestGroup,
@@ -90,12 +91,13 @@ impl Browser {
     /// See [`BrowseError`].
     pub async fn open(
         service: Arc<Service>,
-        address: SocketAddr,
+        (address, credential): (SocketAddr, CredentialLabel),
         login: Option<VerifiedLogin>,
         certificate: Option<Arc<CertificateNames>>,
     ) -> Result<Self, BrowseError> {
         let rules = ListenerRules { is_console: true, ..ListenerRules::default() };
         let session = Session::new(service, Arc::new(rules), address);
+        session.show(credential);
         if let Some(names) = certificate {
             session.admission.show_certificate(names).await;
         } else if let Some(login) = login {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_access::labels;
 use quorate_access::logins::Identity;
 use quorate_access::quotas::QuotaMeter;
 use quorate_access::users::{AccessDenial, AccessGrant, UserSource, VerifiedLogin};
@@ -14,6 +15,7 @@ use quorate_frontend::access::RedisLogin;
 use quorate_frontend::denials::log_denial;
 use quorate_frontend::load_samples;
 use quorate_frontend::memory::{MemoryRefusal, Reservation};
+use quorate_frontend::origin::CredentialLabel;
 use quorate_frontend::request_stats::OpenConnection;
 use quorate_kafka_keyspace::{CatalogBroker, KafkaClient, TopicCatalog};
 use quorate_kafka_wire::{ErrorCode, RequestHeader, Response};
@@ -24,10 +26,11 @@ use crate::access::sasl::LoginState;
 use crate::audit::{Audited, Entry};
 use crate::errors::{self, Close, Refused};
 use crate::fetch::ConnectionFetches;
+use crate::first_sequences::FailedBatches;
 use crate::frames::SMALL_BYTES;
 use crate::listener::ListenerRules;
 use crate::service::{Config, Service};
-use crate::throttle::ConnectionThrottle;
+use crate::throttle::{ConnectionThrottle, WorkTimer};
 
 const LOGIN_WITHIN: Duration = Duration::from_secs(30);
 /// How long a request waits for root to confirm the catalog. That is about one election.
@@ -52,11 +55,15 @@ pub(crate) struct Session {
     /// The name of a client that is none of those users: a JAAS user, or a certificate. It never becomes a `Principal`.
     pub(crate) own_name: OnceLock<String>,
     pub(crate) throttle: ConnectionThrottle,
+    pub(crate) failed_batches: FailedBatches,
     /// Whether ApiVersions has named Kafka's own Java client.
     pub(crate) is_java: AtomicBool,
     /// The stamp of the last lookup of a group's topics. See `groups/subscriptions.rs`.
     pub(crate) surveyed: AtomicU64,
     pub(crate) address: SocketAddr,
+    pub(crate) certificate: CredentialLabel,
+    /// The credential that replaces the certificate. See [`Session::show`].
+    pub(crate) shown: Mutex<CredentialLabel>,
     login_state: Mutex<LoginState>,
     /// The Redis user that the client has shown while authentication was off.
     pub(crate) redis_login: OnceLock<RedisLogin>,
@@ -76,6 +83,8 @@ pub(crate) struct Context {
     pub(crate) client_id: String,
     /// None unless the request counts for quotas.
     pub(crate) meter: Option<Arc<QuotaMeter>>,
+    /// None unless the request counts for a quota of time.
+    pub(crate) timer: Option<Arc<WorkTimer>>,
     pub(crate) address: SocketAddr,
     /// False for the console, which asks all members about all partitions and expects errors.
     pub(crate) counts_errors: bool,
@@ -103,9 +112,12 @@ impl Session {
             users,
             own_name: OnceLock::new(),
             throttle: ConnectionThrottle::default(),
+            failed_batches: FailedBatches::default(),
             is_java: AtomicBool::new(false),
             surveyed: AtomicU64::new(0),
             address,
+            certificate: CredentialLabel::default(),
+            shown: Mutex::default(),
             login_state: Mutex::default(),
             redis_login: OnceLock::new(),
             rights: Mutex::default(),
@@ -114,6 +126,11 @@ impl Session {
             stats: service.stats.open_connection(),
             service,
         }
+    }
+
+    /// The same, with the label of the client's certificate.
+    pub(crate) fn with_certificate(self, certificate: CredentialLabel) -> Self {
+        Session { certificate, ..self }
     }
 
     pub(crate) fn login_state(&self) -> MutexGuard<'_, LoginState> {
@@ -199,10 +216,14 @@ impl Session {
         }
     }
 
+    /// The user of the connection's login, or of its Redis password.
+    pub(crate) fn user(&self) -> Option<String> {
+        self.user_name().or_else(|| self.redis_login.get().map(|it| it.user.clone()))
+    }
+
     /// Logs a denial with the connection's user.
     pub(crate) fn log_denial(&self, action: &str, resource: &str) {
-        let user = self.user_name().or_else(|| self.redis_login.get().map(|it| it.user.clone()));
-        log_denial("kafka", &user.unwrap_or_default(), action, resource);
+        log_denial("kafka", &self.user().unwrap_or_default(), &self.origin(), action, resource);
     }
 
     /// The last error code that was counted since the previous call.
@@ -215,8 +236,13 @@ impl Session {
         Entry(self.service.config.audit.map(|log| {
             let user = self.user_name().unwrap_or_default();
             let cut = |part: &&str| part[..part.floor_char_boundary(OBJECT_BYTES_MAX)].to_owned();
+            let names_user = matches!(method, "SaslAuthenticate" | "AlterUserScramCredentials");
+            let is_secret = names_user
+                && object
+                    .iter()
+                    .any(|it| labels::known_name(&self.service.table.current(), it) != *it);
             let object = object.iter().map(cut).collect();
-            (log, Audited { method, user, object, outcome: None })
+            (log, Audited { method, user, origin: self.origin(), object, is_secret, outcome: None })
         }))
     }
 }
@@ -227,6 +253,7 @@ impl Context {
             version: header.api_version,
             client_id: header.client_id.unwrap_or_default(),
             meter: None,
+            timer: None,
             counts_errors: true,
             address: session.address,
             correlation_id: header.correlation_id,

@@ -19,7 +19,8 @@ impl Identity {
         let user = self.user(table).or_else(|| {
             let name = format!("{EXTERNAL_PREFIX}{name}");
             // The revision keeps the login from passing to a user that gets this name later.
-            let is_external = !groups.is_empty() && !table.has_user(&name) && !self.has_ended_name(table);
+            let is_external =
+                !groups.is_empty() && !table.has_user(&name) && !self.has_ended_name(table);
             is_external.then(|| Principal::new(name, Some(table.revision())))
         })?;
         Some(Principal { groups, ..user })

@@ -7,6 +7,7 @@ use quorate_core::UnixMillis;
 use quorate_duties::BoxFuture;
 use quorate_frontend::certificate_names::CertificateNames;
 use quorate_frontend::clock;
+use quorate_frontend::origin::CredentialLabel;
 use quorate_kv::auth::Principal;
 use quorate_kv::auth::grants::LoginKind;
 use quorate_kv::store::AuthTable;
@@ -23,6 +24,8 @@ pub enum Identity {
     Certificate(Arc<CertificateNames>),
     /// A verified token of the OpenID provider.
     Token {
+        /// Names the token in the logs.
+        label: CredentialLabel,
         /// The value of the claim that names the user.
         name: Arc<str>,
         /// The values of the claim that lists the groups.
@@ -50,9 +53,7 @@ impl Identity {
             }
         }
         let user = own_names.into_iter().flatten().find(|name| table.has_user(name))?;
-        table
-            .takes_own_name(kind, user)
-            .then(|| Principal::new(user.to_owned(), None))
+        table.takes_own_name(kind, user).then(|| Principal::new(user.to_owned(), None))
     }
 
     /// Whether one of its names has ended.

@@ -138,7 +138,8 @@ impl GrantLanguage for KafkaGrants {
         for subject in std::iter::once(None).chain(subjects(user).into_iter().map(Some)) {
             let mut acls = match is_anonymous {
                 true => ClientAcls::anonymous(user.table.acls(), address),
-                false => ClientAcls::new(user.table.acls(), user.name, address).with_roles(user.table, &user.principal()),
+                false => ClientAcls::new(user.table.acls(), user.name, address)
+                    .with_roles(user.table, &user.principal()),
             };
             if let Some(subject) = subject {
                 acls.add_principal(user.table.acls(), subject);

@@ -41,7 +41,9 @@ impl AuthTable {
                 (Operation::AlterConfigs, it.quotas.iter().any(|it| !it.key.kind().is_for_topics()))
             }
             Some(AccessChange::Adopt(_) | AccessChange::RotateKey(_)) => (Operation::Alter, true),
-            Some(AccessChange::Revocations(_) | AccessChange::Authorizers(_)) => (Operation::Alter, true),
+            Some(AccessChange::Revocations(_) | AccessChange::Authorizers(_)) => {
+                (Operation::Alter, true)
+            }
             _ => (Operation::Alter, false),
         }
     }
