@@ -40,7 +40,7 @@ impl BackupAdmission {
             && !users.redis().is_guarded
             && !self.has_consent()
         {
-            log_denial("admin", "", "Save", "a backup of topics without a login");
+            log_denial("admin", "", &order.origin, "Save", "a backup of topics without a login");
             return Err(format!(
                 "an authorizer guards the topics, so a backup needs a login; run `quorate auth enable`, or run \
                  `touch {CONSENT_FILE}` in this node's data directory and try again within an hour"

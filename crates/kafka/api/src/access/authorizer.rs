@@ -48,5 +48,5 @@ pub(crate) fn publish<'a>(
 }
 
 pub(super) fn as_root(node: &LocalNode) -> LocalNode {
-    node.on_behalf_of(Principal { user: ROOT.into(), checked_at: None })
+    node.on_behalf_of(Principal::new(ROOT.into(), None))
 }
