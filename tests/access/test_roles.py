@@ -78,6 +78,16 @@ def log_in_to_etcd(node, name, password):
     return http(node, "/v3/auth/authenticate", json.dumps({"name": name, "password": password}).encode())
 
 
+@pytest.mark.full
+def test_the_claim_of_groups_may_lie_below_a_key_with_dots(cluster):
+    provider = cluster.cleanup.enter_context(closing(Provider(cluster.directory)))
+    cluster.start(1, (*FLAGS, *provider.flags, "--oidc-groups-claim=resource_access.db.example.org.roles"))
+    enable(cluster, "role add shop", "role grant shop --redis shop:* --oidc-group team")
+    for client, logs_in in ("db.example.org", True), ("db", False):
+        token = provider.token("kim", resource_access={"db": {}, client: {"roles": ["team"]}})
+        assert (cluster.connect().ask("AUTH", token) == OK) == logs_in
+
+
 def test_a_role_and_a_group_give_rights_on_all_apis_and_changes_reach_open_connections(cluster):
     provider = cluster.cleanup.enter_context(closing(Provider(cluster.directory)))
     [node] = cluster.start_kafka(1, (*FLAGS, *provider.flags))

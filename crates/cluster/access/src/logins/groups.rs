@@ -31,13 +31,18 @@ impl Identity {
     }
 }
 
-/// The texts in a claim, which is one text or a list. Unless a claim has exactly this name, dots lead into nested objects.
+/// The texts in a claim, which is one text or a list.
 pub(super) fn in_claim(claims: &Value, name: &str) -> Arc<[String]> {
-    let claim =
-        claims.get(name).unwrap_or_else(|| name.split('.').fold(claims, |it, key| &it[key]));
+    let claim = nested(claims, name).unwrap_or(&Value::Null);
     let values = claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice);
     let mut groups = Vec::from_iter(values.iter().filter_map(Value::as_str).map(String::from));
     groups.sort_unstable();
     groups.dedup();
     groups.into()
+}
+
+/// A dot is part of a key, as in a client's id or a URL, or else it leads into a nested object.
+fn nested<'a>(object: &'a Value, path: &str) -> Option<&'a Value> {
+    let below = |(at, _)| nested(object.get(&path[..at])?, &path[at + 1..]);
+    object.get(path).or_else(|| path.match_indices('.').find_map(below))
 }
