@@ -14,8 +14,9 @@ from local_cluster import ROOT
 from nodes import KAFKA_PORT_OFFSET
 from oracle_access import ALL, DENY, EVERY_ACL, READ, TOPIC, acl, upsertion
 from restoring import at, b64, redis, run
+from scram_client import scram
 
-TOPIC_DENIED, CLUSTER_DENIED, SECURITY_DISABLED, LOGIN_FAILED = 29, 31, 54, 58
+TOPIC_DENIED, CLUSTER_DENIED, SECURITY_DISABLED, LOGIN_FAILED, UNACCEPTABLE_CREDENTIAL = 29, 31, 54, 58, 93
 STORES = ROOT / "crates/base/keystore/tests/stores"
 # A port that a node without Redis leaves free.
 OUTSIDE = 2
@@ -201,6 +202,44 @@ def test_stores_give_a_listener_its_tls_and_a_certificate_keeps_its_subject(clus
     shop, admin = outside(cluster, node, tls=tls), inside(cluster, node)
     assert not add(admin, acl(TOPIC, "orders", READ, "CN=shop"), acl(TOPIC, "other", READ, "shop"))
     assert reads(shop) and not reads(shop, "other")
+
+
+def test_an_ssl_listener_of_bitnami_does_not_open_by_default(cluster):
+    settings = {"CFG_SSL_KEYSTORE_LOCATION": STORES / "java-17.p12", "CERTIFICATE_PASSWORD": "store-pw"}
+
+    def check(protocol, **more):
+        command = [cluster.binary, "config", "check", "--kind=kafka", "--variables"]
+        return subprocess.run(command, env=variables(9000, settings | more, protocol), capture_output=True, text=True, check=False)
+
+    done = check("SSL")
+    assert done.returncode == 1 and "set KAFKA_CFG_SSL_CLIENT_AUTH" in done.stdout
+    assert check("SASL_SSL").returncode == 0
+    for name in "CFG_SSL_CLIENT_AUTH", "CFG_LISTENER_NAME_OUTSIDE_SSL_CLIENT_AUTH", "TLS_CLIENT_AUTH", "TLS_OUTSIDE_CLIENT_AUTH":
+        assert check("SSL", **{name: "none"}).returncode == 0
+
+
+@pytest.mark.full
+def test_the_user_for_brokers_logs_in_only_on_their_listener(cluster):
+    settings = {"INTER_BROKER_USER": "sa", "INTER_BROKER_PASSWORD": SECRET, "CFG_INTER_BROKER_LISTENER_NAME": "INSIDE"}
+    (node,) = start(cluster, settings | {"LISTENER_SECURITY_PROTOCOL_MAP": "INSIDE:SASL_PLAINTEXT,OUTSIDE:SASL_PLAINTEXT"})
+    assert inside(cluster, node).log_in("sa") == 0 and outside(cluster, node).log_in("sa") == LOGIN_FAILED
+
+    # The other listener takes the cluster's user of that name.
+    assert not error_codes(inside(cluster, node, "sa").ask("AlterUserScramCredentials", 0, Upsertions=[upsertion("sa", 1, "new")]))
+    assert scram(outside(cluster, node), "sa", "new")[1] is None
+
+
+def test_a_change_of_a_password_that_the_settings_overrule_is_refused(cluster):
+    (node,) = start(cluster, AUTHORIZER | {"CLIENT_USERS": "admin,shop", "CLIENT_PASSWORDS": f"{SECRET},{SECRET}"})
+    admin = outside(cluster, node, "admin")
+
+    def alter(**fields):
+        return error_codes(admin.ask("AlterUserScramCredentials", 0, **fields))
+
+    assert alter(Upsertions=[upsertion("shop", 2, "new")]) == {UNACCEPTABLE_CREDENTIAL}
+    assert not alter(Upsertions=[upsertion("shop", 2), upsertion("eve", 2, "new")])
+    assert alter(Deletions=[{"Name": "shop", "Mechanism": 2}]) == {UNACCEPTABLE_CREDENTIAL}
+    assert not alter(Deletions=[{"Name": "eve", "Mechanism": 2}])
 
 
 def test_a_wrong_password_of_a_store_stops_the_node(cluster):

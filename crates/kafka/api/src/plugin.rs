@@ -76,11 +76,11 @@ impl KafkaPlugin {
             keep_alive: node.keep_alive_interval.map(|interval| KeepAlive { interval, timeout }),
             audit: node.audit.then_some(log),
             authorizer: api.authorizer.clone(),
-            jaas_names: api
+            sasl_listeners: api
                 .listeners
                 .iter()
-                .flat_map(|it| &it.rules.users.0)
-                .map(|it| it.name.clone())
+                .filter(|it| it.rules.demands_sasl)
+                .map(|it| it.rules.clone())
                 .collect(),
             is_waiting: api.is_waiting,
         };

@@ -25,6 +25,7 @@ use crate::admin::FetchMetrics;
 use crate::audit::AuditLog;
 use crate::backpressure::Backpressure;
 use crate::errors::{self, Close};
+use crate::listener::ListenerRules;
 
 /// The most batches that are decompressed at one time, and the memory that each may take for a moment.
 const DECOMPRESSIONS_MAX: usize = 4;
@@ -51,8 +52,8 @@ pub struct Config {
     pub audit: Option<AuditLog>,
     /// The authorizer of this node's settings.
     pub authorizer: Option<Authorizer>,
-    /// The names of the JAAS users of all listeners.
-    pub jaas_names: Vec<String>,
+    /// The listeners that demand SASL. Only they have JAAS users.
+    pub(crate) sasl_listeners: Vec<ListenerRules>,
     /// Whether the cluster still treats ACLs as its earlier release did. See `quorate_settings`.
     pub is_waiting: bool,
 }

@@ -1,6 +1,6 @@
 //! What `kafka-configs` asks about users: their SCRAM credentials.
 //!
-//! The client salts a password, so nothing here is slow.
+//! The client salts a password, so only the comparison with that of a JAAS user takes milliseconds.
 
 use quorate_access::scram::{Mechanism, ScramKeys};
 use quorate_access::users::VerifiedLogin;
@@ -19,8 +19,10 @@ use tokio::time::Instant;
 use super::{Operation, Resource, TIMEOUT_MS};
 use crate::context::{Context, deadline};
 use crate::errors::{Refused, code_of};
+use crate::listener::ListenerRules;
 use crate::topics::{attempt, repeated};
 
+const OF_JAAS: &str = "the password of this user is in the JAAS settings or KAFKA_CLIENT_PASSWORDS; change it there, and restart the nodes";
 const NO_VERIFIER: &str = "the user has no SCRAM credential; `quorate user passwd` gives it one";
 
 /// What a request has for one user.
@@ -103,6 +105,12 @@ pub(crate) async fn alter(
 }
 
 async fn alter_one(cx: &Context, change: VerifierChange, deadline: Instant) -> Result<(), Refused> {
+    if is_overruled_by_jaas(cx, &change) {
+        // The answer tells that this is not the JAAS user's password, so it counts as a guess.
+        let guess = change.set.first().map_or(&[][..], |it| &it.stored_key[..]);
+        cx.session.admission.delay_refusal(change.user.as_bytes(), guess).await;
+        return Err(Refused::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, OF_JAAS));
+    }
     let node = cx.node_of_user();
     let own = cx.session.admission.login().clone().filter(|login| login.user == change.user);
     let own = own.filter(|_| cx.session.admission.identity().is_none());
@@ -117,6 +125,22 @@ async fn alter_one(cx: &Context, change: VerifierChange, deadline: Instant) -> R
         cx.session.set_login(VerifiedLogin { revision, ..own });
     }
     outcome.map(|_| ())
+}
+
+/// Whether a part of the change would hold on no SASL listener, because they all have a JAAS user of that name.
+fn is_overruled_by_jaas(cx: &Context, change: &VerifierChange) -> bool {
+    let deleted = change.deleted.iter().map(|number| (*number, None));
+    let mut parts = deleted.chain(change.set.iter().map(|it| (it.mechanism, Some(it))));
+    parts.any(|(number, verifier)| {
+        let name = Mechanism::try_from(number).map_or("", Mechanism::name);
+        let mut listeners =
+            cx.session.service.config.sasl_listeners.iter().filter(|it| it.allows(name)).peekable();
+        listeners.peek().is_some()
+            && listeners.all(|ListenerRules { users, .. }| {
+                users.has(&change.user)
+                    && !verifier.is_some_and(|it| users.share_password(&change.user, it))
+            })
+    })
 }
 
 impl Wanted<'_> {

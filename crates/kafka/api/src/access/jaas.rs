@@ -28,6 +28,13 @@ impl JaasUser {
             verifiers: Default::default(),
         }
     }
+
+    /// A verifier of the password, with the mechanism, the salt and the iterations of another one.
+    fn verifier_like(&self, other: &Verifier) -> Verifier {
+        let Verifier { salt, iterations, .. } = other;
+        ScramKeys::of_password(other.mechanism(), &self.password, salt, *iterations)
+            .verifier(salt, *iterations)
+    }
 }
 
 impl fmt::Debug for JaasUser {
@@ -42,6 +49,16 @@ impl JaasUsers {
         self.0.iter().any(|it| it.takes_plain)
     }
 
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.0.iter().any(|it| it.name == name)
+    }
+
+    /// Whether a verifier is for the password of one of these users.
+    pub(super) fn share_password(&self, name: &str, verifier: &Verifier) -> bool {
+        let user = self.0.iter().find(|it| it.name == name);
+        user.is_some_and(|it| it.verifier_like(verifier) == *verifier)
+    }
+
     /// Whether a password of the mechanism PLAIN is right. The time does not tell how much of it is.
     pub(super) fn admit(&self, name: &str, password: &str) -> bool {
         self.0.iter().find(|it| it.takes_plain && it.name == name).is_some_and(|user| {
@@ -54,11 +71,7 @@ impl JaasUsers {
     /// A user's verifier. It has the salt of the name's `decoy`, so a challenge does not tell whether the user exists.
     pub(super) fn verifier(&self, name: &str, decoy: &Verifier) -> Option<Verifier> {
         let (user, mechanism) = (self.0.iter().find(|it| it.name == name)?, decoy.mechanism());
-        let Verifier { salt, iterations, .. } = decoy;
-        let make = || {
-            ScramKeys::of_password(mechanism, &user.password, salt, *iterations)
-                .verifier(salt, *iterations)
-        };
+        let make = || user.verifier_like(decoy);
         Some(user.verifiers[usize::from(mechanism == Mechanism::Sha512)].get_or_init(make).clone())
     }
 }

@@ -108,7 +108,12 @@ impl Session {
             Some(login) if certificate.is_some() => (login.user.as_str(), certified),
             Some(login) => {
                 let is_of_jaas = !self.listener.demands_sasl
-                    && self.service.config.jaas_names.contains(&login.user);
+                    && self
+                        .service
+                        .config
+                        .sasl_listeners
+                        .iter()
+                        .any(|it| it.users.has(&login.user));
                 (login.user.as_str(), (!is_of_jaas).then_some(login.user.as_str()))
             }
             None if self.listener.demands_sasl => match self.own_name.get() {

@@ -8,7 +8,7 @@ use quorate_frontend::url::HttpUrl;
 use quorate_kafka_catalog::{BrokerIds, SettingValues};
 use quorate_kv::auth::authorizer::Authorizer;
 use quorate_root::behaviours::{Behaviours, IGNORES_VARIABLES};
-use quorate_settings::Review;
+use quorate_settings::{Origin, Place, Review};
 use thiserror::Error;
 
 use super::listeners::{self, ClientPorts, ListenerConfig};
@@ -202,6 +202,23 @@ impl KafkaFlags {
     }
 }
 
+/// Bitnami's image demands certificates on an SSL listener by default. Kafka does not, so its default would open that listener.
+fn refuse_default_of_bitnami(
+    listeners: &[ListenerConfig],
+    given: &Properties,
+    review: &mut Review,
+) {
+    let is_ssl =
+        |it: &&ListenerConfig| it.tls.is_on && !it.rules.demands_sasl && !it.rules.name.is_empty();
+    if listeners.iter().filter(is_ssl).any(|it| given.leaves_client_auth_to_bitnami(&it.rules.name))
+    {
+        review.refuse(
+            Origin::new("KAFKA_TLS_CLIENT_AUTH", Place::Variable),
+            "it is required by default in Bitnami's image; set KAFKA_CFG_SSL_CLIENT_AUTH to required, requested or none",
+        );
+    }
+}
+
 fn api(
     settings: &KafkaFlags,
     properties: &mut Properties,
@@ -226,6 +243,7 @@ fn api(
         .get("ssl.client.auth")
         .filter(|it| it.value.eq_ignore_ascii_case("required"))
         .cloned();
+    let given = properties.clone();
     let mut listeners = match listeners::read(settings, properties, clients, review, warnings) {
         Err(error) if may_ignore => {
             let of_flags =
@@ -243,6 +261,7 @@ fn api(
             "it holds only for a listener with a name; give listeners, or --client-cert-auth",
         );
     }
+    refuse_default_of_bitnami(&listeners, &given, review);
     listeners::users::take(&mut listeners, properties, review);
     Ok(KafkaConfig {
         ids,

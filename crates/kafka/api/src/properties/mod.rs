@@ -16,6 +16,7 @@ use thiserror::Error;
 
 use crate::plugin::JAAS_FILE;
 
+const BITNAMI: &str = "KAFKA_CFG_";
 const CLUSTER_ID: &str = "CLUSTER_ID";
 /// How the names of variables begin that are for Kafka's scripts or for clients, or that Kubernetes sets for a service.
 const NO_SETTINGS: &str = "home version debug jmx log4j tools.log4j port service bootstrap brokers";
@@ -92,7 +93,6 @@ impl Properties {
 
     /// Adds a variable if it is a setting. Bitnami's `KAFKA_CFG_NAME` wins over `KAFKA_NAME`, and an empty variable is not set.
     pub(crate) fn add_variable(&mut self, variable: &str, value: &str) {
-        const BITNAMI: &str = "KAFKA_CFG_";
         let Some(name) = variable.strip_prefix(BITNAMI).or(variable.strip_prefix("KAFKA_")) else {
             return;
         };
@@ -135,6 +135,15 @@ impl Properties {
     pub(crate) fn describes_broker(&self) -> bool {
         let signs = ["process.roles", "controller.quorum.voters", "zookeeper.connect"];
         signs.into_iter().any(|name| self.get(name).is_some())
+    }
+
+    /// Whether the settings are for Bitnami's image, and leave it to the image whether a listener demands certificates.
+    pub(crate) fn leaves_client_auth_to_bitnami(&self, listener: &str) -> bool {
+        let is_bitnami = self.0.values().any(|it| it.written.starts_with(BITNAMI));
+        let names = format!(
+            "ssl.client.auth listener.name.{listener}.ssl.client.auth tls.client.auth tls.{listener}.client.auth"
+        );
+        is_bitnami && names.split(' ').all(|name| self.get(name).is_none())
     }
 
     /// Takes the cluster's settings that Kafka's controllers apply. Its brokers apply all others.

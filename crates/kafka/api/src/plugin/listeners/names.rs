@@ -6,6 +6,8 @@ pub(super) const OF_AUTHORIZER: [&str; 3] =
 
 /// For all SASL listeners: Bitnami's lists. `users.rs` reads them.
 pub(super) const CLIENT_USERS: [&str; 2] = ["client.users", "client.passwords"];
+/// For the listener between brokers: Bitnami's user for it.
+pub(super) const BROKER_USER: [&str; 2] = ["inter.broker.user", "inter.broker.password"];
 /// For all SASL listeners. It is no setting of Kafka, but the value of Java's option `-D…` in `KAFKA_OPTS`.
 pub(crate) const JAAS_FILE: &str = "java.security.auth.login.config";
 

@@ -1,7 +1,8 @@
 //! Reads the JAAS users of the SASL listeners.
 //!
 //! For each mechanism, the first of these counts, as in Kafka: the listener's own setting, the setting for all listeners, the
-//! section `NAME.KafkaServer` of Java's file, and its section `KafkaServer`. Bitnami's lists add users to all SASL listeners.
+//! section `NAME.KafkaServer` of Java's file, and its section `KafkaServer`. Bitnami's lists add users to all SASL listeners,
+//! and its user for brokers is one more on the listener between them.
 
 use std::fs::File;
 use std::io::Read;
@@ -10,7 +11,7 @@ use quorate_settings::Review;
 
 use super::ListenerConfig;
 use super::jaas_syntax::{self, LoginModule};
-use super::names::{CLIENT_USERS, JAAS, JAAS_FILE};
+use super::names::{BROKER_USER, CLIENT_USERS, JAAS, JAAS_FILE};
 use crate::access::jaas::JaasUser;
 use crate::listener::ListenerRules;
 use crate::properties::{Properties, Property};
@@ -58,7 +59,24 @@ pub(crate) fn take(
             users.0.extend(own.or(shared.clone()).or(in_file).unwrap_or_default());
         }
         users.0.extend_from_slice(&listed);
+        users.0.extend(of_brokers(name, properties, review));
     }
+}
+
+/// Bitnami's user for brokers, if this is the listener between them. Members need no login, but administrators use this one too.
+fn of_brokers(
+    listener: &str,
+    properties: &mut Properties,
+    review: &mut Review,
+) -> Option<JaasUser> {
+    let between = properties.get("inter.broker.listener.name").map_or("INTERNAL", |it| &it.value);
+    let [name, password] = BROKER_USER.map(|it| properties.get(it));
+    if !between.eq_ignore_ascii_case(listener) {
+        return None;
+    }
+    let user = JaasUser::new(&name?.value, &password?.value, true);
+    let settings = BROKER_USER.map(|it| properties.take(it));
+    settings.iter().flatten().fold(None, |_, it| accept(it, Ok(user.clone()), review))
 }
 
 /// Notes the finding about a setting, and returns its users if they take effect.
