@@ -67,6 +67,10 @@ def consume(node, mechanism, user, password=SECRET, *more):
     return subprocess.run(words, capture_output=True, text=True, timeout=WITHIN_S, check=False).stdout.strip()
 
 
+def allow_user_changes(cluster, node):
+    (cluster.directory / node.name / "allow-user-changes").touch()
+
+
 def enable_auth(cluster, node):
     for words in "user add root:other", "user grant-role root root", "auth enable":
         run(cluster, *words.split(), *at(node))
@@ -92,6 +96,10 @@ def test_an_authorizer_enforces_acls_at_each_door_before_and_after_auth_enable(c
     for words in ("snapshot", "save", cluster.directory / "backup"), ("backup", "set", f"file://{cluster.directory}/archive"):
         assert "an authorizer guards the topics" in run(cluster, *words, *at(node), code=1).stderr
 
+    for words in "user add eve:other", "grant shop --topic=other", "auth enable":
+        assert "allow-user-changes" in run(cluster, *words.split(), *at(node), code=1).stderr
+    allow_user_changes(cluster, node)
+
     # The cluster's user `admin` is not the listener's.
     run(cluster, "user", "add", "admin:other", *at(node))
     assert outside(cluster, node).log_in("admin", "other") == inside(cluster, node).log_in("admin") == LOGIN_FAILED
@@ -111,6 +119,7 @@ def test_all_members_follow_the_strictest_authorizer_until_the_last_one_drops_it
     everyone = AUTHORIZER | JAAS | {"ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true"}
     nodes = start(cluster, everyone | {"SUPER_USERS": "User:admin;User:shop"}, everyone, JAAS)
     admin = outside(cluster, nodes[0], "admin")
+    allow_user_changes(cluster, nodes[0])
     # `user can` answers only for a name that the cluster knows.
     cluster.until("there is a user", lambda: nodes[0].command("user", "add", "shop:other") or nodes[0].command("user", "get", "shop"))
 
@@ -120,8 +129,8 @@ def test_all_members_follow_the_strictest_authorizer_until_the_last_one_drops_it
     cluster.until("the stricter authorizer is stored", is_stored)
     cluster.until("an ACL is added", lambda: not add(admin, acl(TOPIC, "ord", READ, "root", pattern=4)))
     for node in nodes:
-        for client in outside(cluster, node, "shop"), inside(cluster, node):
-            assert reads(client, "other") and not reads(client)
+        shop = outside(cluster, node, "shop")
+        assert reads(shop, "other") and not reads(shop) and not reads(inside(cluster, node), "other")
 
     def last_node_reads():
         """None while that node has no lease on the users."""

@@ -52,7 +52,7 @@ pub(crate) async fn set(
         return Ok(state(&endpoints.node, true).await?);
     }
     let users = node.history(None).await?.auth;
-    if users.restricts_anonymous() && !users.redis().is_guarded {
+    if users.restricts_anonymous() {
         let why = "an authorizer guards the topics, so a client needs a login to set the archive; run `quorate auth enable`, \
                    or start the nodes with the archive's flags";
         return Err(CommandError::Denied(why.into()));

@@ -10,6 +10,7 @@ use quorate_access::UsersBarrier;
 use quorate_access::logins::NodeLogins;
 use quorate_admin::audit::part;
 use quorate_admin::command::{CommandCall, CommandError};
+use quorate_admin::consent::check_change_of_users;
 use quorate_admin::security::PortSecurity;
 use quorate_admin::wire;
 use quorate_duties::LocalNode;
@@ -91,6 +92,8 @@ pub(crate) async fn revoke(
             LEVEL.0
         )));
     }
+    let users = node.history(None).await?.auth;
+    check_change_of_users(node, &users)?;
     let known = revoked(node).await?;
     let certificates = match undoes {
         true => to_undo(&named, known)?,

@@ -14,9 +14,11 @@ pub(crate) async fn list(
 ) -> Result<wire::ConnectionsResponse, Error> {
     let table = endpoints.node.history(None).await?.auth;
     let is_token = |accessor| table.policies().tokens.get(accessor).is_some();
-    let is_known =
-        table.has_user_on_any_api(&user) || user.strip_prefix("token:").is_some_and(is_token);
     let all = connections::of_user(&user);
+    // The cluster does not store JAAS users, or people who have roles only by their groups.
+    let is_known = !all.is_empty()
+        || table.has_user_on_any_api(&user)
+        || user.strip_prefix("token:").is_some_and(is_token);
     let omitted = all.len().saturating_sub(LISTED_MAX) as u64;
     let listed = all.into_iter().take(LISTED_MAX).map(|it| wire::OpenConnection {
         api: it.api.into(),

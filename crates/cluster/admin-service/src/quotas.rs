@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_access::level::{await_level, demand};
 use quorate_admin::audit::part;
 use quorate_admin::command::CommandError;
+use quorate_admin::consent::check_change_of_users;
 use quorate_admin_proto::shards as wire;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::acl::{AccessChange, AccessCommand};
@@ -50,6 +51,7 @@ pub(crate) async fn set(
         return Err(Error::Unsupported(fault).into());
     }
     let users = newest_users(node).await?;
+    check_change_of_users(node, &users)?;
     if !quotas.iter().any(|it| users.quotas().contains_key(&it.key)) {
         let is_removal = quotas.iter().all(|it| it.per_second == 0);
         if !user.is_empty() && !users.has_user_on_any_api(user) {

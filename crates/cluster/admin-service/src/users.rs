@@ -15,6 +15,7 @@ use quorate_access::UsersBarrier;
 use quorate_access::level::{await_level, demand};
 use quorate_admin::audit::part;
 use quorate_admin::command::{CommandCall, CommandError};
+use quorate_admin::consent::check_change_of_users;
 use quorate_admin::users::{
     DIRECT, GrantEdit, GrantLanguage, ReadWrite, UserPlan, UserView, listed,
 };
@@ -118,6 +119,7 @@ async fn commit(
     let node = call.node;
     for _ in 0..ATTEMPTS_MAX {
         let table = newest_users(node, &request.user).await?;
+        check_change_of_users(node, &table)?;
         let mut plan = plan(call, UserView { table: &table, name: &request.user }, request)?;
         if node.status().await?.level < LEVEL {
             leader.change_members(demand(node)).await?;

@@ -6,6 +6,7 @@
 //! | [`endpoints`] | answers plain HTTP: the console's files, probes and `/metrics` | its [`Mounts`](endpoints::Mounts) |
 //! | [`console`] | has the console's page, and the views of the APIs' data | a [`DataView`](console::DataView) |
 //! | [`command`] | lists the commands of operators, and the users that may send them | |
+//! | [`consent`] | keeps clients without a login from changing users while an authorizer restricts them | |
 //! | [`users`] | translates between a user's grants and the records of each API | a [`GrantLanguage`](users::GrantLanguage) |
 //! | [`archive`] | reads the state of the continuous backup | |
 //! | [`metrics`] | counts, and encodes for Prometheus | an [`ApiMetrics`](metrics::ApiMetrics) |
@@ -25,6 +26,7 @@
 pub mod archive;
 pub mod audit;
 pub mod command;
+pub mod consent;
 pub mod console;
 pub mod endpoints;
 pub mod keyspace;

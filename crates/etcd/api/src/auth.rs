@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_access::password::PASSWORD_BYTES_MAX;
 use quorate_access::token_key::await_usable_key;
+use quorate_admin::consent::check_change_of_users;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::certificate_names::CertificateNames;
 use quorate_kv::auth::{
@@ -433,6 +434,8 @@ impl EtcdService {
         &self,
         command: AuthCommand,
     ) -> Result<Option<wire::ResponseHeader>, Error> {
+        let users = self.node.history(None).await?.auth;
+        check_change_of_users(&self.node, &users)?;
         let barrier = self.auth_barrier.as_ref().filter(|_| affects_connections(&command));
         if barrier.is_some() && self.redis_passwords.is_some() && !command.changes_password() {
             // The store checks the caller only when it applies the change.

@@ -221,6 +221,14 @@ impl Session {
         self.user_name().or_else(|| self.redis_login.get().map(|it| it.user.clone()))
     }
 
+    /// The name that a client has given, if a user of the cluster or a JAAS user has it.
+    pub(crate) fn known_name<'a>(&self, name: &'a str) -> &'a str {
+        if self.service.config.jaas_names.iter().any(|it| it == name) {
+            return name;
+        }
+        labels::known_name(&self.service.table.current(), name)
+    }
+
     /// Logs a denial with the connection's user.
     pub(crate) fn log_denial(&self, action: &str, resource: &str) {
         log_denial("kafka", &self.user().unwrap_or_default(), &self.origin(), action, resource);
@@ -237,10 +245,7 @@ impl Session {
             let user = self.user_name().unwrap_or_default();
             let cut = |part: &&str| part[..part.floor_char_boundary(OBJECT_BYTES_MAX)].to_owned();
             let names_user = matches!(method, "SaslAuthenticate" | "AlterUserScramCredentials");
-            let is_secret = names_user
-                && object
-                    .iter()
-                    .any(|it| labels::known_name(&self.service.table.current(), it) != *it);
+            let is_secret = names_user && object.iter().any(|it| self.known_name(it) != *it);
             let object = object.iter().map(cut).collect();
             (log, Audited { method, user, origin: self.origin(), object, is_secret, outcome: None })
         }))

@@ -6,9 +6,11 @@ mod ports;
 mod shape;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::audit::{self, part};
+use quorate_admin::consent::NodeConsent;
 use quorate_admin::metrics::requests::RequestMetrics;
 use quorate_feed::RedisCheck;
 use quorate_frontend::listener::KeepAlive;
@@ -16,6 +18,7 @@ use quorate_frontend::ports::{NodeSockets, PortError};
 use quorate_kafka_catalog::{BrokerListener, SettingValues};
 use quorate_kafka_keyspace::brokers::{self, BrokerSettings};
 use quorate_kafka_keyspace::{KafkaClient, progress, verdicts};
+use quorate_kv::auth::quota::ANONYMOUS;
 use quorate_kv::store::AuthTable;
 use quorate_plugin::{
     KeyspacePlugin, NodeParts, PluginHost, PluginNeeds, RedisAccess, UnfitSettings,
@@ -137,6 +140,8 @@ impl KeyspacePlugin for KafkaPlugin {
         KafkaClient::new(&node.client).limit_partitions(node.client.memory().bytes());
         verdicts::start(&node.client);
         let own = self.config.api.as_ref().and_then(|api| api.authorizer.clone());
+        let restricts = own.as_ref().is_some_and(|it| !it.is_super_user(ANONYMOUS));
+        node.client.state::<NodeConsent>().restricts_anonymous.store(restricts, Ordering::Relaxed);
         node.client.spawn("Kafka authorizer", authorizer::keep_published(node.client.local(), own));
         progress::serve(&node.client, &mut parts.peer_services);
         let broker = self.config.api.as_ref().map(|api| BrokerSettings {

@@ -94,7 +94,8 @@ fn is_allowed(
         }
         _ => return false,
     };
-    if authorizer.is_some_and(|it| it.allows_without_acl)
+    if user.is_some()
+        && authorizer.is_some_and(|it| it.allows_without_acl)
         && !acls.operations(kind, name).has(operation)
     {
         acls.permit_all_but(GuardedResources::of(users));

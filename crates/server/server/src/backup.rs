@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_admin::consent::{self, NodeConsent};
 use quorate_backup::{BackupScope, BackupService, Manifest, parse_omissions};
 use quorate_duties::LocalNode;
 use quorate_duties::peers::PeerServices;
@@ -18,8 +19,6 @@ use tokio::sync::mpsc::channel;
 
 /// With this file in its data directory, a node gives a backup to a client whose right to it cannot be confirmed.
 const CONSENT_FILE: &str = "allow-backup";
-/// How long that file counts after it was touched, so that a forgotten file opens nothing.
-const CONSENT_FOR: Duration = Duration::from_secs(3600);
 const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 
@@ -35,11 +34,7 @@ impl BackupAdmission {
     async fn admit(&self, order: &Order) -> Result<(), String> {
         let users = self.node.history(None).await.map_err(|error| error.to_string())?.auth;
         let has_topics = order.scope != BackupScope::Etcd;
-        if has_topics
-            && users.restricts_anonymous()
-            && !users.redis().is_guarded
-            && !self.has_consent()
-        {
+        if has_topics && users.restricts_anonymous() && !self.has_consent() {
             log_denial("admin", "", &order.origin, "Save", "a backup of topics without a login");
             return Err(format!(
                 "an authorizer guards the topics, so a backup needs a login; run `quorate auth enable`, or run \
@@ -62,8 +57,7 @@ impl BackupAdmission {
     }
 
     fn has_consent(&self) -> bool {
-        let touched = std::fs::metadata(&self.consent_file).and_then(|file| file.modified());
-        touched.is_ok_and(|at| at.elapsed().unwrap_or_else(|ahead| ahead.duration()) < CONSENT_FOR)
+        consent::is_given(&self.consent_file)
     }
 
     /// Whether the node gets every change of the users that was committed before this call.
@@ -84,6 +78,7 @@ pub(crate) fn start(
     redis: Arc<dyn RedisAccess>,
     (node, data_dir): (LocalNode, &Path),
 ) -> Backups {
+    node.state::<NodeConsent>().data_dir.get_or_init(|| data_dir.to_path_buf());
     let guard =
         Arc::new(BackupAdmission { node, redis, consent_file: data_dir.join(CONSENT_FILE) });
     let service = BackupService::start(member, BACKUP_PARTS, services);

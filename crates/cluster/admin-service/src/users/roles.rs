@@ -4,6 +4,7 @@ use quorate_access::UsersBarrier;
 use quorate_access::level::await_level;
 use quorate_admin::audit::part;
 use quorate_admin::command::{CommandCall, CommandError};
+use quorate_admin::consent::check_change_of_users;
 use quorate_admin::users::{
     GrantEdit, GrantLanguage, ReadWrite, RolePlan, UserPlan, UserView, listed,
 };
@@ -116,6 +117,7 @@ pub(super) async fn commit_batch(
     table: &AuthTable,
     commands: Vec<AuthCommand>,
 ) -> Result<bool, CommandError> {
+    check_change_of_users(node, table)?;
     if !await_level(node, LEVEL).await? {
         return Err(CommandError::Refused(NO_LEVEL.into()));
     }

@@ -163,7 +163,7 @@ impl GrantLanguage for KafkaGrants {
             Some(it) if it.is_super_user(user.name) => allowed("super.users names it"),
             Some(it)
                 if it.allows_without_acl
-                    && !(is_anonymous && is_enabled)
+                    && !is_anonymous
                     && !GuardedResources::of(user.table).has(resource_type, name) =>
             {
                 allowed("no ACL is about it, and allow.everyone.if.no.acl.found is true")

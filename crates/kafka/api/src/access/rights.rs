@@ -16,6 +16,7 @@ use quorate_frontend::certificate_names::CertificateNames;
 use quorate_kafka_keyspace::acl::{ClientAcls, GuardedResources, Operations};
 use quorate_kv::auth::ROOT;
 use quorate_kv::auth::authorizer::Authorizer;
+use quorate_kv::auth::grants::LoginKind;
 use quorate_kv::auth::quota::ANONYMOUS;
 use quorate_kv::store::AuthTable;
 
@@ -109,7 +110,17 @@ impl Session {
             Some(login) => {
                 let is_of_jaas = !self.listener.demands_sasl
                     && self.service.config.jaas_names.contains(&login.user);
-                (login.user.as_str(), (!is_of_jaas).then_some(login.user.as_str()))
+                // Like an administrator, a super user takes no token by its bare name.
+                let is_bare_token = match &identity {
+                    Some(Identity::Token { name, .. }) => {
+                        let name: &str = name;
+                        name == login.user.as_str()
+                            && table.user_of_login_name(LoginKind::Subject, name).is_none()
+                    }
+                    _ => false,
+                };
+                let name = login.user.as_str();
+                (name, (!is_of_jaas && !is_bare_token).then_some(name))
             }
             None if self.listener.demands_sasl => match self.own_name.get() {
                 Some(name) => (name.as_str(), Some(name.as_str())),
@@ -152,13 +163,10 @@ impl Session {
         } else if authorizer.is_some_and(|it| it.is_super_user(ANONYMOUS)) {
             return Rights::All;
         }
-        let mut acls = ClientAcls::anonymous(table.acls(), Some(self.address.ip()));
+        // Like `User:*`, the "everyone" of `allow.everyone.if.no.acl.found` is every client with a login.
+        let acls = ClientAcls::anonymous(table.acls(), Some(self.address.ip()));
         if table.is_enabled() && !acls.has_allowance() {
             return Rights::None;
-        }
-        // After `auth enable`, "everyone" means every client with a login.
-        if !table.is_enabled() && authorizer.is_some_and(|it| it.allows_without_acl) {
-            acls.permit_all_but(self.guarded_resources(table));
         }
         Rights::ByAcls(acls)
     }

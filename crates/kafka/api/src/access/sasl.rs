@@ -310,7 +310,7 @@ async fn conclude(
     let renewed = session.admission.expiry().and_then(|_| session.admission.login().clone());
     let success = success.filter(|(login, _)| renewed.is_none_or(|it| it.user == login.user));
     let Some((login, answer)) = success else {
-        let user = labels::known_name(&session.service.table.current(), user);
+        let user = session.known_name(user);
         log_denial("kafka", user, &session.origin(), "SaslAuthenticate", "cluster");
         entry.finish(ErrorCode::SASL_AUTHENTICATION_FAILED);
         return Ok(None);

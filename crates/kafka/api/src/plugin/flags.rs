@@ -7,6 +7,7 @@ use quorate_frontend::flags::{BadValue, count, units};
 use quorate_frontend::url::HttpUrl;
 use quorate_kafka_catalog::{BrokerIds, SettingValues};
 use quorate_kv::auth::authorizer::Authorizer;
+use quorate_kv::auth::quota::ANONYMOUS;
 use quorate_root::behaviours::{Behaviours, IGNORES_VARIABLES};
 use quorate_settings::Review;
 use thiserror::Error;
@@ -244,10 +245,19 @@ fn api(
         );
     }
     listeners::users::take(&mut listeners, properties, review);
+    let authorizer = listeners::authorizer::take(properties, review);
+    if authorizer.as_ref().is_some_and(|it| it.allows_without_acl && !it.is_super_user(ANONYMOUS))
+        && listeners.iter().any(|it| !it.rules.demands_sasl)
+    {
+        warnings.push(
+            "allow.everyone.if.no.acl.found gives nothing to a client without a login; name User:ANONYMOUS in ACLs or in super.users"
+                .into(),
+        );
+    }
     Ok(KafkaConfig {
         ids,
         listeners,
-        authorizer: listeners::authorizer::take(properties, review),
+        authorizer,
         is_waiting: review.is_waiting(),
         partitions: count(
             "kafka-partitions",

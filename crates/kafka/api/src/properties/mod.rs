@@ -17,6 +17,7 @@ use thiserror::Error;
 use crate::plugin::JAAS_FILE;
 
 const CLUSTER_ID: &str = "CLUSTER_ID";
+const BITNAMI: &str = "KAFKA_CFG_";
 /// How the names of variables begin that are for Kafka's scripts or for clients, or that Kubernetes sets for a service.
 const NO_SETTINGS: &str = "home version debug jmx log4j tools.log4j port service bootstrap brokers";
 
@@ -48,6 +49,11 @@ impl Property {
     /// Whether the setting comes from a `KAFKA_…` variable.
     pub(crate) fn is_variable(&self) -> bool {
         self.place == Place::Variable
+    }
+
+    /// Whether the setting comes from a variable of Bitnami's image.
+    pub(crate) fn is_of_bitnami(&self) -> bool {
+        self.written.starts_with(BITNAMI)
     }
 
     /// The name and the place of the setting.
@@ -92,7 +98,6 @@ impl Properties {
 
     /// Adds a variable if it is a setting. Bitnami's `KAFKA_CFG_NAME` wins over `KAFKA_NAME`, and an empty variable is not set.
     pub(crate) fn add_variable(&mut self, variable: &str, value: &str) {
-        const BITNAMI: &str = "KAFKA_CFG_";
         let Some(name) = variable.strip_prefix(BITNAMI).or(variable.strip_prefix("KAFKA_")) else {
             return;
         };
@@ -100,7 +105,7 @@ impl Properties {
             Some(path) => (key(JAAS_FILE), path),
             None => (key(name), unquoted(value)),
         };
-        let is_overruled = self.0.get(&key).is_some_and(|it| it.written.starts_with(BITNAMI));
+        let is_overruled = self.0.get(&key).is_some_and(Property::is_of_bitnami);
         // An empty policy keeps all records.
         let is_set = !value.is_empty() || variable == "KAFKA_LOG_CLEANUP_POLICY";
         if is_set && !is_overruled && is_setting(&key, value) {

@@ -50,7 +50,7 @@ pub(crate) fn take(properties: &mut Properties, review: &mut Review) -> Option<A
     }
     if let Some(setting) = &everyone {
         let value = setting.value.to_ascii_lowercase().parse::<bool>();
-        let effect = "it decides about the resources that no ACL is about";
+        let effect = "it decides whether clients with a login may use what no ACL is about";
         authorizer.allows_without_acl =
             accept(setting, value.is_ok(), effect, "write true or false") && value == Ok(true);
     }

@@ -66,6 +66,15 @@ impl SecuritySettings {
         } else {
             ListenerTls::default()
         };
+        // Unlike Kafka, Bitnami's image demands certificates by default.
+        let is_chosen = settings.get(CLIENT_AUTH).is_some()
+            || properties.get("tls.client.auth").is_some()
+            || properties.get(&format!("tls.{name}.client.auth")).is_some()
+            || tls.own.as_ref().or(of_clients).is_some_and(|it| it.port.demands_certificate);
+        if is_tls && !demands_sasl && !is_chosen && endpoint.list.is_of_bitnami() {
+            let why = "Bitnami's image demands certificates on an SSL listener; set KAFKA_CFG_SSL_CLIENT_AUTH to required or none";
+            review.refuse(endpoint.list.origin(), why);
+        }
         let mechanisms = settings.mechanisms()?;
         Ok((ListenerRules { name, demands_sasl, mechanisms, ..ListenerRules::default() }, tls))
     }

@@ -110,6 +110,20 @@ fn a_bad_security_setting_stops_a_new_cluster_and_waits_in_an_earlier_one() {
 }
 
 #[test]
+fn an_ssl_listener_of_bitnami_does_not_drop_its_default_demand_for_certificates() {
+    let flags = KafkaFlags { kafka: true, ..defaults() };
+    for choice in ["KAFKA_OTHER", "KAFKA_TLS_CLIENT_AUTH", "KAFKA_CFG_SSL_CLIENT_AUTH"] {
+        let (mut properties, mut review) = (Properties::default(), Review::default());
+        properties.add_variable("KAFKA_CFG_LISTENERS", "SSL://127.0.0.1:1");
+        properties.add_variable("KAFKA_CFG_SSL_KEYSTORE_LOCATION", "a");
+        properties.add_variable(choice, "none");
+        read(&flags, &mut properties, ClientPorts::default(), &mut review, &mut Vec::new())
+            .unwrap();
+        assert_eq!(review.refusal().is_some(), choice == "KAFKA_OTHER");
+    }
+}
+
+#[test]
 fn a_setting_with_the_name_of_a_listener_holds_only_there() {
     let words = "LISTENERS=SSL://:1,SASL_SSL://:2 SSL_KEYSTORE_LOCATION=a SSL_TRUSTSTORE_LOCATION=ca SSL_CLIENT_AUTH=required \
         LISTENER_NAME_SASL__SSL_SSL_KEYSTORE_LOCATION=b";
