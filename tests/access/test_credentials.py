@@ -52,7 +52,10 @@ def test_each_kind_of_credential_is_only_its_own_user_on_every_api(cluster, prov
     tls.openssl_certificate("detached", "/O=Former/CN=ann")
     names = " ".join(f"--certificate={it}" for it in ("CN=ann,O=Example", "CN=ann,O=Former", "web", "gone", f"{URI}/shop"))
     assert "grant --certificate shop" in tls.do(f"grant shop --subject=4711 {names}")
-    tls.do("revoke shop --certificate=CN=ann,O=Former")
+    assert "URIs still logs in" in tls.do("revoke shop --certificate=CN=ann,O=Former")
+    tls.openssl_certificate("detached-uri", "/CN=web", f"{URI}/former")
+    for verb in "grant", "revoke":
+        tls.do(f"{verb} shop --certificate={URI}/former")
     tls.do("user grant-role admin root")
     tls.do("grant admin --certificate=nobody")
     tls.revoke("certs/client-gone.pem")
@@ -76,6 +79,7 @@ def test_each_kind_of_credential_is_only_its_own_user_on_every_api(cluster, prov
         "a user's name as a URI": (Credential("name-as-uri"), "ann", False),
         "a revoked login name": (Credential("detached"), "shop", False),
         "the common name behind a revoked login name": (Credential("detached"), "ann", False),
+        "a login name behind a revoked URI": (Credential("detached-uri"), "shop", False),
         "a revoked certificate": (Credential("gone"), "shop", False),
         "a password behind a revoked certificate": (Credential("gone", SECRET), "shop", False),
         "a token by its login name": (token("4711"), "shop", True),

@@ -94,6 +94,10 @@ def test_a_role_and_a_group_give_rights_on_all_apis_and_changes_reach_open_conne
     assert member.redis.ask("ACL", "WHOAMI") == b"oidc:root"
     assert http(node, "/v3/kv/put", json.dumps({"key": b64("/shop/b")}).encode(), {"Authorization": member.token})[0] == 200
     assert log_in_to_etcd(node, "default", provider.token("eve", groups=["root", "shop"]))[0] != 200
+    do(cluster, "role grant root --oidc-group admins")
+    administrator = cluster.connect()
+    assert administrator.ask("AUTH", provider.token("ann", groups=["admins"])) == OK
+    assert administrator.ask("ACL", "WHOAMI") == b"oidc:ann"
     for request in "topic write orders", "redis GET shop:1", "consul-key read shop/a", "etcd read /shop/a":
         assert "role shop" in do(cluster, f"user can ann {request}")
 
@@ -184,6 +188,29 @@ def test_a_file_is_applied_whole_shown_first_and_exported_again(cluster):
     assert "your own login" in run(cluster, "access", "apply", file, "--user=ann:hunter2", *at(node), code=1).stderr
 
 
+def test_a_file_ends_names_as_the_commands_do_and_an_export_has_the_ended_ones(cluster):
+    cluster.start(1, FLAGS[3:])
+    enable(cluster, "user add ann:a")
+    file = cluster.directory / "access.toml"
+
+    def apply(text, flags="", code=0):
+        file.write_text(f'[users.root]\nroles = ["root"]\n{text}')
+        return do(cluster, f"access apply {file} {flags}", code)
+
+    names = '[users.ann]\ncertificate = ["CN=web", "web"]\n'
+    assert "bare name of these users: ann" in apply(names, "--dry-run")
+    apply(names)
+    assert "revoke both names" in apply(names.replace(', "web"', ""), code=1)
+    apply("[users.ann]\n")
+    exported = do(cluster, "access export")
+    assert "ended.certificate = [" in exported and '"CN=web"' in exported
+    do(cluster, "user delete ann")
+    file.write_text(exported)
+    assert "+ user ann: certificate ann (ended)" in do(cluster, f"access apply {file}")
+    assert "Nothing to change" in do(cluster, f"access apply {file}")
+    assert do(cluster, "access export") == exported
+
+
 def keep_old(cluster, name, password):
     words = [cluster.binary, "user", "passwd", name, "--keep-old", "--interactive=false", ROOT, *at(cluster.nodes[0])]
     return subprocess.run(words, input=f"{password}\n", capture_output=True, text=True, check=False)
@@ -209,6 +236,8 @@ def test_two_passwords_log_in_everywhere_and_the_end_of_the_old_one_spares_the_n
     assert all(logins("old")) and all(logins("new")) and not any(logins("third"))
     late, new = Person(cluster, "ann", "old"), Person(cluster, "ann", "new")
     assert all(early.reads()) and json.loads(do(cluster, "user get ann --json"))["has_old_password"]
+    doctor = [cluster.binary, "doctor", ROOT, *at(node)]
+    assert "old-password" in subprocess.run(doctor, capture_output=True, text=True, check=False).stdout
     do(cluster, "user passwd ann --drop-old")
     cluster.until("the registry has the change", lambda: Agent(node.port, "ann:old").call("GET", "kv/shop/a").status == 403)
     assert not any(logins("old")) and all(new.reads())

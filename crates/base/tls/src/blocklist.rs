@@ -12,8 +12,8 @@ use crate::{Certificate, CertificateId};
 #[derive(Debug, Default)]
 pub struct Blocklist {
     state: Mutex<State>,
-    /// Whether handshakes with a certificate wait for the next list.
-    is_awaited: watch::Sender<bool>,
+    /// Whether handshakes with a certificate wait.
+    is_held: watch::Sender<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -31,9 +31,9 @@ struct State {
 pub struct Standing(Option<watch::Receiver<bool>>);
 
 impl Blocklist {
-    /// Makes the handshakes with a certificate wait for the next [`Blocklist::set`].
-    pub fn await_list(&self) {
-        self.is_awaited.send_replace(true);
+    /// Makes the handshakes with a certificate wait while the list may be out of date, or lets them go on.
+    pub fn hold(&self, holds: bool) {
+        self.is_held.send_replace(holds);
     }
 
     /// Replaces the list, which must be sorted, and tells the connections whose certificates are in it.
@@ -43,7 +43,6 @@ impl Blocklist {
         for (_, is_revoked) in state.connections.iter().filter(|(id, _)| state.has(id)) {
             is_revoked.send_replace(true);
         }
-        self.is_awaited.send_replace(false);
     }
 
     /// Registers a connection. Its owner must close it when [`Standing::revoked`] ends.
@@ -79,7 +78,7 @@ impl Blocklist {
     pub(crate) async fn check(&self, shown: Option<&Certificate>) -> Result<(), String> {
         let Some(id) = shown.map(Certificate::id) else { return Ok(()) };
         // The wait cannot fail, because `self` owns the sender.
-        let _ = self.is_awaited.subscribe().wait_for(|is_awaited| !is_awaited).await;
+        let _ = self.is_held.subscribe().wait_for(|is_held| !is_held).await;
         match self.lock().has(&id) {
             true => Err(format!("its certificate {} is revoked; replace it", id.serial)),
             false => Ok(()),

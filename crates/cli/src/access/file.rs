@@ -45,7 +45,7 @@ impl AccessFile {
         Ok(file)
     }
 
-    /// `rights` is empty except within `read-only` and `write-only`.
+    /// `rights` is empty except within `read-only`, `write-only` and `ended`.
     fn read_settings(
         &mut self,
         holder: &mut AccessHolder,
@@ -56,7 +56,7 @@ impl AccessFile {
         let is_top_of_user = rights.is_empty() && !holder.is_role;
         for (key, value) in self.table(settings)? {
             let kind = match &**key.get_ref() {
-                only @ ("read-only" | "write-only") if rights.is_empty() => {
+                only @ ("read-only" | "write-only" | "ended") if rights.is_empty() => {
                     self.read_settings(holder, value, only.trim_end_matches("-only"))?;
                     continue;
                 }
@@ -71,7 +71,7 @@ impl AccessFile {
                     let more = if holder.is_role {
                         String::new()
                     } else {
-                        format!(", roles, {PASSWORD_FILE}")
+                        format!(", ended, roles, {PASSWORD_FILE}")
                     };
                     let known = format!("{}, read-only, write-only{more}", kinds.join(", "));
                     return Err(self.fault(
@@ -85,7 +85,8 @@ impl AccessFile {
                 list.ok_or_else(|| self.fault(value.span(), "write a list, such as [\"name\"]"))?
             {
                 let (source, text) = (self.line(name.span()), self.text(name)?);
-                if kind == "certificate" && is_mistaken_certificate_name(text) {
+                if kind == "certificate" && rights != "ended" && is_mistaken_certificate_name(text)
+                {
                     return Err(format!(
                         "{source}: give the certificate's subject, as in CN=web,O=Example"
                     ));
@@ -128,7 +129,9 @@ pub(super) fn write(holders: &[AccessHolder]) -> String {
         let mut text = format!("[{}.{name}]\n", if *is_role { "roles" } else { "users" });
         let keys =
             [ROLES].into_iter().chain(kinds(*is_role).into_iter().map(|(kind, ..)| (kind, kind)));
-        for (rights, prefix) in [("", ""), ("read", "read-only."), ("write", "write-only.")] {
+        for (rights, prefix) in
+            [("", ""), ("read", "read-only."), ("write", "write-only."), ("ended", "ended.")]
+        {
             for (key, kind) in keys.clone() {
                 let chosen = grants.iter().filter(|it| it.kind == kind && it.rights == rights);
                 let names = Vec::from_iter(chosen.map(|it| quoted(&it.name)));

@@ -39,6 +39,9 @@ use provider::OpenIdProvider;
 
 /// How long a login without a user waits for the newest users. The node may have no leader.
 pub(crate) const CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
+/// How long the clients with a certificate wait for a node that has started, while it has no leader and while it has one.
+const HOLD_ALONE_MS: u64 = 3_000;
+const HOLD_MS_MAX: u64 = 30_000;
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
 /// The logins of one node. [`LocalNode::state`] holds them.
@@ -56,17 +59,22 @@ pub struct NodeLogins {
 
 impl NodeLogins {
     /// Keeps the provider's keys and the users up to date, if the node has a provider or ports with TLS.
-    pub fn start(node: &LocalNode, config: &LoginConfig, blocklists: Vec<Arc<Blocklist>>) {
+    /// `blocklists` are those for clients, and those for peers.
+    pub fn start(node: &LocalNode, config: &LoginConfig, blocklists: [Vec<Arc<Blocklist>>; 2]) {
         let logins = node.state::<Self>();
         logins.name_rules.get_or_init(|| config.name_rules.clone());
-        logins.blocklists.get_or_init(|| blocklists).iter().for_each(|it| it.await_list());
+        logins.blocklists.get_or_init(|| blocklists.concat()).iter().for_each(|it| it.hold(true));
+        let [of_clients, of_peers] = blocklists;
+        if !of_clients.is_empty() {
+            node.spawn("revoked certificates", logins.clone().catch_up(node.clone(), of_clients));
+        }
         if let Some(config) = &config.provider {
             let provider =
                 logins.provider.get_or_init(|| Arc::new(OpenIdProvider::new(config.clone())));
             node.spawn("OpenID keys", provider.clone().keep_keys_fresh());
         }
         if logins.follows_users() {
-            node.spawn("login names", logins.follow_users(node.clone()));
+            node.spawn("login names", logins.follow_users(node.clone(), of_peers));
         }
     }
 
@@ -195,12 +203,31 @@ impl NodeLogins {
         self.blocklists().iter().for_each(|it| it.set(ids.clone()));
     }
 
-    async fn follow_users(self: Arc<Self>, node: LocalNode) {
+    /// Admits the clients with a certificate once the node knows what was revoked while it was down.
+    ///
+    /// The wait has an end, because an operator must reach a node that cannot catch up.
+    async fn catch_up(self: Arc<Self>, node: LocalNode, held: Vec<Arc<Blocklist>>) {
+        let began_ms = node.steady_time().0;
+        while !matches!(node.timeout(CATCH_UP_WITHIN, await_commits(&node)).await, Some(Ok(()))) {
+            let has_leader = node.status().await.is_ok_and(|it| it.leader.is_some());
+            let limit_ms = if has_leader { HOLD_MS_MAX } else { HOLD_ALONE_MS };
+            if node.steady_time().0.saturating_sub(began_ms) >= limit_ms {
+                break;
+            }
+            node.sleep(RETRY_EVERY).await;
+        }
+        if let Ok(history) = node.history(None).await {
+            self.take(history.auth);
+        }
+        held.iter().for_each(|it| it.hold(false));
+    }
+
+    async fn follow_users(self: Arc<Self>, node: LocalNode, held: Vec<Arc<Blocklist>>) {
         if let Ok(history) = node.history(None).await {
             self.take(history.auth);
         }
         // A node whose store cannot be read must still admit its peers, which bring it a new one.
-        self.set_blocklists(&self.table.borrow());
+        held.iter().for_each(|it| it.hold(false));
         let mut known = Known { revision: Revision::LAST, auth: 0 };
         loop {
             match node.history(Some(known)).await.map(|it| it.auth) {

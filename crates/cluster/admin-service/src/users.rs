@@ -6,7 +6,7 @@
 pub(crate) mod apply;
 mod effective;
 pub(crate) mod login_names;
-mod passwords;
+pub(crate) mod passwords;
 pub(crate) mod roles;
 
 use std::sync::Arc;

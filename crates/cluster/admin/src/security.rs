@@ -159,10 +159,15 @@ impl PortSecurity {
         shown
     }
 
-    /// The blocklists of all ports with TLS, and that of the connections to peers.
-    pub fn blocklists(&self) -> Vec<Arc<Blocklist>> {
-        let of_ports = self.acceptors.iter().map(|(_, it)| it.blocklist());
-        of_ports.chain(self.peer_dialer.iter().map(Dialer::blocklist)).cloned().collect()
+    /// The blocklists of the ports for clients, and those of the connections from and to peers.
+    pub fn blocklists(&self) -> [Vec<Arc<Blocklist>>; 2] {
+        let mut of_clients = Vec::new();
+        let mut of_peers = Vec::from_iter(self.peer_dialer.iter().map(Dialer::blocklist).cloned());
+        for (usage, acceptor) in &self.acceptors {
+            let lists = if *usage == "peer" { &mut of_peers } else { &mut of_clients };
+            lists.push(acceptor.blocklist().clone());
+        }
+        [of_clients, of_peers]
     }
 
     /// What is open now, with one item for each risk. A serializable answer needs no majority.

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use quorate_kv::auth::Principal;
 use quorate_kv::auth::roles::EXTERNAL_PREFIX;
+use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::store::AuthTable;
 use serde_json::Value;
 
@@ -16,14 +16,19 @@ impl Identity {
     pub fn principal(&self, table: &AuthTable) -> Option<Principal> {
         let Identity::Token { name, groups, .. } = self else { return self.user(table) };
         let groups = table.attached_groups(groups);
-        let user = self.user(table).or_else(|| {
+        let user = self.user(table).map(|user| Principal { groups: groups.clone(), ..user });
+        // Only a bare name has no revision. An administrator must not act as a user whose name it may have chosen.
+        user.filter(|it| it.checked_at.is_some() || !table.has_role(it, ROOT)).or_else(|| {
             let name = format!("{EXTERNAL_PREFIX}{name}");
             // The revision keeps the login from passing to a user that gets this name later.
             let is_external =
                 !groups.is_empty() && !table.has_user(&name) && !self.has_ended_name(table);
-            is_external.then(|| Principal::new(name, Some(table.revision())))
-        })?;
-        Some(Principal { groups, ..user })
+            is_external.then(|| Principal {
+                user: name,
+                checked_at: Some(table.revision()),
+                groups,
+            })
+        })
     }
 
     pub(super) fn has_groups(&self) -> bool {

@@ -9,6 +9,7 @@ mod planner;
 use std::sync::Arc;
 
 use quorate_access::UsersBarrier;
+use quorate_access::logins::NodeLogins;
 use quorate_admin::command::{CommandCall, CommandError};
 use quorate_admin::wire;
 use quorate_root::error::Error;
@@ -28,8 +29,10 @@ pub(crate) async fn apply(
         let table = all_users(call.node).await?;
         let (languages, caller) = (Languages::of(call), call.node.user().cloned());
         let (before, holders) = (table.clone(), holders.clone());
+        let logins = call.node.state::<NodeLogins>();
         // A plan for thousands of users takes too long for an event loop.
-        let planning = spawn_blocking(move || planner::plan(&languages, &before, &holders, caller));
+        let planning =
+            spawn_blocking(move || planner::plan(&languages, &logins, &before, &holders, caller));
         let (commands, response) = planning.await.map_err(|_| Error::Stopped)??;
         if request.digest == 0 {
             return Ok(response);
@@ -42,7 +45,7 @@ pub(crate) async fn apply(
         if commands.is_empty() || commit_batch(call.node, &table, commands).await? {
             // Also without a difference: an earlier attempt may have timed out after its commit.
             if let Some(barrier) = barrier {
-                barrier.pass().await?;
+                barrier.pass_for_names().await?;
             }
             return Ok(response);
         }

@@ -2,18 +2,25 @@
 //!
 //! From [`LEVEL`] on, the store ends a revoked login name for good, and a user's own name with its first login name.
 
+use std::sync::Arc;
+
 use quorate_access::logins::NodeLogins;
 use quorate_admin::audit::part;
 use quorate_admin::command::CommandError;
 use quorate_admin::users::{DIRECT, GrantEdit, GrantLanguage, UserPlan, UserView, listed};
-use quorate_admin::wire::{CheckUserRequest, CheckUserResponse, DescribeUserResponse, Finding};
+use quorate_admin::wire::{
+    CheckUserRequest, CheckUserResponse, DescribeUserResponse, Finding, Grant,
+};
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::certificates::LEVEL;
 use quorate_kv::auth::grants::{Grants, LoginKind, LoginName};
 use quorate_kv::request::Level;
+use quorate_kv::store::AuthTable;
 use quorate_quoting::shell_word;
 
+/// Stands in the access file in place of the rights of a name that no longer logs in.
+pub(super) const ENDED: &str = "ended";
 const CERTIFICATE: &str = "certificate";
 const SUBJECT: &str = "subject";
 const UPGRADE: &str = "upgrade all members, and end a hold with `quorate upgrade finalize`";
@@ -33,8 +40,7 @@ impl GrantLanguage for LoginNames {
     }
 
     fn edit(&self, plan: &mut UserPlan<'_>, edit: GrantEdit<'_>) -> Result<bool, CommandError> {
-        let kind =
-            if edit.kind == CERTIFICATE { LoginKind::Certificate } else { LoginKind::Subject };
+        let kind = kind_of(edit.kind);
         if let Some(owner) =
             plan.user.table.user_of_login_name(kind, edit.name).filter(|it| *it != plan.user.name)
         {
@@ -65,16 +71,17 @@ impl GrantLanguage for LoginNames {
     }
 }
 
-/// Completes the plan of a grant or a revocation. It refuses to revoke a name whose certificate or token would still log in.
-pub(super) fn review(
+/// Completes the plan of a grant or a revocation, and returns the names that it revokes. It refuses to revoke a name whose
+/// certificate or token would still log in.
+pub(super) fn complete(
     plan: &mut UserPlan<'_>,
     logins: &NodeLogins,
     level: Level,
-) -> Result<(), CommandError> {
+) -> Result<Vec<LoginName>, CommandError> {
     let user = plan.user;
     let before = user.table.grants(user.name).cloned().unwrap_or_default();
     if before.login_names.is_empty() && plan.change.grants.is_none() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     // The store ends names only in a change that has the user's grants.
     let after = plan.grants()?.clone();
@@ -93,14 +100,30 @@ pub(super) fn review(
             )));
         }
     }
+    // A URI counts first, and does not tell the other names of its certificate.
+    if revoked.iter().any(|it| it.kind() == LoginKind::Certificate && !is_uri(it))
+        && after.login_names.iter().any(is_uri)
+    {
+        plan.note("a certificate with one of the user's URIs still logs in; revoke that URI too, or run `quorate cert revoke`");
+    }
+    Ok(revoked.into_iter().cloned().collect())
+}
+
+/// [Completes](complete) a plan, and tells the operator what becomes of the user's bare name.
+pub(super) fn review(
+    plan: &mut UserPlan<'_>,
+    logins: &NodeLogins,
+    level: Level,
+) -> Result<(), CommandError> {
+    let (user, revoked) = (plan.user, complete(plan, logins, level)?);
+    let Some(after) = plan.change.grants.clone() else { return Ok(()) };
     for kind in [LoginKind::Certificate, LoginKind::Subject] {
         let own = LoginName { kind: kind.into(), name: user.name.into() };
-        let has_names =
-            before.login_names.iter().chain(&after.login_names).any(|it| it.kind() == kind);
+        let has_names = revoked.iter().chain(&after.login_names).any(|it| it.kind() == kind);
         if has_names
             && goes_by_own_name(user, kind)
             && !after.login_names.contains(&own)
-            && !revoked.contains(&&own)
+            && !revoked.contains(&own)
         {
             let (what, name) = (credential(kind), shell_word(user.name));
             plan.note(&match level < LEVEL {
@@ -110,6 +133,45 @@ pub(super) fn review(
         }
     }
     Ok(())
+}
+
+/// The notes about the users that stop taking a certificate or token by their own name.
+pub(super) fn bare_name_notes(before: &Arc<AuthTable>, after: &AuthTable) -> Vec<String> {
+    let mut notes = Vec::new();
+    for kind in [LoginKind::Certificate, LoginKind::Subject] {
+        let loses_name = |name: &&String| {
+            goes_by_own_name(UserView { table: before, name }, kind)
+                && !after.takes_own_name(kind, name)
+                && after.user_of_login_name(kind, name) != Some(name.as_str())
+        };
+        let names = Vec::from_iter(after.user_names().filter(loses_name).map(part));
+        if !names.is_empty() {
+            notes.push(format!(
+                "a {} no longer logs in by the bare name of these users: {}; to keep such a name, list it under `{}`",
+                credential(kind),
+                names.join(" "),
+                flag(kind)
+            ));
+        }
+    }
+    notes
+}
+
+/// A user's ended names for the access file, except those that its login names imply.
+pub(super) fn export_ended(user: UserView<'_>) -> Vec<Grant> {
+    let Some(grants) = user.table.grants(user.name) else { return Vec::new() };
+    let is_implied = |ended: &LoginName| {
+        ended.name == user.name && grants.login_names.iter().any(|it| it.kind == ended.kind)
+    };
+    let ended = grants.ended_names.iter().filter(|it| !is_implied(it));
+    ended.map(|it| listed(flag(it.kind()), &it.name, ENDED, "")).collect()
+}
+
+/// The name that a line of the access file ends, unless it has ended for this user already.
+pub(super) fn newly_ended(user: UserView<'_>, grant: &Grant) -> Option<LoginName> {
+    let login = LoginName { kind: kind_of(&grant.kind).into(), name: grant.name.clone() };
+    let has_ended = user.table.grants(user.name).is_some_and(|it| it.ended_names.contains(&login));
+    (grant.rights == ENDED && !has_ended).then_some(login)
 }
 
 /// The finding of `quorate doctor` about the users that got their login names below [`LEVEL`]. Only root learns their names.
@@ -169,13 +231,12 @@ fn fault_below_level(
             || table.user_of_login_name(kind, name).is_some_and(|it| it != user.name)
             || table.takes_own_name(kind, name)
     };
-    // A URI does not tell the other names of its certificate.
-    let is_uri = kind == LoginKind::Certificate && revoked.name.contains("://");
     let next =
         mapped_names(revoked, logins).into_iter().chain([revoked.name.clone()]).find(has_user);
+    // A URI does not tell the other names of its certificate.
     let by = next
         .map(|name| format!("the name {}", part(name)))
-        .or_else(|| is_uri.then(|| "another name".into()))?;
+        .or_else(|| is_uri(revoked).then(|| "another name".into()))?;
     Some(format!(
         "below feature level 21 the {} could still log in by {by}; {UPGRADE}, or delete the user",
         credential(kind)
@@ -202,6 +263,14 @@ fn common_name(subject: &str) -> Option<String> {
             Some(other) => attribute.push(other),
         }
     }
+}
+
+fn is_uri(login: &LoginName) -> bool {
+    login.kind() == LoginKind::Certificate && login.name.contains("://")
+}
+
+fn kind_of(flag: &str) -> LoginKind {
+    if flag == CERTIFICATE { LoginKind::Certificate } else { LoginKind::Subject }
 }
 
 fn flag(kind: LoginKind) -> &'static str {

@@ -1,9 +1,12 @@
 //! Lets a user have two passwords while its clients change from one to the other.
 
 use quorate_access::password::Passwords;
+use quorate_admin::audit::part;
 use quorate_admin::command::{CommandCall, CommandError};
 use quorate_admin::users::{UserPlan, UserView};
-use quorate_admin::wire::{ChangeUserRequest, UserAction};
+use quorate_admin::wire::{ChangeUserRequest, Finding, UserAction};
+use quorate_frontend::access::OpenTo;
+use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::AuthCommand;
 use quorate_kv::auth::roles::PasswordOverlap;
 
@@ -37,6 +40,21 @@ pub(super) async fn change(
         }
     }
     Err(overtaken())
+}
+
+/// The finding of `quorate doctor` about old passwords, which never expire. Only root learns the names of their users.
+pub(crate) async fn finding(node: &NodeClient) -> Option<Finding> {
+    let table = node.history(None).await.ok()?.auth;
+    let users = table.user_names().filter(|name| table.old_password(name).is_some());
+    let names = Vec::from_iter(users.map(part)).join(" ");
+    if names.is_empty() {
+        return None;
+    }
+    let details = if OpenTo::Root.check(node).await.is_ok() { vec![names] } else { Vec::new() };
+    let problem = "some users have two passwords, and the old one still logs in";
+    let fix =
+        "when all clients of a user have the new one, run `quorate user passwd NAME --drop-old`";
+    Some(Finding { details, ..Finding::warning("old-password", problem, fix) })
 }
 
 /// Why a user cannot get a second password.

@@ -17,9 +17,9 @@ use thiserror::Error;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION,
-    KEPT_BEHAVIOURS, KEY, LEASE, Lease, META, POLICIES, PREFIX_COMPACTION, QUOTA, REDIS_GUARD,
-    REDIS_REVOKED, REDIS_USER, REVOKED_CERTIFICATE, Role, SCHEDULED_COMPACTION, User,
-    parse_revision,
+    KEPT_BEHAVIOURS, KEY, LEASE, Lease, META, NEEDS_REVOCATIONS, POLICIES, PREFIX_COMPACTION,
+    QUOTA, REDIS_GUARD, REDIS_REVOKED, REDIS_USER, REVOKED_CERTIFICATE, Role, SCHEDULED_COMPACTION,
+    User, parse_revision,
 };
 use crate::auth::permission;
 use crate::proto::mvccpb;
@@ -176,6 +176,7 @@ impl<'a> Backend<'a> {
                     let bits = value.first_chunk().map(|bytes| u32::from_be_bytes(*bytes));
                     dump.kept.0 = bits.ok_or(damaged(AUTH, "the kept behaviours are cut short"))?;
                 }
+                NEEDS_REVOCATIONS => {}
                 POLICIES => dump.policies = decode(AUTH, value)?,
                 REDIS_REVOKED => {
                     dump.redis.revoked =

@@ -32,6 +32,9 @@ pub(super) const REDIS_REVOKED: &[u8] = b"redisRevoked";
 pub(super) const POLICIES: &[u8] = b"registryPolicies";
 /// Each revoked certificate is in [`AUTH`] under this prefix and a number.
 pub(super) const REVOKED_CERTIFICATE: &[u8] = b"revokedCertificate";
+/// A key in [`AUTH`] beside revoked certificates. The releases that would drop those take it for a damaged
+/// quota, and so refuse the file.
+pub(super) const NEEDS_REVOCATIONS: &[u8] = b"quotaOrRevocations";
 /// The earlier behaviours that the cluster keeps, as four bytes in [`AUTH`], if there are any.
 pub(super) const KEPT_BEHAVIOURS: &[u8] = b"keptBehaviours";
 pub(super) const CONF_STATE: &[u8] = b"confState";

@@ -18,8 +18,8 @@ use quorate_root::backup::Contents;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, CONF_STATE, CONSISTENT_INDEX,
-    FINISHED_COMPACTION, KEPT_BEHAVIOURS, KEY, LEASE, Lease, META, OTHERS, POLICIES,
-    PREFIX_COMPACTION, QUOTA, REDIS_GUARD, REDIS_REVOKED, REDIS_USER, REVISION_BYTES,
+    FINISHED_COMPACTION, KEPT_BEHAVIOURS, KEY, LEASE, Lease, META, NEEDS_REVOCATIONS, OTHERS,
+    POLICIES, PREFIX_COMPACTION, QUOTA, REDIS_GUARD, REDIS_REVOKED, REDIS_USER, REVISION_BYTES,
     REVOKED_CERTIFICATE, Role, SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES, User, revision_key,
 };
 use crate::auth::permission_to_wire;
@@ -150,6 +150,8 @@ impl BackendWriter {
         auth.extend((0..).zip(acls).map(|(number, acl)| (acl_key(number), acl.encode_to_vec())));
         let quota_key = |number: u32| [QUOTA, &number.to_be_bytes()[..]].concat();
         auth.extend((0..).zip(quotas).map(|(number, it)| (quota_key(number), it.encode_to_vec())));
+        // No message of Protobuf begins with a zero.
+        auth.extend((!revoked.is_empty()).then(|| (NEEDS_REVOCATIONS.to_vec(), vec![0])));
         let revoked_key = |number: u32| [REVOKED_CERTIFICATE, &number.to_be_bytes()[..]].concat();
         auth.extend(
             (0..).zip(revoked).map(|(number, it)| (revoked_key(number), it.encode_to_vec())),

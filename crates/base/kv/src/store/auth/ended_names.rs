@@ -25,7 +25,9 @@ impl AuthTable {
     }
 
     fn is_administrator(&self, user: &str) -> bool {
-        user == ROOT || self.users.get(user).is_some_and(|it| it.roles.contains(ROOT))
+        user == ROOT
+            || self.users.get(user).is_some_and(|it| it.roles.contains(ROOT))
+            || self.authorizers.iter().any(|it| it.is_super_user(user))
     }
 
     /// Adds a user's ended names to the index, or removes them.

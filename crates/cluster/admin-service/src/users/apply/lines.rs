@@ -14,7 +14,7 @@ use quorate_kv::auth::roles::RoleDefinition;
 use quorate_kv::store::AuthTable;
 
 use crate::users::edit_of;
-use crate::users::login_names::LoginNames;
+use crate::users::login_names::{LoginNames, export_ended};
 use crate::users::roles::Groups;
 
 /// The kind of a line that gives a user a role.
@@ -140,6 +140,9 @@ impl Languages {
                     Some(same) => same.rights.clear(),
                     None => holder.grants.push(grant),
                 }
+            }
+            if !is_role {
+                holder.grants.extend(export_ended(UserView { table, name }));
             }
             if !(is_role && name == ROOT && holder.grants.is_empty()) {
                 response.holders.push(holder);

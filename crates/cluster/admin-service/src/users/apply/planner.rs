@@ -4,6 +4,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
 use prost::Message;
+use quorate_access::logins::NodeLogins;
 use quorate_admin::audit::part;
 use quorate_admin::command::CommandError;
 use quorate_admin::users::{GrantLanguage, RolePlan, UserPlan, UserView, add_note, listed};
@@ -19,7 +20,7 @@ use quorate_kv::validate::validate;
 use quorate_root::error::Error;
 
 use super::lines::{Languages, Line, Lines, ROLE, holders};
-use crate::users::login_names::LoginNames;
+use crate::users::login_names::{self, ENDED, LoginNames};
 use crate::users::{edit_of, revoke_all, roles};
 
 /// The wanted holders with their lines, by whether they are roles and by their names.
@@ -27,6 +28,7 @@ type Wanted<'a> = SortedMap<(bool, &'a str), (&'a AccessHolder, Lines)>;
 
 struct Planner<'a> {
     languages: &'a Languages,
+    logins: &'a NodeLogins,
     /// Has the users after the commands so far.
     copy: Store,
     commands: Vec<AuthCommand>,
@@ -36,6 +38,7 @@ struct Planner<'a> {
 /// The commands, and the response that describes them. There is no command unless something differs.
 pub(super) fn plan(
     languages: &Languages,
+    logins: &NodeLogins,
     before: &Arc<AuthTable>,
     list: &[AccessHolder],
     caller: Option<Principal>,
@@ -44,7 +47,7 @@ pub(super) fn plan(
     let mut copy = Store::for_permissions(before.clone(), &[]);
     let raise = RaiseLevelRequest { level: LEVEL, term: 1, kept: Behaviours::NONE };
     copy.apply(&Command::RaiseLevel(raise)).map_err(Error::Store)?;
-    let mut planner = Planner { languages, copy, commands: Vec::new(), notes: Vec::new() };
+    let mut planner = Planner { languages, logins, copy, commands: Vec::new(), notes: Vec::new() };
     let mut unlisted = holders(before);
     unlisted.retain(|(is_role, name)| !wanted.contains_key(&(*is_role, name.as_str())));
     // A login name may pass to another user, so users and login names go first. Roles go last, when no user has them.
@@ -81,8 +84,11 @@ pub(super) fn plan(
     changes.iter().for_each(|it| digest.write(&it.encode_length_delimited_to_vec()));
     if changes.is_empty() {
         (commands, notes) = (Vec::new(), Vec::new());
-    } else if !before.is_enabled() {
-        notes.push("grants have no effect until `quorate auth enable`".into());
+    } else {
+        notes.extend(login_names::bare_name_notes(before, after));
+        if !before.is_enabled() {
+            notes.push("grants have no effect until `quorate auth enable`".into());
+        }
     }
     let awaits_password =
         |name: &&String| after.password(name).is_some() && !has_password(after, name);
@@ -120,6 +126,10 @@ impl Planner<'_> {
         edit(&mut plan)?;
         if plan.change == blank {
             return Ok(());
+        }
+        if !plan.change.deletes_user {
+            login_names::complete(&mut plan, self.logins, LEVEL)
+                .map_err(|it| CommandError::Refused(format!("{}: {it}", title(false, name))))?;
         }
         self.note(false, name, &plan.notes);
         self.execute(AuthCommand::User(Box::new(plan.change)))
@@ -206,7 +216,27 @@ impl Planner<'_> {
                 false => AuthCommand::GrantRole { user, role },
             })?;
         }
-        Ok(())
+        self.end_names(holder)
+    }
+
+    /// Ends the names that the list marks so. A name stays ended if a later list lacks it.
+    fn end_names(&mut self, holder: &AccessHolder) -> Result<(), CommandError> {
+        let table = self.copy.auth().clone();
+        let user = UserView { table: &table, name: &holder.name };
+        let names = Vec::from_iter(
+            holder.grants.iter().filter_map(|it| login_names::newly_ended(user, it)),
+        );
+        if names.is_empty() {
+            return Ok(());
+        }
+        let change = UserChange {
+            version: table.version(),
+            user: holder.name.clone(),
+            ..UserChange::default()
+        };
+        let mut plan = UserPlan { user, change, notes: Vec::new() };
+        plan.grants()?.ended_names.extend(names);
+        self.execute(AuthCommand::User(Box::new(plan.change)))
     }
 
     /// The revocations and then the grants that turn one holder's lines into the wanted ones.
@@ -222,7 +252,8 @@ impl Planner<'_> {
         let kinds =
             SortedSet::from_iter(held.symmetric_difference(wanted).map(|it| self.family(&it.kind)));
         if !(edits.is_empty() && missing.is_empty()) {
-            let grants = holder.grants.iter().filter(|it| kinds.contains(&self.family(&it.kind)));
+            let grants = holder.grants.iter().filter(|it| it.rights != ENDED);
+            let grants = grants.filter(|it| kinds.contains(&self.family(&it.kind)));
             edits.extend(grants.map(|grant| (grant.clone(), false)));
         }
         edits
@@ -249,6 +280,10 @@ fn read<'a>(
         let (mut plan, mut lines) = (RolePlan { role, notes: Vec::new() }, Lines::new());
         for grant in &holder.grants {
             let Grant { kind, name, rights, source } = grant;
+            if rights == ENDED {
+                check_ended(holder, grant).map_err(|it| at(source, it))?;
+                continue;
+            }
             edit_of(grant, false).map_err(|it| at(source, it))?;
             match Line::without_rights(kind, name) {
                 None => {
@@ -289,6 +324,21 @@ fn read<'a>(
         ));
     }
     Ok(wanted)
+}
+
+/// Checks a line that ends a name.
+fn check_ended(holder: &AccessHolder, grant: &Grant) -> Result<(), CommandError> {
+    edit_of(&listed(&grant.kind, &grant.name, "", ""), true)?;
+    let is_granted =
+        |it: &Grant| it.rights != ENDED && it.kind == grant.kind && it.name == grant.name;
+    let why = if holder.is_role || !LoginNames.kinds().contains(&grant.kind.as_str()) {
+        "only a user's certificate or subject can have ended"
+    } else if holder.grants.iter().any(is_granted) {
+        "the user has this name as a login name too"
+    } else {
+        return Ok(());
+    };
+    Err(CommandError::Invalid(why.into()))
 }
 
 /// Refuses a change after which its author could not undo it.
@@ -345,6 +395,12 @@ fn compare(
         found.extend(has.difference(&had).map(|it| it.difference("add", is_role, name)));
         let kept = has.iter().filter(|it| had.contains(it) && !is_wanted(it));
         found.extend(kept.map(|it| it.difference("keep", is_role, name)));
+        for grant in wanted.get(&(is_role, name)).into_iter().flat_map(|it| &it.0.grants) {
+            if login_names::newly_ended(UserView { table: before, name }, grant).is_some() {
+                let line = Line::of(listed(&grant.kind, &grant.name, ENDED, ""));
+                found.push(line.difference("add", is_role, name));
+            }
+        }
     }
     found
 }
