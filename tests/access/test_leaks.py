@@ -107,6 +107,10 @@ def test_passwords_and_tokens_are_named_on_every_api_and_never_logged(cluster):
     redis.ask("AUTH", "ann", SECRET)
     assert "ACL failure in script" in str(redis.ask("EVAL", "return redis.call('SET', 'b', 1)", 0))
     await_line(cluster, node, message="access denied", resource="script", address=address(redis.socket))
+    # The same denial is logged only once for a host and a credential.
+    redis = cluster.connect()
+    redis.pipeline([("AUTH", "ann", token), ("MULTI",), ("EVAL", "return redis.call('SET', 'b', 1)", 0), ("EXEC",)])
+    await_line(cluster, node, message="access denied", resource="script", address=address(redis.socket))
     run(cluster, "user", "connections", "ann", f"--user=ann:{SECRET}", *at(node), code=1)
     await_line(cluster, node, api="admin", action="Connections", user="ann", credential="session")
     for secret in SECRET, session.rpartition(".")[2], token.rpartition(".")[2], created["SecretID"]:

@@ -21,8 +21,8 @@ from restoring import run
 
 # The commands that call no cluster, with all below them.
 LOCAL = re.compile(
-    r"(up|serve|config|recover|cert (authority|node|client|list)|context|completion|version|lab|simulate|explore|torture|check history"
-    r"|snapshot (status|restore|keygen)|backup (restore|drill|keygen))( |$)"
+    r"(up|serve|config|recover|salvage|cert (authority|node|client|list)|context|completion|version|lab|simulate|explore|torture"
+    r"|check history|snapshot (status|restore|keygen)|backup (restore|drill|keygen))( |$)"
 )
 
 
@@ -138,7 +138,7 @@ def use_registry(it):
 def manage_users(it):
     it.do("user add ann:secret", "role add shop", "role grant-permission shop read a", "user grant-role ann shop", "grant ann --topic t")
     it.do("user get ann --json", "user list --json", "role get shop --json", "role list --json", "user can ann topic write t")
-    it.do("user connections ann --json")
+    it.answers("user connections ann --json", r"lacks the connections of these members:\s+n1")
     it.do("user passwd ann --interactive=false", text="another\n")
     it.do("role grant shop --topic t", "role revoke shop --topic t")
     Path(it.cluster.directory, "access.toml").write_text('[users.root]\nroles = ["root"]\n')

@@ -6,6 +6,7 @@ from contextlib import closing
 
 from clusters import Cluster
 from nodes import WITHIN_S
+from wire import Status
 
 FLAGS = ("--redis", "--bcrypt-cost", "4")
 SECRET = "of-both-clusters"
@@ -42,6 +43,9 @@ def test_a_login_in_variables_stays_with_their_cluster(cluster):
     assert NOT_SENT in do(f"task info mail --redis 127.0.0.1:{other.redis_port}", **shell)
     for line in f"task info mail --redis 127.0.0.1:{own.redis_port}", f"topic list --brokers localhost:{own.kafka_port}":
         assert do(line, **shell) == "ok", "the cluster advertises this port"
+    assert cluster.connect(own).pipeline([("AUTH", "root", SECRET), ("ACL", "SETUSER", "worker", "on", ">w", "~*", "+@all")]) == [Status("OK")] * 2
+    line = f"task info mail --redis 127.0.0.1:{own.redis_port}"
+    assert do(line, QUORATE_ENDPOINTS=here, QUORATE_USER="worker:w") == "ok", "the user exists only in that API"
     assert do(f"get k --endpoints {there} --password {SECRET}", **shell) == "ok"
 
     assert do(f"context set other --endpoints {there} --user root") == "ok"

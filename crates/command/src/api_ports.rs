@@ -15,7 +15,7 @@ use crate::{complain, diagnosis};
 pub const PORTS_FLAG: &str = "api-ports";
 
 /// Binaries that know this feature level tell their ports, whichever level their cluster has.
-const TELLS_PORTS_FROM: u32 = 19;
+pub(crate) const TELLS_PORTS_FROM: u32 = 19;
 
 /// An API with ports of its own.
 #[derive(Clone, Copy)]

@@ -344,8 +344,14 @@ impl Nodes {
         endpoints: &[Endpoint],
         options: Options,
     ) -> Result<Client, ClientError> {
-        if !self.may_log_in_at(endpoints) {
-            return Client::new(endpoints, options);
+        if self.has_login() && !self.may_log_in_at(endpoints) {
+            // A member may advertise 127.0.0.1 beside an address that this machine reaches.
+            let mut remote = endpoints.to_vec();
+            remote.retain(|it| !is_local(&it.to_string()));
+            return match remote.is_empty() {
+                true => Client::new(endpoints, options),
+                false => self.client_of(&remote, options),
+            };
         }
         let client = match &self.user {
             Some(user) if self.has_local_login => {

@@ -6,13 +6,14 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
-use quorate_client::Credentials;
 use quorate_client::proto::etcdserverpb::MemberListRequest;
 use quorate_client::proto::shards::VersionRequest;
+use quorate_client::{ClientError, Credentials};
 use quorate_quoting::printable;
 
 use super::{EndpointArgs, Nodes, credentials, split, text_variable};
-use crate::addresses::{is_same, of_port};
+use crate::addresses::{has_same_host, is_same, of_port, seen_from_here};
+use crate::api_ports::TELLS_PORTS_FROM;
 use crate::error::CliError;
 use crate::{complain, token, wait_for};
 
@@ -144,25 +145,30 @@ impl EndpointArgs {
                 || is_typed("password", self.password.is_some())
                 || is_typed("oidc_token_file", self.oidc_token_file.is_some())
                 || self.password_file.is_some();
-        let (user, names) =
-            (user.filter(|_| !has_typed_secret), text_variable(family.addresses()[0]));
-        let nodes =
-            Nodes::elsewhere(&names.unwrap_or_default(), &self.tls(), user, self.options())?;
-        let nodes = nodes.with_local_login();
+        let user = user.filter(|_| !has_typed_secret);
+        let names = text_variable(family.addresses()[0]).unwrap_or_default();
+        let nodes = Nodes::elsewhere(&names, &self.tls(), user, self.options())?.with_local_login();
+        let asked = split(&names);
         wait_for(async {
             let client = nodes.client()?;
-            let Some((api, _)) = &self.api_ports else {
+            let Some((api, given)) = &self.api_ports else {
                 let list = client.member_list(MemberListRequest { linearizable: false }).await?;
-                return Ok(list.members.into_iter().flat_map(|it| it.client_ur_ls).collect());
+                let urls = list.members.into_iter().flat_map(|it| it.client_ur_ls).collect();
+                return Ok(seen_from_here(&asked, urls));
             };
             let request = VersionRequest { ports_of: (*api).into(), ..Default::default() };
-            Ok(client
-                .version_with(request)
-                .await?
-                .iter()
-                .flat_map(|it| &it.ports)
-                .map(of_port)
-                .collect())
+            let version = match client.version_with(request).await {
+                Err(ClientError::Refused { .. }) if !has_typed_secret => None,
+                answer => answer?.filter(|it| it.feature_level_known >= TELLS_PORTS_FROM),
+            };
+            // An earlier release tells no ports, and none tells a user that exists only in the API. Then the host must do.
+            let is_beside = |port: &&String| asked.iter().any(|it| has_same_host(it, port));
+            Ok(match version {
+                Some(version) => {
+                    seen_from_here(&asked, version.ports.iter().map(of_port).collect())
+                }
+                None => given.iter().filter(is_beside).cloned().collect(),
+            })
         })
     }
 }

@@ -135,7 +135,10 @@ impl Session {
             }
             replies.push(match queued {
                 Queued::Keyed(_) | Queued::Walk(..) => {
-                    self.take_reports(replies.len(), committed.next().unwrap_or(Value::Null))
+                    let reply = committed.next().unwrap_or(Value::Null);
+                    let reply = self.take_reports(replies.len(), reply);
+                    self.log_if_script_denied(&reply);
+                    reply
                 }
                 Queued::Reply(value) => value,
                 Queued::Local(local, name, words) => {
