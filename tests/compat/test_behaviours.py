@@ -217,6 +217,7 @@ def test_a_directory_of_20f12496_starts_beside_variables_that_stop_a_new_node(cl
     await_level(cluster)
     restart(cluster, node)
     assert is_open("127.0.0.1", node.kafka_port)
+    assert "KAFKA_LISTENERS" in upgrade(cluster, "adopt", "--all", code=1).stderr
     assert adopted(cluster) == set()
 
     assert node.stop() == 0

@@ -61,7 +61,7 @@ pub(super) fn choose(keeping: &dyn Fn(Behaviours) -> Checked, has_data: bool) ->
     let adopted = keeping(kept.without(IGNORES_SETTINGS));
     let is_same_if_waiting = are_alike(&adopted, &keeping(kept.with(IGNORES_SETTINGS)));
     let mut config = Config { behaviours, is_same_if_waiting, ..chosen?.unless_refused()? };
-    config.waiting = waiting(&config, new.as_ref().or(adopted.as_ref()).ok(), &adopted);
+    config.waiting = waiting(&config, &new, &adopted);
     config.warnings.extend(warnings(&config));
     Ok(config)
 }
@@ -92,14 +92,20 @@ fn ask(config: &Config, is_patient: bool) -> Option<Behaviours> {
 }
 
 /// The settings that have no effect in `config`, but would have one in `new`. `adopted` is the result of ending the wait.
-fn waiting(config: &Config, new: Option<&Config>, adopted: &Checked) -> WaitingSettings {
+fn waiting(config: &Config, new: &Checked, adopted: &Checked) -> WaitingSettings {
     let own = config.review.findings();
     let mut waiting = WaitingSettings::default();
     if config.review.is_waiting() {
-        let refusal = obstacle(adopted).unwrap_or_default();
-        waiting.refused = refusal.lines().map(str::to_owned).collect();
+        // The variables that are not read yet count too, because `adopt --all` ends both waits at once.
+        let refusals = [obstacle(adopted), obstacle(new)];
+        for line in refusals.iter().flatten().flat_map(|it| it.lines()).map(str::to_owned) {
+            if !waiting.refused.contains(&line) {
+                waiting.refused.push(line);
+            }
+        }
     }
-    let of_new = new.filter(|_| config.behaviours.kept != Behaviours::NONE);
+    let of_new = new.as_ref().or(adopted.as_ref()).ok();
+    let of_new = of_new.filter(|_| config.behaviours.kept != Behaviours::NONE);
     for finding in of_new.map_or(&[][..], |it| it.review.findings()) {
         // A cluster from feature level 14 or below may not even read the variables.
         let is_unread = || !own.iter().any(|it| it.origin == finding.origin);
