@@ -14,10 +14,10 @@ from wire import Connection
 
 # CONFIG GET tells none of these.
 REDIS_DIRECTIVES = {"include", "loadmodule", "rename-command", "sentinel", "user"}
-# Earlier versions had these, except the last: it is refused, and only earlier releases of Quorate took it.
+# Earlier versions had these, except the last, which only earlier releases of Quorate took.
 REDIS_GONE = """events-per-io-thread gopher-enabled io-threads-do-reads list-max-ziplist-entries list-max-ziplist-value
     lua-replicate-commands tcp-keepalive-probes"""
-# etcd 3.5.1 has none of these. Some are from before it, and the others from later versions up to 3.7. The last is refused.
+# etcd 3.5.1 has none of these. Some are from before it, and the others from later versions up to 3.7. Only Quorate took the last.
 ETCD_OTHER_VERSIONS = """compact-hash-check-enabled compact-hash-check-time compaction-sleep-interval debug discovery-cacert
     discovery-cert discovery-dial-timeout discovery-endpoints discovery-insecure-skip-tls-verify discovery-insecure-transport
     discovery-keepalive-time discovery-keepalive-timeout discovery-key discovery-password discovery-request-timeout discovery-token
@@ -118,6 +118,8 @@ def test_properties_are_checked_as_at_a_start(cluster, monkeypatch):
     file = write(cluster, "broker.conf", "# Mine\nnum.partitions=3\n")
     assert [check(cluster, file)[it] for it in ("kind", "warnings")] == ["kafka", []]
     assert "KAFKA_LISTENERS" in json.dumps(check(cluster, file, "--variables", code=1))
+    unused = write(cluster, "client.properties", "ssl.keystore.location=/nowhere\nssl.truststore.certificates=text\n")
+    assert [it["verdict"] for it in check(cluster, unused)["settings"]] == ["harmless"] * 2
     file.write_text("\nnum.partitions=many\n")
     done = run(cluster, "config", "check", file, code=1)
     assert "broker.conf, line 2: num.partitions" in done.stdout + done.stderr

@@ -115,6 +115,7 @@ mod tests {
         assert!(stops("proxy", "on") && !stops("proxy", "off"));
         assert!(stops(GATEWAY, "maybe") && !stops(GATEWAY, "false"));
         assert!(!stops(GATES, "InitialCorruptCheck=true, SetMemberLocalAddr=False"));
+        assert!(!stops(GATES, "AllAlpha=false,AllBeta=true") && stops(GATES, "AllAlpha=true"));
         assert!(
             stops(GATES, "LeaseCheckpoint=true,SetMemberLocalAddr=1") && stops(GATES, "New=true")
         );

@@ -128,7 +128,7 @@ pub(super) fn read(
         let rules = ListenerRules { is_additional: index > 0, ..rules };
         listeners.push(ListenerConfig { rules, listen, advertised, tls });
     }
-    warnings.extend(security.unused(&listeners));
+    warnings.extend(security.unused(&listeners, review));
     Ok(listeners)
 }
 

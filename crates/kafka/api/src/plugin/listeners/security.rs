@@ -70,8 +70,8 @@ impl SecuritySettings {
         Ok((ListenerRules { name, demands_sasl, mechanisms, ..ListenerRules::default() }, tls))
     }
 
-    /// Warnings about the settings that no listener has a use for.
-    pub(super) fn unused(&self, listeners: &[ListenerConfig]) -> Vec<String> {
+    /// Warnings about the settings that no listener has a use for. Those for TLS are harmless if no listener has TLS.
+    pub(super) fn unused(&self, listeners: &[ListenerConfig], review: &mut Review) -> Vec<String> {
         let is_used = |name: &str| {
             listeners
                 .iter()
@@ -79,9 +79,16 @@ impl SecuritySettings {
         };
         let why =
             "it has no effect, because no NAME://HOST:PORT among the listeners has its protocol";
-        let unused = self.shared.0.iter().filter(|it| !is_used(it.0)).map(|it| &it.1);
+        let mut unused = Vec::new();
+        for (name, setting) in self.shared.0.iter().filter(|it| !is_used(it.0)) {
+            if *name == MECHANISMS || listeners.iter().any(|it| it.tls.is_on) {
+                unused.push(setting);
+            } else {
+                review.ignore(setting.origin(), "no listener has TLS");
+            }
+        }
         let protocols = self.protocols.iter().filter(|_| !is_used(MECHANISMS));
-        unused.chain(protocols).map(|it| it.refuse(why).to_string()).collect()
+        unused.into_iter().chain(protocols).map(|it| it.refuse(why).to_string()).collect()
     }
 
     /// Whether a listener has SASL, and whether it has TLS.
