@@ -298,13 +298,13 @@ mod tests {
     #[test]
     fn a_page_names_its_token_among_the_protocols() {
         let said = headers(&[(header::SEC_WEBSOCKET_PROTOCOL, "Bearer, a.b.c")]);
-        let (of_page, protocol) = metadata(&said, None);
+        let (of_page, protocol) = with_token(&said, Metadata::of_json(&said, None));
         assert_eq!(
             (of_page.token.unwrap(), protocol.unwrap()),
             ("a.b.c".parse().unwrap(), "Bearer".parse().unwrap())
         );
-        let (of_other, protocol) =
-            metadata(&headers(&[(header::SEC_WEBSOCKET_PROTOCOL, "chat")]), None);
+        let said = headers(&[(header::SEC_WEBSOCKET_PROTOCOL, "chat")]);
+        let (of_other, protocol) = with_token(&said, Metadata::of_json(&said, None));
         assert_eq!((of_other.token, protocol), (None, None));
     }
 }

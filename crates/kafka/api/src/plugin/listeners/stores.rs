@@ -15,8 +15,11 @@ pub struct StoreReaders {
     /// Reads a key with its certificates.
     pub pair: ToPem,
     /// Reads the trusted certificates.
-    pub authorities: fn(Vec<u8>, Option<&str>) -> Result<Vec<u8>, String>,
+    pub authorities: AuthoritiesToPem,
 }
+
+/// Takes a file's bytes and the store's password.
+type AuthoritiesToPem = fn(Vec<u8>, Option<&str>) -> Result<Vec<u8>, String>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StorePasswords {
