@@ -49,7 +49,7 @@ impl JaasUsers {
         self.0.iter().any(|it| it.takes_plain)
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.0.iter().any(|it| it.name == name)
     }
 

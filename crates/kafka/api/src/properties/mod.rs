@@ -16,8 +16,8 @@ use thiserror::Error;
 
 use crate::plugin::JAAS_FILE;
 
-const BITNAMI: &str = "KAFKA_CFG_";
 const CLUSTER_ID: &str = "CLUSTER_ID";
+const BITNAMI: &str = "KAFKA_CFG_";
 /// How the names of variables begin that are for Kafka's scripts or for clients, or that Kubernetes sets for a service.
 const NO_SETTINGS: &str = "home version debug jmx log4j tools.log4j port service bootstrap brokers";
 
@@ -49,6 +49,11 @@ impl Property {
     /// Whether the setting comes from a `KAFKA_…` variable.
     pub(crate) fn is_variable(&self) -> bool {
         self.place == Place::Variable
+    }
+
+    /// Whether the setting comes from a variable of Bitnami's image.
+    pub(crate) fn is_of_bitnami(&self) -> bool {
+        self.written.starts_with(BITNAMI)
     }
 
     /// The name and the place of the setting.
@@ -100,7 +105,7 @@ impl Properties {
             Some(path) => (key(JAAS_FILE), path),
             None => (key(name), unquoted(value)),
         };
-        let is_overruled = self.0.get(&key).is_some_and(|it| it.written.starts_with(BITNAMI));
+        let is_overruled = self.0.get(&key).is_some_and(Property::is_of_bitnami);
         // An empty policy keeps all records.
         let is_set = !value.is_empty() || variable == "KAFKA_LOG_CLEANUP_POLICY";
         if is_set && !is_overruled && is_setting(&key, value) {
@@ -135,15 +140,6 @@ impl Properties {
     pub(crate) fn describes_broker(&self) -> bool {
         let signs = ["process.roles", "controller.quorum.voters", "zookeeper.connect"];
         signs.into_iter().any(|name| self.get(name).is_some())
-    }
-
-    /// Whether the settings are for Bitnami's image, and leave it to the image whether a listener demands certificates.
-    pub(crate) fn leaves_client_auth_to_bitnami(&self, listener: &str) -> bool {
-        let is_bitnami = self.0.values().any(|it| it.written.starts_with(BITNAMI));
-        let names = format!(
-            "ssl.client.auth listener.name.{listener}.ssl.client.auth tls.client.auth tls.{listener}.client.auth"
-        );
-        is_bitnami && names.split(' ').all(|name| self.get(name).is_none())
     }
 
     /// Takes the cluster's settings that Kafka's controllers apply. Its brokers apply all others.

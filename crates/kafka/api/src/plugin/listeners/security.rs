@@ -66,12 +66,21 @@ impl SecuritySettings {
         } else {
             ListenerTls::default()
         };
+        // Unlike Kafka, Bitnami's image demands certificates by default.
+        let is_chosen = settings.get(CLIENT_AUTH).is_some()
+            || properties.get("tls.client.auth").is_some()
+            || properties.get(&format!("tls.{name}.client.auth")).is_some()
+            || tls.own.as_ref().or(of_clients).is_some_and(|it| it.port.demands_certificate);
+        if is_tls && !demands_sasl && !is_chosen && endpoint.list.is_of_bitnami() {
+            let why = "Bitnami's image demands certificates on an SSL listener; set KAFKA_CFG_SSL_CLIENT_AUTH to required or none";
+            review.refuse(endpoint.list.origin(), why);
+        }
         let mechanisms = settings.mechanisms()?;
         Ok((ListenerRules { name, demands_sasl, mechanisms, ..ListenerRules::default() }, tls))
     }
 
-    /// Warnings about the settings that no listener has a use for.
-    pub(super) fn unused(&self, listeners: &[ListenerConfig]) -> Vec<String> {
+    /// Warnings about the settings that no listener has a use for. Those for TLS are harmless if no listener has TLS.
+    pub(super) fn unused(&self, listeners: &[ListenerConfig], review: &mut Review) -> Vec<String> {
         let is_used = |name: &str| {
             listeners
                 .iter()
@@ -79,9 +88,16 @@ impl SecuritySettings {
         };
         let why =
             "it has no effect, because no NAME://HOST:PORT among the listeners has its protocol";
-        let unused = self.shared.0.iter().filter(|it| !is_used(it.0)).map(|it| &it.1);
+        let mut unused = Vec::new();
+        for (name, setting) in self.shared.0.iter().filter(|it| !is_used(it.0)) {
+            if *name == MECHANISMS || listeners.iter().any(|it| it.tls.is_on) {
+                unused.push(setting);
+            } else {
+                review.ignore(setting.origin(), "no listener has TLS");
+            }
+        }
         let protocols = self.protocols.iter().filter(|_| !is_used(MECHANISMS));
-        unused.chain(protocols).map(|it| it.refuse(why).to_string()).collect()
+        unused.into_iter().chain(protocols).map(|it| it.refuse(why).to_string()).collect()
     }
 
     /// Whether a listener has SASL, and whether it has TLS.
