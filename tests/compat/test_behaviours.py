@@ -200,9 +200,10 @@ def test_a_member_that_is_added_later_learns_the_behaviours_below_level_21(clust
     unpack(cluster, "backup")
     (first,) = restore(cluster, cluster.directory / "backup.db", 1, (*APIS, HOLD))
     monkeypatch.setenv("QUORATE_USER", ROOT[1])
-    # A node with variables asks before its start. Any other node starts again by itself.
-    for variables, starts_again in ({"KAFKA_LISTENERS": "SASL_SSL://unusable"}, False), ({}, True):
-        node = cluster.add_data_node(variables)
+    # A node whose settings depend on the behaviours asks before its start. Any other node starts again by itself.
+    for apis, starts_again in (APIS, False), (("--redis",), True):
+        first.arguments = [*apis, HOLD]
+        node = cluster.add_data_node({"KAFKA_LISTENERS": "SASL_SSL://unusable"})
         cluster.await_ready(node)
         cluster.until("it has introduced itself", lambda node=node: f":{node.port}" in (first.command("member", "list") or ""))
         assert ("starting again" in node.log.read_text()) == starts_again
