@@ -433,7 +433,8 @@ def test_the_guarantee_holds_for_all_columns(cluster, row, layout, request):
 def test_the_clusters_of_the_table_serve_every_api(cluster):
     """A cluster lists only the keyspaces of its APIs, so `Table.check_keyspaces` would miss those of a new flag."""
     flags = re.findall(r"(--[\w-]+)\[=<BOOL>]\s+(?:Also serve|Serve) ", run(cluster, "serve", "-h").stdout)
-    assert "--redis" in flags and set(flags) <= set(ALL_APIS)
+    # The gateway serves the keys of etcd.
+    assert "--redis" in flags and set(flags) <= {*ALL_APIS, "--enable-grpc-gateway"}
 
 
 def give_it_work(table, node):
