@@ -366,8 +366,8 @@ mod tests {
         follower.add(24 * MIB);
         let mut leaders = Vec::from_iter((0..100).map(|_| memory.account()));
         for _ in 0..3 {
-            let admitted = leaders.iter_mut().map(|it| propose(it, MIB / 4));
-            assert_eq!(admitted.filter(|it| *it).count(), 8);
+            let admitted = leaders.iter_mut().map(|it| propose(it, MIB));
+            assert_eq!(admitted.filter(|it| *it).count(), 2);
             for leader in leaders.iter_mut().filter(|it| it.wants_flush(false)).collect::<Vec<_>>()
             {
                 leader.measure(leader.applied_bytes(), Size::default());
