@@ -37,6 +37,7 @@ from restoring import (
 )
 from scripts import has_reply, kill_until_reply
 from tracked_orders import KEYS, Orders
+from tracked_topic import Topic
 from wire import Error, Status
 
 # Together these are more than a connection and a node hold of a backup whose client does not read.
@@ -371,7 +372,9 @@ def test_the_peer_port_gives_no_view_for_a_ticket_that_no_member_confirms(cluste
 
 
 def test_a_backup_that_waits_for_a_script_keeps_no_other_shard_locked(cluster):
-    (node,) = cluster.start(1, FOUR_SHARDS)
+    (node,) = cluster.start_kafka(1, (*FOUR_SHARDS, "--event-loops", "1"))
+    clock = Topic(cluster, "clock")
+    clock.write()
     runner, writer, before = cluster.connect(), cluster.connect(), node.cpu_s()
     # The key a is in the last shard, and b in the first.
     runner.send("EVAL", "while true do end", 1, "a")
@@ -380,14 +383,14 @@ def test_a_backup_that_waits_for_a_script_keeps_no_other_shard_locked(cluster):
         saving = pool.submit(run, cluster, "snapshot", "save", cluster.directory / "backup", *at(node))
         end, longest = node.cpu_s() + 3, 0
         while node.cpu_s() < end and not saving.done():
-            # Puts are the clock. They share the log with the write, so a slow machine delays both.
-            puts = 0
+            # Records are the clock. They share the event loop and its log with the write, so a slow machine delays both.
+            records = 0
             writer.send("SET", "b", 1)
             while not has_reply(writer):
-                etcd(cluster, node, "kv/put", key=b64("clock"))
-                puts += 1
+                clock.write()
+                records += 1
             assert writer.read() == Status("OK")
-            longest = max(longest, puts)
+            longest = max(longest, records)
         kill_until_reply(node, runner)
         saving.result()
     assert longest < 30
