@@ -16,11 +16,11 @@ use quorate_kv::request::{
     Command, DeleteRangeResponse, LeaseGrantResponse, LeaseId, PutResponse, Query, RangeResponse,
     Response, Revision,
 };
+use quorate_node::Call;
 use quorate_node::error::Error;
 use quorate_node::members::MemberInfo;
-use quorate_node::service::{
-    Alarm, Member, Members, NodeRequest, NodeResponse, RequestBody, Role, Status,
-};
+use quorate_node::root_calls::{Execute, GetMembers, GetStatus, ReadStore, StoreReply};
+use quorate_node::service::{Alarm, Member, Members, NodeRequest, NodeResponse, Role, Status};
 use quorate_node::stats::Stats;
 use quorate_runtime::Handle;
 use tokio::io::{AsyncReadExt, copy_bidirectional};
@@ -82,8 +82,8 @@ impl Node {
     }
 
     fn answer(&self, request: &NodeRequest) -> NodeResponse {
-        if matches!(request.body, RequestBody::Status) {
-            return NodeResponse::Status(Box::new(Status {
+        if request.body.call::<GetStatus>().is_some() {
+            return GetStatus::answer(Status {
                 role: Role::Follower,
                 is_learner: self.is_learner,
                 log_base: 0,
@@ -116,39 +116,38 @@ impl Node {
                 level: Default::default(),
                 holds_level: false,
                 announcement: None,
-            }));
+            });
         }
         let is_alarm_raised = self.is_alarm_raised.load(Ordering::SeqCst);
-        if matches!(request.body, RequestBody::Members { .. }) {
+        if request.body.call::<GetMembers>().is_some() {
             let alarm_numbers = Vec::from_iter(is_alarm_raised.then_some(Alarm::DiskFull.number()));
             let info = MemberInfo { alarm_numbers, ..MemberInfo::default() };
             let members = vec![Member { node: self.full_member, is_learner: false, info }];
-            return NodeResponse::Members(Ok(Members { term: 3, members }));
+            return GetMembers::answer(Members { term: 3, members });
         }
         let revision = Revision(7);
-        if matches!(request.body, RequestBody::Query { query: Query::Auth(_), .. }) {
+        if matches!(request.body.call(), Some(ReadStore { query: Query::Auth(_), .. })) {
             // Any user may read the status.
             let answer = AuthResponse { revision, auth_revision: 1, answer: AuthAnswer::Done };
-            return NodeResponse::Done { term: 1, outcome: Ok(Response::Auth(answer)) };
+            return ReadStore::answer(StoreReply::Done {
+                term: 1,
+                response: Response::Auth(answer),
+            });
         }
         self.asked.fetch_add(1, Ordering::SeqCst);
-        let done = match &request.body {
-            RequestBody::Command(Command::Put(_) | Command::LeaseGrant(_))
+        let response = match request.body.call().map(|Execute(command)| command) {
+            Some(Command::Put(_) | Command::LeaseGrant(_))
                 if is_alarm_raised && self.full_member == OWN =>
             {
-                return NodeResponse::Done { term: 1, outcome: Err(Error::NoSpace) };
+                return NodeResponse::Failed(Error::NoSpace);
             }
-            RequestBody::Command(Command::Put(_)) => {
-                Response::Put(PutResponse { revision, prev_kv: None })
-            }
-            RequestBody::Command(Command::LeaseGrant(_)) => {
-                Response::LeaseGrant(LeaseGrantResponse {
-                    revision,
-                    id: LeaseId(1),
-                    ttl_seconds: 60,
-                })
-            }
-            RequestBody::Command(_) => {
+            Some(Command::Put(_)) => Response::Put(PutResponse { revision, prev_kv: None }),
+            Some(Command::LeaseGrant(_)) => Response::LeaseGrant(LeaseGrantResponse {
+                revision,
+                id: LeaseId(1),
+                ttl_seconds: 60,
+            }),
+            Some(_) => {
                 let prev_kvs = Vec::new();
                 Response::DeleteRange(DeleteRangeResponse { revision, deleted: 0, prev_kvs })
             }
@@ -157,8 +156,8 @@ impl Node {
                 Response::Range(RangeResponse { revision, kvs, more: false, count: 0 })
             }
         };
-        let outcome = self.refusal.clone().map_or(Ok(done), Err);
-        NodeResponse::Done { term: 1, outcome }
+        let done = Execute::answer(StoreReply::Done { term: 1, response });
+        self.refusal.clone().map_or(done, NodeResponse::Failed)
     }
 
     async fn listen(&self) -> Endpoint {

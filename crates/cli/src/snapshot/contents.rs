@@ -1,7 +1,7 @@
 //! Describes what a backup holds beside the data of the etcd API.
 
 use quorate_kafka_catalog::{COORDINATOR_KEYSPACE, TOPIC_PREFIX};
-use quorate_node::exports::BackupSummary;
+use quorate_keyspaces::exports::BackupSummary;
 use serde_json::{Value, json};
 
 use crate::concerns;

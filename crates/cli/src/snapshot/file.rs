@@ -13,9 +13,9 @@ use bytes::Bytes;
 use quorate_api_etcd::backend::{Backend, BackendError, ReadAt, appendix_offset};
 use quorate_backup::Appendix;
 use quorate_engine::AnyEngine;
+use quorate_keyspaces::exports::BackupSummary;
 use quorate_kv::request::Revision;
 use quorate_kv::store::snapshot::{CHUNK_HEAD_BYTES, SnapshotWriter, chunk_bytes};
-use quorate_node::exports::BackupSummary;
 use quorate_server::Config;
 use quorate_server::restore::{
     RestoreError, Restored, ShardStates, UnpackedPart, WantedPart, restore, restore_backend,

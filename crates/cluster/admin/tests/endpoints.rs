@@ -7,7 +7,9 @@ use http::HeaderMap;
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::metrics::grpc::GrpcMetrics;
 use quorate_core::{GroupId, NodeId};
-use quorate_duties::service::{Members, NodeRequest, NodeResponse, RequestBody, Role, Status};
+use quorate_duties::Call;
+use quorate_duties::root_calls::{GetMembers, GetStatus};
+use quorate_duties::service::{Members, NodeRequest, NodeResponse, Role, Status};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::store_readers::StoreReaders;
 use quorate_frontend::watch_server::WatchServer;
@@ -63,15 +65,14 @@ impl FakeNode {
     }
 
     fn answer(&self, request: NodeRequest) -> NodeResponse {
-        match request.body {
-            RequestBody::Status => NodeResponse::Status(Box::new(self.status())),
-            RequestBody::Members { .. } => {
-                NodeResponse::Members(Ok(Members { term: 1, members: Vec::new() }))
-            }
-            _ => {
-                let refusal = self.refusal.clone().unwrap_or(Error::Store(StoreError::UserEmpty));
-                NodeResponse::Done { term: 1, outcome: Err(refusal) }
-            }
+        if request.body.call::<GetStatus>().is_some() {
+            GetStatus::answer(self.status())
+        } else if request.body.call::<GetMembers>().is_some() {
+            GetMembers::answer(Members { term: 1, members: Vec::new() })
+        } else {
+            NodeResponse::Failed(
+                self.refusal.clone().unwrap_or(Error::Store(StoreError::UserEmpty)),
+            )
         }
     }
 

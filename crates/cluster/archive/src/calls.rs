@@ -15,11 +15,11 @@ pub(crate) const SPANS_MAX: usize = 1024;
 
 quorate_duties::calls! {
     /// Asks whether a loop's kept entries should be uploaded before the next point.
-    IsFilling -> bool;
+    IsFilling -> bool, urgent;
     /// Pauses a loop's commits for at most so many ticks. The reply is the number of the pause.
-    PauseCommits(u32) -> u64;
+    PauseCommits(u32) -> u64, urgent;
     /// Asks for the number of the present pause and for all positions, and then ends the pause.
-    ReportPositions -> (Option<u64>, Vec<LogPosition>);
+    ReportPositions -> (Option<u64>, Vec<LogPosition>), urgent;
     /// Takes a view of a replica.
     TakeBase(GroupId) -> Option<Exported>;
     /// Asks for the first entries of a span.

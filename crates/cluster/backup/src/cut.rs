@@ -49,7 +49,7 @@ pub struct BackupService {
     /// The keyspaces that the backups neither have nor wait for.
     pub left_out: ArchiveOmissions,
     pub(crate) views: KeptViews,
-    pub(crate) parts: &'static [&'static dyn BackupPart],
+    pub(crate) parts: Vec<&'static dyn BackupPart>,
 }
 
 /// The views of a backup. The members keep them until this is dropped.
@@ -91,7 +91,7 @@ impl BackupService {
     /// Also keeps views for the backups of other members from now on. `parts` take each step in their order.
     pub fn start(
         member: &LocalMember,
-        parts: &'static [&'static dyn BackupPart],
+        parts: Vec<&'static dyn BackupPart>,
         services: &mut PeerServices,
     ) -> Self {
         crate::examination::serve(&member.node, services);
@@ -100,7 +100,7 @@ impl BackupService {
     }
 
     /// Another service of a member that has [started](BackupService::start) one.
-    pub fn new(member: &LocalMember, parts: &'static [&'static dyn BackupPart]) -> Self {
+    pub fn new(member: &LocalMember, parts: Vec<&'static dyn BackupPart>) -> Self {
         BackupService {
             member: member.clone(),
             left_out: ArchiveOmissions::default(),
@@ -118,7 +118,7 @@ impl BackupService {
     pub fn take(&self, scope: BackupScope) -> BackupStep<'_, ClusterBackup> {
         Box::pin(async move {
             let mut backup = self.take_shards(scope).await?;
-            for part in self.parts {
+            for part in &self.parts {
                 part.complete(self, &mut backup, scope).await?;
             }
             Ok(backup)
@@ -188,7 +188,7 @@ impl BackupService {
         if let Some(reason) = reason {
             return self.salvage(root, reason).await;
         }
-        let cut = self.cut(&root, self.parts).await;
+        let cut = self.cut(&root, &self.parts).await;
         cut.map_err(|why| format!("{why}; try again, or save what is left with --salvage"))
     }
 

@@ -101,7 +101,7 @@ impl BackupService {
                 shard.copied_at = state.map(|(_, it)| it.applied);
             }
             assessment.examine(self.node()).await;
-            manifest.concerns = assessment.concerns(self.parts);
+            manifest.concerns = assessment.concerns(&self.parts);
         })
     }
 }

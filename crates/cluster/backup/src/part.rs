@@ -16,6 +16,11 @@ pub type BackupStep<'a, T = ()> = BoxFuture<'a, Result<T, String>>;
 
 /// A keyspace's part in all backups.
 pub trait BackupPart: Sync {
+    /// Whether the keyspace's clients wait during a cut.
+    fn stops_writes(&self) -> bool {
+        false
+    }
+
     /// If the feature level allows no cut: the warning for a salvaged backup that lacks data.
     fn upgrade_warning(&self, _root: &Backup, _: &Directory) -> Option<&'static str> {
         None

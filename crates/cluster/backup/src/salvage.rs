@@ -28,7 +28,7 @@ impl BackupService {
         let session = BackupSession::open(self, &root).await?;
         let time_ms = self.node().cluster_time().0;
         let mut views = session.all_replicas().await;
-        for part in self.parts {
+        for part in &self.parts {
             part.salvage(self.node(), &mut root).await?;
         }
         if matches!(reason, SalvageReason::Asked) {

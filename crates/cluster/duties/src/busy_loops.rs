@@ -11,15 +11,15 @@ use crate::{LocalNode, calls};
 
 calls! {
     /// Has the first loop tell all members that another loop is busy.
-    AnnounceBusy -> ();
+    AnnounceBusy -> (), urgent;
     /// Tells the first loop that another loop does not answer.
     AnnounceStall(EventLoop) -> ();
     /// Waits until the first loop has heard of busy members. Only one such call may be in flight.
-    AwaitBusyMembers -> Vec<NodeId>;
+    AwaitBusyMembers -> Vec<NodeId>, urgent;
     /// Tells another loop of busy members.
-    ExcuseMembers(Vec<NodeId>) -> ();
+    ExcuseMembers(Vec<NodeId>) -> (), urgent;
     /// Tells a loop which members are impaired, and should not lead.
-    SetImpaired(Vec<NodeId>) -> ();
+    SetImpaired(Vec<NodeId>) -> (), urgent;
 }
 
 /// Starts the duties on root's thread. `sample_busy` says whether a loop has computed in one turn since its last call.

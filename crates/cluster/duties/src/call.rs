@@ -1,16 +1,22 @@
 //! A call is a request whose type names its reply. Each keyspace declares its own calls with [`calls!`](crate::calls).
 //!
-//! A call travels to the event loop as a [`CallPayload`], so the channel knows no keyspace.
+//! A call travels to the event loop as a [`CallPayload`], so the channel knows no keyspace. There the
+//! [table](crate::table) finds its handler.
 
-use std::any::Any;
+use std::any::{Any, TypeId};
 use std::fmt;
 
 use crate::service::{NodeResponse, RequestBody};
 
-/// A request to an event loop. If `Reply` is `()`, root may answer the call as a change of the directory.
+/// A request to an event loop.
 pub trait Call: Into<RequestBody> + Send + 'static {
     /// The node's answer.
     type Reply: Send + 'static;
+
+    /// The name of the call's type.
+    const NAME: &str;
+    /// The calls that were declared together with this one. A node handles all of them, or none.
+    const SERVICE: &[&str];
 
     /// The response that carries a reply to this call.
     fn answer(reply: Self::Reply) -> NodeResponse;
@@ -24,20 +30,16 @@ trait Value: Any + fmt::Debug + Send + Sync {
     fn equals(&self, other: &dyn Any) -> bool;
 }
 
-/// Finds the handler of a call by the call's type.
-pub enum Dispatch {
-    /// No handler has taken the call yet.
-    Open(CallPayload),
-    /// A handler has taken the call, and has perhaps answered it already.
-    Taken(Option<NodeResponse>),
-}
-
-/// Declares calls: a struct for each, and its reply behind the arrow.
+/// Declares the calls of a service: a struct for each, and its reply behind the arrow.
 ///
 /// ```text
 /// calls! {
 ///     /// Adds an amount to a counter.
 ///     Add(u64) -> Result<u64, Error>;
+///     /// Goes first under overload.
+///     Probe -> (), urgent;
+///     /// Goes first if the function says so of the call.
+///     Reset(Reason) -> (), urgent if |it| it.0 == Reason::Overflow;
 /// }
 /// ```
 #[macro_export]
@@ -52,17 +54,23 @@ macro_rules! calls {
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct $name $((pub $type))?;
     };
+    (@is_urgent $call:ident: $name:ident) => { false };
+    (@is_urgent $call:ident: $name:ident urgent) => { true };
+    (@is_urgent $call:ident: $name:ident urgent $test:expr) => { ($test as fn(&$name) -> bool)(&$call) };
     // Without `inline(never)`, each caller's crate would compile `Debug`, `Clone` and `Eq` of both types again.
-    (impl $name:ident -> $reply:ty) => {
+    (@impl $name:ident -> $reply:ty, $service:expr, $($urgency:tt)*) => {
         impl From<$name> for $crate::service::RequestBody {
             #[inline(never)]
             fn from(call: $name) -> Self {
-                Self::Call($crate::call::CallPayload::new(call))
+                let is_urgent = $crate::calls!(@is_urgent call: $name $($urgency)*);
+                Self { call: $crate::call::CallPayload::new(call), is_urgent }
             }
         }
 
         impl $crate::Call for $name {
             type Reply = $reply;
+            const NAME: &str = stringify!($name);
+            const SERVICE: &[&str] = $service;
 
             #[inline(never)]
             fn answer(reply: $reply) -> $crate::service::NodeResponse {
@@ -70,10 +78,18 @@ macro_rules! calls {
             }
         }
     };
-    ($($(#[$doc:meta])+ $name:ident $({ $($fields:tt)* })? $(($type:ty))? -> $reply:ty;)*) => {$(
-        $crate::calls!(@struct $(#[$doc])* $name $({ $($fields)* })? $(($type))?);
-        $crate::calls!(impl $name -> $reply);
-    )*};
+    (impl $name:ident -> $reply:ty) => {
+        $crate::calls!(@impl $name -> $reply, &[stringify!($name)],);
+    };
+    ($(
+        $(#[$doc:meta])+ $name:ident $({ $($fields:tt)* })? $(($type:ty))? -> $reply:ty $(, $urgent:ident $(if $test:expr)?)?;
+    )*) => {
+        $($crate::calls!(@struct $(#[$doc])* $name $({ $($fields)* })? $(($type))?);)*
+        const _: () = {
+            const NAMES: &[&str] = &[$(stringify!($name)),*];
+            $($crate::calls!(@impl $name -> $reply, NAMES, $($urgent $($test)?)?);)*
+        };
+    };
 }
 
 impl CallPayload {
@@ -88,27 +104,15 @@ impl CallPayload {
         <dyn Any>::downcast_ref(&*self.0)
     }
 
-    pub(crate) fn into_any(self) -> Box<dyn Any> {
-        self.0
+    #[inline]
+    pub(crate) fn value_type(&self) -> TypeId {
+        <dyn Any>::type_id(&*self.0)
     }
 
     /// Takes the value out, if it has this type.
     #[inline]
     pub fn take<T: Any>(self) -> Option<T> {
-        self.into_any().downcast().ok().map(|value| *value)
-    }
-}
-
-impl Dispatch {
-    /// Gives the call to `handler` if it is a `C`. A handler that returns no reply answers later, through [`Call::answer`].
-    #[inline]
-    pub fn on<C: Call>(&mut self, handler: impl FnOnce(C) -> Option<C::Reply>) -> &mut Self {
-        if matches!(self, Dispatch::Open(call) if call.get::<C>().is_some())
-            && let Dispatch::Open(call) = std::mem::replace(self, Dispatch::Taken(None))
-        {
-            *self = Dispatch::Taken(call.take().and_then(handler).map(C::answer));
-        }
-        self
+        (self.0 as Box<dyn Any>).downcast().ok().map(|value| *value)
     }
 }
 

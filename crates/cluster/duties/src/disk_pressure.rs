@@ -9,7 +9,7 @@ use crate::{LocalNode, calls};
 
 calls! {
     /// Tells a loop the state of the disk.
-    SetDiskPressure(DiskPressure) -> ();
+    SetDiskPressure(DiskPressure) -> (), urgent;
 }
 
 #[derive(Default)]

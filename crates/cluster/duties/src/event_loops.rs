@@ -77,36 +77,36 @@ impl Eq for NewestRoot {}
 
 calls! {
     /// Asks the first loop for the state of root. The reply waits until the node's run is durable.
-    GetRoot -> RootState;
+    GetRoot -> RootState, urgent;
     /// Waits until root has another state than this one. The first loop takes one such call at a time.
-    AwaitRoot(RootState) -> RootState;
+    AwaitRoot(RootState) -> RootState, urgent;
     /// Gives the first loop the node's first layout, which the process has stored durably.
     SetLayout(LoopLayout) -> ();
     /// Tells another loop the state of root.
-    Follow(RootState) -> ();
+    Follow(RootState) -> (), urgent;
     /// Tells another loop that the state of root has changed.
-    FollowNewest(NewestRoot) -> ();
+    FollowNewest(NewestRoot) -> (), urgent;
     /// Asks another loop for the next directory, if root lacks a change of the loop's shards.
     GetDueDirectory -> Option<Directory>;
     /// Asks a loop how many messages it could not read, and how many were invalid.
     CountUnusable -> [u64; 2];
     /// Waits until a loop has inputs for this other loop. A loop takes one such call at a time for each receiver.
-    AwaitHandovers(EventLoop) -> care::Parcel<Vec<Handover>>;
+    AwaitHandovers(EventLoop) -> care::Parcel<Vec<Handover>>, urgent;
     /// Gives those inputs to their receiver.
-    HandOver(care::Parcel<Vec<Handover>>) -> ();
+    HandOver(care::Parcel<Vec<Handover>>) -> (), urgent;
     /// Has the first loop propose a directory. Root accepts it only if it was made from the newest one.
     Propose(Directory) -> ();
     /// Asks any loop what it knows about the cluster.
     GetCluster -> ClusterView;
     /// Gives a loop the process's clocks. Every loop needs them several times a second.
-    SetClocks(Reading) -> ClockStatus;
+    SetClocks(Reading) -> ClockStatus, urgent;
     /// Asks a loop which votes it has yet to regain since its start.
     GetVotes {
         /// The version that the first loop has answered with; 0 for the first loop.
         directory_version: u64,
     } -> Votes;
     /// Asks a loop for the state of its replicas.
-    GetReplicas -> LoopReport;
+    GetReplicas -> LoopReport, urgent;
     /// Tells a loop that the process is about to stop. The process repeats it until nothing remains.
     Drain -> Remaining;
     /// Has a loop look after the disk of its replicas.

@@ -6,8 +6,10 @@
 //!
 //! | module | what it has |
 //! |---|---|
-//! | [`call`] | how a crate declares a request with its reply, and how the node dispatches it |
+//! | [`call`] | how a crate declares a request with its reply |
+//! | [`table`] | how the node finds the handler of a call |
 //! | [`service`] | the messages between a process and its event loops |
+//! | [`root_calls`] | the calls to root |
 //! | [`event_loops`] | the calls that every event loop takes, and the duty that tells the loops about root |
 //! | [`busy_loops`] | the duty that speaks for a loop during a long turn |
 //! | [`disk_pressure`] | what a node with a full disk still writes |
@@ -35,8 +37,10 @@ mod local_node;
 pub mod peers;
 mod process;
 pub mod replicas;
+pub mod root_calls;
 pub mod service;
 mod start_log;
+pub mod table;
 pub mod tickets;
 
 pub use call::Call;

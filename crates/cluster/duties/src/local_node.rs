@@ -20,6 +20,9 @@ use quorate_multiraft::repair_rate::RepairRate;
 use quorate_root::error::Error;
 use tokio::sync::{Mutex, oneshot};
 
+use crate::root_calls::{
+    ChangeMembers, GetMembers, GetStatus, GiveUpMember, Tick, TransferLeadership,
+};
 use crate::service::{MemberChange, Members, NodeResponse, RequestBody, Status};
 use crate::{Call, Process, until};
 pub use keys::{KeyShards, Ranged};
@@ -163,7 +166,7 @@ impl LocalNode {
 
     /// The state of the node's replica of root. Its counts of messages are those of all loops.
     pub async fn status(&self) -> Result<Status, Error> {
-        let mut status: Status = self.ask(RequestBody::Status).await?;
+        let mut status = self.call(GetStatus).await?;
         let [unread, invalid] = &self.shared.loops.unusable;
         status.messages_unread += unread.load(Relaxed);
         status.messages_nonsense += invalid.load(Relaxed);
@@ -172,36 +175,27 @@ impl LocalNode {
 
     /// The members: as all have agreed, or as far as this node knows.
     pub async fn members(&self, is_linearizable: bool) -> Result<Members, Error> {
-        self.ask(RequestBody::Members { is_linearizable }).await
+        self.call(GetMembers { is_linearizable }).await
     }
 
     /// Changes the members, if the node leads. Returns the members after the change.
     pub async fn change_members(&self, change: MemberChange) -> Result<Members, Error> {
-        self.ask(RequestBody::ChangeMembers(change)).await
+        self.call(ChangeMembers(change)).await
     }
 
     /// Removes a member, also if it is down and may have the last copy of some keys.
     pub async fn give_up_member(&self, node: NodeId) -> Result<Members, Error> {
-        self.ask(RequestBody::GiveUpMember(node)).await
+        self.call(GiveUpMember(node)).await
     }
 
     /// Begins to transfer root's leadership to a member.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), Error> {
-        self.ask(RequestBody::TransferLeadership { to }).await
+        self.call(TransferLeadership { to }).await
     }
 
-    /// Sends a [tick](RequestBody::Tick). It fails only if the node has stopped: the next tick makes up for a refused one.
+    /// Sends a [`Tick`]. It fails only if the node has stopped: the next tick makes up for a refused one.
     pub async fn tick(&self) -> Result<(), Error> {
-        self.send(RequestBody::Tick).await.map(drop)
-    }
-
-    fn send(&self, body: RequestBody) -> impl Future<Output = Result<NodeResponse, Error>> + use<> {
-        self.send_to(EventLoop::FIRST, body)
-    }
-
-    fn ask<T: Any>(&self, body: RequestBody) -> impl Future<Output = Result<T, Error>> + use<T> {
-        let response = self.send(body);
-        async { response.await?.into_value() }
+        self.send_to(EventLoop::FIRST, Tick.into()).await.map(drop)
     }
 }
 

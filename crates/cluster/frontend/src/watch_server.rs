@@ -364,7 +364,8 @@ async fn silent_shards(node: &NodeClient, pause: Duration) -> Option<Vec<SilentS
 #[cfg(test)]
 mod tests {
     use quorate_core::GroupId;
-    use quorate_duties::service::{NodeResponse, RequestBody};
+    use quorate_duties::Call;
+    use quorate_duties::root_calls::GetHistory;
     use quorate_engine::{MemoryDisk, MemoryEngine};
     use quorate_kv::request::{Command, KeyRange, LeaseId, PutRequest, RangeEnd, Revision};
     use quorate_kv::store::Store;
@@ -426,10 +427,10 @@ mod tests {
         let mut waiting = Vec::new();
         let node = async {
             while let Some(question) = questions.recv().await {
-                match question.request.body {
-                    RequestBody::History { beyond: None } => {
+                match question.request.body.call() {
+                    Some(GetHistory { beyond: None }) => {
                         let history = History::new(1, store.prepare_changes());
-                        let _ = question.answer.send(NodeResponse::History(Ok(history)));
+                        let _ = question.answer.send(GetHistory::answer(history));
                     }
                     // There is nothing beyond what the hub knows.
                     _ => waiting.push(question),

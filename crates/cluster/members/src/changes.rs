@@ -56,7 +56,7 @@ impl LocalMember {
         may_lose_keys: bool,
     ) -> Result<Members, Error> {
         if let MemberChange::Remove { node } = change {
-            for check in self.removal_checks {
+            for check in &*self.removal_checks {
                 check.check_unsharded(self, node, may_lose_keys).await?;
             }
         }

@@ -43,6 +43,7 @@ pub mod version;
 pub mod vitals;
 pub mod zones;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_duties::LocalNode;
@@ -65,7 +66,7 @@ pub struct LocalMember {
     /// Whether the node has Redis ports. The survey tells the other members.
     pub serves_redis: bool,
     /// The keyspaces' checks before a removal.
-    pub removal_checks: &'static [&'static dyn RemovalCheck],
+    pub removal_checks: Arc<[&'static dyn RemovalCheck]>,
 }
 
 impl LocalMember {

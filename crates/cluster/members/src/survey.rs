@@ -206,7 +206,7 @@ impl LocalMember {
                 let (known, now) = ((&*directory, &*root), self.node.uptime());
                 let mut health =
                     assessor.get_or_insert_with(new).assess(known, &nodes, &previous.health, now);
-                for check in self.removal_checks {
+                for check in &*self.removal_checks {
                     health.keyspaces.extend(check.assess_unsharded(&directory, &nodes));
                 }
                 ReplicaSurvey {
@@ -219,7 +219,7 @@ impl LocalMember {
             };
             let pause =
                 if survey.health.unavailable().is_empty() { PAUSE } else { PAUSE_IN_OUTAGE };
-            for check in self.removal_checks {
+            for check in &*self.removal_checks {
                 check.note_health(&self.node, &directory, &survey.health);
             }
             quiet_surveys = if survey.troubled.keyspaces.is_empty() {

@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | [`listen`](KeyspacePlugin::listen) | before the node touches its data | binds its ports |
 //! | [`needs`](KeyspacePlugin::needs) | before the node reads its log | names its feature level and its quota |
+//! | [`configure`](KeyspacePlugin::configure) | before the node reads its log | gives the event loops its settings |
 //! | [`start`](KeyspacePlugin::start) | before the event loop runs | spawns its duties, and registers its [`NodeParts`] |
 //!
 //! What must never live here: a list of the keyspaces, or the settings of one keyspace.
@@ -30,11 +31,13 @@ use quorate_frontend::access::{RedisGuard, RedisLogin, RedisNeed, RedisPasswords
 use quorate_frontend::backups::Order;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::ports::{ClientTls, NodeSockets, PortError};
+pub use quorate_hosting::KeyspaceSettings;
 use quorate_kv::request::Level;
 use quorate_kv::store::AuthTable;
 use quorate_members::LocalMember;
 use quorate_members::quotas::KeyspaceQuota;
 use quorate_runtime::handle::Question;
+pub use quorate_runtime::memory::NodeMemory;
 use quorate_runtime::{GET_MEMBERS, Metrics, tasks};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
@@ -49,6 +52,9 @@ pub trait KeyspacePlugin {
 
     /// The keyspace's demands on the node.
     fn needs(&self) -> PluginNeeds;
+
+    /// Gives the event loops the keyspace's own settings, and its part of the memory budget.
+    fn configure(&self, _: &mut KeyspaceSettings, _: &NodeMemory) {}
 
     /// Spawns the keyspace's duties, and adds its checks, administration, metrics and listeners to `parts`.
     fn start(&mut self, node: &PluginHost, parts: &mut NodeParts);

@@ -41,7 +41,7 @@ pub enum KeyOperation {
     },
 }
 
-/// Root's answer to a request. `quorate_node::service::NodeResponse` describes the variants that clients get.
+/// Root's answer to a request. It becomes the reply of a call in `quorate_duties::root_calls`, which describes the variants.
 #[derive(Debug)]
 #[expect(missing_docs, reason = "the node passes them on under the same names")]
 pub enum Answer {
@@ -51,12 +51,10 @@ pub enum Answer {
     },
     Transfer(Result<(), Error>),
     Members(Result<Members, Error>),
-    Backup(Result<Backup, Error>),
     LongRead(LongRead),
     LongAnswer(LongAnswer),
     LongConditions(TxnRequest, LongWork<Findings>),
     LongDeletion(DeleteRangeRequest, LongWork<TxnRequest>),
-    Digest(Result<LongDigest, Error>),
     History(Result<History, Error>),
     /// The request did not happen here, because its keys are in shards.
     ForShards(KeyRequest),
@@ -249,14 +247,17 @@ impl Root {
     }
 
     /// A hash of the store up to a revision, which the caller computes.
-    pub fn digest(&mut self, upto: Option<Revision>) -> Answer {
+    ///
+    /// # Errors
+    /// If the replica has no usable state, or the revision cannot be read.
+    pub fn digest(&mut self, upto: Option<Revision>) -> Result<LongDigest, Error> {
         let (term, now) = (self.replica.raft.term().0, self.replica.state.store.revision());
         let digest = match self.why_unusable() {
             Some(error) => Err(error),
             None => self.replica.state.store.prepare_digest(upto).map_err(Error::from),
         };
         let is_sharded = self.replica.state.store.ledger().is_some();
-        Answer::Digest(digest.map(|digest| LongDigest::new(term, now, digest, is_sharded)))
+        digest.map(|digest| LongDigest::new(term, now, digest, is_sharded))
     }
 
     /// Checks a change of the members.
@@ -281,12 +282,15 @@ impl Root {
     }
 
     /// A view of the store as it is now.
-    pub fn backup(&mut self) -> Answer {
+    ///
+    /// # Errors
+    /// If the replica has no usable state.
+    pub fn backup(&mut self) -> Result<Backup, Error> {
         let term = self.replica.raft.term().0;
-        Answer::Backup(match self.why_unusable() {
+        match self.why_unusable() {
             Some(error) => Err(error),
             None => Ok(Backup::new(term, &mut self.replica.state.store)),
-        })
+        }
     }
 
     pub(crate) fn done(&self, outcome: Result<Response, impl Into<Error>>) -> Answer {

@@ -166,8 +166,7 @@ where
             next = if under_way.len() < RENEWALS_MAX { inbound.next_arrived()? } else { None };
         }
         for (id, answer) in under_way {
-            let (term, outcome) = answer.await?;
-            let renewed = renewed(face, id, term, outcome).await?;
+            let renewed = renewed(face, id, answer.await).await?;
             if messages.send(Ok(grpc::frame(&renewed)?)).await.is_err() {
                 return Ok(());
             }
@@ -182,14 +181,16 @@ where
 async fn renewed(
     face: &EtcdService,
     id: i64,
-    term: u64,
-    outcome: Result<Response, NodeError>,
+    outcome: Result<(u64, Response), NodeError>,
 ) -> Result<wire::LeaseKeepAliveResponse, Error> {
-    let (revision, ttl) = match face.verdict(outcome) {
-        Ok(Response::LeaseRenew(renewal)) => (renewal.revision, renewal.ttl_seconds),
+    let (term, revision, ttl) = match face.verdict(outcome) {
+        Ok((term, Response::LeaseRenew(renewal))) => (term, renewal.revision, renewal.ttl_seconds),
         Ok(other) => unreachable!("the node answered a renewal with {other:?}"),
         // etcd says so in the answer rather than by an error, and clients look for it there.
-        Err(Error::Store(StoreError::LeaseNotFound)) => (face.node.status().await?.revision, 0),
+        Err(Error::Store(StoreError::LeaseNotFound)) => {
+            let status = face.node.status().await?;
+            (status.term, status.revision, 0)
+        }
         Err(error) => {
             denials::log_request(face, Method::LeaseKeepAlive, &id.to_string(), &error);
             return Err(error);

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{GroupId, RequestId, SortedMap};
+use quorate_duties::Call as _;
 use quorate_duties::call::CallPayload;
-use quorate_duties::service::NodeResponse;
+use quorate_duties::root_calls::{ReadStore, StoreReply};
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{LeaseId, Query, Response, Revision};
 use quorate_kv::store::{Ledger, Store};
@@ -77,7 +78,8 @@ impl Ranges {
             Some(Polled::Done(Output::Reply(id, reply))) => return Progress::Reply(id, reply),
             Some(Polled::Done(Output::LongRange(id, mut read))) => {
                 self.begin_long_read(&mut read, root);
-                return Progress::Reply(id, NodeResponse::Reply(CallPayload::new(*read)));
+                let reply = StoreReply::LongReadOfShards(CallPayload::new(*read));
+                return Progress::Reply(id, ReadStore::answer(reply));
             }
             Some(Polled::Done(Output::Background(job))) => self.background.end(job),
             Some(Polled::Done(Output::Batch(sent))) => self.on_sent(sent),

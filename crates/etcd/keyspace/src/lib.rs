@@ -46,6 +46,7 @@ pub mod concerns;
 mod conditions;
 mod endings;
 mod halves;
+pub mod hosting;
 mod key_map;
 mod leases;
 mod long_range;

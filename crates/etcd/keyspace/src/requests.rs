@@ -1,7 +1,8 @@
 //! The requests that a node coordinates: each becomes a task.
 
 use quorate_core::{GroupId, NodeId, RequestId};
-use quorate_duties::call::{Call, Dispatch};
+use quorate_duties::Call;
+use quorate_duties::table::{Handlers, Step};
 use quorate_kv::auth::{Access, AuthAnswer, AuthQuery, AuthResponse, Principal};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::Commit;
@@ -74,50 +75,30 @@ impl Ranges {
         Ok(())
     }
 
-    /// Takes the [calls about the shards](crate::client). Unless a call is refused here, [`Ranges::run`] gives the reply.
-    pub fn on_call(&mut self, id: RequestId, call: &mut Dispatch, root: &Root) {
-        let mut it = Calling { ranges: self, id, root };
-        call.on(|call: ListRanges| {
-            it.start(call, async |task, call| background::list(task, &call.skipped).await)
+    /// Makes a call a task. Returns the refusal if the node has too many tasks.
+    fn start_call<T, C: Call<Reply = Result<T, Error>>>(
+        &mut self,
+        call: C,
+        step: &mut Step<'_>,
+        work: impl AsyncFnOnce(&Task, C) -> C::Reply + 'static,
+    ) -> Option<C::Reply> {
+        match self.check_load() {
+            Ok(()) => self.start_anyway(call, step, work),
+            Err(error) => Some(Err(error)),
+        }
+    }
+
+    fn start_anyway<C: Call>(
+        &mut self,
+        call: C,
+        step: &mut Step<'_>,
+        work: impl AsyncFnOnce(&Task, C) -> C::Reply + 'static,
+    ) -> Option<C::Reply> {
+        let id = step.id;
+        self.start(step.need_root()?, |task| {
+            Box::pin(async move { Output::Reply(id, C::answer(work(&task, call).await)) })
         });
-        call.on(|call: GetLastCommits| it.start(call, async |task, _| task.last_commits().await));
-        // The metrics are needed most under load.
-        call.on(|call: GetContention| {
-            it.start_anyway(call, async |task, _| Ok(task.holders().contention.get()));
-            None
-        });
-        call.on(|call: BeginRanges| match root.store().level() < RANGES {
-            true => Some(Err(Error::Unsupported(
-                "shards before all members run with --shards, which takes some seconds to be known",
-            ))),
-            false => it.start(call, async |task, call| {
-                splits::begin(task, call.shards, call.replicas).await
-            }),
-        });
-        call.on(|call: SplitRange| {
-            it.start(call, async |task, call| splits::split(task, call.group, call.at).await)
-        });
-        call.on(|call: ConfirmRanges| {
-            it.start(call, async |task, call| background::confirm(task, call.member).await)
-        });
-        call.on(|call: FindSilent| it.start(call, async |task, _| changes::silent(task).await));
-        call.on(|call: ReadChanges| it.start(call, read_changes));
-        call.on(|call: ReadPage| it.start(call, read_page));
-        call.on(|call: ReadKeys| it.start(call, read_keys));
-        call.on(|call: ReadWritten| {
-            let ledger = root.store().ledger().filter(|_| root.why_unusable().is_none());
-            let revisions = (call.from, root.store().revision().min(call.upto));
-            let written =
-                ledger.and_then(|it| Written::in_ledger(it, revisions, call.portion, &call.keys));
-            it.start(call, async move |task, call| {
-                let directory = task.directory();
-                if directory.ranges().is_empty() {
-                    // This node has yet to learn of the shards.
-                    return Err(Error::NoLeader);
-                }
-                Ok((written, directory.ranges_over(&call.keys).map(|(_, part)| part).collect()))
-            })
-        });
+        None
     }
 
     fn check_load(&self) -> Result<(), Error> {
@@ -129,33 +110,53 @@ impl Ranges {
     }
 }
 
-/// A call that is about to become a task.
-struct Calling<'a> {
-    ranges: &'a mut Ranges,
-    id: RequestId,
-    root: &'a Root,
-}
-
-impl Calling<'_> {
-    /// Returns the refusal if the node has too many tasks.
-    fn start<T, C: Call<Reply = Result<T, Error>>>(
-        &mut self,
-        call: C,
-        work: impl AsyncFnOnce(&Task, C) -> C::Reply + 'static,
-    ) -> Option<C::Reply> {
-        self.ranges.check_load().map(|()| self.start_anyway(call, work)).err().map(Err)
-    }
-
-    fn start_anyway<C: Call>(
-        &mut self,
-        call: C,
-        work: impl AsyncFnOnce(&Task, C) -> C::Reply + 'static,
-    ) {
-        let id = self.id;
-        self.ranges.start(self.root, |task| {
-            Box::pin(async move { Output::Reply(id, C::answer(work(&task, call).await)) })
-        });
-    }
+/// Adds the handlers of the [calls about the shards](crate::client). Unless a call is refused, [`Ranges::run`] gives the reply.
+pub(crate) fn register(calls: &mut Handlers<'_, Ranges>) {
+    calls.on(|it, call: ListRanges, step| {
+        it.start_call(call, step, async |task, call| background::list(task, &call.skipped).await)
+    });
+    calls.on(|it, call: GetLastCommits, step| {
+        it.start_call(call, step, async |task, _| task.last_commits().await)
+    });
+    // The metrics are needed most under load.
+    calls.on(|it, call: GetContention, step| {
+        it.start_anyway(call, step, async |task, _| Ok(task.holders().contention.get()))
+    });
+    calls.on(|it, call: BeginRanges, step| match step.need_root()?.store().level() < RANGES {
+        true => Some(Err(Error::Unsupported(
+            "shards before all members run with --shards, which takes some seconds to be known",
+        ))),
+        false => it.start_call(call, step, async |task, call| {
+            splits::begin(task, call.shards, call.replicas).await
+        }),
+    });
+    calls.on(|it, call: SplitRange, step| {
+        it.start_call(call, step, async |task, call| splits::split(task, call.group, call.at).await)
+    });
+    calls.on(|it, call: ConfirmRanges, step| {
+        it.start_call(call, step, async |task, call| background::confirm(task, call.member).await)
+    });
+    calls.on(|it, call: FindSilent, step| {
+        it.start_call(call, step, async |task, _| changes::silent(task).await)
+    });
+    calls.on(|it, call: ReadChanges, step| it.start_call(call, step, read_changes));
+    calls.on(|it, call: ReadPage, step| it.start_call(call, step, read_page));
+    calls.on(|it, call: ReadKeys, step| it.start_call(call, step, read_keys));
+    calls.on(|it, call: ReadWritten, step| {
+        let root = step.need_root()?;
+        let ledger = root.store().ledger().filter(|_| root.why_unusable().is_none());
+        let revisions = (call.from, root.store().revision().min(call.upto));
+        let written =
+            ledger.and_then(|it| Written::in_ledger(it, revisions, call.portion, &call.keys));
+        it.start_call(call, step, async move |task, call| {
+            let directory = task.directory();
+            if directory.ranges().is_empty() {
+                // This node has yet to learn of the shards.
+                return Err(Error::NoLeader);
+            }
+            Ok((written, directory.ranges_over(&call.keys).map(|(_, part)| part).collect()))
+        })
+    });
 }
 
 /// What a client's request has led to.

@@ -17,11 +17,13 @@ use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::ports::{NodeSockets, PortError};
 use quorate_kafka_catalog::{BrokerListener, SettingValues};
 use quorate_kafka_keyspace::brokers::{self, BrokerSettings};
+use quorate_kafka_keyspace::hosting::KafkaSettings;
 use quorate_kafka_keyspace::{KafkaClient, progress, verdicts};
 use quorate_kv::auth::quota::ANONYMOUS;
 use quorate_kv::store::AuthTable;
 use quorate_plugin::{
-    KeyspacePlugin, NodeParts, PluginHost, PluginNeeds, RedisAccess, UnfitSettings,
+    KeyspacePlugin, KeyspaceSettings, NodeMemory, NodeParts, PluginHost, PluginNeeds, RedisAccess,
+    UnfitSettings,
 };
 use quorate_root::levels;
 
@@ -60,7 +62,7 @@ impl KafkaPlugin {
     }
 
     /// The settings for the cluster that the node was started with.
-    pub fn settings(&self) -> SettingValues {
+    fn settings(&self) -> SettingValues {
         self.config.api.as_ref().map(|api| api.settings.clone()).unwrap_or_default()
     }
 
@@ -117,6 +119,12 @@ impl KafkaPlugin {
 }
 
 impl KeyspacePlugin for KafkaPlugin {
+    fn configure(&self, settings: &mut KeyspaceSettings, memory: &NodeMemory) {
+        // The 16 coordinators take an eighth of the budget at most.
+        let coordinator_bytes_max = Some(memory.bytes() / 128);
+        settings.change(|it| *it = KafkaSettings { own: self.settings(), coordinator_bytes_max });
+    }
+
     fn listen(&mut self, sockets: &mut NodeSockets) -> Result<(), PortError> {
         let listeners = self.config.api.iter().flat_map(|api| &api.listeners);
         let all = Vec::from_iter(listeners.clone().flat_map(|it| &it.listen).map(|at| at.address));

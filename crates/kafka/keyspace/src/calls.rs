@@ -16,7 +16,7 @@ calls! {
         at: UnixMillis,
     } -> Result<log::Reply, Failure>;
     /// Executes a request in a coordinator, on the node that leads it.
-    AskCoordinator(groups::Request) -> Result<groups::Reply, Failure>;
+    AskCoordinator(groups::Request) -> Result<groups::Reply, Failure>, urgent if |it| it.0.command.is_heartbeat();
     /// Asks for the leaders of some shards, as far as this node knows them.
     GetLeaders(Vec<GroupId>) -> SortedMap<GroupId, Leader>;
     /// Asks which transactions need help. Every loop needs this call several times a second.

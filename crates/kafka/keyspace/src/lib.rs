@@ -3,7 +3,7 @@
 //! | module | what it has |
 //! |---|---|
 //! | `calls.rs` | the calls to partitions and coordinators |
-//! | [`hosting`] | executes those calls in an event loop |
+//! | [`hosting`] | hosts partitions and coordinators in an event loop, and executes those calls |
 //! | `client.rs` | sends them for the Kafka API, and changes topics |
 //! | [`progress`] | reads how far replicas and groups are, for tools and metrics |
 //! | [`verdicts`] | the duty that finishes transactions |

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_core::{GroupId, NodeId, SortedMap};
-use quorate_duties::call::Dispatch;
 use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_duties::service::Member;
+use quorate_duties::table::CallTable;
 use quorate_duties::{BoxFuture, LocalNode, calls};
 use quorate_root::error::Error;
 
-use crate::groups::{Coordinators, GroupProgress};
-use crate::log::{CompactionTrouble, Partitions};
+use crate::groups::GroupProgress;
+use crate::hosting::{CoordinatorHost, TopicHost};
+use crate::log::CompactionTrouble;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// How many partitions an event loop looks up in one step.
@@ -22,7 +23,7 @@ calls! {
     GetExtents(Vec<u32>) -> Vec<ReplicaExtent>;
     /// Asks an event loop for the space of all its replicas of partitions.
     GetSpace -> Vec<ReplicaSpace>;
-    /// Asks an event loop for [`Coordinators::progress`].
+    /// Asks an event loop for [`Coordinators::progress`](crate::groups::Coordinators::progress).
     GetGroupProgress {
         /// The coordinator.
         shard: GroupId,
@@ -128,11 +129,13 @@ pub fn of_members(
     })
 }
 
-pub(crate) fn call(partitions: &Partitions, coordinators: &Coordinators, call: &mut Dispatch) {
-    call.on(|GetGroupProgress { shard, after }| {
-        Some(coordinators.progress(shard, after.as_deref()))
-    });
-    call.on(|GetSpace| {
+pub(crate) fn register(calls: &mut CallTable) {
+    calls.of::<CoordinatorHost>().on(
+        |CoordinatorHost(coordinators), GetGroupProgress { shard, after }, _| {
+            Some(coordinators.progress(shard, after.as_deref()))
+        },
+    );
+    calls.of::<TopicHost>().on(|TopicHost(partitions), GetSpace, _| {
         let spaces = partitions.shards.iter().map(|(group, it)| ReplicaSpace {
             group,
             bytes: it.state.record_bytes(),
@@ -140,7 +143,7 @@ pub(crate) fn call(partitions: &Partitions, coordinators: &Coordinators, call: &
         });
         Some(spaces.collect())
     });
-    call.on(|GetExtents(groups)| {
+    calls.of::<TopicHost>().on(|TopicHost(partitions), GetExtents(groups), _| {
         let extent = |group| {
             let replica = partitions.shards.get(GroupId(group))?;
             Some(ReplicaExtent {

@@ -23,7 +23,8 @@ use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::ports::{
     BoundPort, NodeSockets, PortError, cannot_listen, is_missing_address,
 };
-use quorate_plugin::{KeyspacePlugin, NodeParts, PluginHost, PluginNeeds};
+use quorate_plugin::{KeyspacePlugin, KeyspaceSettings, NodeParts, PluginHost, PluginNeeds};
+use quorate_redis_duties::hosting::SlotSettings;
 use quorate_redis_eventual::EventualClient;
 use quorate_root::levels;
 use quorate_runtime::memory::NodeMemory;
@@ -36,7 +37,7 @@ use crate::acl::{Acl, RedisGrants, cluster_store};
 use crate::admin::{RedisAdmin, RedisView};
 use crate::export::ExportSource;
 use crate::settings::dialect;
-use crate::{Config, Port, Service};
+use crate::{Config, LuaEvaluator, Port, Service};
 pub use flags::{RedisConfig, RedisFlagError, RedisFlags, RedisKeyspaceConfig, RedisListener};
 use guard::AclGuard;
 use shards::NodeKeyspace;
@@ -172,6 +173,18 @@ impl RedisPlugin {
 }
 
 impl KeyspacePlugin for RedisPlugin {
+    fn configure(&self, settings: &mut KeyspaceSettings, memory: &NodeMemory) {
+        LuaEvaluator::limit_memory(memory);
+        settings.change(|it| {
+            *it = SlotSettings {
+                evaluator: Some(&LuaEvaluator),
+                spawn: |work| drop(tokio::task::spawn_blocking(work)),
+                access_bytes_max: memory.bytes() / 16,
+                backlog_bytes_max: memory.bytes() / 32,
+            }
+        });
+    }
+
     fn listen(&mut self, sockets: &mut NodeSockets) -> Result<(), PortError> {
         dialect::set_database_count(self.config.databases);
         // The loader of an RDB file is a client that needs the usual names.

@@ -102,7 +102,7 @@ impl SlotsClient<'_> {
         };
         loop {
             match node.send_to(self.loop_of(slot), body).await? {
-                NodeResponse::OtherLoop(returned) => body = *returned,
+                NodeResponse::OtherLoop(returned) => body = returned,
                 response => return response.into_reply::<SlotCommand>()?,
             }
             // The first loop knows of the others before they run.

@@ -12,7 +12,7 @@ pub(crate) const TOO_EARLY: &str =
 
 impl CreateSlots {
     /// Proposes a directory with the first shards of the Redis keyspace, or refuses the call.
-    pub fn admit(self, root: &Root) -> Admitted {
+    pub(crate) fn admit(self, root: &Root) -> Admitted {
         let needed = if root.event_loops() > 1 { PLACEMENT } else { HASH_KEYSPACE };
         let refusal = if root.store().level() < needed {
             TOO_EARLY

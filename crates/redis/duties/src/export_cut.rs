@@ -67,7 +67,7 @@ impl ExportCut {
     /// A sentence for the client, if there is no majority, a shard stays busy, or a shard cannot be copied.
     pub fn take(member: &LocalMember, scratch: ScratchEngines) -> BackupStep<'_, ExportCut> {
         Box::pin(async move {
-            let (service, mut cuts) = (BackupService::new(member, &[]), 1);
+            let (service, mut cuts) = (BackupService::new(member, Vec::new()), 1);
             loop {
                 let (mut cut, views) = Self::fork_own_replicas(&service).await?;
                 match cut.copy_others(&member.node, views, &scratch).await {

@@ -66,6 +66,10 @@ impl RedisBackup {
 }
 
 impl BackupPart for RedisBackup {
+    fn stops_writes(&self) -> bool {
+        true
+    }
+
     fn concerns(&self, assessment: &Assessment, report: &mut dyn FnMut(Concern)) {
         crate::concerns::find(assessment, report);
     }

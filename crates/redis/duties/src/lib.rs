@@ -2,7 +2,7 @@
 //!
 //! What must never live here: RESP, a rule about keys, or reading a clock, a socket, a file or randomness.
 //!
-//! Open first: `client.rs`, `orphans.rs`, `waiting.rs`.
+//! Open first: `client.rs`, `hosting.rs`, `orphans.rs`.
 
 mod changes;
 mod client;
@@ -10,6 +10,7 @@ mod concerns;
 mod creation;
 mod export_cut;
 mod freeze;
+pub mod hosting;
 pub mod key_counts;
 mod member;
 pub mod orphans;

@@ -6,23 +6,22 @@ pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod calls;
 mod care;
+pub(crate) mod hosting;
 
 use std::task::Poll;
 
 use bytes::Bytes;
-use quorate_core::{Effect, GroupId, Input, NodeId, Out, Protocol, RequestId, Sink, UnixMillis};
-use quorate_duties::Call;
-use quorate_duties::service::NodeResponse;
+use quorate_core::{Effect, Input, Out, Protocol, RequestId, Sink, UnixMillis};
 use quorate_engine::AnyEngine;
 use quorate_eventual::{
-    self as eventual, Body, Durable, Eventual, Log, Member, Message, Prefix, PrefixId, Purpose,
-    Quorums, Record, Response, Topology,
+    self as eventual, Body, Durable, Eventual, Log, Member, Prefix, PrefixId, Purpose, Quorums,
+    Record, Response, Topology,
 };
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::{Context, Host, Timer, Volumes};
 use quorate_root::levels;
 
-use crate::{AskMachine, EVENTUAL, EventualCatalog, EventualPrefix, PrefixDirectory};
+use crate::{EVENTUAL, EventualCatalog, EventualPrefix, PrefixDirectory};
 use care::Damages;
 
 /// The machine, and what the node keeps for it.
@@ -65,7 +64,7 @@ struct HostSink<'a, 'b> {
 impl EventualHost {
     /// Starts from the engine and the records that the node has found. `synced` is the last record of its log. Unless
     /// `is_active` is set, the machine takes no input.
-    pub fn recover(
+    fn recover(
         config: eventual::Config,
         is_active: bool,
         (engine, records): (Option<AnyEngine>, Vec<(u64, Bytes)>),
@@ -103,62 +102,21 @@ impl EventualHost {
         host
     }
 
-    /// Activates the machine if the node's first layout puts it into this loop.
-    pub fn on_layout(&mut self, host: &Host) {
-        self.is_active = host.is_home_of_guest() && self.unread_record.is_none();
-    }
-
-    /// Why the node must stop: its log has a record of a later version.
-    pub fn why_halted(&self) -> Option<String> {
-        let number = self.unread_record?;
-        Some(format!(
-            "record {number} of the log is about eventual keys, and this version cannot read it; upgrade this node"
-        ))
-    }
-
-    /// The engine of a node that has stopped.
-    pub fn into_volume(self) -> Option<(GroupId, AnyEngine)> {
-        Some((EVENTUAL, self.machine?.into_engine()))
-    }
-
     /// The machine. There is none until a prefix is declared.
     pub fn machine(&self) -> Option<&Eventual> {
         self.machine.as_ref()
     }
 
     /// Tells the machine the cluster time. A node that has started alone has only its `steady` time.
-    pub fn note_time(&mut self, steady: UnixMillis, host: &Host) {
+    fn note_time(&mut self, steady: UnixMillis, host: &Host) {
         if let Some(machine) = &mut self.machine {
             machine.note_time(host.cluster_time().unwrap_or(steady));
             machine.set_time_checked(host.clock().is_checked());
         }
     }
 
-    /// A message that cannot be read is lost, as any message may be.
-    pub fn on_message(&mut self, from: NodeId, message: Bytes, cx: &mut Context<'_>) {
-        if let Ok(message) = Message::decode(message) {
-            self.step(Input::Deliver { from, message }, cx);
-        }
-    }
-
-    /// Notes that the node's log is durable up to a record.
-    pub fn on_synced(&mut self, upto: u64, cx: &mut Context<'_>) {
-        self.synced = upto;
-        self.step(Input::Synced { upto }, cx);
-    }
-
-    /// Notes that the connection to a peer has ended.
-    pub fn on_lost(&mut self, peer: NodeId, cx: &mut Context<'_>) {
-        self.step(Input::Lost { peer }, cx);
-    }
-
-    /// Handles the timer of [`Kind::GUEST`].
-    pub fn work(&mut self, cx: &mut Context<'_>) {
-        self.step(Input::Fire(eventual::Timer::Work), cx);
-    }
-
     /// Creates the machine or runs its maintenance, and releases the log.
-    pub fn tick(&mut self, cx: &mut Context<'_>) {
+    fn tick(&mut self, cx: &mut Context<'_>) {
         if !self.step(Input::Fire(eventual::Timer::Tick), cx) {
             return self.create(cx);
         }
@@ -184,14 +142,6 @@ impl EventualHost {
                 topology,
                 &mut Out::new(&mut HostSink { cx, answers: &mut self.answers }),
             );
-        }
-    }
-
-    /// Sends the answers of a step.
-    pub fn reply(&mut self, out: &mut Out<'_, impl Protocol<Response = NodeResponse>>) {
-        for Answer { id, response, is_early } in self.answers.drain(..) {
-            let response = AskMachine::answer(response);
-            if is_early { out.reply_early(id, response) } else { out.reply(id, response) }
         }
     }
 

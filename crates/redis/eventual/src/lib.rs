@@ -33,6 +33,7 @@ pub use host::EventualHost;
 pub use host::archive::replay_archived;
 pub use host::backup::{count_keys, restore};
 pub use host::calls::{AskMachine, AwaitDirectory, DeclarationStep, GetMachineStats};
+pub use host::hosting::{EventualSettings, EventualSpec};
 pub use prefixes::{EventualRefusal, PrefixDirectory, check_prefix};
 pub use removal::RingRemovalCheck;
 pub use ring_health::{EVENTUAL_KEYSPACE, Holding, RingGaps, RingHealth, RingMemory};

@@ -266,8 +266,8 @@ impl Slots {
     }
 
     /// Takes a peer's notice.
-    pub fn on_notice(&mut self, notice: Notice) {
-        if let Notice::Listener { group, listener } = notice {
+    pub fn on_notice(&mut self, notice: &Notice) {
+        if let Notice::Listener { group, listener } = *notice {
             self.await_listener(group, listener);
         }
     }

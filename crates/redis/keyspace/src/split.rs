@@ -244,9 +244,9 @@ impl Slots {
         self.shards.create(group, fill, cx).ok();
     }
 
-    /// Takes a shard that another loop has split off. The next tick begins to copy it.
-    pub fn adopt_child(&mut self, message: Box<dyn Any + Send>) {
-        self.adopted.extend(message.downcast::<Child>().ok().map(|child| *child));
+    /// Takes a shard that another loop has split off. The next tick begins to copy it. Any other message is returned.
+    pub fn adopt_child(&mut self, message: Box<dyn Any + Send>) -> Option<Box<dyn Any + Send>> {
+        message.downcast::<Child>().map(|child| self.adopted.extend([*child])).err()
     }
 
     /// Goes on creating the replicas of shards that were split off here.

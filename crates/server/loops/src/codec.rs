@@ -38,7 +38,7 @@ impl Codec<Node> for NodeCodec {
     }
 
     fn encode_around_blobs(record: &Record, buffer: &mut BytesMut) -> Vec<(usize, Bytes)> {
-        wire::encode_around_blobs(record, buffer, quorate_node::blobs_in)
+        wire::encode_around_blobs(record, buffer, quorate_keyspaces::exports::blobs_in)
     }
 
     fn visit_carried(request: &NodeRequest, visit: &mut dyn FnMut(NodeId, &Envelope)) {
@@ -83,7 +83,7 @@ impl Roster<Node> for NodeCodec {
     }
 
     fn is_urgent(request: &NodeRequest) -> bool {
-        quorate_node::is_urgent(&request.body)
+        request.body.is_urgent
     }
 
     fn judges_silence(timer: &Timer) -> bool {

@@ -415,7 +415,8 @@ fn set_aside(data_dir: &Path, from: &Path) -> Result<PathBuf, EnginesError> {
 
 /// Flushes the engines and the partitions with the most new records, so that the next start applies fewer entries again.
 pub fn close(node: Node) {
-    let (mut engines, mut partitions) = node.into_volumes();
+    let mut volumes = node.into_volumes();
+    let (mut partitions, mut engines) = (volumes.take::<Volume>().volumes, volumes.engines);
     // All flushes begin before the first is waited for.
     engines.values_mut().for_each(Engine::flush);
     let mut sizes: Vec<_> =

@@ -94,13 +94,9 @@ pub fn limit_replicas(config: &mut node::Config, memory: &NodeMemory) {
     // The entries that wait for the archive use the part of the budget that is in no share.
     config.root_memory =
         part(ROOT_QUARTERS).with_archive_bytes((memory.bytes() / 16).min(REPLICA_BYTES_MAX));
-    config.range_memory = part(ROOT_QUARTERS);
+    config.key_shard_memory = part(ROOT_QUARTERS);
     config.shard_memory = part(SHARD_QUARTERS);
     config.answer_bytes_max = memory.share(MemoryShare::Replies);
-    config.access_bytes_max = memory.bytes() / 16;
-    config.event_backlog_bytes_max = memory.bytes() / 32;
-    // The 16 coordinators take an eighth of the budget at most.
-    config.coordinator_bytes_max = memory.bytes() / 128;
     config.limit_requests(memory.share(MemoryShare::Requests));
     // Backlogs are rare and large, so they use the quarter of the budget that is in no share.
     let unshared = (memory.bytes() / 4).saturating_sub(PROGRAM_BYTES);

@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::GroupId;
-use quorate_node::{self as node, Durable, Node, membership_in};
+use quorate_keyspaces::exports::Volume;
+use quorate_node::{self as node, Durable, KeyspaceList, Node, membership_in};
 use quorate_runtime::{DriverError, Metrics, Recovered};
 use quorate_storage::data_dir::{DataDir, DataDirError};
 use quorate_storage::log::{Log, LogError, LogId, LogOptions};
@@ -79,11 +80,13 @@ pub fn recover(
     let mut recovered = match open(data_dir, config, metrics, resources) {
         Err(RecoveryError::Driver(DriverError::Log(damage))) if damage.is_damage() => {
             let event_loop = config.event_loop.0;
-            match salvage_without_loss(data_dir, event_loop, &damage, resources) {
+            match salvage_without_loss(data_dir, (config.keyspaces, event_loop), &damage, resources)
+            {
                 Ok(None) => {}
                 Ok(Some(suspects)) => {
                     let mut recovered = open(data_dir, config, metrics, resources)?;
-                    let partitions = recovered.durable.partitions.iter_mut();
+                    let partitions =
+                        recovered.durable.volumes_mut::<Volume>().into_iter().flatten();
                     partitions
                         .filter(|(group, _)| suspects.contains(group))
                         .for_each(|(_, it)| it.suspect_newest());
@@ -117,7 +120,7 @@ pub fn recover(
 /// Replaces a damaged log, if that loses nothing. Returns the partitions whose records were damaged.
 fn salvage_without_loss(
     data_dir: &mut DataDir<DiskVfs>,
-    event_loop: u32,
+    (keyspaces, event_loop): (KeyspaceList, u32),
     damage: &LogError,
     resources: &EngineResources,
 ) -> Result<Option<Vec<GroupId>>, SalvageError> {
@@ -127,7 +130,7 @@ fn salvage_without_loss(
     {
         return Ok(None);
     }
-    let salvaged = SalvagedLog::read(data_dir, event_loop, resources)?;
+    let salvaged = SalvagedLog::read(data_dir, keyspaces, event_loop, resources)?;
     if !salvaged.plan.is_harmless || salvaged.remains.is_cut {
         return Ok(None);
     }
@@ -148,10 +151,10 @@ fn open(
     let engines = engines::open(data_dir.path(), &config.groups, resources)?;
     let mut options = log_options(data_dir.log_id(), config.event_loop.0);
     options.first_segment_bytes = config.shares_disk.then_some(SHORT_SEGMENT_BYTES);
-    let base = Durable::new(engines).with_factory(NewEngines::new(data_dir.path(), resources)?);
+    let mut base = Durable::new(engines).with_factory(NewEngines::new(data_dir.path(), resources)?);
     let (folders, partitions) =
         engines::open_partitions(data_dir.path()).map_err(EnginesError::from)?;
-    let base = base.with_partitions(folders, partitions);
+    base.put(folders, partitions);
     let _turn = resources.await_replay();
     Ok(read_log(data_dir.log_dir(), options, base, metrics.clone())?)
 }

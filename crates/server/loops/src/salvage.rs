@@ -1,4 +1,4 @@
-//! Replaces the damaged log of an event loop by one with all that is left of it. [`quorate_node::salvage`] says what that is.
+//! Replaces the damaged log of an event loop by one with all that is left of it. [`quorate_keyspaces::salvage`] says what that is.
 //!
 //! The new log is written beside the old one, which is then set aside and never deleted.
 
@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use quorate_core::NodeId;
-use quorate_node::Durable;
-use quorate_node::salvage::{LogSalvage, SalvagePlan};
+use quorate_keyspaces::salvage::{LogSalvage, SalvagePlan};
 use quorate_node::wire::WireError;
+use quorate_node::{Durable, KeyspaceList};
 use quorate_storage::data_dir::{DataDir, DataDirError};
 use quorate_storage::log::{Log, LogError, LogId, LogRemains, RecordRemains};
 use quorate_storage::vfs::DiskVfs;
@@ -57,6 +57,7 @@ impl SalvagedLog {
     /// Reads a log, and compares it with the loop's replicas.
     pub fn read(
         data_dir: &DataDir<DiskVfs>,
+        keyspaces: KeyspaceList,
         event_loop: u32,
         resources: &EngineResources,
     ) -> Result<Self, SalvageError> {
@@ -70,10 +71,11 @@ impl SalvagedLog {
             }
         }
         let (folders, partitions) = engines::open_partitions(path).map_err(EnginesError::from)?;
-        let volumes = Durable::new(engines::open(path, &[], resources)?);
-        let (volumes, me) =
-            (volumes.with_partitions(folders, partitions), NodeId(data_dir.identity().node_id));
-        let plan = salvage.plan(me, volumes, &|group| engines::noted_kind(path, group));
+        let mut volumes = Durable::new(engines::open(path, &[], resources)?);
+        volumes.put(folders, partitions);
+        let me = NodeId(data_dir.identity().node_id);
+        let plan =
+            salvage.plan(me, (keyspaces, volumes), &|group| engines::noted_kind(path, group));
         Ok(SalvagedLog { remains, plan: plan.map_err(EnginesError::from)?, event_loop })
     }
 

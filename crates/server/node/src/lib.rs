@@ -1,25 +1,25 @@
-//! A node of the database as one state machine: root and the keyspaces on a shared host.
+//! One event loop of a node as one state machine: root and a list of keyspaces on a shared host.
 //!
-//! What lives here: [`Node`], which connects `quorate-multiraft`, `quorate-root` and the keyspaces; and the requests that a node
-//! takes, with its answers ([`service`]). It also exports the types of those crates that the APIs and the server need.
+//! What lives here: [`Node`], which gives each input to root, to the shards or to a keyspace; and the handlers of the calls that
+//! concern all keyspaces. It also exports the types of `cluster` that the server needs.
 //!
-//! What must never live here: a decision about data or replicas, and reading a clock, a socket, a file or randomness.
+//! What must never live here: a keyspace, which the node knows only by the traits of `quorate-hosting`; a decision about data or
+//! replicas; and reading a clock, a socket, a file or randomness.
 //!
-//! Open first: `node.rs`, `requests.rs`.
+//! Open first: `node.rs`, `inputs.rs`, `calls.rs`.
 
 mod archive;
-mod care_requests;
-mod config;
-mod durable;
-pub mod exports;
+mod backups;
+mod calls;
+mod inputs;
+mod loops;
+mod maintenance;
 mod node;
-pub mod point;
-mod requests;
-pub mod salvage;
+mod root;
 
-pub use quorate_duties::{event_loops, service};
+pub use quorate_duties::{Call, event_loops, root_calls, service};
 pub use quorate_engine::{Effort, EngineError, NO_OTHER_COPY, Reclaim};
-pub use quorate_etcd_keyspace as ranges;
+pub use quorate_hosting::{Config, Durable, KeyspaceList, membership_in};
 pub use quorate_multiraft::host::{drain, handover, readiness};
 pub use quorate_multiraft::layout::LEVEL as LAYOUT_LEVEL;
 pub use quorate_multiraft::repair_rate::RepairRate;
@@ -29,17 +29,10 @@ pub use quorate_multiraft::{
     ReplicaMemory, Timer, Traced, TracedPart, VolumeFactory, activity, care, clock, directory,
     health, recovery, wire,
 };
-pub use quorate_redis_keyspace::{
-    CLOCK_MUTANTS, EVENT_MUTANTS, EVICTION_MUTANTS, FEED_MUTANTS, MUTANTS as SLOT_MUTANTS,
-    PLACEMENT_MUTANTS, REPLAY_MUTANTS, SlotShard, TASK_MUTANTS, TIME_MUTANTS, TRANSACTION_MUTANTS,
-    WAIT_MUTANTS,
-};
 pub use quorate_root::{
-    ENDED_PER_TICK as LEASES_ENDED_PER_TICK, PlacementConfig, Root as Shard, backup, behaviours,
-    error, levels, long_read, members, restore, stats, takes_room, topology,
+    ENDED_PER_TICK as LEASES_ENDED_PER_TICK, KeyOperation, PlacementConfig, Root as Shard, backup,
+    behaviours, error, levels, long_read, members, restore, stats, takes_room, topology,
 };
 
-pub use config::Config;
-pub use durable::{Durable, blobs_in, membership_in, slots_in};
-pub use node::{MUTANTS, Node, REMOVAL_CHECKS};
-pub use requests::is_urgent;
+pub use calls::call_table;
+pub use node::{MUTANTS, Node};

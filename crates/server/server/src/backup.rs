@@ -11,11 +11,12 @@ use quorate_duties::peers::PeerServices;
 use quorate_frontend::backups::{Backups, Cut, Order};
 use quorate_frontend::denials::log_denial;
 use quorate_members::LocalMember;
-use quorate_node::exports::BACKUP_PARTS;
 use quorate_plugin::RedisAccess;
 use quorate_runtime::handle::Question;
 use quorate_runtime::tasks;
 use tokio::sync::mpsc::channel;
+
+use crate::keyspaces::KEYSPACES;
 
 /// With this file in its data directory, a node gives a backup to a client whose right to it cannot be confirmed.
 const CONSENT_FILE: &str = "allow-backup";
@@ -81,7 +82,7 @@ pub(crate) fn start(
     node.state::<NodeConsent>().data_dir.get_or_init(|| data_dir.to_path_buf());
     let guard =
         Arc::new(BackupAdmission { node, redis, consent_file: data_dir.join(CONSENT_FILE) });
-    let service = BackupService::start(member, BACKUP_PARTS, services);
+    let service = BackupService::start(member, KEYSPACES.backup_parts(), services);
     let (backups, mut asked) = Backups::channel();
     tasks::spawn("backups", async move {
         while let Some(question) = asked.recv().await {

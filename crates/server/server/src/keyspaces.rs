@@ -1,6 +1,5 @@
 //! The list of a server's keyspaces: their flags, their configurations and their [plug-ins](quorate_plugin).
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
@@ -14,6 +13,7 @@ use quorate_api_kafka::plugin::{
 use quorate_api_redis::plugin::{RedisFlags, RedisKeyspaceConfig, RedisPlugin, Standalone};
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_frontend::socket_file::SocketFile;
+pub(crate) use quorate_keyspaces::KEYSPACES;
 use quorate_node::behaviours::Behaviours;
 use quorate_plugin::{KeyspacePlugin, PluginNeeds};
 use quorate_settings::Review;
@@ -152,10 +152,6 @@ impl Keyspaces {
     /// Whether the node serves an API whose connections belong on the threads of the data loops.
     pub(crate) fn has_data_clients(&self) -> bool {
         self.redis.is_served() || self.kafka.needs().has_connections
-    }
-
-    pub(crate) fn broker_settings(&self) -> BTreeMap<String, String> {
-        self.kafka.settings()
     }
 
     pub(crate) fn needs(&mut self) -> Vec<PluginNeeds> {

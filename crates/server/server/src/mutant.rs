@@ -14,9 +14,9 @@ pub fn mutant(name: &str) -> Result<Mutants, String> {
         quorate_raft::MUTANTS,
         quorate_node::MUTANTS,
         quorate_kv::store::MUTANTS,
-        quorate_node::ranges::MUTANTS,
-        quorate_node::SLOT_MUTANTS,
-        quorate_node::TRANSACTION_MUTANTS,
+        quorate_keyspaces::ranges::MUTANTS,
+        quorate_keyspaces::SLOT_MUTANTS,
+        quorate_keyspaces::TRANSACTION_MUTANTS,
         &[CLOCK_PANICS],
     ];
     let names = lists.concat();

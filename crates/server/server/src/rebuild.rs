@@ -12,9 +12,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_engine::DiskSpace;
+use quorate_keyspaces::exports::BackupSummary;
 use quorate_kv::request::Revision;
 use quorate_loops::recovery::draw_log_id;
-use quorate_node::exports::BackupSummary;
 use quorate_node::members::MemberInfo;
 use quorate_storage::data_dir::{self, DataDirError};
 use quorate_storage::vfs::DiskVfs;

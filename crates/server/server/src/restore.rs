@@ -22,6 +22,10 @@ use quorate_api_etcd::backend::{Backend, BackendError};
 use quorate_backup::Manifest;
 use quorate_core::{GroupId, NodeId, UnixMillis};
 use quorate_engine::{AnyEngine, EngineError, EngineOptions, Limits, LsmEngine, Resources};
+use quorate_keyspaces::exports::{
+    ChunkStream, StateInfo, Volume, restore_partition, restored_members,
+};
+use quorate_keyspaces::ranges::KeyMap;
 use quorate_kv::auth::TokenKey;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Event, KeyRange, Revision};
@@ -34,10 +38,6 @@ use quorate_node::DEFAULT_GROUP;
 use quorate_node::backup::{Backup, Contents};
 use quorate_node::directory::{Directory, Kind, RestoredShard, ShardEntry};
 use quorate_node::event_loops::{EVENT_LOOPS_MAX, EventLoop, LoopLayout};
-use quorate_node::exports::{
-    ChunkStream, StateInfo, Volume, restore_partition, restore_shard, restored_members,
-};
-use quorate_node::ranges::KeyMap;
 use quorate_node::restore::{
     Restore, RestoreError as FoundingError, found_cluster, raise_revision, set_directory,
 };
@@ -48,6 +48,7 @@ use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;
 
 use crate::config::{Beginning, Config, ConfigError, StartBehaviours};
+use crate::keyspaces::KEYSPACES;
 use crate::layout::{self, loop_dir};
 use crate::{member_dir, node_identity, private_dir};
 pub use drill::drill;
@@ -174,7 +175,7 @@ impl ReplicaSource for ShardStates<'_> {
         shard: &RestoredShard,
         last_token: u64,
     ) -> Result<AnyEngine, EngineError> {
-        restore_shard(engine, shard, shard.state.map(self.chunks), last_token)
+        KEYSPACES.restore_shard(engine, shard, shard.state.map(self.chunks), last_token)
     }
 
     fn partition(&self, volume: Volume, shard: &RestoredShard) -> Result<Volume, EngineError> {

@@ -4,17 +4,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_core::NodeId;
+use quorate_keyspaces::salvage::Loss;
 use quorate_loops::engines::EngineResources;
 use quorate_loops::recovery::draw_log_id;
 use quorate_loops::salvage::{SalvageError, SalvagedLog};
 use quorate_node::directory::Directory;
-use quorate_node::salvage::Loss;
 use quorate_node::{self as node, DEFAULT_GROUP};
 use quorate_raft as raft;
 use quorate_storage::data_dir::{self, DataDir, DataDirError};
 use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;
 
+use crate::keyspaces::KEYSPACES;
 use crate::layout::{self, loop_dir};
 use crate::node::ServerError;
 use crate::rebuild::{self, replay_root};
@@ -99,7 +100,11 @@ impl NodeSalvage {
         if !losses.is_empty() {
             // While root's log is damaged, the shards have only their numbers.
             let me = NodeId(root_dir.identity().node_id);
-            let config = node::Config::new(vec![DEFAULT_GROUP], raft::Config::new(me, Vec::new()));
+            let config = node::Config::new(
+                KEYSPACES,
+                vec![DEFAULT_GROUP],
+                raft::Config::new(me, Vec::new()),
+            );
             let root = replay_root(root_dir, config, &self.resources);
             let directory = root.map(|it| it.directory).unwrap_or_default();
             report.losses.extend(losses.into_iter().map(|it| in_words(*it, &directory)));
@@ -130,7 +135,7 @@ pub fn examine(path: &Path) -> Result<NodeSalvage, NodeSalvageError> {
         (NodeId(identity.node_id), SalvageReport::default(), Vec::new());
     for (number, data_dir) in (0..).zip(&mut data_dirs) {
         wal_dir::prepare(data_dir, None).map_err(ServerError::from)?;
-        let log = SalvagedLog::read(data_dir, number, &resources)?;
+        let log = SalvagedLog::read(data_dir, KEYSPACES, number, &resources)?;
         if number == 0 {
             let members = log.plan.members.as_ref().ok_or(NodeSalvageError::UnknownMembers)?;
             if members.nodes().into_iter().any(|it| it != me) {

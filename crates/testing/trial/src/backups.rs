@@ -26,11 +26,12 @@ use quorate_backup::{Appendix, BackupScope, BackupService, text};
 use quorate_core::{Mutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_engine::{AnyEngine, EngineError};
+use quorate_keyspaces::KEYSPACES;
+use quorate_keyspaces::exports::restore_partition;
 use quorate_members::LocalMember;
 use quorate_multiraft::Model;
 use quorate_node::Node;
 use quorate_node::directory::RestoredShard;
-use quorate_node::exports::{BACKUP_PARTS, restore_partition, restore_shard};
 use quorate_node::levels::LEVEL;
 use quorate_node::service::NodeResponse;
 use quorate_raft::Membership;
@@ -122,10 +123,10 @@ impl BackupTrial {
                 vitals: Default::default(),
                 election_timeout: Duration::from_secs(1),
                 serves_redis: true,
-                removal_checks: &[],
+                removal_checks: [].into(),
             };
             member.start_survey(services);
-            let service = BackupService::start(&member, BACKUP_PARTS, services);
+            let service = BackupService::start(&member, KEYSPACES.backup_parts(), services);
             lock(&shared).nodes.insert(node.me(), node.clone());
             lock(&shared).services.insert(node.me(), service);
         });
@@ -216,8 +217,9 @@ fn check(file: &[u8], before: &AcknowledgedWrites) -> Result<(), String> {
     }
     let (directory, shards) = manifest.directory.restored(&manifest.states, &members);
     let chunks = |shard: &RestoredShard| shard.state.map(|at| appendix.chunks(at));
-    let fill =
-        |engine: AnyEngine, shard: &RestoredShard| restore_shard(engine, shard, chunks(shard), 0);
+    let fill = |engine: AnyEngine, shard: &RestoredShard| {
+        KEYSPACES.restore_shard(engine, shard, chunks(shard), 0)
+    };
     redis::check(restore(&shards, &fill)?, before.increments)?;
     let partitions = kafka::restore_partitions(&directory, &shards, &|volume, shard| {
         restore_partition(volume, shard, chunks(shard))

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, SortedMap};
+use quorate_keyspaces::KEYSPACES;
 use quorate_node::{self as node, Node};
 use quorate_raft::{self as raft, Lease};
 use quorate_sim::{Bounds, Failure, Fault, FaultMix, Outcome, Plan, Report, Simulation};
@@ -183,7 +184,7 @@ fn config(setting: &Setting, me: NodeId, lease: Option<Lease>, suspect: Suspect)
     raft.mutants = suspect.mutants;
     raft.entries_kept = keeping.entries_kept;
     raft.awaits_founders = true;
-    let mut config = node::Config::new(groups.clone(), raft);
+    let mut config = node::Config::new(KEYSPACES, groups.clone(), raft);
     config.upkeep_interval = keeping.upkeep_interval;
     config.flush_entries = keeping.flush_entries;
     config.log_bytes_max = keeping.log_bytes_max;

@@ -9,9 +9,10 @@
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId, SortedMap, SortedSet};
+use quorate_duties::root_calls::ChangeMembers;
 use quorate_node::Node;
 use quorate_node::error::Error;
-use quorate_node::service::{MemberChange, Members, NodeRequest, RequestBody};
+use quorate_node::service::{MemberChange, Members, NodeRequest};
 use quorate_raft::{Membership, Raft};
 use quorate_sim::{Clients, Cluster, Fault, Ppm, Ruin};
 
@@ -114,7 +115,7 @@ impl Churn {
             {
                 self.perhaps_wipe(node, clients);
             }
-            let request = NodeRequest::new(group, RequestBody::ChangeMembers(change.clone()));
+            let request = NodeRequest::new(group, ChangeMembers(change.clone()).into());
             if let Some(id) = clients.ask(node, request) {
                 self.agreed.remove(&(group, subject(&change)));
                 self.asked = Some(Asked { node, id, group, change, was_voter });

@@ -9,6 +9,7 @@ use quorate_core::Mutants;
 use quorate_kv::request::Level;
 use quorate_node::Config;
 use quorate_node::levels::LEVEL;
+use quorate_redis_duties::hosting::SlotSettings;
 use quorate_sim::{Bounds, Outcome, Plan, Rng};
 
 use crate::access::UserLeases;
@@ -142,7 +143,7 @@ impl Setting {
         slots::configure(seed, mutants, config);
         if !self.is_calm && seed.is_multiple_of(3) {
             // Listeners miss some messages, and are told of their channels.
-            config.event_backlog_bytes_max = 4 << 10;
+            config.settings.change(|it: &mut SlotSettings| it.backlog_bytes_max = 4 << 10);
         }
         config.has_clock_readings = !self.has_timed;
         if self.has_member_changes {

@@ -16,6 +16,7 @@ use std::rc::Rc;
 
 use quorate_core::{NodeId, SortedSet};
 use quorate_engine::MemoryDisk;
+use quorate_keyspaces::exports::Volume;
 use quorate_node::{Node, Record};
 use quorate_sim::disk::{Damage, DiskFault, Loss, Recovery, Ruin, SimDisk, SyncEnd};
 use quorate_sim::log_disk::LogDiskError;
@@ -251,7 +252,7 @@ impl SimDisk<Node> for NodeDisk {
             }
             let is_to_be_told = self.is_to_be_told(*loss);
             let mut groups = self.engines.groups();
-            groups.extend(durable.partitions.keys());
+            groups.extend(durable.volumes_mut::<Volume>().into_iter().flat_map(|it| it.keys()));
             if self.is_marked {
                 durable.lose_memory(&groups);
             }

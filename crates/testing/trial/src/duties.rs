@@ -17,9 +17,9 @@ use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
 use quorate_duties::LocalNode;
 use quorate_duties::peers::{PeerError, PeerServices};
 use quorate_duties::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_etcd_keyspace::client::RangeReader;
 use quorate_node::Node;
 use quorate_node::error::Error;
-use quorate_node::ranges::client::RangeReader;
 use quorate_sim::{Clients, Cluster, Workload};
 use tokio::sync::oneshot;
 
@@ -149,7 +149,7 @@ impl Duties {
                 let rate =
                     (self.requests_per_failure)(&request.body).filter(|_| !clients.is_healed());
                 if rate.is_some_and(|rate| clients.rng().below(rate) == 0) {
-                    caller.send(NodeResponse::Done { term: 0, outcome: Err(Error::TimedOut) }).ok();
+                    caller.send(NodeResponse::Failed(Error::TimedOut)).ok();
                     if clients.rng().below(2) == 0 {
                         return;
                     }

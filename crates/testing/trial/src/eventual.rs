@@ -24,6 +24,7 @@ use std::time::Duration;
 use quorate_core::Mutants;
 use quorate_node::Config;
 use quorate_node::levels::LEVEL;
+use quorate_redis_eventual::EventualSettings;
 use quorate_sim::{Bounds, Outcome, Plan, Rng};
 
 use crate::database::{self, Addition};
@@ -156,14 +157,16 @@ pub(crate) fn run(mutants: Mutants, plan: &Plan, is_traced: bool) -> Outcome<Tal
 
 /// Makes a node so impatient, and its pages so small, that everything happens within a run.
 pub(crate) fn configure(seed: u64, mutants: Mutants, config: &mut Config) {
-    let (tick, eventual) = (config.upkeep_interval, &mut config.eventual);
-    eventual.heartbeat_interval = tick * 2;
-    eventual.suspect_after = tick * 8;
-    eventual.retry_after = tick * 2;
-    eventual.request_timeout = tick * 20;
-    eventual.repair_interval = tick * [2, 2, 4, 10][(seed / 3 % 4) as usize];
-    eventual.flush_interval = tick * [1, 10, 1000][(seed / 5 % 3) as usize];
-    eventual.page_elements = [1, 3, 16][(seed % 3) as usize];
-    eventual.hint_bytes_max = if seed.is_multiple_of(11) { 500 } else { 1 << 20 };
-    eventual.mutants = mutants;
+    let tick = config.upkeep_interval;
+    config.settings.change(|EventualSettings(eventual)| {
+        eventual.heartbeat_interval = tick * 2;
+        eventual.suspect_after = tick * 8;
+        eventual.retry_after = tick * 2;
+        eventual.request_timeout = tick * 20;
+        eventual.repair_interval = tick * [2, 2, 4, 10][(seed / 3 % 4) as usize];
+        eventual.flush_interval = tick * [1, 10, 1000][(seed / 5 % 3) as usize];
+        eventual.page_elements = [1, 3, 16][(seed % 3) as usize];
+        eventual.hint_bytes_max = if seed.is_multiple_of(11) { 500 } else { 1 << 20 };
+        eventual.mutants = mutants;
+    });
 }

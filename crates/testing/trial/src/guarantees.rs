@@ -12,10 +12,11 @@ use std::time::Duration;
 use quorate_core::{GroupId, Mutants, NodeId, UnixMillis};
 use quorate_duties::event_loops::GetVotes;
 use quorate_duties::event_loops::Propose;
+use quorate_duties::root_calls::{ChangeMembers, ChangePlacement};
 use quorate_kafka_catalog::{FeedDirectory, FeedEntry, NewTopic, TopicDirectory};
+use quorate_node::Config;
 use quorate_node::directory::{PlacementChange, ShardEntry};
-use quorate_node::service::{Alarm, MemberChange, NodeResponse, RequestBody};
-use quorate_node::{Config, Node};
+use quorate_node::service::{Alarm, MemberChange, NodeResponse};
 use quorate_redis::extended::Extended;
 use quorate_redis::lock::Lock;
 use quorate_redis::{Command, Reply};
@@ -24,9 +25,10 @@ use quorate_redis_duties::SlotCommand;
 use quorate_redis_duties::SplitSlots;
 use quorate_redis_eventual::machine::{self, Request};
 use quorate_redis_eventual::{AskMachine, DeclarationStep};
-use quorate_redis_eventual::{EventualPrefix, PrefixDirectory};
+use quorate_redis_eventual::{EventualPrefix, EventualSettings, PrefixDirectory};
 
 use crate::members;
+use crate::replicas::Replicas;
 pub use archive::ARCHIVE_SCENARIOS;
 pub use foreign_disks::FOREIGN_DISK_SCENARIOS;
 use script::{Stage, Step};
@@ -45,7 +47,12 @@ pub struct Scenario {
 /// All scenarios but [those of the archiver](ARCHIVE_SCENARIOS) and [of foreign disks](FOREIGN_DISK_SCENARIOS).
 pub const SCENARIOS: [Scenario; 12] = [
     Scenario::of("leads_with_a_full_disk", 3, |_| {}, FULL_DISK),
-    Scenario::of("is_ready_without_its_keys", 3, |it| it.eventual.page_elements = 1, NEW_DISK),
+    Scenario::of(
+        "is_ready_without_its_keys",
+        3,
+        |it| it.settings.change(|EventualSettings(it)| it.page_elements = 1),
+        NEW_DISK,
+    ),
     Scenario::of("keeps_the_given_replica_counts", 5, |it| it.placement.interval /= 4, TWO_OF_FIVE),
     Scenario::of("waits_for_fences_and_locks_in_turn", 3, |_| {}, fences::WHOLE_SHARD_WRITE),
     Scenario::of("shows_an_expiry_without_the_log", 3, |_| {}, SEEN_EXPIRY),
@@ -71,8 +78,8 @@ const FULL_DISK: &[Step] = &[
     ("the leader's disk is full", |it| {
         let (node, alarm) = (it.notes.victim, Alarm::DiskFull);
         let change = MemberChange::SetAlarm { node, alarm, is_raised: true };
-        it.ask_leader(RequestBody::ChangeMembers(change));
-        matches!(it.notes.answer, Some(NodeResponse::Members(Ok(_))))
+        it.ask_leader(ChangeMembers(change).into());
+        it.notes.answer.as_ref().and_then(NodeResponse::reply::<ChangeMembers>).is_some()
     }),
     ("another node leads", |it| leader_of(SHARD, it).is_some_and(|node| node != it.notes.victim)),
 ];
@@ -103,7 +110,7 @@ const NEW_DISK: &[Step] = &[
     ("the node is down", |it| it.clients.cluster().state(NodeId(2)).is_none()),
     ("the node is ready", |it| {
         it.ask(NodeId(2), GetVotes { directory_version: 1 }.into());
-        let machine = it.clients.cluster().state(NodeId(2)).and_then(Node::eventual);
+        let machine = it.clients.cluster().state(NodeId(2)).and_then(Replicas::eventual);
         it.notes.count = machine.map_or(0, |it| it.stats().elements);
         let votes = it.notes.answer.as_ref().and_then(NodeResponse::reply::<GetVotes>);
         votes.is_some_and(|votes| votes.missing.is_empty())
@@ -248,7 +255,7 @@ fn create_shard(stage: &mut Stage<'_, '_>) -> bool {
 }
 
 fn stop_balancer(stage: &mut Stage<'_, '_>) -> bool {
-    stage.ask_leader(RequestBody::ChangePlacement(PlacementChange::Balancing(false)));
+    stage.ask_leader(ChangePlacement(PlacementChange::Balancing(false)).into());
     stage.directory().placement().is_some_and(|it| !it.is_balancing)
 }
 

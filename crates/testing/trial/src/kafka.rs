@@ -238,8 +238,7 @@ impl Focus {
             raft.heartbeat_interval = raft.election_timeout / 5;
             raft.entries_kept = [0, 3, 30][(seed % 3) as usize];
             raft.mutants = mutants;
-            config.slot_shards_sleep_after =
-                (seed % 5 < 2 && self != Focus::LostVerdict).then_some(1);
+            config.shards_sleep_after = (seed % 5 < 2 && self != Focus::LostVerdict).then_some(1);
             config.flush_entries = 1 + seed % 7;
             crate::slots::limit_memory(seed, config);
             config.log_bytes_max = (32 << 10) * setting.scale as u64;

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, RequestId, SortedMap};
+use quorate_duties::root_calls::{Execute, Tick};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, LeaseGrantRequest, LeaseId, PutRequest, Response};
 use quorate_node::Node;
 use quorate_node::error::Error;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_sim::{Clients, Ppm, Time};
 
 use crate::watch_workload::WATCHED;
@@ -65,7 +66,7 @@ impl LeaseWorkload {
                 of.0 == node && matches!(asked, Asked::Tick)
             };
             if !self.open.iter().any(is_asked) {
-                self.ask(node, NodeRequest::new(WATCHED, RequestBody::Tick), Asked::Tick, clients);
+                self.ask(node, NodeRequest::new(WATCHED, Tick.into()), Asked::Tick, clients);
             }
         }
         if clients.is_healed() {
@@ -135,7 +136,7 @@ impl LeaseWorkload {
         asked: Asked,
         clients: &mut Clients<'_, Node>,
     ) -> bool {
-        self.ask(node, NodeRequest::new(WATCHED, RequestBody::Command(command)), asked, clients)
+        self.ask(node, NodeRequest::new(WATCHED, Execute(command).into()), asked, clients)
     }
 
     fn ask(
@@ -160,7 +161,7 @@ impl LeaseWorkload {
         response: &NodeResponse,
     ) -> bool {
         let Some(asked) = self.open.remove(&(node, request)) else { return false };
-        let NodeResponse::Done { outcome, .. } = response else { return true };
+        let Some(outcome) = response.outcome() else { return true };
         match (asked, outcome) {
             (Asked::Grant { id, at }, Ok(Response::LeaseGrant(_))) => self.hold(id, at),
             (Asked::Renew { id, at }, Ok(Response::LeaseRenew(_))) => {

@@ -12,11 +12,12 @@ mod upgrade;
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId, SortedMap, SortedSet};
+use quorate_duties::root_calls::{ChangeMembers, GetStatus, Tick};
 use quorate_kv::request::{Command, Level};
 use quorate_kv::wire;
 use quorate_node::Node;
 use quorate_node::levels::LEVEL;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_raft::{Index, Raft};
 use quorate_sim::{Clients, Cluster, Fault, Version};
 
@@ -89,16 +90,11 @@ impl Levels {
             for group in self.groups.clone() {
                 self.ask(
                     node,
-                    NodeRequest::new(group, RequestBody::Status),
+                    NodeRequest::new(group, GetStatus.into()),
                     Asked::Status(group),
                     clients,
                 );
-                self.ask(
-                    node,
-                    NodeRequest::new(group, RequestBody::Tick),
-                    Asked::Due(group),
-                    clients,
-                );
+                self.ask(node, NodeRequest::new(group, Tick.into()), Asked::Due(group), clients);
             }
         }
         self.pause(clients);
@@ -129,17 +125,19 @@ impl Levels {
         clients: &mut Clients<'_, Node>,
     ) -> bool {
         let Some(asked) = self.asked.remove(&(node, id)) else { return false };
-        match (asked, response) {
-            (Asked::Status(group), NodeResponse::Status(status)) => {
+        match asked {
+            Asked::Status(group) if let Some(status) = response.reply::<GetStatus>() => {
                 let Some(change) = status.announcement.as_deref().cloned() else { return true };
                 let leaders = members::rafts(group, &clients.cluster()).into_iter();
                 let mut leader = leaders.filter(|(_, raft)| raft.is_leader()).map(|(node, _)| node);
                 if let Some(leader) = leader.next_back() {
-                    let request = NodeRequest::new(group, RequestBody::ChangeMembers(change));
+                    let request = NodeRequest::new(group, ChangeMembers(change).into());
                     self.ask(leader, request, Asked::Announcement(group, node), clients);
                 }
             }
-            (Asked::Announcement(..), NodeResponse::Members(Ok(_))) => self.tally.announced += 1,
+            Asked::Announcement(..) if response.reply::<ChangeMembers>().is_some() => {
+                self.tally.announced += 1
+            }
             _ => {}
         }
         true

@@ -33,6 +33,7 @@ pub mod guarantees;
 pub mod kafka;
 pub mod ranges;
 pub mod reads;
+mod replicas;
 pub mod scale;
 pub mod slots;
 pub mod workload;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
+use quorate_duties::root_calls::{Execute, GetHistory, ReadStore};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::lock_queue::{self, Joined, Seen, Waiter};
 use quorate_kv::request::{
@@ -20,7 +21,7 @@ use quorate_kv::store::AuthTable;
 use quorate_kv::watch::Known;
 use quorate_node::Node;
 use quorate_node::error::Error;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_sim::{Clients, Time};
 
 use crate::watch_workload::WATCHED;
@@ -150,7 +151,7 @@ impl Locks {
             && clients.rng().below(6) == 0
         {
             let command = Command::LeaseRenew(lease);
-            let renewal = NodeRequest::new(WATCHED, RequestBody::Command(command));
+            let renewal = NodeRequest::new(WATCHED, Execute(command).into());
             self.ask(who, renewal, Asked::Renewal, clients);
         }
         let contender = &mut self.contenders[who];
@@ -190,14 +191,14 @@ impl Locks {
             Stage::Waiting(place) => {
                 let query = Query::Txn(lock_queue::look(place));
                 let look =
-                    NodeRequest::new(WATCHED, RequestBody::Query { query, serializable: false });
+                    NodeRequest::new(WATCHED, ReadStore { query, serializable: false }.into());
                 return Some((look, Asked::Look));
             }
             Stage::Behind(_, revision) => {
                 let auth = AuthTable::default().version();
                 let beyond = Some(Known { revision: *revision, auth });
                 return Some((
-                    NodeRequest::new(WATCHED, RequestBody::History { beyond }),
+                    NodeRequest::new(WATCHED, GetHistory { beyond }.into()),
                     Asked::News,
                 ));
             }
@@ -213,7 +214,7 @@ impl Locks {
                 (Command::Txn(guarded_write(place, self.mutants)), Asked::Write)
             }
         };
-        Some((NodeRequest::new(WATCHED, RequestBody::Command(command)), asked))
+        Some((NodeRequest::new(WATCHED, Execute(command).into()), asked))
     }
 
     fn ask(
@@ -240,10 +241,7 @@ impl Locks {
         let contender = &mut self.contenders[who];
         contender.is_asking = false;
         let stage = std::mem::take(&mut contender.stage);
-        let outcome = match response {
-            NodeResponse::Done { outcome, .. } => outcome.as_ref(),
-            _ => Err(&Error::TimedOut),
-        };
+        let outcome = response.outcome().unwrap_or(Err(&Error::TimedOut));
         contender.stage = match (stage, asked, outcome) {
             (Stage::Away, Asked::Grant(id), Ok(_)) => Stage::Leased(id),
             (Stage::Leased(lease), Asked::Join, Ok(Response::Txn(txn))) => {

@@ -9,16 +9,17 @@ use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
 use quorate_duties::Call;
+use quorate_etcd_keyspace::client::{DeliverParcel, connect_loops};
 use quorate_node::directory::Directory;
 use quorate_node::error::Error;
 use quorate_node::event_loops::{self, EventLoop, LoopLayout};
-use quorate_node::ranges::client::{DeliverParcel, connect_loops};
 use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Envelope, Node};
 use quorate_redis_duties::{ClientCommand, SlotCommand};
 use quorate_sim::{Clients, Cluster, Loss, Machines, Workload};
 
 use crate::duties::Duties;
+use crate::replicas::Replicas;
 
 /// If parcels are lost, it is one in so many.
 const PARCELS_PER_LOSS: u64 = 200;
@@ -99,7 +100,7 @@ impl<W: Workload<Node>> InLoops<W> {
             });
             let right = home.map(|it| self.machines.node(machine, it.0 as usize));
             if let Some(next) =
-                right.and_then(|it| clients.ask(it, NodeRequest::new(DEFAULT_GROUP, *body)))
+                right.and_then(|it| clients.ask(it, NodeRequest::new(DEFAULT_GROUP, body)))
             {
                 self.passed_on.insert(next, (node, id));
                 return;

@@ -10,11 +10,12 @@ use std::time::Duration;
 use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_duties::LocalNode;
 use quorate_duties::peers::PeerServices;
+use quorate_keyspaces::KEYSPACES;
 use quorate_members::LocalMember;
 use quorate_members::vitals::Vitals;
+use quorate_node::Node;
 use quorate_node::error::Error;
 use quorate_node::service::NodeResponse;
-use quorate_node::{Node, REMOVAL_CHECKS};
 use quorate_sim::{Clients, Cluster, Workload};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
@@ -175,6 +176,6 @@ pub(crate) fn member_of(node: &LocalNode) -> LocalMember {
         vitals: Vitals::clone(&node.state::<Vitals>()),
         election_timeout: ELECTION_TIMEOUT,
         serves_redis: true,
-        removal_checks: REMOVAL_CHECKS,
+        removal_checks: KEYSPACES.removal_checks().into(),
     }
 }

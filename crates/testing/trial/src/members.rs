@@ -6,32 +6,23 @@ use quorate_node::directory::Directory;
 use quorate_raft::{Membership, Raft};
 use quorate_sim::Cluster;
 
-/// A node's replica of a group of any kind.
-pub(crate) fn raft_in(node: &Node, group: GroupId) -> Option<&Raft> {
-    let raft = node.shard(group).map(|root| root.raft());
-    let raft = raft.or_else(|| Some(node.slot_shard(group)?.raft()));
-    let raft = raft.or_else(|| Some(node.partition(group)?.raft()));
-    let raft = raft.or_else(|| Some(node.coordinator(group)?.raft()));
-    raft.or_else(|| Some(node.range_shards().find(|(other, _)| *other == group)?.1.raft()))
-}
-
 /// The replica of a group on a node, unless the node is down.
 pub(crate) fn raft<'a>(
     group: GroupId,
     node: NodeId,
     cluster: &Cluster<'a, Node>,
 ) -> Option<&'a Raft> {
-    raft_in(cluster.state(node)?, group)
+    cluster.state(node)?.raft(group)
 }
 
 /// The replicas of a group on the nodes that are up.
 pub(crate) fn rafts<'a>(group: GroupId, cluster: &Cluster<'a, Node>) -> Vec<(NodeId, &'a Raft)> {
-    cluster.live().filter_map(|(id, node)| Some((id, raft_in(node, group)?))).collect()
+    cluster.live().filter_map(|(id, node)| Some((id, node.raft(group)?))).collect()
 }
 
 /// The newest membership that any running node knows to be committed; none if no running node knows of one.
 pub(crate) fn committed<'a>(group: GroupId, cluster: &Cluster<'a, Node>) -> Option<&'a Membership> {
-    let replicas = cluster.live().filter_map(|(_, node)| raft_in(node, group));
+    let replicas = cluster.live().filter_map(|(_, node)| node.raft(group));
     let knowing = replicas.filter(|raft| !raft.committed_membership().members.is_empty());
     knowing.max_by_key(|raft| raft.commit()).map(|raft| &**raft.committed_membership())
 }

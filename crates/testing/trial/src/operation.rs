@@ -5,8 +5,9 @@ use quorate_check::kv_model::{
     Action, Compare, KeyValue, KvInput, KvOutput, KvReply, Relation, Reply, Revision, Span, Target,
 };
 use quorate_core::GroupId;
+use quorate_duties::root_calls::{Execute, ReadStore};
 use quorate_kv::request::{self as kv, Command, Operation, Query};
-use quorate_node::service::{NodeRequest, RequestBody};
+use quorate_node::service::NodeRequest;
 use quorate_sim::Rng;
 
 /// So few that clients are always in each other's way.
@@ -77,16 +78,15 @@ pub(crate) fn request(group: GroupId, input: &KvInput) -> NodeRequest {
     let body = match input {
         KvInput::One(Action::Range { span }) => {
             let query = Query::Range(range_request(span));
-            RequestBody::Query { query, serializable: false }
+            ReadStore { query, serializable: false }.into()
         }
-        KvInput::One(action) => RequestBody::Command(command(action)),
-        KvInput::Txn { compares, success, failure } => {
-            RequestBody::Command(Command::Txn(kv::TxnRequest {
-                compare: compares.iter().map(compare).collect(),
-                success: success.iter().map(operation).collect(),
-                failure: failure.iter().map(operation).collect(),
-            }))
-        }
+        KvInput::One(action) => Execute(command(action)).into(),
+        KvInput::Txn { compares, success, failure } => Execute(Command::Txn(kv::TxnRequest {
+            compare: compares.iter().map(compare).collect(),
+            success: success.iter().map(operation).collect(),
+            failure: failure.iter().map(operation).collect(),
+        }))
+        .into(),
     };
     NodeRequest::new(group, body)
 }

@@ -23,11 +23,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap, SortedSet};
+use quorate_etcd_keyspace::client::ReadChanges;
 use quorate_kv::request::{KeyRange, Level, Revision};
 use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::{DELETED_AT_ONCE, Detail, Portion};
 use quorate_node::error::Error;
-use quorate_node::ranges::client::ReadChanges;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{self as node, DEFAULT_GROUP, Node, PlacementConfig};
 use quorate_raft::Term;
@@ -36,6 +36,7 @@ use quorate_sim::{Bounds, Clients, Cluster, Machines, Outcome, Plan, Workload};
 
 use crate::administrator::Administrator;
 use crate::ensemble::{Ensemble, Part, Tallies};
+use crate::replicas::Replicas;
 use crate::testbed::Testbed;
 use crate::users::{Users, ruling_of};
 use crate::{members, outages};
@@ -111,7 +112,7 @@ pub(crate) fn configure(seed: u64, mutants: Mutants, config: &mut node::Config) 
     raft.heartbeat_interval = raft.election_timeout / 10;
     raft.entries_kept = [0, 3, 30][choose(7, 3)];
     raft.mutants = mutants;
-    config.slot_shards_sleep_after = [None, Some(1), Some(3)][choose(11, 3)];
+    config.shards_sleep_after = [None, Some(1), Some(3)][choose(11, 3)];
     config.flush_entries = [5, 20, 1_000_000][choose(5, 3)];
     crate::slots::limit_memory(seed, config);
     config.upkeep_interval = Duration::from_millis([100, 30][choose(13, 2)]);
@@ -347,19 +348,14 @@ impl Workload<Node> for RangeTrial {
             users.reply(node, id, &response, &clients.cluster());
         }
         match self.open.remove(&(node, id)) {
-            Some(Purpose::User(number)) => match response {
-                NodeResponse::Done { outcome: outcome @ Err(_), .. }
-                    if ruling_of(&outcome).is_some() =>
-                {
+            Some(Purpose::User(number)) => match whole(&response) {
+                outcome @ Err(_) if ruling_of(outcome.as_ref()).is_some() => {
                     self.judge.deny(number)
                 }
-                NodeResponse::Done { outcome, .. } => self.judge.complete(number, outcome),
-                other => unreachable!("a user was answered with {other:?}"),
+                outcome => self.judge.complete(number, outcome),
             },
             Some(Purpose::Operation { client, number, is_final }) => {
-                let NodeResponse::Done { outcome, .. } = response else {
-                    unreachable!("no answer is long enough to come in pieces");
-                };
+                let outcome = whole(&response);
                 if is_final && outcome.is_ok() {
                     self.final_reads.insert(node);
                 }
@@ -386,7 +382,7 @@ impl Workload<Node> for RangeTrial {
         clients: &mut Clients<'_, Node>,
     ) {
         for id in orphans {
-            let timed_out = NodeResponse::Done { term: 0, outcome: Err(Error::TimedOut) };
+            let timed_out = NodeResponse::Failed(Error::TimedOut);
             self.reply(node, *id, timed_out, clients);
         }
         let machine = self.machines.machine_of(node);
@@ -445,4 +441,12 @@ impl Workload<Node> for RangeTrial {
         }
         RangeTrial::check_replicas(cluster)
     }
+}
+
+fn whole(response: &NodeResponse) -> Result<quorate_kv::request::Response, Error> {
+    response
+        .outcome()
+        .expect("no answer is long enough to come in pieces")
+        .cloned()
+        .map_err(Error::clone)
 }

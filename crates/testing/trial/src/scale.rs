@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId};
 use quorate_duties::event_loops::SetClocks;
+use quorate_duties::root_calls::{ChangeMembers, Tick};
 use quorate_node::clock::Reading;
 use quorate_node::levels::LEVEL;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::service::RequestBody;
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis::command::UnixMillis;
 use quorate_redis::{Command, Reply, Slot};
@@ -74,7 +76,7 @@ pub fn measure(nodes: usize) -> Traffic {
         traffic: Traffic::default(),
     };
     let outcome = testbed.simulate(meter, &|config| {
-        config.slot_shards_sleep_after = Some(10);
+        config.shards_sleep_after = Some(10);
         config.has_clock_readings = true;
     });
     outcome.result.unwrap_or_else(|failure| panic!("{failure}"));
@@ -101,13 +103,11 @@ impl Meter {
                 .find_map(|node| zones::next_change(node, root.committed_membership()));
             let shards = SHARDS_PER_NODE * self.machines.count as u32;
             let body = match change {
-                Some(change) => RequestBody::ChangeMembers(change),
+                Some(change) => ChangeMembers(change).into(),
                 None if members::directory(&cluster).is_empty() => {
                     CreateSlots { shards, replicas: REPLICAS }.into()
                 }
-                None if unbalanced(&cluster, self.machines, REPLICAS).is_some() => {
-                    RequestBody::Tick
-                }
+                None if unbalanced(&cluster, self.machines, REPLICAS).is_some() => Tick.into(),
                 None => return clients.wake_after(SETTLES_IN, BEGIN_IDLE),
             };
             clients.ask(leader, NodeRequest::new(DEFAULT_GROUP, body));
@@ -133,7 +133,7 @@ impl Workload<Node> for Meter {
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
         let now = UnixMillis(clients.now().0 / 1_000_000);
-        let (body, every_ms) = match token {
+        let (body, every_ms): (RequestBody, _) = match token {
             SET_UP => return self.set_up(clients),
             BEGIN_IDLE => {
                 self.count(1.0, clients);
@@ -146,7 +146,7 @@ impl Workload<Node> for Meter {
                 return clients.cluster().nodes().for_each(|node| write(node, clients));
             }
             READ_CLOCKS => (SetClocks(Reading { steady: now, system: now }).into(), 100),
-            _ => (RequestBody::Tick, 250),
+            _ => (Tick.into(), 250),
         };
         for node in clients.cluster().nodes() {
             clients.ask(node, NodeRequest::new(DEFAULT_GROUP, body.clone()));

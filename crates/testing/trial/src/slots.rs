@@ -26,6 +26,7 @@ use quorate_check::history::{ClientId, History, OpId};
 use quorate_check::register::PerKey;
 use quorate_check::{Verdict, check_within};
 use quorate_core::{GroupId, Mutants, NodeId, Protocol, RequestId, SortedMap, SortedSet};
+use quorate_duties::root_calls::{MoveReplica, Tick};
 use quorate_node::directory::ShardEntry;
 use quorate_node::error::Error;
 use quorate_node::levels::LEVEL;
@@ -39,9 +40,11 @@ use quorate_redis::{Command, Reply, Slot, Store};
 use quorate_redis_duties::CreateSlots;
 use quorate_redis_duties::SlotCommand;
 use quorate_redis_duties::SplitSlots;
+use quorate_redis_duties::hosting::SlotSettings;
 use quorate_sim::{Bounds, Clients, Cluster, Machines, Outcome, Plan, Workload};
 
 use crate::ensemble::{Ensemble, Part, Tallies};
+use crate::replicas::Replicas;
 use crate::testbed::Testbed;
 use crate::{members, outages};
 pub use cache::judge_cache;
@@ -162,8 +165,8 @@ pub(crate) fn configure(seed: u64, mutants: Mutants, config: &mut node::Config) 
     raft.entries_kept = [0, 3, 30][(seed / 7 % 3) as usize];
     raft.mutants = mutants;
     // Never 0: such a leader sleeps before its look at the members, without which it promotes no learner.
-    config.slot_shards_sleep_after = [None, Some(1), Some(1), Some(3)][(seed / 11 % 4) as usize];
-    config.evaluator = Some(&scripts::Interpreter);
+    config.shards_sleep_after = [None, Some(1), Some(1), Some(3)][(seed / 11 % 4) as usize];
+    config.settings.change(|it: &mut SlotSettings| it.evaluator = Some(&scripts::Interpreter));
     config.flush_entries = [5, 20, 1_000_000][(seed / 5 % 3) as usize];
     limit_memory(seed, config);
 }
@@ -172,7 +175,7 @@ pub(crate) fn configure(seed: u64, mutants: Mutants, config: &mut node::Config) 
 pub(crate) fn limit_memory(seed: u64, config: &mut node::Config) {
     if seed % 13 == 12 {
         let memory = || node::ReplicaMemory::new(8 << 10, 16 << 10, usize::MAX);
-        (config.root_memory, config.range_memory) = (memory(), memory());
+        (config.root_memory, config.key_shard_memory) = (memory(), memory());
         config.shard_memory = memory();
     }
 }
@@ -295,7 +298,7 @@ impl SlotTrial {
             let shard = clients.rng().pick(directory.shards()).clone();
             self.draw_change(&shard, clients)
         } else {
-            RequestBody::Tick
+            Tick.into()
         };
         let mut bodies = vec![body];
         if self.is_made && self.operations_left > 0 {
@@ -337,7 +340,7 @@ impl SlotTrial {
             clients.cluster().nodes().take(self.machines.count).partition(has);
         if !without.is_empty() && clients.rng().below(2) == 0 {
             let (from, to) = (*clients.rng().pick(&with), *clients.rng().pick(&without));
-            return RequestBody::MoveReplica { group, from, to };
+            return MoveReplica { group, from, to }.into();
         }
         // Between two keys, or anywhere.
         let key = *clients.rng().pick(&KEYS);

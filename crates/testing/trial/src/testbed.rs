@@ -1,6 +1,7 @@
 //! A simulated cluster that can have shards: its machines, disks and versions.
 
 use quorate_core::{NodeId, SortedMap};
+use quorate_keyspaces::KEYSPACES;
 use quorate_kv::request::Level;
 use quorate_node::event_loops::EventLoop;
 use quorate_node::{Config, DEFAULT_GROUP, Node};
@@ -147,7 +148,7 @@ impl Testbed {
         raft.awaits_founders = true;
         raft.is_thrifty = crate::campaign::is_thrifty(self.plan.replay.seed, me);
         crate::reads::configure(&self.plan, &mut raft);
-        let mut config = Config::new(vec![DEFAULT_GROUP], raft);
+        let mut config = Config::new(KEYSPACES, vec![DEFAULT_GROUP], raft);
         config.ends_leases_on_time = config.raft.is_thrifty;
         (config.event_loop, config.event_loops) = (event_loop, self.machines.loops as u32);
         config.layout = Some(layout_of(self.machines, me));

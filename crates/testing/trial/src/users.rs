@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap};
+use quorate_duties::root_calls::{Execute, GetHistory, ReadStore};
 use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Query, Response, Revision};
@@ -143,7 +144,7 @@ impl Users {
         }
         if let Some(command) = self.administrator.next(clients.rng()) {
             let node = clients.any_machine();
-            let request = NodeRequest::new(self.group, RequestBody::Command(command));
+            let request = NodeRequest::new(self.group, Execute(command).into());
             let request = on_behalf(Some(Administrator::principal()), request);
             match self.ask(node, request, Asked::Administration, clients) {
                 true => self.administrator.is_asking = true,
@@ -172,8 +173,7 @@ impl Users {
 
     fn log_in(&mut self, name: &'static str, clients: &mut Clients<'_, Node>) {
         let query = Query::Auth(AuthQuery::Password(name.to_owned()));
-        let request =
-            NodeRequest::new(self.group, RequestBody::Query { query, serializable: false });
+        let request = NodeRequest::new(self.group, ReadStore { query, serializable: false }.into());
         let node = clients.any_machine();
         self.ask(node, request, Asked::Login(name), clients);
     }
@@ -184,7 +184,7 @@ impl Users {
         let (request, asked) = match clients.rng().below(10) {
             0 if self.sent.is_none() => {
                 let watch = Watch { principal, ..asking::watch(clients.rng()) };
-                let request = NodeRequest::new(self.group, RequestBody::History { beyond: None });
+                let request = NodeRequest::new(self.group, GetHistory { beyond: None }.into());
                 self.ask(node, request, Asked::Watch(watch), clients);
                 return;
             }
@@ -193,7 +193,7 @@ impl Users {
                 let needs = Needs::read(&range);
                 let query = Query::Range(asking::read(range));
                 let request =
-                    NodeRequest::new(self.group, RequestBody::Query { query, serializable: false });
+                    NodeRequest::new(self.group, ReadStore { query, serializable: false }.into());
                 let after = self.judge.applied;
                 (request, Asked::Query { principal: principal.clone(), needs, after })
             }
@@ -205,12 +205,12 @@ impl Users {
                     Some(needs) => Asked::Query { principal, needs, after: self.judge.applied },
                     None => Asked::Command { principal, number: self.asked },
                 };
-                (NodeRequest::new(self.group, RequestBody::Command(command)), asked)
+                (NodeRequest::new(self.group, Execute(command).into()), asked)
             }
         };
         let body = request.body.clone();
         if self.ask(node, on_behalf(principal, request), asked, clients)
-            && !matches!(body, RequestBody::Command(Command::Auth(_)))
+            && !matches!(body.call(), Some(Execute(Command::Auth(_))))
             && let Some(sent) = &mut self.sent
         {
             sent.push((node, clients.last_request(), body));
@@ -243,28 +243,27 @@ impl Users {
         match (asked, response) {
             (Asked::Administration, response) => {
                 let is_done = matches!(
-                    response,
-                    NodeResponse::Done {
-                        outcome: Ok(_)
-                            | Err(Error::Store(StoreError::UserExists)
-                                | Error::Store(StoreError::RoleExists)),
-                        ..
-                    }
+                    response.outcome(),
+                    Some(
+                        Ok(_) | Err(Error::Store(StoreError::UserExists | StoreError::RoleExists))
+                    )
                 );
                 self.administrator.settle(is_done);
             }
-            (Asked::Login(name), NodeResponse::Done { outcome: Ok(Response::Auth(auth)), .. }) => {
+            (Asked::Login(name), _) if let Some(Ok(Response::Auth(auth))) = response.outcome() => {
                 if let AuthAnswer::Password(Some(_)) = auth.answer {
                     self.sessions.insert(name, auth.auth_revision);
                 }
             }
-            (Asked::Command { principal, number }, NodeResponse::Done { outcome, .. }) => {
+            (Asked::Command { principal, number }, _) if let Some(outcome) = response.outcome() => {
                 if let Some(ruling) = ruling_of(outcome) {
                     self.count(principal.as_ref(), ruling);
                     self.judge.order(number).answered = Some(ruling);
                 }
             }
-            (Asked::Query { principal, needs, after }, NodeResponse::Done { outcome, .. }) => {
+            (Asked::Query { principal, needs, after }, _)
+                if let Some(outcome) = response.outcome() =>
+            {
                 if let Some(ruling) = ruling_of(outcome) {
                     let shard = cluster.state(node).and_then(|node| node.shard(self.group));
                     let upto = shard.map_or(Index(0), |shard| shard.applied());
@@ -272,13 +271,13 @@ impl Users {
                     self.judge.queries.push(Queried { principal, needs, after, upto, ruling });
                 }
             }
-            (Asked::Watch(watch), NodeResponse::History(Ok(history))) => {
+            (Asked::Watch(watch), _) if let Some(history) = response.reply::<GetHistory>() => {
                 self.begin(node, watch, history.clone());
             }
             (Asked::More, response) => {
                 if let Some(seat) = self.hubs.get_mut(&node) {
                     seat.is_awaiting = false;
-                    if let NodeResponse::History(Ok(history)) = response {
+                    if let Some(history) = response.reply::<GetHistory>() {
                         seat.hub.learn(history.clone());
                     }
                 }
@@ -355,7 +354,7 @@ impl Users {
             }
             if !seat.is_awaiting {
                 let beyond = Some(seat.hub.known());
-                let request = NodeRequest::new(self.group, RequestBody::History { beyond });
+                let request = NodeRequest::new(self.group, GetHistory { beyond }.into());
                 let is_awaiting = self.ask(node, request, Asked::More, clients);
                 if let Some(seat) = self.hubs.get_mut(&node) {
                     seat.is_awaiting = is_awaiting;
@@ -382,7 +381,7 @@ fn on_behalf(principal: Option<Principal>, request: NodeRequest) -> NodeRequest 
 }
 
 /// Whether an answer permits or refuses the request of a principal; none if it shows neither.
-pub(crate) fn ruling_of(outcome: &Result<Response, Error>) -> Option<Ruling> {
+pub(crate) fn ruling_of(outcome: Result<&Response, &Error>) -> Option<Ruling> {
     match outcome {
         Ok(_) => Some(Ruling::Permitted),
         Err(Error::Store(StoreError::PermissionDenied)) => Some(Ruling::Denied),

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use quorate_check::kv_model::Revision as CheckedRevision;
 use quorate_check::watch::{self, Asked, Change, Past, Told};
 use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap, SortedSet};
+use quorate_duties::root_calls::{Execute, GetHistory};
 use quorate_kv::request::{
     Command, CompactRequest, DeleteRangeRequest, Event, KeyRange, LeaseId, Operation, PutRequest,
     RangeEnd, Revision, TxnRequest,
@@ -18,7 +19,7 @@ use quorate_kv::request::{
 use quorate_kv::store::Portion;
 use quorate_kv::watch::{History, Hub, Limits, Notice, StreamId, Watch};
 use quorate_node::Node;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_sim::{Clients, Cluster, Ppm};
 
 use crate::lease_workload::{LeaseWorkload, is_bound};
@@ -154,10 +155,7 @@ impl WatchWorkload {
             return true;
         }
         let Some(purpose) = self.open.remove(&(node, id)) else { return false };
-        let history = match response {
-            NodeResponse::History(Ok(history)) => Some(history.clone()),
-            _ => None,
-        };
+        let history = response.reply::<GetHistory>().cloned();
         match (purpose, history) {
             (Purpose::Write, _) => {}
             (Purpose::More, history) => {
@@ -268,9 +266,7 @@ impl WatchWorkload {
             }
         };
         let node = clients.any_node();
-        if let Some(id) =
-            clients.ask(node, NodeRequest::new(WATCHED, RequestBody::Command(command)))
-        {
+        if let Some(id) = clients.ask(node, NodeRequest::new(WATCHED, Execute(command).into())) {
             self.open.insert((node, id), Purpose::Write);
         }
     }
@@ -300,7 +296,7 @@ impl WatchWorkload {
                 self.over.push(std::mem::replace(&mut self.watchers[place], next));
             } else if watcher.node.is_none() && !watcher.is_asking {
                 let node = clients.any_node();
-                let request = NodeRequest::new(WATCHED, RequestBody::History { beyond: None });
+                let request = NodeRequest::new(WATCHED, GetHistory { beyond: None }.into());
                 if let Some(id) = clients.ask(node, request) {
                     watcher.is_asking = true;
                     self.open.insert((node, id), Purpose::Begin(place));
@@ -331,7 +327,7 @@ impl WatchWorkload {
                 self.leave(node, stream);
             }
             1..4 => {
-                let request = NodeRequest::new(WATCHED, RequestBody::History { beyond: None });
+                let request = NodeRequest::new(WATCHED, GetHistory { beyond: None }.into());
                 if let Some(id) = clients.ask(node, request) {
                     self.open.insert((node, id), Purpose::Inquire(place));
                 }
@@ -355,7 +351,7 @@ impl WatchWorkload {
             seat.hub.close_history();
             if !seat.is_awaiting || seat.hub.needs_history() {
                 let beyond = Some(seat.hub.known()).filter(|_| !seat.hub.needs_history());
-                let request = NodeRequest::new(WATCHED, RequestBody::History { beyond });
+                let request = NodeRequest::new(WATCHED, GetHistory { beyond }.into());
                 if let Some(id) = clients.ask(node, request) {
                     seat.is_awaiting = true;
                     self.open.insert((node, id), Purpose::More);

@@ -4,6 +4,10 @@ use std::io::{Cursor, Write};
 
 use bytes::Bytes;
 use quorate_core::GroupId;
+use quorate_duties::root_calls::{
+    ChangeMembers, Execute, ExecuteEvaluated, GetHistory, GetMembers, GetStatus, MoveReplica,
+    ReadStore, StoreReply, Tick, TransferLeadership,
+};
 use quorate_kafka_keyspace::{AskCoordinator, AskPartitions, log};
 use quorate_kafka_wire::batch::BatchHeader;
 use quorate_kv::request::{
@@ -93,49 +97,40 @@ fn request(request: &NodeRequest) -> Label {
 }
 
 fn body(group: GroupId, body: &RequestBody) -> Label {
-    match body {
-        RequestBody::Command(command) => self::command(command).into(),
-        RequestBody::Query { query: Query::Range(range), .. } => {
-            format!("get {}", keys(&range.range)).into()
-        }
-        RequestBody::Query { query: Query::Txn(txn), .. } | RequestBody::Judged(txn, _) => {
-            self::txn(txn).into()
-        }
-        RequestBody::Query { query: Query::LeaseStatus { id, .. }, .. } => {
-            format!("lease {}", id.0).into()
-        }
-        RequestBody::Query { query: Query::Leases, .. } => "leases".into(),
-        RequestBody::Query { query: Query::Auth(query), .. } => format!("{query:?}").into(),
-        RequestBody::History { beyond: Some(known) } => {
-            format!("history beyond {}", known.revision.0).into()
-        }
-        RequestBody::History { beyond: None } => "history".into(),
-        RequestBody::Tick => "tick".into(),
-        RequestBody::Status => format!("status {group}").into(),
-        RequestBody::TransferLeadership { to } => format!("transfer {group} to {to}").into(),
-        RequestBody::Backup => format!("backup {group}").into(),
-        RequestBody::Digest { .. } => format!("digest {group}").into(),
-        RequestBody::Members { .. } => format!("members {group}").into(),
-        RequestBody::ChangeMembers(change) => in_group(group, &self::change(change)).into(),
-        RequestBody::GiveUpMember(node) => format!("give up {node}").into(),
-        RequestBody::Call(call) => match (call.get(), call.get()) {
-            (Some(SlotCommand { slot, command, .. }), _) => {
-                format!("slot {slot}: {command:?}").into()
-            }
-            (_, Some(AskPartitions { request, .. })) => partitions(request).into(),
-            _ if let Some(AskCoordinator(request)) = call.get() => {
-                format!("{}: {:?}", request.group, request.command).into()
-            }
-            _ => abridged(call),
+    let text = match body {
+        _ if let Some(Execute(command)) = body.call() => self::command(command),
+        _ if let Some(ExecuteEvaluated { txn, .. }) = body.call() => self::txn(txn),
+        _ if let Some(ReadStore { query, .. }) = body.call() => match query {
+            Query::Range(range) => format!("get {}", keys(&range.range)),
+            Query::Txn(txn) => self::txn(txn),
+            Query::LeaseStatus { id, .. } => format!("lease {}", id.0),
+            Query::Leases => "leases".into(),
+            Query::Auth(query) => format!("{query:?}"),
         },
-        RequestBody::SetReplicas { keyspace, replicas } => {
-            format!("{replicas} replicas of {keyspace}").into()
+        _ if let Some(GetHistory { beyond }) = body.call() => {
+            beyond.map_or("history".into(), |it| format!("history beyond {}", it.revision.0))
         }
-        RequestBody::ChangePlacement(change) => format!("{change:?}").into(),
-        RequestBody::MoveReplica { group, from, to } => {
-            format!("move {group} from {from} to {to}").into()
+        _ if let Some(Tick) = body.call() => "tick".into(),
+        _ if let Some(GetStatus) = body.call() => format!("status {group}"),
+        _ if let Some(TransferLeadership { to }) = body.call() => {
+            format!("transfer {group} to {to}")
         }
-    }
+        _ if let Some(ChangeMembers(change)) = body.call() => {
+            in_group(group, &self::change(change))
+        }
+        _ if let Some(MoveReplica { group, from, to }) = body.call() => {
+            format!("move {group} from {from} to {to}")
+        }
+        _ if let Some(SlotCommand { slot, command, .. }) = body.call() => {
+            format!("slot {slot}: {command:?}")
+        }
+        _ if let Some(AskPartitions { request, .. }) = body.call() => partitions(request),
+        _ if let Some(AskCoordinator(request)) = body.call() => {
+            format!("{}: {:?}", request.group, request.command)
+        }
+        _ => return abridged(&body.call),
+    };
+    text.into()
 }
 
 /// Some calls and replies hold a whole directory, so only their beginning is shown.
@@ -174,28 +169,24 @@ fn partitions(request: &log::Request) -> String {
 
 fn response(response: &NodeResponse) -> Label {
     match response {
-        NodeResponse::Done { outcome: Ok(response), .. } => self::done(response).into(),
-        NodeResponse::Done { outcome: Err(error), .. }
-        | NodeResponse::Transfer(Err(error))
-        | NodeResponse::Members(Err(error))
-        | NodeResponse::Backup(Err(error))
-        | NodeResponse::History(Err(error))
-        | NodeResponse::Digest(Err(error)) => Label::of_kind("refused", &error.to_string()),
-        NodeResponse::Members(Ok(members)) => self::members(members).into(),
-        NodeResponse::Backup(Ok(_)) => "backup".into(),
-        NodeResponse::History(Ok(history)) => format!("history up to {}", history.now.0).into(),
-        NodeResponse::Reply(reply) => match response.reply::<SlotCommand>() {
-            Some(Ok(reply)) => format!("{reply:?}").into(),
-            Some(Err(error)) => Label::of_kind("refused", &error.to_string()),
-            None => abridged(reply),
-        },
+        NodeResponse::Failed(error) => Label::of_kind("refused", &error.to_string()),
         NodeResponse::OtherLoop(_) => "another event loop".into(),
-        NodeResponse::LongRead(_) => "a long read".into(),
-        NodeResponse::LongConditions(..) | NodeResponse::LongDeletion(..) => "a long write".into(),
-        NodeResponse::LongAnswer(_) => "a long answer".into(),
-        NodeResponse::Digest(Ok(digest)) => format!("digest up to {}", digest.upto.0).into(),
-        NodeResponse::Transfer(Ok(())) => "begun".into(),
-        NodeResponse::Status(status) => format!("{status:?}").into(),
+        _ if let Some(reply) = response.reply::<Execute>() => match reply {
+            StoreReply::Done { response, .. } => self::done(response).into(),
+            StoreReply::LongRead(_) | StoreReply::LongReadOfShards(_) => "a long read".into(),
+            StoreReply::LongConditions(..) | StoreReply::LongDeletion(..) => "a long write".into(),
+            StoreReply::LongAnswer(_) => "a long answer".into(),
+        },
+        _ if let Some(reply) = response.reply::<SlotCommand>() => match reply {
+            Ok(reply) => format!("{reply:?}").into(),
+            Err(error) => Label::of_kind("refused", &error.to_string()),
+        },
+        _ if let Some(members) = response.reply::<GetMembers>() => self::members(members).into(),
+        _ if let Some(history) = response.reply::<GetHistory>() => {
+            format!("history up to {}", history.now.0).into()
+        }
+        _ if let Some(()) = response.reply::<Tick>() => "done".into(),
+        NodeResponse::Reply(reply) => abridged(reply),
     }
 }
 

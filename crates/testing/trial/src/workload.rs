@@ -7,9 +7,10 @@ use quorate_check::history::{ClientId, History, OpId};
 use quorate_check::kv_model::{self, Contents, KeyValue, KvHistory, KvInput, Span};
 use quorate_check::{Verdict, revisions};
 use quorate_core::{GroupId, NodeId, RequestId, SortedMap};
+use quorate_duties::root_calls::{ChangeMembers, Execute, TransferLeadership};
 use quorate_kv::request::{Command, CompactRequest, Response, Revision};
 use quorate_node::error::Error;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{Envelope, Node};
 use quorate_raft::properties::Properties;
 use quorate_sim::{Clients, Cluster, Loss, Workload};
@@ -271,15 +272,14 @@ impl Trial {
         }
         let Some(shard) = self.shards.get_mut(&group) else { return };
         let nuisance = match clients.rng().below(100) {
-            0..2 => Some(NodeRequest::new(
-                group,
-                RequestBody::TransferLeadership { to: clients.any_node() },
-            )),
+            0..2 => {
+                Some(NodeRequest::new(group, TransferLeadership { to: clients.any_node() }.into()))
+            }
             2..4 => {
                 let revision = Revision(shard.newest.0 - clients.rng().below(8) as i64);
                 let physical = clients.rng().below(2) == 0;
                 let command = Command::Compact(CompactRequest { revision, physical });
-                Some(NodeRequest::new(group, RequestBody::Command(command)))
+                Some(NodeRequest::new(group, Execute(command).into()))
             }
             _ => None,
         };
@@ -364,8 +364,8 @@ impl Trial {
     }
 
     fn settle(&mut self, node: NodeId, purpose: Purpose, response: NodeResponse, now: u64) {
-        match (purpose, response) {
-            (Purpose::Operation(group, operation), NodeResponse::Done { outcome, .. }) => {
+        match (purpose, response.outcome().map(|it| it.cloned().map_err(Error::clone))) {
+            (Purpose::Operation(group, operation), Some(outcome)) => {
                 let Some(shard) = self.shards.get_mut(&group) else { return };
                 match outcome {
                     Ok(response) => shard.complete(operation, &response, now),
@@ -381,7 +381,7 @@ impl Trial {
                     }
                 }
             }
-            (Purpose::FinalRead(group, operation), NodeResponse::Done { outcome, .. }) => {
+            (Purpose::FinalRead(group, operation), Some(outcome)) => {
                 let Some(shard) = self.shards.get_mut(&group) else { return };
                 match outcome {
                     Ok(response) => {
@@ -483,9 +483,8 @@ impl Workload<Node> for Trial {
         {
             return;
         }
-        if let NodeResponse::Members(outcome) = &response
-            && let Some(churn) = &mut self.churn
-            && churn.reply(node, id, outcome, clients)
+        if let Some(churn) = &mut self.churn
+            && churn.reply(node, id, &response.clone().into_reply::<ChangeMembers>(), clients)
         {
             return;
         }

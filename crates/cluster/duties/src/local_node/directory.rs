@@ -15,7 +15,8 @@ use quorate_root::levels::KEYSPACES;
 use quorate_root::topology::Topology;
 
 use crate::LocalNode;
-use crate::event_loops::{ClusterView, GetCluster, GetRoot, Propose};
+use crate::event_loops::{ClusterView, EventLoop, GetCluster, GetRoot, Propose};
+use crate::root_calls::{ChangePlacement, MoveReplica, SetReplicas};
 use crate::service::RequestBody;
 
 /// How often a change is tried that others keep overtaking, and the longest pause in between.
@@ -76,24 +77,24 @@ impl LocalNode {
         from: NodeId,
         to: NodeId,
     ) -> Result<(), Error> {
-        self.request_change(RequestBody::MoveReplica { group, from, to }).await
+        self.request_change(MoveReplica { group, from, to }.into()).await
     }
 
     /// Sets the replica count of one keyspace.
     pub async fn set_replicas(&self, keyspace: String, replicas: u32) -> Result<(), Error> {
-        self.request_change(RequestBody::SetReplicas { keyspace, replicas }).await
+        self.request_change(SetReplicas { keyspace, replicas }.into()).await
     }
 
     /// Changes how shards are placed.
     pub async fn change_placement(&self, change: PlacementChange) -> Result<(), Error> {
-        self.request_change(RequestBody::ChangePlacement(change)).await
+        self.request_change(ChangePlacement(change).into()).await
     }
 
     /// Sends a request from which the event loop makes the next directory, and repeats the request if it was overtaken.
     pub fn request_change(&self, body: RequestBody) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             for _ in 0..TRIES {
-                match self.ask(body.clone()).await {
+                match self.send_to(EventLoop::FIRST, body.clone()).await?.into_reply::<Propose>() {
                     Err(Error::Store(StoreError::DirectoryChanged)) => self.back_off().await,
                     outcome => return outcome,
                 }

@@ -10,7 +10,7 @@ use quorate_root::error::Error;
 use quorate_root::long_read::{LongDigest, LongRead};
 
 use crate::call::CallPayload;
-use crate::service::{NodeResponse, RequestBody};
+use crate::root_calls::{Execute, GetBackup, GetDigest, GetHistory, ReadStore, StoreReply};
 use crate::{LocalNode, boxed};
 
 /// Completes root's answers once the store's keys are in shards.
@@ -55,39 +55,48 @@ impl LocalNode {
             // The rest of the log's disk is for requests in flight, and for commands that make room.
             return Err(Error::NoSpace);
         }
-        let long = match self.send(RequestBody::Command(command)).await? {
-            NodeResponse::Done { term, outcome } => return Ok((term, outcome?)),
+        let long = match self.call(Execute(command)).await? {
+            StoreReply::Done { term, response } => return Ok((term, response)),
             answer => boxed(|| self.finish_long_command(answer)),
         };
         long.await
     }
 
-    /// Sends a short command now. The replica's term and the outcome may be awaited later.
+    /// Sends a command now, without the check of the disk. The replica's term and the answer may be awaited later.
     pub fn post(
         &self,
         command: Command,
-    ) -> impl Future<Output = Result<(u64, Result<Response, Error>), Error>> + use<> {
-        let answer = self.send(RequestBody::Command(command));
-        async { Ok(answer.await?.into_done()) }
+    ) -> impl Future<Output = Result<(u64, Response), Error>> + use<> {
+        let (node, reply) = (self.clone(), self.call(Execute(command)));
+        async move {
+            match reply.await? {
+                StoreReply::Done { term, response } => Ok((term, response)),
+                long => boxed(|| node.finish_long_command(long)).await,
+            }
+        }
     }
 
     /// Answers a query: linearizably, or as this replica stands. Returns the replica's term with the answer.
     pub async fn query(&self, query: Query, serializable: bool) -> Result<(u64, Response), Error> {
-        let answer = self.send(RequestBody::Query { query, serializable }).await?;
-        self.done(answer).await.inspect_err(|error| self.on_failed_read(serializable, error))
+        let reply = self.call(ReadStore { query, serializable }).await;
+        let on_error = |error: &Error| self.on_failed_read(serializable, error);
+        self.done(reply.inspect_err(on_error)?).await.inspect_err(on_error)
     }
 
     /// Answers a read of a range, unless that takes long.
     pub async fn read(&self, request: RangeRequest) -> Result<Ranged, Error> {
         let serializable = request.serializable;
         let query = Query::Range(request);
-        let rest = match self.send(RequestBody::Query { query, serializable }).await? {
-            NodeResponse::Done { term, outcome: Ok(Response::Range(range)) } => {
+        let reply = self.call(ReadStore { query, serializable }).await;
+        let rest = match reply.inspect_err(|error| self.on_failed_read(serializable, error))? {
+            StoreReply::Done { term, response: Response::Range(range) } => {
                 return Ok(Ranged::Answer { term, range });
             }
-            NodeResponse::LongRead(read) => return Ok(Ranged::Long(read)),
-            NodeResponse::Reply(reply) => return self.read_of_shards(reply).map(Ranged::Long),
-            answer => boxed(|| self.done(answer)),
+            StoreReply::LongRead(read) => return Ok(Ranged::Long(read)),
+            StoreReply::LongReadOfShards(read) => {
+                return self.read_of_shards(read).map(Ranged::Long);
+            }
+            reply => boxed(|| self.done(reply)),
         };
         match rest.await.inspect_err(|error| self.on_failed_read(serializable, error))? {
             (term, Response::Range(range)) => Ok(Ranged::Answer { term, range }),
@@ -97,17 +106,17 @@ impl LocalNode {
 
     /// The store as the node has it now.
     pub async fn backup(&self) -> Result<Backup, Error> {
-        Ok(self.with_shards(self.ask(RequestBody::Backup).await?, KeyShards::backup))
+        Ok(self.with_shards(self.call(GetBackup).await?, KeyShards::backup))
     }
 
     /// A hash of the store as the node has it now, up to a revision. The caller computes it.
     pub async fn digest(&self, upto: Option<Revision>) -> Result<LongDigest, Error> {
-        Ok(self.with_shards(self.ask(RequestBody::Digest { upto }).await?, KeyShards::digest))
+        Ok(self.with_shards(self.call(GetDigest { upto }).await?, KeyShards::digest))
     }
 
     /// The changes in the node's store: immediately, or once there is more than `beyond`.
     pub async fn history(&self, beyond: Option<Known>) -> Result<History, Error> {
-        Ok(self.with_shards(self.ask(RequestBody::History { beyond }).await?, KeyShards::history))
+        Ok(self.with_shards(self.call(GetHistory { beyond }).await?, KeyShards::history))
     }
 
     /// The shards that do not give their changes; none if the node cannot tell.
@@ -134,17 +143,18 @@ impl LocalNode {
     }
 
     /// The answer to a command or a query, which is put together first if that takes long.
-    pub(super) async fn done(&self, answer: NodeResponse) -> Result<(u64, Response), Error> {
+    pub(super) async fn done(&self, answer: StoreReply) -> Result<(u64, Response), Error> {
         let read = match answer {
-            NodeResponse::LongAnswer(answer) => {
+            StoreReply::LongAnswer(answer) => {
                 let _room = self.await_answer_room().await;
                 return Ok((answer.term, self.read_store(move || answer.compute()).await?));
             }
-            NodeResponse::LongRead(read) => read,
-            NodeResponse::Reply(reply) => self.read_of_shards(reply)?,
-            answer => {
-                let (term, outcome) = answer.into_done();
-                return Ok((term, outcome?));
+            StoreReply::LongRead(read) => read,
+            StoreReply::LongReadOfShards(read) => self.read_of_shards(read)?,
+            StoreReply::Done { term, response } => return Ok((term, response)),
+            // The command has not happened, and its caller has stopped doing the work that the node hands back.
+            StoreReply::LongConditions(..) | StoreReply::LongDeletion(..) => {
+                return Err(Error::TooManyRequests);
             }
         };
         let _room = self.await_answer_room().await;

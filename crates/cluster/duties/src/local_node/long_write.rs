@@ -7,7 +7,7 @@ use quorate_root::error::Error;
 use quorate_root::long_read::LongWork;
 
 use crate::LocalNode;
-use crate::service::{NodeResponse, RequestBody};
+use crate::root_calls::{Execute, ExecuteEvaluated, StoreReply};
 
 /// How often a command with long conditions is sent to the node, if others keep writing to the keys of those conditions.
 pub const LONG_WRITE_TRIES: usize = 100;
@@ -19,15 +19,15 @@ impl LocalNode {
     /// Does the work that the node has handed back instead of executing a command.
     pub(super) async fn finish_long_command(
         &self,
-        mut answer: NodeResponse,
+        mut answer: StoreReply,
     ) -> Result<(u64, Response), Error> {
         for _ in 0..LONG_WRITE_TRIES {
             let deletion = match answer {
-                NodeResponse::LongConditions(txn, work) => {
+                StoreReply::LongConditions(txn, work) => {
                     let (term, answer) = self.evaluate_and_execute(txn, work).await?;
                     return Ok((term, Response::Txn(answer)));
                 }
-                NodeResponse::LongDeletion(deletion, work) => {
+                StoreReply::LongDeletion(deletion, work) => {
                     match self.narrow_and_delete(work).await {
                         // The user may have lost only the permission to read. The node knows that now.
                         Err(Error::Store(StoreError::PermissionDenied)) => deletion,
@@ -36,14 +36,9 @@ impl LocalNode {
                 }
                 answer => return self.done(answer).await,
             };
-            answer = self.send(RequestBody::Command(Command::DeleteRange(deletion))).await?;
+            answer = self.call(Execute(Command::DeleteRange(deletion))).await?;
         }
-        match answer {
-            NodeResponse::LongDeletion(..) | NodeResponse::LongConditions(..) => {
-                Err(Error::TooManyRequests)
-            }
-            answer => self.done(answer).await,
-        }
+        self.done(answer).await
     }
 
     /// Executes a transaction whose conditions pass over many keys.
@@ -57,8 +52,11 @@ impl LocalNode {
             if tried >= GUARDED_TRIES {
                 findings.give_up_guards();
             }
-            match self.send(RequestBody::Judged(txn.clone(), findings.clone())).await? {
-                NodeResponse::LongConditions(_, work) => findings = self.compute(work).await?,
+            match self
+                .call(ExecuteEvaluated { txn: txn.clone(), findings: findings.clone() })
+                .await?
+            {
+                StoreReply::LongConditions(_, work) => findings = self.compute(work).await?,
                 answer => {
                     let (term, answer) = self.done_txn(answer).await?;
                     if let Some(answer) = answer_of_guarded(answer) {
@@ -76,8 +74,8 @@ impl LocalNode {
         work: LongWork<TxnRequest>,
     ) -> Result<(u64, Response), Error> {
         let txn = Command::Txn(self.compute(work).await?);
-        let (term, answer) = match self.send(RequestBody::Command(txn)).await? {
-            NodeResponse::LongConditions(txn, work) => self.evaluate_and_execute(txn, work).await?,
+        let (term, answer) = match self.call(Execute(txn)).await? {
+            StoreReply::LongConditions(txn, work) => self.evaluate_and_execute(txn, work).await?,
             answer => self.done_txn(answer).await?,
         };
         Ok((term, answer_of_narrowed(answer)))
@@ -88,7 +86,7 @@ impl LocalNode {
         self.read_store(move || work.compute()).await
     }
 
-    async fn done_txn(&self, answer: NodeResponse) -> Result<(u64, TxnResponse), Error> {
+    async fn done_txn(&self, answer: StoreReply) -> Result<(u64, TxnResponse), Error> {
         match self.done(answer).await? {
             (term, Response::Txn(answer)) => Ok((term, answer)),
             (_, other) => unreachable!("the node answered a transaction with {other:?}"),

@@ -3,10 +3,11 @@
 use std::future::ready;
 
 use quorate_core::NodeId;
-use quorate_duties::LocalNode;
 use quorate_duties::event_loops::EventLoop;
 use quorate_duties::peers::PeerServices;
-use quorate_duties::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
+use quorate_duties::root_calls::{ChangeMembers, GiveUpMember};
+use quorate_duties::service::{MemberChange, NodeRequest, NodeResponse};
+use quorate_duties::{Call, LocalNode};
 use quorate_frontend::url::HttpUrl;
 use quorate_members::calls::{ClockReply, ReadClock, RunTime};
 use quorate_members::{LocalMember, known_members};
@@ -38,17 +39,17 @@ pub(crate) fn token_clocks(node: LocalNode, services: &mut PeerServices) -> (Run
 }
 
 async fn forward(local: LocalMember, request: NodeRequest) -> Option<NodeResponse> {
-    Some(NodeResponse::Members(match request.body {
-        RequestBody::ChangeMembers(mut change) => match normalize(&mut change) {
+    let members = if let Some(ChangeMembers(mut change)) = request.body.call().cloned() {
+        match normalize(&mut change) {
             Ok(()) => local.change(change).await,
             Err(error) => Err(error),
-        },
-        RequestBody::GiveUpMember(node) => local.give_up(node).await,
-        body => {
-            let answer = local.node.post_to(EventLoop::FIRST, request.user, body)?;
-            return answer.await.ok();
         }
-    }))
+    } else if let Some(GiveUpMember(node)) = request.body.call() {
+        local.give_up(*node).await
+    } else {
+        return local.node.post_to(EventLoop::FIRST, request.user, request.body)?.await.ok();
+    };
+    Some(members.map_or_else(NodeResponse::Failed, ChangeMembers::answer))
 }
 
 async fn clock_of(node: LocalNode, member: NodeId) -> Option<ClockReading> {

@@ -6,8 +6,13 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use quorate_core::NodeId;
+use quorate_duties::Call;
+use quorate_duties::root_calls::{
+    ChangeMembers, Execute, GetBackup, GetDigest, GetHistory, GetMembers, GetStatus, ReadStore,
+    StoreReply, Tick, TransferLeadership,
+};
 use quorate_duties::service::{
-    Member, MemberChange, Members, NodeRequest, NodeResponse, RequestBody, Role, Status,
+    Member, MemberChange, Members, NodeRequest, NodeResponse, Role, Status,
 };
 use quorate_kv::auth::{AuthAnswer, AuthQuery, AuthResponse};
 use quorate_kv::request::{
@@ -74,67 +79,45 @@ impl FakeNode {
 
     pub(crate) fn answer(&self, map: &mut Map, request: NodeRequest) -> NodeResponse {
         assert_eq!(request.user, None, "a test of the API alone has no users");
-        let outcome = match (request.body, self.refusal.clone()) {
-            (RequestBody::Status, _) => return NodeResponse::Status(Box::new(self.status(map))),
-            (RequestBody::TransferLeadership { .. }, refusal) => {
-                return NodeResponse::Transfer(refusal.map_or(Ok(()), Err));
+        let body = request.body;
+        if body.call::<GetStatus>().is_some() {
+            return GetStatus::answer(self.status(map));
+        } else if body.call::<Tick>().is_some() {
+            return Tick::answer(());
+        } else if let Some(GetMembers { is_linearizable }) = body.call() {
+            if !self.is_behind || *is_linearizable {
+                map.known_alarms = map.alarms.clone();
             }
-            (RequestBody::Backup, _) => {
-                let refusal = Error::Unsupported("a backup of a map in memory");
-                return NodeResponse::Backup(Err(refusal));
-            }
-            (RequestBody::Digest { .. }, _) => {
-                return NodeResponse::Digest(Err(Error::Unsupported(
-                    "a digest of a map in memory",
-                )));
-            }
-            (RequestBody::History { .. }, _) => {
-                return NodeResponse::History(Err(Error::Unsupported("a map without a past")));
-            }
-            (RequestBody::Tick, _) => Ok(Response::Ticked),
-            (RequestBody::Members { is_linearizable }, _) => {
-                if !self.is_behind || is_linearizable {
-                    map.known_alarms = map.alarms.clone();
-                }
-                return NodeResponse::Members(Ok(map.members()));
-            }
-            (RequestBody::ChangeMembers(_), Some(error)) => {
-                return NodeResponse::Members(Err(error));
-            }
-            (RequestBody::ChangeMembers(change), None) => {
-                return NodeResponse::Members(Ok(map.change_members(change)));
-            }
-            (_, Some(error)) => Err(error),
-            (RequestBody::Command(command), None) => Ok(map.carry_out(command)),
-            (RequestBody::Query { query: Query::Range(range), .. }, None) => {
-                Ok(Response::Range(map.range(&range)))
-            }
-            (RequestBody::Query { query: Query::Txn(txn), .. }, None) => {
-                Ok(Response::Txn(map.txn(txn)))
-            }
-            (RequestBody::Query { query: Query::Auth(AuthQuery::TokenKey), .. }, None) => {
-                let (revision, answer) = (map.revision, AuthAnswer::TokenKey(None));
-                Ok(Response::Auth(AuthResponse { revision, auth_revision: 1, answer }))
-            }
+            return GetMembers::answer(map.members());
+        } else if body.call::<GetBackup>().is_some() {
+            return NodeResponse::Failed(Error::Unsupported("a backup of a map in memory"));
+        } else if body.call::<GetDigest>().is_some() {
+            return NodeResponse::Failed(Error::Unsupported("a digest of a map in memory"));
+        } else if body.call::<GetHistory>().is_some() {
+            return NodeResponse::Failed(Error::Unsupported("a map without a past"));
+        } else if let Some(error) = &self.refusal {
+            return NodeResponse::Failed(error.clone());
+        } else if body.call::<TransferLeadership>().is_some() {
+            return TransferLeadership::answer(());
+        } else if let Some(ChangeMembers(change)) = body.call().cloned() {
+            return ChangeMembers::answer(map.change_members(change));
+        }
+        let revision = map.revision;
+        let of_users = |answer| Response::Auth(AuthResponse { revision, auth_revision: 1, answer });
+        let query = body.call().map(|it: &ReadStore| it.query.clone());
+        let response = match (body.call().cloned(), query) {
+            (Some(Execute(command)), _) => map.carry_out(command),
+            (_, Some(Query::Range(range))) => Response::Range(map.range(&range)),
+            (_, Some(Query::Txn(txn))) => Response::Txn(map.txn(txn)),
+            (_, Some(Query::Auth(AuthQuery::TokenKey))) => of_users(AuthAnswer::TokenKey(None)),
             // Every client may do everything.
-            (RequestBody::Query { query: Query::Auth(_), .. }, None) => {
-                let (revision, answer) = (map.revision, AuthAnswer::Done);
-                Ok(Response::Auth(AuthResponse { revision, auth_revision: 1, answer }))
+            (_, Some(Query::Auth(_))) => of_users(AuthAnswer::Done),
+            (_, Some(query)) => panic!("no test of the face alone asks for {query:?}"),
+            (None, None) => {
+                return NodeResponse::Failed(Error::Unsupported("a hash keyspace in a map"));
             }
-            (RequestBody::Query { query, .. }, None) => {
-                unreachable!("no test of the face alone asks for {query:?}")
-            }
-            (
-                RequestBody::Call(_)
-                | RequestBody::Judged(..)
-                | RequestBody::SetReplicas { .. }
-                | RequestBody::GiveUpMember(_)
-                | RequestBody::ChangePlacement(_)
-                | RequestBody::MoveReplica { .. },
-                None,
-            ) => Err(Error::Unsupported("a hash keyspace in a map")),
         };
-        NodeResponse::Done { term: TERM, outcome }
+        Execute::answer(StoreReply::Done { term: TERM, response })
     }
 
     /// How it is doing, with what is in the map.

@@ -1,7 +1,8 @@
 //! The JSON gateway, as curl sees it. What the answers are was seen at etcd 3.5.
 
 use quorate_core::{GroupId, NodeId};
-use quorate_duties::service::{Alarm, MemberChange, NodeRequest, RequestBody};
+use quorate_duties::root_calls::ChangeMembers;
+use quorate_duties::service::{Alarm, MemberChange, NodeRequest};
 use quorate_kv::error::Error as StoreError;
 use quorate_root::error::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -150,7 +151,7 @@ async fn a_full_disk_is_to_clients_that_there_is_no_space() {
     let node = FakeNode::default().start();
     let change =
         MemberChange::SetAlarm { node: NodeId(1), alarm: Alarm::DiskFull, is_raised: true };
-    let request = NodeRequest::new(GroupId(0), RequestBody::ChangeMembers(change));
+    let request = NodeRequest::new(GroupId(0), ChangeMembers(change).into());
     node.ask(request).await.expect("the node answers");
     let other = Served::start_as(NodeId(2), node.clone()).await;
     assert_eq!(ask(&other, "GET /health").await.0, 200, "the other member has room");

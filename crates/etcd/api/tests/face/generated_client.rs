@@ -7,7 +7,8 @@ use quorate_api_etcd::proto::etcdserverpb::{
     cluster_client::ClusterClient, maintenance_client::MaintenanceClient, request_op::Request,
 };
 use quorate_core::GroupId;
-use quorate_duties::service::{NodeRequest, RequestBody};
+use quorate_duties::root_calls::{Execute, ReadStore, TransferLeadership};
+use quorate_duties::service::NodeRequest;
 use quorate_root::error::Error as NodeError;
 use tonic::Code;
 
@@ -47,10 +48,7 @@ async fn only_a_read_that_asks_for_it_is_serializable() {
     let asked = node.asked.lock().expect("no task panicked with the lock");
     let queries: Vec<bool> = asked
         .iter()
-        .map(|request| match &request.body {
-            RequestBody::Query { serializable, .. } => *serializable,
-            other => panic!("a read is a query, not {other:?}"),
-        })
+        .map(|request| request.body.call::<ReadStore>().expect("a read is a query").serializable)
         .collect();
     assert_eq!(queries, [true, true, false, false]);
 }
@@ -66,7 +64,7 @@ async fn a_transaction_that_may_write_is_a_command() {
     let asked = node.asked.lock().expect("no task panicked with the lock");
     assert!(matches!(
         asked.as_slice(),
-        [NodeRequest { shard: GroupId(0), body: RequestBody::Command(_), .. }]
+        [NodeRequest { shard: GroupId(0), body, .. }] if body.call::<Execute>().is_some()
     ));
 }
 
@@ -192,7 +190,7 @@ async fn leadership_moves_to_a_member_and_to_nobody_else() {
     let mut maintenance = MaintenanceClient::new(served.channel().await);
     let target_id = LEADER.0;
     maintenance.move_leader(MoveLeaderRequest { target_id }).await.expect("it is a member");
-    let transfer = NodeRequest::new(GroupId(0), RequestBody::TransferLeadership { to: LEADER });
+    let transfer = NodeRequest::new(GroupId(0), TransferLeadership { to: LEADER }.into());
     assert!(node.asked.lock().expect("no task panicked with the lock").contains(&transfer));
 
     let refusal = maintenance.move_leader(MoveLeaderRequest { target_id: 3 }).await;

@@ -39,13 +39,8 @@ struct Position {
 }
 
 impl EventualHost {
-    /// Keeps the hints while a backup runs.
-    pub fn set_in_backup(&mut self, is_in_backup: bool) {
-        self.machine.iter_mut().for_each(|machine| machine.set_in_backup(is_in_backup));
-    }
-
     /// None if the node has no engine, or cannot read it. An old copy is given only offline, where it may be all that is left.
-    pub fn export(&self) -> Option<Exported> {
+    pub(super) fn export(&self) -> Option<Exported> {
         let machine = self
             .machine
             .as_ref()

@@ -3,15 +3,13 @@
 use std::sync::Arc;
 
 use quorate_core::{Input, RequestId};
-use quorate_duties::call::Dispatch;
-use quorate_duties::service::NodeResponse;
-use quorate_duties::{Call, calls};
+use quorate_duties::calls;
 use quorate_eventual::{Error as MachineError, Request, Response, Space, Stats};
+use quorate_hosting::{CallTable, Step};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Level;
-use quorate_multiraft::{Context, Host, ROOT};
 use quorate_raft::Membership;
-use quorate_root::{Root, Roots, levels};
+use quorate_root::{Root, levels};
 
 use crate::prefixes::with_active;
 use crate::{
@@ -99,69 +97,49 @@ impl DeclarationStep {
     }
 }
 
+/// Adds the handlers of the calls.
+pub(super) fn register(calls: &mut CallTable) {
+    let mut calls = calls.of::<EventualHost>();
+    calls.on(|it, AskMachine(mut request), Step { id, cx, .. }| {
+        if let Request::Key { now, .. } = &mut request {
+            cx.host.note_time(*now);
+            *now = cx.host.cluster_time().unwrap_or(*now);
+        }
+        let is_taken = it.step(Input::Ask { id: *id, request }, cx);
+        (!is_taken).then_some(Err(MachineError::NoPrefix))
+    });
+    calls.on(|it, AwaitDirectory(known), step| {
+        it.watchers.push((step.id, known));
+        None
+    });
+    calls.on(|it, GetMachineStats(space), _| {
+        Some(it.machine.as_mut().map(|machine| {
+            machine.set_space(space);
+            machine.stats()
+        }))
+    });
+    calls.on(|_, change: DeclarationStep, step| {
+        let directory = step.cx.host.directory().clone();
+        let root = step.need_root()?;
+        match change.apply(&directory, root.raft().committed_membership(), root.store().level()) {
+            Ok(None) => Some(()),
+            Ok(Some(next)) => step.submit(|root| root.plan(Ok(next))),
+            Err(_) => step.submit(|root| root.refuse(StoreError::DirectoryChanged.into())),
+        }
+    });
+}
+
 impl EventualHost {
-    /// Takes a call if it is about eventual keys.
-    pub fn call(
-        &mut self,
-        id: RequestId,
-        call: &mut Dispatch,
-        roots: &mut Roots,
-        cx: &mut Context<'_>,
-    ) {
-        call.on(|AskMachine(mut request)| {
-            if let Request::Key { now, .. } = &mut request {
-                cx.host.note_time(*now);
-                *now = cx.host.cluster_time().unwrap_or(*now);
-            }
-            let is_taken = self.step(Input::Ask { id, request }, cx);
-            (!is_taken).then_some(Err(MachineError::NoPrefix))
-        });
-        call.on(|AwaitDirectory(known)| {
-            self.watchers.push((id, known));
-            None
-        });
-        call.on(|GetMachineStats(space)| {
-            Some(self.machine.as_mut().map(|machine| {
-                machine.set_space(space);
-                machine.stats()
-            }))
-        });
-        call.on(|change: DeclarationStep| {
-            let root = roots.0.get_mut(&ROOT).expect("only the first event loop changes prefixes");
-            let (members, level) = (root.raft().committed_membership(), root.store().level());
-            let admitted = match change.apply(cx.host.directory(), members, level) {
-                Ok(None) => return Some(()),
-                Ok(Some(next)) => root.plan(Ok(next)),
-                Err(_) => root.refuse(StoreError::DirectoryChanged.into()),
-            };
-            root.submit(id, admitted, cx);
-            None
-        });
-    }
-
-    /// The next directory, if this node leads root and the members or their zones have changed.
-    pub fn due_ring(&self, roots: &Roots, host: &Host) -> Option<Directory> {
-        let root = roots.0.get(&ROOT).filter(|root| root.raft().is_leader())?;
-        let has_zones = root.store().level() >= levels::RING_ZONES;
-        host.directory().due_ring(root.raft().committed_membership(), has_zones)
-    }
-
-    /// Lets the machine and the watchers follow the directory. This runs at each step.
-    pub fn run(
-        &mut self,
-        roots: &Roots,
-        answers: &mut Vec<(RequestId, NodeResponse)>,
-        cx: &mut Context<'_>,
-    ) {
-        self.follow(cx);
-        let directory = cx.host.directory();
+    /// Answers the calls of [`AwaitDirectory`] that know another version.
+    pub(super) fn tell_watchers(&mut self, step: &mut Step<'_>) {
+        let directory = step.cx.host.directory();
         let is_due = |(_, known): &(RequestId, Option<u64>)| *known != Some(directory.version);
         // Clients are admitted without a majority from here on, by the users that root has. So it must have all that it had.
         let has_caught_up =
             |root: &Root| root.why_unusable().is_none() && root.applied() >= root.raft().commit();
-        if self.watchers.iter().any(is_due) && roots.0.get(&ROOT).is_some_and(has_caught_up) {
+        if self.watchers.iter().any(is_due) && step.root().is_some_and(has_caught_up) {
             for (id, _) in self.watchers.extract_if(.., |it| is_due(it)) {
-                answers.push((id, AwaitDirectory::answer(directory.clone())));
+                step.answers.give::<AwaitDirectory>(id, directory.clone());
             }
         }
     }

@@ -42,7 +42,7 @@ impl Damages {
 
 impl EventualHost {
     /// The engine's size and damage; none without a machine.
-    pub fn info(&self) -> Option<ReplicaInfo> {
+    pub(super) fn info(&self) -> Option<ReplicaInfo> {
         let machine = self.machine.as_ref()?;
         Some(ReplicaInfo {
             group: EVENTUAL,
@@ -54,7 +54,7 @@ impl EventualHost {
     }
 
     /// Whether this node is [settled](RingHealth::is_settled); none without a machine.
-    pub fn report(&self, host: &Host) -> Option<ReplicaReport> {
+    pub(super) fn report(&self, host: &Host) -> Option<ReplicaReport> {
         let machine = self.machine.as_ref()?;
         let (topology, stats) = (machine.topology(), machine.stats());
         let is_on_ring =
@@ -77,7 +77,7 @@ impl EventualHost {
     ///
     /// With a new disk it goes by the same report as health and the removal of members. A node that has kept all its keys does
     /// not wait for a member that is down.
-    pub fn check_lacks_keys(&mut self, host: &Host) -> bool {
+    pub(super) fn check_lacks_keys(&mut self, host: &Host) -> bool {
         let (directory, me) = (host.directory(), self.config.me);
         let Some(keys) = directory.eventual().filter(|it| it.active().next().is_some()) else {
             self.precedes_all_keys = true;
@@ -96,7 +96,7 @@ impl EventualHost {
     }
 
     /// Executes a maintenance task on the engine.
-    pub fn care(&mut self, task: Task, host: &Host) -> Answer {
+    pub(super) fn care(&mut self, task: Task, host: &Host) -> Answer {
         let Some(machine) = &mut self.machine else { return Answer::Unusable };
         match task {
             Task::Wake | Task::Collect | Task::ForgetDigest(_) => Answer::Done,

@@ -11,13 +11,15 @@ use proptest::test_runner::{Config as RunConfig, RngSeed, TestCaseResult, TestRu
 use quorate_core::{Host, Mutants, NodeId, Protocol, RequestId};
 use quorate_engine::MemoryEngine;
 use quorate_engine::memory::MemoryDisk;
+use quorate_keyspaces::KEYSPACES;
 use quorate_kv::auth::*;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::*;
 use quorate_kv::store::{AuthTable, Store};
 use quorate_kv::wire;
 use quorate_node::error::Error;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::root_calls::{Execute, GetHistory, ReadStore};
+use quorate_node::service::NodeRequest;
 use quorate_node::{Config, Durable, Node, Record, Timer};
 use quorate_raft::{self as raft, Entry, Index, Message, Origin, Term};
 
@@ -200,6 +202,7 @@ fn start(members: u64, disk: &MemoryDisk, records: &[Record], mutants: Mutants) 
         <Node as Protocol>::fold(&mut durable, number, record);
     }
     let mut config = Config::new(
+        KEYSPACES,
         GROUPS.to_vec(),
         raft::Config::new(NodeId(1), (1..=members).map(NodeId).collect()),
     );
@@ -259,7 +262,7 @@ fn ask_each(beginning: Revision, commands: Vec<Command>) -> TestCaseResult {
     let mut node = start(1, &disk, &[], Mutants::NONE);
     lead(&mut node);
     for (id, command) in (1..).zip(commands) {
-        let request = NodeRequest::new(GROUPS[0], RequestBody::Command(command));
+        let request = NodeRequest::new(GROUPS[0], Execute(command).into());
         node.ask(id, NodeRequest { user: Some(root()), ..request });
         node.settle();
         if id % 4 == 0 {
@@ -400,7 +403,7 @@ fn log_with(command: &Command) -> Vec<Record> {
 
 fn users(node: &mut Driven, id: u64) -> Vec<usize> {
     let query = Query::Auth(AuthQuery::Users);
-    node.ask(id, NodeRequest::new(GROUPS[0], RequestBody::Query { query, serializable: false }));
+    node.ask(id, NodeRequest::new(GROUPS[0], ReadStore { query, serializable: false }.into()));
     node.settle();
     match outcome(node, id) {
         Ok(Response::Auth(AuthResponse { answer: AuthAnswer::Names(names), .. })) => {
@@ -432,11 +435,11 @@ fn a_name_that_an_earlier_version_let_in_is_there_and_can_be_deleted_and_not_mad
     assert_eq!(users(&mut node, 1), [long]);
     let delete = Command::Auth(AuthCommand::DeleteUser("u".repeat(long)));
     for (id, command) in [(2, delete), (3, add_user(long)), (4, add_user(NAME_BYTES_MAX))] {
-        node.ask(id, NodeRequest::new(GROUPS[0], RequestBody::Command(command)));
+        node.ask(id, NodeRequest::new(GROUPS[0], Execute(command).into()));
         node.settle();
     }
     assert!(outcome(&node, 2).is_ok());
-    assert_eq!(*outcome(&node, 3), Err(Error::Store(StoreError::NameTooLong)));
+    assert_eq!(outcome(&node, 3), Err(Error::Store(StoreError::NameTooLong)));
     assert!(outcome(&node, 4).is_ok());
     let bug = Mutants::only("limits_count_when_applied");
     let mut node = start(1, &MemoryDisk::new(), &log_with(&add_user(long)), bug);
@@ -448,7 +451,7 @@ fn a_name_that_an_earlier_version_let_in_is_there_and_can_be_deleted_and_not_mad
 fn at_the_last_revision_a_store_is_read_and_its_users_change_and_nothing_is_written() {
     let mut node = start(1, &disk_at(Revision(i64::MAX - 1)), &[], Mutants::NONE);
     lead(&mut node);
-    let command = |command| NodeRequest::new(GROUPS[0], RequestBody::Command(command));
+    let command = |command| NodeRequest::new(GROUPS[0], Execute(command).into());
     let grant = LeaseGrantRequest { id: LeaseId(1), ttl_seconds: 5 };
     let requests = [
         put(GROUPS[0], "k", "v"),
@@ -468,13 +471,11 @@ fn at_the_last_revision_a_store_is_read_and_its_users_change_and_nothing_is_writ
     );
     assert_eq!(state(&node).revision, Revision::LAST);
     // Who watches waits for more, and is not told again and again that there is some.
-    node.ask(6, NodeRequest::new(GROUPS[0], RequestBody::History { beyond: None }));
+    node.ask(6, NodeRequest::new(GROUPS[0], GetHistory { beyond: None }.into()));
     node.settle();
-    let Some(NodeResponse::History(Ok(history))) = node.deeds.answers.get(&RequestId(6)) else {
-        panic!("no history")
-    };
+    let Some(history) = node.reply::<GetHistory>(6) else { panic!("no history") };
     let known = quorate_kv::watch::Known { revision: history.now, auth: history.auth.version() };
-    node.ask(7, NodeRequest::new(GROUPS[0], RequestBody::History { beyond: Some(known) }));
+    node.ask(7, NodeRequest::new(GROUPS[0], GetHistory { beyond: Some(known) }.into()));
     node.settle();
     assert!(!node.deeds.answers.contains_key(&RequestId(7)));
 }
@@ -518,7 +519,7 @@ fn what_a_transaction_reads_is_read_only_where_somebody_awaits_it() {
     disk.rot();
     follower.hear(NodeId(2), GROUPS[0], append(0, &[wire::encode(&command)], 1));
     assert!(!has_noticed(&follower));
-    asked.ask(1, NodeRequest::new(GROUPS[0], RequestBody::Command(command)));
+    asked.ask(1, NodeRequest::new(GROUPS[0], Execute(command).into()));
     asked.settle();
     assert!(has_noticed(&asked));
 }

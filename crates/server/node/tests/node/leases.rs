@@ -2,6 +2,7 @@
 
 use super::*;
 use quorate_kv::request::{LeaseGrantRequest, LeaseId};
+use quorate_node::root_calls::{Execute, Tick};
 
 const GROUP: GroupId = GROUPS[0];
 const LEASE: LeaseId = LeaseId(1);
@@ -23,7 +24,7 @@ impl Leader {
         node.settle();
         let mut leader = Leader { node, asked: 0 };
         let grant = LeaseGrantRequest { id: LEASE, ttl_seconds: TTL.as_secs().cast_signed() };
-        leader.ask(RequestBody::Command(Command::LeaseGrant(grant)));
+        leader.ask(Execute(Command::LeaseGrant(grant)).into());
         leader.node.settle();
         // The first ticks raise the cluster's level.
         (0..2).for_each(|_| leader.pass_interval());
@@ -40,7 +41,7 @@ impl Leader {
     }
 
     fn tick(&mut self) {
-        self.ask(RequestBody::Tick);
+        self.ask(Tick.into());
         self.node.settle();
     }
 
@@ -73,9 +74,9 @@ fn a_lease_that_is_renewed_ahead_of_a_late_tick_lives_for_its_time() {
         let interval = Duration::from_millis(interval);
         for (before, after) in [(0, 0), (1, 1), (5, 0), (0, 5), (5, 5), (60, 60)] {
             let mut leader = Leader::new(interval, is_on_time);
-            leader.ask(RequestBody::Command(Command::LeaseRenew(LEASE)));
+            leader.ask(Execute(Command::LeaseRenew(LEASE)).into());
             leader.wait(before);
-            leader.ask(RequestBody::Tick);
+            leader.ask(Tick.into());
             leader.wait(after);
             // The renewal counts as asked for now: a tick that has waited can get its place in the log behind a newer renewal.
             leader.node.settle();
@@ -97,7 +98,7 @@ fn time_counts_once_though_it_is_proposed_twice() {
     let before = clock_ms(&leader);
     for _ in 0..3 {
         leader.wait(1);
-        leader.ask(RequestBody::Tick);
+        leader.ask(Tick.into());
     }
     leader.node.settle();
     (0..2).for_each(|_| leader.tick());
@@ -108,7 +109,7 @@ fn time_counts_once_though_it_is_proposed_twice() {
 /// timers after the last was applied, and is applied `commit` timers later.
 fn lateness(grants: &[(u32, u32)], pause: u32, commit: u32) -> Vec<i64> {
     let mut leader = Leader::new(Duration::from_millis(100), true);
-    leader.ask(RequestBody::Command(Command::LeaseRevoke(LEASE)));
+    leader.ask(Execute(Command::LeaseRevoke(LEASE)).into());
     leader.node.settle();
     let mut late = vec![None; grants.len()];
     let id = |place: usize| LeaseId(place as i64 + 2);
@@ -116,7 +117,7 @@ fn lateness(grants: &[(u32, u32)], pause: u32, commit: u32) -> Vec<i64> {
     for now in 0..last + 30 {
         let phase = now % (pause + commit);
         if phase == 0 {
-            leader.ask(RequestBody::Tick);
+            leader.ask(Tick.into());
         }
         if phase >= commit {
             leader.node.settle();
@@ -131,7 +132,7 @@ fn lateness(grants: &[(u32, u32)], pause: u32, commit: u32) -> Vec<i64> {
             }
             if now == at {
                 let grant = LeaseGrantRequest { id: id(place), ttl_seconds: seconds.into() };
-                leader.ask(RequestBody::Command(Command::LeaseGrant(grant)));
+                leader.ask(Execute(Command::LeaseGrant(grant)).into());
             }
         }
     }
@@ -168,7 +169,7 @@ fn a_renewal_that_is_not_applied_when_the_time_runs_out_keeps_its_lease() {
     for is_in_the_log in [false, true] {
         let mut leader = Leader::new(Duration::from_millis(100), true);
         (0..98).for_each(|_| leader.pass_interval());
-        leader.ask(RequestBody::Command(Command::LeaseRenew(LEASE)));
+        leader.ask(Execute(Command::LeaseRenew(LEASE)).into());
         let renewal = RequestId(leader.asked);
         if is_in_the_log {
             leader.node.fire(Timer::Flush);
@@ -176,7 +177,7 @@ fn a_renewal_that_is_not_applied_when_the_time_runs_out_keeps_its_lease() {
         leader.wait(2);
         leader.node.settle();
         let answer = &leader.node.deeds.answers[&renewal];
-        let is_renewed = matches!(answer, NodeResponse::Done { outcome: Ok(_), .. });
+        let is_renewed = matches!(answer.outcome(), Some(Ok(_)));
         assert_eq!(is_renewed, is_in_the_log, "{answer:?}");
         assert_eq!(leader.time_to_end() >= TTL, is_renewed);
     }

@@ -6,13 +6,15 @@ use quorate_core::{Host, Mutants, NodeId, RequestId};
 use quorate_duties::levels::NoteEarlierMember;
 use quorate_engine::memory::MemoryDisk;
 use quorate_engine::{AnyEngine, MemoryEngine, View};
+use quorate_keyspaces::KEYSPACES;
 use quorate_kv::request::{Command, Level, RaiseLevelRequest};
 use quorate_kv::store::Store;
 use quorate_kv::wire;
 use quorate_node::error::Error;
 use quorate_node::levels::LevelHold;
 use quorate_node::members::MemberInfo;
-use quorate_node::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
+use quorate_node::root_calls::{ChangeMembers, GetStatus, Tick};
+use quorate_node::service::{MemberChange, NodeRequest, NodeResponse};
 use quorate_node::{Config, Durable, Timer};
 use quorate_raft::{self as raft, Handshake, Membership, Message, Outcome, Record, Term};
 use quorate_redis_duties::CreateSlots;
@@ -30,7 +32,7 @@ fn start_with(disk: &MemoryDisk, adjust: impl FnOnce(&mut Config)) -> Driven {
     let mut durable = Durable::in_memory(&GROUPS);
     durable.engines.insert(GROUPS[0], MemoryEngine::open(disk.clone()).into());
     let members = (1..=3).map(NodeId).collect();
-    let mut config = Config::new(GROUPS.to_vec(), raft::Config::new(NodeId(1), members));
+    let mut config = Config::new(KEYSPACES, GROUPS.to_vec(), raft::Config::new(NodeId(1), members));
     (config.level, config.flush_entries) = (NEXT, 1);
     adjust(&mut config);
     let mut deeds = Deeds::default();
@@ -52,18 +54,18 @@ pub(super) fn acknowledge(node: &mut Driven, peer: NodeId, run: u64) {
 /// Has the leader note that a member's node knows the next level in this run.
 fn announce(leader: &mut Driven, id: u64, peer: NodeId, run: u64) {
     let change = MemberChange::Announce { node: peer, level: NEXT, run };
-    leader.ask(id, NodeRequest::new(GROUPS[0], RequestBody::ChangeMembers(change)));
+    leader.ask(id, NodeRequest::new(GROUPS[0], ChangeMembers(change).into()));
     // The leader hears of its own changes from the others.
     let (by, run) = if peer == NodeId(1) { (NodeId(2), 1) } else { (peer, run) };
     acknowledge(leader, by, run);
     let answer = leader.deeds.answers.get(&RequestId(id));
-    assert!(matches!(answer, Some(NodeResponse::Members(Ok(_)))), "{answer:?}");
+    assert!(leader.reply::<ChangeMembers>(id).is_some(), "{answer:?}");
 }
 
 /// Whether a leader proposes to raise the level when it is asked for what is due.
 fn raises(leader: &mut Driven, id: u64) -> bool {
     let before = leader.deeds.records.len();
-    leader.ask(id, NodeRequest::new(GROUPS[0], RequestBody::Tick));
+    leader.ask(id, NodeRequest::new(GROUPS[0], Tick.into()));
     leader.settle();
     let appended = leader.deeds.records[before..].iter().flat_map(|record| match &record.record {
         quorate_node::RecordBody::Raft(Record::Appended { entries, .. }) => &entries[..],
@@ -172,7 +174,7 @@ fn a_lower_level_is_raised_only_beside_a_member_that_was_just_found_to_be_earlie
 #[test]
 fn a_member_with_replicas_of_shards_is_not_removed() {
     let mut node = leader(Mutants::NONE);
-    let remove = || RequestBody::ChangeMembers(MemberChange::Remove { node: NodeId(3) });
+    let remove = || ChangeMembers(MemberChange::Remove { node: NodeId(3) }).into();
     for (id, peer) in [(1, 1), (2, 2), (3, 3)] {
         announce(&mut node, id, NodeId(peer), 1);
     }
@@ -182,17 +184,14 @@ fn a_member_with_replicas_of_shards_is_not_removed() {
     node.ask(5, NodeRequest::new(GROUPS[0], create));
     acknowledge(&mut node, NodeId(2), 1);
     node.ask(6, NodeRequest::new(GROUPS[0], remove()));
-    let refused = NodeResponse::Members(Err(Error::MemberHasReplicas));
+    let refused = NodeResponse::Failed(Error::MemberHasReplicas);
     assert_eq!(node.deeds.answers.get(&RequestId(6)), Some(&refused));
 }
 
 /// What a node has yet to announce.
 fn announcement(node: &mut Driven, id: u64) -> Option<MemberChange> {
-    node.ask(id, NodeRequest::new(GROUPS[0], RequestBody::Status));
-    match node.deeds.answers.get(&RequestId(id)) {
-        Some(NodeResponse::Status(status)) => status.announcement.as_deref().cloned(),
-        other => panic!("{other:?}"),
-    }
+    node.ask(id, NodeRequest::new(GROUPS[0], GetStatus.into()));
+    node.reply::<GetStatus>(id).expect("it has a status").announcement.as_deref().cloned()
 }
 
 /// Else it would hold for the next run too, which may be one of an earlier version: that has the same number.
@@ -209,7 +208,7 @@ fn a_node_announces_what_it_knows_until_the_leader_has_noted_it() {
     let mut node = leader(Mutants::NONE);
     let own = MemberChange::Announce { node: NodeId(1), level: NEXT, run: 1 };
     assert_eq!(announcement(&mut node, 1), Some(own.clone()));
-    node.ask(2, NodeRequest::new(GROUPS[0], RequestBody::ChangeMembers(own)));
+    node.ask(2, NodeRequest::new(GROUPS[0], ChangeMembers(own).into()));
     acknowledge(&mut node, NodeId(2), 1);
     assert_eq!(announcement(&mut node, 3), None);
 }

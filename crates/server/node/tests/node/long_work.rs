@@ -3,6 +3,7 @@
 use super::*;
 use quorate_kv::request::{DeleteRangeRequest, LeaseGrantRequest, LeaseId, Operation, TxnRequest};
 use quorate_kv::store::DELETED_AT_ONCE;
+use quorate_node::root_calls::{Execute, GetBackup, GetStatus, ReadStore, StoreReply};
 
 const GROUP: GroupId = GROUPS[0];
 /// More than are deleted at once, and read at once.
@@ -47,7 +48,7 @@ fn delete_many() -> Command {
 }
 
 fn command(command: Command) -> NodeRequest {
-    NodeRequest::new(GROUP, RequestBody::Command(command))
+    NodeRequest::new(GROUP, Execute(command).into())
 }
 
 fn store(node: &Driven) -> &Store {
@@ -56,17 +57,15 @@ fn store(node: &Driven) -> &Store {
 
 /// The answer to a request, put together.
 fn answer(node: &Driven, id: u64) -> Response {
-    match node.deeds.answers[&RequestId(id)].clone().put_together() {
-        NodeResponse::Done { outcome, .. } => outcome.expect("it succeeds"),
-        other => panic!("{other:?}"),
-    }
+    let answer = node.deeds.answers[&RequestId(id)].clone().put_together();
+    answer.outcome().expect("it is whole").expect("it succeeds").clone()
 }
 
 fn count(node: &mut Driven, id: u64) -> usize {
     let query = Query::Range(RangeRequest { count_only: true, ..RangeRequest::of(many()) });
-    node.ask(id, NodeRequest::new(GROUP, RequestBody::Query { query, serializable: true }));
-    match node.deeds.answers[&RequestId(id)].clone() {
-        NodeResponse::LongRead(read) => {
+    node.ask(id, NodeRequest::new(GROUP, ReadStore { query, serializable: true }.into()));
+    match node.reply::<ReadStore>(id).cloned() {
+        Some(StoreReply::LongRead(read)) => {
             read.reader().measure(&mut |_| 0).expect("memory can be read").count
         }
         _ => match answer(node, id) {
@@ -96,8 +95,8 @@ fn a_deletion_of_many_keys_takes_effect_at_once_and_others_do_not_wait_until_it_
         assert!(matches!(answer(&node, 4), Response::Put(put) if put.revision.0 == before.0 + 3));
         assert!(store(&node).has_unwritten_deletions());
         assert_eq!(count(&mut node, 5), 1);
-        node.ask(6, NodeRequest::new(GROUP, RequestBody::Backup));
-        assert!(matches!(node.deeds.answers[&RequestId(6)], NodeResponse::Backup(Ok(_))));
+        node.ask(6, NodeRequest::new(GROUP, GetBackup.into()));
+        assert!(node.reply::<GetBackup>(6).is_some());
         assert!(store(&node).has_unwritten_deletions());
         let digest = store(&node).digest();
         while store(&node).has_unwritten_deletions() {
@@ -106,10 +105,8 @@ fn a_deletion_of_many_keys_takes_effect_at_once_and_others_do_not_wait_until_it_
         assert_eq!(store(&node).digest(), digest);
         assert_eq!(store(&node).live_keys(), 2);
         node.fire(Timer::Tick);
-        node.ask(7, NodeRequest::new(GROUP, RequestBody::Status));
-        let NodeResponse::Status(status) = &node.deeds.answers[&RequestId(7)] else {
-            panic!("no status")
-        };
+        node.ask(7, NodeRequest::new(GROUP, GetStatus.into()));
+        let Some(status) = node.reply::<GetStatus>(7) else { panic!("no status") };
         let deletions = if deletion == delete_many() { 1 } else { KEYS as u64 };
         assert_eq!(status.stats.deletes, deletions);
     }
@@ -183,13 +180,13 @@ fn a_transaction_that_reads_much_is_left_to_who_asks_whether_it_writes_or_not() 
     let success = vec![read(), Operation::Put(put), read()];
     let writes = TxnRequest { success, ..TxnRequest::default() };
     let query = Query::Txn(reads);
-    node.ask(1, NodeRequest::new(GROUP, RequestBody::Query { query, serializable: false }));
+    node.ask(1, NodeRequest::new(GROUP, ReadStore { query, serializable: false }.into()));
     node.settle();
     node.ask(2, command(Command::Txn(writes)));
     node.ask(3, command(delete_many()));
     node.settle();
     for (id, expected) in [(1, vec![KEYS, KEYS]), (2, vec![KEYS, KEYS + 1])] {
-        assert!(matches!(node.deeds.answers[&RequestId(id)], NodeResponse::LongAnswer(_)));
+        assert!(matches!(node.reply::<Execute>(id), Some(StoreReply::LongAnswer(_))));
         let Response::Txn(txn) = answer(&node, id) else { panic!("no transaction") };
         let counts = txn.responses.iter().filter_map(|response| match response {
             Response::Range(range) => Some(range.kvs.len()),

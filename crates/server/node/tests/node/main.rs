@@ -1,5 +1,6 @@
 //! A node with several shards, driven by hand: what they share, and what each refuses.
 
+mod calls;
 mod edges;
 mod leases;
 mod levels;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use quorate_core::{GroupId, Host, Input, Mutants, NodeId, Protocol, RequestId, Visible, World};
 use quorate_engine::MemoryEngine;
 use quorate_engine::memory::MemoryDisk;
+use quorate_keyspaces::KEYSPACES;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{
     Command, CompactRequest, KeyRange, KeyValue, PutRequest, Query, RangeEnd, RangeRequest,
@@ -28,8 +30,12 @@ use quorate_kv::request::{
 use quorate_kv::store::Allowance;
 use quorate_kv::store::Store;
 use quorate_kv::wire;
+use quorate_node::Call;
 use quorate_node::error::Error;
 use quorate_node::members::{AWAITING_MAX, MEMBER_BYTES_MAX};
+use quorate_node::root_calls::{
+    ChangeMembers, Execute, GetMembers, GetStatus, ReadStore, StoreReply,
+};
 use quorate_node::service::{Alarm, MemberChange, NodeRequest, NodeResponse, RequestBody, Role};
 use quorate_node::{Config, Durable, Envelope, Node, Record, Timer};
 use quorate_raft::{self as raft, Entry, Index, Message, Origin, Outcome, Term};
@@ -82,6 +88,10 @@ struct Driven {
 }
 
 impl Driven {
+    fn reply<C: Call>(&self, id: u64) -> Option<&C::Reply> {
+        self.deeds.answers.get(&RequestId(id))?.reply::<C>()
+    }
+
     /// The first of `members` nodes.
     fn boot(members: u64) -> Self {
         Driven::boot_on(members, Durable::in_memory(&GROUPS))
@@ -93,7 +103,8 @@ impl Driven {
 
     fn boot_with(members: u64, durable: Durable, configure: impl FnOnce(&mut Config)) -> Self {
         let members = (1..=members).map(NodeId).collect();
-        let mut config = Config::new(GROUPS.to_vec(), raft::Config::new(NodeId(1), members));
+        let mut config =
+            Config::new(KEYSPACES, GROUPS.to_vec(), raft::Config::new(NodeId(1), members));
         configure(&mut config);
         let mut deeds = Deeds::default();
         let host = Host::boot(&config, durable, 0, &mut deeds);
@@ -154,7 +165,7 @@ impl Driven {
 
 fn put(group: GroupId, key: &'static str, value: &'static str) -> NodeRequest {
     let key = Bytes::from_static(key.as_bytes());
-    NodeRequest::new(group, RequestBody::Command(put_of(key, Bytes::from_static(value.as_bytes()))))
+    NodeRequest::new(group, Execute(put_of(key, Bytes::from_static(value.as_bytes()))).into())
 }
 
 fn put_of(key: Bytes, value: Bytes) -> Command {
@@ -175,7 +186,7 @@ fn get(group: GroupId, key: &'static str, serializable: bool) -> NodeRequest {
 
 fn range(group: GroupId, range: KeyRange, serializable: bool) -> NodeRequest {
     let query = Query::Range(RangeRequest { serializable, ..RangeRequest::of(range) });
-    NodeRequest::new(group, RequestBody::Query { query, serializable })
+    NodeRequest::new(group, ReadStore { query, serializable }.into())
 }
 
 #[test]
@@ -228,10 +239,10 @@ fn a_flood_of_writes_leaves_room_for_renewals_and_reads() {
     node.lead_all();
     (1..=5).for_each(|id| node.ask(id, put(GROUPS[0], "k", "v")));
     let renewal = Command::LeaseRenew(quorate_kv::request::LeaseId(1));
-    node.ask(6, NodeRequest::new(GROUPS[0], RequestBody::Command(renewal)));
+    node.ask(6, NodeRequest::new(GROUPS[0], Execute(renewal).into()));
     node.ask(7, get(GROUPS[0], "k", false));
     node.settle();
-    let refusal = NodeResponse::Done { term: 1, outcome: Err(Error::TooManyRequests) };
+    let refusal = NodeResponse::Failed(Error::TooManyRequests);
     assert_eq!(node.deeds.answers, BTreeMap::from([(RequestId(5), refusal)]));
 }
 
@@ -267,7 +278,7 @@ fn a_physical_compaction_is_answered_once_its_garbage_is_gone() {
     for (id, physical) in [(PUTS, false), (PUTS + 1, true)] {
         let revision = if physical { revision } else { Revision(revision.0 - 1) };
         let command = Command::Compact(CompactRequest { revision, physical });
-        node.ask(id, NodeRequest::new(GROUPS[0], RequestBody::Command(command)));
+        node.ask(id, NodeRequest::new(GROUPS[0], Execute(command).into()));
     }
     node.settle();
     let is_answered = |node: &Driven, id| node.deeds.answers.contains_key(&RequestId(id));
@@ -335,10 +346,7 @@ fn what_is_malformed_is_refused_before_it_reaches_the_log() {
     node.ask(1, put(GROUPS[0], "", "v"));
     node.ask(2, put(GroupId(9), "k", "v"));
     node.settle();
-    let outcome = |id| match node.deeds.answers.get(&RequestId(id)) {
-        Some(NodeResponse::Done { outcome, .. }) => outcome.clone(),
-        other => panic!("no outcome: {other:?}"),
-    };
+    let outcome = |id| self::outcome(&node, id);
     assert_eq!(outcome(1), Err(Error::Store(StoreError::EmptyKey)));
     assert!(matches!(outcome(2), Err(Error::Unsupported(_))));
     assert_eq!(node.deeds.records.len(), before);
@@ -352,11 +360,7 @@ fn a_serializable_read_needs_nobody_and_a_linearizable_one_needs_a_majority() {
     node.settle();
     let answered: Vec<RequestId> = node.deeds.answers.keys().copied().collect();
     assert_eq!(answered, [RequestId(1)]);
-    let Some(NodeResponse::Done { outcome: Ok(Response::Range(range)), .. }) =
-        node.deeds.answers.get(&RequestId(1))
-    else {
-        panic!("no range")
-    };
+    let Ok(Response::Range(range)) = outcome(&node, 1) else { panic!("no range") };
     assert_eq!((range.revision, range.count), (Revision(1), 0));
 }
 
@@ -381,8 +385,8 @@ fn a_short_read_is_answered_and_a_long_one_handed_out_as_it_was_when_it_was_aske
     node.ask(2, range(group, from(b"k", b"l"), true));
     node.settle();
     let answers = &node.deeds.answers;
-    assert!(matches!(answers[&RequestId(1)], NodeResponse::Done { outcome: Ok(_), .. }));
-    let NodeResponse::LongRead(read) = answers[&RequestId(2)].clone() else {
+    assert!(outcome(&node, 1).is_ok());
+    let Some(StoreReply::LongRead(read)) = node.reply::<ReadStore>(2).cloned() else {
         panic!("{:?}", answers[&RequestId(2)])
     };
     let mut reader = read.reader();
@@ -454,11 +458,9 @@ fn messages_of_an_unknown_kind_are_counted_and_what_came_with_them_is_taken() {
         message: Envelope { messages, unread: 2, ..Envelope::default() },
     });
     assert_eq!((node.host.state().unread(), node.host.state().nonsense()), (2, 1));
-    node.ask(1, NodeRequest::new(GROUPS[0], RequestBody::Status));
+    node.ask(1, NodeRequest::new(GROUPS[0], GetStatus.into()));
     node.settle();
-    let Some(NodeResponse::Status(status)) = node.deeds.answers.get(&RequestId(1)) else {
-        panic!("no status")
-    };
+    let Some(status) = node.reply::<GetStatus>(1) else { panic!("no status") };
     assert_eq!((status.messages_unread, status.messages_nonsense), (2, 1));
 }
 
@@ -471,11 +473,11 @@ fn messages_for_groups_that_are_not_here_and_of_impossible_terms_are_counted() {
 }
 
 /// What came of a command.
-fn outcome(node: &Driven, id: u64) -> &Result<Response, Error> {
-    match node.deeds.answers.get(&RequestId(id)) {
-        Some(NodeResponse::Done { outcome, .. }) => outcome,
-        other => panic!("request {id} was answered with {other:?}"),
-    }
+fn outcome(node: &Driven, id: u64) -> Result<Response, Error> {
+    let answer = node.deeds.answers.get(&RequestId(id));
+    let outcome = answer.and_then(NodeResponse::outcome);
+    let outcome = outcome.unwrap_or_else(|| panic!("request {id} was answered with {answer:?}"));
+    outcome.cloned().map_err(Error::clone)
 }
 
 #[test]
@@ -486,7 +488,7 @@ fn while_a_member_is_corrupt_nothing_changes_and_reads_go_on() {
     node.settle();
     let set_alarm = |is_raised| {
         let change = MemberChange::SetAlarm { node: NodeId(1), alarm: Alarm::Corrupt, is_raised };
-        NodeRequest::new(group, RequestBody::ChangeMembers(change))
+        NodeRequest::new(group, ChangeMembers(change).into())
     };
     let requests = [put(group, "k", "v"), set_alarm(true), put(group, "k", "w")];
     for (id, request) in (1..).zip(requests) {
@@ -494,7 +496,7 @@ fn while_a_member_is_corrupt_nothing_changes_and_reads_go_on() {
         node.settle();
     }
     assert!(outcome(&node, 1).is_ok());
-    assert_eq!(*outcome(&node, 3), Err(Error::Corrupt));
+    assert_eq!(outcome(&node, 3), Err(Error::Corrupt));
     for (id, is_serializable) in [(4, true), (5, false)] {
         node.ask(id, get(group, "k", is_serializable));
         node.settle();
@@ -505,10 +507,8 @@ fn while_a_member_is_corrupt_nothing_changes_and_reads_go_on() {
         node.settle();
     }
     assert!(outcome(&node, 7).is_ok(), "the alarm is cleared");
-    node.ask(8, NodeRequest::new(group, RequestBody::Status));
-    let Some(NodeResponse::Status(status)) = node.deeds.answers.get(&RequestId(8)) else {
-        panic!("no status")
-    };
+    node.ask(8, NodeRequest::new(group, GetStatus.into()));
+    let Some(status) = node.reply::<GetStatus>(8) else { panic!("no status") };
     assert_eq!((status.stats.puts, status.stats.ranges), (2, 2), "what was refused is not counted");
 }
 
@@ -517,10 +517,8 @@ fn the_status_names_role_and_leader() {
     let mut node = Driven::boot(3);
     node.lead_all();
     node.settle();
-    node.ask(1, NodeRequest::new(GROUPS[1], RequestBody::Status));
-    let Some(NodeResponse::Status(status)) = node.deeds.answers.get(&RequestId(1)) else {
-        panic!("no status")
-    };
+    node.ask(1, NodeRequest::new(GROUPS[1], GetStatus.into()));
+    let Some(status) = node.reply::<GetStatus>(1) else { panic!("no status") };
     assert_eq!((status.role, status.leader, status.term), (Role::Leader, Some(NodeId(1)), 1));
 }
 
@@ -551,10 +549,7 @@ fn a_read_whose_entries_never_come_is_given_up() {
     node.fire(Timer::Overdue);
     assert!(node.deeds.answers.is_empty(), "it has not waited for a whole timeout yet");
     node.fire(Timer::Overdue);
-    let Some(NodeResponse::Done { outcome, .. }) = node.deeds.answers.get(&RequestId(1)) else {
-        panic!("no answer")
-    };
-    assert_eq!(*outcome, Err(Error::TimedOut));
+    assert_eq!(outcome(&node, 1), Err(Error::TimedOut));
     assert!(!node.deeds.timers.contains(&Timer::Overdue), "nothing waits any more");
 }
 
@@ -569,12 +564,11 @@ fn what_is_known_of_members_and_how_many_await_a_vote_is_bounded() {
         let url = if id == 2 { "u".repeat(MEMBER_BYTES_MAX) } else { format!("http://{id}") };
         let change =
             MemberChange::Add { node: NodeId(id), peer_urls: vec![url], is_learner: false };
-        node.ask(id, NodeRequest::new(group, RequestBody::ChangeMembers(change)));
+        node.ask(id, NodeRequest::new(group, ChangeMembers(change).into()));
         node.settle();
-        match node.deeds.answers.get(&RequestId(id)) {
-            Some(NodeResponse::Members(outcome)) => outcomes.push(outcome.clone().map(drop)),
-            other => panic!("{other:?}"),
-        }
+        outcomes.push(
+            node.deeds.answers[&RequestId(id)].clone().into_reply::<ChangeMembers>().map(drop),
+        );
     }
     assert_eq!(outcomes[0], Err(Error::MemberBadUrls));
     assert_eq!(outcomes[1..], vec![Ok(()); AWAITING_MAX]);
@@ -583,9 +577,9 @@ fn what_is_known_of_members_and_how_many_await_a_vote_is_bounded() {
         peer_urls: vec!["http://99".into()],
         is_learner: false,
     };
-    node.ask(99, NodeRequest::new(group, RequestBody::ChangeMembers(change)));
+    node.ask(99, NodeRequest::new(group, ChangeMembers(change).into()));
     node.settle();
-    let refused = NodeResponse::Members(Err(Error::MemberNotEnoughStarted));
+    let refused = NodeResponse::Failed(Error::MemberNotEnoughStarted);
     assert_eq!(node.deeds.answers.get(&RequestId(99)), Some(&refused));
 }
 
@@ -600,12 +594,12 @@ fn there_are_as_many_learners_as_the_leader_was_told() {
     for (id, expected) in [(2, Ok(())), (3, Ok(())), (4, Err(Error::TooManyLearners))] {
         let peer_urls = vec![format!("http://{id}")];
         let change = MemberChange::Add { node: NodeId(id), peer_urls, is_learner: true };
-        node.ask(id, NodeRequest::new(group, RequestBody::ChangeMembers(change)));
+        node.ask(id, NodeRequest::new(group, ChangeMembers(change).into()));
         node.settle();
-        match node.deeds.answers.get(&RequestId(id)) {
-            Some(NodeResponse::Members(outcome)) => assert_eq!(outcome.clone().map(drop), expected),
-            other => panic!("{other:?}"),
-        }
+        assert_eq!(
+            node.deeds.answers[&RequestId(id)].clone().into_reply::<ChangeMembers>().map(drop),
+            expected
+        );
     }
 }
 
@@ -618,16 +612,14 @@ fn a_change_of_members_that_is_asked_for_twice_is_acknowledged_once_it_is_agreed
     let change = MemberChange::Update { node: NodeId(1), peer_urls: vec!["http://new".into()] };
     // The disk is full: nothing becomes durable.
     for id in 1..3 {
-        node.ask(id, NodeRequest::new(group, RequestBody::ChangeMembers(change.clone())));
+        node.ask(id, NodeRequest::new(group, ChangeMembers(change.clone()).into()));
     }
-    let refused = NodeResponse::Members(Err(Error::ChangeUnderWay));
+    let refused = NodeResponse::Failed(Error::ChangeUnderWay);
     assert_eq!(node.deeds.answers, BTreeMap::from([(RequestId(2), refused)]));
     node.settle();
-    node.ask(3, NodeRequest::new(group, RequestBody::ChangeMembers(change)));
+    node.ask(3, NodeRequest::new(group, ChangeMembers(change).into()));
     for id in [1, 3] {
-        let Some(NodeResponse::Members(Ok(agreed))) = node.deeds.answers.get(&RequestId(id)) else {
-            panic!("{:?}", node.deeds.answers)
-        };
+        let Some(agreed) = node.reply::<GetMembers>(id) else { panic!("{:?}", node.deeds.answers) };
         assert_eq!(agreed.members[0].info.peer_urls, ["http://new"]);
     }
 }

@@ -1,6 +1,7 @@
 //! Writes beyond a node's memory wait for a flush.
 
 use super::*;
+use quorate_node::root_calls::Execute;
 
 #[test]
 fn writes_beyond_the_memory_limit_wait_and_then_leave_the_log() {
@@ -12,7 +13,7 @@ fn writes_beyond_the_memory_limit_wait_and_then_leave_the_log() {
     node.settle();
     for id in 1..=40 {
         let put = put_of(Bytes::from(format!("k{id}")), Bytes::from(vec![0; 100 << 10]));
-        node.ask(id, NodeRequest::new(group, RequestBody::Command(put)));
+        node.ask(id, NodeRequest::new(group, Execute(put).into()));
     }
     node.settle();
     let root = node.host.state().shard(group).expect("it is hosted");

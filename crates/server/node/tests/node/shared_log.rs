@@ -1,6 +1,7 @@
 //! The log that the groups of a node share goes once no group needs it, however little a group writes.
 
 use super::*;
+use quorate_node::root_calls::Execute;
 
 const BUSY: GroupId = GROUPS[0];
 /// Commands to the busy group.
@@ -29,7 +30,7 @@ fn write(disks: &BTreeMap<GroupId, MemoryDisk>, mutants: Mutants) -> Driven {
     for id in 1..=PUTS {
         let group = if id < 10 { GROUPS[1 + id as usize % 2] } else { BUSY };
         let put = put_of(Bytes::from(format!("k{}", id % 50)), value.clone());
-        node.ask(id, NodeRequest::new(group, RequestBody::Command(put)));
+        node.ask(id, NodeRequest::new(group, Execute(put).into()));
         if id % 10 == 0 {
             node.settle();
         }

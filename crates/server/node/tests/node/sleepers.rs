@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, Host, Input, Mutants, NodeId, RequestId, Visible, World};
 use quorate_duties::event_loops::Drain;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_keyspaces::KEYSPACES;
+use quorate_node::root_calls::TransferLeadership;
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{Config, Durable, Envelope, Node, Record, Timer};
 use quorate_raft as raft;
 
@@ -110,7 +112,7 @@ impl Cluster {
             let mut raft = raft::Config::new(me, (1..=NODES).map(NodeId).collect());
             raft.sleeps_after = Some(4);
             raft.mutants = mutants;
-            let config = Config::new(groups.clone(), raft);
+            let config = Config::new(KEYSPACES, groups.clone(), raft);
             let mut process = Process { dice: me.0, ..Process::default() };
             let host = Host::boot(&config, Durable::in_memory(&groups), 0, &mut process);
             cluster.nodes.insert(me, Running { config, host, process });
@@ -278,7 +280,7 @@ fn a_node_that_begins_to_stop_during_a_transfer_tells_no_second_node_to_campaign
         cluster.run(2 * SECOND);
         let leader = cluster.leaders()[&GroupId(1)];
         let to = NodeId((leader.0 - 1 + distance) % NODES + 1);
-        let bodies = [RequestBody::TransferLeadership { to }, Drain.into()];
+        let bodies = [TransferLeadership { to }.into(), Drain.into()];
         for (id, body) in (1..).map(RequestId).zip(bodies) {
             cluster.step(leader, Input::Ask { id, request: NodeRequest::new(GroupId(1), body) });
         }

@@ -1,6 +1,7 @@
 //! A leader that reads the chunks of a snapshot a second time.
 
 use quorate_engine::{MemoryDisk, MemoryEngine};
+use quorate_node::root_calls::Execute;
 
 use super::*;
 
@@ -30,7 +31,7 @@ fn a_transfer_restarts_if_the_wanted_chunk_cannot_be_found_again() {
     let mut leader = Driven::boot_on(3, durable);
     leader.lead_all();
     let large = put_of("k".into(), vec![7; 1 << 20].into());
-    leader.ask(1, NodeRequest::new(GROUP, RequestBody::Command(large)));
+    leader.ask(1, NodeRequest::new(GROUP, Execute(large).into()));
     leader.settle();
     answer(&mut leader, NodeId(2), Outcome::Matched(Index(2)));
     answer(&mut leader, DAMAGED, Outcome::NeedsSnapshot(Index(2)));

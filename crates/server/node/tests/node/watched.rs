@@ -1,6 +1,7 @@
 //! What a compaction keeps for watches.
 
 use quorate_kv::store::Portion;
+use quorate_node::root_calls::{Execute, GetHistory};
 
 use super::*;
 
@@ -31,11 +32,9 @@ fn what_a_follower_is_yet_to_read_outlives_a_compaction() {
     let mut alone = Alone { node: Driven::boot(1), next: 0 };
     alone.node.fire(Timer::Group(GROUP, raft::Timer::Election));
     alone.node.settle();
-    let history = |alone: &mut Alone| match alone
-        .ask(NodeRequest::new(GROUP, RequestBody::History { beyond: None }))
-    {
-        Some(NodeResponse::History(Ok(history))) => history,
-        other => panic!("{other:?}"),
+    let history = |alone: &mut Alone| {
+        let answer = alone.ask(NodeRequest::new(GROUP, GetHistory { beyond: None }.into()));
+        answer.expect("it is answered").into_reply::<GetHistory>().expect("it has a history")
     };
     let before = history(&mut alone);
     for _ in 0..10 {
@@ -43,7 +42,7 @@ fn what_a_follower_is_yet_to_read_outlives_a_compaction() {
     }
     let compact = CompactRequest { revision: Revision(11), physical: true };
     let command = Command::Compact(compact);
-    let compaction = alone.post(NodeRequest::new(GROUP, RequestBody::Command(command)));
+    let compaction = alone.post(NodeRequest::new(GROUP, Execute(command).into()));
     alone.node.fire(Timer::Collect);
     assert!(!alone.node.deeds.answers.contains_key(&compaction), "its garbage is still there");
     let after = history(&mut alone);

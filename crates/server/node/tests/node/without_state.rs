@@ -1,9 +1,11 @@
 //! Replicas whose store can't be read: what they refuse, and what they keep.
 
 use quorate_engine::{AnyEngine, Batch, Engine as _, View as _};
+use quorate_keyspaces::KEYSPACES;
 use quorate_kv::store::Portion;
 use quorate_kv::watch::Known;
 use quorate_node::membership_in;
+use quorate_node::root_calls::{Execute, GetBackup, GetDigest, GetHistory, GetStatus};
 
 use super::*;
 
@@ -27,7 +29,7 @@ fn boot(disk: &MemoryDisk, mutants: Mutants) -> Driven {
     durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()).into());
     let mut raft = raft::Config::new(NodeId(1), (1..=3).map(NodeId).collect());
     raft.mutants = mutants;
-    let config = Config { flush_entries: 1, ..Config::new(GROUPS.to_vec(), raft) };
+    let config = Config { flush_entries: 1, ..Config::new(KEYSPACES, GROUPS.to_vec(), raft) };
     let mut deeds = Deeds::default();
     let host = Host::boot(&config, durable, 0, &mut deeds);
     Driven { config, host, deeds }
@@ -36,17 +38,17 @@ fn boot(disk: &MemoryDisk, mutants: Mutants) -> Driven {
 /// Asks for all that a replica answers by itself. Returns what it gave out.
 fn given_out(node: &mut Driven) -> Vec<&'static str> {
     node.ask(1, get(GROUP, "k", true));
-    node.ask(2, NodeRequest::new(GROUP, RequestBody::Backup));
-    node.ask(3, NodeRequest::new(GROUP, RequestBody::Digest { upto: None }));
-    node.ask(4, NodeRequest::new(GROUP, RequestBody::History { beyond: None }));
+    node.ask(2, NodeRequest::new(GROUP, GetBackup.into()));
+    node.ask(3, NodeRequest::new(GROUP, GetDigest { upto: None }.into()));
+    node.ask(4, NodeRequest::new(GROUP, GetHistory { beyond: None }.into()));
     let beyond = Some(Known { revision: Revision(0), auth: 0 });
-    node.ask(5, NodeRequest::new(GROUP, RequestBody::History { beyond }));
+    node.ask(5, NodeRequest::new(GROUP, GetHistory { beyond }.into()));
     node.settle();
-    let answers = node.deeds.answers.values().filter_map(|answer| match answer {
-        NodeResponse::Done { outcome: Ok(_), .. } => Some("a read"),
-        NodeResponse::Backup(Ok(_)) => Some("a backup"),
-        NodeResponse::Digest(Ok(_)) => Some("a digest"),
-        NodeResponse::History(Ok(_)) => Some("a history"),
+    let answers = node.deeds.answers.values().filter_map(|answer| match answer.outcome() {
+        Some(Ok(_)) => Some("a read"),
+        _ if answer.reply::<GetBackup>().is_some() => Some("a backup"),
+        _ if answer.reply::<GetDigest>().is_some() => Some("a digest"),
+        _ if answer.reply::<GetHistory>().is_some() => Some("a history"),
         _ => None,
     });
     answers.collect()
@@ -93,9 +95,11 @@ fn damage_that_a_reader_of_a_view_has_found_costs_the_replica_its_state() {
     disk.rot();
     let fails =
         |node: &Driven| node.host.state().shard(GROUP).is_some_and(|s| s.failure().is_some());
-    node.ask(1, NodeRequest::new(GROUP, RequestBody::History { beyond: None }));
+    node.ask(1, NodeRequest::new(GROUP, GetHistory { beyond: None }.into()));
     node.settle();
-    let Some(NodeResponse::History(Ok(history))) = node.deeds.answers.remove(&RequestId(1)) else {
+    let Some(Ok(history)) =
+        node.deeds.answers.remove(&RequestId(1)).map(NodeResponse::into_reply::<GetHistory>)
+    else {
         panic!("a history is a view, and reads nothing yet");
     };
     node.fire(Timer::Tick);
@@ -141,7 +145,7 @@ fn nobody_waits_for_ever_for_a_command_that_can_not_be_applied() {
     for _ in 0..2 {
         node.fire(Timer::Overdue);
     }
-    assert_eq!(*outcome(&node, 1), Err(Error::TimedOut));
+    assert_eq!(outcome(&node, 1), Err(Error::TimedOut));
     disk.set_failing(false);
     node.fire(Timer::Tick);
     node.ask(2, put(GROUP, "k", "x"));
@@ -163,7 +167,7 @@ fn a_compaction_goes_on_when_its_store_can_be_read_again_though_nothing_else_hap
         node.ask(id, put(GROUP, "k", "w"));
     }
     let command = Command::Compact(CompactRequest { revision: Revision(5), physical: true });
-    node.ask(4, NodeRequest::new(GROUP, RequestBody::Command(command)));
+    node.ask(4, NodeRequest::new(GROUP, Execute(command).into()));
     node.settle();
     disk.set_failing(true);
     while node.deeds.timers.contains(&Timer::Collect) {
@@ -270,10 +274,8 @@ fn a_replica_keeps_its_state_while_its_engine_fails_and_goes_on_when_it_works_ag
     let shard = node.host.state().shard(GROUP).expect("it is here");
     assert!(!shard.raft().needs_snapshot(), "the state is good");
     assert_eq!((shard.applied(), shard.raft().commit()), (Index(0), Index(3)));
-    node.ask(1, NodeRequest::new(GROUP, RequestBody::Status));
-    let Some(NodeResponse::Status(status)) = node.deeds.answers.get(&RequestId(1)) else {
-        panic!("no status")
-    };
+    node.ask(1, NodeRequest::new(GROUP, GetStatus.into()));
+    let Some(status) = node.reply::<GetStatus>(1) else { panic!("no status") };
     let why = status.store_trouble.as_deref().expect("it says why");
     assert!(why.contains("too many open files"), "{why}");
     disk.set_failing(false);

@@ -6,10 +6,11 @@
 use std::path::Path;
 
 use quorate_core::{GroupId, SortedMap, SortedSet};
+use quorate_keyspaces::slots_in;
 use quorate_loops::engines::{self, EngineResources};
 use quorate_node::directory::{Directory, Kind, ShardEntry};
 use quorate_node::event_loops::{EVENT_LOOPS_MAX, LoopLayout};
-use quorate_node::{DEFAULT_GROUP, GUEST, slots_in};
+use quorate_node::{DEFAULT_GROUP, GUEST};
 
 use super::inventory::{DiskInventory, FoundVolume, may_be_beside_root};
 use super::{Postponed, loop_dir};

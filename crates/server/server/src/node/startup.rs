@@ -33,6 +33,7 @@ use tracing::info;
 use super::ServerError;
 use crate::config::{Config, HttpUrl};
 use crate::event_loops::{Setup, Threads};
+use crate::keyspaces::KEYSPACES;
 use crate::keyspaces::Keyspaces;
 use crate::node_identity::NodeIdentity;
 use crate::{cluster_identity, founders, layout, member_dir, private_dir, wal_dir};
@@ -103,9 +104,8 @@ pub(super) fn start(
     let metrics = Arc::new(Metrics::default());
     let mut node_config = node_config(config, &needs, node_identity);
     node_config.has_data_clients = keyspaces.has_data_clients();
-    node_config.broker_settings = keyspaces.broker_settings();
     let budget = memory::budget(config.memory_bytes);
-    quorate_api_redis::LuaEvaluator::limit_memory(&budget);
+    keyspaces.all().iter().for_each(|it| it.configure(&mut node_config.settings, &budget));
     memory::limit_replicas(&mut node_config, &budget);
     let resources =
         EngineResources::new(&metrics, &budget, keyspaces.redis.choose_cache_bytes(&budget));
@@ -210,10 +210,8 @@ fn node_config(
     raft.is_thrifty_with_reads = true;
     raft.slow_sync_timeouts = SLOW_SYNC_PATIENCE.div_duration_f64(config.election_timeout) as u32;
     raft.mutants = config.mutants;
-    let mut node = node::Config::new(vec![DEFAULT_GROUP], raft);
-    node.slot_shards_sleep_after = Some(SLEEPS_AFTER);
-    node.evaluator = Some(&quorate_api_redis::LuaEvaluator);
-    node.spawn = |work| drop(tokio::task::spawn_blocking(work));
+    let mut node = node::Config::new(KEYSPACES, vec![DEFAULT_GROUP], raft);
+    node.shards_sleep_after = Some(SLEEPS_AFTER);
     node.has_clock_readings = true;
     (node.tick_catch_up, node.ends_leases_on_time) = (quorate_loops::TICK_CATCH_UP, true);
     node.flush_entries = config.snapshot_count;

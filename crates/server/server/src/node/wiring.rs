@@ -31,6 +31,7 @@ use tokio::task::JoinSet;
 use super::startup::StartedNode;
 use crate::callers::Callers;
 use crate::config::{Config, HttpUrl, StartBehaviours};
+use crate::keyspaces::KEYSPACES;
 use crate::keyspaces::Keyspaces;
 use crate::node_identity::NodeIdentity;
 use crate::ports::Ports;
@@ -191,7 +192,7 @@ fn host(
             vitals: Vitals { version: config.version, ..Vitals::default() },
             election_timeout: config.election_timeout,
             serves_redis: keyspaces.redis.is_served(),
-            removal_checks: quorate_node::REMOVAL_CHECKS,
+            removal_checks: KEYSPACES.removal_checks().into(),
         },
         cluster_id: identity.identity.cluster_id,
         is_restart: started.is_restart,

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use quorate_backup::{Assessment, Concern, Manifest};
 use quorate_core::{SortedMap, StableSort};
 use quorate_engine::EngineError;
+use quorate_keyspaces::exports::{BackupSummary, Exported, StateInfo};
+use quorate_keyspaces::ranges::salvage::Source;
 use quorate_node::backup::Backup;
-use quorate_node::exports::{BACKUP_PARTS, BackupSummary, Exported, StateInfo};
-use quorate_node::ranges::salvage::Source;
 use quorate_redis_eventual::EventualBackup;
 
 use super::replay::{Entries, Replayed};
 use super::{RebuildError, Remains};
+use crate::keyspaces::KEYSPACES;
 
 /// The replicas that a new cluster begins with. Each was read to its end.
 pub(super) struct Survivors {
@@ -134,7 +135,7 @@ fn concerns(
     if let Some(node) = nodes.iter_mut().max_by_key(|it| it.root_recency()) {
         node.examine_root(&mut assessment);
     }
-    assessment.concerns(BACKUP_PARTS)
+    assessment.concerns(&KEYSPACES.backup_parts())
 }
 
 /// Whether a replica was read without an error. Only damage is a reason to go on without it.

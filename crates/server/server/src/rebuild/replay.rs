@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use quorate_backup::{Assessment, ExamineReplica, ExportShards, ExportUnsharded};
 use quorate_core::{GroupId, Host, Input, NodeId, RequestId, Visible, World};
 use quorate_duties::Call;
+use quorate_keyspaces::exports::{Exported, Selection};
+use quorate_keyspaces::ranges::backup::{GetSources, Salvage};
+use quorate_keyspaces::ranges::salvage::Source;
 use quorate_loops::engines::{self, EngineResources, EnginesError};
 use quorate_loops::recovery::{self, RecoveryError, draw_log_id};
 use quorate_node::backup::Backup;
 use quorate_node::event_loops::{ClusterView, EventLoop, Follow, GetCluster, GetRoot, RootState};
-use quorate_node::exports::{Exported, Selection};
 use quorate_node::members::MemberInfo;
-use quorate_node::ranges::backup::{GetSources, Salvage};
-use quorate_node::ranges::salvage::Source;
 use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node, Record, Timer};
 use quorate_raft as raft;
@@ -24,6 +24,7 @@ use quorate_storage::data_dir::{self, DataDir};
 use quorate_storage::vfs::DiskVfs;
 
 use super::{RebuildError, swap};
+use crate::keyspaces::KEYSPACES;
 use crate::layout::{self, loop_dir};
 use crate::node::ServerError;
 use crate::{founders, wal_dir};
@@ -112,7 +113,7 @@ impl Replayed {
         let config = node::Config {
             is_offline: true,
             layout,
-            ..node::Config::new(vec![DEFAULT_GROUP], raft)
+            ..node::Config::new(KEYSPACES, vec![DEFAULT_GROUP], raft)
         };
         let resources = EngineResources::new(&Arc::default(), &Default::default(), 0);
         let mut first = Loop::open(&mut data_dir, config.clone(), &resources, entries)?;

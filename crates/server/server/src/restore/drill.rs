@@ -6,10 +6,10 @@ use std::io;
 use std::path::Path;
 
 use quorate_archive::{KeyspaceComparison, PointReader, PointSource, ReplayWaits, RestorePoint};
+use quorate_keyspaces::point::ClusterAtPoint;
 use quorate_loops::engines::open_partitions;
 use quorate_node::DEFAULT_GROUP;
 use quorate_node::directory::Kind;
-use quorate_node::point::ClusterAtPoint;
 use quorate_raft::Membership;
 use tokio::runtime::Runtime;
 

@@ -8,15 +8,15 @@ use quorate_api_etcd::backend::Backend;
 use quorate_archive::{PointReader, PointSource, ReplayWaits, RestorePoint};
 use quorate_core::NodeId;
 use quorate_engine::AnyEngine;
+use quorate_keyspaces::exports::Volume;
+use quorate_keyspaces::point::ClusterAtPoint;
+use quorate_keyspaces::ranges::KeyMap;
 use quorate_kv::request::KeyRange;
 use quorate_kv::store::Store;
 use quorate_kv::store::load::Load;
 use quorate_loops::engines::open_partitions;
 use quorate_node::DEFAULT_GROUP;
 use quorate_node::directory::{Directory, Kind, RestoredShard};
-use quorate_node::exports::Volume;
-use quorate_node::point::ClusterAtPoint;
-use quorate_node::ranges::KeyMap;
 use quorate_raft::Membership;
 use tokio::runtime::Runtime;
 

@@ -9,16 +9,15 @@ use std::fs;
 use quorate_archive::{Chain, PointReader, PointSource, ReplayWaits, RestorePoint};
 use quorate_core::NodeId;
 use quorate_engine::{AnyEngine, EngineError};
+use quorate_keyspaces::exports::{
+    BackupSummary, Volume, replay_guest, replay_partition, restore_partition, restored_members,
+};
+use quorate_keyspaces::point::ClusterAtPoint;
 use quorate_kv::store::Store;
 use quorate_kv::store::load::Load;
 use quorate_loops::engines;
 use quorate_node::directory::{Directory, Kind, RestoredShard, ShardEntry};
 use quorate_node::event_loops::{EventLoop, LoopLayout};
-use quorate_node::exports::{
-    BackupSummary, Volume, replay_guest, replay_partition, replay_shard, restore_partition,
-    restore_shard, restored_members,
-};
-use quorate_node::point::ClusterAtPoint;
 use quorate_node::restore::{found_cluster, raise_revision, set_directory};
 use quorate_node::{DEFAULT_GROUP, GUEST};
 use tokio::runtime::Runtime;
@@ -28,6 +27,7 @@ use super::{
     clear, fill, not_written, pause, raised_token, separation, write_replicas,
 };
 use crate::config::{Beginning, Config};
+use crate::keyspaces::KEYSPACES;
 use crate::layout::loop_dir;
 
 /// The largest chain of root that the first pass replays in memory.
@@ -155,9 +155,9 @@ impl ReplicaSource for ArchivedReplicas<'_> {
         last_token: u64,
     ) -> Result<AnyEngine, EngineError> {
         if let Some(history) = self.cluster.history_of(shard) {
-            engine = replay_shard(engine, shard.kind, &shard.entry, history)?;
+            engine = KEYSPACES.replay_shard(engine, shard, history)?;
         }
-        restore_shard(engine, shard, None, last_token)
+        KEYSPACES.restore_shard(engine, shard, None, last_token)
     }
 
     fn partition(&self, mut volume: Volume, shard: &RestoredShard) -> Result<Volume, EngineError> {

@@ -82,3 +82,16 @@ fn kafka_stays_in_its_folder() {
 fn eventual_keys_stay_in_their_folders() {
     assert_rarely_named("eventual", &["redis/", "base/eventual/"]);
 }
+
+#[test]
+fn the_node_names_no_keyspace() {
+    let is_of_node = |path: &str| path.starts_with("server/node/src/");
+    let sources = Vec::from_iter(texts(".rs").into_iter().filter(|(path, _)| is_of_node(path)));
+    assert!(!sources.is_empty());
+    for (path, text) in sources {
+        let names =
+            ["etcd", "redis", "kafka", "eventual", "registry", "slot", "partition", "topic"];
+        let named = names.into_iter().find(|name| text.to_lowercase().contains(name));
+        assert_eq!(named, None, "{path}");
+    }
+}

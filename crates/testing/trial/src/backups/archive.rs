@@ -281,7 +281,7 @@ impl Part for ArchiveTrial {
     }
 
     fn observe(&mut self, _: NodeId, response: &NodeResponse, _: bool) {
-        if let NodeResponse::Done { outcome: Ok(Response::Put(put)), .. } = response {
+        if let Some(Ok(Response::Put(put))) = response.outcome() {
             self.replays.puts.extend(put.prev_kv.as_ref().map(|it| (it.key.clone(), put.revision)));
         }
     }

@@ -16,9 +16,9 @@ use quorate_kafka_keyspace::groups::{
 };
 use quorate_kafka_keyspace::{KafkaClient, KafkaShard, NewTopic, log};
 use quorate_kafka_wire::batch::{self, Builder, Compression, Marker};
+use quorate_keyspaces::exports::Volume;
 use quorate_multiraft::Model;
 use quorate_node::directory::{Directory, Kind, RestoredShard};
-use quorate_node::exports::Volume;
 use quorate_storage::MemoryVfs;
 
 use super::{FillVolume, SharedLedger};

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, RequestId, SortedMap, SortedSet, UnixMillis};
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_duties::root_calls::Tick;
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis_eventual::machine::{
     Command, Element, Error, Eventual, Reply, Request, Response, export,
@@ -21,6 +22,7 @@ use super::history::{DIGITS, Effect, Found, History, Outcome};
 use crate::ensemble::{Part, Tallies};
 use crate::loops::guest_of;
 use crate::members;
+use crate::replicas::Replicas;
 
 /// The prefixes, with N, R and W.
 const PREFIXES: [(&str, [u32; 3]); 3] = [("q", [3, 2, 2]), ("o", [3, 1, 1]), ("w", [2, 1, 2])];
@@ -299,7 +301,7 @@ impl EventualClients {
             false => self.diverged(directory.eventual().map_or(0, |it| it.version), &cluster),
         };
         if let Some(leader) = leader(&cluster).filter(|_| is_ring_due) {
-            clients.ask(leader, NodeRequest::new(DEFAULT_GROUP, RequestBody::Tick));
+            clients.ask(leader, NodeRequest::new(DEFAULT_GROUP, Tick.into()));
         }
         if self.unsettled.is_none() {
             let keys = self.history.keys.keys().filter(|key| !self.checked.contains(*key));

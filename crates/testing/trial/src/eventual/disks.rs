@@ -13,6 +13,7 @@ use quorate_sim::{Clients, Cluster, Fault, Ruin, Workload};
 use super::clients::{Losses, submit};
 use crate::engine_disks::Disks;
 use crate::ensemble::{Part, Tallies};
+use crate::replicas::Replicas;
 
 const PAUSE: Duration = Duration::from_millis(100);
 /// A fault strikes after about so many pauses.

@@ -14,6 +14,7 @@ use quorate_sim::{Clients, Cluster, Workload};
 use super::clients::{Losses, ask, clock_ahead_ms, declare, leader, response_in, submit};
 use crate::ensemble::Part;
 use crate::members;
+use crate::replicas::Replicas;
 
 /// The keys under `x` expire, and `u` is undeclared.
 const PREFIXES: [(&str, [u32; 3]); 2] = [("x", [3, 2, 2]), ("u", [3, 1, 1])];

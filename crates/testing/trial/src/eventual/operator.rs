@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId};
-use quorate_node::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
+use quorate_duties::root_calls::ChangeMembers;
+use quorate_node::service::{MemberChange, NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Clients, Cluster, Workload};
 
@@ -71,8 +72,7 @@ impl Workload<Node> for Operator {
             && let Some(change) = self.next_change(clients)
             && let Some(leader) = leader(&clients.cluster())
         {
-            clients
-                .ask(leader, NodeRequest::new(DEFAULT_GROUP, RequestBody::ChangeMembers(change)));
+            clients.ask(leader, NodeRequest::new(DEFAULT_GROUP, ChangeMembers(change).into()));
         }
     }
 

@@ -11,6 +11,7 @@ use quorate_sim::{Clients, Cluster};
 
 use super::rules::records_of;
 use super::workload::{Feeds, TAGS};
+use crate::replicas::Replicas;
 
 /// By how much the transaction that passes the bound of an outbox may do so, in bytes.
 const TRANSACTION_BYTES_MAX: u64 = 120;

@@ -51,7 +51,7 @@ pub fn judge_alone(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     let parts = topics.install(&mut testbed, parts);
     testbed.run(parts, &|config| {
         slots::configure(seed, mutants, config);
-        config.slot_shards_sleep_after.get_or_insert(3);
+        config.shards_sleep_after.get_or_insert(3);
     })
 }
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId, SortedMap, SortedSet, UnixMillis};
 use quorate_duties::LocalNode;
+use quorate_duties::root_calls::Execute;
+use quorate_etcd_keyspace::client::{BeginRanges, ReadChanges, ReadPage, ReadWritten, SplitRange};
 use quorate_kafka_catalog::{FeedDirectory, FeedEntry, NewTopic, TOPIC_REPLICAS, TopicDirectory};
 use quorate_kafka_keyspace::{AskPartitions, KafkaClient};
 use quorate_kv::request::{
@@ -14,7 +16,6 @@ use quorate_kv::request::{
 use quorate_node::directory::Directory;
 use quorate_node::error::Error;
 use quorate_node::levels::KAFKA_TRANSACTIONS;
-use quorate_node::ranges::client::{BeginRanges, ReadChanges, ReadPage, ReadWritten, SplitRange};
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis::command::{Expiry, Set, SetCondition};
@@ -182,7 +183,7 @@ impl Feeds {
             let increment = quorate_redis::Command::Increment { key: key.clone().into(), by: 1 };
             slots::ask(machine, Slot::of(key.as_bytes()), increment, clients)
         } else {
-            ask(machine, RequestBody::Command(Command::Put(put(key.clone()))), clients)
+            ask(machine, Execute(Command::Put(put(key.clone()))).into(), clients)
         };
         let has_started =
             |it: &Planned| it.in_directory(&self.directory).is_some_and(|it| it.start.is_some());
@@ -216,7 +217,7 @@ impl Feeds {
                 let keys = keys.map(|tag| format!("{COUNTERS}{{{tag}}}")).chain(["other".into()]);
                 let success = keys.map(|key| Operation::Put(put(key))).collect();
                 let txn = Command::Txn(TxnRequest { success, ..TxnRequest::default() });
-                ask(machine, RequestBody::Command(txn), clients);
+                ask(machine, Execute(txn).into(), clients);
             }
             draw => self.count_up(draw > 4, tag, clients),
         }
@@ -378,8 +379,8 @@ impl Workload<Node> for Feeds {
             _ if let Some(Ok(Reply::Integer(count))) = response.reply::<SlotCommand>() => {
                 (true, *count)
             }
-            NodeResponse::Done { outcome: Ok(Response::Put(put)), .. } => {
-                (false, put.prev_kv.map_or(0, |it| it.version) + 1)
+            _ if let Some(Ok(Response::Put(put))) = response.outcome() => {
+                (false, put.prev_kv.as_ref().map_or(0, |it| it.version) + 1)
             }
             _ => return,
         };

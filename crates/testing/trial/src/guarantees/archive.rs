@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_duties::event_loops::Propose;
+use quorate_duties::root_calls::{Execute, TransferLeadership};
 use quorate_kafka_catalog::{NewTopic, TopicDirectory};
 use quorate_kv::request::{Command, LeaseId, PutRequest};
 use quorate_multiraft::ROOT;
@@ -189,7 +190,7 @@ const SLOW_BASE: &[Step] = &[
     SHARD_HAS_LEADER,
     ("a key is written", |it| {
         it.ask_leader(put(OLD_KEY));
-        matches!(it.notes.answer, Some(NodeResponse::Done { outcome: Ok(_), .. }))
+        matches!(it.notes.answer.as_ref().and_then(NodeResponse::outcome), Some(Ok(_)))
     }),
     ("the archiver runs and prunes", |it| start(100, 500, it)),
     FIRST_POINTS,
@@ -238,7 +239,7 @@ const MERGES: &[Step] = &[
 
 /// A leader without a majority goes on for several rounds of the archiver.
 fn step_down_late(config: &mut Config) {
-    (config.raft.election_timeout, config.slot_shards_sleep_after) = (Duration::from_secs(4), None);
+    (config.raft.election_timeout, config.shards_sleep_after) = (Duration::from_secs(4), None);
 }
 
 fn keep_few_entries(config: &mut Config) {
@@ -273,7 +274,7 @@ fn slow_down(by_ms: u64, lasts_ms: u64, stage: &mut Stage<'_, '_>) -> bool {
 }
 
 fn leads_root(to: NodeId, stage: &mut Stage<'_, '_>) -> bool {
-    stage.ask_leader(RequestBody::TransferLeadership { to });
+    stage.ask_leader(TransferLeadership { to }.into());
     leader_of(ROOT, stage) == Some(to)
 }
 
@@ -316,7 +317,7 @@ fn followers(stage: &Stage<'_, '_>) -> Vec<NodeId> {
 
 fn put(key: &'static str) -> RequestBody {
     let (key, value, lease) = (key.into(), key.into(), LeaseId(0));
-    RequestBody::Command(Command::Put(PutRequest {
+    Execute(Command::Put(PutRequest {
         key,
         value,
         lease,
@@ -324,4 +325,5 @@ fn put(key: &'static str) -> RequestBody {
         ignore_value: false,
         ignore_lease: false,
     }))
+    .into()
 }

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_duties::event_loops::Care;
+use quorate_duties::root_calls::TransferLeadership;
 use quorate_engine::{Engine, MemoryEngine};
 use quorate_multiraft::ROOT;
 use quorate_multiraft::care::{Answer, Request};
 use quorate_node::error::Error;
-use quorate_node::service::{NodeResponse, RequestBody};
+use quorate_node::service::NodeResponse;
 use quorate_redis::{Command, Reply, Store};
 use quorate_sim::{Fault, Workload};
 
@@ -27,7 +28,7 @@ pub(super) const NEEDED_MEMBER: &[Step] = &[
         if leader_of(ROOT, it) == Some(to) {
             return true;
         }
-        it.ask_leader(RequestBody::TransferLeadership { to });
+        it.ask_leader(TransferLeadership { to }.into());
         false
     }),
     ("that node reaches the shard", |it| {

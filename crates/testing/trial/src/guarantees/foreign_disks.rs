@@ -8,9 +8,9 @@ use std::time::Duration;
 use quorate_core::{NodeId, SortedMap};
 use quorate_duties::BoxFuture;
 use quorate_duties::cluster_identity::{DiskIdentity, KnownDisks};
+use quorate_duties::root_calls::TransferLeadership;
 use quorate_members::cluster_identity::{self, Refusal, check_at_start};
 use quorate_node::members::listed;
-use quorate_node::service::RequestBody;
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Clients, Fault, Workload};
 
@@ -185,7 +185,7 @@ fn serve(nodes: &[NodeId], stage: &Stage<'_, '_>) -> bool {
 /// Moves root's leadership. The result is whether all machines follow that node.
 fn lead(to: NodeId, stage: &mut Stage<'_, '_>) -> bool {
     if leader_of(DEFAULT_GROUP, stage) != Some(to) {
-        stage.ask_leader(RequestBody::TransferLeadership { to });
+        stage.ask_leader(TransferLeadership { to }.into());
     }
     let follows = |node: &NodeId| {
         let root = stage.clients.cluster().state(*node).and_then(|it| it.shard(DEFAULT_GROUP));

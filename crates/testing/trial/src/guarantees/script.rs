@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
+use quorate_duties::root_calls::Tick;
 use quorate_node::directory::Directory;
 use quorate_node::levels::LEVEL;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{Config, DEFAULT_GROUP, Node};
 use quorate_raft::Membership;
+use quorate_redis_eventual::EventualSettings;
 use quorate_sim::{Bounds, Clients, Cluster, Fault, Plan, Ruin, Workload};
 
 use super::foreign_disks::Identities;
@@ -81,7 +83,8 @@ pub(super) fn run(
     let notes = Notes { mutants, engines, word, ..Notes::default() };
     let script = Script { steps, notes, polls: 0 };
     let outcome = testbed.simulate(script, &|config| {
-        (config.raft.mutants, config.eventual.mutants) = (mutants, mutants);
+        config.raft.mutants = mutants;
+        config.settings.change(|EventualSettings(it)| it.mutants = mutants);
         configure(config);
     });
     outcome.result.map(drop).map_err(|failure| failure.what)
@@ -159,7 +162,7 @@ impl Workload<Node> for Script {
         self.polls += 1;
         let is_tick = self.polls.is_multiple_of(POLLS_PER_TICK);
         for node in clients.machines().into_iter().filter(|_| is_tick) {
-            clients.ask(node, NodeRequest::new(DEFAULT_GROUP, RequestBody::Tick));
+            clients.ask(node, NodeRequest::new(DEFAULT_GROUP, Tick.into()));
         }
         if step(&mut Stage { clients, notes: &mut self.notes, is_tick }) {
             (self.steps, self.notes.asked, self.notes.answer) = (rest, None, None);

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_duties::peers::PeerServices;
+use quorate_duties::root_calls::TransferLeadership;
 use quorate_members::LocalMember;
 use quorate_members::progress::{Cause, Ended, Machine, SAMPLE_EVERY, Sample};
 use quorate_members::vitals::Vitals;
 use quorate_multiraft::ROOT;
 use quorate_node::Config;
-use quorate_node::service::RequestBody;
 use quorate_sim::{Fault, Workload};
 
 use super::script::{Stage, Step};
@@ -39,7 +39,7 @@ pub(super) const FAR_LEADER: &[Step] = &[
     ("the balancer is off", stop_balancer),
     ("the leader is known", choose_leader),
     ("it leads root too", |it| {
-        it.ask_leader(RequestBody::TransferLeadership { to: it.notes.victim });
+        it.ask_leader(TransferLeadership { to: it.notes.victim }.into());
         leader_of(ROOT, it) == Some(it.notes.victim)
     }),
     ("its links become slow", |it| {

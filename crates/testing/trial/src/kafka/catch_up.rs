@@ -19,6 +19,7 @@ use super::operator::ask;
 use super::policy::Policy;
 use crate::ensemble::{Ensemble, Part};
 use crate::members;
+use crate::replicas::Replicas;
 use crate::testbed::Testbed;
 
 const FOLLOWER: NodeId = NodeId(3);

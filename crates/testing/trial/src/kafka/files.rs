@@ -16,6 +16,7 @@ use quorate_sim::{Clients, Cluster, Fault, Machines, Rng, Workload};
 use quorate_storage::MemoryVfs;
 
 use crate::ensemble::Part;
+use crate::replicas::Replicas;
 
 const FOLDER: &str = "partitions";
 /// The only machine whose files rot, so that each shard keeps sound replicas.
@@ -56,7 +57,7 @@ pub(crate) fn open(disk: &MemoryVfs, durable: &mut Durable) {
     let spawn = |work| THREADS.with_borrow_mut(|threads| threads.push_back(work));
     let (folders, found) = Folders::find(disk.clone(), |_| SPACE.get(), Path::new(FOLDER), spawn)
         .expect("the disk works");
-    (durable.partitions, durable.partition_factory) = (found, Box::new(folders));
+    durable.put(folders, found);
 }
 
 /// Says whether the disks of this thread's nodes seem nearly full.

@@ -17,6 +17,7 @@ use quorate_sim::{Clients, Cluster, Fault, Machines, Time, Workload};
 use super::consumer::{Consumer, Next, assignment_of};
 use super::operator::{ask, loop_for};
 use crate::ensemble::Part;
+use crate::replicas::Replicas;
 
 const CONSUMERS: usize = 4;
 /// The token of the reader's wake-ups. Those below are the consumers'.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_duties::event_loops::Propose;
+use quorate_duties::root_calls::{MoveReplica, Tick};
 use quorate_kafka_catalog::{
     BrokerDirectory, COORDINATOR_KEYSPACE, COORDINATORS, TOPIC_REPLICAS, TopicDirectory,
 };
@@ -23,6 +24,7 @@ use super::Setting;
 use super::policy::Policy;
 use crate::ensemble::Part;
 use crate::members;
+use crate::replicas::Replicas;
 
 const ACT_EVERY: Duration = Duration::from_millis(100);
 /// No topic grows once there are so many more partitions than topics.
@@ -175,7 +177,7 @@ impl Operator {
             return None;
         }
         let (from, to) = (*clients.rng().pick(&with), *clients.rng().pick(&without));
-        Some(RequestBody::MoveReplica { group: shard.group(), from, to })
+        Some(MoveReplica { group: shard.group(), from, to }.into())
     }
 
     /// The shards that an event loop is asked about.
@@ -239,7 +241,7 @@ impl Workload<Node> for Operator {
         self.follow_directory(&clients.cluster());
         let machine = clients.any_machine();
         let change = self.change(machine, clients).map(|body| (machine, body));
-        let ticks = clients.machines().into_iter().map(|machine| (machine, RequestBody::Tick));
+        let ticks = clients.machines().into_iter().map(|machine| (machine, Tick.into()));
         for (machine, body) in change.into_iter().chain(ticks) {
             clients.ask(machine, NodeRequest::new(DEFAULT_GROUP, body));
         }

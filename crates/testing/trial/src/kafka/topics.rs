@@ -23,6 +23,7 @@ use super::operator::{ask, loop_for};
 use super::policy::Policy;
 use crate::ensemble::Part;
 use crate::members;
+use crate::replicas::Replicas;
 
 /// The tokens of the wake-ups.
 const LOOK: u64 = 0;

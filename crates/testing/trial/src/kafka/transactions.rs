@@ -36,6 +36,7 @@ use super::policy::Policy;
 use crate::duties::{Duties, FIRST_TOKEN};
 use crate::ensemble::Part;
 use crate::members;
+use crate::replicas::Replicas;
 use producer::Style;
 use world::{Effect, Target, Tasks, World};
 

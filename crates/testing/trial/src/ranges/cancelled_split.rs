@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap};
 use quorate_duties::event_loops::Propose;
+use quorate_duties::root_calls::{Execute, Tick};
+use quorate_etcd_keyspace::client::{BeginRanges, SplitRange};
 use quorate_kv::request::Command;
 use quorate_multiraft::health::NodeReport;
 use quorate_multiraft::recovery;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::client::{BeginRanges, SplitRange};
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
@@ -57,7 +58,7 @@ impl Scenario {
         let owner = shard.nodes().next()?;
         match self.ticks {
             // An empty shard would be split directly.
-            55 => Some(RequestBody::Command(Command::Put(put("key".into(), "value".into())))),
+            55 => Some(Execute(Command::Put(put("key".into(), "value".into()))).into()),
             60 => {
                 self.engines[&owner].slow_down(50);
                 Some(SplitRange { group: None, at: Some("b".into()) }.into())
@@ -100,7 +101,7 @@ impl Workload<Node> for Scenario {
     fn wake(&mut self, _: u64, clients: &mut Clients<'_, Node>) {
         self.ticks += 1;
         for node in clients.machines() {
-            ask(clients, node, RequestBody::Tick);
+            ask(clients, node, Tick.into());
         }
         if let Some(request) = self.act(clients) {
             ask(clients, NodeId(1), request);

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
+use quorate_duties::root_calls::{Execute, Tick};
+use quorate_etcd_keyspace::client::BeginRanges;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{
     Command, Compare, CompareTarget, DeleteRangeRequest, KeyRange, LeaseGrantRequest, LeaseId,
@@ -15,8 +17,7 @@ use quorate_kv::request::{
 };
 use quorate_node::error::Error;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::client::BeginRanges;
-use quorate_node::service::{NodeResponse, RequestBody};
+use quorate_node::service::NodeResponse;
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
 
@@ -179,7 +180,7 @@ impl Contest {
             _ => return,
         };
         let node = NodeId(1 + client % clients.machines().len() as u64);
-        if let Some(id) = ask(clients, node, RequestBody::Command(command)) {
+        if let Some(id) = ask(clients, node, Execute(command).into()) {
             self.steps.insert(client, step + 1);
             self.open.insert(id, (client, self.ticks));
         }
@@ -188,7 +189,7 @@ impl Contest {
     fn tick(&mut self, clients: &mut Clients<'_, Node>) {
         self.ticks += 1;
         for node in clients.machines() {
-            ask(clients, node, RequestBody::Tick);
+            ask(clients, node, Tick.into());
         }
         let beginning = match self.ticks {
             SHARDS_AT => {
@@ -210,7 +211,7 @@ impl Contest {
         }
         if self.case == Case::LeaseOfAWriter && self.ticks == RIVALS_AT - 5 {
             let grant = Command::LeaseGrant(LeaseGrantRequest { id: LEASE, ttl_seconds: 2 });
-            ask(clients, NodeId(1), RequestBody::Command(grant));
+            ask(clients, NodeId(1), Execute(grant).into());
         }
         self.check(clients);
     }
@@ -258,12 +259,11 @@ impl Workload<Node> for Contest {
         clients: &mut Clients<'_, Node>,
     ) {
         let Some((client, _)) = self.open.remove(&id) else { return };
-        match response {
-            NodeResponse::Done { outcome: Ok(_), .. } => {}
-            NodeResponse::Done {
-                outcome: Err(Error::Store(StoreError::LeaseNotFound)), ..
-            } if self.case == Case::LeaseOfAWriter => {}
-            other => self.broken = Some(format!("client {client} was answered with {other:?}")),
+        match response.outcome() {
+            Some(Ok(_)) => {}
+            Some(Err(Error::Store(StoreError::LeaseNotFound)))
+                if self.case == Case::LeaseOfAWriter => {}
+            _ => self.broken = Some(format!("client {client} was answered with {response:?}")),
         }
         self.send(client, clients);
     }

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, RequestId, SortedMap};
+use quorate_duties::root_calls::{Execute, ReadStore};
+use quorate_etcd_keyspace::client::BeginRanges;
 use quorate_kv::request::{
     Command, Compare, CompareTarget, KeyRange, Operation, Query, RangeRequest, Relation, TxnRequest,
 };
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::client::BeginRanges;
-use quorate_node::service::{NodeResponse, RequestBody};
+use quorate_node::service::NodeResponse;
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Fault, Plan, Workload};
 
@@ -101,7 +102,7 @@ pub fn measure(setup: Setup) -> Cost {
     };
     let outcome = Testbed::new(&plan, 1, LEVEL).simulate(meter, &|config| {
         config.raft.append_bytes_max = 4 << 10;
-        config.slot_shards_sleep_after = Some(10);
+        config.shards_sleep_after = Some(10);
         config.placement.split_writes_per_second = setup.split_writes_per_second;
         config.placement.split_after = Duration::from_millis(500);
     });
@@ -162,16 +163,17 @@ impl Meter {
             target: CompareTarget::Version(0),
         };
         let body = match self.setup.request {
-            Request::Put => RequestBody::Command(Command::Put(write(&keys[0]))),
+            Request::Put => Execute(Command::Put(write(&keys[0]))).into(),
             Request::Read => {
                 let query = Query::Range(RangeRequest::of(KeyRange::only(&keys[0])));
-                RequestBody::Query { query, serializable: false }
+                ReadStore { query, serializable: false }.into()
             }
-            Request::Transfer => RequestBody::Command(Command::Txn(TxnRequest {
+            Request::Transfer => Execute(Command::Txn(TxnRequest {
                 compare: keys.iter().map(is_there).collect(),
                 success: keys.iter().map(write).map(Operation::Put).collect(),
                 failure: Vec::new(),
-            })),
+            }))
+            .into(),
         };
         let node = self.only.unwrap_or(NodeId(1 + self.sent % self.setup.nodes as u64));
         self.open.insert(ask(clients, node, body).expect("no node is down"), clients.now().0);
@@ -190,7 +192,7 @@ impl Workload<Node> for Meter {
                 ask(
                     clients,
                     NodeId(1),
-                    RequestBody::Command(Command::Put(put(key(number), "first".into()))),
+                    Execute(Command::Put(put(key(number), "first".into()))).into(),
                 );
             }),
             (2, 0) => {}
@@ -217,7 +219,7 @@ impl Workload<Node> for Meter {
         clients: &mut Clients<'_, Node>,
     ) {
         let Some(sent_at) = self.open.remove(&id) else { return };
-        assert!(matches!(response, NodeResponse::Done { outcome: Ok(_), .. }), "{response:?}");
+        assert!(matches!(response.outcome(), Some(Ok(_))), "{response:?}");
         self.time += clients.now().0 - sent_at;
         if self.sent < self.setup.requests {
             self.send(clients);

@@ -8,11 +8,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId, SortedSet};
+use quorate_duties::root_calls::{Execute, Tick};
+use quorate_etcd_keyspace::client::BeginRanges;
 use quorate_kv::request::{Command, KeyRange, LeaseGrantRequest, LeaseId, Response, Revision};
 use quorate_kv::store::Store;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::client::BeginRanges;
-use quorate_node::service::{NodeResponse, RequestBody};
+use quorate_node::service::NodeResponse;
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
 
@@ -99,7 +100,7 @@ impl Scenario {
             _ => Vec::new(),
         };
         for command in commands {
-            ask(clients, node, RequestBody::Command(command));
+            ask(clients, node, Execute(command).into());
         }
         match self.ticks {
             30 => {
@@ -139,14 +140,14 @@ impl Workload<Node> for Scenario {
     fn wake(&mut self, _: u64, clients: &mut Clients<'_, Node>) {
         self.ticks += 1;
         for node in clients.machines() {
-            ask(clients, node, RequestBody::Tick);
+            ask(clients, node, Tick.into());
         }
         self.act(clients);
         clients.wake_after(TICK, 0);
     }
 
     fn reply(&mut self, _: NodeId, _: RequestId, it: NodeResponse, _: &mut Clients<'_, Node>) {
-        if let NodeResponse::Done { outcome: Ok(Response::Range(read)), .. } = it.put_together() {
+        if let Some(Ok(Response::Range(read))) = it.put_together().outcome() {
             self.read = Some((read.count, read.revision));
         }
     }

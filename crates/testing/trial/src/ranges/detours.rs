@@ -6,15 +6,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, RequestId};
+use quorate_duties::root_calls::{Execute, MoveReplica, Tick, TransferLeadership};
+use quorate_etcd_keyspace::client::BeginRanges;
 use quorate_kv::request::{Command, Response};
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::client::BeginRanges;
-use quorate_node::service::{NodeResponse, RequestBody};
+use quorate_node::service::NodeResponse;
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
 
 use super::{ask, operator, requests};
 use crate::members;
+use crate::replicas::Replicas;
 use crate::testbed::Testbed;
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -89,7 +91,7 @@ fn cast(clients: &mut Clients<'_, Node>) -> Option<Roles> {
     let is_settled = operator::unsettled(&cluster).is_none();
     let to = without.into_iter().find(|node| *node != root)?;
     if with.contains(&root) {
-        ask(clients, root, RequestBody::TransferLeadership { to });
+        ask(clients, root, TransferLeadership { to }.into());
         return None;
     }
     let other = with.into_iter().find(|node| *node != from);
@@ -103,14 +105,13 @@ impl Script {
         let after = |seconds| (waited >= Duration::from_secs(seconds)).then_some(());
         let replicas = if self.detour == Detour::Cancelled { 2 } else { 1 };
         let request = match self.step {
-            0 => after(3).map(|()| {
-                RequestBody::Command(Command::Put(requests::put("k".into(), "v".into())))
-            })?,
+            0 => after(3)
+                .map(|()| Execute(Command::Put(requests::put("k".into(), "v".into()))).into())?,
             1 => after(1).map(|()| BeginRanges { shards: 1, replicas }.into())?,
             2 => {
                 after(3)?;
                 let Roles { shard, from, to, .. } = *self.cast.insert(cast(clients)?);
-                RequestBody::MoveReplica { group: shard, from, to }
+                MoveReplica { group: shard, from, to }.into()
             }
             _ => return self.disturb(self.cast?, waited, clients),
         };
@@ -139,7 +140,7 @@ impl Script {
             }
             (4, _) if !knows_of_a_move(root) => {}
             (5, Detour::ThereAndBack) if waited >= Duration::from_millis(500) => {
-                ask(clients, root, RequestBody::MoveReplica { group: shard, from: to, to: from });
+                ask(clients, root, MoveReplica { group: shard, from: to, to: from }.into());
             }
             (5, Detour::Cancelled) => {
                 clients.inflict(Fault::Crash { node: from, down: LOOK_EVERY, mid_write: false });
@@ -160,7 +161,7 @@ impl Workload<Node> for Script {
 
     fn wake(&mut self, _: u64, clients: &mut Clients<'_, Node>) {
         for node in clients.cluster().nodes() {
-            ask(clients, node, RequestBody::Tick);
+            ask(clients, node, Tick.into());
         }
         (self.step, self.looks) = match self.advance(clients) {
             Some(()) => (self.step + 1, 0),
@@ -177,8 +178,7 @@ impl Workload<Node> for Script {
         _: &mut Clients<'_, Node>,
     ) {
         if self.read == Some(id)
-            && let NodeResponse::Done { outcome: Ok(Response::Range(read)), .. } =
-                response.put_together()
+            && let Some(Ok(Response::Range(read))) = response.put_together().outcome()
         {
             self.is_read = read.kvs.len() == 1;
         }

@@ -6,18 +6,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap};
+use quorate_duties::root_calls::{Execute, Tick};
 use quorate_engine::MemoryDisk;
+use quorate_etcd_keyspace::client::{BeginRanges, SplitRange};
 use quorate_kv::request::Command;
 use quorate_node::Node;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::client::{BeginRanges, SplitRange};
-use quorate_node::service::{NodeResponse, RequestBody};
+use quorate_node::service::NodeResponse;
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
 
 use super::ask;
 use super::requests::put;
 use crate::engine_disks::Disks;
 use crate::members;
+use crate::replicas::Replicas;
 use crate::testbed::Testbed;
 
 const TICK: Duration = Duration::from_millis(100);
@@ -100,12 +102,12 @@ impl Workload<Node> for Scenario {
     fn wake(&mut self, _: u64, clients: &mut Clients<'_, Node>) {
         self.ticks += 1;
         for node in clients.machines() {
-            ask(clients, node, RequestBody::Tick);
+            ask(clients, node, Tick.into());
         }
         clients.wake_after(TICK, 0);
         let request = match self.ticks {
             30 => BeginRanges { shards: 1, replicas: 1 }.into(),
-            60 => RequestBody::Command(Command::Put(put("key".into(), "value".into()))),
+            60 => Execute(Command::Put(put("key".into(), "value".into()))).into(),
             // The ledger has forgotten the put, so root's log is idle.
             120 => SplitRange { group: None, at: Some("b".into()) }.into(),
             _ => return,

@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 use quorate_core::SortedMap;
+use quorate_duties::root_calls::{Execute, ReadStore};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{
     Command, Event, KeyRange, LeaseGrantRequest, LeaseId, Operation, Query, RangeRequest, Response,
@@ -14,6 +15,7 @@ use quorate_kv::request::{
 };
 use quorate_kv::store::{Changes, Portion, Store};
 use quorate_kv::validate::validate;
+use quorate_node::KeyOperation;
 use quorate_node::error::Error;
 use quorate_node::service::RequestBody;
 
@@ -24,7 +26,7 @@ const WHOLE: Portion = Portion { changes: usize::MAX, bytes: usize::MAX };
 /// A request, and what came of it.
 #[derive(Debug)]
 struct Call {
-    body: RequestBody,
+    body: KeyOperation,
     /// The newest revision that any client had seen when it was sent.
     after: Revision,
     outcome: Result<Response, Error>,
@@ -68,7 +70,7 @@ fn place_of(response: &Response) -> Option<(Revision, bool)> {
 }
 
 /// The operations of a request, in all its blocks.
-fn operations(body: &RequestBody) -> Vec<Operation> {
+fn operations(body: &KeyOperation) -> Vec<Operation> {
     fn flat(operation: Operation) -> Vec<Operation> {
         match operation {
             Operation::Txn(txn) => {
@@ -78,10 +80,10 @@ fn operations(body: &RequestBody) -> Vec<Operation> {
         }
     }
     match body.clone() {
-        RequestBody::Command(Command::Put(put)) => vec![Operation::Put(put)],
-        RequestBody::Command(Command::Txn(txn))
-        | RequestBody::Query { query: Query::Txn(txn), .. } => flat(Operation::Txn(txn)),
-        RequestBody::Query { query: Query::Range(range), .. } => vec![Operation::Range(range)],
+        KeyOperation::Command(Command::Put(put)) => vec![Operation::Put(put)],
+        KeyOperation::Command(Command::Txn(txn))
+        | KeyOperation::Query { query: Query::Txn(txn), .. } => flat(Operation::Txn(txn)),
+        KeyOperation::Query { query: Query::Range(range), .. } => vec![Operation::Range(range)],
         _ => Vec::new(),
     }
 }
@@ -138,6 +140,12 @@ impl Judge {
 
     /// A request is sent. Returns its number.
     pub(super) fn invoke(&mut self, body: RequestBody) -> usize {
+        let body = match body.call().cloned() {
+            Some(ReadStore { query, serializable }) => KeyOperation::Query { query, serializable },
+            None => KeyOperation::Command(
+                body.call::<Execute>().expect("a client reads or writes").0.clone(),
+            ),
+        };
         let (after, outcome) = (self.newest(), Err(Error::TimedOut));
         self.calls.push(Call { body, after, outcome, sent_by_then: usize::MAX });
         self.calls.len() - 1
@@ -192,7 +200,7 @@ impl Judge {
                 continue;
             };
             let is_serializable =
-                matches!(call.body, RequestBody::Query { serializable: true, .. });
+                matches!(call.body, KeyOperation::Query { serializable: true, .. });
             if revision.0 - i64::from(has_made) < call.after.0 && !is_serializable {
                 return Err(format!("a request took effect before it was sent: {call:?}"));
             }
@@ -217,7 +225,7 @@ impl Judge {
     fn unknown_commands(&self) -> Vec<(Revision, Command)> {
         let unknown = self.calls.iter().filter(|call| call.outcome == Err(Error::TimedOut));
         let commands = unknown.filter_map(|call| match &call.body {
-            RequestBody::Command(
+            KeyOperation::Command(
                 it @ (Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_)),
             ) => validate(it, usize::MAX).is_ok().then(|| (call.after, it.clone())),
             _ => None,
@@ -228,8 +236,8 @@ impl Judge {
     /// Whether a lease may have ended before so many requests were sent, or was never granted.
     fn may_lack(&self, id: LeaseId, sent: usize) -> bool {
         self.calls.iter().take(sent).any(|call| match call.body {
-            RequestBody::Command(Command::LeaseRevoke(revoked)) => revoked == id,
-            RequestBody::Command(Command::LeaseGrant(grant)) => {
+            KeyOperation::Command(Command::LeaseRevoke(revoked)) => revoked == id,
+            KeyOperation::Command(Command::LeaseGrant(grant)) => {
                 grant.id == id && grant.ttl_seconds == 0
             }
             _ => false,
@@ -281,14 +289,13 @@ impl Judge {
     ) -> Result<(), String> {
         let call = &self.calls[number];
         let expected = match &call.body {
-            RequestBody::Command(Command::LeaseRevoke(id)) => {
+            KeyOperation::Command(Command::LeaseRevoke(id)) => {
                 ended.push(*id);
                 return Ok(());
             }
-            RequestBody::Command(Command::LeaseGrant(_) | Command::Compact(_)) => return Ok(()),
-            RequestBody::Command(command) => apply(store, command),
-            RequestBody::Query { query, .. } => store.query(query),
-            other => unreachable!("a client has asked {other:?}"),
+            KeyOperation::Command(Command::LeaseGrant(_) | Command::Compact(_)) => return Ok(()),
+            KeyOperation::Command(command) => apply(store, command),
+            KeyOperation::Query { query, .. } => store.query(query),
         };
         match expected.map_err(Error::from) {
             expected if expected == call.outcome => Ok(()),
@@ -337,7 +344,7 @@ impl Judge {
     fn check_refusal(&self, store: &Store, number: usize) -> Result<(), String> {
         let call = &self.calls[number];
         let Err(Error::Store(refusal)) = &call.outcome else { return Ok(()) };
-        let is_serializable = matches!(call.body, RequestBody::Query { serializable: true, .. });
+        let is_serializable = matches!(call.body, KeyOperation::Query { serializable: true, .. });
         let is_absent = |key: &Bytes, at| {
             let read = RangeRequest {
                 revision: Some(Revision(at)),
@@ -353,7 +360,7 @@ impl Judge {
             |id| id != LeaseId(0) && (!is_granted(id) || self.may_lack(id, call.sent_by_then));
         let is_compacted = |at| {
             let mut earlier = self.calls.iter().take(call.sent_by_then);
-            earlier.any(|it| matches!(it.body, RequestBody::Command(Command::Compact(to)) if to.revision > at))
+            earlier.any(|it| matches!(it.body, KeyOperation::Command(Command::Compact(to)) if to.revision > at))
         };
         let is_reason = |operation: &Operation| match (refusal, operation) {
             (StoreError::KeyNotFound, Operation::Put(put)) => {
@@ -369,11 +376,11 @@ impl Judge {
             _ => false,
         };
         let is_true = match (&call.body, refusal) {
-            (RequestBody::Command(Command::LeaseRevoke(id)), StoreError::LeaseNotFound) => {
+            (KeyOperation::Command(Command::LeaseRevoke(id)), StoreError::LeaseNotFound) => {
                 lacks(*id)
             }
-            (RequestBody::Command(Command::Compact(_)), StoreError::Compacted) => true,
-            (RequestBody::Command(command), StoreError::DuplicateKey) => {
+            (KeyOperation::Command(Command::Compact(_)), StoreError::Compacted) => true,
+            (KeyOperation::Command(command), StoreError::DuplicateKey) => {
                 validate(command, usize::MAX).is_err()
             }
             // Only a request that takes seconds keeps meeting conflicts.

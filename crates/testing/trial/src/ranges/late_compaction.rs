@@ -6,14 +6,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_duties::root_calls::Execute;
+use quorate_etcd_keyspace::client::BeginRanges;
 use quorate_kv::request::{
     Command, CompactRequest, KeyRange, Operation, PutRequest, RangeRequest, Revision, TxnRequest,
 };
 use quorate_node::Node;
 use quorate_node::error::Error;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::client::BeginRanges;
-use quorate_node::service::{NodeResponse, RequestBody};
+use quorate_node::service::NodeResponse;
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Plan, Report, Workload};
 
 use super::ask;
@@ -56,16 +57,16 @@ impl Workload<Node> for Scenario {
         };
         let body = match token {
             BEGIN => BeginRanges { shards: 1, replicas: 3 }.into(),
-            PUT => RequestBody::Command(Command::Put(write)),
-            COMPACT => RequestBody::Command(Command::Compact(CompactRequest {
-                revision: Revision(5),
-                physical: false,
-            })),
+            PUT => Execute(Command::Put(write)).into(),
+            COMPACT => {
+                Execute(Command::Compact(CompactRequest { revision: Revision(5), physical: false }))
+                    .into()
+            }
             _ => {
                 // The previous value is read once the shard has applied the commit, and the compaction with it.
                 let write = PutRequest { prev_kv: true, ..write };
                 let success = vec![Operation::Put(write), Operation::Range(read)];
-                RequestBody::Command(Command::Txn(TxnRequest { success, ..TxnRequest::default() }))
+                Execute(Command::Txn(TxnRequest { success, ..TxnRequest::default() })).into()
             }
         };
         ask(clients, NodeId(1), body);
@@ -79,9 +80,7 @@ impl Workload<Node> for Scenario {
         _: &mut Clients<'_, Node>,
     ) {
         let reply = response.reply::<BeginRanges>().cloned();
-        if let (NodeResponse::Done { outcome: Err(error), .. }, _) | (_, Some(Err(error))) =
-            (response, reply)
-        {
+        if let (NodeResponse::Failed(error), _) | (_, Some(Err(error))) = (response, reply) {
             self.errors.push(error);
         }
     }

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId, SortedMap, SortedSet};
+use quorate_duties::root_calls::{Execute, Tick};
+use quorate_etcd_keyspace::client::BeginRanges;
 use quorate_kv::request::{Command, LeaseGrantRequest, LeaseId};
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::client::BeginRanges;
-use quorate_node::service::{NodeResponse, RequestBody};
+use quorate_node::service::NodeResponse;
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Fault, Plan, Workload};
 
@@ -81,7 +82,7 @@ impl Workload<Node> for Scenario {
         self.ticks += 1;
         clients.wake_after(TICK, 0);
         for node in clients.machines() {
-            ask(clients, node, RequestBody::Tick);
+            ask(clients, node, Tick.into());
         }
         let (node, ticks) = (clients.any_machine(), self.ticks);
         if ticks == 30 && self.setting.has_shards {
@@ -94,7 +95,7 @@ impl Workload<Node> for Scenario {
         }
         let granted = |ago: i64| GRANTS.contains(&(ticks - ago)).then_some(LeaseId(ticks - ago));
         if let Some(id) = granted(2) {
-            ask(clients, node, RequestBody::Command(bind(format!("key{}", id.0), id)));
+            ask(clients, node, Execute(bind(format!("key{}", id.0), id)).into());
         }
         let grant =
             |id| (id, Command::LeaseGrant(LeaseGrantRequest { id, ttl_seconds: TTL_SECONDS }));
@@ -102,7 +103,7 @@ impl Workload<Node> for Scenario {
         for (id, command) in
             granted(0).map(grant).into_iter().chain(renewed.map(|id| (id, Command::LeaseRenew(id))))
         {
-            if let Some(request) = ask(clients, node, RequestBody::Command(command)) {
+            if let Some(request) = ask(clients, node, Execute(command).into()) {
                 self.open.insert((node, request), (id, clients.now().0));
             }
         }
@@ -110,7 +111,7 @@ impl Workload<Node> for Scenario {
 
     fn reply(&mut self, node: NodeId, id: RequestId, it: NodeResponse, _: &mut Clients<'_, Node>) {
         if let Some((lease, at)) = self.open.remove(&(node, id))
-            && matches!(it, NodeResponse::Done { outcome: Ok(_), .. })
+            && matches!(it.outcome(), Some(Ok(_)))
         {
             let since = self.since.entry(lease).or_default();
             *since = at.max(*since);

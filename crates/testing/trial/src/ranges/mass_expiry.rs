@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_duties::root_calls::{Execute, Tick};
+use quorate_etcd_keyspace::client::{BeginRanges, GetLastCommits};
 use quorate_kv::request::{Command, LeaseGrantRequest, LeaseId, Level};
 use quorate_node::Node;
 use quorate_node::error::Error;
-use quorate_node::ranges::client::{BeginRanges, GetLastCommits};
-use quorate_node::service::{NodeResponse, RequestBody};
+use quorate_node::service::NodeResponse;
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
 
 use super::ask;
@@ -50,7 +51,7 @@ impl Workload<Node> for Scenario {
         self.ticks += 1;
         clients.wake_after(TICK, 0);
         for node in clients.machines() {
-            ask(clients, node, RequestBody::Tick);
+            ask(clients, node, Tick.into());
             if self.ticks > 110 {
                 ask(clients, node, GetLastCommits.into());
             }
@@ -71,7 +72,7 @@ impl Workload<Node> for Scenario {
                 for id in (0..GRANTS_PER_TICK).map(|it| LeaseId(self.ticks * GRANTS_PER_TICK + it))
                 {
                     let grant = Command::LeaseGrant(LeaseGrantRequest { id, ttl_seconds: 2 });
-                    ask(clients, node, RequestBody::Command(grant));
+                    ask(clients, node, Execute(grant).into());
                 }
             }
             _ => {}
@@ -81,7 +82,7 @@ impl Workload<Node> for Scenario {
     fn reply(&mut self, _: NodeId, _: RequestId, it: NodeResponse, _: &mut Clients<'_, Node>) {
         self.was_refused |=
             matches!(it.reply::<GetLastCommits>(), Some(Err(Error::TooManyRequests)))
-                || matches!(it, NodeResponse::Done { outcome: Err(Error::TooManyRequests), .. });
+                || matches!(it, NodeResponse::Failed(Error::TooManyRequests));
     }
 
     fn crashed(&mut self, _: NodeId, _: &BTreeSet<RequestId>, _: &mut Clients<'_, Node>) {}

@@ -4,15 +4,17 @@
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, SortedMap};
+use quorate_duties::root_calls::{ChangeMembers, ChangePlacement, GetStatus, MoveReplica, Tick};
+use quorate_etcd_keyspace::KeyMap;
+use quorate_etcd_keyspace::client::{BeginRanges, SplitRange};
 use quorate_node::directory::{Directory, PlacementChange, ShardEntry};
-use quorate_node::ranges::KeyMap;
-use quorate_node::ranges::client::{BeginRanges, SplitRange};
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Clients, Cluster, Fault};
 
 use super::{ask, requests};
 use crate::members::directory;
+use crate::replicas::Replicas;
 
 /// How many splits and moves it asks for.
 const CHANGES: u32 = 8;
@@ -114,7 +116,7 @@ impl Operator {
             let to = before.iter().find(|node| !nodes.contains(node));
             if let (Some(&from), Some(&to), false) = (from, to, clients.is_healed()) {
                 let node = clients.any_machine();
-                ask(clients, node, RequestBody::MoveReplica { group: shard.group(), from, to });
+                ask(clients, node, MoveReplica { group: shard.group(), from, to }.into());
             }
         }
         let moving = self.hold_back.and_then(|group| directory.shard(group));
@@ -123,9 +125,9 @@ impl Operator {
             hold_back_directory(shard, clients);
         }
         for node in clients.machines() {
-            ask(clients, node, RequestBody::Tick);
+            ask(clients, node, Tick.into());
             if directory.ranges().is_empty() {
-                ask(clients, node, RequestBody::Status);
+                ask(clients, node, GetStatus.into());
             }
         }
         let (node, (shards, replicas)) = (clients.any_machine(), self.first);
@@ -134,7 +136,7 @@ impl Operator {
         } else if self.changes_left > 0 && !clients.is_healed() && clients.rng().below(10) == 0 {
             self.changes_left -= 1;
             let change = draw_change(&directory, clients);
-            if let RequestBody::MoveReplica { group, .. } = change {
+            if let Some(&MoveReplica { group, .. }) = change.call() {
                 self.hold_back = self.disturbs_moves.then_some(group);
             }
             ask(clients, node, change);
@@ -143,10 +145,10 @@ impl Operator {
 
     /// Passes on to the leader what a node has to announce.
     pub(super) fn hear(response: &NodeResponse, clients: &mut Clients<'_, Node>) {
-        if let NodeResponse::Status(status) = response
+        if let Some(status) = response.reply::<GetStatus>()
             && let (Some(change), Some(leader)) = (&status.announcement, status.leader)
         {
-            ask(clients, leader, RequestBody::ChangeMembers((**change).clone()));
+            ask(clients, leader, ChangeMembers((**change).clone()).into());
         }
     }
 }
@@ -171,9 +173,9 @@ fn draw_change(directory: &Directory, clients: &mut Clients<'_, Node>) -> Reques
     match clients.rng().below(12) {
         0..5 if !without.is_empty() => {
             let (from, to) = (*clients.rng().pick(&with), *clients.rng().pick(&without));
-            RequestBody::MoveReplica { group: shard.group(), from, to }
+            MoveReplica { group: shard.group(), from, to }.into()
         }
-        5 => RequestBody::ChangePlacement(PlacementChange::SplitBytes(SPLIT_BYTES)),
+        5 => ChangePlacement(PlacementChange::SplitBytes(SPLIT_BYTES)).into(),
         6..8 => split(Some(shard.group()), None),
         _ => split(None, Some(requests::any_bound(clients.rng()))),
     }

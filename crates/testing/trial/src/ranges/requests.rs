@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::SortedMap;
+use quorate_duties::root_calls::{Execute, ReadStore};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{
     Command, CompactRequest, Compare, CompareTarget, DeleteRangeRequest, KeyRange, KeyValue,
@@ -38,7 +39,7 @@ fn all() -> RangeRequest {
 }
 
 pub(super) fn read_all() -> RequestBody {
-    RequestBody::Query { query: Query::Range(all()), serializable: false }
+    ReadStore { query: Query::Range(all()), serializable: false }.into()
 }
 
 /// The keys of a store now.
@@ -90,10 +91,10 @@ impl Requests {
         rng: &mut Rng,
     ) -> RequestBody {
         if let Some(Some(accounts)) = self.balances.remove(&client) {
-            return RequestBody::Command(Command::Txn(transfer(&accounts, rng)));
+            return Execute(Command::Txn(transfer(&accounts, rng))).into();
         }
-        let query = |query, serializable| RequestBody::Query { query, serializable };
-        RequestBody::Command(match rng.below(100) {
+        let query = |query, serializable| ReadStore { query, serializable }.into();
+        Execute(match rng.below(100) {
             0..15 => {
                 self.balances.insert(client, None);
                 return query(Query::Range(RangeRequest::of(accounts())), false);
@@ -113,6 +114,7 @@ impl Requests {
             92..98 => Command::LeaseRevoke(self.any_lease(rng)),
             _ => Command::Compact(CompactRequest { revision: watched, physical: false }),
         })
+        .into()
     }
 
     /// One of the last.

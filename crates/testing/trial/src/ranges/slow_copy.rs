@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId};
+use quorate_duties::root_calls::{Execute, Tick};
+use quorate_etcd_keyspace::client::{BeginRanges, SplitRange};
 use quorate_kv::request::{
     Command, Compare, CompareTarget, KeyRange, Operation, Relation, Response, TxnRequest,
 };
 use quorate_node::Node;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::client::{BeginRanges, SplitRange};
-use quorate_node::service::{NodeResponse, RequestBody};
+use quorate_node::service::NodeResponse;
 use quorate_sim::{Bounds, Clients, Cluster, Plan, Workload};
 
 use super::ask;
@@ -64,7 +65,7 @@ impl Workload<Node> for Writer {
             SPLIT => SplitRange { group: None, at: Some("b".into()) }.into(),
             TICK => {
                 for node in clients.machines() {
-                    ask(clients, node, RequestBody::Tick);
+                    ask(clients, node, Tick.into());
                 }
                 return clients.wake_after(Duration::from_millis(TICK), TICK);
             }
@@ -78,7 +79,7 @@ impl Workload<Node> for Writer {
                     success: vec![Operation::Put(write)],
                     failure: Vec::new(),
                 };
-                let id = ask(clients, NodeId(1), RequestBody::Command(Command::Txn(txn)));
+                let id = ask(clients, NodeId(1), Execute(Command::Txn(txn)).into());
                 self.open = id.map(|id| (id, clients.now().0));
                 return;
             }
@@ -97,7 +98,7 @@ impl Workload<Node> for Writer {
         else {
             return;
         };
-        let is_done = matches!(&response, NodeResponse::Done { outcome: Ok(Response::Txn(txn)), .. } if txn.succeeded);
+        let is_done = matches!(response.outcome(), Some(Ok(Response::Txn(txn))) if txn.succeeded);
         assert!(is_done, "{response:?}");
         self.version += 1;
         self.longest_ns = self.longest_ns.max(clients.now().0 - sent_at);

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_etcd_keyspace::client::BeginRanges;
 use quorate_node::Node;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::client::BeginRanges;
 use quorate_node::service::NodeResponse;
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Ppm, Report, Ruin, Workload};
 
@@ -25,7 +25,7 @@ pub fn run(wiped: NodeId, mutants: Mutants) -> Result<Report, Failure> {
     plan.mix.hints = Ppm::NEVER;
     let outcome = Testbed::new(&plan, 1, LEVEL).simulate(Scenario { wiped }, &|config| {
         config.raft.mutants = mutants;
-        config.slot_shards_sleep_after = Some(1);
+        config.shards_sleep_after = Some(1);
     });
     outcome.result
 }

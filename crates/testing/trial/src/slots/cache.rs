@@ -27,6 +27,7 @@ use quorate_sim::{Clients, Cluster, Outcome, Plan, Workload};
 use super::{CHECK_STEPS_MAX, SlotTrial, ask, has_moved, run};
 use crate::duties::Duties;
 use crate::ensemble::{Ensemble, Part, Tallies};
+use crate::replicas::Replicas;
 
 /// The tokens of the wake-ups of these clients, and of their operator. The trial's own are lower.
 const CLIENTS: std::ops::Range<u64> = 100..108;

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, SortedSet};
+use quorate_duties::root_calls::{ChangeMembers, ChangePlacement, Tick};
 use quorate_kafka_catalog::TopicDirectory;
 use quorate_node::directory::{Directory, Kind, PlacementChange, REPLICAS, ShardEntry};
 use quorate_node::service::{MemberChange, RequestBody};
@@ -166,7 +167,7 @@ impl Growth {
         let (commit, members) =
             root(&clients.cluster()).map(|it| (it.commit(), it.committed_membership().clone()))?;
         self.commit = self.commit.max(commit);
-        let mut bodies = vec![RequestBody::Tick];
+        let mut bodies = vec![Tick.into()];
         // After crashes, the nodes that are up may know less than the operator has seen.
         let placement = directory.placement().filter(|_| commit == self.commit);
         let Some(placement) = placement else { return Some((leader, bodies)) };
@@ -185,11 +186,11 @@ impl Growth {
         let leaver =
             self.leaver.filter(|it| is_drained && !self.has_left && !placement.is_draining(*it));
         changes.extend(leaver.map(PlacementChange::Drain));
-        bodies.extend(changes.into_iter().map(RequestBody::ChangePlacement));
-        bodies.extend(self.let_go(directory, &members, clients).map(RequestBody::ChangeMembers));
-        bodies.extend(self.take_in(&members, clients).map(RequestBody::ChangeMembers));
+        bodies.extend(changes.into_iter().map(|it| ChangePlacement(it).into()));
+        bodies.extend(self.let_go(directory, &members, clients).map(|it| ChangeMembers(it).into()));
+        bodies.extend(self.take_in(&members, clients).map(|it| ChangeMembers(it).into()));
         if clients.cluster().state(leader)?.level() >= zones::LEVEL {
-            bodies.extend(self.zone_change(&members).map(RequestBody::ChangeMembers));
+            bodies.extend(self.zone_change(&members).map(|it| ChangeMembers(it).into()));
         }
         if !clients.is_healed() {
             let replicas = directory
@@ -322,7 +323,7 @@ fn replica<'a>(
     group: GroupId,
 ) -> Option<&'a Raft> {
     let mut loops = (0..machines.loops).filter_map(|at| cluster.state(machines.node(machine, at)));
-    loops.find_map(|node| members::raft_in(node, group))
+    loops.find_map(|node| node.raft(group))
 }
 
 /// Whether each shard has three voters, and is to keep them.
@@ -357,8 +358,7 @@ pub(crate) fn unbalanced(
         let kafka = keyspace.filter(|it| [Kind::COORDINATORS, Kind::TOPIC].contains(&it.kind));
         let replicas = zone_of.len().min(kafka.map_or(given, |it| given.max(it.replicas)) as usize);
         let nodes: SortedSet<NodeId> = shard.nodes().collect();
-        let holders =
-            cluster.live().filter(|(_, node)| members::raft_in(node, shard.group()).is_some());
+        let holders = cluster.live().filter(|(_, node)| node.raft(shard.group()).is_some());
         let preferred = shard.preferred_leader();
         let raft = preferred.and_then(|node| replica(cluster, machines, node, shard.group()));
         let why = if shard.is_moving() || shard.plan().is_some() {

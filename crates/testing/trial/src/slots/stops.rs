@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_core::{Mutants, NodeId, RequestId, SortedSet};
 use quorate_duties::event_loops::Drain;
 use quorate_duties::event_loops::GetVotes;
+use quorate_duties::root_calls::Execute;
 use quorate_kafka_keyspace::AskCoordinator;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, LeaseId, PutRequest};
@@ -155,7 +156,7 @@ impl PlannedStops {
             ignore_value: false,
             ignore_lease: false,
         });
-        let request = NodeRequest::new(DEFAULT_GROUP, RequestBody::Command(put));
+        let request = NodeRequest::new(DEFAULT_GROUP, Execute(put).into());
         self.puts.extend(clients.ask(self.machines.machine_of(node), request));
     }
 
@@ -220,9 +221,9 @@ impl Part for PlannedStops {
                 }
             }
             // The part that has sent the request checks the store's reason.
-            NodeResponse::Done { outcome: Err(Error::Store(reason)), .. }
+            NodeResponse::Failed(Error::Store(reason))
                 if !self.sends_puts && *reason != StoreError::Conflict => {}
-            NodeResponse::Done { outcome: Err(error), .. } if is_etcd_client => {
+            NodeResponse::Failed(error) if is_etcd_client => {
                 self.complain(format!("an etcd client of {node} is told: {error}"));
             }
             _ => {}

@@ -25,6 +25,7 @@ use quorate_sim::{Clients, Cluster, Outcome, Plan, Workload};
 
 use super::{SlotTrial, ask, has_keyspace, has_moved, run_beside};
 use crate::ensemble::{Part, Tallies};
+use crate::replicas::Replicas;
 use rules::{Action, LIMIT, Operation, PERIOD_MS};
 
 /// The tokens of these clients' wake-ups.

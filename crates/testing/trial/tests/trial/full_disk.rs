@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, Mutants, NodeId, RequestId};
+use quorate_duties::root_calls::{Execute, ReadStore};
+use quorate_keyspaces::KEYSPACES;
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyRange, PutRequest, Query, RangeEnd, RangeRequest,
 };
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::wire::{WireError, decode_record, encode_record};
 use quorate_node::{self as node, Durable, Node, Record};
 use quorate_raft as raft;
@@ -85,10 +87,9 @@ impl Clientele {
         }
         for node in (1..=NODES).map(NodeId).filter(|node| *node != full) {
             let query = Query::Range(RangeRequest::of(key()));
-            let read = NodeRequest::new(GROUP, RequestBody::Query { query, serializable: false });
+            let read = NodeRequest::new(GROUP, ReadStore { query, serializable: false }.into());
             let delete = DeleteRangeRequest { range: key(), prev_kv: false };
-            let delete =
-                NodeRequest::new(GROUP, RequestBody::Command(Command::DeleteRange(delete)));
+            let delete = NodeRequest::new(GROUP, Execute(Command::DeleteRange(delete)).into());
             for (what, request) in [("a read", read), ("a deletion", delete)] {
                 let id = clients.ask(node, request).expect("no node is down");
                 self.asked.insert(id, (node, what, now));
@@ -121,7 +122,7 @@ impl Workload<Node> for Clientele {
                     ignore_value: false,
                     ignore_lease: false,
                 });
-                clients.ask(node, NodeRequest::new(GROUP, RequestBody::Command(command)));
+                clients.ask(node, NodeRequest::new(GROUP, Execute(command).into()));
                 clients.wake_after(WRITE_EVERY, WRITE);
             }
             FILL => {
@@ -148,7 +149,7 @@ impl Workload<Node> for Clientele {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let NodeResponse::Done { outcome, .. } = response else { return };
+        let Some(outcome) = response.outcome() else { return };
         self.written += u64::from(outcome.is_ok());
         let Some((node, what, asked_at)) = self.asked.remove(&id) else { return };
         let took = clients.now().since_start() - asked_at;
@@ -187,7 +188,7 @@ fn run(seed: u64, mutants: Mutants) -> Result<u64, String> {
         // A message's entries become one record, which must fit into a segment.
         raft.append_bytes_max = SEGMENT_BYTES as usize / 4;
         raft.mutants = mutants;
-        node::Config::new(vec![GROUP], raft)
+        node::Config::new(KEYSPACES, vec![GROUP], raft)
     });
     let mut options = LogOptions::new(LogId(1));
     options.segment_bytes = SEGMENT_BYTES;

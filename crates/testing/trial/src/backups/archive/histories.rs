@@ -7,6 +7,7 @@ use quorate_node::Node;
 use quorate_raft::{Entry, Index, Raft};
 
 use super::store::immediately;
+use crate::replicas::Replicas;
 
 #[derive(Default)]
 pub(super) struct HistoryJudge {

@@ -12,6 +12,7 @@ use quorate_sim::Time;
 use super::retention::{RetentionJudge, date_truly};
 use super::store::{MANIFESTS, ObjectChange, StoredObjects, immediately};
 use crate::duties::lock;
+use crate::replicas::Replicas;
 
 const NANOS_PER_MS: u64 = 1_000_000;
 

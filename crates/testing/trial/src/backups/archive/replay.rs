@@ -7,12 +7,11 @@ use quorate_archive::{Archive, PointReader, PointSource, ReplayWaits, RestorePoi
 use quorate_backup::text;
 use quorate_core::{NodeId, SortedMap};
 use quorate_engine::{AnyEngine, EngineError};
+use quorate_keyspaces::KEYSPACES;
+use quorate_keyspaces::exports::{Volume, replay_guest, replay_partition, restore_partition};
+use quorate_keyspaces::point::ClusterAtPoint;
 use quorate_kv::request::{KeyRange, Query, RangeRequest, Response, Revision};
 use quorate_node::directory::RestoredShard;
-use quorate_node::exports::{
-    Volume, replay_guest, replay_partition, replay_shard, restore_partition, restore_shard,
-};
-use quorate_node::point::ClusterAtPoint;
 use quorate_raft::Membership;
 
 use super::points::is_lacking;
@@ -125,9 +124,9 @@ impl ReplayJudge {
         let fill =
             |mut engine: AnyEngine, shard: &RestoredShard| -> Result<AnyEngine, EngineError> {
                 if let Some(history) = cluster.history_of(shard) {
-                    engine = replay_shard(engine, shard.kind, &shard.entry, history)?;
+                    engine = KEYSPACES.replay_shard(engine, shard, history)?;
                 }
-                restore_shard(engine, shard, None, 0)
+                KEYSPACES.restore_shard(engine, shard, None, 0)
             };
         redis::check(restore(&shards, &fill)?, before.increments)?;
         let partitions =

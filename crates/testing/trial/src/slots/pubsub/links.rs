@@ -10,6 +10,7 @@ use quorate_redis::message::{Delivery, Event, Gap, Listen, Message, Registration
 use quorate_redis::{Reply, Slot, SlotRange};
 use quorate_sim::{Clients, Cluster, Time};
 
+use crate::replicas::Replicas;
 use crate::slots::ask;
 
 /// After so long, a link abandons its request and registers again.

@@ -5,12 +5,14 @@
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId};
+use quorate_duties::root_calls::Tick;
 use quorate_node::levels::LEVEL;
-use quorate_node::service::{NodeRequest, RequestBody};
+use quorate_node::service::NodeRequest;
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis::Slot;
 use quorate_redis_duties::CreateSlots;
 use quorate_redis_duties::SplitSlots;
+use quorate_redis_duties::hosting::SlotSettings;
 use quorate_sim::{Bounds, Clients, Failure, Fault, Plan, Report};
 
 use super::client::{Mishap, Phase};
@@ -70,7 +72,7 @@ impl Scenario {
         let workload = Transactions::new(profile, mutants).with_schedule(schedule);
         let outcome = Testbed::new(&plan, 1, LEVEL).simulate(workload, &|config| {
             config.raft.mutants = mutants;
-            config.evaluator = Some(&Interpreter);
+            config.settings.change(|it: &mut SlotSettings| it.evaluator = Some(&Interpreter));
         });
         outcome.result
     }
@@ -145,7 +147,7 @@ pub(super) fn play(event: Event, workload: &mut Transactions, clients: &mut Clie
             clients.inflict(Fault::ClockJump { node, is_ahead: false, by: ISOLATED_FOR });
             return clients.inflict(Fault::Partition { side: vec![node], lasts: ISOLATED_FOR });
         }
-        Event::Tick => RequestBody::Tick,
+        Event::Tick => Tick.into(),
         Event::Create => CreateSlots { shards: 3, replicas: 3 }.into(),
         Event::Split => SplitSlots {
             group: members::directory(&clients.cluster()).shards()[1].group(),

@@ -26,6 +26,7 @@ use super::requests::Request;
 use super::scenarios::{self, Event};
 use crate::ensemble::Part;
 use crate::members;
+use crate::replicas::Replicas;
 use crate::slots::{ask, has_keyspace};
 
 const TICK: Duration = Duration::from_millis(250);

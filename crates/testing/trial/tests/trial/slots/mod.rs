@@ -310,7 +310,7 @@ fn seeds_of_the_hash_keyspace_break_no_rule() {
 
 #[test]
 fn every_mutant_of_the_hash_keyspace_is_caught() {
-    KEYSPACE.catch(quorate_node::SLOT_MUTANTS, SEEDS_MAX);
+    KEYSPACE.catch(quorate_redis_keyspace::MUTANTS, SEEDS_MAX);
 }
 
 #[test]
@@ -323,7 +323,7 @@ fn a_cache_loses_only_what_it_may_and_keeps_its_limit() {
 
 #[test]
 fn every_mutant_of_the_cache_is_caught() {
-    CACHE.catch(quorate_node::EVICTION_MUTANTS, CACHE.seeds);
+    CACHE.catch(quorate_redis_keyspace::EVICTION_MUTANTS, CACHE.seeds);
 }
 
 #[test]
@@ -334,7 +334,7 @@ fn locks_expiry_and_rate_limits_keep_their_promises() {
 
 #[test]
 fn every_mutant_of_time_is_caught() {
-    TIMED.catch(quorate_node::TIME_MUTANTS, TIMED.seeds);
+    TIMED.catch(quorate_redis_keyspace::TIME_MUTANTS, TIMED.seeds);
 }
 
 #[test]
@@ -345,7 +345,7 @@ fn wrong_clocks_end_no_key_early_and_do_not_stop_expiry() {
 
 #[test]
 fn every_mutant_of_the_clock_is_caught() {
-    CLOCKS.catch(quorate_node::CLOCK_MUTANTS, SEEDS_MAX);
+    CLOCKS.catch(quorate_redis_keyspace::CLOCK_MUTANTS, SEEDS_MAX);
 }
 
 #[test]
@@ -373,7 +373,7 @@ fn idle_workers_pass_over_no_element() {
 
 #[test]
 fn the_judge_of_queues_catches_lost_wake_ups_and_repeated_writes() {
-    QUEUES.catch(quorate_node::WAIT_MUTANTS, SEEDS_MAX);
+    QUEUES.catch(quorate_redis_keyspace::WAIT_MUTANTS, SEEDS_MAX);
     QUEUES.catch(&["takes_repeated_requests"], SEEDS_MAX);
 }
 
@@ -402,7 +402,7 @@ fn all_redis_transactions_on_a_hot_key_end() {
 #[test]
 fn every_mutant_of_redis_transactions_is_caught() {
     let mut missed =
-        [quorate_node::TRANSACTION_MUTANTS, quorate_redis_transaction::MUTANTS].concat();
+        [quorate_redis_keyspace::TRANSACTION_MUTANTS, quorate_redis_transaction::MUTANTS].concat();
     for (mutant, scenario) in scenarios::all() {
         scenario.run(Mutants::NONE).unwrap_or_else(|it| panic!("the scenario of {mutant}: {it}"));
         if let Err(failure) = scenario.run(Mutants::only(mutant)) {
@@ -424,7 +424,7 @@ fn while_members_come_and_go_no_rule_breaks_and_the_cluster_ends_balanced() {
 
 #[test]
 fn every_mutant_of_placement_is_caught() {
-    GROWTH.catch(quorate_node::PLACEMENT_MUTANTS, SEEDS_MAX);
+    GROWTH.catch(quorate_redis_keyspace::PLACEMENT_MUTANTS, SEEDS_MAX);
 }
 
 #[test]
@@ -494,7 +494,7 @@ fn leases_that_wait_for_a_dead_shard_leave_room_for_clients() {
 
 #[test]
 fn every_mutant_of_ranges_is_caught() {
-    RANGES.catch(quorate_node::ranges::MUTANTS, SEEDS_MAX);
+    RANGES.catch(quorate_etcd_keyspace::MUTANTS, SEEDS_MAX);
     // Root's leader gives out the revisions, so these bugs of Raft are those of a sequencer.
     RANGES.catch(&["serves_stale_reads", "reads_before_its_term_opens"], SEEDS_MAX);
 }
@@ -527,7 +527,7 @@ fn every_mutant_of_pubsub_and_tracking_is_caught() {
     // These runs have the strictest rules. Splits and leader transfers interrupt their listeners.
     // A replay would make up for the bugs in leader transfers.
     let trial = Trial { judge: database::judge_without_backlogs, ..DATABASE };
-    trial.catch_among(quorate_node::FEED_MUTANTS, &seeds_with("no faults"));
+    trial.catch_among(quorate_redis_keyspace::FEED_MUTANTS, &seeds_with("no faults"));
 }
 
 #[test]
@@ -539,7 +539,7 @@ fn subscribers_outlast_failovers_splits_and_moves_and_every_mutant_of_the_replay
     if let Some(failure) = run(Mutants::NONE, sample_of(24)) {
         panic!("{failure}");
     }
-    for name in quorate_node::REPLAY_MUTANTS {
+    for name in quorate_redis_keyspace::REPLAY_MUTANTS {
         let caught = run(Mutants::only(name), 24).unwrap_or_else(|| panic!("{name} is not caught"));
         println!("{name:36} {:5}  {:.90}", caught.replay.seed, caught.what);
     }

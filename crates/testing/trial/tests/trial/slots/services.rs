@@ -63,7 +63,9 @@ fn the_whole_database_with_tasks_and_events_breaks_no_rule() {
 
 #[test]
 fn every_mutant_breaks_its_rule() {
-    for name in [quorate_node::TASK_MUTANTS, quorate_node::EVENT_MUTANTS].concat() {
+    for name in
+        [quorate_redis_keyspace::TASK_MUTANTS, quorate_redis_keyspace::EVENT_MUTANTS].concat()
+    {
         assert!(MUTANTS.iter().any(|row| row.0 == name), "{name} is not in the table");
     }
     for (name, words) in MUTANTS {

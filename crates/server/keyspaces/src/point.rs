@@ -4,7 +4,7 @@
 //! |---|---|
 //! | root | [`ClusterAtPoint::replay`] |
 //! | a shard of etcd's keyspace | [`ClusterAtPoint::replay_range`] |
-//! | any other shard, or a member's keys outside the shards | the `replay_` functions of [`exports`](crate::exports) |
+//! | all other data | [`replay_shard`](quorate_hosting::KeyspaceList::replay_shard), or a function of [`exports`](crate::exports) |
 //!
 //! The states are as after a power cut: a transaction may be decided in one shard, and only prepared in another.
 
@@ -14,16 +14,17 @@ use quorate_archive::PointSource;
 use quorate_core::NodeId;
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_etcd_keyspace::backup::replay_range;
+use quorate_hosting::Config;
 use quorate_kv::store::Store;
 use quorate_multiraft::ROOT;
 use quorate_multiraft::backup::StateInfo;
 use quorate_multiraft::directory::{Directory, Keyspace, Kind, RestoredShard, ShardEntry};
 use quorate_multiraft::replay::GroupHistory;
 use quorate_raft::{self as raft, Membership};
+use quorate_redis_eventual::PrefixDirectory;
 use quorate_root::restore::replay_root;
 
-use crate::Config;
-use crate::exports::with_guest_zones;
+use crate::KEYSPACES;
 
 /// Root at a restore point, and the way to its shards.
 pub struct ClusterAtPoint<'a> {
@@ -45,8 +46,9 @@ impl<'a> ClusterAtPoint<'a> {
     /// If root's chain cannot be read, or the engine cannot be written.
     pub fn replay(source: &'a PointSource<'a>, scratch: AnyEngine) -> Result<Self, EngineError> {
         // The effect of an entry depends on no setting of a node.
-        let config =
-            Arc::new(Config::new(vec![ROOT], raft::Config::new(NodeId(1), Vec::new())).of_root());
+        let config = Arc::new(
+            Config::new(KEYSPACES, vec![ROOT], raft::Config::new(NodeId(1), Vec::new())).of_root(),
+        );
         let root = replay_root(scratch, &config, source.history((ROOT.0, 0))?)?;
         let directory = Directory::read(root.directory()).map_err(|error| {
             EngineError::Corrupt { what: "the archived directory".into(), why: error.to_string() }
@@ -101,7 +103,8 @@ impl<'a> ClusterAtPoint<'a> {
         };
         let (directory, shards) =
             self.directory.restored_from_point(&self.states, members, &fits_source);
-        (with_guest_zones(directory, members), shards)
+        // The homes of eventual keys are spread over the new members' zones.
+        (directory.with_ring_zones(members), shards)
     }
 
     /// The history of a shard of the new cluster; none if the shard begins empty.

@@ -1,6 +1,5 @@
 //! The settings of a node.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -12,21 +11,23 @@ use quorate_kv::store::DELETED_AT_ONCE;
 use quorate_multiraft::repair_rate::RepairRate;
 use quorate_multiraft::{self as multiraft, EventLoop, LoopLayout, ReplicaMemory};
 use quorate_raft as raft;
-use quorate_redis::script::Evaluator;
 use quorate_root::{PlacementConfig, levels};
 
-/// Batches that follow each other so closely on average are a [stream](raft::Config::stream_batches).
-const STREAM_GAP: Duration = Duration::from_millis(4);
+use crate::{KeyspaceList, KeyspaceSettings};
 
 /// What a node knows before it starts.
 #[derive(Clone, Debug)]
 pub struct Config {
+    /// The keyspaces that the node hosts.
+    pub keyspaces: KeyspaceList,
+    /// The settings that only one of those keyspaces knows.
+    pub settings: KeyspaceSettings,
     /// The shards that this node hosts a replica of.
     pub groups: Vec<GroupId>,
     /// Which event loop of its process this is. Only the first has `groups`.
     pub event_loop: EventLoop,
     /// How the node divides its shards among its loops. Without a layout, the shards that may belong to another loop than the
-    /// first wait for [`SetLayout`](crate::event_loops::SetLayout).
+    /// first wait for [`SetLayout`](quorate_duties::event_loops::SetLayout).
     pub layout: Option<LoopLayout>,
     /// The number of loops that the operator has asked for, or 1. If this node creates the first keyspace, the directory notes
     /// it: as the number in the uniform layout, and the least number of Redis shards. Above 1, new ranges leave root's loop.
@@ -36,7 +37,7 @@ pub struct Config {
     /// How each of them replicates.
     pub raft: raft::Config,
     /// What [`raft::Config::sleeps_after`] is for shards.
-    pub slot_shards_sleep_after: Option<u32>,
+    pub shards_sleep_after: Option<u32>,
     /// How often stores are looked after. Above [`quorate_kv::store::TICK_MS_MAX`], leases end late or never.
     pub upkeep_interval: Duration,
     /// How much earlier the process may fire that timer, to make up for one that was late.
@@ -49,22 +50,14 @@ pub struct Config {
     pub flush_bytes: u64,
     /// Root's memory for log entries and unflushed writes.
     pub root_memory: ReplicaMemory,
-    /// The same for etcd's shards, which must not wait for the flushes of other keyspaces.
-    pub range_memory: ReplicaMemory,
+    /// The same for the shards that have root's keys, which must not wait for the flushes of other keyspaces.
+    pub key_shard_memory: ReplicaMemory,
     /// The same for all other shards.
     pub shard_memory: ReplicaMemory,
-    /// How many bytes of proposals a partition takes. It must exceed the node's pool for requests.
-    pub partition_proposal_bytes_max: usize,
-    /// The memory for the answers that are being gathered from etcd's shards.
+    /// The size of the pool for requests in flight, if there is one: see [`Config::limit_requests`].
+    pub request_bytes_max: Option<usize>,
+    /// The memory for the answers that are being gathered from shards.
     pub answer_bytes_max: usize,
-    /// The memory for the access times of Redis keys.
-    pub access_bytes_max: usize,
-    /// The memory for the latest Pub/Sub events, which a new leader replays.
-    pub event_backlog_bytes_max: usize,
-    /// The memory for the consumer groups and transactions of one coordinator that this node leads.
-    pub coordinator_bytes_max: usize,
-    /// The settings for topics and coordinators that this node was started with. Its leaders delete nothing that they keep.
-    pub broker_settings: BTreeMap<String, String>,
     /// How long the log may be, in bytes, until replicas that need its oldest records write those again.
     pub log_bytes_max: u64,
     /// Whether other nodes use the same disk. The log then begins with short files.
@@ -101,30 +94,25 @@ pub struct Config {
     pub repair_rate: Arc<RepairRate>,
     /// How often a replica of a shard has entered a new term. All event loops of the process share the counter.
     pub shard_elections: Arc<AtomicU64>,
-    /// What runs the scripts of the Redis keyspace. Without one they are refused.
-    pub evaluator: Option<&'static dyn Evaluator>,
-    /// Runs long Redis reads and scripts. By default they run on the calling thread, which is deterministic.
-    pub spawn: quorate_redis_keyspace::Spawn,
-    /// Whether the process sends [clock readings](crate::event_loops::LoopRequest::Clock). Then no Redis command is executed
-    /// before the clocks were compared. Otherwise the times of requests and envelopes count as they are.
+    /// Whether the process sends [clock readings](quorate_duties::event_loops::SetClocks). Then no command that needs the time
+    /// is executed before the clocks were compared. Otherwise the times of requests and envelopes count as they are.
     pub has_clock_readings: bool,
-    /// How eventual keys are replicated.
-    pub eventual: quorate_eventual::Config,
-    /// Whether the node only replays its log, so that its data can be exported. Its eventual keys then get no input.
+    /// Whether the node only replays its log, so that its data can be exported. Its guest then gets no input.
     pub is_offline: bool,
 }
 
 impl Config {
     /// The usual settings.
-    pub fn new(groups: Vec<GroupId>, raft: raft::Config) -> Self {
+    pub fn new(keyspaces: KeyspaceList, groups: Vec<GroupId>, raft: raft::Config) -> Self {
         Config {
+            keyspaces,
+            settings: KeyspaceSettings::default(),
             groups,
             event_loop: EventLoop::FIRST,
             layout: Some(LoopLayout::Uniform),
             event_loops: 1,
             has_data_clients: false,
-            slot_shards_sleep_after: raft.sleeps_after,
-            eventual: quorate_eventual::Config::new(raft.me),
+            shards_sleep_after: raft.sleeps_after,
             is_offline: false,
             raft,
             upkeep_interval: Duration::from_millis(100),
@@ -133,14 +121,10 @@ impl Config {
             flush_entries: 1_000_000,
             flush_bytes: 64 << 20,
             root_memory: ReplicaMemory::default(),
-            range_memory: ReplicaMemory::default(),
+            key_shard_memory: ReplicaMemory::default(),
             shard_memory: ReplicaMemory::default(),
-            partition_proposal_bytes_max: 256 << 20,
+            request_bytes_max: None,
             answer_bytes_max: usize::MAX,
-            access_bytes_max: usize::MAX,
-            event_backlog_bytes_max: usize::MAX,
-            coordinator_bytes_max: usize::MAX,
-            broker_settings: BTreeMap::new(),
             log_bytes_max: 256 << 20,
             shares_disk: false,
             quota_bytes: None,
@@ -158,8 +142,6 @@ impl Config {
             placement: PlacementConfig::default(),
             repair_rate: Arc::default(),
             shard_elections: Arc::default(),
-            evaluator: None,
-            spawn: |work| work(),
             has_clock_readings: false,
         }
     }
@@ -167,12 +149,11 @@ impl Config {
     /// Fits the limits for requests in flight to a pool of `bytes`. They also bound the requests that other nodes forward.
     pub fn limit_requests(&mut self, bytes: usize) {
         self.raft.proposal_bytes_max = self.raft.proposal_bytes_max.min(bytes);
-        self.eventual.held_bytes_max = self.eventual.held_bytes_max.min(bytes);
-        self.eventual.flushing_bytes_max = self.eventual.flushing_bytes_max.min(bytes as u64 / 3);
-        self.partition_proposal_bytes_max = bytes.saturating_mul(2);
+        self.request_bytes_max = Some(bytes);
     }
 
-    pub(crate) fn of_host(&self) -> multiraft::Config {
+    /// The settings of what all replicas of the event loop share.
+    pub fn of_host(&self) -> multiraft::Config {
         multiraft::Config {
             raft: self.raft.clone(),
             tick_interval: self.upkeep_interval,
@@ -186,40 +167,23 @@ impl Config {
     }
 
     /// Root refuses the writes of clients at the usual limits. Its replica has room beyond those for the requests that go first.
-    pub(crate) fn of_root_replica(&self) -> multiraft::Config {
+    pub fn of_root_replica(&self) -> multiraft::Config {
         let mut config = self.of_host();
         config.raft.requests_max *= 2;
         config.raft.proposal_bytes_max += config.raft.proposal_bytes_max / 8;
         config
     }
 
-    pub(crate) fn of_shards(&self) -> multiraft::Config {
+    /// The usual settings of a shard's replicas.
+    pub fn of_shards(&self) -> multiraft::Config {
         let mut config = self.of_host();
-        (config.raft.sleeps_after, config.quota_bytes) = (self.slot_shards_sleep_after, None);
+        (config.raft.sleeps_after, config.quota_bytes) = (self.shards_sleep_after, None);
         config.memory = self.shard_memory.clone();
         config
     }
 
-    pub(crate) fn of_ranges(&self) -> multiraft::Config {
-        multiraft::Config { memory: self.range_memory.clone(), ..self.of_shards() }
-    }
-
-    /// A node has thousands of partitions, so each gets fewer heartbeats and less memory than another shard.
-    pub(crate) fn of_partitions(&self) -> multiraft::Config {
-        let mut config = self.of_shards();
-        let raft = &mut config.raft;
-        raft.heartbeat_interval = raft.heartbeat_interval.max(raft.election_timeout / 5);
-        raft.spare_bytes_kept = 1 << 20;
-        if raft.is_thrifty_with_reads && raft.stream_batches.is_none() {
-            // Producers gather their records themselves, so even a busy partition gets one entry at a time.
-            raft.stream_batches = Some(raft.heartbeat_interval.div_duration_f64(STREAM_GAP) as u32);
-        }
-        // Producers wait in the API, below this size. After a refusal here, a later batch could overtake the refused one.
-        raft.proposal_bytes_max = self.partition_proposal_bytes_max;
-        config
-    }
-
-    pub(crate) fn of_root(&self) -> quorate_root::Config {
+    /// The settings of root.
+    pub fn of_root(&self) -> quorate_root::Config {
         quorate_root::Config {
             raft: self.raft.clone(),
             tick_interval: self.upkeep_interval,
@@ -240,19 +204,6 @@ impl Config {
             placement: self.placement,
             event_loops: self.event_loops,
             has_data_clients: self.has_data_clients,
-        }
-    }
-
-    pub(crate) fn of_redis(&self) -> quorate_redis_keyspace::Options {
-        quorate_redis_keyspace::Options {
-            evaluator: self.evaluator,
-            spawn: self.spawn,
-            has_clock_readings: self.has_clock_readings,
-            split_after: self.placement.split_after,
-            shards_max: self.placement.shards_max,
-            read_bytes_max: self.answer_bytes_max,
-            access_bytes_max: self.access_bytes_max,
-            backlog_bytes_max: self.event_backlog_bytes_max,
         }
     }
 }

@@ -17,15 +17,14 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, NodeId, RequestId, SortedMap, SortedSet};
+use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_engine::EngineError;
+use quorate_hosting::{Durable, KeyspaceList, marker_of};
+use quorate_kafka_log::{EntryRemains, Partition, PartitionReplay, Volume};
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::wire::{self, WireError};
-use quorate_multiraft::{Logs, ROOT, Record, RecordBody};
+use quorate_multiraft::{Logs, Model, ROOT, Record, RecordBody};
 use quorate_raft::{self as raft, Entry, Index, Membership, Origin, Snapshot, Term};
-
-use crate::Durable;
-use crate::durable::{EntryRemains, PartitionReplay};
 
 /// Acknowledged writes that the new log lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,10 +85,10 @@ pub struct LogSalvage {
 }
 
 /// How far a group's volume has come.
-pub(crate) struct StoredState {
-    pub(crate) applied: Snapshot,
+struct StoredState {
+    applied: Snapshot,
     /// Only in a partition.
-    pub(crate) partition: Option<PartitionReplay>,
+    partition: Option<PartitionReplay>,
 }
 
 /// A group's log, which may have gaps.
@@ -140,7 +139,7 @@ impl LogSalvage {
     pub fn plan(
         mut self,
         me: NodeId,
-        mut volumes: Durable,
+        (keyspaces, mut volumes): (KeyspaceList, Durable),
         kind_of: &dyn Fn(GroupId) -> Option<Kind>,
     ) -> Result<SalvagePlan, EngineError> {
         let mut plan =
@@ -160,7 +159,10 @@ impl LogSalvage {
             if is_whole && self.unattributed == 0 && group != ROOT {
                 continue;
             }
-            let Some(state) = volumes.take_state(group, kind_of(group))? else { continue };
+            let Some(state) = StoredState::take(keyspaces, &mut volumes, group, kind_of(group))?
+            else {
+                continue;
+            };
             if group == ROOT {
                 plan.members = remains.newest_members(&state.applied);
             }
@@ -207,6 +209,35 @@ impl LogSalvage {
         let group = self.groups.entry(record.group).or_default();
         group.append(*after, entries, true);
         Some(())
+    }
+}
+
+impl StoredState {
+    /// Opens and closes a group's volume, to find how far its state has come. `kind` is that of its engine, if that is noted.
+    /// None if there is no such volume, or its state is damaged.
+    fn take(
+        keyspaces: KeyspaceList,
+        volumes: &mut Durable,
+        group: GroupId,
+        kind: Option<Kind>,
+    ) -> Result<Option<Self>, EngineError> {
+        let of_partition = volumes.volumes_mut::<Volume>().and_then(|it| it.remove(&group));
+        // Earlier versions had only Redis shards beside root, and noted no kind.
+        let keyspace = keyspaces.find(kind.unwrap_or(Kind::SLOTS));
+        let (marker, partition) = match (of_partition, volumes.engines.remove(&group), keyspace) {
+            (Some(volume), _, _) => {
+                let opened = Partition::open(volume, &Mutants::NONE);
+                let replay = PartitionReplay::of(&opened.state);
+                (marker_of(opened)?, Some(replay))
+            }
+            (None, Some(engine), _) if group == ROOT => {
+                (quorate_kv::store::applied_in(&engine)?, None)
+            }
+            (None, Some(engine), Some(keyspace)) => (keyspace.marker_in(engine)?, None),
+            (None, _, _) => return Ok(None),
+        };
+        let applied = marker.map_or(Ok(Snapshot::default()), wire::decode_snapshot);
+        Ok(applied.ok().map(|applied| StoredState { applied, partition }))
     }
 }
 
