@@ -42,7 +42,7 @@ pub use requests::{Admitted, Answer, KeyOperation, KeyRequest};
 pub use root::{Root, Roots};
 pub use status::{Role, Status};
 
-/// The settings of root. `quorate_node::Config` describes them.
+/// The settings of root. `quorate_hosting::Config` describes them.
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "each field is a copy of the node's")]
 pub struct Config {

@@ -1,4 +1,4 @@
-//! Replaces the damaged log of an event loop by one with all that is left of it. [`quorate_keyspaces::salvage`] says what that is.
+//! Replaces the damaged log of an event loop by one with [all that is left of it](quorate_keyspaces::salvage).
 //!
 //! The new log is written beside the old one, which is then set aside and never deleted.
 

@@ -1,8 +1,8 @@
 //! One event loop of a node as one state machine: the shards that it hosts, each a Raft group with a store.
 //!
-//! *Follow one write.* An API sends it to [`Node`] as a call. The call's handler checks the command, encodes it and proposes it to
-//! the shard's Raft. Raft carries it to the leader, into the logs of a majority, and back as a committed entry. Every replica
-//! applies the entry to its store. The node that was asked answers.
+//! *Follow one write.* An API sends it to [`Node`] as a call. The call's handler checks the command, encodes it and proposes
+//! it to the shard's Raft. Raft carries it to the leader, into the logs of a majority, and back as a committed entry. Every
+//! replica applies the entry to its store. The node that was asked answers.
 
 use std::sync::Arc;
 
