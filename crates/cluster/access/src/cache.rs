@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use quorate_duties::LocalNode;
 use quorate_kv::auth::{AuthAnswer, AuthQuery, AuthResponse};
-use quorate_kv::request::{Query, Response};
 use quorate_kv::store::AuthTable;
 use quorate_multiraft::recovery;
 use quorate_root::error::Error;
@@ -150,10 +149,7 @@ impl AuthCache {
     /// A linearizable query of root.
     pub(crate) async fn query(&self, query: AuthQuery) -> Result<AuthResponse, Error> {
         let is_local = self.node.mutants().has("renews_the_lease_without_a_majority");
-        match self.node.query(Query::Auth(query), is_local).await?.1 {
-            Response::Auth(response) => Ok(response),
-            other => unreachable!("the node answered a query about users with {other:?}"),
-        }
+        Ok(self.node.ask(query, is_local).await?.1)
     }
 
     /// Takes the table of the local store, if it is newer than the copy.

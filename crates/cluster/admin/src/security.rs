@@ -9,7 +9,6 @@ use quorate_duties::LocalNode;
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_frontend::ports::Listener;
 use quorate_kv::auth::{AuthAnswer, AuthQuery};
-use quorate_kv::request::{Query, Response};
 use quorate_members::LocalMember;
 use quorate_root::error::Error;
 use quorate_tls::{Acceptor, Blocklist, CertificateId, Dialer, Expiry};
@@ -177,8 +176,8 @@ impl PortSecurity {
         is_serializable: bool,
     ) -> Result<Vec<wire::Opening>, Error> {
         // This query needs no user. There is a key if authentication is enabled.
-        let response = node.query(Query::Auth(AuthQuery::TokenKey), is_serializable).await?.1;
-        let is_enabled = matches!(response, Response::Auth(it) if matches!(it.answer, AuthAnswer::TokenKey(Some(_))));
+        let response = node.ask(AuthQuery::TokenKey, is_serializable).await?.1;
+        let is_enabled = matches!(response.answer, AuthAnswer::TokenKey(Some(_)));
         let open = self.risks.iter().filter(|(_, _, open_while)| match open_while {
             OpenWhile::Running => true,
             OpenWhile::AuthenticationIsOff => !is_enabled,

@@ -10,6 +10,7 @@
 //! | [`table`] | how the node finds the handler of a call |
 //! | [`service`] | the messages between a process and its event loops |
 //! | [`root_calls`] | the calls to root |
+//! | [`store_requests`] | which response of root's store belongs to which request |
 //! | [`event_loops`] | the calls that every event loop takes, and the duty that tells the loops about root |
 //! | [`busy_loops`] | the duty that speaks for a loop during a long turn |
 //! | [`disk_pressure`] | what a node with a full disk still writes |
@@ -40,6 +41,7 @@ pub mod replicas;
 pub mod root_calls;
 pub mod service;
 mod start_log;
+pub mod store_requests;
 pub mod table;
 pub mod tickets;
 

@@ -3,7 +3,7 @@
 use quorate_core::GroupId;
 use quorate_kv::auth::Principal;
 use quorate_kv::request::Response;
-use quorate_root::error::Error;
+use quorate_root::error::{Error, WRONG_REPLY};
 pub use quorate_root::members::{Alarm, Member, MemberChange, Members};
 pub use quorate_root::{Role, Status};
 
@@ -65,10 +65,10 @@ impl NodeResponse {
     /// The reply in the response to a `C`.
     ///
     /// # Errors
-    /// If the call has failed or was given back. A reply of another type says nothing of the outcome, so it is a timeout.
+    /// If the call has failed or was given back.
     pub fn into_reply<C: Call>(self) -> Result<C::Reply, Error> {
         match self {
-            NodeResponse::Reply(reply) => reply.take().ok_or(Error::TimedOut),
+            NodeResponse::Reply(reply) => reply.take().ok_or(WRONG_REPLY),
             NodeResponse::Failed(error) => Err(error),
             NodeResponse::OtherLoop(_) => Err(Error::NoLeader),
         }

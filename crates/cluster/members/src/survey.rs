@@ -17,7 +17,6 @@ use quorate_duties::event_loops::{ClusterView, GetReplicas};
 use quorate_duties::peers::{PeerCall, PeerError, PeerServices};
 use quorate_duties::service::Member;
 use quorate_kv::auth::AuthQuery;
-use quorate_kv::request::{Query, Response};
 use quorate_multiraft::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
 use quorate_raft::Membership;
 use quorate_root::error::Error;
@@ -169,10 +168,7 @@ impl LocalMember {
     /// The revision of the users and roles.
     async fn auth_revision(&self, serializable: bool) -> Result<u64, Error> {
         // This query needs no user.
-        match self.node.query(Query::Auth(AuthQuery::TokenKey), serializable).await?.1 {
-            Response::Auth(it) => Ok(it.auth_revision),
-            other => unreachable!("the node answered a query about users with {other:?}"),
-        }
+        Ok(self.node.ask(AuthQuery::TokenKey, serializable).await?.1.auth_revision)
     }
 
     /// The result of the last survey, for another node. A new leader passes on none of its predecessor's, which would not show

@@ -70,6 +70,9 @@ pub enum Error {
     Refused(&'static str),
 }
 
+/// The error for a reply of another kind than its request names. Such a reply says nothing of the outcome, as a timeout does.
+pub const WRONG_REPLY: Error = Error::TimedOut;
+
 impl Error {
     /// Whether the request has happened.
     pub fn certainty(&self) -> Certainty {

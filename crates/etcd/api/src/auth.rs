@@ -20,9 +20,9 @@ use quorate_kv::auth::{
     TokenKey, acl,
 };
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Command, Query, Response};
 use quorate_multiraft::directory::Kind;
 use quorate_root::error::Error as NodeError;
+use quorate_root::error::WRONG_REPLY;
 use quorate_root::levels::REDIS_USERS;
 use tokio::time::{Instant, sleep};
 
@@ -141,32 +141,22 @@ impl EtcdService {
     /// What tokens are signed with; none while authentication is not enabled.
     async fn token_key(&self) -> Result<Option<KeyRead>, Error> {
         await_usable_key(&self.node).await?;
-        let query = || Query::Auth(AuthQuery::TokenKey);
         // A replica without a leader still answers serializable reads, so it must still check tokens. Then it reads the key from
         // its own store, since a linearizable read would only time out.
         let mut is_cut_off = self.node.status().await?.leader.is_none();
-        let answer = match self.query(query(), is_cut_off).await {
+        let (_, read) = match self.query(AuthQuery::TokenKey, is_cut_off).await {
             // The leader was lost since.
             Err(Error::Node(NodeError::NoLeader | NodeError::TimedOut)) => {
                 is_cut_off = true;
-                self.query(query(), true).await?
+                self.query(AuthQuery::TokenKey, true).await?
             }
             answer => answer?,
         };
-        match answer {
-            (
-                _,
-                Response::Auth(AuthResponse {
-                    answer: AuthAnswer::TokenKey(key),
-                    auth_revision,
-                    ..
-                }),
-            ) => {
-                self.tokens.learn_key(key.as_ref());
-                Ok(key.map(|key| KeyRead { key, auth_revision, is_linearizable: !is_cut_off }))
-            }
-            (_, other) => unreachable!("the node answered what tokens are signed with {other:?}"),
-        }
+        let AuthResponse { answer: AuthAnswer::TokenKey(key), auth_revision, .. } = read else {
+            return Err(WRONG_REPLY.into());
+        };
+        self.tokens.learn_key(key.as_ref());
+        Ok(key.map(|key| KeyRead { key, auth_revision, is_linearizable: !is_cut_off }))
     }
 
     pub(crate) async fn authenticate(
@@ -177,14 +167,11 @@ impl EtcdService {
         let query = || AuthQuery::Password(name.clone());
         let (is_local, answer) = tokio::select! {
             biased;
-            () = self.admin.leaderless(), if self.accepts_local_login => (true, self.read_auth(query(), true).await),
+            () = self.admin.leaderless(), if self.accepts_local_login => (true, self.query(query(), true).await),
             answer = self.ask_auth(query()) => (false, answer),
         };
         let (term, asked) = answer?;
-        let hash = match asked.answer {
-            AuthAnswer::Password(hash) => hash,
-            other => unreachable!("the node answered after a password with {other:?}"),
-        };
+        let AuthAnswer::Password(hash) = asked.answer else { return Err(WRONG_REPLY.into()) };
         let shown = self.call.as_ref().and_then(|call| call.certified_user.as_deref());
         if let Some(owner) = self.owner_of_provider_token(&name, &password, shown).await? {
             self.call.iter().for_each(|call| call.note_login(&owner.user, &password));
@@ -333,13 +320,11 @@ impl EtcdService {
     ) -> Result<wire::AuthRoleGetResponse, Error> {
         let (term, role) = self.ask_auth(AuthQuery::Role(request.role)).await?;
         let header = self.header(role.revision, term);
-        match role.answer {
-            AuthAnswer::Permissions(permissions) => {
-                let perm = permissions.into_iter().map(permission_to_wire).collect();
-                Ok(wire::AuthRoleGetResponse { header, perm })
-            }
-            other => unreachable!("the node answered after a role with {other:?}"),
-        }
+        let AuthAnswer::Permissions(permissions) = role.answer else {
+            return Err(WRONG_REPLY.into());
+        };
+        let perm = permissions.into_iter().map(permission_to_wire).collect();
+        Ok(wire::AuthRoleGetResponse { header, perm })
     }
 
     pub(crate) async fn role_list(
@@ -442,7 +427,7 @@ impl EtcdService {
             self.ask_auth(AuthQuery::Root).await?;
             self.end_redis_passwords(&command).await?;
         }
-        let answer = self.command(Command::Auth(command.clone())).await;
+        let answer = self.command(command.clone()).await;
         if answer.is_ok() && command.changes_password() {
             self.end_redis_passwords(&command).await?;
         }
@@ -466,10 +451,8 @@ impl EtcdService {
         {
             barrier.pass_for_names().await?;
         }
-        match answer? {
-            (term, Response::Auth(done)) => Ok(self.header(done.revision, term)),
-            (_, other) => unreachable!("the node answered a change of users with {other:?}"),
-        }
+        let (term, done) = answer?;
+        Ok(self.header(done.revision, term))
     }
 
     async fn end_redis_passwords(&self, command: &AuthCommand) -> Result<(), Error> {
@@ -479,18 +462,7 @@ impl EtcdService {
     }
 
     async fn ask_auth(&self, query: AuthQuery) -> Result<(u64, AuthResponse), Error> {
-        self.read_auth(query, false).await
-    }
-
-    async fn read_auth(
-        &self,
-        query: AuthQuery,
-        serializable: bool,
-    ) -> Result<(u64, AuthResponse), Error> {
-        match self.query(Query::Auth(query), serializable).await? {
-            (term, Response::Auth(answer)) => Ok((term, answer)),
-            (_, other) => unreachable!("the node answered a question after users with {other:?}"),
-        }
+        self.query(query, false).await
     }
 
     async fn names(
@@ -498,10 +470,8 @@ impl EtcdService {
         query: AuthQuery,
     ) -> Result<(Option<wire::ResponseHeader>, Vec<String>), Error> {
         let (term, answer) = self.ask_auth(query).await?;
-        match answer.answer {
-            AuthAnswer::Names(names) => Ok((self.header(answer.revision, term), names)),
-            other => unreachable!("the node answered after names with {other:?}"),
-        }
+        let AuthAnswer::Names(names) = answer.answer else { return Err(WRONG_REPLY.into()) };
+        Ok((self.header(answer.revision, term), names))
     }
 }
 

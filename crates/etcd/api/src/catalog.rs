@@ -3,7 +3,7 @@
 use quorate_frontend::node_client::{NodeClient, Ranged};
 use quorate_kv::auth::{Access, AuthQuery, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{KeyRange, Query, RangeRequest, RangeResponse, Response, SortTarget};
+use quorate_kv::request::{KeyRange, Query, RangeRequest, RangeResponse, SortTarget};
 use quorate_kv::reserved::catalog;
 use quorate_root::error::Error;
 
@@ -43,11 +43,7 @@ pub(crate) async fn read_without_probes(
     let (needs, serializable) = ([(Access::Read, request.range.clone())], request.serializable);
     require(node, user, &needs).await?;
     let root = node.on_behalf_of(Principal::new(ROOT.to_owned(), None));
-    let (term, Response::Range(mut range)) =
-        root.query(Query::Range(request), serializable).await?
-    else {
-        unreachable!("the node answers a read with a range");
-    };
+    let (term, mut range) = root.ask(request, serializable).await?;
     // The answer must have nothing that was written after a revocation.
     require(node, user, &needs).await?;
     range.kvs.iter_mut().for_each(catalog::remove_probe);

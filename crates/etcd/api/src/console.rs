@@ -14,7 +14,7 @@ use quorate_frontend::origin::{ClientOrigin, CredentialLabel};
 use quorate_http::{RouteRequest, RouteResponse};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{KeyValue, Query, RangeRequest, Response as Answer};
+use quorate_kv::request::{KeyValue, RangeRequest, RangeResponse};
 use quorate_kv::reserved::catalog::needed_to_read;
 use quorate_root::error::Error as NodeError;
 use serde::Deserialize;
@@ -101,14 +101,16 @@ impl DataView for EtcdService {
 }
 
 /// The keys of the registry's checks are no secret from a user that may read their range.
-async fn read_keys(face: &EtcdService, request: RangeRequest) -> Result<(u64, Answer), NodeError> {
-    let answer = face.node.query(Query::Range(request.clone()), request.serializable).await;
+async fn read_keys(
+    face: &EtcdService,
+    request: RangeRequest,
+) -> Result<(u64, RangeResponse), NodeError> {
+    let answer = face.node.ask(request.clone(), request.serializable).await;
     match (answer, face.node.user()) {
         (Err(NodeError::Store(StoreError::PermissionDenied)), Some(user))
             if needed_to_read(&request.range).is_some() =>
         {
-            let (term, page) = catalog::read_without_probes(&face.node, user, request).await?;
-            Ok((term, Answer::Range(page)))
+            catalog::read_without_probes(&face.node, user, request).await
         }
         (answer, _) => answer,
     }
@@ -137,10 +139,7 @@ async fn keys(
     let log = |error: &_| {
         denials::log_request_of(face, origin, Method::Range, &audit::keys(&start, &end), error)
     };
-    let page = match face.verdict(answer).inspect_err(log)? {
-        (_, Answer::Range(page)) => page,
-        (_, other) => unreachable!("the node answered a read with {other:?}"),
-    };
+    let (_, page) = face.verdict(answer).inspect_err(log)?;
     let key = |kv: &KeyValue| {
         json!({
             "key": BASE64.encode(&kv.key),

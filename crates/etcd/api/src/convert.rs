@@ -244,18 +244,8 @@ fn response_op(response: store::Response) -> wire::ResponseOp {
             let header = Some(wire::ResponseHeader::default());
             Response::ResponseTxn(wire::TxnResponse { header, ..txn_response(txn) })
         }
-        store::Response::Compact(_)
-        | store::Response::LeaseGrant(_)
-        | store::Response::LeaseRevoke(_)
-        | store::Response::LeaseRenew(_)
-        | store::Response::LeaseStatus(_)
-        | store::Response::Leases(_)
-        | store::Response::Ticked
-        | store::Response::Committed(_)
-        | store::Response::Judged(_)
-        | store::Response::Auth(_) => {
-            unreachable!("a transaction holds reads, writes and deletions")
-        }
+        // A transaction has no other operations.
+        _ => return wire::ResponseOp::default(),
     };
     wire::ResponseOp { response: Some(response) }
 }

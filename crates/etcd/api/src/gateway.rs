@@ -26,6 +26,7 @@ use quorate_frontend::memory::guarded;
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_frontend::tasks;
 use quorate_http::status::{http_status, json_error};
+use quorate_root::error::WRONG_REPLY;
 use serde::Serialize;
 use tokio::sync::mpsc::{Sender, channel};
 use tonic::Status;
@@ -176,12 +177,12 @@ where
     if is_stream {
         let answer = grpc::call(face, method, metadata, request).await?;
         let sending = send_all(values, requests, schema.clone());
-        return Ok(stream(schema, sending, messages_of(answer)));
+        return Ok(stream(schema, sending, messages_of(answer)?));
     }
     drop(requests);
     let answer = grpc::call(face, method, metadata, request).await?;
     if method.shape() == Shape::ServerStream {
-        return Ok(stream(schema, std::future::ready(Ok(())), messages_of(answer)));
+        return Ok(stream(schema, std::future::ready(Ok(())), messages_of(answer)?));
     }
     let mut response = match answer {
         Payload::Whole { data, .. } => {
@@ -203,10 +204,10 @@ fn unprefixed(mut framed: Bytes) -> Bytes {
 }
 
 /// The messages that are answered, as they come.
-fn messages_of(answer: Payload) -> Outbound {
+fn messages_of(answer: Payload) -> Result<Outbound, Error> {
     match answer {
-        Payload::Stream { messages, .. } => messages,
-        Payload::Whole { .. } => unreachable!("a stream was answered with one message"),
+        Payload::Stream { messages, .. } => Ok(messages),
+        Payload::Whole { .. } => Err(WRONG_REPLY.into()),
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use quorate_duties::store_requests::StoreRequest;
 use quorate_frontend::node_client::Ranged;
 use quorate_frontend::{boxed, load_samples};
 use quorate_kv::request::{
-    Command, Operation, Query, RangeRequest, Response, TxnRequest, TxnResponse,
+    Command, DeleteRangeRequest, Operation, Query, RangeRequest, Response, TxnRequest, TxnResponse,
 };
 use quorate_kv::reserved::catalog::needed_to_read;
 
@@ -66,13 +67,9 @@ impl EtcdService {
 
     pub(crate) async fn put(&self, request: wire::PutRequest) -> Result<wire::PutResponse, Error> {
         self.sample_load(&request.key);
-        match self.command(Command::Put(convert::put_request(request))).await? {
-            (term, Response::Put(put)) => {
-                let header = self.header(put.revision, term);
-                Ok(wire::PutResponse { header, ..convert::put_response(put) })
-            }
-            (_, other) => unreachable!("the node answered a write with {other:?}"),
-        }
+        let (term, put) = self.command(convert::put_request(request)).await?;
+        let header = self.header(put.revision, term);
+        Ok(wire::PutResponse { header, ..convert::put_response(put) })
     }
 
     pub(crate) async fn delete_range(
@@ -83,24 +80,20 @@ impl EtcdService {
         let request = convert::delete_range_request(request);
         let reserved =
             self.reserved.as_ref().filter(|_| quorate_kv::reserved::is_covered_by(&request.range));
-        let answer = if let Some(reserved) = reserved
+        let (term, delete) = if let Some(reserved) = reserved
             && self.is_used(reserved).await?
         {
             let success = vec![Operation::DeleteRange(request)];
             let txn = TxnRequest { success, ..TxnRequest::default() };
             let (term, mut txn) = self.execute(txn, Some(reserved)).await?;
-            (term, txn.responses.swap_remove(0))
+            DeleteRangeRequest::typed((term, txn.responses.swap_remove(0)))?
         } else {
-            self.command(Command::DeleteRange(request)).await?
+            self.command(request).await?
         };
-        match answer {
-            (term, Response::DeleteRange(delete)) => {
-                let header = self.header(delete.revision, term);
-                let delete = convert::delete_range_response(delete);
-                Ok(wire::DeleteRangeResponse { header, ..delete })
-            }
-            (_, other) => unreachable!("the node answered a deletion with {other:?}"),
-        }
+
+        let header = self.header(delete.revision, term);
+        let delete = convert::delete_range_response(delete);
+        Ok(wire::DeleteRangeResponse { header, ..delete })
     }
 
     pub(crate) async fn txn(&self, request: wire::TxnRequest) -> Result<wire::TxnResponse, Error> {
@@ -133,18 +126,13 @@ impl EtcdService {
         reserved: Option<&Reserved>,
     ) -> Result<(u64, TxnResponse), Error> {
         let splits = reserved.map(|_| Reserved::split(&mut request)).unwrap_or_default();
-        let answer = match reads_of(&request) {
-            Reads::Writes => self.command(Command::Txn(request)).await?,
-            Reads::Linearizable => self.query(Query::Txn(request), false).await?,
-            Reads::Serializable => self.query(Query::Txn(request), true).await?,
+        let (term, mut txn) = match reads_of(&request) {
+            Reads::Writes => self.command(request).await?,
+            Reads::Linearizable => self.query(request, false).await?,
+            Reads::Serializable => self.query(request, true).await?,
         };
-        match answer {
-            (term, Response::Txn(mut txn)) => {
-                splits.join(&mut txn);
-                Ok((term, txn))
-            }
-            (_, other) => unreachable!("the node answered a transaction with {other:?}"),
-        }
+        splits.join(&mut txn)?;
+        Ok((term, txn))
     }
 
     pub(crate) async fn compact(
@@ -155,29 +143,32 @@ impl EtcdService {
         const FEEDS_WITHIN: Duration = Duration::from_secs(2);
         let request = convert::compact_request(request);
         let (revision, is_physical) = (request.revision, request.physical);
-        match self.command(Command::Compact(request)).await? {
-            (term, Response::Compact(compact)) => {
-                if !self.node.follow_compaction(revision, FEEDS_WITHIN).await? {
-                    return Err(Error::CompactionDeferred);
-                }
-                if is_physical {
-                    self.node.finish_physical_compaction().await?;
-                }
-                Ok(wire::CompactionResponse { header: self.header(compact.revision, term) })
-            }
-            (_, other) => unreachable!("the node answered a compaction with {other:?}"),
+        let (term, compact) = self.command(request).await?;
+        if !self.node.follow_compaction(revision, FEEDS_WITHIN).await? {
+            return Err(Error::CompactionDeferred);
         }
+        if is_physical {
+            self.node.finish_physical_compaction().await?;
+        }
+        Ok(wire::CompactionResponse { header: self.header(compact.revision, term) })
     }
 
-    pub(crate) async fn query(
+    pub(crate) async fn query<R: StoreRequest<Query>>(
         &self,
-        query: Query,
+        request: R,
         serializable: bool,
-    ) -> Result<(u64, Response), Error> {
-        self.verdict(self.node.query(query, serializable).await)
+    ) -> Result<(u64, R::Response), Error> {
+        self.verdict(self.node.ask(request, serializable).await)
     }
 
-    pub(crate) async fn command(&self, command: Command) -> Result<(u64, Response), Error> {
+    pub(crate) async fn command<R: StoreRequest<Command>>(
+        &self,
+        request: R,
+    ) -> Result<(u64, R::Response), Error> {
+        Ok(R::typed(self.check_and_propose(request.untyped()).await?)?)
+    }
+
+    async fn check_and_propose(&self, command: Command) -> Result<(u64, Response), Error> {
         if let Some(user) = self.node.user()
             && let needs = command.catalog_needs()
             && !needs.is_empty()

@@ -10,10 +10,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::body::Body;
 use prost::Message;
+use quorate_duties::store_requests::{
+    InspectLease, ListLeases, RenewLease, RevokeLease, StoreRequest,
+};
 use quorate_frontend::tasks;
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Command, LeaseGrantRequest, LeaseId, Query, Response};
+use quorate_kv::request::{LeaseGrantRequest, LeaseId, Response};
 use quorate_root::error::Error as NodeError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
@@ -41,8 +44,8 @@ impl EtcdService {
             let is_chosen = request.id != 0;
             let id = LeaseId(if is_chosen { request.id } else { draw_id() });
             let grant = LeaseGrantRequest { id, ttl_seconds: request.ttl };
-            match self.command(Command::LeaseGrant(grant)).await {
-                Ok((term, Response::LeaseGrant(grant))) => {
+            match self.command(grant).await {
+                Ok((term, grant)) => {
                     return Ok(wire::LeaseGrantResponse {
                         header: self.header(grant.revision, term),
                         id: grant.id.0,
@@ -50,7 +53,6 @@ impl EtcdService {
                         error: String::new(),
                     });
                 }
-                Ok((_, other)) => unreachable!("the node answered a grant with {other:?}"),
                 // Another request has drawn the same id.
                 Err(Error::Store(StoreError::LeaseExists)) if !is_chosen => {}
                 Err(error) => return Err(error),
@@ -62,45 +64,35 @@ impl EtcdService {
         &self,
         request: wire::LeaseRevokeRequest,
     ) -> Result<wire::LeaseRevokeResponse, Error> {
-        match self.command(Command::LeaseRevoke(LeaseId(request.id))).await? {
-            (term, Response::LeaseRevoke(revoke)) => {
-                Ok(wire::LeaseRevokeResponse { header: self.header(revoke.revision, term) })
-            }
-            (_, other) => unreachable!("the node answered a revocation with {other:?}"),
-        }
+        let (term, revoke) = self.command(RevokeLease(LeaseId(request.id))).await?;
+        Ok(wire::LeaseRevokeResponse { header: self.header(revoke.revision, term) })
     }
 
     pub(crate) async fn lease_time_to_live(
         &self,
         request: wire::LeaseTimeToLiveRequest,
     ) -> Result<wire::LeaseTimeToLiveResponse, Error> {
-        let query = Query::LeaseStatus { id: LeaseId(request.id), keys: request.keys };
-        match self.query(query, false).await? {
-            (term, Response::LeaseStatus(status)) => Ok(wire::LeaseTimeToLiveResponse {
-                header: self.header(status.revision, term),
-                id: request.id,
-                ttl: status.left_seconds.unwrap_or(NO_LEASE),
-                granted_ttl: status.ttl_seconds,
-                keys: status.keys,
-            }),
-            (_, other) => unreachable!("the node answered about a lease with {other:?}"),
-        }
+        let query = InspectLease { id: LeaseId(request.id), keys: request.keys };
+        let (term, status) = self.query(query, false).await?;
+        Ok(wire::LeaseTimeToLiveResponse {
+            header: self.header(status.revision, term),
+            id: request.id,
+            ttl: status.left_seconds.unwrap_or(NO_LEASE),
+            granted_ttl: status.ttl_seconds,
+            keys: status.keys,
+        })
     }
 
     pub(crate) async fn lease_leases(
         &self,
         _: wire::LeaseLeasesRequest,
     ) -> Result<wire::LeaseLeasesResponse, Error> {
-        match self.query(Query::Leases, false).await? {
-            (term, Response::Leases(all)) => {
-                let leases = all.leases.iter().map(|id| wire::LeaseStatus { id: id.0 });
-                Ok(wire::LeaseLeasesResponse {
-                    header: self.header(all.revision, term),
-                    leases: leases.collect(),
-                })
-            }
-            (_, other) => unreachable!("the node answered about leases with {other:?}"),
-        }
+        let (term, all) = self.query(ListLeases, false).await?;
+        let leases = all.leases.iter().map(|id| wire::LeaseStatus { id: id.0 });
+        Ok(wire::LeaseLeasesResponse {
+            header: self.header(all.revision, term),
+            leases: leases.collect(),
+        })
     }
 
     async fn admit_renewal(&self, id: LeaseId) -> Result<(), Error> {
@@ -108,7 +100,7 @@ impl EtcdService {
             // If authentication is enabled, the node refuses the renewal itself.
             return Ok(());
         }
-        let may = |serializable| self.query(Query::Auth(AuthQuery::RenewLease(id)), serializable);
+        let may = |serializable| self.query(AuthQuery::RenewLease(id), serializable);
         match may(true).await {
             Ok(_) => Ok(()),
             // This replica may not have a new permission yet, so ask the leader.
@@ -162,7 +154,7 @@ where
                 refusal = Some(error);
                 break;
             }
-            under_way.push((id, face.node.post(Command::LeaseRenew(LeaseId(id)))));
+            under_way.push((id, face.node.post(RenewLease(LeaseId(id)).untyped())));
             next = if under_way.len() < RENEWALS_MAX { inbound.next_arrived()? } else { None };
         }
         for (id, answer) in under_way {
@@ -183,9 +175,8 @@ async fn renewed(
     id: i64,
     outcome: Result<(u64, Response), NodeError>,
 ) -> Result<wire::LeaseKeepAliveResponse, Error> {
-    let (term, revision, ttl) = match face.verdict(outcome) {
-        Ok((term, Response::LeaseRenew(renewal))) => (term, renewal.revision, renewal.ttl_seconds),
-        Ok(other) => unreachable!("the node answered a renewal with {other:?}"),
+    let (term, revision, ttl) = match face.verdict(outcome.and_then(RenewLease::typed)) {
+        Ok((term, renewal)) => (term, renewal.revision, renewal.ttl_seconds),
         // etcd says so in the answer rather than by an error, and clients look for it there.
         Err(Error::Store(StoreError::LeaseNotFound)) => {
             let status = face.node.status().await?;

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::request::{
-    DeleteRangeRequest, KeyRange, Operation, Query, RangeEnd, RangeRequest, Response, TxnRequest,
+    DeleteRangeRequest, KeyRange, Operation, RangeEnd, RangeRequest, Response, TxnRequest,
     TxnResponse,
 };
 use quorate_kv::reserved;
 use quorate_root::error::Error;
+use quorate_root::error::WRONG_REPLY;
 
 /// Guards the [reserved] keys.
 #[derive(Clone, Debug)]
@@ -47,9 +48,7 @@ impl Reserved {
     pub(crate) async fn is_used(&self, node: &NodeClient) -> Result<bool, Error> {
         let Some(marker) = &self.marker else { return Ok(true) };
         let root = node.on_behalf_of(Principal::new(ROOT.to_owned(), None));
-        let (_, read) =
-            root.query(Query::Range(RangeRequest::of(KeyRange::only(marker))), false).await?;
-        Ok(matches!(read, Response::Range(range) if range.count > 0))
+        Ok(root.ask(RangeRequest::of(KeyRange::only(marker)), false).await?.1.count > 0)
     }
 
     /// Splits the deletions that cover the reserved keys.
@@ -91,11 +90,11 @@ impl Reserved {
 
 impl Splits {
     /// Turns the answer to the split transaction into the answer to the client's.
-    pub(crate) fn join(&self, txn: &mut TxnResponse) {
+    pub(crate) fn join(&self, txn: &mut TxnResponse) -> Result<(), Error> {
         let splits = if txn.succeeded { &self.success } else { &self.failure };
         for (place, split) in splits.iter().rev() {
             match (split, &mut txn.responses[*place..]) {
-                (Split::Nested(splits), [Response::Txn(nested), ..]) => splits.join(nested),
+                (Split::Nested(splits), [Response::Txn(nested), ..]) => splits.join(nested)?,
                 (
                     Split::Deletion,
                     [Response::DeleteRange(both), Response::DeleteRange(after), ..],
@@ -105,8 +104,9 @@ impl Splits {
                     both.prev_kvs.append(&mut after.prev_kvs);
                     txn.responses.remove(place + 1);
                 }
-                _ => unreachable!("the node answers each operation of a transaction in its kind"),
+                _ => return Err(WRONG_REPLY),
             }
         }
+        Ok(())
     }
 }

@@ -339,7 +339,7 @@ mod tests {
                 ..RangeRequest::of(KeyRange::all())
             };
             let Response::Range(expected) = store.query(&Query::Range(request.clone()))? else {
-                unreachable!("a read has a range for its answer");
+                panic!("a read has a range for its answer");
             };
             let read =
                 LongRange::new(request.clone(), ReadPoint::exact(at), now).read_by(fetch.clone());

@@ -19,6 +19,7 @@ use quorate_multiraft::directory::Directory;
 use quorate_multiraft::tasks::{Mailbox, Work};
 use quorate_raft::Membership;
 use quorate_root::error::Error;
+use quorate_root::error::WRONG_REPLY;
 use quorate_root::{Config, Root};
 
 use crate::background::Job;
@@ -188,7 +189,7 @@ impl Task {
         }
         match self.mailbox.call(Call::View(leases)).await? {
             Answer::View(view) => Ok(*view),
-            _ => unreachable!("a call for a view had another answer"),
+            _ => Err(WRONG_REPLY),
         }
     }
 
@@ -196,7 +197,7 @@ impl Task {
     pub(crate) async fn last_commits(&self) -> Result<SortedMap<GroupId, Revision>, Error> {
         match self.mailbox.call(Call::LastCommits).await? {
             Answer::LastCommits(last) => Ok(last),
-            _ => unreachable!("a call for the last commits had another answer"),
+            _ => Err(WRONG_REPLY),
         }
     }
 
@@ -217,7 +218,7 @@ impl Task {
     async fn propose(&self, call: Call) -> Result<Response, Error> {
         match self.mailbox.call(call).await? {
             Answer::Root(response) => Ok(response),
-            _ => unreachable!("a proposal had another answer"),
+            _ => Err(WRONG_REPLY),
         }
     }
 

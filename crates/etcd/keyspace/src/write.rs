@@ -17,6 +17,7 @@ use quorate_kv::request::{
 use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::wire;
 use quorate_root::error::Error;
+use quorate_root::error::WRONG_REPLY;
 use quorate_root::levels::NEEDS;
 
 use crate::KeyMap;
@@ -302,13 +303,13 @@ pub(crate) async fn commit_at_root(
         let command = Command::Ledger(LedgerCommand::Commit(Box::new(commit)));
         return match task.command(user, &command).await? {
             Response::Committed(revision) => Ok(revision),
-            other => unreachable!("root has answered a commit with {other:?}"),
+            _ => Err(WRONG_REPLY),
         };
     }
     let attempt = Attempt::new(commit, task.holders().find(task.holder()), user);
     let Answer::Verdict(verdict) = task.call(Call::Batch(Part::Attempt(Box::new(attempt)))).await?
     else {
-        unreachable!("an attempt had no verdict");
+        return Err(WRONG_REPLY);
     };
     task.is_caught_up.set(true);
     match verdict {

@@ -8,7 +8,7 @@ use quorate_core::{Mutants, NodeId};
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Query, Response, Revision};
+use quorate_kv::request::Revision;
 use quorate_kv::store::AuthTable;
 use quorate_registry::records::Instance;
 use quorate_registry::rights::Rights;
@@ -146,10 +146,7 @@ impl Agent {
     /// Those of a linearizable read.
     pub async fn sync(&self) -> Result<(), Error> {
         // This query needs no user and no shard. There is a key if authentication is enabled.
-        let read = match self.anonymous.query(Query::Auth(AuthQuery::TokenKey), false).await?.1 {
-            Response::Auth(read) => read,
-            other => unreachable!("the node answered a query about users with {other:?}"),
-        };
+        let (_, read) = self.anonymous.ask(AuthQuery::TokenKey, false).await?;
         let users = (read.auth_revision, matches!(read.answer, AuthAnswer::TokenKey(Some(_))));
         self.catch_up(&self.users, |known| (known.revision(), known.is_enabled()) >= users).await?;
         self.reach(read.revision).await

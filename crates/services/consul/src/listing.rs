@@ -7,7 +7,7 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::policy::Resource;
 use quorate_kv::auth::{Access, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{KeyValue, Query, RangeRequest, Response, Revision};
+use quorate_kv::request::{KeyValue, RangeRequest, Revision};
 use quorate_kv::reserved::catalog::remove_probe;
 use quorate_registry::layout::{self, Section};
 use quorate_registry::records::{Check, Instance, decode};
@@ -50,9 +50,7 @@ async fn list(
         }
         let revision = (page.revision > 0).then_some(Revision(page.revision));
         let read = RangeRequest { limit, revision, skips_count: true, ..RangeRequest::of(range) };
-        let (_, Response::Range(found)) = root.query(Query::Range(read), false).await? else {
-            unreachable!("the node answers a read with a range");
-        };
+        let (_, found) = root.ask(read, false).await?;
         page.revision = revision.unwrap_or(found.revision).0;
         // The users are at least as new as the records, so the page has nothing that was written after a revocation.
         let rights = rights_of_user(node, datacenter).await?;

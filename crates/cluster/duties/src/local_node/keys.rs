@@ -11,6 +11,7 @@ use quorate_root::long_read::{LongDigest, LongRead};
 
 use crate::call::CallPayload;
 use crate::root_calls::{Execute, GetBackup, GetDigest, GetHistory, ReadStore, StoreReply};
+use crate::store_requests::StoreRequest;
 use crate::{LocalNode, boxed};
 
 /// Completes root's answers once the store's keys are in shards.
@@ -62,6 +63,23 @@ impl LocalNode {
         long.await
     }
 
+    /// As [`LocalNode::command`], with the response that the request's type names.
+    pub async fn execute<R: StoreRequest<Command>>(
+        &self,
+        request: R,
+    ) -> Result<(u64, R::Response), Error> {
+        R::typed(self.command(request.untyped()).await?)
+    }
+
+    /// As [`LocalNode::query`], with the response that the request's type names.
+    pub async fn ask<R: StoreRequest<Query>>(
+        &self,
+        request: R,
+        serializable: bool,
+    ) -> Result<(u64, R::Response), Error> {
+        R::typed(self.query(request.untyped(), serializable).await?)
+    }
+
     /// Sends a command now, without the check of the disk. The replica's term and the answer may be awaited later.
     pub fn post(
         &self,
@@ -98,10 +116,10 @@ impl LocalNode {
             }
             reply => boxed(|| self.done(reply)),
         };
-        match rest.await.inspect_err(|error| self.on_failed_read(serializable, error))? {
-            (term, Response::Range(range)) => Ok(Ranged::Answer { term, range }),
-            (_, other) => unreachable!("the store answered a read with {other:?}"),
-        }
+        let (term, range) = RangeRequest::typed(
+            rest.await.inspect_err(|error| self.on_failed_read(serializable, error))?,
+        )?;
+        Ok(Ranged::Answer { term, range })
     }
 
     /// The store as the node has it now.

@@ -8,6 +8,7 @@ use quorate_root::long_read::LongWork;
 
 use crate::LocalNode;
 use crate::root_calls::{Execute, ExecuteEvaluated, StoreReply};
+use crate::store_requests::StoreRequest;
 
 /// How often a command with long conditions is sent to the node, if others keep writing to the keys of those conditions.
 pub const LONG_WRITE_TRIES: usize = 100;
@@ -87,9 +88,6 @@ impl LocalNode {
     }
 
     async fn done_txn(&self, answer: StoreReply) -> Result<(u64, TxnResponse), Error> {
-        match self.done(answer).await? {
-            (term, Response::Txn(answer)) => Ok((term, answer)),
-            (_, other) => unreachable!("the node answered a transaction with {other:?}"),
-        }
+        <TxnRequest as StoreRequest<Command>>::typed(self.done(answer).await?)
     }
 }

@@ -121,7 +121,8 @@ mod tests {
             drop(pieces);
             let answer = response(Schema::of(Method::Range), taken.into()).await.unwrap();
             let (head, body) = answer.into_parts();
-            let (mut parts, mut bytes) = (crate::gateway::messages_of(body), 0_usize);
+            let (mut parts, mut bytes) =
+                (crate::gateway::messages_of(body).expect("it is a stream"), 0_usize);
             while let Some(Ok(part)) = parts.recv().await {
                 bytes += part.len();
             }

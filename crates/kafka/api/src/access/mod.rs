@@ -28,7 +28,6 @@ pub(crate) use quorate_kv::auth::acl::Operation;
 use quorate_kv::auth::acl::{AccessChange, AccessCommand, CLUSTER_NAME, ResourceType};
 use quorate_kv::auth::{AuthCommand, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Command, Response};
 use quorate_kv::store::AuthTable;
 use quorate_plugin::RedisAccess;
 use quorate_root::error::Error;
@@ -136,16 +135,13 @@ impl Context {
     async fn change_users(&self, node: &LocalNode, change: AccessChange) -> Result<u64, Refused> {
         let command = AccessCommand { host: self.address.ip().to_string(), change: Some(change) };
         let answer = match self.proposer(node, &command).await? {
-            Some(node) => node.command(Command::Auth(AuthCommand::Access(Box::new(command)))).await,
+            Some(node) => node.execute(AuthCommand::Access(Box::new(command))).await,
             None => Err(Error::Store(StoreError::PermissionDenied)),
         };
         if matches!(answer, Err(Error::Store(StoreError::PermissionDenied))) {
             self.deny(Operation::Alter, Resource::Cluster);
         }
-        match answer.map_err(refusal)? {
-            (_, Response::Auth(response)) => Ok(response.auth_revision),
-            (_, other) => unreachable!("the node answered a change of users with {other:?}"),
-        }
+        Ok(answer.map_err(refusal)?.1.auth_revision)
     }
 
     /// The node as it proposes a change; none if the client may not make that change.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorate_redis_eventual::machine::Reply;
 use quorate_redis_eventual::{DeclarationStep, EventualPrefix, PrefixDirectory};
+use quorate_root::error::WRONG_REPLY;
 use tokio::time::{Instant, sleep};
 
 use super::prefixes::{Declarations, not_done};
@@ -66,7 +67,7 @@ impl Declarations<'_> {
         loop {
             let response = self.client.scan(prefix.id(), from, 1).await.map_err(not_done)?;
             let Reply::Keys { keys, cursor } = response.map_err(not_done)? else {
-                unreachable!("the reply to a scan has keys");
+                return Err(not_done(WRONG_REPLY));
             };
             if !keys.is_empty() || cursor == 0 {
                 return Ok(!keys.is_empty());

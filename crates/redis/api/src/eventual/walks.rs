@@ -12,9 +12,11 @@ use quorate_redis::database::Database;
 use quorate_redis::{Slot, SlotRange, pattern};
 use quorate_redis_eventual::PrefixDirectory;
 use quorate_redis_eventual::machine::{Command as OnKey, Reply as KeyReply, Request, Type};
+use quorate_root::error::WRONG_REPLY;
 
 use super::execute::{EventualError, EventualKeys, kind_of};
 use crate::answer::Form;
+use crate::keyspace::Unavailable;
 use crate::operation::Walk;
 use crate::resp::value::Value;
 use crate::walk::{self, too_many_keys};
@@ -249,7 +251,9 @@ impl EventualKeys {
             let answers = join_all(scans).await;
             for (start, answer) in starts.into_iter().zip(answers) {
                 let KeyReply::Keys { keys, cursor: next } = self.outcome(answer, false)? else {
-                    unreachable!("the reply to a scan has keys");
+                    return Err(EventualError::Unavailable(Unavailable::NotDone(
+                        WRONG_REPLY.to_string(),
+                    )));
                 };
                 bytes += keys.iter().map(|(key, _)| key.len()).sum::<usize>();
                 found.extend(keys.into_iter().map(|(key, of)| (key, kind_of(of))));

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_core::SortedMap;
 use quorate_duties::root_calls::{Execute, ReadStore};
+use quorate_duties::store_requests::StoreRequest;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{
     Command, CompactRequest, Compare, CompareTarget, DeleteRangeRequest, KeyRange, KeyValue,
@@ -44,10 +45,9 @@ pub(super) fn read_all() -> RequestBody {
 
 /// The keys of a store now.
 pub(super) fn contents(store: &Store) -> Result<Vec<KeyValue>, StoreError> {
-    match store.query(&Query::Range(all()))? {
-        Response::Range(range) => Ok(range.kvs),
-        other => unreachable!("a read was answered with {other:?}"),
-    }
+    let (_, range) =
+        RangeRequest::typed((0, store.query(&all().untyped())?)).expect("a read gives a range");
+    Ok(range.kvs)
 }
 
 pub(super) fn put(key: Bytes, value: Bytes) -> PutRequest {
