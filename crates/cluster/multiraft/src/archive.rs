@@ -12,10 +12,10 @@ use quorate_raft::{Entry, Index, Log, Raft, Term};
 
 use crate::backup::{CHUNK_BYTES, Description, Exported, StateInfo};
 use crate::directory::Kind;
+use crate::erased::AnyExport;
 use crate::log_hash::{self, LogHash};
 use crate::memory::Part;
-use crate::model::{EngineError, Export, StateMachine, Storage};
-use crate::{Context, FIRST_INDEX, GUEST, Host, Model, ROOT, Replica, ReplicaMemory, Shards};
+use crate::{Context, FIRST_INDEX, GUEST, Host, ROOT, Replica, ReplicaMemory, Shards};
 
 /// Stands for root where a [`StateInfo`] names a data model.
 pub const ROOT_KIND: Kind = Kind(255);
@@ -309,10 +309,7 @@ impl Context<'_> {
     }
 }
 
-/// Exports a state in chunks of a size.
-type Exporter<'a, S> = &'a dyn Fn(&mut S, usize) -> Result<<S as Storage>::Export, EngineError>;
-
-impl<S: StateMachine> Replica<S> {
+impl Replica {
     /// The hash of the applied entries, or the one that begins now. Root needs none, because its log records the points.
     pub(crate) fn applied_hash(&self, host: &Host) -> Option<LogHash> {
         self.hash.or_else(|| {
@@ -333,15 +330,13 @@ impl<S: StateMachine> Replica<S> {
             false => 0,
         }
     }
-}
 
-impl<S: StateMachine<Export: Export<Position: Send> + Send + 'static>> Replica<S> {
     /// The replica's position.
     pub fn log_position(&self, kind: Kind, description: Description, host: &Host) -> LogPosition {
         let (raft, state) = (&self.raft, self.state_info(kind, description));
         // Beside damage, a committed entry may be withdrawn until it is applied. The archive must not have it before then.
         let may_withdraw =
-            S::READS_TO_APPLY && self.keeps_damage() && self.applied() < raft.commit();
+            self.state.reads_to_apply() && self.keeps_damage() && self.applied() < raft.commit();
         let commit = if may_withdraw { self.applied() } else { raft.commit() };
         let mut position = host.archive.position(state, raft.log().first_index().0, commit.0);
         (position.has_state, position.is_voter) = (self.has_base(), raft.counts(&self.config.raft));
@@ -354,27 +349,26 @@ impl<S: StateMachine<Export: Export<Position: Send> + Send + 'static>> Replica<S
         position
     }
 
-    /// A view of the state, unless that is unusable.
-    pub fn base_view(&mut self, kind: Kind, export: Exporter<'_, S>) -> Option<Exported> {
-        let export = self.has_base().then(|| export(&mut self.state, CHUNK_BYTES))?.ok()?;
+    /// The view that an export of the present state gives.
+    pub(crate) fn base_of(&mut self, kind: Kind, export: Box<dyn AnyExport>) -> Exported {
         let info = self.state_info(kind, Description::default());
-        Some(
-            Exported::new(info, export, self.pins.clone()).with_digest(self.state.archive_digest()),
-        )
+        Exported::new(info, export, self.pins.clone()).with_digest(self.state.archive_digest())
     }
 
-    fn has_base(&self) -> bool {
+    pub(crate) fn has_base(&self) -> bool {
         self.applied() >= FIRST_INDEX && self.why_unusable().is_none()
     }
 }
 
-impl<M: Model<Export: Export<Position: Send> + Send + 'static>> ArchivedGroups for Shards<M> {
+impl ArchivedGroups for Shards {
     fn positions(&self, host: &Host) -> Vec<LogPosition> {
-        self.iter().map(|(_, it)| it.log_position(M::KIND, it.state.describe(), host)).collect()
+        self.iter().map(|(_, it)| it.log_position(self.kind, it.state.describe(), host)).collect()
     }
 
     fn view(&mut self, group: GroupId, _: &Host, _: fn(&[u8]) -> Bytes) -> Option<Exported> {
-        self.get_mut(group)?.base_view(M::KIND, &|state, bytes| state.export(bytes))
+        let replica = self.replicas.get_mut(&group).filter(|it| it.has_base())?;
+        let export = replica.state.export_any(None, CHUNK_BYTES).ok()?;
+        Some(replica.base_of(self.kind, export))
     }
 
     fn resume_commits(&mut self, group: GroupId, cx: &mut Context<'_>) {

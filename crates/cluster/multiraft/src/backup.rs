@@ -10,7 +10,7 @@
 )]
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use quorate_core::GroupId;
@@ -19,7 +19,8 @@ use quorate_raft::Membership;
 
 use crate::care::Parcel;
 use crate::directory::{InitialMember, Kind, ShardEntry, membership_of};
-use crate::model::{Digest, Export, Import, StateMachine, Storage};
+use crate::erased::{AnyExport, AnyPosition, AnyState};
+use crate::model::Digest;
 use crate::{FIRST_INDEX, Host, Model, Opened, Replica, Shards, first_marker};
 
 /// The size of a chunk. One fits into the answer to a peer's request.
@@ -93,25 +94,18 @@ pub struct Exported {
     pub info: StateInfo,
     /// Whether no other replica has the state.
     is_only_copy: bool,
-    reader: Arc<Mutex<dyn Chunks>>,
+    reader: Arc<Mutex<Reader>>,
     digest: Option<Parcel<Digest>>,
 }
 
 /// The chunks of a state, in order.
 pub type ChunkStream<'a> = Box<dyn Iterator<Item = Result<Bytes, EngineError>> + 'a>;
 
-trait Chunks: Send {
-    fn chunk(&mut self, number: u64) -> Result<Option<Bytes>, EngineError>;
-    fn skip_damage(&mut self);
-    fn skipped(&self) -> Vec<String>;
-    fn keys_left(&self) -> Option<u64>;
-}
-
-struct Reader<X: Export> {
-    export: X,
-    start: X::Position,
+struct Reader {
+    export: Box<dyn AnyExport>,
+    start: AnyPosition,
     /// The position before the last chunk that was read.
-    previous: X::Position,
+    previous: AnyPosition,
     next: u64,
     _pin: Arc<()>,
 }
@@ -125,17 +119,13 @@ impl StateInfo {
 
 impl Exported {
     /// A view that is read by an export.
-    pub fn new(
-        info: StateInfo,
-        export: impl Export<Position: Send> + Send + 'static,
-        pin: Arc<()>,
-    ) -> Self {
-        let (start, previous) = (export.position(), export.position());
+    pub fn new(info: StateInfo, export: Box<dyn AnyExport>, pin: Arc<()>) -> Self {
+        let (start, previous) = (export.position_any(), export.position_any());
         let reader = Reader { export, start, previous, next: 0, _pin: pin };
         Exported { info, is_only_copy: false, reader: Arc::new(Mutex::new(reader)), digest: None }
     }
 
-    /// Adds the [digest](Storage::archive_digest) of the same state.
+    /// Adds the [digest](crate::model::Storage::archive_digest) of the same state.
     pub fn with_digest(self, digest: Digest) -> Self {
         Exported { digest: Some(Parcel::new(digest)), ..self }
     }
@@ -151,62 +141,54 @@ impl Exported {
     /// # Errors
     /// If the storage could not be read, or the number is any other.
     pub fn chunk(&self, number: u64) -> Result<Option<Bytes>, EngineError> {
-        let chunk = self.reader.lock().unwrap_or_else(PoisonError::into_inner).chunk(number);
+        let chunk = self.reader().chunk(number);
         chunk.map_err(|error| if self.is_only_copy { error.in_only_copy() } else { error })
     }
 
-    /// See [`Export::skip_damage`].
+    /// See [`Export::skip_damage`](crate::model::Export::skip_damage).
     pub fn skip_damage(&self) {
-        self.reader.lock().unwrap_or_else(PoisonError::into_inner).skip_damage();
+        self.reader().export.skip_damage();
     }
 
-    /// See [`Export::skipped`].
+    /// See [`Export::skipped`](crate::model::Export::skipped).
     pub fn skipped(&self) -> Vec<String> {
-        self.reader.lock().unwrap_or_else(PoisonError::into_inner).skipped()
+        self.reader().export.skipped()
     }
 
-    /// See [`Export::keys_left`].
+    /// See [`Export::keys_left`](crate::model::Export::keys_left).
     pub fn keys_left(&self) -> Option<u64> {
-        self.reader.lock().unwrap_or_else(PoisonError::into_inner).keys_left()
+        self.reader().export.keys_left()
     }
 
     /// All chunks, from the first on.
     pub fn chunks(&self) -> ChunkStream<'_> {
         Box::new((0..).map_while(|number| self.chunk(number).transpose()))
     }
+
+    fn reader(&self) -> MutexGuard<'_, Reader> {
+        self.reader.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
-impl<X: Export<Position: Send> + Send> Chunks for Reader<X> {
+impl Reader {
     fn chunk(&mut self, number: u64) -> Result<Option<Bytes>, EngineError> {
         match self.next.checked_sub(number) {
-            _ if number == 0 => self.export.rewind(self.start.clone()),
+            _ if number == 0 => self.export.rewind_any(&self.start),
             Some(0) => {}
-            Some(1) => self.export.rewind(self.previous.clone()),
+            Some(1) => self.export.rewind_any(&self.previous),
             _ => return Err(failed("read", format!("chunk {number} is out of order"))),
         }
-        (self.next, self.previous) = (number, self.export.position());
+        (self.next, self.previous) = (number, self.export.position_any());
         let chunk = self.export.read()?;
         self.next += 1;
         Ok(chunk.map(|(chunk, _)| chunk))
     }
-
-    fn skip_damage(&mut self) {
-        self.export.skip_damage();
-    }
-
-    fn skipped(&self) -> Vec<String> {
-        self.export.skipped()
-    }
-
-    fn keys_left(&self) -> Option<u64> {
-        self.export.keys_left()
-    }
 }
 
-impl<M: Model<Export: Export<Position: Send> + Send + 'static>> Shards<M> {
+impl Shards {
     /// Takes views of some replicas. One that cannot be read is left out.
     pub fn export(&mut self, selection: Selection, host: &Host) -> Vec<Exported> {
-        let is_selected = |group: GroupId, replica: &Replica<M>| {
+        let is_selected = |group: GroupId, replica: &Replica| {
             // Such a replica may stand in for one that was lost with its disk.
             let began_empty =
                 host.directory().shard(group).is_some_and(|it| it.bootstrap().is_some());
@@ -227,25 +209,23 @@ impl<M: Model<Export: Export<Position: Send> + Send + 'static>> Shards<M> {
             {
                 self.busy.insert(*group);
             } else {
-                views.extend(export(replica).ok());
+                views.extend(export(replica, self.kind).ok());
             }
         }
         views
     }
-}
 
-impl<M: Model> Shards<M> {
     /// How many committed entries the usable replicas have yet to apply. One that must retain its data counts as one more.
     pub fn backlog(&self) -> u64 {
         let usable = self.replicas.values().filter(|it| it.why_unusable().is_none());
-        let backlog = |it: &Replica<M>| {
+        let backlog = |it: &Replica| {
             it.raft.commit().0.saturating_sub(it.applied().0) + u64::from(it.state.is_retained())
         };
         usable.map(|it| backlog(it)).sum()
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica {
     pub(crate) fn state_info(&self, kind: Kind, description: Description) -> StateInfo {
         StateInfo {
             group: self.group.0,
@@ -259,12 +239,9 @@ impl<S: StateMachine> Replica<S> {
     }
 }
 
-fn export<M>(replica: &mut Replica<M>) -> Result<Exported, EngineError>
-where
-    M: Model<Export: Export<Position: Send> + Send + 'static>,
-{
-    let export = replica.state.export(CHUNK_BYTES)?;
-    let info = replica.state_info(M::KIND, replica.state.describe());
+fn export(replica: &mut Replica, kind: Kind) -> Result<Exported, EngineError> {
+    let export = replica.state.export_any(None, CHUNK_BYTES)?;
+    let info = replica.state_info(kind, replica.state.describe());
     let is_only_copy = replica.is_only_copy();
     Ok(Exported { is_only_copy, ..Exported::new(info, export, replica.pins.clone()) })
 }
@@ -282,28 +259,38 @@ pub fn restore<M: Model>(
     last_token: u64,
 ) -> Result<M::Volume, EngineError> {
     let Opened { mut state, .. } = M::open(volume, options);
+    restore_state(&mut state, shard, chunks, last_token)?;
+    Ok(state.close())
+}
+
+fn restore_state(
+    state: &mut dyn AnyState,
+    shard: &ShardEntry,
+    chunks: Option<ChunkStream<'_>>,
+    last_token: u64,
+) -> Result<(), EngineError> {
     if let Some(chunks) = chunks {
-        install_chunks(&mut state, chunks)?;
+        install_chunks(state, chunks)?;
     }
     state.restored(shard, last_token)?;
     state.commit(Some(&first_marker(Arc::new(restored_members(shard)))));
     state.flush();
-    Ok(state.close())
+    Ok(())
 }
 
 /// Replaces a state with an exported one.
 pub(crate) fn install_chunks(
-    state: &mut impl Storage,
+    state: &mut dyn AnyState,
     chunks: ChunkStream<'_>,
 ) -> Result<(), EngineError> {
     let refused = || failed("restore", "it is damaged, or the disk has no room for it".into());
-    let mut import = state.import().ok_or_else(refused)?;
+    let mut import = state.import_any().ok_or_else(refused)?;
     for chunk in chunks {
         if !import.add(&chunk?).map_err(|why| failed("restore", why))? {
             return Err(refused());
         }
     }
-    if !state.install(import)? {
+    if !state.install_any(import)? {
         return Err(refused());
     }
     Ok(())

@@ -8,8 +8,8 @@ use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_raft::Index;
 
 use crate::directory::Kind;
-use crate::model::{Digest, Effort, EngineError, Reclaim, Scrub, Size, StateMachine};
-use crate::{Context, Model, Replica, Shards};
+use crate::model::{Digest, Effort, EngineError, Reclaim, Scrub, Size};
+use crate::{Context, Replica, Shards};
 pub use parcel::Parcel;
 
 /// A request to an event loop.
@@ -157,7 +157,7 @@ impl DiskUsage {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica {
     /// Describes the replica.
     pub fn info(&self, kind: Option<Kind>) -> ReplicaInfo {
         ReplicaInfo {
@@ -203,17 +203,17 @@ impl<S: StateMachine> Replica<S> {
     }
 }
 
-impl<M: Model> Shards<M> {
+impl Shards {
     /// Describes the replicas, or only the replica of one group.
     pub fn infos(&self, only: Option<GroupId>) -> impl Iterator<Item = ReplicaInfo> {
         let groups = only.unwrap_or(GroupId(0))..=only.unwrap_or(GroupId(u32::MAX));
-        self.replicas.range(groups).map(|(_, replica)| replica.info(Some(M::KIND)))
+        self.replicas.range(groups).map(|(_, replica)| replica.info(Some(self.kind)))
     }
 
     /// Has a replica do a task. None if it is not one of these.
     pub fn care(&mut self, group: GroupId, task: Task, cx: &mut Context<'_>) -> Option<Answer> {
         if let Task::Scrub(_) | Task::Position | Task::DigestAt(_) | Task::ForgetDigest(_) = task {
-            return Some(self.get_mut(group)?.care(task, cx));
+            return Some(self.find_mut(group)?.care(task, cx));
         }
         let answer = self.with(group, cx, |replica, cx| replica.care(task, cx))?;
         self.wake(group);

@@ -6,7 +6,6 @@
 use quorate_core::Input;
 use quorate_raft::{Index, Message, Raft};
 
-use crate::model::StateMachine;
 use crate::{Host, Replica};
 
 /// What a node with a full disk still writes. The process measures that. The default is for a disk with room.
@@ -18,7 +17,7 @@ pub struct DiskPressure {
     pub stops_followers: bool,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica {
     /// As [`Replica::is_full`], for a shard that shares root's part of the disk.
     pub fn is_full_for_root(&self, host: &Host) -> bool {
         if host.disk_pressure.spares_root { self.is_disk_full() } else { self.is_full() }

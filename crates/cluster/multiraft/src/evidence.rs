@@ -5,7 +5,6 @@ use bytes::Bytes;
 use quorate_raft::Index;
 
 use crate::Replica;
-use crate::model::StateMachine;
 use crate::router::sessions::Header;
 
 /// The most transactions in the evidence of one replica.
@@ -79,7 +78,7 @@ impl TransactionPart {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica {
     /// The data model's payload at an index, unless the log lacks that entry or the entry has no effect.
     pub fn logged_payload(&self, index: Index) -> Option<Bytes> {
         let entry = self.raft.log().get(index).filter(|it| it.origin.is_some())?;

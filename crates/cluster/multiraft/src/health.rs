@@ -19,7 +19,6 @@ use quorate_raft::Membership;
 
 use crate::directory::{Directory, ShardEntry};
 use crate::host::Owners;
-use crate::model::StateMachine;
 use crate::recovery::Remains;
 use crate::{Context, Replica, member};
 use lag::{FollowerLags, FollowerProgress};
@@ -155,7 +154,7 @@ struct Evidence<'a> {
     lagging: Vec<NodeId>,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica {
     pub(crate) fn report(&self, group: GroupId) -> ReplicaReport {
         let (raft, config) = (&self.raft, &self.config.raft);
         let is_usable = self.why_unusable().is_none() && !self.is_stalled();

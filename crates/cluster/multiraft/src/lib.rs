@@ -5,6 +5,7 @@
 //! | [`Host`] | what all groups of an event loop share: log, timers, envelopes, and knowledge of peers and leaders |
 //! | [`Replica`] | one Raft member with its state: applies entries, sends and installs snapshots, compacts the log |
 //! | [`Shards`] | the replicas of one model: creates, moves and removes them as the [`directory`] says |
+//! | [`TypedShards`] | the same, as that model sees them: with its own states, commands and replies |
 //! | [`router`] | carries a request to its shard, and finds out what became of it |
 //! | [`health`] | says which shards are unavailable or under-replicated |
 //! | [`care`] | lets the process look after the disk space and the integrity of all replicas |
@@ -14,6 +15,8 @@
 //! | [`recovery`] | lets a shard that has lost its majority go on from what is left |
 //! | [`tasks`] | a deterministic executor, for requests that take several steps |
 //! | [`activity`] | tells the process what is done for a request, for its traces |
+//!
+//! [`Replica`] and [`Shards`] know no model's types, so they are compiled once (`erased.rs`). A thin layer converts (`typed.rs`).
 //!
 //! What must never live here: a store, a command of any data model, or reading a clock, a socket, a file or randomness.
 //!
@@ -28,6 +31,7 @@ mod config;
 pub mod directory;
 pub mod disk_pressure;
 mod envelope;
+mod erased;
 pub mod evidence;
 mod failure;
 pub mod health;
@@ -44,6 +48,7 @@ mod replica;
 pub mod router;
 mod shards;
 pub mod tasks;
+mod typed;
 mod volumes;
 pub mod wire;
 
@@ -55,8 +60,9 @@ pub use layout::LoopLayout;
 pub use memory::ReplicaMemory;
 pub use model::Model;
 pub use replica::{Opened, Replica};
-pub use shards::{Event, FIRST_INDEX, SURVEY_TICKS, Shards, first_marker};
-pub use volumes::{Fill, NoVolumes, VolumeFactory, Volumes};
+pub use shards::{FIRST_INDEX, SURVEY_TICKS, Shards, first_marker};
+pub use typed::{Answers, Event, TypedShards, Volumes};
+pub use volumes::{Fill, NoVolumes, VolumeFactory};
 
 /// The group that holds the members and the directory. Every node has a replica of it.
 pub const ROOT: quorate_core::GroupId = quorate_core::GroupId(1);

@@ -5,7 +5,11 @@
 //! | [`StateMachine`] | What does an entry do, and what does a read see? |
 //! | [`Storage`] | How is the state made durable, measured, compared and copied? |
 //! | [`Model`] | Where does a replica keep its data, and how do requests reach a shard? |
+//!
+//! A replica calls the first two through a trait object. The items with `where Self: Sized` have the model's own types, and the
+//! typed layer converts for them.
 
+use std::any::Any;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -50,22 +54,32 @@ pub struct Committed<'a> {
 /// A state that is a function of the entries that were applied to it.
 pub trait StateMachine: Storage {
     /// A read that waits until the state is new enough.
-    type Query;
+    type Query: Any
+    where
+        Self: Sized;
     /// The result of an entry or a query.
-    type Reply;
+    type Reply: Any
+    where
+        Self: Sized;
 
     /// Whether applying an entry reads the storage, and so may meet damage.
-    const READS_TO_APPLY: bool = true;
+    fn reads_to_apply(&self) -> bool {
+        true
+    }
 
     /// Applies an entry. After an error the state must be unchanged.
-    fn apply(&mut self, entry: Committed<'_>) -> Result<Self::Reply, Stop>;
+    fn apply(&mut self, entry: Committed<'_>) -> Result<Self::Reply, Stop>
+    where
+        Self: Sized;
 
     /// Answers a read from the state as it is.
-    fn query(&mut self, query: &Self::Query, raft: &Raft) -> Result<Self::Reply, EngineError>;
+    fn query(&mut self, query: &Self::Query, raft: &Raft) -> Result<Self::Reply, EngineError>
+    where
+        Self: Sized;
 
     /// Whether the only copy may take an entry out of its log, if the entry meets damage. That is wrong for a write that another
     /// group has committed.
-    fn may_withdraw(_payload: &Bytes) -> bool {
+    fn may_withdraw(&self, _payload: &Bytes) -> bool {
         true
     }
 
@@ -74,6 +88,36 @@ pub trait StateMachine: Storage {
 
     /// Whether an entry has no effect unless it is [bound to its term](Model::BINDS_TO_TERM).
     fn requires_term(&self) -> bool {
+        false
+    }
+
+    /// What a [backup](crate::backup) and a report note about the state. It must be cheap.
+    fn describe(&self) -> Description {
+        Description::default()
+    }
+
+    /// Adapts a state from a backup or a survivor, or an empty one, to a shard of a new cluster or to a
+    /// [recovered](crate::recovery) one. Later fencing tokens must be above `last_token`.
+    fn restored(&mut self, _shard: &ShardEntry, _last_token: u64) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// Whether an entry may give a part of the state to another shard.
+    fn is_split(&self, _payload: &Bytes) -> bool {
+        false
+    }
+
+    /// Applies such an entry for the recovery of a shard, and creates no other. Returns whether later entries concern that shard.
+    fn replay_split(
+        &mut self,
+        _entry: Committed<'_>,
+        _shard: &ShardEntry,
+    ) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
+    /// Whether the model is busy with an [`Event::Transfer`](crate::Event::Transfer). Changes of members wait meanwhile.
+    fn is_transferring(&self) -> bool {
         false
     }
 }
@@ -88,14 +132,20 @@ pub fn joined_digest(first: Digest, second: Option<Digest>) -> Digest {
 
 /// Keeps a state in batches. A crash leaves the state after some batch, with that batch's *marker*: opaque bytes that say how
 /// far the log was applied.
-pub trait Storage {
+pub trait Storage: Any {
     /// A copy of the state, in chunks.
-    type Export: Export;
+    type Export: Export
+    where
+        Self: Sized;
     /// Another replica's state, while it arrives.
-    type Import: Import;
+    type Import: Import
+    where
+        Self: Sized;
 
     /// Whether a snapshot leaves out what its follower [holds](Storage::held). The leader then asks before each one.
-    const IS_INCREMENTAL: bool = false;
+    fn is_incremental(&self) -> bool {
+        false
+    }
 
     /// The last marker; empty if there is no state yet.
     fn marker(&self) -> &[u8];
@@ -148,10 +198,14 @@ pub trait Storage {
     }
 
     /// The state as it is now, with its marker: for snapshots and backups. Later entries must not change it.
-    fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError>;
+    fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError>
+    where
+        Self: Sized;
 
     /// Begins to receive an export, beside the present state. None if that is not possible now.
-    fn import(&mut self) -> Option<Self::Import>;
+    fn import(&mut self) -> Option<Self::Import>
+    where
+        Self: Sized;
 
     /// What a snapshot need not send, in the model's own format: the sound parts of this state, and what earlier imports have
     /// stored. It is asked between two imports.
@@ -170,13 +224,19 @@ pub trait Storage {
         &mut self,
         _held: Bytes,
         chunk_bytes: usize,
-    ) -> Result<Self::Export, EngineError> {
+    ) -> Result<Self::Export, EngineError>
+    where
+        Self: Sized,
+    {
         self.export(chunk_bytes)
     }
 
     /// As [`Storage::import`], but the import takes what the export leaves out from what is held. It refuses a chunk if that
     /// is no longer there.
-    fn import_beyond(&mut self) -> Option<Self::Import> {
+    fn import_beyond(&mut self) -> Option<Self::Import>
+    where
+        Self: Sized,
+    {
         self.import()
     }
 
@@ -191,7 +251,9 @@ pub trait Storage {
 
     /// Replaces the state with a complete import, durably. Returns false if the state is as it was, and an error if the old
     /// state is gone and the new one could not be read.
-    fn install(&mut self, import: Self::Import) -> Result<bool, EngineError>;
+    fn install(&mut self, import: Self::Import) -> Result<bool, EngineError>
+    where
+        Self: Sized;
 
     /// Whether the model is still removing what is out of reach, in steps of its own. A defragmentation waits for that.
     fn has_garbage(&self) -> bool {
@@ -220,15 +282,21 @@ pub trait Storage {
 }
 
 /// A state as a stream of chunks.
-pub trait Export {
+pub trait Export: Any + Send {
     /// A position between two chunks.
-    type Position: Clone;
+    type Position: Any + Clone + Send
+    where
+        Self: Sized;
 
     /// The position before the next chunk.
-    fn position(&self) -> Self::Position;
+    fn position(&self) -> Self::Position
+    where
+        Self: Sized;
 
     /// Goes back to an earlier position.
-    fn rewind(&mut self, position: Self::Position);
+    fn rewind(&mut self, position: Self::Position)
+    where
+        Self: Sized;
 
     /// Whether [`Export::read`] would not wait for the disk. An export may read ahead in the background once it is asked this.
     fn is_ready(&mut self) -> bool {
@@ -253,7 +321,7 @@ pub trait Export {
 }
 
 /// Takes the chunks of an [`Export`].
-pub trait Import {
+pub trait Import: Any {
     /// Takes the next chunk. Returns whether it is valid, or the text of a [`Stop::Unknown`].
     fn add(&mut self, chunk: &[u8]) -> Result<bool, String>;
 
@@ -295,21 +363,29 @@ pub trait Model: StateMachine + Sized {
     /// Whether an entry takes effect only in the term of the leader that proposed it. A model needs that if its leader checks
     /// requests against its memory, because Raft submits the proposals of a deposed leader to the next one.
     const BINDS_TO_TERM: bool = false;
+    /// Whether root's log commits the model's writes. Then root fences the old group of a [recovered](crate::recovery) shard, and
+    /// the model must call [`catch_up_rebuilds`](crate::TypedShards::catch_up_rebuilds) at each tick.
+    const COMMITS_IN_ROOT: bool = false;
+    /// Whether the model may use the disk space that is [kept for root](crate::disk_pressure). Its followers then never stop.
+    const SHARES_SPACE_OF_ROOT: bool = false;
+    /// Whether the model [fills volumes](crate::TypedShards::create_volume) for shards that are only planned. A volume without a
+    /// state is then one of those, and the model must call [`Shards::remove_unwanted_volumes`].
+    const PREPARES_VOLUMES: bool = false;
     /// The encoding of forwarded commands.
     const COMMAND: Codec<Self::Command>;
     /// The encoding of their replies.
     const REPLY: Codec<Self::Reply>;
 
     /// Where a replica keeps its data: an engine, a folder, a file.
-    type Volume: 'static;
+    type Volume: Any;
     /// What [`Model::open`] needs besides.
-    type Options;
+    type Options: Any;
     /// What a shard is asked to do.
-    type Command: Clone;
+    type Command: Any + Clone;
     /// The part of a request that stays on its sender: who waits for the reply, and which key it concerns.
-    type Caller;
+    type Caller: Any;
     /// Why the model proposes an entry by itself.
-    type Purpose: Copy;
+    type Purpose: Any + Copy;
 
     /// The state in a volume.
     fn open(volume: Self::Volume, options: &Self::Options) -> Opened<Self>;
@@ -330,51 +406,11 @@ pub trait Model: StateMachine + Sized {
         false
     }
 
-    /// The shard for a request. It is asked before each attempt.
-    fn locate(
-        caller: &Self::Caller,
-        directory: &Directory,
-        shards: &Shards<Self>,
-    ) -> Option<GroupId>;
+    /// The shard for a request. It is asked before each attempt. [`Shards::get_as`] gives the replicas here.
+    fn locate(caller: &Self::Caller, directory: &Directory, shards: &Shards) -> Option<GroupId>;
 
     /// Whether a reply says that the request is for another shard, and did not happen.
     fn is_redirect(_caller: &mut Self::Caller, _reply: &Self::Reply) -> bool {
-        false
-    }
-
-    /// What a [backup](crate::backup) and a report note about the state. It must be cheap.
-    fn describe(&self) -> Description {
-        Description::default()
-    }
-
-    /// Adapts a state from a backup or a survivor, or an empty one, to a shard of a new cluster or to a
-    /// [recovered](crate::recovery) one. Later fencing tokens must be above `last_token`.
-    fn restored(&mut self, _shard: &ShardEntry, _last_token: u64) -> Result<(), EngineError> {
-        Ok(())
-    }
-
-    /// Whether root's log commits the model's writes. Then root fences the old group of a [recovered](crate::recovery) shard, and
-    /// the model must call [`Shards::catch_up_rebuilds`] at each tick.
-    fn commits_in_root() -> bool {
-        false
-    }
-
-    /// Whether an entry may give a part of the state to another shard.
-    fn is_split(_payload: &Bytes) -> bool {
-        false
-    }
-
-    /// Applies such an entry for the recovery of a shard, and creates no other. Returns whether later entries concern that shard.
-    fn replay_split(
-        &mut self,
-        _entry: Committed<'_>,
-        _shard: &ShardEntry,
-    ) -> Result<bool, EngineError> {
-        Ok(false)
-    }
-
-    /// Whether the model is busy with an [`Event::Transfer`](crate::Event::Transfer). Changes of members wait meanwhile.
-    fn is_transferring(&self) -> bool {
         false
     }
 }

@@ -20,7 +20,7 @@ use crate::directory::{Directory, InitialMember, KeyspaceRef, Kind, ShardEntry};
 use crate::health::{NodeReport, ReplicaReport};
 use crate::member::holders;
 use crate::router::sessions::Header;
-use crate::{FIRST_INDEX, Model, ROOT, Replica};
+use crate::{FIRST_INDEX, ROOT, Replica};
 
 /// The feature level from which the directory may have recoveries.
 pub const LEVEL: u32 = 9;
@@ -209,7 +209,7 @@ pub fn plan(directory: &Directory, request: Request<'_>) -> Result<Plan, &'stati
     Ok(Plan { directory: findings.iter().any(|it| it.outcome.is_ok()).then_some(next), findings })
 }
 
-impl<M: Model> Replica<M> {
+impl Replica {
     /// Whether a shard can go on from this replica's state. A first state that has no vote only stands in for a lost replica.
     pub(crate) fn is_survivor(&self) -> bool {
         self.why_unusable().is_none()
@@ -218,7 +218,7 @@ impl<M: Model> Replica<M> {
     }
 
     /// The replica's report, with what a recovery needs to know.
-    pub(crate) fn report_with_remains(&self) -> ReplicaReport {
+    pub(crate) fn report_with_remains(&self, kind: Kind) -> ReplicaReport {
         let (mut report, description) = (self.report(self.group), self.state.describe());
         let (log, members) = (self.raft.log(), self.raft.membership());
         let voters = |of: &SortedMap<NodeId, Member>| {
@@ -232,11 +232,11 @@ impl<M: Model> Replica<M> {
         let mut unapplied = (self.applied().0 + 1..).map_while(|index| log.get(Index(index)));
         let is_split = |entry: &Entry| {
             let mut payload = entry.payload.clone();
-            Header::take(&mut payload).is_ok() && M::is_split(&payload)
+            Header::take(&mut payload).is_ok() && self.state.is_split(&payload)
         };
         report.last_token = description.last_token;
         report.remains = (!report.has_leader()).then(|| Remains {
-            kind: M::KIND.0.into(),
+            kind: kind.0.into(),
             has_state: self.is_survivor(),
             last_term: log.last_term().0,
             last_index: log.last_index().0,

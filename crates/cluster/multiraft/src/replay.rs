@@ -7,10 +7,10 @@ use quorate_core::NodeId;
 use quorate_engine::EngineError;
 use quorate_raft::{Entry, Index, Log, Raft, Snapshot};
 
-use crate::Model;
 use crate::backup::{ChunkStream, failed, install_chunks};
 use crate::directory::ShardEntry;
-use crate::model::{Committed, Digest, Stop, Storage};
+use crate::erased::AnyState;
+use crate::model::{Committed, Digest, Stop};
 use crate::router::sessions::Header;
 use crate::wire::decode_snapshot;
 
@@ -33,7 +33,7 @@ pub struct GroupHistory<'a> {
     pub probe: Option<&'a DigestProbe>,
 }
 
-/// Takes the [digest](Storage::archive_digest) of the state that a replay has after one entry.
+/// Takes the [digest](crate::model::Storage::archive_digest) of the state that a replay has after one entry.
 #[derive(Debug)]
 pub struct DigestProbe {
     /// The index of that entry, or of the base.
@@ -44,6 +44,8 @@ pub struct DigestProbe {
 
 /// Takes one step in removing a state's garbage, and returns whether more is left.
 pub type CollectGarbage<S> = fn(&mut S) -> Result<bool, EngineError>;
+
+type CollectAny<'a> = &'a dyn Fn(&mut dyn AnyState) -> Result<bool, EngineError>;
 
 /// Applies an entry that a Raft member has at an index.
 pub type ApplyEntry<'a, S> = &'a dyn Fn(&mut S, &Raft, Index, &Entry) -> Result<(), Stop>;
@@ -66,21 +68,18 @@ impl DigestProbe {
 }
 
 impl GroupHistory<'_> {
-    /// Fills an empty state. Its marker stays that of the base, so the caller must set another before a replica uses the state.
-    ///
-    /// # Errors
-    /// If the history cannot be read, is not of this data model, or cannot be written.
-    pub fn replay<S: Storage>(
+    /// See [`GroupHistory::replay`].
+    pub(crate) fn replay_any(
         self,
-        state: &mut S,
-        apply: ApplyEntry<'_, S>,
-        collect: CollectGarbage<S>,
+        state: &mut dyn AnyState,
+        apply: ApplyEntry<'_, dyn AnyState>,
+        collect: CollectAny<'_>,
     ) -> Result<(), EngineError> {
         let GroupHistory { base_index, base, entries, pause, probe } = self;
         install_chunks(state, base)?;
         let marker = decode_snapshot(Bytes::copy_from_slice(state.marker())).ok();
         let mut applied = marker.filter(|it| it.index == base_index).ok_or_else(unfit)?;
-        let pass = |state: &mut S, index| {
+        let pass = |state: &mut dyn AnyState, index| {
             DigestProbe::pass(probe, index, &mut || {
                 state.commit(None);
                 state.archive_digest()
@@ -106,31 +105,27 @@ impl GroupHistory<'_> {
         end_batch(state, 0, pause)
     }
 
-    /// As [`GroupHistory::replay`], for a shard that has the slots of `shard` in the end.
-    ///
-    /// # Errors
-    /// As there.
-    pub fn replay_shard<M: Model>(
+    /// See [`GroupHistory::replay_shard`].
+    pub(crate) fn replay_any_shard(
         self,
-        mut state: M,
+        state: &mut dyn AnyState,
         shard: &ShardEntry,
-        collect: CollectGarbage<M>,
-    ) -> Result<M, EngineError> {
-        self.replay(
-            &mut state,
+        collect: CollectAny<'_>,
+    ) -> Result<(), EngineError> {
+        self.replay_any(
+            state,
             &|state, raft, index, entry| match replay_entry(state, raft, index, entry, shard)? {
                 true => Ok(()),
                 false => Err(Stop::Storage(unfit())),
             },
             collect,
-        )?;
-        Ok(state)
+        )
     }
 }
 
 /// Applies an entry as a replica does, except that a split creates no shard. Returns whether later entries concern `shard`.
-pub(crate) fn replay_entry<M: Model>(
-    state: &mut M,
+pub(crate) fn replay_entry(
+    state: &mut dyn AnyState,
     raft: &Raft,
     index: Index,
     entry: &Entry,
@@ -143,9 +138,9 @@ pub(crate) fn replay_entry<M: Model>(
         return Ok(true);
     }
     let entry = Committed { index, term, payload, id: None, raft };
-    match M::is_split(&entry.payload) {
+    match state.is_split(&entry.payload) {
         true => Ok(state.replay_split(entry, shard)?),
-        false => state.apply(entry).map(|_| true),
+        false => state.apply_any(entry).map(|_| true),
     }
 }
 
@@ -156,9 +151,8 @@ pub(crate) fn stopped(stop: Stop) -> EngineError {
     }
 }
 
-#[inline(never)]
 fn end_batch(
-    state: &mut impl Storage,
+    state: &mut dyn AnyState,
     memory_bytes_max: u64,
     pause: &dyn Fn(),
 ) -> Result<(), EngineError> {

@@ -2,6 +2,8 @@
 //!
 //! Invariants: `applied <= commit`; the state is a function of the applied entries; a query is answered from a state that holds
 //! everything that was acknowledged before the query was sent.
+//!
+//! The code here works on a state of any type. A `Replica<S>` derefs to it, and has its few typed methods in `typed.rs`.
 
 mod apply;
 mod integrity;
@@ -18,12 +20,13 @@ use quorate_engine::EngineError;
 use quorate_raft::{self as raft, Index, Raft, Snapshot};
 
 use crate::activity::Activity;
+use crate::erased::{AnyAnswers, AnyState, EncodeReply, Opaque};
 use crate::log_hash::LogHash;
 use crate::memory::MemoryAccount;
 use crate::model::{StateMachine, Stop};
 use crate::router::sessions::Sessions;
 use crate::wire::{SnapshotEncoder, decode_snapshot};
-use crate::{Config, Context, Failure, ROOT};
+use crate::{Answers, Config, Context, Failure, ROOT};
 use integrity::{Integrity, Unconfirmed};
 use maintenance::Maintenance;
 use transfers::Transfers;
@@ -42,21 +45,27 @@ pub struct Opened<S> {
     pub stop: Option<Stop>,
 }
 
+/// What a replica finds in its state at the start.
+struct Start {
+    applied: Snapshot,
+    stop: Option<Stop>,
+    /// Whether the state has opened despite the damage in `stop`.
+    is_usable: bool,
+}
+
 /// A read that waits until the state has reached its index.
-struct Waiting<Q> {
-    query: Q,
+struct Waiting {
+    query: Opaque,
     /// Whether it was already waiting when overdue requests were last given up.
     is_overdue: bool,
 }
 
 /// One replica of one group.
-pub struct Replica<S: StateMachine> {
+pub struct Replica<S: ?Sized = dyn AnyState> {
     /// The Raft member. Its owner only reads it.
     pub raft: Raft,
-    /// The state.
-    pub state: S,
-    /// The results of proposals and queries, for the owner to take.
-    pub answers: Vec<(RequestId, Result<S::Reply, Failure>)>,
+    /// See [`Replica::answers`].
+    pub(crate) answers: Box<dyn AnyAnswers>,
     /// Raft's answers to [`Replica::control`], for the owner to take.
     pub control_answers: Vec<(RequestId, raft::Response)>,
     pub(crate) group: GroupId,
@@ -69,12 +78,12 @@ pub struct Replica<S: StateMachine> {
     committed: VecDeque<(Index, RequestId)>,
     /// The newest of them when overdue requests were last given up.
     overdue: Option<Index>,
-    /// Reads that wait for a read index. They are boxed, because a map shifts its values whenever the oldest one leaves.
-    queries: SortedMap<RequestId, Box<S::Query>>,
-    readable: SortedMap<(Index, RequestId), Waiting<Box<S::Query>>>,
+    /// Reads that wait for a read index.
+    queries: SortedMap<RequestId, Opaque>,
+    readable: SortedMap<(Index, RequestId), Waiting>,
     pub(crate) controls: SortedSet<RequestId>,
     /// The outcomes of forwarded writes; none in a group without a router.
-    pub(crate) sessions: Option<Sessions<S::Reply>>,
+    pub(crate) sessions: Option<Sessions>,
     /// The damage because of which the replica waits for a snapshot.
     failed: Option<EngineError>,
     /// The transient error because of which nothing is applied until the next tick.
@@ -85,11 +94,11 @@ pub struct Replica<S: StateMachine> {
     pub(crate) has_space_alarm: bool,
     /// The entry that this version cannot apply, and why. A replica that skipped it would differ from the others.
     halted: Option<(Index, String)>,
-    transfers: Transfers<S>,
+    transfers: Transfers,
     maintenance: Maintenance,
     pub(crate) memory: MemoryAccount,
     integrity: Integrity,
-    unconfirmed: Unconfirmed<S::Reply>,
+    unconfirmed: Unconfirmed,
     /// Each view for a [backup](crate::backup) holds a clone.
     pub(crate) pins: Arc<()>,
     /// The answer to [`CATCH_UP_READ`].
@@ -100,6 +109,8 @@ pub struct Replica<S: StateMachine> {
     offered_in: Option<raft::Term>,
     last_leader: Option<NodeId>,
     leader_changes: u64,
+    /// The state. It must be the last field, whose type a reference can forget.
+    pub state: S,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -107,11 +118,60 @@ impl<S: StateMachine> Replica<S> {
     pub fn recover(
         group: GroupId,
         config: Arc<Config>,
-        mut durable: raft::Durable,
-        Opened { mut state, mut stop }: Opened<S>,
-        encode_reply: Option<fn(&S::Reply) -> Bytes>,
+        durable: raft::Durable,
+        Opened { mut state, stop }: Opened<S>,
+        encode_reply: Option<EncodeReply>,
         cx: &mut Context<'_>,
     ) -> Self {
+        let (raft, start) = Start::read(group, &config, durable, &mut state, stop, cx);
+        let mut replica = Replica {
+            raft,
+            hash: None,
+            state,
+            answers: Box::new(Answers::<S::Reply>::new()),
+            control_answers: Vec::new(),
+            group,
+            memory: config.memory.account(),
+            config,
+            applied: start.applied.index,
+            marker: SnapshotEncoder::default(),
+            committed: VecDeque::new(),
+            overdue: None,
+            queries: SortedMap::new(),
+            readable: SortedMap::new(),
+            controls: SortedSet::new(),
+            sessions: None,
+            failed: None,
+            stalled: None,
+            is_throttled: false,
+            has_space_alarm: false,
+            halted: None,
+            transfers: Transfers::default(),
+            maintenance: Maintenance::beginning(start.applied.index),
+            integrity: Integrity::default(),
+            unconfirmed: VecDeque::new(),
+            pins: Arc::default(),
+            catch_up: None,
+            announced: (raft::Term(0), Index(0)),
+            offered_in: None,
+            last_leader: None,
+            leader_changes: 0,
+        };
+        replica.begin(start, encode_reply, cx);
+        replica
+    }
+}
+
+impl Start {
+    /// Reads the marker of a state, and recovers the Raft member from there.
+    fn read(
+        group: GroupId,
+        config: &Config,
+        mut durable: raft::Durable,
+        state: &mut dyn AnyState,
+        mut stop: Option<Stop>,
+        cx: &mut Context<'_>,
+    ) -> (Raft, Start) {
         let is_usable = matches!(&stop, Some(Stop::Storage(error)) if error.is_damage())
             && state.open_despite_damage(&|marker| {
                 let applied = decode_snapshot(Bytes::copy_from_slice(marker));
@@ -132,57 +192,37 @@ impl<S: StateMachine> Replica<S> {
                 raft.resume_greetings(&config.raft, out);
                 raft
             });
-        let (memory, reply_bytes_max) = (config.memory.account(), config.memory.reply_bytes_max);
-        let mut replica = Replica {
-            raft,
-            hash: LogHash::in_marker(state.marker()),
-            state,
-            answers: Vec::new(),
-            control_answers: Vec::new(),
-            group,
-            config,
-            applied: applied.index,
-            marker: SnapshotEncoder::default(),
-            committed: VecDeque::new(),
-            overdue: None,
-            queries: SortedMap::new(),
-            readable: SortedMap::new(),
-            controls: SortedSet::new(),
-            sessions: encode_reply.map(|encode| {
-                Sessions::new(encode, &applied, cx.host.kept_replies.clone(), reply_bytes_max)
-            }),
-            failed: None,
-            stalled: None,
-            is_throttled: false,
-            has_space_alarm: false,
-            halted: None,
-            transfers: Transfers::default(),
-            maintenance: Maintenance::beginning(applied.index),
-            memory,
-            integrity: Integrity::default(),
-            unconfirmed: VecDeque::new(),
-            pins: Arc::default(),
-            catch_up: None,
-            announced: (raft::Term(0), Index(0)),
-            offered_in: None,
-            last_leader: None,
-            leader_changes: 0,
-        };
-        replica.prepare_withdrawals(&applied, cx);
+        (raft, Start { applied, stop, is_usable })
+    }
+}
+
+impl Replica {
+    /// Takes the first step of a replica that was just recovered.
+    fn begin(
+        &mut self,
+        Start { applied, stop, is_usable }: Start,
+        encode_reply: Option<EncodeReply>,
+        cx: &mut Context<'_>,
+    ) {
+        let reply_bytes_max = self.config.memory.reply_bytes_max;
+        self.hash = LogHash::in_marker(self.state.marker());
+        self.sessions = encode_reply.map(|encode| {
+            Sessions::new(encode, &applied, cx.host.kept_replies.clone(), reply_bytes_max)
+        });
+        self.prepare_withdrawals(&applied, cx);
         match stop {
-            Some(Stop::Storage(error)) if is_usable && replica.is_only_copy() => {
-                replica.keep_damage(error);
+            Some(Stop::Storage(error)) if is_usable && self.is_only_copy() => {
+                self.keep_damage(error);
             }
-            Some(Stop::Storage(error)) => replica.give_up_state(error, cx),
-            Some(Stop::Unknown(why)) => replica.halt(why),
+            Some(Stop::Storage(error)) => self.give_up_state(error, cx),
+            Some(Stop::Unknown(why)) => self.halt(why),
             // A state that was moved aside at the start ends before its log.
-            None => replica.note_damage(),
+            None => self.note_damage(),
         }
-        replica.apply_committed(cx);
-        if replica.config.mutants().has("applies_twice_after_restart") {
-            replica.applied = Index(0);
+        self.apply_committed(cx);
+        if self.config.mutants().has("applies_twice_after_restart") {
+            self.applied = Index(0);
         }
-        replica
     }
 
     /// The Raft member.
@@ -356,8 +396,8 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Begins a linearizable read.
-    pub fn read(&mut self, id: RequestId, query: S::Query, cx: &mut Context<'_>) {
-        self.queries.insert(id, Box::new(query));
+    pub(crate) fn read_any(&mut self, id: RequestId, query: Opaque, cx: &mut Context<'_>) {
+        self.queries.insert(id, query);
         cx.host.tell(Activity::Reads(self.group, id));
         self.step(Input::Ask { id, request: raft::Request::Read }, cx);
     }
@@ -425,7 +465,7 @@ impl<S: StateMachine> Replica<S> {
         }
         let overdue =
             self.readable.extract_if(.., |_, it| std::mem::replace(&mut it.is_overdue, true));
-        self.answers.extend(overdue.map(|((_, id), _)| (id, Err(Failure::Unknown))));
+        overdue.for_each(|((_, id), _)| self.answers.push((id, Err(Failure::Unknown))));
         self.arm_overdue(cx);
     }
 

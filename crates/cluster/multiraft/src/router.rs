@@ -18,8 +18,9 @@ pub(crate) mod sessions;
 use quorate_core::{GroupId, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_raft::Term;
 
-use crate::directory::Directory;
-use crate::{EventLoop, Model};
+use crate::EventLoop;
+use crate::directory::{Directory, Kind};
+use crate::erased::Opaque;
 use relay::Taken;
 pub use relay::{Forward, Inquiry, Outcome, Relay};
 use sending::Open;
@@ -55,6 +56,15 @@ pub enum Origin<P> {
     Own(P),
 }
 
+impl<P> Origin<P> {
+    pub(crate) fn map<Q>(self, convert: impl FnOnce(P) -> Q) -> Origin<Q> {
+        match self {
+            Origin::Router(sender) => Origin::Router(sender),
+            Origin::Own(purpose) => Origin::Own(convert(purpose)),
+        }
+    }
+}
+
 /// Names a routed request.
 #[derive(Clone, Copy, Debug)]
 pub struct Sender {
@@ -68,14 +78,14 @@ pub struct Sender {
 }
 
 /// The requests of one model that are in flight on this node.
-pub(crate) struct Router<M: Model> {
+pub(crate) struct Router {
     /// The requests that this node sends. A write gets a new id for each attempt.
-    open: SortedMap<u64, Open<M>>,
+    open: SortedMap<u64, Open>,
     last_open: u64,
     /// The replicas to ask first with [`Access::AnyReplica`].
     preferred: SortedMap<GroupId, NodeId>,
     /// The requests that replicas here have accepted.
-    accepted: SortedMap<RequestId, (GroupId, Origin<M::Purpose>)>,
+    accepted: SortedMap<RequestId, (GroupId, Origin<Opaque>)>,
     last_accepted: u64,
     /// The requests of peers that have no answer yet, by node, run and id.
     executing: SortedSet<(NodeId, u64, u64)>,
@@ -84,11 +94,11 @@ pub(crate) struct Router<M: Model> {
     led: SortedMap<GroupId, SortedSet<u64>>,
 }
 
-impl<M: Model> Router<M> {
-    pub(crate) fn new(event_loop: EventLoop) -> Self {
+impl Router {
+    pub(crate) fn new(kind: Kind, event_loop: EventLoop) -> Self {
         Router {
             open: SortedMap::new(),
-            last_open: relay::first_id(M::KIND, event_loop),
+            last_open: relay::first_id(kind, event_loop),
             preferred: SortedMap::new(),
             accepted: SortedMap::new(),
             last_accepted: 0,

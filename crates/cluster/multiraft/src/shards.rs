@@ -1,7 +1,8 @@
 //! The replicas of one data model on one event loop.
 //!
-//! [`Shards`] does what all models need, and leaves the rest to the model as [`Event`]s. At the end of each step the model takes
-//! events until there are none.
+//! [`Shards`] does what all models need, and leaves the rest to the model as [`Event`](crate::Event)s. At the end of each step the
+//! model takes events until there are none. It does so through [`TypedShards`](crate::TypedShards), which documents the methods
+//! that take or give its own types.
 //!
 //! Only *busy* replicas are ticked, so an idle shard costs almost nothing. A replica is busy from the moment that it applies an
 //! entry until its state is durable. A model that has more to do for it calls [`Shards::wake`].
@@ -21,14 +22,16 @@ use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, NodeId, SortedMap, SortedSet};
 use quorate_engine::EngineError;
-use quorate_raft::{Membership, Raft};
+use quorate_raft::Raft;
 
 use crate::directory::{Directory, Kind};
+use crate::erased::{AnyEvent, AnyModel, AnyReplica, Opaque};
 use crate::health::ReplicaReport;
 use crate::host::Signal;
 use crate::host::readiness::Vote;
-use crate::router::{Origin, Router};
-use crate::{Config, Context, Failure, Groups, Model, Replica, Volumes};
+use crate::router::Router;
+use crate::volumes::AnyVolumes;
+use crate::{Config, Context, Failure, Groups, Replica};
 use leadership::Leadership;
 pub use lifecycle::{FIRST_INDEX, first_marker};
 use rebuild::Rebuild;
@@ -36,42 +39,15 @@ use rebuild::Rebuild;
 /// Once in so many ticks there is a *survey*, which also visits idle shards (`shards/survey.rs`).
 pub const SURVEY_TICKS: u64 = 10;
 
-/// Something that a model must handle.
-pub enum Event<M: Model> {
-    /// The directory wants a replica here. The event is repeated at each tick until [`Shards::create`] has succeeded.
-    Wanted {
-        /// The shard.
-        group: GroupId,
-        /// Given if the replica is to begin with the shard's first state. Otherwise it begins empty, and gets a snapshot.
-        initial_members: Option<Arc<Membership>>,
-    },
-    /// A usable replica here is to execute a command: [`Shards::accept`] it, or [`Shards::answer`] it.
-    Request {
-        /// The shard.
-        group: GroupId,
-        /// Who waits for the reply.
-        origin: Origin<M::Purpose>,
-        /// The command.
-        command: M::Command,
-    },
-    /// A replica has started or taken a step. Its [answers](Replica::answers) go to [`Shards::finish`].
-    Stepped(GroupId),
-    /// A request of [`Shards::send`] has ended.
-    Finished(M::Caller, Result<M::Reply, Failure>),
-    /// A busy replica was ticked.
-    Tick(GroupId),
-    /// Another node should lead a shard: call [`Replica::transfer_leadership`], now or when the model is ready.
-    Transfer(GroupId, NodeId),
-}
-
 /// The replicas of one data model.
-pub struct Shards<M: Model> {
+pub struct Shards {
     pub(crate) config: Arc<Config>,
-    options: M::Options,
-    volumes: Volumes<M::Volume>,
-    pub(crate) replicas: SortedMap<GroupId, Box<Replica<M>>>,
-    pub(crate) router: Router<M>,
-    pub(crate) events: VecDeque<Event<M>>,
+    pub(crate) kind: Kind,
+    pub(crate) model: Box<dyn AnyModel>,
+    volumes: AnyVolumes,
+    pub(crate) replicas: SortedMap<GroupId, Box<dyn AnyReplica>>,
+    pub(crate) router: Router,
+    pub(crate) events: VecDeque<AnyEvent>,
     pub(crate) busy: SortedSet<GroupId>,
     leadership: SortedMap<GroupId, Leadership>,
     /// The shards whose size is far from that in the directory, and for how many surveys it has been.
@@ -79,7 +55,7 @@ pub struct Shards<M: Model> {
     /// The shards whose damage has come or gone since the directory has heard of it.
     unreported_damage: Vec<GroupId>,
     /// The first replicas of recovered shards, while they are being made.
-    rebuilds: SortedMap<GroupId, Rebuild<M>>,
+    rebuilds: SortedMap<GroupId, Rebuild>,
     /// The groups that are kept only for a recovery. Their replicas hear no peer and serve no request.
     pub(crate) replaced: SortedSet<GroupId>,
     /// The volumes of planned ranges that may be on the disk, and have no replica.
@@ -100,15 +76,20 @@ pub struct Shards<M: Model> {
     ticks: u64,
 }
 
-impl<M: Model> Shards<M> {
-    /// Begins without replicas. They start when the host first [follows](Context::follow) root.
-    pub fn new(mut config: Config, options: M::Options, volumes: Volumes<M::Volume>) -> Self {
+impl Shards {
+    pub(crate) fn new(
+        mut config: Config,
+        kind: Kind,
+        model: Box<dyn AnyModel>,
+        volumes: AnyVolumes,
+    ) -> Self {
         // A replica learns its members from its first state or from its leader.
         (config.raft.bootstrap, config.raft.awaits_founders) = (Arc::default(), false);
         Shards {
-            router: Router::new(config.event_loop),
+            router: Router::new(kind, config.event_loop),
             config: Arc::new(config),
-            options,
+            kind,
+            model,
             volumes,
             replicas: SortedMap::new(),
             events: VecDeque::new(),
@@ -138,23 +119,21 @@ impl<M: Model> Shards<M> {
     }
 
     /// The replica of a shard.
-    pub fn get(&self, group: GroupId) -> Option<&Replica<M>> {
-        self.replicas.get(&group).map(|it| &**it)
+    pub fn get(&self, group: GroupId) -> Option<&Replica> {
+        Some(&**self.find(group)?)
     }
 
-    /// The replica of a shard, for changes of its state. Its methods that take a [`Context`] go through [`Shards::with`].
-    pub fn get_mut(&mut self, group: GroupId) -> Option<&mut Replica<M>> {
-        self.replicas.get_mut(&group).map(|it| &mut **it)
+    pub(crate) fn find(&self, group: GroupId) -> Option<&dyn AnyReplica> {
+        Some(&**self.replicas.get(&group)?)
+    }
+
+    pub(crate) fn find_mut(&mut self, group: GroupId) -> Option<&mut dyn AnyReplica> {
+        Some(&mut **self.replicas.get_mut(&group)?)
     }
 
     /// All replicas.
-    pub fn iter(&self) -> impl Iterator<Item = (GroupId, &Replica<M>)> {
-        self.replicas.iter().map(|(group, replica)| (*group, &**replica))
-    }
-
-    /// The replicas that the next tick will visit.
-    pub fn busy(&self) -> impl Iterator<Item = (GroupId, &Replica<M>)> {
-        self.busy.iter().filter_map(|group| Some((*group, self.get(*group)?)))
+    pub fn iter(&self) -> impl Iterator<Item = (GroupId, &Replica)> {
+        self.replicas.iter().map(|(group, replica)| (*group, &***replica))
     }
 
     /// The number of ticks since the start.
@@ -172,10 +151,10 @@ impl<M: Model> Shards<M> {
         self.halted.clone()
     }
 
-    /// The volumes of a node that has stopped, to be flushed. Those that are retained are left out.
-    pub fn into_volumes(self) -> impl Iterator<Item = (GroupId, M::Volume)> {
+    /// The volumes of the replicas that are not retained.
+    pub(crate) fn close(self) -> Vec<(GroupId, Opaque)> {
         let replicas = self.replicas.into_iter().filter(|(_, it)| !it.state.is_retained());
-        replicas.map(|(group, replica)| (group, replica.state.close()))
+        replicas.map(|(group, replica)| (group, self.model.close(replica.into_state()))).collect()
     }
 
     /// Has the next tick visit a replica.
@@ -184,34 +163,57 @@ impl<M: Model> Shards<M> {
     }
 
     /// The next thing for the model to handle.
-    pub fn next_event(&mut self, cx: &mut Context<'_>) -> Option<Event<M>> {
+    pub(crate) fn next_event(&mut self, cx: &mut Context<'_>) -> Option<AnyEvent> {
         self.follow_alarms(cx.host);
         loop {
             match self.events.pop_front()? {
-                Event::Request { group, origin, ref command }
-                    if !self.may_take(group, M::access(command), cx.host) =>
+                AnyEvent::Request { group, sender, ref command }
+                    if !self.may_take(group, self.model.access(command), cx.host) =>
                 {
-                    self.answer(group, origin, Err(Failure::Unavailable), cx);
+                    self.answer(group, sender, Err(Failure::Unavailable), cx);
                 }
-                Event::Transfer(group, to) => {
+                AnyEvent::Transfer(group, to) => {
                     let to = self.get(group).map_or(to, |it| cx.host.transferee(&it.raft, to));
-                    return Some(Event::Transfer(group, to));
+                    return Some(AnyEvent::Transfer(group, to));
                 }
                 event => return Some(event),
             }
         }
     }
 
-    /// Lets a replica act, if it is here. An [`Event::Stepped`] follows.
-    pub fn with<T>(
+    /// Lets a replica act, if it is here. An [`AnyEvent::Stepped`] follows.
+    pub(crate) fn with<T>(
         &mut self,
         group: GroupId,
         cx: &mut Context<'_>,
-        act: impl FnOnce(&mut Replica<M>, &mut Context<'_>) -> T,
+        act: impl FnOnce(&mut Replica, &mut Context<'_>) -> T,
     ) -> Option<T> {
-        let replica = self.replicas.get_mut(&group)?;
+        self.with_any(group, cx, |replica, cx| act(replica, cx))
+    }
+
+    /// As [`Shards::with`], for the typed layer.
+    pub(crate) fn with_any<T>(
+        &mut self,
+        group: GroupId,
+        cx: &mut Context<'_>,
+        act: impl FnOnce(&mut dyn AnyReplica, &mut Context<'_>) -> T,
+    ) -> Option<T> {
+        let (mut act, mut result) = (Some(act), None);
+        self.visit(group, cx, &mut |replica, cx| result = act.take().map(|act| act(replica, cx)));
+        result
+    }
+
+    /// The part of [`Shards::with`] that is the same for all closures.
+    fn visit(
+        &mut self,
+        group: GroupId,
+        cx: &mut Context<'_>,
+        act: &mut dyn FnMut(&mut dyn AnyReplica, &mut Context<'_>),
+    ) {
+        let Some(replica) = self.replicas.get_mut(&group) else { return };
         let before = replica.applied();
-        let result = act(replica, cx);
+        act(&mut **replica, cx);
+        let replica: &Replica = replica;
         // Only a busy replica tries again what has failed.
         let is_stalled = replica.is_stalled() && !self.config.mutants().has("rests_while_stalled");
         if replica.applied() != before
@@ -230,10 +232,9 @@ impl<M: Model> Shards<M> {
         if replica.raft.is_leader() && self.router.note_led(group, replica.raft.term()) {
             self.announce_to_all(group, cx.host);
         }
-        if !matches!(self.events.back(), Some(Event::Stepped(last)) if *last == group) {
-            self.events.push_back(Event::Stepped(group));
+        if !matches!(self.events.back(), Some(AnyEvent::Stepped(last)) if *last == group) {
+            self.events.push_back(AnyEvent::Stepped(group));
         }
-        Some(result)
     }
 
     fn tick(&mut self, cx: &mut Context<'_>) {
@@ -250,18 +251,18 @@ impl<M: Model> Shards<M> {
             let is_electing = self.campaign_if_new(group, cx);
             if self.change_members(group, cx) || is_electing || !is_at_rest {
                 self.wake(group);
-            } else if let Some(replica) = self.get_mut(group) {
+            } else if let Some(replica) = self.find_mut(group) {
                 replica.shrink();
                 // The replica may have been busy only between two surveys.
                 self.survey.due.insert(group);
                 self.measured.stale.insert(group);
             }
-            self.events.push_back(Event::Tick(group));
+            self.events.push_back(AnyEvent::Tick(group));
         }
     }
 
     /// Returns whether the replica is at rest.
-    fn maintain(replica: &mut Replica<M>, cx: &mut Context<'_>) -> bool {
+    fn maintain(replica: &mut Replica, cx: &mut Context<'_>) -> bool {
         let was_retained = replica.state.is_retained();
         replica.retry(cx);
         let is_retained = match replica.config.mutants().has("overlooks_a_split_that_was_retried") {
@@ -277,13 +278,14 @@ impl<M: Model> Shards<M> {
     }
 }
 
-impl<M: Model> Groups for Shards<M> {
+impl Groups for Shards {
     fn raft(&self, group: GroupId) -> Option<&Raft> {
         self.get(group).map(Replica::raft)
     }
 
     fn step(&mut self, group: GroupId, input: Input<Raft>, cx: &mut Context<'_>) {
-        let is_stopped = cx.host.disk_pressure.stops_followers && M::KIND != Kind::RANGES;
+        let is_stopped =
+            cx.host.disk_pressure.stops_followers && !self.model.shares_space_of_root();
         if is_stopped && self.get(group).is_some_and(|it| it.brings_data(&input)) {
             self.with(group, cx, Replica::keep_to_leader);
         } else if !(self.replaced.contains(&group) && matches!(input, Input::Deliver { .. })) {
@@ -305,7 +307,7 @@ impl<M: Model> Groups for Shards<M> {
     }
 
     fn request_transfer(&mut self, group: GroupId, to: NodeId, _: &mut Context<'_>) {
-        self.events.push_back(Event::Transfer(group, to));
+        self.events.push_back(AnyEvent::Transfer(group, to));
     }
 
     fn resign(&mut self, group: GroupId, cx: &mut Context<'_>) {
@@ -331,11 +333,11 @@ impl<M: Model> Groups for Shards<M> {
     }
 
     fn kind(&self) -> Option<Kind> {
-        Some(M::KIND)
+        Some(self.kind)
     }
 
     fn report_replicas(&self) -> Vec<ReplicaReport> {
-        self.replicas.values().map(|it| it.report_with_remains()).collect()
+        self.replicas.values().map(|it| it.report_with_remains(self.kind)).collect()
     }
 
     fn has_write_in_flight_to(&self, peer: NodeId) -> bool {

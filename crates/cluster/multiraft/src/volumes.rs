@@ -13,6 +13,7 @@ use quorate_raft as raft;
 
 use crate::Logs;
 use crate::directory::Kind;
+use crate::erased::Opaque;
 
 /// Puts the first state of a replica into its volume, durably. It may be called on another thread.
 pub type Fill<V> = Box<dyn FnOnce(V) -> Result<V, EngineError> + Send>;
@@ -50,33 +51,25 @@ pub trait VolumeFactory<V> {
     fn follow(&mut self, version: u64) -> Result<(), EngineError>;
 }
 
-/// The volumes of one type. A clone is a handle on the same, for another model that uses this type.
-pub struct Volumes<V>(Rc<RefCell<Inventory<V>>>);
+/// The [`Volumes`](crate::Volumes) of some type.
+#[derive(Clone)]
+pub(crate) struct AnyVolumes(Rc<RefCell<Inventory>>);
 
-pub(crate) struct Inventory<V> {
-    pub(crate) factory: Box<dyn VolumeFactory<V>>,
+pub(crate) struct Inventory {
+    pub(crate) factory: Box<dyn VolumeFactory<Opaque>>,
     /// The volumes from before the start, with their logs, until a model finds that they are its own.
-    pub(crate) unclaimed: SortedMap<GroupId, (V, Option<raft::Durable>)>,
+    pub(crate) unclaimed: SortedMap<GroupId, (Opaque, Option<raft::Durable>)>,
 }
 
-impl<V> Volumes<V> {
-    /// Begins with the volumes that were found at the start, and takes their logs.
-    pub fn new(
-        factory: Box<dyn VolumeFactory<V>>,
-        found: SortedMap<GroupId, V>,
+impl AnyVolumes {
+    pub(crate) fn new(
+        factory: Box<dyn VolumeFactory<Opaque>>,
+        found: &mut dyn Iterator<Item = (GroupId, Opaque)>,
         logs: &mut Logs,
     ) -> Self {
         let with_log = |(group, volume)| (group, (volume, logs.groups.remove(&group)));
-        let unclaimed = found.into_iter().map(with_log).collect();
-        Volumes(Rc::new(RefCell::new(Inventory { factory, unclaimed })))
-    }
-
-    /// An empty volume for data that no shard has, as [`VolumeFactory::create`] gives it.
-    pub fn create(&self, group: GroupId) -> Poll<Result<V, EngineError>>
-    where
-        V: 'static,
-    {
-        self.inventory().factory.create(group, Box::new(Ok))
+        let unclaimed = found.map(with_log).collect();
+        AnyVolumes(Rc::new(RefCell::new(Inventory { factory, unclaimed })))
     }
 
     /// The unclaimed volumes, each with the kind that is noted for it.
@@ -90,14 +83,8 @@ impl<V> Volumes<V> {
         self.0.borrow().unclaimed.get(&group).is_some_and(|(_, log)| log.is_some())
     }
 
-    pub(crate) fn inventory(&self) -> RefMut<'_, Inventory<V>> {
+    pub(crate) fn inventory(&self) -> RefMut<'_, Inventory> {
         self.0.borrow_mut()
-    }
-}
-
-impl<V> Clone for Volumes<V> {
-    fn clone(&self) -> Self {
-        Volumes(self.0.clone())
     }
 }
 

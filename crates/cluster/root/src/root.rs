@@ -249,10 +249,11 @@ impl Root {
     fn gather_answers(&mut self) {
         let term = self.raft().term().0;
         let failed = |failure: Failure| Answer::Done { term, outcome: Err(failure.into()) };
-        let results = self.replica.answers.drain(..);
+        let (_, state, results) = self.replica.parts();
+        let results = results.drain(..);
         let answers =
             results.filter_map(|(id, it)| Some((id, it.transpose()?.unwrap_or_else(failed))));
-        for (id, answer) in answers.chain(self.replica.state.late_answers.drain(..)) {
+        for (id, answer) in answers.chain(state.late_answers.drain(..)) {
             self.answers.push_back((self.names.original(id), answer));
         }
         for (id, response) in self.replica.control_answers.drain(..) {
@@ -316,7 +317,7 @@ impl ArchivedGroups for Roots {
         _: &multiraft::Host,
         withhold: fn(&[u8]) -> Bytes,
     ) -> Option<Exported> {
-        self.0.get_mut(&group)?.replica.base_view(ROOT_KIND, &|state, bytes| {
+        self.0.get_mut(&group)?.replica.base_view(ROOT_KIND, |state, bytes| {
             storage::StoreExport::without_secrets(&mut state.store, bytes, &withhold)
         })
     }

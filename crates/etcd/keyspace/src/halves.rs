@@ -19,7 +19,7 @@ use quorate_engine::{AnyEngine, Engine, EngineError};
 use quorate_kv::request::{KeyRange, RangeEnd, Revision};
 use quorate_kv::store::{Allowance, FollowingPart, PreparedPart, applied_in};
 use quorate_multiraft::directory::{Directory, Halves, ShardEntry};
-use quorate_multiraft::{Context, FIRST_INDEX, Fill, Host, Shards, first_marker};
+use quorate_multiraft::{Context, FIRST_INDEX, Fill, Host, TypedShards, first_marker};
 use quorate_raft::Membership;
 use quorate_root::Root;
 
@@ -79,7 +79,11 @@ impl Copies {
     }
 
     /// Takes the volumes that are filled, and flushes.
-    fn tick(&mut self, shards: &mut Shards<RangeState>, host: &Host) -> Result<(), EngineError> {
+    fn tick(
+        &mut self,
+        shards: &mut TypedShards<RangeState>,
+        host: &Host,
+    ) -> Result<(), EngineError> {
         for (group, half) in &mut self.halves {
             match half {
                 Half::Copying(part, keys, is_copied) => {

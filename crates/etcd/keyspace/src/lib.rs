@@ -74,7 +74,7 @@ use quorate_duties::service::NodeResponse;
 use quorate_engine::AnyEngine;
 use quorate_kv::request::Revision;
 use quorate_multiraft::tasks::Tasks;
-use quorate_multiraft::{Context, Event, Shards, Volumes};
+use quorate_multiraft::{Context, Event, TypedShards, Volumes};
 use quorate_root::error::Error;
 use quorate_root::{Config, Root};
 
@@ -115,7 +115,7 @@ pub const MUTANTS: &[&str] = &[
 /// The shards of etcd's keyspace on one node, and the requests that the node coordinates.
 pub struct Ranges {
     /// The replicas.
-    pub shards: Shards<RangeState>,
+    pub shards: TypedShards<RangeState>,
     config: Arc<Config>,
     /// The replicas that need garbage collection.
     garbage: SortedSet<GroupId>,
@@ -148,7 +148,7 @@ pub enum Progress {
 }
 
 impl Ranges {
-    /// Begins without replicas: see [`Shards::new`].
+    /// Begins without replicas: see [`TypedShards::new`].
     pub fn new(
         config: Arc<Config>,
         hosting: quorate_multiraft::Config,
@@ -158,7 +158,7 @@ impl Ranges {
         let surroundings = Rc::<Surroundings>::default();
         surroundings.budget_bytes.set(answer_bytes_max);
         Ranges {
-            shards: Shards::new(hosting, config.clone(), volumes),
+            shards: TypedShards::new(hosting, config.clone(), volumes),
             config,
             garbage: SortedSet::new(),
             followed: (0, Revision(0)),

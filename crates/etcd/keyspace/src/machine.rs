@@ -100,12 +100,17 @@ impl StateMachine for RangeState {
         Ok(Reply::default())
     }
 
-    fn may_withdraw(payload: &Bytes) -> bool {
+    fn may_withdraw(&self, payload: &Bytes) -> bool {
         !matches!(Entry::read(payload.clone()), Ok(Entry::Advance(_)))
     }
 
     fn query(&mut self, (): &(), _: &Raft) -> Result<Reply, EngineError> {
         Ok(Reply::default())
+    }
+
+    fn describe(&self) -> Description {
+        let (keys, revision) = (self.store.live_keys() as u64, self.store.revision().0);
+        Description { keys, revision, ..Description::default() }
     }
 }
 
@@ -173,6 +178,9 @@ impl Storage for RangeState {
 
 impl Model for RangeState {
     const KIND: Kind = Kind::RANGES;
+    const COMMITS_IN_ROOT: bool = true;
+    const SHARES_SPACE_OF_ROOT: bool = true;
+    const PREPARES_VOLUMES: bool = true;
     const COMMAND: Codec<Question> = Codec::PROTOBUF;
     const REPLY: Codec<Reply> = Codec::PROTOBUF;
 
@@ -203,16 +211,7 @@ impl Model for RangeState {
         Access::AnyReplica
     }
 
-    fn locate(call: &Caller, directory: &Directory, _: &Shards<Self>) -> Option<GroupId> {
+    fn locate(call: &Caller, directory: &Directory, _: &Shards) -> Option<GroupId> {
         directory.ranges().iter().any(|shard| shard.group() == call.group).then_some(call.group)
-    }
-
-    fn describe(&self) -> Description {
-        let (keys, revision) = (self.store.live_keys() as u64, self.store.revision().0);
-        Description { keys, revision, ..Description::default() }
-    }
-
-    fn commits_in_root() -> bool {
-        true
     }
 }

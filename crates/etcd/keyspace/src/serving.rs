@@ -165,8 +165,7 @@ impl Ranges {
             self.garbage.insert(group);
             cx.arm_collect();
         }
-        let (answers, state) =
-            (std::mem::take(&mut replica.answers), state_of(replica, &self.config));
+        let (answers, state) = (std::mem::take(replica.answers()), state_of(replica, &self.config));
         let due = (group, i64::MIN, RequestId(0))..=(group, revision.0, RequestId(u64::MAX));
         for ((.., id), (kind, _)) in self.waiting.extract_if(due, |_, _| true).collect::<Vec<_>>() {
             self.answer_read(group, id, &kind, cx);

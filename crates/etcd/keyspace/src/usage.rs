@@ -1,7 +1,7 @@
 //! What the replicas of a node hold, for its status and its quota.
 
+use quorate_multiraft::TypedShards;
 use quorate_multiraft::directory::Directory;
-use quorate_multiraft::{Replica, Shards};
 use quorate_root::Status;
 
 use crate::{RangeState, Ranges};
@@ -19,16 +19,16 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    pub(crate) fn of(shards: &Shards<RangeState>, directory: &Directory) -> Self {
+    pub(crate) fn of(shards: &TypedShards<RangeState>, directory: &Directory) -> Self {
         let replicas = || shards.iter().map(|(_, replica)| replica);
         let live = directory.ranges().iter().filter_map(|shard| shards.get(shard.group()));
         Usage {
             keys: replicas().map(|it| it.state.store.live_keys()).sum(),
             bytes: replicas().map(|it| it.state.store.bytes()).sum(),
-            occupied_bytes: replicas().map(Replica::occupied_bytes).sum(),
-            live_bytes: live.map(Replica::occupied_bytes).sum(),
-            is_disk_full: replicas().any(Replica::is_disk_full),
-            trouble: replicas().find_map(Replica::storage_trouble).map(ToString::to_string),
+            occupied_bytes: replicas().map(|it| it.occupied_bytes()).sum(),
+            live_bytes: live.map(|it| it.occupied_bytes()).sum(),
+            is_disk_full: replicas().any(|it| it.is_disk_full()),
+            trouble: replicas().find_map(|it| it.storage_trouble()).map(ToString::to_string),
         }
     }
 }

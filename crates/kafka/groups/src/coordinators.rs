@@ -8,7 +8,7 @@ use quorate_kafka_catalog::SettingValues;
 use quorate_multiraft::host::busy::EXCUSED_MAX;
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{
-    Config, Context, Event, Failure, Fill, Model, Replica, Shards, Volumes, first_marker,
+    Config, Context, Event, Failure, Fill, Model, Replica, TypedShards, Volumes, first_marker,
 };
 use quorate_raft::Term;
 
@@ -49,7 +49,7 @@ pub struct Options {
 /// The coordinators of one event loop.
 pub struct Coordinators {
     /// The replicas.
-    pub shards: Shards<GroupState>,
+    pub shards: TypedShards<GroupState>,
     options: Options,
     settings: Settings,
     leaders: SortedMap<GroupId, Leader>,
@@ -98,7 +98,7 @@ impl Coordinators {
         volumes: Volumes<AnyEngine>,
     ) -> Self {
         let mutants = config.mutants();
-        let shards = Shards::new(config, mutants, volumes);
+        let shards = TypedShards::new(config, mutants, volumes);
         Coordinators {
             shards,
             settings: Settings::new(options.clone(), own),
@@ -309,7 +309,7 @@ impl Coordinators {
     fn after_step(&mut self, shard: GroupId, cx: &mut Context<'_>) {
         self.follow_leadership(shard, cx);
         let Some(replica) = self.shards.get_mut(shard) else { return };
-        let (answers, store) = (std::mem::take(&mut replica.answers), &mut replica.state.store);
+        let (answers, store) = (std::mem::take(replica.answers()), &mut replica.state.store);
         let changed = store.changed.as_mut().map(std::mem::take).unwrap_or_default();
         let (mut due, ended) = (SortedSet::new(), std::mem::take(&mut store.ids.ended));
         if let Some(leader) = self.leaders.get_mut(&shard) {

@@ -82,6 +82,18 @@ impl StateMachine for GroupState {
     fn query(&mut self, request: &Request, _: &Raft) -> Result<Reply, EngineError> {
         self.read(request)
     }
+
+    fn describe(&self) -> Description {
+        Description { keys: self.store.groups.len() as u64, ..Description::default() }
+    }
+
+    /// The state may be old, and its generations could come again. Without its members, no earlier membership counts.
+    fn restored(&mut self, _: &ShardEntry, last_token: u64) -> Result<(), EngineError> {
+        self.store.dismiss_all();
+        self.store.retire_producers();
+        self.store.restore_journal(last_token);
+        Ok(())
+    }
 }
 
 impl Storage for GroupState {
@@ -210,19 +222,7 @@ impl Model for GroupState {
         }
     }
 
-    fn locate(client: &Client, directory: &Directory, _: &Shards<Self>) -> Option<GroupId> {
+    fn locate(client: &Client, directory: &Directory, _: &Shards) -> Option<GroupId> {
         Some(directory.coordinators().get(client.shard as usize)?.group())
-    }
-
-    fn describe(&self) -> Description {
-        Description { keys: self.store.groups.len() as u64, ..Description::default() }
-    }
-
-    /// The state may be old, and its generations could come again. Without its members, no earlier membership counts.
-    fn restored(&mut self, _: &ShardEntry, last_token: u64) -> Result<(), EngineError> {
-        self.store.dismiss_all();
-        self.store.retire_producers();
-        self.store.restore_journal(last_token);
-        Ok(())
     }
 }

@@ -8,7 +8,7 @@ use quorate_engine::{AnyEngine, MemoryDisk, MemoryEngine};
 use quorate_kafka_catalog::{SettingValues, SettingsDirectory, SettingsRecord};
 use quorate_multiraft::Model;
 use quorate_multiraft::directory::{Directory, ShardEntry};
-use quorate_multiraft::model::{Export, Import, Stop, Storage};
+use quorate_multiraft::model::{Export, Import, StateMachine, Stop, Storage};
 
 use crate::entry::{self, Entry, Timeout};
 use crate::limits::{EARLIER_MEMBERS_MAX, METADATA_BYTES_MAX};

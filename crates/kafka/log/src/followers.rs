@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
 use quorate_multiraft::router::Access;
-use quorate_multiraft::{Context, Replica, Shards};
+use quorate_multiraft::{Context, Replica, TypedShards};
 use quorate_raft::Index;
 
 use crate::entry::{Change, Entry};
@@ -55,7 +55,7 @@ impl FollowerReads {
 }
 
 /// Notes a fetch that a follower may answer, and measures the follower's lag.
-pub(crate) fn note_fetch(shards: &mut Shards<Partition>, group: GroupId) {
+pub(crate) fn note_fetch(shards: &mut TypedShards<Partition>, group: GroupId) {
     let now = shards.ticks();
     let Some(replica) = shards.get_mut(group).filter(|it| !it.raft.is_leader()) else { return };
     let (applied, announced) = (replica.applied(), replica.announced());
@@ -63,7 +63,10 @@ pub(crate) fn note_fetch(shards: &mut Shards<Partition>, group: GroupId) {
 }
 
 /// The replica here, if it is a follower that has consumers and may serve them.
-pub(crate) fn serving(shards: &Shards<Partition>, group: GroupId) -> Option<&Replica<Partition>> {
+pub(crate) fn serving(
+    shards: &TypedShards<Partition>,
+    group: GroupId,
+) -> Option<&Replica<Partition>> {
     let (replica, config) = (shards.get(group)?, shards.config());
     let serves = replica.state.follower_reads.may_serve(shards.ticks(), config.tick_interval)
         && replica.raft.followed().is_some()
@@ -74,7 +77,7 @@ pub(crate) fn serving(shards: &Shards<Partition>, group: GroupId) -> Option<&Rep
 
 /// Leader: the first of some followers that keeps up, and so may get a consumer.
 pub(crate) fn choose(
-    shards: &mut Shards<Partition>,
+    shards: &mut TypedShards<Partition>,
     group: GroupId,
     candidates: &[NodeId],
 ) -> Option<NodeId> {

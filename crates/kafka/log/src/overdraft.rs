@@ -7,7 +7,7 @@ use std::task::Poll;
 use quorate_core::{GroupId, SortedMap};
 use quorate_engine::DiskSpace;
 use quorate_multiraft::model::Storage;
-use quorate_multiraft::{Replica, Shards};
+use quorate_multiraft::{Replica, TypedShards};
 
 use crate::Partition;
 use crate::store::Job;
@@ -38,7 +38,7 @@ impl Overdraft {
         &mut self,
         group: GroupId,
         batch_bytes: u64,
-        shards: &Shards<Partition>,
+        shards: &TypedShards<Partition>,
     ) -> bool {
         let Some(replica) = shards.get(group) else { return false };
         let growth_of = |(group, account): (&GroupId, &Account)| {
@@ -65,8 +65,8 @@ impl Overdraft {
     }
 
     /// Forgets the partitions that have room again, and the deliveries that were in flight.
-    pub(crate) fn survey(&mut self, shards: &Shards<Partition>) {
-        self.accounts.retain(|group, _| shards.get(*group).is_some_and(Replica::is_full));
+    pub(crate) fn survey(&mut self, shards: &TypedShards<Partition>) {
+        self.accounts.retain(|group, _| shards.get(*group).is_some_and(|it| it.is_full()));
         self.accounts.values_mut().for_each(|account| account.expected_bytes = 0);
     }
 

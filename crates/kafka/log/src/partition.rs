@@ -143,7 +143,9 @@ impl StateMachine for Partition {
     /// None for a compaction, and for a read whose leader has lost its term.
     type Reply = Option<Reply>;
 
-    const READS_TO_APPLY: bool = false;
+    fn reads_to_apply(&self) -> bool {
+        false
+    }
 
     fn apply(&mut self, entry: Committed<'_>) -> Result<Option<Reply>, Stop> {
         let unknown = || Stop::Unknown("this version does not know the partition's entry".into());
@@ -159,6 +161,23 @@ impl StateMachine for Partition {
     fn query(&mut self, query: &Query, raft: &Raft) -> Result<Option<Reply>, EngineError> {
         // In a later term the state may not reach to the end of the query's epoch.
         Ok((raft.term() == query.term).then(|| self.answer(query)))
+    }
+
+    fn describe(&self) -> Description {
+        Description {
+            keys: self.end_offset().abs_diff(self.start_offset()),
+            end_offset: self.end_offset(),
+            ..Description::default()
+        }
+    }
+
+    fn restored(&mut self, shard: &ShardEntry, _: u64) -> Result<(), EngineError> {
+        self.volume.change(|log, _| {
+            log.epoch_base = shard.epoch_base();
+            // The entries up to a trim that was applied ahead of the log are lost. Their offsets are not used again.
+            log.end_offset = log.end_offset.max(log.start_offset);
+        });
+        Ok(())
     }
 }
 
@@ -197,28 +216,7 @@ impl Model for Partition {
         Access::Read
     }
 
-    fn locate(
-        (_, group): &Self::Caller,
-        directory: &Directory,
-        _: &Shards<Self>,
-    ) -> Option<GroupId> {
+    fn locate((_, group): &Self::Caller, directory: &Directory, _: &Shards) -> Option<GroupId> {
         directory.shard(*group).map(ShardEntry::group)
-    }
-
-    fn describe(&self) -> Description {
-        Description {
-            keys: self.end_offset().abs_diff(self.start_offset()),
-            end_offset: self.end_offset(),
-            ..Description::default()
-        }
-    }
-
-    fn restored(&mut self, shard: &ShardEntry, _: u64) -> Result<(), EngineError> {
-        self.volume.change(|log, _| {
-            log.epoch_base = shard.epoch_base();
-            // The entries up to a trim that was applied ahead of the log are lost. Their offsets are not used again.
-            log.end_offset = log.end_offset.max(log.start_offset);
-        });
-        Ok(())
     }
 }

@@ -14,7 +14,7 @@ use quorate_kafka_wire::batch::set_log_append_time;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{
-    Config, Context, Event, Failure, Fill, Host, Replica, SURVEY_TICKS, Shards, Volumes,
+    Config, Context, Event, Failure, Fill, Host, Replica, SURVEY_TICKS, TypedShards, Volumes,
     first_marker,
 };
 use quorate_raft::{Membership, Term};
@@ -48,7 +48,7 @@ type Answer = Result<Reply, Failure>;
 /// The partitions on one event loop.
 pub struct Partitions {
     /// The replicas.
-    pub shards: Shards<Partition>,
+    pub shards: TypedShards<Partition>,
     /// The clients' ids of the requests that replicas have accepted.
     clients: SortedMap<RequestId, RequestId>,
     answers: VecDeque<(RequestId, Answer)>,
@@ -70,11 +70,11 @@ pub struct Partitions {
 }
 
 impl Partitions {
-    /// Begins without replicas: see [`Shards::new`].
+    /// Begins without replicas: see [`TypedShards::new`].
     pub fn new(config: Config, own_settings: SettingValues, volumes: Volumes<Volume>) -> Self {
         let mutants = config.mutants();
         Partitions {
-            shards: Shards::new(config, mutants, volumes),
+            shards: TypedShards::new(config, mutants, volumes),
             clients: SortedMap::new(),
             answers: VecDeque::new(),
             waits: Waits::default(),
@@ -495,7 +495,7 @@ impl Partitions {
             followers::spread_commit(replica, cx);
             replica.state.volume.folder.set_only_copy(replica.is_only_copy());
             replica.state.volume.note_logged(replica.raft.durable_index());
-            std::mem::take(&mut replica.answers)
+            std::mem::take(replica.answers())
         });
         for (id, result) in answers.into_iter().flatten() {
             let is_routed = matches!(self.shards.origin(id), Some(Origin::Router(_)));
@@ -527,7 +527,7 @@ impl Partitions {
         let Some(mut settings) = self.settings(group, cx.host) else { return };
         let leader = self.leader(group).filter(|it| it.has_caught_up());
         if let Some(rules) = &mut settings.compaction {
-            rules.is_urgent = leader.is_some_and(Replica::is_full);
+            rules.is_urgent = leader.is_some_and(|it| it.is_full());
             rules.may_roll = cx.host.root().level >= STEPS_LEVEL;
         }
         let idle = leader

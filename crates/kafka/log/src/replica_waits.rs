@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId, SortedMap};
-use quorate_multiraft::{Failure, Shards};
+use quorate_multiraft::{Failure, TypedShards};
 use quorate_raft::{Index, Raft};
 
 use crate::{Partition, Reply};
@@ -30,7 +30,7 @@ impl ReplicaWaits {
         client: RequestId,
         (group, index): (GroupId, Index),
         replicas: usize,
-        shards: &Shards<Partition>,
+        shards: &TypedShards<Partition>,
     ) {
         let ticks = PATIENCE.div_duration_f64(shards.config().tick_interval).ceil() as u64;
         let wait = ReplicaWait { client, index, replicas, last_tick: shards.ticks() + ticks };
@@ -45,7 +45,7 @@ impl ReplicaWaits {
     pub(crate) fn end_due(
         &mut self,
         group: GroupId,
-        shards: &Shards<Partition>,
+        shards: &TypedShards<Partition>,
         answers: &mut VecDeque<(RequestId, Result<Reply, Failure>)>,
     ) {
         let Some(waits) = self.0.get_mut(&group) else { return };

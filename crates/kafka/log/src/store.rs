@@ -455,7 +455,9 @@ impl Storage for Partition {
     type Export = LogExport;
     type Import = LogImport;
 
-    const IS_INCREMENTAL: bool = true;
+    fn is_incremental(&self) -> bool {
+        true
+    }
 
     fn marker(&self) -> &[u8] {
         &self.volume.state.marker

@@ -165,7 +165,9 @@ impl Slots {
     ) {
         let id = self.shards.accept(group, origin);
         let (node, now) = (self.sender_of(id), self.now);
-        let Some(SlotShard { state, answers, .. }) = self.shards.get_mut(group) else { return };
+        let Some((_, state, answers)) = self.shards.get_mut(group).map(SlotShard::parts) else {
+            return;
+        };
         let Blocking { waiters, withheld, .. } = &mut state.blocking;
         let (mut joined, is_proxy) = (None, matches!(request, Block::Proxy(_)));
         match request {
@@ -369,7 +371,7 @@ impl Slots {
         let tick = self.shards.ticks();
         let Some(replica) = self.shards.get_mut(group) else { return false };
         let applied = replica.applied();
-        let SlotShard { state, answers, .. } = replica;
+        let (_, state, answers) = replica.parts();
         let Blocking { waiters, parked, withheld, refused, priority, .. } = &mut state.blocking;
         refused.retain_mut(|(_, ticks)| {
             *ticks += 1;
@@ -406,11 +408,12 @@ fn may_starve(Parked { command, footprint, .. }: &Parked) -> bool {
 
 /// Adds the replies that need not wait any more to a replica's answers.
 fn pass_replies(replica: &mut SlotShard) {
-    let Blocking { waiters, withheld, .. } = &mut replica.state.blocking;
+    let (_, state, answers) = replica.parts();
+    let Blocking { waiters, withheld, .. } = &mut state.blocking;
     waiters.answer_shared_polls();
-    replica.answers.extend(waiters.replies.drain(..).map(|(id, reply)| (id, Ok(reply))));
+    answers.extend(waiters.replies.drain(..).map(|(id, reply)| (id, Ok(reply))));
     let is_due = |it: &mut Withheld| it.ticks > HELD_TICKS || !waiters.is_unsettled(&it.keys);
-    replica.answers.extend(withheld.extract_if(.., is_due).map(|it| (it.id, it.answer)));
+    answers.extend(withheld.extract_if(.., is_due).map(|it| (it.id, it.answer)));
 }
 
 /// The engine reports damage by itself.

@@ -59,7 +59,8 @@ impl Slots {
             read.at = read.at.min(self.now);
             let is_due = self.shards.get(group).is_some_and(|it| read.at <= it.state.store.now());
             let waits = !is_due && self.log_time(group, read.at, &mut entry, cx);
-            let Some(SlotShard { state, raft, answers, .. }) = self.shards.get_mut(group) else {
+            let Some((raft, state, answers)) = self.shards.get_mut(group).map(SlotShard::parts)
+            else {
                 return;
             };
             if is_due {

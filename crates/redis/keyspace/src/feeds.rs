@@ -108,7 +108,7 @@ impl Feeds {
 }
 
 fn answer(replica: &mut SlotShard, id: RequestId, reply: Reply) {
-    replica.answers.push((id, Ok(reply)));
+    replica.answers().push((id, Ok(reply)));
 }
 
 /// Whether all replicas keep the events that a listener may need again.
@@ -227,9 +227,8 @@ impl Slots {
             receipts.keys().map(|id| (*id, self.sender_of(*id))).collect::<SortedMap<_, _>>();
         let awaits_audience = self.awaits_audience(group, peers);
         let Some(replica) = self.shards.get_mut(group) else { return };
-        let (applied, answers) = (replica.applied(), &mut replica.answers);
-        let (store, Feeds { listeners, held, .. }) =
-            (&replica.state.store, &mut replica.state.feeds);
+        let (applied, (_, state, answers)) = (replica.applied(), replica.parts());
+        let (store, Feeds { listeners, held, .. }) = (&state.store, &mut state.feeds);
         for (id, response) in answers.extract_if(.., |(id, _)| receipts.contains_key(id)) {
             let is_awaited = |receipt: &&Receipt| {
                 let listener = listeners.get(&receipt.listener);
@@ -239,7 +238,7 @@ impl Slots {
             };
             held.push((id, response, receipts[&id].iter().filter(is_awaited).copied().collect()));
         }
-        let is_flushing = replica.state.transfer.as_ref().is_some_and(Transfer::is_flushing);
+        let is_flushing = state.transfer.as_ref().is_some_and(Transfer::is_flushing);
         for (name, listener) in listeners {
             let is_waiting = store.feed().awaits_transactions(*name);
             let is_due = listener.ticks > POLL_TICKS

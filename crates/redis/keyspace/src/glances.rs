@@ -43,7 +43,7 @@ impl Slots {
         match glance {
             Glance::Now => {
                 let page = replica.state.store.read(self.now, command);
-                replica.answers.push((id, page.map_err(Failure::Storage)));
+                replica.answers().push((id, page.map_err(Failure::Storage)));
             }
             Glance::AtNews => {
                 replica.state.outbox_polls.push(Poll { id, shard, feed, ticks: 0 });
@@ -56,7 +56,7 @@ impl Slots {
 
     /// Answers the polls whose outboxes have work, or all if this node does not lead any more.
     pub(crate) fn answer_outbox_polls(&mut self, group: GroupId) {
-        let Some(SlotShard { raft, state, answers, .. }) = self.shards.get_mut(group) else {
+        let Some((raft, state, answers)) = self.shards.get_mut(group).map(SlotShard::parts) else {
             return;
         };
         let (store, is_deaf) = (&state.store, state.mutants.has("sleeps_through_a_change"));
@@ -69,7 +69,7 @@ impl Slots {
 
     /// Answers the polls that were held for long. Returns whether there are others.
     pub(crate) fn age_outbox_polls(&mut self, group: GroupId) -> bool {
-        let Some(SlotShard { state, answers, .. }) = self.shards.get_mut(group) else {
+        let Some((_, state, answers)) = self.shards.get_mut(group).map(SlotShard::parts) else {
             return false;
         };
         let is_over = |it: &mut Poll| {

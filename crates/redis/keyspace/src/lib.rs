@@ -41,7 +41,7 @@ use quorate_engine::AnyEngine;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::model::Storage;
 use quorate_multiraft::{
-    Config, Context, Event, Failure, Host, Notice, SURVEY_TICKS, Shards, Volumes,
+    Config, Context, Event, Failure, Host, Notice, SURVEY_TICKS, TypedShards, Volumes,
 };
 use quorate_redis::script::Evaluator;
 use quorate_redis::{Reply, Slot};
@@ -167,7 +167,7 @@ pub struct Options {
 /// The Redis keyspace on one event loop.
 pub struct Slots {
     /// The replicas.
-    pub shards: Shards<SlotState>,
+    pub shards: TypedShards<SlotState>,
     config: Arc<Config>,
     options: Options,
     /// Whether the clock may stamp entries yet.
@@ -191,10 +191,10 @@ pub struct Slots {
 }
 
 impl Slots {
-    /// Begins without replicas: see [`Shards::new`].
+    /// Begins without replicas: see [`TypedShards::new`].
     pub fn new(config: Config, options: Options, volumes: Volumes<AnyEngine>) -> Self {
         let mutants = config.mutants();
-        let shards = Shards::new(config, mutants, volumes);
+        let shards = TypedShards::new(config, mutants, volumes);
         Slots {
             config: shards.config().clone(),
             shards,
@@ -304,7 +304,7 @@ impl Slots {
     fn is_idle(&self, group: GroupId) -> bool {
         self.shards.get(group).is_none_or(|replica| {
             let state = &replica.state;
-            replica.answers.is_empty()
+            !replica.has_answers()
                 && state.transfer.is_none()
                 && !state.is_retained()
                 && state.waits.is_idle()

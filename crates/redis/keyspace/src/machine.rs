@@ -279,6 +279,49 @@ impl StateMachine for SlotState {
         self.store.rules() >= StoreLevel::CrossShard
             && !self.mutants.has("binds_no_entry_to_its_term")
     }
+
+    fn describe(&self) -> Description {
+        Description {
+            first_slot: self.store.first_slot().number().into(),
+            last_slot: self.store.slots().last().map_or(0, |slots| slots.last.number().into()),
+            keys: self.store.keys(),
+            last_token: self.store.last_token(),
+            prepared: self.store.journal().prepared().count() as u64,
+            ..Description::default()
+        }
+    }
+
+    /// Prepared transactions stay. The new leader takes over their locks, and recovery ends them as after a crash.
+    fn restored(&mut self, shard: &ShardEntry, last_token: u64) -> Result<(), EngineError> {
+        self.store.skip_tokens(last_token);
+        self.store.own(&[slot_range(shard.slots())])
+    }
+
+    fn is_split(&self, payload: &Bytes) -> bool {
+        let mut entry = payload.clone();
+        take_locked_since(&mut entry).is_some() && entry.first() == Some(&SPLIT)
+    }
+
+    fn replay_split(
+        &mut self,
+        entry: Committed<'_>,
+        shard: &ShardEntry,
+    ) -> Result<bool, EngineError> {
+        let Committed { mut payload, raft, index, .. } = entry;
+        match (
+            take_locked_since(&mut payload).and_then(|_| read_entry(payload)),
+            raft.snapshot_at(index),
+        ) {
+            (Some(Entry::Split(split)), Some(at)) => {
+                split.replay(&mut self.store, &at.membership, slot_range(shard.slots()))
+            }
+            _ => Ok(false),
+        }
+    }
+
+    fn is_transferring(&self) -> bool {
+        self.transfer.is_some() || self.attendance.delays_transfer()
+    }
 }
 
 impl Storage for SlotState {
@@ -450,7 +493,7 @@ impl Model for SlotState {
     /// While root does not know yet that a shard was split, its replica here may.
     ///
     /// An abandoned request has no shard. The router asks only while a write certainly has not happened.
-    fn locate(client: &Client, directory: &Directory, shards: &Shards<Self>) -> Option<GroupId> {
+    fn locate(client: &Client, directory: &Directory, shards: &Shards) -> Option<GroupId> {
         if client.is_abandoned(shards.ticks()) {
             return None;
         }
@@ -461,7 +504,7 @@ impl Model for SlotState {
         };
         let plan = shard.plan().filter(|plan| {
             u32::from(client.slot.number()) >= plan.at
-                && (client.has_moved || shards.get(shard.group()).is_some_and(is_split))
+                && (client.has_moved || shards.get_as(shard.group()).is_some_and(is_split))
         });
         Some(plan.map_or(shard.group(), |plan| GroupId(plan.group)))
     }
@@ -470,49 +513,6 @@ impl Model for SlotState {
         let has_moved = matches!(reply, Reply::Moved(slot) if *slot == client.slot);
         client.has_moved ^= has_moved;
         has_moved
-    }
-
-    fn describe(&self) -> Description {
-        Description {
-            first_slot: self.store.first_slot().number().into(),
-            last_slot: self.store.slots().last().map_or(0, |slots| slots.last.number().into()),
-            keys: self.store.keys(),
-            last_token: self.store.last_token(),
-            prepared: self.store.journal().prepared().count() as u64,
-            ..Description::default()
-        }
-    }
-
-    /// Prepared transactions stay. The new leader takes over their locks, and recovery ends them as after a crash.
-    fn restored(&mut self, shard: &ShardEntry, last_token: u64) -> Result<(), EngineError> {
-        self.store.skip_tokens(last_token);
-        self.store.own(&[slot_range(shard.slots())])
-    }
-
-    fn is_split(payload: &Bytes) -> bool {
-        let mut entry = payload.clone();
-        take_locked_since(&mut entry).is_some() && entry.first() == Some(&SPLIT)
-    }
-
-    fn replay_split(
-        &mut self,
-        entry: Committed<'_>,
-        shard: &ShardEntry,
-    ) -> Result<bool, EngineError> {
-        let Committed { mut payload, raft, index, .. } = entry;
-        match (
-            take_locked_since(&mut payload).and_then(|_| read_entry(payload)),
-            raft.snapshot_at(index),
-        ) {
-            (Some(Entry::Split(split)), Some(at)) => {
-                split.replay(&mut self.store, &at.membership, slot_range(shard.slots()))
-            }
-            _ => Ok(false),
-        }
-    }
-
-    fn is_transferring(&self) -> bool {
-        self.transfer.is_some() || self.attendance.delays_transfer()
     }
 }
 

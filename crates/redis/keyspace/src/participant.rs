@@ -69,12 +69,10 @@ pub(crate) fn knows_locks(replica: &mut SlotShard) -> bool {
         return term.is_some();
     }
     let term = term.filter(|_| replica.has_caught_up());
-    let state = &mut replica.state;
+    let (_, state, answers) = replica.parts();
     let before =
         std::mem::replace(&mut state.participant, Participant { term, ..Participant::default() });
-    replica
-        .answers
-        .extend(before.polls.into_values().map(|poll| (poll.id, Err(Failure::Unavailable))));
+    answers.extend(before.polls.into_values().map(|poll| (poll.id, Err(Failure::Unavailable))));
     state.locks.clear();
     if term.is_some() && !state.mutants.has("forgets_logged_locks") {
         state
@@ -246,13 +244,9 @@ impl Slots {
         let Some(replica) = self.shards.get_mut(group) else { return };
         if !knows_locks(replica) {
             if !replica.raft.is_leader() {
-                replica.answers.extend(
-                    replica
-                        .state
-                        .locks
-                        .parked
-                        .drain(..)
-                        .map(|it| (it.id, Err(Failure::Unavailable))),
+                let (_, state, answers) = replica.parts();
+                answers.extend(
+                    state.locks.parked.drain(..).map(|it| (it.id, Err(Failure::Unavailable))),
                 );
             }
             return;
@@ -264,9 +258,10 @@ impl Slots {
         // A client may have left during a long lock, and sent its command again. Only its node knows that.
         let was_long = std::mem::take(&mut replica.state.locks.has_ended_long_lock)
             && !replica.state.mutants.has("runs_a_request_after_a_long_lock");
-        let free = replica.state.locks.schedule(|parked| {
+        let (_, state, answers) = replica.parts();
+        let free = state.locks.schedule(|parked| {
             let goes_back = was_long && !may_be_of_node(&parked.command);
-            replica.answers.extend(goes_back.then_some((parked.id, IN_PROGRESS)));
+            answers.extend(goes_back.then_some((parked.id, IN_PROGRESS)));
             goes_back
         });
         for Parked { id, command, footprint, .. } in free {
@@ -310,7 +305,7 @@ impl Slots {
             return false;
         };
         let is_known = knows_locks(replica);
-        let SlotShard { state, answers, .. } = replica;
+        let (_, state, answers) = replica.parts();
         let (locks, participant) = (&mut state.locks, &mut state.participant);
         locks.tick(self.now);
         if locks.load() == 0 && locks.ended.is_empty() && state.store.journal().is_empty() {

@@ -105,11 +105,12 @@ impl Slots {
     /// Answers the long read that has ended, and starts the next.
     pub(crate) fn advance_long_reads(&mut self, group: GroupId, cx: &mut Context<'_>) {
         let Some(replica) = self.shards.get_mut(group) else { return };
-        let LongReads { waiting, running } = &mut replica.state.long_reads;
+        let (_, state, answers) = replica.parts();
+        let LongReads { waiting, running } = &mut state.long_reads;
         if let Some((id, job)) = running
             && let Poll::Ready(result) = job.poll()
         {
-            replica.answers.push((
+            answers.push((
                 *id,
                 result.map_or(Err(Failure::Unavailable), |it| it.map_err(Failure::Storage)),
             ));

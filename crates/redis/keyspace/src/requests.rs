@@ -283,12 +283,12 @@ impl Slots {
 
     /// Passes on the answers of a replica, except those that wait for listeners.
     pub(crate) fn take_answers(&mut self, group: GroupId, cx: &mut Context<'_>) {
-        let has_work = |it: &&mut SlotShard| !it.answers.is_empty() || !it.state.feeds.is_idle();
+        let has_work = |it: &&mut SlotShard| it.has_answers() || !it.state.feeds.is_idle();
         let Some(replica) = self.shards.get_mut(group).filter(has_work) else { return };
         replace_answers(replica);
         self.answer_feeds(group, cx.host.peers());
         let Some(replica) = self.shards.get_mut(group) else { return };
-        let mut answers = std::mem::take(&mut replica.answers);
+        let mut answers = std::mem::take(replica.answers());
         let may_need_room = eviction::note_answers(replica, &answers);
         self.withhold_answers(group, &mut answers);
         for (id, answer) in answers {
@@ -319,7 +319,8 @@ impl Slots {
 
 /// Puts the [replacements](crate::SlotState::replacements) in the place of successful answers.
 fn replace_answers(replica: &mut SlotShard) {
-    replica.answers.retain_mut(|(id, answer)| match replica.state.replacements.remove(id) {
+    let (_, state, answers) = replica.parts();
+    answers.retain_mut(|(id, answer)| match state.replacements.remove(id) {
         Some(Some(replacement)) if answer.is_ok() => {
             *answer = replacement;
             true

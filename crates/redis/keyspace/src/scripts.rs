@@ -116,7 +116,7 @@ impl Slots {
         };
         if is_full {
             let refused = Err(Failure::Overloaded);
-            replica.answers.push((id, refused));
+            replica.answers().push((id, refused));
             self.take_answers(group, cx);
         } else {
             queue.push_back(Held { id, command: command.clone(), ticks: 0 });
@@ -253,7 +253,7 @@ impl Slots {
         };
         let refused: Vec<Held> = calls.drain(..count).collect();
         let response = Err(error);
-        replica.answers.extend(refused.into_iter().map(|held| (held.id, response.clone())));
+        replica.answers().extend(refused.into_iter().map(|held| (held.id, response.clone())));
         None
     }
 
@@ -287,7 +287,7 @@ impl Slots {
         for (id, reply) in replies {
             let response = failure.clone().unwrap_or(Ok(reply));
             replica.state.feeds.note(id, receipts.clone());
-            replica.answers.push((id, response));
+            replica.answers().push((id, response));
         }
         self.take_answers(group, cx);
     }
@@ -317,9 +317,10 @@ impl Slots {
     fn refuse_held(&mut self, group: GroupId, ticks: u32, cx: &mut Context<'_>) {
         let Some(replica) = self.shards.get_mut(group) else { return };
         let refused = Err(Failure::Unavailable);
-        for queue in [&mut replica.state.scripts.calls, &mut replica.state.scripts.writes] {
+        let (_, state, answers) = replica.parts();
+        for queue in [&mut state.scripts.calls, &mut state.scripts.writes] {
             while let Some(held) = queue.pop_front_if(|held| held.ticks >= ticks) {
-                replica.answers.push((held.id, refused.clone()));
+                answers.push((held.id, refused.clone()));
             }
         }
         self.take_answers(group, cx);

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
+use quorate_multiraft::Host;
 use quorate_multiraft::directory::ShardEntry;
-use quorate_multiraft::{Host, Replica};
 use quorate_redis::SlotRange;
 use quorate_redis::database::Database;
 use quorate_redis::task::QueueFigures;
@@ -73,7 +73,7 @@ impl Slots {
                 leader: leader.map(|leader| leader.node),
                 nodes: shard.nodes().collect(),
                 keys: replica.map_or(0, |replica| replica.state.store.keys()),
-                bytes: replica.map_or(0, Replica::occupied_bytes),
+                bytes: replica.map_or(0, |it| it.occupied_bytes()),
                 commands: replica.map_or(0, |replica| replica.state.commands),
                 changes: replica
                     .filter(|replica| replica.why_unusable().is_none())

@@ -104,7 +104,7 @@ impl Slots {
                 Look::ForAll(reply) => Some(reply),
             };
             match reply {
-                Some(reply) => replica.answers.push((id, Ok(reply))),
+                Some(reply) => replica.answers().push((id, Ok(reply))),
                 None => {
                     let wait = Wait { command: command.clone(), ticks: 0 };
                     replica.state.waits.open.insert((since, id), wait);
@@ -147,7 +147,7 @@ impl Slots {
         }
         for (place, reply) in answered {
             replica.state.waits.open.remove(&place);
-            replica.answers.push((place.1, Ok(reply)));
+            replica.answers().push((place.1, Ok(reply)));
         }
     }
 
@@ -155,7 +155,8 @@ impl Slots {
     pub(crate) fn age_waits(&mut self, group: GroupId) -> bool {
         let Some(replica) = self.shards.get_mut(group) else { return false };
         let leads = replica.raft().is_leader();
-        let (open, answered) = (&mut replica.state.waits.open, &mut replica.answers);
+        let (_, state, answered) = replica.parts();
+        let open = &mut state.waits.open;
         open.retain(|(_, id), wait| {
             wait.ticks += 1;
             let stays = leads && wait.ticks <= TICKS_MAX;

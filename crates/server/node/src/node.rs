@@ -146,7 +146,7 @@ impl Node {
     pub fn raft(&self, group: GroupId) -> Option<&Raft> {
         let Models { roots, slots, ranges, partitions, coordinators, .. } = &self.models;
         let owners: [&dyn Groups; 5] =
-            [roots, &slots.shards, &ranges.shards, &partitions.shards, &coordinators.shards];
+            [roots, &*slots.shards, &*ranges.shards, &*partitions.shards, &*coordinators.shards];
         owners.into_iter().find_map(|owner| owner.raft(group))
     }
 
@@ -238,10 +238,10 @@ impl Models {
         let Models { roots, slots, ranges, partitions, coordinators, .. } = self;
         [
             roots,
-            &mut slots.shards,
-            &mut ranges.shards,
-            &mut partitions.shards,
-            &mut coordinators.shards,
+            &mut *slots.shards,
+            &mut *ranges.shards,
+            &mut *partitions.shards,
+            &mut *coordinators.shards,
         ]
     }
 

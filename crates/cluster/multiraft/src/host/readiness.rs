@@ -12,7 +12,6 @@ use quorate_raft::{self as raft, Standing};
 
 use super::dispatch::owner_of;
 use super::{Context, Owners};
-use crate::model::StateMachine;
 use crate::replica::CATCH_UP_READ;
 use crate::{EventLoop, ROOT, Replica};
 
@@ -39,7 +38,7 @@ pub enum Vote {
     Counts,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica {
     /// The replica's vote, once it has caught up. Asks for a read index if that is due.
     pub fn check_vote(&mut self, cx: &mut Context<'_>) -> Option<Vote> {
         if self.catch_up.is_none() && self.leader().is_some() {

@@ -5,11 +5,12 @@ use quorate_raft::{Entry, Index};
 
 use super::Replica;
 use crate::activity::Activity;
-use crate::model::{Committed, StateMachine, Stop};
+use crate::erased::Opaque;
+use crate::model::{Committed, Stop};
 use crate::router::sessions::Header;
 use crate::{Context, Failure};
 
-impl<S: StateMachine> Replica<S> {
+impl Replica {
     /// Applies all committed entries. It stops at an entry that fails, and while the storage is saturated or memory is short.
     pub(super) fn apply_committed(&mut self, cx: &mut Context<'_>) {
         self.is_throttled = false;
@@ -77,7 +78,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Applies one entry. There is no reply if it has no command, or one that has expired.
-    fn apply(&mut self, index: Index, id: Option<RequestId>) -> Result<Option<S::Reply>, Stop> {
+    fn apply(&mut self, index: Index, id: Option<RequestId>) -> Result<Option<Opaque>, Stop> {
         let entry =
             self.raft.log().get(index).expect("an entry is compacted only after it was applied");
         let (term, mut payload) = (entry.term, entry.payload.clone());
@@ -91,9 +92,10 @@ impl<S: StateMachine> Replica<S> {
             self.state.skip(index);
             return Ok(None);
         }
-        let reply = self.state.apply(Committed { index, term, payload, id, raft: &self.raft })?;
+        let reply =
+            self.state.apply_any(Committed { index, term, payload, id, raft: &self.raft })?;
         if let Some(sessions) = &mut self.sessions {
-            sessions.record(header, index, &reply);
+            sessions.record(header, index, &*reply.0);
         }
         Ok(Some(reply))
     }
@@ -107,7 +109,7 @@ impl<S: StateMachine> Replica<S> {
             }
             let ((_, id), waiting) = entry.remove_entry();
             cx.host.tell(Activity::Readable(self.group, id));
-            let result = self.state.query(&waiting.query, &self.raft);
+            let result = self.state.query_any(&waiting.query, &self.raft);
             if let Err(error) = &result {
                 self.fail(error.clone(), cx);
             }

@@ -9,21 +9,20 @@
 
 use std::collections::VecDeque;
 
-use quorate_core::{RequestId, SortedMap};
+use quorate_core::SortedMap;
 use quorate_engine::{BatchNumber, EngineError};
 use quorate_raft::{Index, Snapshot};
 
 use super::Replica;
 use crate::care::{Answer, Damage, Parcel};
-use crate::model::{Digest, StateMachine};
+use crate::erased::AnyAnswer;
+use crate::model::Digest;
 use crate::router::sessions::Header;
 use crate::wire::says_confirming;
 use crate::{Context, DAMAGE_LEVEL, Failure};
 
-type EntryAnswer<R> = (RequestId, Result<R, Failure>);
-
 /// The answers that wait until their entries are confirmed, in the order of the log.
-pub(super) type Unconfirmed<R> = VecDeque<(Index, EntryAnswer<R>)>;
+pub(super) type Unconfirmed = VecDeque<(Index, AnyAnswer)>;
 
 #[derive(Default)]
 pub(super) struct Integrity {
@@ -38,7 +37,7 @@ pub(super) struct Integrity {
     digests: SortedMap<Index, Option<(Digest, Option<Digest>)>>,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica {
     /// The last damage since the start, though it may be repaired.
     pub(crate) fn damage(&self) -> Option<Damage> {
         let damage = self.integrity.damage.clone()?;
@@ -70,7 +69,7 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn poll_state(&mut self, cx: &Context<'_>) -> Result<BatchNumber, EngineError> {
         let is_at_level = cx.host.root().level >= DAMAGE_LEVEL;
         // An entry of an earlier run that is not applied yet may have been answered without a confirmation.
-        if S::READS_TO_APPLY
+        if self.state.reads_to_apply()
             && self.keeps_damage()
             && self.raft.confirmed().is_none()
             && self.has_caught_up()
@@ -118,7 +117,8 @@ impl<S: StateMachine> Replica<S> {
         let Some(mut payload) = self.raft.log().get(index).map(|it| it.payload.clone()) else {
             return false;
         };
-        (self.sessions.is_none() || Header::take(&mut payload).is_ok()) && S::may_withdraw(&payload)
+        (self.sessions.is_none() || Header::take(&mut payload).is_ok())
+            && self.state.may_withdraw(&payload)
     }
 
     /// To be called before the first step, with what the state stands for.
@@ -132,7 +132,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Answers the client of an entry that was just applied, or has it wait for the confirmation.
-    pub(super) fn answer_entry(&mut self, index: Index, answer: EntryAnswer<S::Reply>) {
+    pub(super) fn answer_entry(&mut self, index: Index, answer: AnyAnswer) {
         match self.raft.confirmed() {
             Some(_) => self.unconfirmed.push_back((index, answer)),
             None => self.answers.push(answer),
@@ -159,7 +159,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn release_to_learners(&mut self, cx: &mut Context<'_>) {
-        if S::READS_TO_APPLY && self.config.raft.holds_back_from_learners {
+        if self.state.reads_to_apply() && self.config.raft.holds_back_from_learners {
             let upto = self.raft.confirmed().unwrap_or(self.applied).min(self.applied);
             self.with_raft(cx, |raft, config, out| raft.release_to_learners(config, upto, out));
         }

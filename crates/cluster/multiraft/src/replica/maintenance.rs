@@ -13,7 +13,6 @@ use quorate_raft::Index;
 
 use super::Replica;
 use crate::Context;
-use crate::model::StateMachine;
 
 /// For how many ticks a leader may be unable to read its store until it transfers leadership.
 const STALLED_TICKS_MAX: u32 = 10;
@@ -76,7 +75,7 @@ impl Maintenance {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica {
     /// Whether disks have no space left, or the state or its keyspace exceeds a quota. A model then refuses what grows data.
     pub fn is_full(&self) -> bool {
         self.is_disk_full() || self.is_over_quota() || self.has_space_alarm
@@ -211,7 +210,7 @@ impl<S: StateMachine> Replica<S> {
             if last == self.applied { self.maintenance.quiet_for + 1 } else { 0 };
         // Damage may stop an engine's merges until the level that confirms entries, and it can then take only so many flushes.
         let spares_flushes =
-            self.keeps_damage() && S::READS_TO_APPLY && self.raft.confirmed().is_none();
+            self.keeps_damage() && self.state.reads_to_apply() && self.raft.confirmed().is_none();
         if self.maintenance.quiet_for == QUIET_TICKS && !spares_flushes {
             self.state.flush();
         }

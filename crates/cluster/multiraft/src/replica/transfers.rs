@@ -4,7 +4,7 @@
 //! follower takes them; writes go on meanwhile. A follower fills a map beside its store, and puts it in the store's place
 //! once it has all of it; until then the store serves as it is.
 //!
-//! Before an [incremental](crate::model::Storage::IS_INCREMENTAL) snapshot, the leader asks what the follower holds, and leaves
+//! Before an [incremental](crate::model::Storage::is_incremental) snapshot, the leader asks what the follower holds, and leaves
 //! that out. The follower answers once it has written the chunks of the last transfer. So a transfer that begins again, for any
 //! reason and with any leader, is a further round of the same work. An answer that is out of date costs one refused round.
 
@@ -17,7 +17,8 @@ use quorate_engine::EngineError;
 use quorate_raft::{Chunk, ChunkWanted, Incoming, Snapshot};
 
 use super::Replica;
-use crate::model::{Export, Import, StateMachine};
+use crate::erased::{AnyExport, AnyPosition};
+use crate::model::Import;
 use crate::repair_rate::RepairTurn;
 use crate::wire::decode_snapshot;
 use crate::{Context, Notice, ROOT};
@@ -32,9 +33,10 @@ const INQUIRY_HEARTBEATS: u32 = 4;
 const INQUIRIES_IGNORED: u32 = 2;
 
 /// The transfers that a replica takes part in.
-pub(crate) struct Transfers<S: StateMachine> {
-    outgoing: SortedMap<NodeId, Sending<S>>,
-    incoming: Option<Box<Receiving<S>>>,
+#[derive(Default)]
+pub(crate) struct Transfers {
+    outgoing: SortedMap<NodeId, Sending>,
+    incoming: Option<Box<Receiving>>,
     /// The followers that were asked what they hold, until the transfer to them begins.
     inquiries: SortedMap<NodeId, Inquiry>,
     /// The leader that waits to hear what this replica holds.
@@ -48,19 +50,7 @@ struct Inquiry {
     held: Option<Bytes>,
 }
 
-impl<S: StateMachine> Default for Transfers<S> {
-    fn default() -> Self {
-        Transfers {
-            outgoing: SortedMap::new(),
-            incoming: None,
-            inquiries: SortedMap::new(),
-            inquirer: None,
-            inquiries_to_ignore: 0,
-        }
-    }
-}
-
-impl<S: StateMachine> Transfers<S> {
+impl Transfers {
     /// Forgets the inquiries that may be lost, so that they are repeated.
     pub(super) fn on_heartbeat(&mut self) {
         self.inquiries.values_mut().for_each(|it| it.heartbeats += 1);
@@ -69,38 +59,38 @@ impl<S: StateMachine> Transfers<S> {
 }
 
 /// A state on its way to a follower.
-struct Sending<S: StateMachine> {
+struct Sending {
     snapshot: Snapshot,
-    reader: S::Export,
+    reader: Box<dyn AnyExport>,
     /// The number of the next chunk.
     next: u64,
     /// When that chunk may leave. Root's chunks never wait: a node without root's state serves nothing.
     turn: RepairTurn,
     /// The positions before the last chunks.
-    positions: VecDeque<<S::Export as Export>::Position>,
+    positions: VecDeque<AnyPosition>,
 }
 
 /// A state that is coming in.
-struct Receiving<S: StateMachine> {
+struct Receiving {
     snapshot: Snapshot,
-    writer: S::Import,
+    writer: Box<dyn Import>,
     has_last_chunk: bool,
 }
 
-impl<S: StateMachine> Sending<S> {
+impl Sending {
     /// The chunk with this number, if it is the next one or one of the last.
     fn chunk(&mut self, number: u64) -> Result<Poll<Option<Chunk>>, EngineError> {
         let back = self.next.checked_sub(number);
         let kept = back.and_then(|back| self.positions.len().checked_sub(back as usize));
         let Some(kept) = kept else { return Ok(Poll::Ready(None)) };
         if let Some(position) = self.positions.drain(kept..).next() {
-            self.reader.rewind(position);
+            self.reader.rewind_any(&position);
             self.next = number;
         }
         if !self.reader.is_ready() {
             return Ok(Poll::Pending);
         }
-        let position = self.reader.position();
+        let position = self.reader.position_any();
         let Some((bytes, is_last)) = self.reader.read()? else { return Ok(Poll::Ready(None)) };
         self.next += 1;
         self.positions.push_back(position);
@@ -111,7 +101,7 @@ impl<S: StateMachine> Sending<S> {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica {
     /// Gives Raft the pieces of states that it wants, and takes those that it brings.
     pub(crate) fn transfer(&mut self, cx: &mut Context<'_>) {
         // The followers for which there is no chunk now. The others do not wait for them.
@@ -182,7 +172,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// What a follower holds; none until it has said so.
     fn inquire(&mut self, peer: NodeId, cx: &mut Context<'_>) -> Option<Bytes> {
-        if !S::IS_INCREMENTAL {
+        if !self.state.is_incremental() {
             return Some(Bytes::new());
         }
         let inquiry = self.transfers.inquiries.entry(peer).or_insert_with(|| {
@@ -240,7 +230,7 @@ impl<S: StateMachine> Replica<S> {
         }
         let Some(snapshot) = self.applied_snapshot() else { return false };
         let Some(held) = self.inquire(peer, cx) else { return false };
-        match self.state.export_beyond(held, CHUNK_BYTES) {
+        match self.state.export_any(Some(held), CHUNK_BYTES) {
             Ok(reader) => {
                 let going = Sending {
                     snapshot: snapshot.clone(),
@@ -262,7 +252,10 @@ impl<S: StateMachine> Replica<S> {
 
     /// Installs a state that has arrived whole. Returns whether the next chunk can be taken without a wait for the disk.
     fn prepare_for_chunk(&mut self, cx: &mut Context<'_>) -> bool {
-        if S::IS_INCREMENTAL && !self.raft.needs_snapshot() && !self.is_receiving_snapshot() {
+        if self.state.is_incremental()
+            && !self.raft.needs_snapshot()
+            && !self.is_receiving_snapshot()
+        {
             // The log has overtaken the import, which would keep the files that it shares with the state.
             self.transfers.incoming = None;
         }
@@ -293,7 +286,7 @@ impl<S: StateMachine> Replica<S> {
     /// Adds a piece to the map that is being filled. None if nothing can be made of it.
     fn take_in(&mut self, snapshot: Snapshot, chunk: &Chunk) -> Option<()> {
         if chunk.number == 0 {
-            let (snapshot, writer) = (snapshot.clone(), self.state.import_beyond()?);
+            let (snapshot, writer) = (snapshot.clone(), self.state.import_any_beyond()?);
             self.transfers.incoming =
                 Some(Box::new(Receiving { snapshot, writer, has_last_chunk: false }));
         }
@@ -303,15 +296,15 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Puts a complete map in the store's place.
-    fn install(&mut self, Receiving { snapshot, writer, .. }: Receiving<S>, cx: &mut Context<'_>) {
+    fn install(&mut self, Receiving { snapshot, writer, .. }: Receiving, cx: &mut Context<'_>) {
         // What the state says of itself must be what the leader said of it: it is what a restart goes by.
         let said = writer.marker().and_then(|marker| decode_snapshot(marker).ok());
         // Only an incremental import outlasts the step of its last chunk.
-        let is_wanted = !S::IS_INCREMENTAL || self.raft.may_install(&snapshot);
+        let is_wanted = !self.state.is_incremental() || self.raft.may_install(&snapshot);
         if said.as_ref() != Some(&snapshot) || !is_wanted {
             return self.refuse(cx);
         }
-        match self.state.install(writer) {
+        match self.state.install_any(writer) {
             Ok(true) => {
                 self.transfers.inquirer = None;
                 self.installed(snapshot, cx);

@@ -6,10 +6,11 @@ use quorate_core::{GroupId, NodeId, SortedSet};
 use quorate_engine::EngineError;
 use quorate_raft::Index;
 
-use super::{Access, Forward, Inquiry, Origin, Outcome, Relay, Router, Sender};
+use super::{Access, Forward, Inquiry, Outcome, Relay, Router, Sender};
 use crate::activity::Activity;
+use crate::erased::{AnyCommand, AnyEvent, Opaque};
 use crate::host::Leader;
-use crate::{Context, Event, Failure, Host, Model, Shards, Timer};
+use crate::{Context, Failure, Host, Shards, Timer};
 
 /// How often the router ticks in an election timeout.
 const TICKS_PER_TIMEOUT: u32 = 4;
@@ -29,9 +30,9 @@ const SILENT_TIMEOUTS: u32 = 4;
 const HOPS_MAX: usize = 4;
 
 /// A request of this node.
-pub(super) struct Open<M: Model> {
-    caller: M::Caller,
-    command: M::Command,
+pub(super) struct Open {
+    caller: Opaque,
+    command: AnyCommand,
     access: Access,
     ticks_left: u32,
     /// The attempts since the last tick.
@@ -59,7 +60,7 @@ struct Attempt {
     is_in_doubt: bool,
 }
 
-impl<M: Model> Open<M> {
+impl Open {
     fn may_have_happened(&self) -> bool {
         self.access == Access::Write && self.attempt.is_some_and(|it| it.to.term > 0)
     }
@@ -69,28 +70,27 @@ impl<M: Model> Open<M> {
     }
 }
 
-impl<M: Model> Router<M> {
+impl Router {
     pub(crate) fn has_write_in_flight_to(&self, peer: NodeId) -> bool {
         self.open.values().any(|open| open.may_have_happened() && open.is_at(peer))
     }
 
-    fn ids(&self, is_wanted: impl Fn(&Open<M>) -> bool) -> Vec<u64> {
+    fn ids(&self, is_wanted: impl Fn(&Open) -> bool) -> Vec<u64> {
         self.open.iter().filter(|(_, open)| is_wanted(open)).map(|(id, _)| *id).collect()
     }
 }
 
-impl<M: Model> Shards<M> {
-    /// Sends a command to its shard. Exactly one [`Event::Finished`] follows.
-    pub fn send(
+impl Shards {
+    pub(crate) fn send(
         &mut self,
-        caller: M::Caller,
-        command: M::Command,
+        caller: Opaque,
+        command: AnyCommand,
         timeout: Duration,
         cx: &mut Context<'_>,
     ) {
-        let ticks_left =
-            (timeout + M::held_for(&command)).div_duration_f64(self.request_interval()) as u32;
-        let access = M::access(&command);
+        let ticks_left = (timeout + self.model.held_for(&command))
+            .div_duration_f64(self.request_interval()) as u32;
+        let access = self.model.access(&command);
         self.route(
             None,
             Open {
@@ -108,7 +108,7 @@ impl<M: Model> Shards<M> {
         cx.arm_once(Timer::Requests, self.request_interval());
     }
 
-    /// How many requests of [`Shards::send`] have not finished.
+    /// How many requests of [`send`](crate::TypedShards::send) have not finished.
     pub fn in_flight(&self) -> usize {
         self.router.open.len()
     }
@@ -118,11 +118,11 @@ impl<M: Model> Shards<M> {
         self.router.preferred.insert(group, node);
     }
 
-    /// Tries again the requests that wait for a tick or have lost their shard, because [`Model::locate`] may know more now.
+    /// Tries again the requests that wait for a tick or have lost their shard, because [`crate::Model::locate`] may know more now.
     pub fn route_waiting(&mut self, cx: &mut Context<'_>) {
-        let has_no_shard = |open: &Open<M>| {
+        let has_no_shard = |open: &Open| {
             open.access != Access::Write
-                && M::locate(&open.caller, cx.host.directory(), self).is_none()
+                && self.model.locate(&open.caller, cx.host.directory(), self).is_none()
         };
         for id in self.router.ids(|open| open.attempt.is_none() || has_no_shard(open)) {
             self.router.open.entry(id).and_modify(|open| open.hops = 0);
@@ -136,7 +136,7 @@ impl<M: Model> Shards<M> {
 
     fn end(&mut self, id: u64, failure: Failure) {
         if let Some(open) = self.router.open.remove(&id) {
-            self.events.push_back(Event::Finished(open.caller, Err(failure)));
+            self.events.push_back(AnyEvent::Finished(open.caller, Err(failure)));
         }
     }
 
@@ -147,9 +147,9 @@ impl<M: Model> Shards<M> {
         }
     }
 
-    fn route(&mut self, id: Option<u64>, mut open: Open<M>, cx: &mut Context<'_>) {
-        let Some(group) = M::locate(&open.caller, cx.host.directory(), self) else {
-            return self.events.push_back(Event::Finished(open.caller, Err(Failure::NoShard)));
+    fn route(&mut self, id: Option<u64>, mut open: Open, cx: &mut Context<'_>) {
+        let Some(group) = self.model.locate(&open.caller, cx.host.directory(), self) else {
+            return self.events.push_back(AnyEvent::Finished(open.caller, Err(Failure::NoShard)));
         };
         self.router.last_open += 1;
         let (id, me) = (id.unwrap_or(self.router.last_open), self.config.raft.me);
@@ -165,15 +165,15 @@ impl<M: Model> Shards<M> {
         if open.attempt.is_none()
             && let Some(failure) = self.why_lost(group, cx.host)
         {
-            return self.events.push_back(Event::Finished(open.caller, Err(failure)));
+            return self.events.push_back(AnyEvent::Finished(open.caller, Err(failure)));
         }
         let (earlier, to) = (open.last_id.replace(id), open.attempt.map(|it| it.to.node));
         cx.host.tell(Activity::Routes { id, earlier, group, to });
         let is_local = open.is_at(me);
         if is_local {
             let sender = Sender { node: me, run: 0, id, settled_below: 0, recorded_in: None };
-            let (origin, command) = (Origin::Router(sender), open.command.clone());
-            self.events.push_back(Event::Request { group, origin, command });
+            let command = open.command.clone();
+            self.events.push_back(AnyEvent::Request { group, sender, command });
         }
         self.router.open.insert(id, open);
         if !is_local {
@@ -191,7 +191,7 @@ impl<M: Model> Shards<M> {
     }
 
     /// The node for the next attempt; none if the request is to wait.
-    fn choose(&self, id: u64, group: GroupId, open: &Open<M>, host: &Host) -> Option<Leader> {
+    fn choose(&self, id: u64, group: GroupId, open: &Open, host: &Host) -> Option<Leader> {
         let (me, needs_leader) = (self.config.raft.me, open.access != Access::AnyReplica);
         // A stopping leader may be gone before it answers, so a write waits for the next one.
         let leader = self.leader_of(group, host).filter(|it| {
@@ -233,7 +233,7 @@ impl<M: Model> Shards<M> {
             group: attempt.group,
             term: attempt.to.term,
             is_recorded: attempt.recorded_after.is_some(),
-            command: (M::COMMAND.encode)(&*command),
+            command: self.model.encode_command(command),
         };
         let timeouts = quorate_raft::Config::timeouts_for(forward.command.len());
         let mib = (forward.command.len() >> 20) as u32;
@@ -263,7 +263,7 @@ impl<M: Model> Shards<M> {
         if recorded_after.is_some()
             && let Some(outcome) = self.verdict(me, &inquiry)
         {
-            return self.on_outcome(me, id, outcome.and_then(M::REPLY.decode), cx);
+            return self.on_outcome(me, id, outcome.and_then(|it| self.model.decode_reply(it)), cx);
         }
         for node in nodes.into_iter().filter(|node| *node != me) {
             cx.host.outbox.push_relay(node, cx.host.root().is_run_durable, Relay::Inquiry(inquiry));
@@ -275,14 +275,14 @@ impl<M: Model> Shards<M> {
         &mut self,
         from: NodeId,
         id: u64,
-        outcome: Outcome<M::Reply>,
+        outcome: Outcome<Opaque>,
         cx: &mut Context<'_>,
     ) {
         if let Outcome::Reply(reply) = outcome {
             let Some(mut open) = self.router.open.remove(&id) else { return };
-            return match M::is_redirect(&mut open.caller, &reply) {
+            return match self.model.is_redirect(&mut open.caller, &reply) {
                 true => self.route(None, open, cx),
-                false => self.events.push_back(Event::Finished(open.caller, Ok(reply))),
+                false => self.events.push_back(AnyEvent::Finished(open.caller, Ok(reply))),
             };
         }
         let Some(Open { attempt: Some(attempt), access, .. }) = self.router.open.get(&id) else {
@@ -329,8 +329,7 @@ impl<M: Model> Shards<M> {
 
     /// Leaders know the writes that this node has sent by its former run, and would take them for new ones.
     pub(crate) fn on_new_run(&mut self, cx: &mut Context<'_>) {
-        let is_forwarded =
-            |open: &Open<M>| open.attempt.is_some() && !open.is_at(self.config.raft.me);
+        let is_forwarded = |open: &Open| open.attempt.is_some() && !open.is_at(self.config.raft.me);
         for id in self.router.ids(is_forwarded) {
             match self.router.open.get(&id).is_some_and(Open::may_have_happened) {
                 true => self.end(id, Failure::Unknown),
@@ -352,7 +351,7 @@ impl<M: Model> Shards<M> {
             }
             open.attempt.iter_mut().for_each(|attempt| attempt.ticks += 1);
             let (access, may_have_happened) = (open.access, open.may_have_happened());
-            let (attempt, held_for) = (open.attempt, M::held_for(&open.command));
+            let (attempt, held_for) = (open.attempt, self.model.held_for(&open.command));
             match attempt {
                 _ if is_over && may_have_happened => self.end(id, Failure::Unknown),
                 _ if is_over => self.end(id, Failure::Unavailable),
@@ -401,7 +400,11 @@ impl<M: Model> Shards<M> {
         let is_worth_waiting = || {
             cx.host.peers().is_connected(to.node)
                 && attempt.ticks <= SILENT_TIMEOUTS * TICKS_PER_TIMEOUT
-                && self.router.open.get(&id).is_some_and(|open| M::may_be_slow(&open.command))
+                && self
+                    .router
+                    .open
+                    .get(&id)
+                    .is_some_and(|open| self.model.may_be_slow(&open.command))
         };
         match access {
             Access::Write if attempt.recorded_after.is_some() => {

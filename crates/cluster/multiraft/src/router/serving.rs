@@ -1,5 +1,7 @@
 //! The router on the node whose replica executes a request.
 
+use std::any::Any;
+
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_raft::Index;
@@ -8,8 +10,8 @@ use super::relay::Arrival;
 use super::sessions::{Header, Recorded};
 use super::{Access, Forward, Inquiry, Origin, Outcome, Relay, Sender};
 use crate::activity::Activity;
-use crate::model::StateMachine;
-use crate::{Context, Event, Failure, Host, Model, Shards};
+use crate::erased::{AnyEvent, Opaque};
+use crate::{Context, Failure, Host, Shards};
 
 /// The longest reply that is sent to another node. A longer message would break the connection, for all shards.
 const REPLY_BYTES_MAX: usize = 240 << 20;
@@ -18,8 +20,6 @@ const EARLIER_REPLY_BYTES_MAX: usize = 60 << 20;
 const LONG_REPLIES_LEVEL: u64 = 19;
 /// The feature level from which on all members know [`Outcome::Damaged`].
 const DAMAGED_LEVEL: u64 = 21;
-
-type Answer<M> = Result<<M as StateMachine>::Reply, Failure>;
 
 /// How the other replicas learn the replies to an entry, in case the leader dies before it has answered.
 pub enum Replies<'a, R> {
@@ -32,7 +32,7 @@ pub enum Replies<'a, R> {
     Evaluated(Index, &'a [(RequestId, R)]),
 }
 
-impl<M: Model> Shards<M> {
+impl Shards {
     /// Whether the replica here can execute a command now.
     pub fn can_serve(&self, group: GroupId, access: Access) -> bool {
         let replica = self.get(group).filter(|_| !self.replaced.contains(&group));
@@ -60,8 +60,7 @@ impl<M: Model> Shards<M> {
         self.can_serve(group, access) && !(access == Access::Write && is_leaving())
     }
 
-    /// Gives a request an id, to be answered with [`Shards::finish`]. Requests must be proposed in the order of their ids.
-    pub fn accept(&mut self, group: GroupId, origin: Origin<M::Purpose>) -> RequestId {
+    pub(crate) fn accept(&mut self, group: GroupId, origin: Origin<Opaque>) -> RequestId {
         self.router.last_accepted += 1;
         let id = RequestId(self.router.last_accepted);
         self.router.accepted.insert(id, (group, origin));
@@ -74,31 +73,30 @@ impl<M: Model> Shards<M> {
         Some(self.accept(group, origin))
     }
 
-    /// Undoes [`Shards::accept`]. The request must be accepted again, or [answered](Shards::answer).
-    pub fn reopen(&mut self, id: RequestId) -> Option<Origin<M::Purpose>> {
-        self.router.accepted.remove(&id).map(|(_, origin)| origin)
+    pub(crate) fn reopen(&mut self, id: RequestId) -> Option<Origin<Opaque>> {
+        self.take_accepted(id).map(|(_, origin)| origin)
     }
 
-    /// For whom an accepted request is; none once it is finished.
-    pub fn origin(&self, id: RequestId) -> Option<Origin<M::Purpose>> {
-        self.router.accepted.get(&id).map(|(_, origin)| *origin)
+    pub(crate) fn origin(&self, id: RequestId) -> Option<Origin<&Opaque>> {
+        Some(match &self.router.accepted.get(&id)?.1 {
+            Origin::Router(sender) => Origin::Router(*sender),
+            Origin::Own(purpose) => Origin::Own(purpose),
+        })
     }
 
-    /// The purposes of the model's own requests that are accepted and not finished.
-    pub fn own_purposes(&self) -> impl Iterator<Item = M::Purpose> {
+    pub(crate) fn own_purposes(&self) -> impl Iterator<Item = &Opaque> {
         self.router.accepted.values().filter_map(|(_, origin)| match origin {
-            Origin::Own(purpose) => Some(*purpose),
+            Origin::Own(purpose) => Some(purpose),
             Origin::Router(_) => None,
         })
     }
 
-    /// Proposes an entry for an accepted request.
-    pub fn propose(
+    pub(crate) fn propose(
         &mut self,
         group: GroupId,
         id: RequestId,
         payload: Bytes,
-        replies: Replies<'_, M::Reply>,
+        replies: Replies<'_, &dyn Any>,
         cx: &mut Context<'_>,
     ) {
         let sender = |id| match self.origin(id)? {
@@ -107,7 +105,7 @@ impl<M: Model> Shards<M> {
         };
         // Under the next leader, this node would answer from a memory that is no longer the leader's.
         let binds = cx.host.has_level()
-            && (M::BINDS_TO_TERM || matches!(replies, Replies::LeaderOnly))
+            && (self.model.binds_to_term() || matches!(replies, Replies::LeaderOnly))
             && !self.config().mutants().has("binds_no_entry_to_its_term");
         let term = self
             .get(group)
@@ -123,8 +121,8 @@ impl<M: Model> Shards<M> {
             Replies::Applied => Header::of(sender(id), false),
             Replies::LeaderOnly => Header::of(sender(id), true),
             Replies::Evaluated(index, replies) => {
-                let replies = replies.iter().filter_map(|(id, reply)| Some((sender(*id)?, reply)));
-                Header::evaluated(index, replies, M::REPLY.encode)
+                let replies = replies.iter().filter_map(|(id, reply)| Some((sender(*id)?, *reply)));
+                Header::evaluated(index, replies, self.model.reply_encoder())
             }
         };
         self.with(group, cx, |replica, cx| {
@@ -132,12 +130,17 @@ impl<M: Model> Shards<M> {
         });
     }
 
-    /// Begins a linearizable read for an accepted request.
-    pub fn read(&mut self, group: GroupId, id: RequestId, query: M::Query, cx: &mut Context<'_>) {
+    pub(crate) fn read(
+        &mut self,
+        group: GroupId,
+        id: RequestId,
+        query: Opaque,
+        cx: &mut Context<'_>,
+    ) {
         if cx.host.is_observed() {
             self.tell_whom(group, id, cx.host);
         }
-        self.with(group, cx, |replica, cx| replica.read(id, query, cx));
+        self.with(group, cx, |replica, cx| replica.read_any(id, query, cx));
     }
 
     /// Tells the observer for whom a replica is about to propose or read.
@@ -149,31 +152,17 @@ impl<M: Model> Shards<M> {
         }
     }
 
-    /// Answers an accepted request. The result of one of the model's own is given back.
-    pub fn finish(
-        &mut self,
-        id: RequestId,
-        result: Answer<M>,
-        cx: &mut Context<'_>,
-    ) -> Option<(M::Purpose, Answer<M>)> {
-        match self.router.accepted.remove(&id)? {
-            (_, Origin::Own(purpose)) => Some((purpose, result)),
-            (group, origin) => {
-                self.answer(group, origin, result, cx);
-                None
-            }
-        }
+    pub(crate) fn take_accepted(&mut self, id: RequestId) -> Option<(GroupId, Origin<Opaque>)> {
+        self.router.accepted.remove(&id)
     }
 
-    /// Answers a request that was not accepted.
-    pub fn answer(
+    pub(crate) fn answer(
         &mut self,
         group: GroupId,
-        origin: Origin<M::Purpose>,
-        result: Answer<M>,
+        Sender { node, run, id, .. }: Sender,
+        result: Result<Opaque, Failure>,
         cx: &mut Context<'_>,
     ) {
-        let Origin::Router(Sender { node, run, id, .. }) = origin else { return };
         let outcome = match result {
             Ok(reply) => Outcome::Reply(reply),
             Err(Failure::Unknown) => Outcome::Unknown,
@@ -197,7 +186,8 @@ impl<M: Model> Shards<M> {
         self.router.executing.remove(&(node, run, id));
         let has_level = u64::from(cx.host.root().level) >= LONG_REPLIES_LEVEL;
         let bytes_max = if has_level { REPLY_BYTES_MAX } else { EARLIER_REPLY_BYTES_MAX };
-        let encode = |reply| Some((M::REPLY.encode)(&reply)).filter(|it| it.len() <= bytes_max);
+        let encode = self.model.reply_encoder();
+        let encode = |reply: Opaque| Some(encode(&*reply.0)).filter(|it| it.len() <= bytes_max);
         self.tell(group, (node, run, id), outcome.and_then(encode), cx.host);
     }
 
@@ -205,7 +195,9 @@ impl<M: Model> Shards<M> {
     pub(crate) fn give_up_accepted(&mut self, group: GroupId, cx: &mut Context<'_>) {
         let accepted = self.router.accepted.extract_if(.., |_, (of, _)| *of == group);
         for (_, (_, origin)) in accepted.collect::<Vec<_>>() {
-            self.answer(group, origin, Err(Failure::Unknown), cx);
+            if let Origin::Router(sender) = origin {
+                self.answer(group, sender, Err(Failure::Unknown), cx);
+            }
         }
     }
 
@@ -228,7 +220,7 @@ impl<M: Model> Shards<M> {
                 if let Some((group, index)) = commit {
                     cx.host.leaders.note_commit(group, index);
                 }
-                self.on_outcome(from, id, outcome.and_then(M::REPLY.decode), cx);
+                self.on_outcome(from, id, outcome.and_then(|it| self.model.decode_reply(it)), cx);
             }
             Relay::Answer { .. } => {}
         }
@@ -236,8 +228,8 @@ impl<M: Model> Shards<M> {
 
     fn on_forward(&mut self, node: NodeId, forward: &Forward) -> Result<(), Outcome> {
         let Forward { id, run, settled_below, group, term, is_recorded, .. } = *forward;
-        let command = (M::COMMAND.decode)(forward.command.clone()).ok_or(Outcome::NotNow)?;
-        if M::access(&command) == Access::Write {
+        let command = self.model.decode_command(forward.command.clone()).ok_or(Outcome::NotNow)?;
+        if self.model.access(&command) == Access::Write {
             match self.look_up(node, forward) {
                 Arrival::New if self.leads_in(group) == Some(term) => {
                     self.router.taken.take(node, forward)
@@ -250,7 +242,7 @@ impl<M: Model> Shards<M> {
         self.router.executing.insert((node, run, id));
         let sender =
             Sender { node, run, id, settled_below, recorded_in: is_recorded.then_some(term) };
-        self.events.push_back(Event::Request { group, origin: Origin::Router(sender), command });
+        self.events.push_back(AnyEvent::Request { group, sender, command });
         Ok(())
     }
 

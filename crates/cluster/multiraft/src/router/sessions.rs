@@ -11,6 +11,7 @@
 //! Applying an entry does not depend on them, so they cost no disk write, and no model has to store them. The price is that a
 //! replica knows nothing of the entries before its last restart's state or its last snapshot. Another replica then answers.
 
+use std::any::Any;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use quorate_raft::{Index, Snapshot, Term};
 
 use super::Sender;
 use crate::Config;
+use crate::erased::EncodeReply;
 use crate::model::Stop;
 
 /// The first byte of an entry with a header. A payload that begins with it gets a header in any case.
@@ -64,8 +66,8 @@ struct Write {
 }
 
 /// The recent forwarded writes that a replica has applied.
-pub(crate) struct Sessions<R> {
-    encode: fn(&R) -> Bytes,
+pub(crate) struct Sessions {
+    encode: EncodeReply,
     /// The last entry that this process did not apply itself.
     skipped: (Index, Term),
     by_node: SortedMap<NodeId, Session>,
@@ -114,10 +116,10 @@ impl Header {
         Header { writes: write.into_iter().collect(), ..Header::default() }
     }
 
-    pub(super) fn evaluated<'a, R: 'a>(
+    pub(super) fn evaluated<'a>(
         index: Index,
-        replies: impl Iterator<Item = (Sender, &'a R)>,
-        encode: fn(&R) -> Bytes,
+        replies: impl Iterator<Item = (Sender, &'a dyn Any)>,
+        encode: EncodeReply,
     ) -> Self {
         let mut room = CARRIED_BYTES_MAX;
         let writes = replies.filter_map(|(sender, reply)| {
@@ -180,9 +182,9 @@ impl Session {
     }
 }
 
-impl<R> Sessions<R> {
+impl Sessions {
     pub(crate) fn new(
-        encode: fn(&R) -> Bytes,
+        encode: EncodeReply,
         state: &Snapshot,
         bytes: KeptBytes,
         bytes_max: usize,
@@ -201,7 +203,7 @@ impl<R> Sessions<R> {
     }
 
     /// Notes the writes of an entry that was applied with this reply.
-    pub(crate) fn record(&mut self, header: Header, index: Index, reply: &R) {
+    pub(crate) fn record(&mut self, header: Header, index: Index, reply: &dyn Any) {
         if header.only_at.is_some_and(|at| at != index.0) {
             return;
         }
@@ -258,7 +260,7 @@ impl<R> Sessions<R> {
     }
 }
 
-impl<R> Drop for Sessions<R> {
+impl Drop for Sessions {
     fn drop(&mut self) {
         self.by_node.values_mut().for_each(|it| it.forget_below(u64::MAX, &self.bytes));
     }
@@ -275,8 +277,12 @@ mod tests {
         Sender { node: NODE, run, id, settled_below, recorded_in: Some(3) }
     }
 
-    fn sessions() -> Sessions<Bytes> {
-        Sessions::new(Bytes::clone, &Snapshot::default(), KeptBytes::default(), KEPT_BYTES_MAX)
+    fn encode(reply: &dyn Any) -> Bytes {
+        reply.downcast_ref().cloned().expect("the replies of these tests are bytes")
+    }
+
+    fn sessions() -> Sessions {
+        Sessions::new(encode, &Snapshot::default(), KeptBytes::default(), KEPT_BYTES_MAX)
     }
 
     #[test]
@@ -306,7 +312,7 @@ mod tests {
         assert_eq!(sessions.look_up(NODE, 1, 2), Some(Recorded::Absent));
         assert!(sessions.look_up(NODE, 1, 3) == Some(Recorded::Applied(Some(long))));
         assert_eq!(sessions.look_up(NODE, 1, 4), Some(Recorded::Applied(None)));
-        sessions.record(Header::of(Some(sender(2, 1, 1)), true), Index(5), &"local".into());
+        sessions.record(Header::of(Some(sender(2, 1, 1)), true), Index(5), &Bytes::from("local"));
         assert_eq!((sessions.look_up(NODE, 1, 4), sessions.bytes.get()), (None, 0));
         assert_eq!(sessions.look_up(NODE, 2, 1), Some(Recorded::Applied(None)));
     }
@@ -325,8 +331,8 @@ mod tests {
             [(8, Recorded::Absent), (9, Recorded::Applied(Some(reply.clone())))]
         {
             let header =
-                Header::evaluated(Index(9), [(sender(1, 1, 1), &reply)].into_iter(), Bytes::clone);
-            sessions.record(header, Index(index), &"applied".into());
+                Header::evaluated(Index(9), [(sender(1, 1, 1), &reply as _)].into_iter(), encode);
+            sessions.record(header, Index(index), &Bytes::from("applied"));
             assert_eq!(sessions.look_up(NODE, 1, 1), Some(expected));
         }
     }

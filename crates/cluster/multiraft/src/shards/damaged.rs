@@ -6,9 +6,9 @@
 use quorate_core::GroupId;
 
 use crate::directory::{Directory, ShardEntry};
-use crate::{DAMAGE_LEVEL, Host, Model, Shards};
+use crate::{DAMAGE_LEVEL, Host, Shards};
 
-impl<M: Model> Shards<M> {
+impl Shards {
     pub(super) fn survey_damage(&mut self, groups: &[GroupId], host: &Host) {
         let placed = groups.iter().filter_map(|group| host.directory().placed_shard(*group));
         let due = placed.filter(|it| host.root().level >= DAMAGE_LEVEL && self.has_damage_news(it));

@@ -6,11 +6,12 @@
 use quorate_core::{GroupId, Input, NodeId};
 use quorate_raft::{self as raft, Term};
 
-use super::{Event, FIRST_INDEX, Shards, members};
+use super::{FIRST_INDEX, Shards, members};
 use crate::directory::ShardEntry;
+use crate::erased::AnyEvent;
 use crate::host::Leader;
 use crate::replica::{Replica, WAKING_READ};
-use crate::{Context, Groups, Host, Model, Notice};
+use crate::{Context, Groups, Host, Notice};
 
 /// The shortest and the longest pause between two transfers by one replica, in ticks.
 const PAUSE_MIN: u64 = 10;
@@ -73,7 +74,7 @@ impl Leadership {
     }
 }
 
-impl<M: Model> Shards<M> {
+impl Shards {
     /// The leader of a shard, as far as this node knows. The node need not have a replica.
     pub fn leader_of(&self, group: GroupId, host: &Host) -> Option<Leader> {
         let own = self
@@ -88,7 +89,7 @@ impl<M: Model> Shards<M> {
         let turn = self.survey.rounds.wrapping_add(self.config.raft.me.0) as usize;
         let peer = members.members.keys().nth(turn % members.members.len().max(1));
         for &group in groups {
-            let Some(shard) = directory.shard(group).filter(|it| host.is_home_of(M::KIND, it))
+            let Some(shard) = directory.shard(group).filter(|it| host.is_home_of(self.kind, it))
             else {
                 continue;
             };
@@ -183,7 +184,7 @@ impl<M: Model> Shards<M> {
     /// Starts the first election of a new shard without waiting for a timeout. Returns whether it did.
     pub(super) fn campaign_if_new(&mut self, group: GroupId, cx: &mut Context<'_>) -> bool {
         // Once an election has begun, it may have a winner already, whom a further term would depose.
-        let is_new = |it: &Replica<M>| {
+        let is_new = |it: &Replica| {
             it.applied() == FIRST_INDEX && it.leader().is_none() && it.raft.term() <= Term(1)
         };
         let is_eager = self.get(group).is_some_and(is_new)
@@ -209,7 +210,7 @@ impl<M: Model> Shards<M> {
         }
         let (term, transferees) = (raft.term(), Vec::from_iter(self.transferees(shard, host)));
         match self.leadership.entry(group).or_default().leaving.next(term, &transferees) {
-            Departure::Transfer(to) => self.events.push_back(Event::Transfer(group, to)),
+            Departure::Transfer(to) => self.events.push_back(AnyEvent::Transfer(group, to)),
             Departure::Wait => {}
             Departure::RemoveItself => return false,
         }
@@ -228,7 +229,7 @@ impl<M: Model> Shards<M> {
         let leadership = self.leadership.entry(group).or_default();
         if self.ticks >= leadership.transferred_at + PAUSE_MIN {
             leadership.transferred_at = self.ticks;
-            self.events.push_back(Event::Transfer(group, to));
+            self.events.push_back(AnyEvent::Transfer(group, to));
         }
     }
 
@@ -253,7 +254,7 @@ impl<M: Model> Shards<M> {
             let pause = if since < 2 * PAUSE_MAX { 2 * leadership.pause } else { 0 };
             leadership.pause = pause.clamp(PAUSE_MIN, PAUSE_MAX);
             leadership.transferred_at = self.ticks;
-            self.events.push_back(Event::Transfer(group, to));
+            self.events.push_back(AnyEvent::Transfer(group, to));
         }
     }
 
@@ -272,7 +273,7 @@ impl<M: Model> Shards<M> {
 
     /// Whether clients can write at a node that leads. The clients of some APIs write nowhere else.
     fn is_fit_to_lead(&self, node: NodeId, host: &Host) -> bool {
-        host.directory().catalog().may_lead(M::KIND, node)
+        host.directory().catalog().may_lead(self.kind, node)
             && (!self.space.has_full_disk(node)
                 || self.config.mutants().has("leads_with_a_full_disk"))
     }

@@ -22,11 +22,12 @@ use quorate_engine::EngineError;
 use quorate_raft::{self as raft, Index, Log, Membership, Snapshot, Term};
 
 use super::leadership::Leadership;
-use super::{Event, Shards, members};
+use super::{Shards, members};
 use crate::directory::{Directory, Kind, ShardEntry};
+use crate::erased::{AnyEvent, AnyState, Opaque};
 use crate::model::Stop;
 use crate::wire::{decode_snapshot, encode_snapshot};
-use crate::{Context, Fill, Host, Model, Notice, Opened, Replica};
+use crate::{Context, Fill, Host, Notice, Opened};
 
 /// The index that the first state of a shard stands for.
 pub const FIRST_INDEX: Index = Index(1);
@@ -39,7 +40,7 @@ pub fn first_marker(membership: Arc<Membership>) -> Vec<u8> {
     encode_snapshot(&Snapshot { index: FIRST_INDEX, term: Term(1), membership })
 }
 
-impl<M: Model> Shards<M> {
+impl Shards {
     /// Whether the host's directory is older than one that this node has followed.
     pub fn is_behind(&self, host: &Host) -> bool {
         host.directory().version < self.volumes.inventory().factory.followed()
@@ -51,15 +52,10 @@ impl<M: Model> Shards<M> {
         self.volumes.inventory().factory.has_tombstone(group)
     }
 
-    /// Takes a step towards a new replica: with the first state that `fill` writes, or empty. It is there once [`Shards::get`]
-    /// finds it.
-    ///
-    /// # Errors
-    /// If the volume could not be created, filled or read. The call can be repeated.
-    pub fn create(
+    pub(crate) fn create(
         &mut self,
         group: GroupId,
-        fill: Option<Fill<M::Volume>>,
+        fill: Option<Fill<Opaque>>,
         cx: &mut Context<'_>,
     ) -> Result<(), EngineError> {
         // The directory may have moved the replica away meanwhile.
@@ -74,14 +70,12 @@ impl<M: Model> Shards<M> {
         self.start_new(group, volume, needs_state, cx)
     }
 
-    /// Takes a step towards the volume of a shard that is planned, as [`crate::VolumeFactory::create`] does.
-    /// It stays pending if the node may have had a replica of that shard.
-    pub fn create_volume(
+    pub(crate) fn create_volume(
         &mut self,
         group: GroupId,
-        fill: Fill<M::Volume>,
+        fill: Fill<Opaque>,
         host: &Host,
-    ) -> Poll<Result<M::Volume, EngineError>> {
+    ) -> Poll<Result<Opaque, EngineError>> {
         let is_known = self.replicas.contains_key(&group)
             || self.volumes.inventory().unclaimed.contains_key(&group);
         if is_known || self.is_behind(host) {
@@ -91,20 +85,19 @@ impl<M: Model> Shards<M> {
         self.volumes.inventory().factory.create(group, fill)
     }
 
-    /// Removes such a volume, whose replica will not be here.
-    pub fn remove_volume(&mut self, group: GroupId, volume: M::Volume) {
+    pub(crate) fn remove_volume(&mut self, group: GroupId, volume: Opaque) {
         self.unstarted.remove(&group);
         self.volumes.inventory().factory.remove(group, volume);
     }
 
-    /// Takes a step in removing all such volumes that the directory no longer has at this node: also those that are still being
-    /// filled, were closed, or are from before a restart. The caller must have none of them open.
+    /// Takes a step in removing the volumes of planned shards that the directory no longer has at this node: also those that are
+    /// being filled, were closed, or are from before a restart. The caller must have none of them open.
     pub fn remove_unwanted_volumes(&mut self, host: &Host) {
         if self.unstarted.is_empty() || self.is_behind(host) {
             return;
         }
         let here =
-            host.directory().shards_of(M::KIND).filter(|shard| shard.is_at(self.config.raft.me));
+            host.directory().shards_of(self.kind).filter(|shard| shard.is_at(self.config.raft.me));
         let wanted: SortedSet<GroupId> = here.flat_map(ShardEntry::all_groups).collect();
         for group in &self.unstarted - &wanted {
             let volume = self.volumes.inventory().factory.create(group, Box::new(Ok));
@@ -114,27 +107,14 @@ impl<M: Model> Shards<M> {
         }
     }
 
-    /// Starts a wanted replica from such a volume, which has its first state durably.
-    ///
-    /// # Errors
-    /// As [`Shards::create`].
-    pub fn create_from(
+    pub(crate) fn start_new(
         &mut self,
         group: GroupId,
-        volume: M::Volume,
-        cx: &mut Context<'_>,
-    ) -> Result<(), EngineError> {
-        self.start_new(group, volume, true, cx)
-    }
-
-    fn start_new(
-        &mut self,
-        group: GroupId,
-        volume: M::Volume,
+        volume: Opaque,
         needs_state: bool,
         cx: &mut Context<'_>,
     ) -> Result<(), EngineError> {
-        let opened = M::open(volume, &self.options);
+        let opened = self.model.open(volume);
         check_readable(&opened)?;
         let is_empty = !has_state(&opened);
         if is_empty && needs_state {
@@ -164,11 +144,11 @@ impl<M: Model> Shards<M> {
         let mut own = self.volumes.unclaimed();
         own.retain(|(group, noted)| {
             // A shard must not lose this node's vote because the node's replica of root is damaged or behind.
-            *noted == Some(M::KIND)
-                || (M::KIND == Kind::RANGES && origins.contains(group))
+            *noted == Some(self.kind)
+                || (self.kind == Kind::RANGES && origins.contains(group))
                 || directory
                     .shards_with(*group)
-                    .any(|(kind, it)| kind == M::KIND && is_whole(it, *group))
+                    .any(|(kind, it)| kind == self.kind && is_whole(it, *group))
         });
         for (group, _) in own {
             self.unread = self.recover(group, cx).err().or(self.unread.take());
@@ -184,7 +164,7 @@ impl<M: Model> Shards<M> {
         let earlier = std::mem::replace(&mut self.followed, directory.clone());
         if !Arc::ptr_eq(&earlier, &directory) {
             for (_, group) in
-                directory.changed_groups(&earlier).into_iter().filter(|it| it.0 == M::KIND)
+                directory.changed_groups(&earlier).into_iter().filter(|it| it.0 == self.kind)
             {
                 self.unsettled.insert(group);
                 self.survey.due.insert(group);
@@ -192,8 +172,9 @@ impl<M: Model> Shards<M> {
         }
         let (me, mut may_work) = (self.config.raft.me, true);
         // Also replicas that are to leave: their shards may need their votes for that.
+        let kind = self.kind;
         let wanted = |group, host: &Host| {
-            directory.shard(group).filter(|it| it.is_at(me) && host.is_home_of(M::KIND, it))
+            directory.shard(group).filter(|it| it.is_at(me) && host.is_home_of(kind, it))
         };
         let mut groups = std::mem::take(&mut self.unsettled);
         for &group in &groups {
@@ -207,7 +188,7 @@ impl<M: Model> Shards<M> {
                 let members = shard.bootstrap().map(|bootstrap| bootstrap.membership());
                 let initial_members =
                     members.filter(|it| it.is_voter(me) && !self.has_tombstone(group));
-                self.events.push_back(Event::Wanted { group, initial_members });
+                self.events.push_back(AnyEvent::Wanted { group, initial_members });
                 self.has_pending = true;
             } else if !shard.is_idle() {
                 self.wake(group);
@@ -226,7 +207,7 @@ impl<M: Model> Shards<M> {
                 }
             }
         });
-        if M::KIND.is_dropped_by_clients() {
+        if self.kind.is_dropped_by_clients() {
             self.dropped.extend(groups.extract_if(.., |group| directory.was_dropped(*group)));
             self.has_pending |= !self.dropped.is_empty();
         }
@@ -238,9 +219,9 @@ impl<M: Model> Shards<M> {
         let Some((volume, log)) = self.volumes.inventory().unclaimed.remove(&group) else {
             return Ok(());
         };
-        let opened = M::open(volume, &self.options);
+        let opened = self.model.open(volume);
         if let Err(error) = check_readable(&opened) {
-            self.volumes.inventory().unclaimed.insert(group, (opened.state.close(), log));
+            self.volumes.inventory().unclaimed.insert(group, (self.model.close(opened.state), log));
             return Err(error);
         }
         // The log may have some records of a replica that has left. One that came back and has no state yet has promised nothing
@@ -249,7 +230,7 @@ impl<M: Model> Shards<M> {
             self.start(group, opened, log.unwrap_or_default(), cx);
         } else {
             cx.host.releases.remove(group);
-            self.unstarted.extend((M::KIND == Kind::RANGES).then_some(group));
+            self.unstarted.extend(self.model.prepares_volumes().then_some(group));
         }
         Ok(())
     }
@@ -257,7 +238,7 @@ impl<M: Model> Shards<M> {
     pub(super) fn start(
         &mut self,
         group: GroupId,
-        opened: Opened<M>,
+        opened: Opened<Box<dyn AnyState>>,
         mut durable: raft::Durable,
         cx: &mut Context<'_>,
     ) {
@@ -269,19 +250,12 @@ impl<M: Model> Shards<M> {
             &mut durable,
         );
         cx.host.releases.begin(group);
-        let mut replica = Replica::recover(
-            group,
-            self.config.clone(),
-            durable,
-            opened,
-            Some(M::REPLY.encode),
-            cx,
-        );
+        let mut replica = self.model.recover(group, self.config.clone(), durable, opened, cx);
         replica.has_space_alarm = self.space.is_used_up(&replica.raft);
-        self.replicas.insert(group, Box::new(replica));
+        self.replicas.insert(group, replica);
         self.unsettled.insert(group);
         self.unstarted.remove(&group);
-        self.volumes.inventory().factory.note_kind(group, M::KIND);
+        self.volumes.inventory().factory.note_kind(group, self.kind);
         self.leadership.insert(group, Leadership::new(self.ticks));
         self.with(group, cx, |_, _| ());
         self.wake(group);
@@ -309,9 +283,10 @@ impl<M: Model> Shards<M> {
                 && !members::is_outdated(&self.config, &replica.raft, directory.version)
         };
         let most =
-            if M::KIND.is_dropped_by_clients() { PARTITIONS_REMOVED_MAX } else { usize::MAX };
+            if self.kind.is_dropped_by_clients() { PARTITIONS_REMOVED_MAX } else { usize::MAX };
         let former: Vec<GroupId> = groups.iter().copied().filter(is_former).take(most).collect();
-        let close = |group| Some((group, self.replicas.remove(&group)?.state.close()));
+        let close =
+            |group| Some((group, self.model.close(self.replicas.remove(&group)?.into_state())));
         let mut former: Vec<_> = former.into_iter().filter_map(close).collect();
         self.has_pending |= former.len() == most;
         let mut inventory = self.volumes.inventory();
@@ -334,12 +309,12 @@ impl<M: Model> Shards<M> {
 }
 
 /// A state that cannot be read counts too: its replica reports the damage.
-fn has_state<M: Model>(opened: &Opened<M>) -> bool {
+fn has_state(opened: &Opened<Box<dyn AnyState>>) -> bool {
     opened.stop.is_some() || !opened.state.marker().is_empty()
 }
 
 /// Fails after a transient error. If all replicas of a shard gave up their states for one, none would have a snapshot to send.
-pub(super) fn check_readable<M>(opened: &Opened<M>) -> Result<(), EngineError> {
+pub(super) fn check_readable(opened: &Opened<Box<dyn AnyState>>) -> Result<(), EngineError> {
     match &opened.stop {
         Some(Stop::Storage(error)) if !error.is_damage() => Err(error.clone()),
         _ => Ok(()),

@@ -19,7 +19,7 @@ use quorate_raft::{self as raft, Change, Index, Membership, Raft, Standing};
 use crate::directory::{Directory, ShardEntry};
 use crate::member::MemberInfo;
 use crate::replica::MEMBER_CHANGE;
-use crate::{Config, Context, Host, Model, Shards};
+use crate::{Config, Context, Host, Shards};
 
 /// What a leader is to do next about its members.
 enum Next {
@@ -30,7 +30,7 @@ enum Next {
     Done,
 }
 
-impl<M: Model> Shards<M> {
+impl Shards {
     /// The next directory, if a shard that is led from here has news for root. The node proposes it.
     pub fn due_directory(&self, host: &Host) -> Option<Directory> {
         let directory = host.directory();

@@ -17,28 +17,29 @@ use quorate_raft::{self as raft, Index, Raft};
 use super::Shards;
 use super::lifecycle::check_readable;
 use crate::directory::{Directory, Recovery, ShardEntry};
-use crate::model::{Export, Import};
+use crate::erased::{AnyExport, AnyState};
+use crate::model::Import;
 use crate::recovery::lease_over;
 use crate::replay::{replay_entry, stopped};
 use crate::wire::encode_snapshot;
-use crate::{Context, Model, Replica};
+use crate::{Context, Replica};
 
 const CHUNK_BYTES: usize = 1 << 20;
 /// How many chunks are copied at one tick. The node's other work goes on between two ticks.
 const CHUNKS_AT_ONCE: usize = 8;
 
 /// A replica that is being made.
-pub(super) struct Rebuild<M: Model> {
-    state: M,
-    phase: Phase<M>,
+pub(super) struct Rebuild {
+    state: Box<dyn AnyState>,
+    phase: Phase,
     /// The first tick at which the replica may start.
     starts_at: u64,
 }
 
-enum Phase<M: Model> {
-    Copying(Box<Source<M>>),
+enum Phase {
+    Copying(Box<Source>),
     Replaying(Box<Tail>),
-    /// The model adds what root has committed: see [`Shards::catch_up_rebuilds`].
+    /// The model adds what root has committed: see [`crate::TypedShards::catch_up_rebuilds`].
     CatchingUp,
     /// The state is complete, and is yet to be adapted to the new group.
     Adapting,
@@ -46,9 +47,9 @@ enum Phase<M: Model> {
 }
 
 /// The old replica at one moment.
-struct Source<M: Model> {
-    export: M::Export,
-    import: M::Import,
+struct Source {
+    export: Box<dyn AnyExport>,
+    import: Box<dyn Import>,
     tail: Box<Tail>,
     /// Keeps the old volume, whose files the export reads.
     _pin: Arc<()>,
@@ -60,12 +61,12 @@ struct Tail {
     applied: Index,
 }
 
-impl<M: Model> Shards<M> {
+impl Shards {
     /// Notes the groups that recoveries have replaced, and gives up the rebuilds that the directory no longer wants.
     pub(super) fn follow_recoveries(&mut self, directory: &Directory, cx: &mut Context<'_>) {
         let recoveries = directory
             .changing()
-            .filter(|it| it.0 == M::KIND)
+            .filter(|it| it.0 == self.kind)
             .map(|it| it.1)
             .filter_map(ShardEntry::recovery);
         let kept = recoveries.flat_map(Recovery::kept);
@@ -75,7 +76,7 @@ impl<M: Model> Shards<M> {
         for (group, rebuild) in self.rebuilds.extract_if(.., |it, _| directory.shard(*it).is_none())
         {
             drop(rebuild.phase);
-            self.volumes.inventory().factory.remove(group, rebuild.state.close());
+            self.volumes.inventory().factory.remove(group, self.model.close(rebuild.state));
             cx.forget(group);
         }
     }
@@ -95,24 +96,22 @@ impl<M: Model> Shards<M> {
         };
         let recovering = directory
             .changing()
-            .filter(|it| it.0 == M::KIND)
+            .filter(|it| it.0 == self.kind)
             .map(|it| it.1)
             .filter(|it| it.recovery().is_some());
         let done: SortedSet<GroupId> = recovering.map(ShardEntry::group).filter(leads).collect();
         (!done.is_empty()).then(|| directory.complete_recoveries(&done))
     }
 
-    /// Calls `step` with each state that has all that its survivor had, until it returns that the state is complete. After an
-    /// error the copy begins again. Only a model that [commits in root](Model::commits_in_root) has such states.
-    pub fn catch_up_rebuilds(
+    pub(crate) fn catch_up_rebuilds(
         &mut self,
-        mut step: impl FnMut(GroupId, &mut M) -> Result<bool, EngineError>,
+        step: &mut dyn FnMut(GroupId, &mut dyn AnyState) -> Result<bool, EngineError>,
     ) {
         self.rebuilds.retain(|group, Rebuild { state, phase, .. }| {
             if !matches!(phase, Phase::CatchingUp) {
                 return true;
             }
-            let is_complete = step(*group, state);
+            let is_complete = step(*group, &mut **state);
             if is_complete == Ok(true) {
                 *phase = Phase::Adapting;
             }
@@ -146,14 +145,16 @@ impl<M: Model> Shards<M> {
         let skips_tail = self.config.mutants().has("recovers_only_applied_entries");
         let next = match phase {
             Phase::Copying(mut source) => match source.read() {
-                Ok(true) => install(&mut state, *source),
+                Ok(true) => install(&mut *state, *source),
                 Ok(false) => Ok(Phase::Copying(source)),
                 Err(error) => return self.on_unreadable(recovery, error, cx),
             },
-            Phase::Replaying(_) if skips_tail => Ok(Phase::copied()),
-            Phase::Replaying(tail) => tail.replay(&mut state, shard),
+            Phase::Replaying(_) if skips_tail => Ok(self.copied()),
+            Phase::Replaying(tail) => tail
+                .replay(&mut *state, shard)
+                .map(|rest| rest.map_or(self.copied(), Phase::Replaying)),
             Phase::CatchingUp => Ok(Phase::CatchingUp),
-            Phase::Adapting => adapt(&mut state, shard, recovery),
+            Phase::Adapting => adapt(&mut *state, shard, recovery),
             Phase::Flushing(batch) => match state.poll() {
                 Ok(durable) if durable >= batch && self.ticks < starts_at => {
                     Ok(Phase::Flushing(batch))
@@ -177,10 +178,10 @@ impl<M: Model> Shards<M> {
         shard: &ShardEntry,
         recovery: &Recovery,
         cx: &mut Context<'_>,
-    ) -> Option<Rebuild<M>> {
+    ) -> Option<Rebuild> {
         if let Some(from) = recovery.source() {
             self.get(from)
-                .filter(|it| it.is_survivor() && it.state.describe().covers(M::KIND, shard))?;
+                .filter(|it| it.is_survivor() && it.state.describe().covers(self.kind, shard))?;
         }
         let mut inventory = self.volumes.inventory();
         let volume = match inventory.unclaimed.remove(&shard.group()) {
@@ -191,14 +192,14 @@ impl<M: Model> Shards<M> {
             },
         };
         drop(inventory);
-        let mut state = M::open(volume, &self.options).state;
+        let mut state = self.model.open(volume).state;
         let starts_at = self.ticks + self.fencing_ticks();
         let Some(from) = recovery.source() else {
-            return Some(Rebuild { state, phase: Phase::copied(), starts_at });
+            return Some(Rebuild { state, phase: self.copied(), starts_at });
         };
-        let (import, old) = (state.import()?, self.get_mut(from)?);
+        let (import, old) = (state.import_any()?, self.find_mut(from)?);
         let tail = Box::new(Tail { raft: old.raft.clone(), applied: old.applied() });
-        match old.state.export(CHUNK_BYTES) {
+        match old.state.export_any(None, CHUNK_BYTES) {
             Ok(export) => {
                 let source = Source { export, import, tail, _pin: old.pins.clone() };
                 Some(Rebuild { state, phase: Phase::Copying(Box::new(source)), starts_at })
@@ -212,7 +213,7 @@ impl<M: Model> Shards<M> {
 
     /// After so many ticks, no node sends new requests to the old group of a recovery that this one knows of now.
     fn fencing_ticks(&self) -> u64 {
-        if M::commits_in_root() {
+        if self.model.commits_in_root() {
             return 0;
         }
         let wait = lease_over(self.config.raft.election_timeout);
@@ -227,23 +228,21 @@ impl<M: Model> Shards<M> {
         }
     }
 
-    fn start_rebuilt(&mut self, group: GroupId, state: M, cx: &mut Context<'_>) {
+    fn start_rebuilt(&mut self, group: GroupId, state: Box<dyn AnyState>, cx: &mut Context<'_>) {
         // The model has kept things in memory about the old log.
-        let opened = M::open(state.close(), &self.options);
+        let opened = self.model.open(self.model.close(state));
         if check_readable(&opened).is_ok() {
             self.start(group, opened, raft::Durable::default(), cx);
         }
     }
-}
 
-impl<M: Model> Phase<M> {
     /// The phase of a state that has all that its survivor had.
-    fn copied() -> Self {
-        if M::commits_in_root() { Phase::CatchingUp } else { Phase::Adapting }
+    fn copied(&self) -> Phase {
+        if self.model.commits_in_root() { Phase::CatchingUp } else { Phase::Adapting }
     }
 }
 
-impl<M: Model> Source<M> {
+impl Source {
     /// Copies some chunks. Returns whether the import has all.
     fn read(&mut self) -> Result<bool, EngineError> {
         for _ in 0..CHUNKS_AT_ONCE {
@@ -260,12 +259,12 @@ impl<M: Model> Source<M> {
 }
 
 impl Tail {
-    /// Applies entries until the storage is saturated.
-    fn replay<M: Model>(
+    /// Applies entries until the storage is saturated. Returns the rest, if it was.
+    fn replay(
         mut self: Box<Self>,
-        state: &mut M,
+        state: &mut dyn AnyState,
         shard: &ShardEntry,
-    ) -> Result<Phase<M>, EngineError> {
+    ) -> Result<Option<Box<Self>>, EngineError> {
         while let Some(entry) = self.raft.log().get(self.applied.next()) {
             let index = self.applied.next();
             if !replay_entry(state, &self.raft, index, entry, shard).map_err(stopped)? {
@@ -276,25 +275,25 @@ impl Tail {
                 state.commit(None);
                 state.flush();
                 state.poll()?;
-                return Ok(Phase::Replaying(self));
+                return Ok(Some(self));
             }
         }
-        Ok(Phase::copied())
+        Ok(None)
     }
 }
 
-fn install<M: Model>(state: &mut M, source: Source<M>) -> Result<Phase<M>, EngineError> {
-    match state.install(source.import)? {
+fn install(state: &mut dyn AnyState, source: Source) -> Result<Phase, EngineError> {
+    match state.install_any(source.import)? {
         true => Ok(Phase::Replaying(source.tail)),
         false => Err(failed("the copy could not be installed".into())),
     }
 }
 
-fn adapt<M: Model>(
-    state: &mut M,
+fn adapt(
+    state: &mut dyn AnyState,
     shard: &ShardEntry,
     recovery: &Recovery,
-) -> Result<Phase<M>, EngineError> {
+) -> Result<Phase, EngineError> {
     state.restored(shard, recovery.last_token())?;
     let batch = state.commit(Some(&encode_snapshot(&recovery.first())));
     state.flush();

@@ -6,14 +6,14 @@
 use quorate_core::{GroupId, SortedMap};
 
 use crate::directory::{Directory, ShardEntry};
-use crate::{Host, Model, Shards};
+use crate::{Host, Shards};
 
 /// A change is large if it is at least this, and a quarter of the reported size.
 const STEP_BYTES_MIN: u64 = 32 << 20;
 /// For how many surveys in a row it must have been seen.
 const SURVEYS_MIN: u32 = 30;
 
-impl<M: Model> Shards<M> {
+impl Shards {
     pub(super) fn survey_sizes(&mut self, groups: &[GroupId], host: &Host) {
         let placed = groups.iter().filter_map(|group| host.directory().placed_shard(*group));
         let resized = placed.filter(|shard| host.has_level() && self.new_size(shard).is_some());

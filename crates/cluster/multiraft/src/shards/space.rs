@@ -11,7 +11,7 @@ use quorate_core::{NodeId, SortedSet};
 use quorate_raft::Raft;
 
 use crate::member::{self, Alarm};
-use crate::{Host, Model, Shards};
+use crate::{Host, Shards};
 
 /// What root's members say of their space.
 #[derive(Default)]
@@ -34,7 +34,7 @@ impl Space {
     }
 }
 
-impl<M: Model> Shards<M> {
+impl Shards {
     /// Whether some member has raised the alarm for this data model's quota.
     pub fn is_over_quota(&self) -> bool {
         self.space.is_over_quota
@@ -45,7 +45,7 @@ impl<M: Model> Shards<M> {
         if self.space.members_version != members_version {
             self.space = Space {
                 members_version,
-                is_over_quota: !member::with_alarm(members, Alarm::OverQuota(M::KIND)).is_empty(),
+                is_over_quota: !member::with_alarm(members, Alarm::OverQuota(self.kind)).is_empty(),
                 full_disks: member::with_alarm(members, Alarm::DiskFull),
             };
             for replica in self.replicas.values_mut() {

@@ -6,7 +6,7 @@
 use quorate_core::{GroupId, NodeId, SortedSet};
 
 use crate::directory::{Directory, Kind, ShardEntry};
-use crate::{Host, Model, Shards};
+use crate::{Host, Shards};
 
 /// An idle partition has its turn once in so many surveys, unless the two bounds on a survey's visits apply.
 const SURVEYS_PER_ROUND: usize = 4;
@@ -45,18 +45,18 @@ impl ShardSurvey {
     }
 }
 
-impl<M: Model> Shards<M> {
+impl Shards {
     /// The groups that the last survey has visited. Some may have no replica here.
     pub fn surveyed(&self) -> &[GroupId] {
         &self.survey.visited
     }
 
     pub(super) fn survey(&mut self, host: &mut Host) {
-        let servers = host.directory().catalog().servers_of(M::KIND);
+        let servers = host.directory().catalog().servers_of(self.kind);
         let seen = (host.members_version(), host.leaders.losses, servers);
         self.survey.due.extend(self.busy.iter().chain(&self.unsettled).chain(self.resized.keys()));
         self.survey.due.extend(&self.unreported_damage);
-        let groups = self.survey.take_turn(host.directory(), M::KIND, self.survey.seen != seen);
+        let groups = self.survey.take_turn(host.directory(), self.kind, self.survey.seen != seen);
         self.survey_leaders(&groups, host);
         self.survey_sizes(&groups, host);
         self.survey_damage(&groups, host);

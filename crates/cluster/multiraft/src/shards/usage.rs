@@ -2,8 +2,8 @@
 
 use quorate_core::{GroupId, SortedMap, SortedSet};
 
+use crate::Shards;
 use crate::care::DiskUsage;
-use crate::{Model, Shards};
 
 #[derive(Default)]
 pub(super) struct Measurements {
@@ -14,13 +14,13 @@ pub(super) struct Measurements {
     resting_bytes: u64,
 }
 
-impl<M: Model> Shards<M> {
+impl Shards {
     /// Adds all replicas to a sum.
     pub fn add_usage(&mut self, usage: &mut DiskUsage) {
         let Measurements { stale, resting, resting_bytes } = &mut self.measured;
         for group in std::mem::take(stale).union(&self.busy) {
             *resting_bytes -= resting.remove(group).unwrap_or(0);
-            let Some(info) = self.replicas.get(group).map(|it| it.info(Some(M::KIND))) else {
+            let Some(info) = self.replicas.get(group).map(|it| it.info(Some(self.kind))) else {
                 continue;
             };
             if self.busy.contains(group) {
@@ -33,6 +33,6 @@ impl<M: Model> Shards<M> {
                 *resting_bytes += info.size.disk_bytes;
             }
         }
-        *usage.bytes.entry(Some(M::KIND)).or_default() += *resting_bytes;
+        *usage.bytes.entry(Some(self.kind)).or_default() += *resting_bytes;
     }
 }

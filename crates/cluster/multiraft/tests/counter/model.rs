@@ -8,7 +8,9 @@ use quorate_multiraft::model::{
     Storage,
 };
 use quorate_multiraft::router::{Access, Replies};
-use quorate_multiraft::{Context, Event, Failure, Fill, Model, Opened, Shards, first_marker};
+use quorate_multiraft::{
+    Context, Event, Failure, Fill, Model, Opened, Shards, TypedShards, first_marker,
+};
 use quorate_raft::Raft;
 
 use crate::disk::{File, Outage};
@@ -163,14 +165,14 @@ impl Model for Counter {
         if *amount == 0 { Access::Read } else { Access::Write }
     }
 
-    fn locate(client: &Client, directory: &Directory, _: &Shards<Self>) -> Option<GroupId> {
+    fn locate(client: &Client, directory: &Directory, _: &Shards) -> Option<GroupId> {
         Some(directory.keyspace(KEYSPACE)?.shards.get(client.counter)?.group())
     }
 }
 
 /// Handles events until a client is to be answered.
 pub(crate) fn run(
-    shards: &mut Shards<Counter>,
+    shards: &mut TypedShards<Counter>,
     cx: &mut Context<'_>,
 ) -> Option<(RequestId, Result<u64, Failure>)> {
     loop {
@@ -199,7 +201,7 @@ pub(crate) fn run(
                 }
             }
             Event::Stepped(group) => {
-                let answers = shards.get_mut(group).map(|it| std::mem::take(&mut it.answers));
+                let answers = shards.get_mut(group).map(|it| std::mem::take(it.answers()));
                 for (id, result) in answers.into_iter().flatten() {
                     shards.finish(id, result, cx);
                 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_core::{GroupId, Input, Out, Protocol};
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::{
-    Config, Context, Envelope, Failure, Host, Logs, Record, RootState, Shards, Timer,
+    Config, Context, Envelope, Failure, Host, Logs, Record, RootState, Timer, TypedShards,
     VolumeFactory, Volumes, recovery,
 };
 
@@ -14,7 +14,7 @@ use crate::model::{self, Client, Counter};
 
 pub(crate) struct Node {
     pub(crate) host: Host,
-    pub(crate) counters: Shards<Counter>,
+    pub(crate) counters: TypedShards<Counter>,
 }
 
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ impl Protocol for Node {
         let host =
             Host::start(Arc::new(config.clone()), files.keys().copied().collect(), &logs, out);
         let volumes = Volumes::new(Box::new(disk.clone()), files, &mut logs);
-        Node { host, counters: Shards::new(config.clone(), outage.clone(), volumes) }
+        Node { host, counters: TypedShards::new(config.clone(), outage.clone(), volumes) }
     }
 
     fn step(
@@ -65,11 +65,11 @@ impl Protocol for Node {
         let mut answers = Vec::new();
         match input {
             Input::Deliver { from, message } => {
-                drop(cx.on_envelope(&mut [counters], from, message))
+                drop(cx.on_envelope(&mut [&mut **counters], from, message))
             }
-            Input::Fire(timer) => cx.on_timer(&mut [counters], timer),
-            Input::Synced { upto } => cx.on_synced(&mut [counters], upto),
-            Input::Lost { peer } => cx.on_lost(&mut [counters], peer),
+            Input::Fire(timer) => cx.on_timer(&mut [&mut **counters], timer),
+            Input::Synced { upto } => cx.on_synced(&mut [&mut **counters], upto),
+            Input::Lost { peer } => cx.on_lost(&mut [&mut **counters], peer),
             Input::Ask { id, request: Request::Add { counter, amount } } => {
                 counters.send(Client { id, counter }, amount, config.raft.request_timeout, &mut cx);
             }
@@ -78,7 +78,7 @@ impl Protocol for Node {
                 // The copy of a recovery has no kind until it is whole.
                 let may_recover = root.level >= recovery::LEVEL;
                 let is_copy = |group: &GroupId| may_recover && disk.kind(*group).is_none();
-                cx.follow(&mut [counters], RootState { run, is_run_durable: true, ..root });
+                cx.follow(&mut [&mut **counters], RootState { run, is_run_durable: true, ..root });
                 let runs = |(group, file): (_, &File)| {
                     file.borrow().is_empty()
                         || is_copy(group)

@@ -1,9 +1,8 @@
 //! The journal of one replica.
 
 use bytes::Bytes;
-use quorate_multiraft::Model;
 use quorate_multiraft::directory::ShardEntry;
-use quorate_multiraft::model::Storage;
+use quorate_multiraft::model::{StateMachine, Storage};
 
 use super::{DONE, Shard, at, partition, who};
 use crate::entry::{Entry, Timeout};

@@ -4,7 +4,7 @@ use quorate_core::{Mutants, SortedSet};
 use quorate_engine::AnyEngine;
 use quorate_multiraft::Model;
 use quorate_multiraft::directory::ShardEntry;
-use quorate_multiraft::model::Storage;
+use quorate_multiraft::model::{StateMachine, Storage};
 
 use super::duties::Duties;
 use super::*;

@@ -149,7 +149,11 @@ pub fn count_keys<'a>(
 }
 
 pub(super) fn view_of(engine: &AnyEngine, info: StateInfo) -> Exported {
-    Exported::new(info, Chunks { view: engine.view(), at: Position::default() }, Arc::default())
+    Exported::new(
+        info,
+        Box::new(Chunks { view: engine.view(), at: Position::default() }),
+        Arc::default(),
+    )
 }
 
 pub(super) fn await_disk(engine: &mut AnyEngine, pause: &dyn Fn()) -> Result<(), EngineError> {

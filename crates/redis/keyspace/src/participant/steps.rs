@@ -138,7 +138,8 @@ impl Slots {
         } else {
             Some(poll.id)
         };
-        let (Some(id), Some(SlotShard { state, answers, .. })) = (id, self.shards.get_mut(group))
+        let (Some(id), Some((_, state, answers))) =
+            (id, self.shards.get_mut(group).map(SlotShard::parts))
         else {
             return;
         };
