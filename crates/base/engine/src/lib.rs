@@ -13,6 +13,7 @@
 //!
 //! *Life of an import.* [`Engine::import`] opens an empty map beside the one in use; sorted pairs are added to it; and
 //! [`Engine::adopt`] replaces the one in use with it, durably and atomically: a crash leaves the old map or the new one.
+//! [`snapshot`] carries a view to an import on another node, in chunks.
 //!
 //! The stores are not generic over the engine: they hold an [`AnyEngine`].
 //!
@@ -25,6 +26,7 @@ mod disk;
 pub mod lsm;
 pub mod memory;
 mod reclaim;
+pub mod snapshot;
 
 use std::ops::{Bound, RangeBounds};
 

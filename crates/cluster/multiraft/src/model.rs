@@ -6,8 +6,13 @@
 //! | [`Storage`] | How is the state made durable, measured, compared and copied? |
 //! | [`Model`] | Where does a replica keep its data, and how do requests reach a shard? |
 //!
+//! A model that keeps rows in an engine implements [`TableState`], and gets its `Storage` from that.
+//!
 //! A replica calls the first two through a trait object. The items with `where Self: Sized` have the model's own types, and the
 //! typed layer converts for them.
+
+mod engine_state;
+mod table;
 
 use std::any::Any;
 use std::time::Duration;
@@ -21,6 +26,8 @@ use crate::backup::Description;
 use crate::directory::{Directory, Kind, ShardEntry};
 use crate::router::Access;
 use crate::{Opened, Shards};
+pub use engine_state::EngineState;
+pub use table::{Table, TableState};
 
 /// Why a state cannot go on. No later entry is applied.
 #[derive(Clone, Debug)]

@@ -318,7 +318,7 @@ impl ArchivedGroups for Roots {
         withhold: fn(&[u8]) -> Bytes,
     ) -> Option<Exported> {
         self.0.get_mut(&group)?.replica.base_view(ROOT_KIND, |state, bytes| {
-            storage::StoreExport::without_secrets(&mut state.store, bytes, &withhold)
+            state.store.snapshot_without_secrets(bytes, &withhold)
         })
     }
 

@@ -4,14 +4,16 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use quorate_core::RequestId;
-use quorate_engine::{BatchNumber, Effort, EngineError, Reclaim, Scrub, Size};
+use quorate_engine::snapshot::Reader;
+use quorate_engine::{AnyEngine, BatchNumber, EngineError};
 use quorate_kv::auth::{Principal, rotation};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, CompactResponse, Query, Response, Revision};
 use quorate_kv::reserved;
+use quorate_kv::store::snapshot::{SnapshotContents, SnapshotWriter};
 use quorate_kv::store::{Allowance, Answered, Applied, Read, Store};
 use quorate_kv::wire::{self, WireError};
-use quorate_multiraft::model::{Committed, Digest, StateMachine, Stop, Storage, joined_digest};
+use quorate_multiraft::model::{Committed, Digest, EngineState, StateMachine, Stop, joined_digest};
 use quorate_raft::Raft;
 
 use crate::directory::DecodedDirectory;
@@ -20,7 +22,7 @@ use crate::expiries::Expiries;
 use crate::long_read::{LongAnswer, LongRead};
 use crate::requests::{concerns_keys, reads_keys};
 use crate::stats::Stats;
-use crate::storage::{self, StoreExport, StoreImport};
+use crate::storage;
 use crate::{Answer, Config, KeyOperation, KeyRequest, levels};
 
 pub(crate) struct State {
@@ -229,9 +231,16 @@ impl StateMachine for State {
     }
 }
 
-impl Storage for State {
-    type Export = StoreExport;
-    type Import = StoreImport;
+impl EngineState for State {
+    type Contents = SnapshotContents;
+
+    fn engine(&self) -> &AnyEngine {
+        self.store.engine()
+    }
+
+    fn engine_mut(&mut self) -> &mut AnyEngine {
+        self.store.engine_mut()
+    }
 
     fn marker(&self) -> &[u8] {
         self.store.applied()
@@ -249,32 +258,8 @@ impl Storage for State {
         batch
     }
 
-    fn flush(&mut self) {
-        self.store.flush();
-    }
-
-    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
-        self.store.poll()
-    }
-
-    fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber, EngineError> {
-        self.store.poll_despite_damage(may_move)
-    }
-
-    fn size(&self) -> Size {
-        self.store.size()
-    }
-
     fn has_garbage(&self) -> bool {
         self.store.has_garbage()
-    }
-
-    fn reclaim(&mut self, effort: Effort) -> Reclaim {
-        self.store.reclaim(effort)
-    }
-
-    fn scrub(&self, below: u64) -> Option<Scrub> {
-        self.store.scrub(below)
     }
 
     fn digest(&mut self) -> Digest {
@@ -287,16 +272,16 @@ impl Storage for State {
         joined_digest(Box::new(self.store.prepare_records_digest()), keys)
     }
 
-    fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError> {
-        StoreExport::of(&mut self.store, chunk_bytes)
+    fn export(&mut self, chunk_bytes: usize) -> Result<Reader, EngineError> {
+        self.store.snapshot(chunk_bytes)
     }
 
-    fn import(&mut self) -> Option<Self::Import> {
-        StoreImport::beside(&mut self.store, &self.config)
+    fn new_contents(&self) -> SnapshotContents {
+        storage::new_contents(&self.config)
     }
 
-    fn install(&mut self, import: Self::Import) -> Result<bool, EngineError> {
-        let is_installed = import.install(&mut self.store);
+    fn install(&mut self, import: SnapshotWriter) -> Result<bool, EngineError> {
+        let is_installed = self.store.adopt(import).is_ok();
         if is_installed {
             self.directory = DecodedDirectory::of(&self.store);
             self.expiries.forget();

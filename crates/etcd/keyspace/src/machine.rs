@@ -5,19 +5,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::{Message, Oneof};
 use quorate_core::GroupId;
-use quorate_engine::{AnyEngine, BatchNumber, Effort, EngineError, Reclaim, Scrub, Size};
+use quorate_engine::snapshot::Reader;
+use quorate_engine::{AnyEngine, BatchNumber, EngineError};
 use quorate_kv::ledger::{Advance, Stage};
 use quorate_kv::request::{LeaseId, Revision};
+use quorate_kv::store::snapshot::{SnapshotContents, SnapshotWriter};
 use quorate_kv::store::{Binding, Store};
 use quorate_kv::wire::WireError;
 use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, Kind};
-use quorate_multiraft::model::{Codec, Committed, Digest, StateMachine, Stop, Storage};
+use quorate_multiraft::model::{Codec, Committed, Digest, EngineState, StateMachine, Stop};
 use quorate_multiraft::router::Access;
 use quorate_multiraft::{Model, Opened, Replica, Shards};
 use quorate_raft::Raft;
 use quorate_root::Config;
-use quorate_root::storage::{self, StoreExport, StoreImport};
+use quorate_root::storage;
 
 use crate::loops::Caller;
 use crate::messages::{Question, Reply, Stages};
@@ -114,9 +116,16 @@ impl StateMachine for RangeState {
     }
 }
 
-impl Storage for RangeState {
-    type Export = StoreExport;
-    type Import = StoreImport;
+impl EngineState for RangeState {
+    type Contents = SnapshotContents;
+
+    fn engine(&self) -> &AnyEngine {
+        self.store.engine()
+    }
+
+    fn engine_mut(&mut self) -> &mut AnyEngine {
+        self.store.engine_mut()
+    }
 
     fn marker(&self) -> &[u8] {
         self.store.applied()
@@ -129,48 +138,24 @@ impl Storage for RangeState {
         }
     }
 
-    fn flush(&mut self) {
-        self.store.flush();
-    }
-
-    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
-        self.store.poll()
-    }
-
-    fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber, EngineError> {
-        self.store.poll_despite_damage(may_move)
-    }
-
-    fn size(&self) -> Size {
-        self.store.size()
-    }
-
     fn has_garbage(&self) -> bool {
         self.store.has_garbage()
-    }
-
-    fn reclaim(&mut self, effort: Effort) -> Reclaim {
-        self.store.reclaim(effort)
-    }
-
-    fn scrub(&self, below: u64) -> Option<Scrub> {
-        self.store.scrub(below)
     }
 
     fn digest(&mut self) -> Digest {
         storage::digest(&mut self.store)
     }
 
-    fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError> {
-        StoreExport::of(&mut self.store, chunk_bytes)
+    fn export(&mut self, chunk_bytes: usize) -> Result<Reader, EngineError> {
+        self.store.snapshot(chunk_bytes)
     }
 
-    fn import(&mut self) -> Option<Self::Import> {
-        StoreImport::beside(&mut self.store, &self.config)
+    fn new_contents(&self) -> SnapshotContents {
+        storage::new_contents(&self.config)
     }
 
-    fn install(&mut self, import: Self::Import) -> Result<bool, EngineError> {
-        let is_installed = import.install(&mut self.store);
+    fn install(&mut self, import: SnapshotWriter) -> Result<bool, EngineError> {
+        let is_installed = self.store.adopt(import).is_ok();
         self.adoptions += u64::from(is_installed);
         Ok(is_installed)
     }

@@ -6,6 +6,7 @@ use quorate_core::{GroupId, RequestId, SortedMap, SortedSet};
 use quorate_engine::AnyEngine;
 use quorate_kafka_catalog::SettingValues;
 use quorate_multiraft::host::busy::EXCUSED_MAX;
+use quorate_multiraft::model::Table;
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{
     Config, Context, Event, Failure, Fill, Model, Replica, TypedShards, Volumes, first_marker,
@@ -15,7 +16,6 @@ use quorate_raft::Term;
 use crate::entry::{self, Entry, Timeout};
 use crate::settings::Settings;
 use crate::store::Store;
-use crate::table::Table;
 use crate::timers::Timers;
 use crate::transactions::duties::Duties;
 use crate::transactions::{Census, Ending, Ticket};

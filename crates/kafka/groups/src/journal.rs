@@ -20,11 +20,11 @@ use std::ops::Range;
 use bytes::Bytes;
 use prost::Message;
 use quorate_engine::EngineError;
+use quorate_multiraft::model::Table;
 
 use crate::group::Group;
 use crate::offsets::{Changes, Record};
 use crate::store::{HEAD, OFFSET, Store, damaged, decode, key, take_name};
-use crate::table::Table;
 use crate::{Listing, Phase, Reply};
 pub use messages::{Change, Generation, Page, ReadJournal, Retract};
 

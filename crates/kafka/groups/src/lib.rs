@@ -32,9 +32,7 @@ mod progress;
 mod rebalance;
 mod reply;
 mod settings;
-mod snapshot;
 mod store;
-mod table;
 #[cfg(test)]
 mod tests;
 mod timers;

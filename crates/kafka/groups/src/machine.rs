@@ -2,25 +2,25 @@
 
 use bytes::Bytes;
 use quorate_core::{GroupId, Mutants, RequestId};
-use quorate_engine::{AnyEngine, Engine};
+use quorate_engine::AnyEngine;
 use quorate_kafka_catalog::TopicDirectory;
 use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
 use quorate_multiraft::model::{
-    BatchNumber, Codec, Committed, Digest, Effort, EngineError, Reclaim, Scrub, Size, StateMachine,
-    Stop, Storage,
+    Codec, Committed, EngineError, StateMachine, Stop, Table, TableState,
 };
 use quorate_multiraft::router::Access;
 use quorate_multiraft::{Model, Opened, Shards};
 use quorate_raft::Raft;
 
 use crate::entry::{self, Entry};
-use crate::limits::EARLIER_MEMBERS_MAX;
-use crate::snapshot::{Reader, Writer};
-use crate::store::{Store, damaged};
-use crate::table::newer_format;
+use crate::limits::{EARLIER_MEMBERS_MAX, GROUP_BYTES_MAX};
+use crate::store::Store;
 use crate::transactions::Ticket;
 use crate::{Command, Reply, Request};
+
+const NEWER_FORMAT: &str =
+    "this version does not know the format of a Kafka coordinator's data; upgrade the node";
 
 /// The state of one replica.
 pub struct GroupState {
@@ -52,7 +52,7 @@ impl GroupState {
 
     /// Applies the payload of an entry.
     pub(crate) fn apply_payload(&mut self, payload: &Bytes) -> Result<Reply, Stop> {
-        let unknown = || Stop::Unknown(newer_format());
+        let unknown = || Stop::Unknown(NEWER_FORMAT.into());
         let Entry { command, timeout, group, now_ms, cluster_ms, members_max } =
             entry::decode(payload).ok_or_else(unknown)?;
         self.store.members_max = members_max.map_or(EARLIER_MEMBERS_MAX, |it| it as usize);
@@ -96,70 +96,19 @@ impl StateMachine for GroupState {
     }
 }
 
-impl Storage for GroupState {
-    type Export = Reader;
-    type Import = Writer;
+impl TableState for GroupState {
+    const VALUE_BYTES_MAX: usize = 2 * GROUP_BYTES_MAX;
 
-    fn marker(&self) -> &[u8] {
-        self.store.table.marker()
+    fn table(&self) -> &Table {
+        &self.store.table
     }
 
-    fn commit(&mut self, marker: Option<&[u8]>) -> BatchNumber {
-        self.store.table.commit(marker)
+    fn table_mut(&mut self) -> &mut Table {
+        &mut self.store.table
     }
 
-    fn flush(&mut self) {
-        self.store.table.engine.flush();
-    }
-
-    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
-        self.store.table.poll()
-    }
-
-    fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber, EngineError> {
-        self.store.table.engine.poll_despite_damage(may_move)
-    }
-
-    fn size(&self) -> Size {
-        self.store.table.engine.size()
-    }
-
-    fn digest(&mut self) -> Digest {
-        self.commit(None);
-        self.store.table.digest()
-    }
-
-    fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError> {
-        self.commit(None);
-        Ok(Reader::new(self.store.table.engine.view(), chunk_bytes))
-    }
-
-    fn import(&mut self) -> Option<Self::Import> {
-        self.store.table.engine.import().ok().map(Writer::new)
-    }
-
-    fn install(&mut self, import: Self::Import) -> Result<bool, EngineError> {
-        if import.finish().is_none_or(|whole| self.store.table.engine.adopt(whole).is_err()) {
-            return Ok(false);
-        }
-        match self.store.load() {
-            Ok(()) => Ok(true),
-            Err(Stop::Storage(error)) => Err(error),
-            // The import has checked the format.
-            Err(Stop::Unknown(why)) => Err(damaged(&why)),
-        }
-    }
-
-    fn reclaim(&mut self, effort: Effort) -> Reclaim {
-        self.store.table.engine.reclaim(effort)
-    }
-
-    fn scrub(&self, below: u64) -> Option<Scrub> {
-        self.store.table.engine.scrub(below)
-    }
-
-    fn is_saturated(&self) -> bool {
-        self.store.table.is_saturated()
+    fn reload(&mut self) -> Result<(), Stop> {
+        self.store.load()
     }
 }
 
@@ -184,7 +133,7 @@ impl Model for GroupState {
     }
 
     fn close(self) -> AnyEngine {
-        self.store.table.engine
+        self.store.table.into_engine()
     }
 
     fn access(request: &Request) -> Access {

@@ -22,13 +22,12 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use quorate_core::{Mutants, SortedMap, SortedSet};
 use quorate_engine::{AnyEngine, EngineError};
-use quorate_multiraft::model::Stop;
+use quorate_multiraft::model::{Stop, Table};
 
 use crate::entry::Timeout;
 use crate::group::{Group, Member, Members};
 use crate::journal::Journal;
 use crate::limits::{self, GROUP_BYTES_MAX, SHARD_BYTES_MAX};
-use crate::table::Table;
 use crate::transactions::ids::Ids;
 use crate::transactions::staged::Stakes;
 use crate::{Command, Listing, Phase, Refusal, Reply, Request};

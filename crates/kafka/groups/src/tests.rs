@@ -396,11 +396,15 @@ fn a_snapshot_in_chunks_of_any_size_gives_the_same_state_and_damage_is_refused()
         let mut to = Shard::stable(&["old"]);
         let (mut export, mut import) =
             (from.state.export(chunk_bytes).unwrap(), to.state.import().unwrap());
-        while let Some((chunk, _)) = export.read().unwrap() {
+        while let Some((chunk, _)) = Export::read(&mut export).unwrap() {
             let mut damaged = chunk.to_vec();
             damaged[chunk.len() / 2] ^= 1;
             assert_eq!(
-                (import.marker(), import.add(&damaged), import.add(&chunk)),
+                (
+                    Import::marker(&import),
+                    Import::add(&mut import, &damaged),
+                    Import::add(&mut import, &chunk)
+                ),
                 (None, Ok(false), Ok(true))
             );
         }

@@ -6,12 +6,11 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 use quorate_core::{GroupId, Mutants, RequestId, SortedMap, UnixMillis};
-use quorate_engine::{AnyEngine, BatchNumber, Effort, EngineError, Reclaim, Scrub, Size};
+use quorate_engine::snapshot::Reader;
+use quorate_engine::{AnyEngine, BatchNumber, EngineError};
 use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
-use quorate_multiraft::model::{
-    Codec, Committed, Digest, Export, Import, StateMachine, Stop, Storage,
-};
+use quorate_multiraft::model::{Codec, Committed, Digest, EngineState, StateMachine, Stop};
 use quorate_multiraft::router::Access;
 use quorate_multiraft::{FIRST_INDEX, Model, Opened, Replica, Shards};
 use quorate_raft::{Index, Raft};
@@ -19,7 +18,7 @@ use quorate_redis::blocking::Block;
 use quorate_redis::cross_shard::Record;
 use quorate_redis::message::Message;
 use quorate_redis::store::eviction::Evictor;
-use quorate_redis::store::snapshot::{SnapshotError, SnapshotMark, SnapshotReader, SnapshotWriter};
+use quorate_redis::store::snapshot::{SnapshotContents, SnapshotError, SnapshotWriter};
 use quorate_redis::{Command, Reply, Store, StoreLevel, wire};
 
 use crate::Answer;
@@ -324,9 +323,16 @@ impl StateMachine for SlotState {
     }
 }
 
-impl Storage for SlotState {
-    type Export = Chunks<SnapshotReader>;
-    type Import = Chunks<SnapshotWriter>;
+impl EngineState for SlotState {
+    type Contents = SnapshotContents;
+
+    fn engine(&self) -> &AnyEngine {
+        self.store.engine()
+    }
+
+    fn engine_mut(&mut self) -> &mut AnyEngine {
+        self.store.engine_mut()
+    }
 
     fn marker(&self) -> &[u8] {
         self.store.applied()
@@ -337,18 +343,6 @@ impl Storage for SlotState {
             Some(marker) => self.store.commit_with(marker),
             None => self.store.commit(),
         }
-    }
-
-    fn flush(&mut self) {
-        self.store.flush();
-    }
-
-    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
-        self.store.poll()
-    }
-
-    fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber, EngineError> {
-        self.store.poll_despite_damage(may_move)
     }
 
     fn secure_next_start(&mut self) {
@@ -363,20 +357,8 @@ impl Storage for SlotState {
         self.store.losses()
     }
 
-    fn size(&self) -> Size {
-        self.store.size()
-    }
-
     fn has_garbage(&self) -> bool {
         self.store.next_removal().is_some_and(|due| due <= self.store.now())
-    }
-
-    fn reclaim(&mut self, effort: Effort) -> Reclaim {
-        self.store.reclaim(effort)
-    }
-
-    fn scrub(&self, below: u64) -> Option<Scrub> {
-        self.store.scrub(below)
     }
 
     fn digest(&mut self) -> Digest {
@@ -389,19 +371,23 @@ impl Storage for SlotState {
         Some(Box::new(self.store.prepare_outbox_digest()))
     }
 
-    fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError> {
-        self.store.snapshot(chunk_bytes).map(Chunks)
+    fn export(&mut self, chunk_bytes: usize) -> Result<Reader, EngineError> {
+        self.store.snapshot(chunk_bytes)
     }
 
-    fn import(&mut self) -> Option<Self::Import> {
-        self.store.import().ok().map(Chunks)
+    fn new_contents(&self) -> SnapshotContents {
+        SnapshotContents::default()
     }
 
-    fn install(&mut self, import: Self::Import) -> Result<bool, EngineError> {
-        match self.store.adopt(import.0) {
+    fn install(&mut self, import: SnapshotWriter) -> Result<bool, EngineError> {
+        match self.store.adopt(import) {
             Err(SnapshotError::Engine(error)) if self.store.is_unread() => Err(error),
             adopted => Ok(adopted.is_ok()),
         }
+    }
+
+    fn note_unflushed(&mut self, bytes: u64) {
+        self.store.note_unflushed(bytes);
     }
 
     fn is_saturated(&self) -> bool {
@@ -513,47 +499,6 @@ impl Model for SlotState {
         let has_moved = matches!(reply, Reply::Moved(slot) if *slot == client.slot);
         client.has_moved ^= has_moved;
         has_moved
-    }
-}
-
-/// The store's reader or writer of a snapshot.
-pub struct Chunks<T>(T);
-
-impl Export for Chunks<SnapshotReader> {
-    type Position = SnapshotMark;
-
-    fn position(&self) -> SnapshotMark {
-        self.0.mark()
-    }
-
-    fn rewind(&mut self, position: SnapshotMark) {
-        self.0.rewind(position);
-    }
-
-    fn read(&mut self) -> Result<Option<(Bytes, bool)>, EngineError> {
-        Ok(self.0.read()?.map(|chunk| (chunk, self.0.is_over())))
-    }
-
-    fn skip_damage(&mut self) {
-        self.0.skip_damage();
-    }
-
-    fn skipped(&self) -> Vec<String> {
-        Vec::from_iter(self.0.skipped())
-    }
-
-    fn keys_left(&self) -> Option<u64> {
-        self.0.keys_left()
-    }
-}
-
-impl Import for Chunks<SnapshotWriter> {
-    fn add(&mut self, chunk: &[u8]) -> Result<bool, String> {
-        Ok(self.0.add(chunk).is_ok())
-    }
-
-    fn marker(&self) -> Option<Bytes> {
-        self.0.info().map(|info| info.applied.clone())
     }
 }
 

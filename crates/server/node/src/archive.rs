@@ -19,10 +19,10 @@ impl Models {
         let Models { roots, slots, ranges, partitions, coordinators, guest, .. } = self;
         [
             roots,
-            &mut slots.shards,
-            &mut ranges.shards,
-            &mut partitions.shards,
-            &mut coordinators.shards,
+            &mut *slots.shards,
+            &mut *ranges.shards,
+            &mut *partitions.shards,
+            &mut *coordinators.shards,
             guest,
         ]
     }

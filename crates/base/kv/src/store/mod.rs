@@ -121,9 +121,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::{
-    AnyEngine, Batch, BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size, View,
-};
+use quorate_engine::{AnyEngine, Batch, BatchNumber, Engine, EngineError, Size, View};
 
 use crate::request::{Level, Revision};
 pub use answer::{Answered, Applied, PreparedAnswer};
@@ -309,22 +307,14 @@ impl Store {
         self.engine.poll()
     }
 
-    /// See [`Engine::poll_despite_damage`].
-    ///
-    /// # Errors
-    /// As there.
-    pub fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber, EngineError> {
-        self.engine.poll_despite_damage(may_move)
+    /// The engine, for its maintenance.
+    pub fn engine(&self) -> &AnyEngine {
+        &self.engine
     }
 
-    /// See [`Engine::reclaim`].
-    pub fn reclaim(&mut self, effort: Effort) -> Reclaim {
-        self.engine.reclaim(effort)
-    }
-
-    /// See [`Engine::scrub`].
-    pub fn scrub(&self, below: u64) -> Option<Scrub> {
-        self.engine.scrub(below)
+    /// The same. Only the store may write to it.
+    pub fn engine_mut(&mut self) -> &mut AnyEngine {
+        &mut self.engine
     }
 
     /// How much the engine holds.

@@ -1,111 +1,37 @@
-//! Converts a store into a stream of chunks, and back, for replicas that are far behind and for backups.
+//! The store in a [snapshot](quorate_engine::snapshot), for replicas that are far behind and for backups.
 //!
-//! Each chunk has its kind and its own checksum. All numbers are little-endian.
-//!
-//! | bytes | of a chunk |
-//! |---|---|
-//! | 4 | `QSNP` |
-//! | 1 | the format, [`SNAPSHOT_FORMAT`] |
-//! | 1 | the kind: 1 the first, 2 pairs, 3 the last |
-//! | 8 | the number of chunks before it |
-//! | 4 | the length of its body |
-//! | … | the body |
-//! | 4 | CRC-32C of all the above |
-//!
-//! The body of the first chunk is the store's record about itself ([`SnapshotInfo`]). The bodies of the second kind,
-//! one after the other, are the pairs of the map in order, each with the lengths of key and value as varints before it;
-//! a chunk may end anywhere. The body of the last chunk is the number of pairs in 8 bytes, and in 4 the CRC-32C of all chunks
-//! before it, without their own checksums: any bytes followed by their CRC leave a CRC in the same state, so a CRC over them
-//! would not depend on the bytes.
-//!
-//! *Life of a snapshot.* [`Store::snapshot`] takes a view, which costs nothing; the reader cuts
-//! its chunks from it on any thread, and goes back to any chunk that it has passed ([`SnapshotReader::rewind`]). The
-//! writer fills a map beside the one in use, and takes each chunk once and in its turn; a chunk that is damaged or out of
-//! turn leaves it as it was. Only a map that is whole is adopted.
-
-mod reader;
-mod writer;
+//! The chunks are [delimited](Framing::Delimited). The head is the store's record about itself, and the records are the whole map.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
-use thiserror::Error;
+pub use quorate_engine::snapshot::{CHUNK_HEAD_BYTES, SnapshotError, chunk_bytes};
+use quorate_engine::snapshot::{Contents, Flaw, Framing, Reader, Writer};
+use quorate_engine::{AnyEngine, Batch, Engine, EngineError, View};
 
 use super::Store;
+use super::layout::{META_KEY, damaged, is_live};
+use super::map::Map;
 use super::meta::Meta;
+use super::open::Tables;
 use super::pending::Pending;
 use crate::auth::rotation::Withhold;
-use crate::error::Error as StoreError;
 use crate::request::{Level, Revision};
-pub use reader::{SnapshotMark, SnapshotReader};
-pub use writer::SnapshotWriter;
+use crate::wire::WireError;
 
-/// The version of the stream. A newer one is refused.
-pub const SNAPSHOT_FORMAT: u8 = 1;
+/// Fills a map from the chunks of a snapshot.
+pub type SnapshotWriter = Writer<SnapshotContents>;
 
-/// What is to be read of a chunk to know its length (see [`chunk_bytes`]).
-pub const CHUNK_HEAD_BYTES: usize = 18;
-
-const MAGIC: [u8; 4] = *b"QSNP";
-const CHECKSUM_BYTES: usize = 4;
-
-const FIRST: u8 = 1;
-const PAIRS: u8 = 2;
-const LAST: u8 = 3;
-
-/// Why a stream is no snapshot. The store is as it was before.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum SnapshotError {
-    /// A chunk does not begin as chunks do.
-    #[error("chunk {chunk} is not part of a snapshot: {why}; is it the right file?")]
-    NotASnapshot {
-        /// The chunk that was expected.
-        chunk: u64,
-        /// What is wrong with it.
-        why: &'static str,
-    },
-    /// The stream was written by a later version.
-    #[error(
-        "chunk {chunk} has format {format}, and this version reads up to {SNAPSHOT_FORMAT}; upgrade it"
-    )]
-    NewerFormat {
-        /// The chunk that was expected.
-        chunk: u64,
-        /// Its format.
-        format: u8,
-    },
-    /// A chunk is not as it was written.
-    #[error("chunk {chunk} is damaged: {why}; send or copy it again")]
-    DamagedChunk {
-        /// The chunk that was expected.
-        chunk: u64,
-        /// How that was found.
-        why: &'static str,
-    },
-    /// A chunk came before its turn, or again.
-    #[error("chunk {got} came where chunk {expected} was expected")]
-    OutOfOrder {
-        /// The chunk that was expected.
-        expected: u64,
-        /// The one that came.
-        got: u64,
-    },
-    /// Each chunk is as it was written, but they do not belong together, or were never a store.
-    #[error("the snapshot contradicts itself in chunk {chunk}: {why}; take another one")]
-    Inconsistent {
-        /// Where that was found.
-        chunk: u64,
-        /// The contradiction.
-        why: &'static str,
-    },
-    /// The stream ended early.
-    #[error("the snapshot ends before its last chunk: chunk {expected} is missing")]
-    Truncated {
-        /// The chunk that was expected.
-        expected: u64,
-    },
-    /// The engine failed.
-    #[error(transparent)]
-    Engine(#[from] EngineError),
+/// What a store learns from a snapshot.
+#[derive(Default)]
+pub struct SnapshotContents {
+    /// The highest level that the snapshot may have.
+    known: Option<Level>,
+    head: Bytes,
+    described: Option<(Meta, SnapshotInfo)>,
+    has_meta: bool,
+    live_keys: u64,
+    /// The records that a store holds in memory too, and after the last of them the result.
+    held: Batch,
+    tables: Tables,
 }
 
 /// What a snapshot is of.
@@ -138,32 +64,79 @@ impl SnapshotInfo {
     }
 }
 
-/// The length of a whole chunk that begins with `head`; for reading chunks from a file, one after the other. `chunk`
-/// is its number, for the error.
-///
-/// # Errors
-/// If it is not the beginning of a chunk.
-pub fn chunk_bytes(chunk: u64, head: &[u8; CHUNK_HEAD_BYTES]) -> Result<u64, SnapshotError> {
-    let [m, a, g, i, format, _, _, _, _, _, _, _, _, _, length @ ..] = *head;
-    if [m, a, g, i] != MAGIC {
-        return Err(SnapshotError::NotASnapshot { chunk, why: "it does not begin with QSNP" });
+impl SnapshotContents {
+    /// The contents for a version that knows the feature levels up to this one.
+    pub fn up_to(known: Level) -> Self {
+        SnapshotContents { known: Some(known), ..Self::default() }
     }
-    if format > SNAPSHOT_FORMAT {
-        return Err(SnapshotError::NewerFormat { chunk, format });
+
+    /// What the snapshot is of, once the first chunk was taken.
+    pub fn info(&self) -> Option<&SnapshotInfo> {
+        self.described.as_ref().map(|(_, info)| info)
     }
-    Ok((CHUNK_HEAD_BYTES + CHECKSUM_BYTES) as u64 + u64::from(u32::from_le_bytes(length)))
+}
+
+impl Contents for SnapshotContents {
+    fn framing(&self) -> Framing {
+        Framing::Delimited
+    }
+
+    fn take_head(&mut self, head: &Bytes) -> Result<Option<Bytes>, Flaw> {
+        let (meta, applied) = Meta::decode(head)?;
+        let info = SnapshotInfo::new(&meta, applied);
+        (self.head, self.described) = (head.clone(), Some((meta, info)));
+        Ok(None)
+    }
+
+    fn take_record(&mut self, key: &Bytes, value: &Bytes) -> Result<(), Flaw> {
+        if key[..] == *META_KEY {
+            if *value != self.head {
+                return Err(Flaw::Inconsistent("the first chunk is of another store"));
+            }
+            self.has_meta = true;
+        }
+        if Tables::hold(key) {
+            self.held.put(key.clone(), value.clone());
+        }
+        self.live_keys += u64::from(is_live(key));
+        Ok(())
+    }
+
+    fn finish(&mut self) -> Result<(), Flaw> {
+        if !self.has_meta || self.info().map(|it| it.live_keys) != Some(self.live_keys) {
+            return Err(Flaw::Inconsistent("the number of keys differs from the stated number"));
+        }
+        let mut held = AnyEngine::in_memory();
+        held.write(&mut self.held);
+        self.tables = Tables::read(Map::new(&held))?;
+        Ok(())
+    }
+
+    fn marker(&self) -> Option<Bytes> {
+        self.info().map(|info| info.applied.clone())
+    }
+
+    fn why_unknown(&self, _: &Result<(), SnapshotError>) -> Option<String> {
+        let (level, known) = (self.info()?.level, self.known?);
+        (level > known).then(|| WireError::NewerLevel { level, known }.to_string())
+    }
 }
 
 impl Store {
     /// The store as a stream of chunks of at most so many bytes. What was applied and not committed is committed.
     ///
     /// # Errors
-    /// `Storage` if the engine could not be read.
-    pub fn snapshot(&mut self, chunk_bytes_max: usize) -> Result<SnapshotReader, StoreError> {
+    /// If the engine could not be read.
+    pub fn snapshot(&mut self, chunk_bytes_max: usize) -> Result<Reader, EngineError> {
         // The empty store has no record about itself yet.
         self.is_meta_stale = true;
         self.commit();
-        Ok(SnapshotReader::new(self.engine.view(), chunk_bytes_max)?)
+        let view = self.engine.view();
+        let missing = || damaged("the store's record about itself", "it is not there");
+        let head = view.get(META_KEY)?.ok_or_else(missing)?;
+        // A follower would refuse a damaged head again and again.
+        Meta::decode(&head)?;
+        Ok(Reader::new(view, Framing::Delimited, head, chunk_bytes_max))
     }
 
     /// As [`Store::snapshot`], with a stand-in for the key that signs tokens. Such a snapshot may leave the cluster.
@@ -174,7 +147,7 @@ impl Store {
         &mut self,
         chunk_bytes_max: usize,
         withhold: Withhold<'_>,
-    ) -> Result<SnapshotReader, StoreError> {
+    ) -> Result<Reader, EngineError> {
         let mut reader = self.snapshot(chunk_bytes_max)?;
         reader.replacement = self.auth.withheld_record(withhold);
         Ok(reader)
@@ -193,7 +166,8 @@ impl Store {
     /// # Errors
     /// As [`SnapshotWriter::adopt`]; then this store is as it was.
     pub fn adopt(&mut self, writer: SnapshotWriter) -> Result<SnapshotInfo, SnapshotError> {
-        let (mut meta, info, tables) = writer.adopt_into(&mut self.engine)?;
+        let SnapshotContents { described, tables, .. } = writer.adopt(&mut self.engine)?;
+        let (mut meta, info) = described.expect("a snapshot is whole only with its head");
         if self.mutants.has("snapshots_leave_the_level_behind") {
             meta.level = self.meta.level;
         }

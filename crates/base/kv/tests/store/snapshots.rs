@@ -81,11 +81,10 @@ fn a_value_of_many_chunks_is_read_once() {
 #[test]
 fn the_first_chunk_says_what_the_snapshot_is_of() {
     let mut store = rich_store();
-    let reader = store.snapshot(100).unwrap();
     let mut writer = store.import().unwrap();
     writer.add(&chunks(&mut rich_store(), 100)[0]).unwrap();
     let info = writer.info().expect("the first chunk was taken");
-    assert_eq!(info, reader.info());
+    assert_eq!((info.bytes, info.level), (store.bytes(), store.level()));
     assert_eq!((info.revision, info.compact_revision), (Revision(20), Revision(4)));
     assert_eq!((info.live_keys, &info.applied[..]), (5, &b"entry 9"[..]));
 }

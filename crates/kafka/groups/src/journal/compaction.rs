@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use quorate_engine::EngineError;
+use quorate_multiraft::model::Table;
 
 use super::{COMPACTED, Progress, STEP_BYTES, Stored, change_keys, position_in};
 use crate::offsets::Changes;
 use crate::store::decode;
-use crate::table::Table;
 
 /// So many bytes of the newest changes stay as they are. A reader that keeps up sees every commit.
 const RECENT_BYTES: u64 = 1 << 20;

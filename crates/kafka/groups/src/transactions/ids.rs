@@ -6,6 +6,7 @@ use bytes::{BufMut, Bytes};
 use prost::Message;
 use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
+use quorate_multiraft::model::Table;
 
 use super::transactor::Transactor;
 use super::{
@@ -15,7 +16,6 @@ use crate::limits::{
     HOLD_MS_MAX, HOLDS_MAX, PARTICIPANTS_BYTES_MAX, PARTICIPANTS_MAX, TRANSACTORS_BYTES_MAX, ensure,
 };
 use crate::store::{COUNTERS_KEY, PARTICIPANT, Store, TRANSACTOR, damaged, decode, key, take_name};
-use crate::table::Table;
 use crate::{Refusal, Reply, shard_of};
 
 /// About what an id and a participant take of memory beside their names.

@@ -4,6 +4,7 @@ use bytes::{BufMut, Bytes};
 use prost::Message;
 use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
+use quorate_multiraft::model::Table;
 
 use super::ids::EXPIRED_MAX;
 use super::{DOUBT_AFTER_MS, Stage, Ticket, Verdict};
@@ -11,7 +12,6 @@ use crate::group::Group;
 use crate::limits::{OFFSETS_BYTES_MAX, STAGED_GROUPS_MAX, STAGING_PRODUCERS_MAX, ensure};
 use crate::offsets::{Changes, Record, offset_key, partition_in};
 use crate::store::{OFFSET, STAGED, STAKE, Store, decode, key};
-use crate::table::Table;
 use crate::{Commit, GroupState, Identity, Partition, Refusal, Reply};
 
 /// For how long a shard remembers that a transaction has ended. No ticket is on its way for so long.

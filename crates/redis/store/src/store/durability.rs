@@ -1,12 +1,11 @@
 //! What the store's owner does with its engine: commits, flushes and snapshots.
 
-use bytes::Bytes;
-use quorate_engine::{Batch, BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size};
+use quorate_engine::{AnyEngine, Batch, BatchNumber, Engine, EngineError, Size};
 
 use super::layout::META_KEY;
 use super::meta::Meta;
 use super::pending::Pending;
-use super::snapshot::{SnapshotError, SnapshotInfo, SnapshotReader, SnapshotWriter};
+use super::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use super::{Store, removal};
 use crate::slot::SlotRange;
 
@@ -45,35 +44,24 @@ impl Store {
     /// As [`Engine::poll`].
     pub fn poll(&mut self) -> Result<BatchNumber, EngineError> {
         let durable = self.engine.poll();
-        self.note_polled(durable)
-    }
-
-    /// See [`Engine::poll_despite_damage`].
-    ///
-    /// # Errors
-    /// As there.
-    pub fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber, EngineError> {
-        let durable = self.engine.poll_despite_damage(may_move);
-        self.note_polled(durable)
-    }
-
-    fn note_polled(
-        &mut self,
-        durable: Result<BatchNumber, EngineError>,
-    ) -> Result<BatchNumber, EngineError> {
         // Waiting does not help an engine that cannot flush, and deletions must go on while its disk is full.
-        self.unflushed_bytes = if durable.is_ok() { self.size().unflushed_bytes } else { 0 };
+        self.note_unflushed(if durable.is_ok() { self.size().unflushed_bytes } else { 0 });
         durable
     }
 
-    /// See [`Engine::reclaim`].
-    pub fn reclaim(&mut self, effort: Effort) -> Reclaim {
-        self.engine.reclaim(effort)
+    /// Notes how many bytes the engine has yet to flush. An owner that polls the engine itself must call this.
+    pub fn note_unflushed(&mut self, bytes: u64) {
+        self.unflushed_bytes = bytes;
     }
 
-    /// See [`Engine::scrub`].
-    pub fn scrub(&self, below: u64) -> Option<Scrub> {
-        self.engine.scrub(below)
+    /// The engine, for its maintenance.
+    pub fn engine(&self) -> &AnyEngine {
+        &self.engine
+    }
+
+    /// The same. Only the store may write to it.
+    pub fn engine_mut(&mut self) -> &mut AnyEngine {
+        &mut self.engine
     }
 
     /// About how often a key, a database or the functions have changed since the store was opened. Replicas differ in it.
@@ -108,14 +96,13 @@ impl Store {
     ) -> Result<SnapshotReader, EngineError> {
         self.commit();
         let slots = removal::in_order(slots);
-        let applied = Bytes::copy_from_slice(applied);
         let mut meta = Meta { slots, ..self.meta.clone() };
         if meta.slots != self.meta.slots {
             meta.limit = meta.limit.of_new_shard();
             meta.expirations.expired_keys = 0;
             meta.captures = meta.captures.of_new_shard();
         }
-        Ok(SnapshotReader::new(self.engine.view(), meta, applied, chunk_bytes_max))
+        Ok(snapshot::reader(self.engine.view(), &meta, applied, chunk_bytes_max))
     }
 
     /// Begins to take another store in. The one that is here stays in use.
@@ -136,14 +123,14 @@ impl Store {
     /// # Errors
     /// If the snapshot is not whole, or the engine could not adopt it; then this store is as it was. If the engine fails right
     /// after that, the store [is unread](Store::is_unread).
-    pub fn adopt(&mut self, writer: SnapshotWriter) -> Result<SnapshotInfo, SnapshotError> {
-        let info = writer.adopt(&mut self.engine)?;
+    pub fn adopt(&mut self, writer: SnapshotWriter) -> Result<(), SnapshotError> {
+        writer.adopt(&mut self.engine)?;
         self.pending = Pending::default();
         self.changed += 1;
         self.is_unread = true;
         self.load(false)?;
         self.is_meta_stale = false;
         self.is_unread = false;
-        Ok(info)
+        Ok(())
     }
 }

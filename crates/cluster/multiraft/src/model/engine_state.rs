@@ -1,0 +1,197 @@
+//! The one [`Storage`] of all states that live in an engine.
+
+use std::any::Any;
+
+use bytes::Bytes;
+use quorate_engine::snapshot::{Contents, Position, Reader, Writer};
+use quorate_engine::{AnyEngine, BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size};
+
+use super::{Digest, Export, Import, Storage, joined_digest};
+
+/// A state whose store has its own records, batches and caches in an engine. A new model implements [`TableState`](super::TableState)
+/// instead. A method without a comment is that of [`Storage`].
+#[expect(missing_docs, reason = "the methods are documented in `Storage`")]
+pub trait EngineState: Any {
+    /// What the store checks in a snapshot.
+    type Contents: Contents + Any;
+
+    /// The engine, which is flushed, polled, measured, scrubbed and defragmented without the store.
+    fn engine(&self) -> &AnyEngine;
+    /// The same, for all but writes.
+    fn engine_mut(&mut self) -> &mut AnyEngine;
+
+    fn marker(&self) -> &[u8];
+    fn commit(&mut self, marker: Option<&[u8]>) -> BatchNumber;
+    fn digest(&mut self) -> Digest;
+    fn export(&mut self, chunk_bytes: usize) -> Result<Reader, EngineError>;
+    /// The contents of an import that begins.
+    fn new_contents(&self) -> Self::Contents;
+    fn install(&mut self, import: Writer<Self::Contents>) -> Result<bool, EngineError>;
+
+    /// The engine was polled, and has so many bytes that are not durable. They count as 0 if it cannot flush: waiting would not
+    /// help it, and deletions must go on while its disk is full.
+    fn note_unflushed(&mut self, _bytes: u64) {}
+
+    fn is_saturated(&self) -> bool {
+        false
+    }
+
+    fn is_retained(&self) -> bool {
+        false
+    }
+
+    fn has_garbage(&self) -> bool {
+        false
+    }
+
+    fn second_digest(&mut self) -> Option<Digest> {
+        None
+    }
+
+    fn archive_digest(&mut self) -> Digest {
+        joined_digest(EngineState::digest(self), EngineState::second_digest(self))
+    }
+
+    fn secure_next_start(&mut self) {}
+
+    fn open_despite_damage(&mut self, _is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
+        false
+    }
+
+    fn losses(&self) -> Option<Vec<String>> {
+        None
+    }
+}
+
+impl<S: EngineState> Storage for S {
+    type Export = Reader;
+    type Import = Writer<S::Contents>;
+
+    fn flush(&mut self) {
+        self.engine_mut().flush();
+    }
+
+    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
+        let durable = self.engine_mut().poll();
+        self.note_unflushed(unflushed_bytes(self.engine(), durable.is_ok()));
+        durable
+    }
+
+    fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber, EngineError> {
+        let durable = self.engine_mut().poll_despite_damage(may_move);
+        self.note_unflushed(unflushed_bytes(self.engine(), durable.is_ok()));
+        durable
+    }
+
+    fn size(&self) -> Size {
+        self.engine().size()
+    }
+
+    fn reclaim(&mut self, effort: Effort) -> Reclaim {
+        self.engine_mut().reclaim(effort)
+    }
+
+    fn scrub(&self, below: u64) -> Option<Scrub> {
+        self.engine().scrub(below)
+    }
+
+    fn import(&mut self) -> Option<Self::Import> {
+        let contents = self.new_contents();
+        Writer::new(self.engine_mut(), contents).ok()
+    }
+
+    fn marker(&self) -> &[u8] {
+        EngineState::marker(self)
+    }
+
+    fn commit(&mut self, marker: Option<&[u8]>) -> BatchNumber {
+        EngineState::commit(self, marker)
+    }
+
+    fn digest(&mut self) -> Digest {
+        EngineState::digest(self)
+    }
+
+    fn export(&mut self, chunk_bytes: usize) -> Result<Reader, EngineError> {
+        EngineState::export(self, chunk_bytes)
+    }
+
+    fn install(&mut self, import: Self::Import) -> Result<bool, EngineError> {
+        EngineState::install(self, import)
+    }
+
+    fn is_saturated(&self) -> bool {
+        EngineState::is_saturated(self)
+    }
+
+    fn is_retained(&self) -> bool {
+        EngineState::is_retained(self)
+    }
+
+    fn has_garbage(&self) -> bool {
+        EngineState::has_garbage(self)
+    }
+
+    fn second_digest(&mut self) -> Option<Digest> {
+        EngineState::second_digest(self)
+    }
+
+    fn archive_digest(&mut self) -> Digest {
+        EngineState::archive_digest(self)
+    }
+
+    fn secure_next_start(&mut self) {
+        EngineState::secure_next_start(self);
+    }
+
+    fn open_despite_damage(&mut self, is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
+        EngineState::open_despite_damage(self, is_only_copy)
+    }
+
+    fn losses(&self) -> Option<Vec<String>> {
+        EngineState::losses(self)
+    }
+}
+
+fn unflushed_bytes(engine: &AnyEngine, can_flush: bool) -> u64 {
+    if can_flush { engine.size().unflushed_bytes } else { 0 }
+}
+
+impl Export for Reader {
+    type Position = Position;
+
+    fn position(&self) -> Position {
+        self.mark()
+    }
+
+    fn rewind(&mut self, position: Position) {
+        Reader::rewind(self, position);
+    }
+
+    fn read(&mut self) -> Result<Option<(Bytes, bool)>, EngineError> {
+        Ok(Reader::read(self)?.map(|chunk| (chunk, self.is_over())))
+    }
+
+    fn skip_damage(&mut self) {
+        Reader::skip_damage(self);
+    }
+
+    fn skipped(&self) -> Vec<String> {
+        Vec::from_iter(self.salvaged().and_then(|it| it.skipped.clone()))
+    }
+
+    fn keys_left(&self) -> Option<u64> {
+        self.salvaged().map(|it| it.keys_left)
+    }
+}
+
+impl<C: Contents + Any> Import for Writer<C> {
+    fn add(&mut self, chunk: &[u8]) -> Result<bool, String> {
+        let taken = Writer::add(self, chunk);
+        self.why_unknown(&taken).map_or(Ok(taken.is_ok()), Err)
+    }
+
+    fn marker(&self) -> Option<Bytes> {
+        C::marker(self).filter(|_| self.is_whole())
+    }
+}
