@@ -1,8 +1,8 @@
 //! The records of an engine as a stream of chunks, and back: for replicas that are far behind, for splits and for backups.
 //!
 //! The bodies of the chunks, one after the other, are the records in order, each with the lengths of its key and value before it.
-//! A chunk may end anywhere. A store may put a *head* first, which says what the snapshot is of. The [`Framing`] says what is around
-//! a body. All numbers are little-endian.
+//! A chunk may end anywhere. A store may put a *head* first, which says what the snapshot is of. The [`Framing`] says what is
+//! around a body. All numbers are little-endian.
 //!
 //! *Life of a snapshot.* A [`Reader`] cuts its chunks from a view, on any thread, and goes back to any chunk that it has passed.
 //! A [`Writer`] fills a map beside the one in use, and takes each chunk once and in its turn. A chunk that is damaged or out of
@@ -47,10 +47,11 @@ pub enum Framing {
     ///
     /// The checksum covers the earlier chunks, so chunks of two snapshots cannot be mixed. A full chunk is never the last.
     Plain,
-    /// As `Plain`, with the number of earlier chunks in 8 bytes after the format. The first body begins with the length of the head
-    /// in 4 bytes, and the head. A full chunk may be the last.
+    /// As `Plain`, with the number of earlier chunks in 8 bytes after the format. The first body begins with the length of the
+    /// head in 4 bytes, and the head. A full chunk may be the last.
     Numbered,
-    /// Each chunk has its length and its own checksum, so that chunks can follow each other in a file. A record's lengths are varints.
+    /// Each chunk has its length and its own checksum, so that chunks can follow each other in a file. A record's lengths are
+    /// varints.
     ///
     /// | bytes | of a chunk |
     /// |---|---|
@@ -63,8 +64,8 @@ pub enum Framing {
     /// | 4 | CRC-32C of all the above |
     ///
     /// The body of the first chunk is the head. That of the last is the number of records in 8 bytes, and in 4 the CRC-32C of all
-    /// chunks before it, without their own checksums. Any bytes followed by their CRC leave a CRC in the same state, so a CRC over
-    /// those would not depend on the bytes.
+    /// chunks before it, without their own checksums. Any bytes followed by their CRC leave a CRC in the same state, so a CRC
+    /// over those would not depend on the bytes.
     Delimited,
 }
 

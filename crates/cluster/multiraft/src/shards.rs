@@ -1,8 +1,8 @@
 //! The replicas of one data model on one event loop.
 //!
-//! [`Shards`] does what all models need, and leaves the rest to the model as [`Event`](crate::Event)s. At the end of each step the
-//! model takes events until there are none. It does so through [`TypedShards`](crate::TypedShards), which documents the methods
-//! that take or give its own types.
+//! [`Shards`] does what all models need, and leaves the rest to the model as [`Event`](crate::Event)s. At the end of each step
+//! the model takes events until there are none. It does so through [`TypedShards`](crate::TypedShards), which documents the
+//! methods that take or give its own types.
 //!
 //! Only *busy* replicas are ticked, so an idle shard costs almost nothing. A replica is busy from the moment that it applies an
 //! entry until its state is durable. A model that has more to do for it calls [`Shards::wake`].

@@ -1,7 +1,8 @@
 //! Gives a data model its own types back. All downcasts of this crate are in this module, and no decision is.
 //!
 //! A downcast cannot fail. A [`Shards`](crate::Shards) is made only by a [`TypedShards`], for one model, and values enter it only
-//! through that model's typed methods. It hands them to no other model. Models share volumes only through a [`Volumes`] of one type.
+//! through that model's typed methods. It hands them to no other model. Models share volumes only through a [`Volumes`] of one
+//! type.
 //!
 //! A `Replica<S>` has its state in its last field. So the compiler turns a reference to it into a reference to the one
 //! `Replica<dyn AnyState>`, which has all the code, while the model reads `replica.state` as a plain field.

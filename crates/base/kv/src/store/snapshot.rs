@@ -1,6 +1,7 @@
 //! The store in a [snapshot](quorate_engine::snapshot), for replicas that are far behind and for backups.
 //!
-//! The chunks are [delimited](Framing::Delimited). The head is the store's record about itself, and the records are the whole map.
+//! The chunks are [delimited](Framing::Delimited). The head is the store's record about itself, and the records are the whole
+//! map.
 
 use bytes::Bytes;
 pub use quorate_engine::snapshot::{CHUNK_HEAD_BYTES, SnapshotError, chunk_bytes};

@@ -8,8 +8,8 @@ use quorate_engine::{AnyEngine, BatchNumber, Effort, Engine, EngineError, Reclai
 
 use super::{Digest, Export, Import, Storage, joined_digest};
 
-/// A state whose store has its own records, batches and caches in an engine. A new model implements [`TableState`](super::TableState)
-/// instead. A method without a comment is that of [`Storage`].
+/// A state whose store has its own records, batches and caches in an engine. A new model implements
+/// [`TableState`](super::TableState) instead. A method without a comment is that of [`Storage`].
 #[expect(missing_docs, reason = "the methods are documented in `Storage`")]
 pub trait EngineState: Any {
     /// What the store checks in a snapshot.

@@ -34,7 +34,8 @@ pub trait TableState: Any {
     /// The same, to be changed.
     fn table_mut(&mut self) -> &mut Table;
 
-    /// A snapshot has replaced the rows. A state that keeps some of them in memory [loads](Table::load) the table, and reads them.
+    /// A snapshot has replaced the rows. A state that keeps some of them in memory [loads](Table::load) the table, and reads
+    /// them.
     fn reload(&mut self) -> Result<(), Stop> {
         self.table_mut().load()
     }

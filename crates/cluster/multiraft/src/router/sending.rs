@@ -118,7 +118,8 @@ impl Shards {
         self.router.preferred.insert(group, node);
     }
 
-    /// Tries again the requests that wait for a tick or have lost their shard, because [`crate::Model::locate`] may know more now.
+    /// Tries again the requests that wait for a tick or have lost their shard, because [`crate::Model::locate`] may know more
+    /// now.
     pub fn route_waiting(&mut self, cx: &mut Context<'_>) {
         let has_no_shard = |open: &Open| {
             open.access != Access::Write

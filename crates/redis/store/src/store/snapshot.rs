@@ -1,6 +1,7 @@
 //! Slots of a store in a [snapshot](quorate_engine::snapshot): for another replica, and for the new shard of a split.
 //!
-//! The chunks are [numbered](Framing::Numbered). The head is the store's record about itself, and the records are those of the slots.
+//! The chunks are [numbered](Framing::Numbered). The head is the store's record about itself, and the records are those of the
+//! slots.
 
 use std::sync::Arc;
 
