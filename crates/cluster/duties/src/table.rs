@@ -54,7 +54,7 @@ pub struct Step<'a> {
     /// Root. Only the first event loop has a replica of it.
     pub roots: &'a mut Roots,
     /// The answers that leave at the end of the step.
-    pub answers: &'a mut Answers,
+    pub answers: &'a mut Responses,
 }
 
 /// The answers of one step.
@@ -62,7 +62,7 @@ pub struct Step<'a> {
 /// Most answers leave early: each is about committed entries, which a majority holds durably, or says that nothing was done.
 /// Neither depends on this node's own disk. So a node whose disk is full still answers.
 #[derive(Default)]
-pub struct Answers {
+pub struct Responses {
     /// These leave without waiting for the node's log.
     pub early: Vec<(RequestId, NodeResponse)>,
     /// These wait until all that the node has written is durable.
@@ -149,7 +149,7 @@ impl Step<'_> {
         result.map_err(|error| self.answers.fail(self.id, error)).ok()
     }
 
-    /// Leaves the step's call to root, whose [answer](Answers::pass_on) comes later. So the result is no reply.
+    /// Leaves the step's call to root, whose [answer](Responses::pass_on) comes later. So the result is no reply.
     #[inline]
     pub fn ask_root<T>(
         &mut self,
@@ -171,7 +171,7 @@ impl Step<'_> {
     }
 }
 
-impl Answers {
+impl Responses {
     /// Gives the reply to a call.
     pub fn give<C: Call>(&mut self, id: RequestId, reply: C::Reply) {
         self.early.push((id, C::answer(reply)));

@@ -12,7 +12,7 @@ use quorate_multiraft::care::{self, ReplicaInfo, Task};
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::evidence::Evidence;
 use quorate_multiraft::health::ReplicaReport;
-use quorate_multiraft::{Context, Host, Notice, Timer};
+use quorate_multiraft::{Context, Host, Notice, Shards, Timer};
 use quorate_root::{Answer, Root, Status};
 
 use crate::Durable;
@@ -159,61 +159,5 @@ pub trait KeyspaceHost: Any {
     /// A view of that data, for a backup.
     fn export_unsharded(&self) -> Option<Exported> {
         None
-    }
-}
-
-/// TEMPORARY
-pub type Shards = dyn AnyShards;
-
-/// TEMPORARY
-#[allow(missing_docs)]
-pub trait AnyShards: quorate_multiraft::Groups + ArchivedGroups {
-    fn due_directory(&self, host: &Host) -> Option<Directory>;
-    fn care(&mut self, group: GroupId, task: Task, cx: &mut Context<'_>) -> Option<care::Answer>;
-    fn export(&mut self, selection: Selection, host: &Host) -> Vec<Exported>;
-    fn why_halted(&self) -> Option<String>;
-    fn why_unread(&self) -> Option<&quorate_engine::EngineError>;
-    fn backlog(&self) -> u64;
-    fn add_usage(&mut self, usage: &mut care::DiskUsage);
-    fn infos(&self, only: Option<GroupId>) -> Vec<ReplicaInfo>;
-    fn rafts(&self) -> Vec<&quorate_raft::Raft>;
-    fn views(&self) -> Vec<(GroupId, String)>;
-}
-
-impl<
-    M: quorate_multiraft::Model<
-            Export: Send + quorate_multiraft::model::Export<Position: Send> + 'static,
-        >,
-> AnyShards for quorate_multiraft::Shards<M>
-{
-    fn due_directory(&self, host: &Host) -> Option<Directory> {
-        self.due_directory(host)
-    }
-    fn care(&mut self, group: GroupId, task: Task, cx: &mut Context<'_>) -> Option<care::Answer> {
-        self.care(group, task, cx)
-    }
-    fn export(&mut self, selection: Selection, host: &Host) -> Vec<Exported> {
-        self.export(selection, host)
-    }
-    fn why_halted(&self) -> Option<String> {
-        self.why_halted()
-    }
-    fn why_unread(&self) -> Option<&quorate_engine::EngineError> {
-        self.why_unread()
-    }
-    fn backlog(&self) -> u64 {
-        self.backlog()
-    }
-    fn add_usage(&mut self, usage: &mut care::DiskUsage) {
-        self.add_usage(usage)
-    }
-    fn infos(&self, only: Option<GroupId>) -> Vec<ReplicaInfo> {
-        self.infos(only).collect()
-    }
-    fn rafts(&self) -> Vec<&quorate_raft::Raft> {
-        self.iter().map(|(_, it)| it.raft()).collect()
-    }
-    fn views(&self) -> Vec<(GroupId, String)> {
-        self.iter().map(|(group, it)| (group, it.view())).collect()
     }
 }

@@ -20,7 +20,8 @@ mod spec;
 
 pub use config::Config;
 pub use durable::{Durable, Found, Stored, membership_in};
-pub use host::{AnyShards, KeyspaceHost, Shards, Times};
+pub use host::{KeyspaceHost, Times};
+pub use quorate_multiraft::Shards;
 pub use hosts::Hosts;
 pub use quorate_duties::table::{CallTable, Step};
 pub use settings::KeyspaceSettings;

@@ -6,12 +6,11 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 use quorate_core::{GroupId, Mutants, RequestId, SortedMap, UnixMillis};
-use quorate_engine::{AnyEngine, BatchNumber, Effort, EngineError, Reclaim, Scrub, Size};
+use quorate_engine::snapshot::Reader;
+use quorate_engine::{AnyEngine, BatchNumber, EngineError};
 use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
-use quorate_multiraft::model::{
-    Codec, Committed, Digest, Export, Import, StateMachine, Stop, Storage,
-};
+use quorate_multiraft::model::{Codec, Committed, Digest, EngineState, StateMachine, Stop};
 use quorate_multiraft::router::Access;
 use quorate_multiraft::{FIRST_INDEX, Model, Opened, Replica, Shards};
 use quorate_raft::{Index, Raft};
@@ -19,7 +18,7 @@ use quorate_redis::blocking::Block;
 use quorate_redis::cross_shard::Record;
 use quorate_redis::message::Message;
 use quorate_redis::store::eviction::Evictor;
-use quorate_redis::store::snapshot::{SnapshotError, SnapshotMark, SnapshotReader, SnapshotWriter};
+use quorate_redis::store::snapshot::{SnapshotContents, SnapshotError, SnapshotWriter};
 use quorate_redis::{Command, Reply, Store, StoreLevel, wire};
 
 use crate::Answer;
@@ -279,11 +278,61 @@ impl StateMachine for SlotState {
         self.store.rules() >= StoreLevel::CrossShard
             && !self.mutants.has("binds_no_entry_to_its_term")
     }
+
+    fn describe(&self) -> Description {
+        Description {
+            first_slot: self.store.first_slot().number().into(),
+            last_slot: self.store.slots().last().map_or(0, |slots| slots.last.number().into()),
+            keys: self.store.keys(),
+            last_token: self.store.last_token(),
+            prepared: self.store.journal().prepared().count() as u64,
+            ..Description::default()
+        }
+    }
+
+    /// Prepared transactions stay. The new leader takes over their locks, and recovery ends them as after a crash.
+    fn restored(&mut self, shard: &ShardEntry, last_token: u64) -> Result<(), EngineError> {
+        self.store.skip_tokens(last_token);
+        self.store.own(&[slot_range(shard.slots())])
+    }
+
+    fn is_split(&self, payload: &Bytes) -> bool {
+        let mut entry = payload.clone();
+        take_locked_since(&mut entry).is_some() && entry.first() == Some(&SPLIT)
+    }
+
+    fn replay_split(
+        &mut self,
+        entry: Committed<'_>,
+        shard: &ShardEntry,
+    ) -> Result<bool, EngineError> {
+        let Committed { mut payload, raft, index, .. } = entry;
+        match (
+            take_locked_since(&mut payload).and_then(|_| read_entry(payload)),
+            raft.snapshot_at(index),
+        ) {
+            (Some(Entry::Split(split)), Some(at)) => {
+                split.replay(&mut self.store, &at.membership, slot_range(shard.slots()))
+            }
+            _ => Ok(false),
+        }
+    }
+
+    fn is_transferring(&self) -> bool {
+        self.transfer.is_some() || self.attendance.delays_transfer()
+    }
 }
 
-impl Storage for SlotState {
-    type Export = Chunks<SnapshotReader>;
-    type Import = Chunks<SnapshotWriter>;
+impl EngineState for SlotState {
+    type Contents = SnapshotContents;
+
+    fn engine(&self) -> &AnyEngine {
+        self.store.engine()
+    }
+
+    fn engine_mut(&mut self) -> &mut AnyEngine {
+        self.store.engine_mut()
+    }
 
     fn marker(&self) -> &[u8] {
         self.store.applied()
@@ -294,18 +343,6 @@ impl Storage for SlotState {
             Some(marker) => self.store.commit_with(marker),
             None => self.store.commit(),
         }
-    }
-
-    fn flush(&mut self) {
-        self.store.flush();
-    }
-
-    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
-        self.store.poll()
-    }
-
-    fn poll_despite_damage(&mut self, may_move: bool) -> Result<BatchNumber, EngineError> {
-        self.store.poll_despite_damage(may_move)
     }
 
     fn secure_next_start(&mut self) {
@@ -320,20 +357,8 @@ impl Storage for SlotState {
         self.store.losses()
     }
 
-    fn size(&self) -> Size {
-        self.store.size()
-    }
-
     fn has_garbage(&self) -> bool {
         self.store.next_removal().is_some_and(|due| due <= self.store.now())
-    }
-
-    fn reclaim(&mut self, effort: Effort) -> Reclaim {
-        self.store.reclaim(effort)
-    }
-
-    fn scrub(&self, below: u64) -> Option<Scrub> {
-        self.store.scrub(below)
     }
 
     fn digest(&mut self) -> Digest {
@@ -346,19 +371,23 @@ impl Storage for SlotState {
         Some(Box::new(self.store.prepare_outbox_digest()))
     }
 
-    fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError> {
-        self.store.snapshot(chunk_bytes).map(Chunks)
+    fn export(&mut self, chunk_bytes: usize) -> Result<Reader, EngineError> {
+        self.store.snapshot(chunk_bytes)
     }
 
-    fn import(&mut self) -> Option<Self::Import> {
-        self.store.import().ok().map(Chunks)
+    fn new_contents(&self) -> SnapshotContents {
+        SnapshotContents::default()
     }
 
-    fn install(&mut self, import: Self::Import) -> Result<bool, EngineError> {
-        match self.store.adopt(import.0) {
+    fn install(&mut self, import: SnapshotWriter) -> Result<bool, EngineError> {
+        match self.store.adopt(import) {
             Err(SnapshotError::Engine(error)) if self.store.is_unread() => Err(error),
             adopted => Ok(adopted.is_ok()),
         }
+    }
+
+    fn note_unflushed(&mut self, bytes: u64) {
+        self.store.note_unflushed(bytes);
     }
 
     fn is_saturated(&self) -> bool {
@@ -450,7 +479,7 @@ impl Model for SlotState {
     /// While root does not know yet that a shard was split, its replica here may.
     ///
     /// An abandoned request has no shard. The router asks only while a write certainly has not happened.
-    fn locate(client: &Client, directory: &Directory, shards: &Shards<Self>) -> Option<GroupId> {
+    fn locate(client: &Client, directory: &Directory, shards: &Shards) -> Option<GroupId> {
         if client.is_abandoned(shards.ticks()) {
             return None;
         }
@@ -461,7 +490,7 @@ impl Model for SlotState {
         };
         let plan = shard.plan().filter(|plan| {
             u32::from(client.slot.number()) >= plan.at
-                && (client.has_moved || shards.get(shard.group()).is_some_and(is_split))
+                && (client.has_moved || shards.get_as(shard.group()).is_some_and(is_split))
         });
         Some(plan.map_or(shard.group(), |plan| GroupId(plan.group)))
     }
@@ -470,90 +499,6 @@ impl Model for SlotState {
         let has_moved = matches!(reply, Reply::Moved(slot) if *slot == client.slot);
         client.has_moved ^= has_moved;
         has_moved
-    }
-
-    fn describe(&self) -> Description {
-        Description {
-            first_slot: self.store.first_slot().number().into(),
-            last_slot: self.store.slots().last().map_or(0, |slots| slots.last.number().into()),
-            keys: self.store.keys(),
-            last_token: self.store.last_token(),
-            prepared: self.store.journal().prepared().count() as u64,
-            ..Description::default()
-        }
-    }
-
-    /// Prepared transactions stay. The new leader takes over their locks, and recovery ends them as after a crash.
-    fn restored(&mut self, shard: &ShardEntry, last_token: u64) -> Result<(), EngineError> {
-        self.store.skip_tokens(last_token);
-        self.store.own(&[slot_range(shard.slots())])
-    }
-
-    fn is_split(payload: &Bytes) -> bool {
-        let mut entry = payload.clone();
-        take_locked_since(&mut entry).is_some() && entry.first() == Some(&SPLIT)
-    }
-
-    fn replay_split(
-        &mut self,
-        entry: Committed<'_>,
-        shard: &ShardEntry,
-    ) -> Result<bool, EngineError> {
-        let Committed { mut payload, raft, index, .. } = entry;
-        match (
-            take_locked_since(&mut payload).and_then(|_| read_entry(payload)),
-            raft.snapshot_at(index),
-        ) {
-            (Some(Entry::Split(split)), Some(at)) => {
-                split.replay(&mut self.store, &at.membership, slot_range(shard.slots()))
-            }
-            _ => Ok(false),
-        }
-    }
-
-    fn is_transferring(&self) -> bool {
-        self.transfer.is_some() || self.attendance.delays_transfer()
-    }
-}
-
-/// The store's reader or writer of a snapshot.
-pub struct Chunks<T>(T);
-
-impl Export for Chunks<SnapshotReader> {
-    type Position = SnapshotMark;
-
-    fn position(&self) -> SnapshotMark {
-        self.0.mark()
-    }
-
-    fn rewind(&mut self, position: SnapshotMark) {
-        self.0.rewind(position);
-    }
-
-    fn read(&mut self) -> Result<Option<(Bytes, bool)>, EngineError> {
-        Ok(self.0.read()?.map(|chunk| (chunk, self.0.is_over())))
-    }
-
-    fn skip_damage(&mut self) {
-        self.0.skip_damage();
-    }
-
-    fn skipped(&self) -> Vec<String> {
-        Vec::from_iter(self.0.skipped())
-    }
-
-    fn keys_left(&self) -> Option<u64> {
-        self.0.keys_left()
-    }
-}
-
-impl Import for Chunks<SnapshotWriter> {
-    fn add(&mut self, chunk: &[u8]) -> Result<bool, String> {
-        Ok(self.0.add(chunk).is_ok())
-    }
-
-    fn marker(&self) -> Option<Bytes> {
-        self.0.info().map(|info| info.applied.clone())
     }
 }
 

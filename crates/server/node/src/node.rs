@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId, SortedMap};
-use quorate_duties::table::Answers;
+use quorate_duties::table::Responses;
 use quorate_engine::EngineError;
-use quorate_hosting::{CallTable, Found, Hosts, KeyspaceHost, Step};
+use quorate_hosting::{CallTable, Found, Hosts, KeyspaceHost, Shards, Step};
 use quorate_kv::request::Level;
 use quorate_multiraft::activity::Observer;
 use quorate_multiraft::directory::Directory;
@@ -45,7 +45,7 @@ pub struct Node {
     keyspaces: Hosts,
     calls: CallTable,
     root_watch: RootWatch,
-    answers: Answers,
+    answers: Responses,
 }
 
 impl Node {
@@ -66,7 +66,7 @@ impl Node {
 
     /// The Raft members of all replicas.
     pub fn rafts(&self) -> impl Iterator<Item = &Raft> {
-        let of_shards = self.keyspaces.shards().flat_map(|it| it.rafts());
+        let of_shards = self.keyspaces.shards().flat_map(Shards::iter).map(|(_, it)| it.raft());
         self.roots.0.values().map(Root::raft).chain(of_shards)
     }
 
@@ -79,7 +79,7 @@ impl Node {
     pub fn backlog(&self) -> u64 {
         let roots = self.shards().filter(|(_, root)| root.why_unusable().is_none());
         let roots = roots.map(|(_, it)| it.raft().commit().0.saturating_sub(it.applied().0));
-        roots.chain(self.keyspaces.shards().map(|it| it.backlog())).sum()
+        roots.chain(self.keyspaces.shards().map(Shards::backlog)).sum()
     }
 
     /// What the replicas share.
@@ -160,7 +160,7 @@ impl Node {
 
     /// Why a shard from before the start cannot be read.
     fn why_shard_unread(&self) -> Option<&EngineError> {
-        self.keyspaces.shards().find_map(|it| it.why_unread())
+        self.keyspaces.shards().find_map(Shards::why_unread)
     }
 
     /// Takes one input, if there is one, and lets all that it has begun go on as far as it can.
@@ -255,7 +255,7 @@ impl Protocol for Node {
 
     fn view(&self) -> String {
         let roots = self.shards().map(|(group, root)| (group, root.view()));
-        let shards = self.keyspaces.shards().flat_map(|it| it.views());
+        let shards = self.keyspaces.shards().flat_map(Shards::iter).map(|(group, it)| (group, it.view()));
         match &Vec::from_iter(roots.chain(shards))[..] {
             [(_, only)] => only.clone(),
             all => {
