@@ -156,6 +156,9 @@ impl Raft {
 
     /// Moves the base of the log up. Every compaction of a running member goes through here, so backlogs have no gaps.
     pub(super) fn compact_log(&mut self, config: &Config, base: Snapshot) {
+        let is_held = self.log.term_at(base.index) == Some(base.term);
+        config.assert(base.index <= self.commit, "only committed entries are compacted");
+        config.assert(is_held, "a compaction ends at an entry of the log");
         if let Role::Leader(leader) = &mut self.role
             && let Some(after) = leader.progress.values().filter_map(Progress::retains_after).min()
             && let Some(log) = self.log.copy_between(after, base.index)

@@ -543,6 +543,10 @@ impl Raft {
         membership: Membership,
         out: &mut Out<'_, Self>,
     ) {
+        let is_settled = self.commit >= self.memberships.newest_index();
+        let is_open = matches!(&self.role, Role::Leader(leader) if self.commit >= leader.opened_at);
+        config.assert(is_settled, "one member change is in flight at a time");
+        config.assert(is_open, "a member change waits for a commit in the term");
         let previous = self.memberships.newest().clone();
         let next = self.log.last_index().next();
         let entry = Entry {

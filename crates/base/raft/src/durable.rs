@@ -4,6 +4,7 @@ use std::hash::{Hash, Hasher};
 
 use quorate_core::{NodeId, SortedMap};
 
+use super::invariants::STORED_END;
 use super::log::{Entry, Index, Log, Term};
 use super::memory::KnownIncarnation;
 use super::snapshot::{Needed, Snapshot};
@@ -112,6 +113,24 @@ impl Hash for Durable {
     }
 }
 
+impl Record {
+    /// The largest term, index or run in it.
+    fn largest_number(&self) -> u64 {
+        match self {
+            Record::Booted { boot, .. } | Record::Reborn { boot, .. } => *boot,
+            Record::Known { known, .. } => known.boot,
+            Record::Voted { term, .. } => term.0,
+            Record::Appended { after, entries, commit } => {
+                entries.iter().map(|entry| entry.term.0).fold(after.0.max(commit.0), u64::max)
+            }
+            Record::Compacted { snapshot, boot, known, term, commit, .. } => {
+                let own = [snapshot.index.0, snapshot.term.0, *boot, term.0, commit.0];
+                known.values().map(|known| known.boot).chain(own).fold(0, u64::max)
+            }
+        }
+    }
+}
+
 impl Durable {
     /// The record that repeats all but the entries, and begins an empty log behind a snapshot.
     pub fn into_record_at(self, snapshot: Snapshot) -> Record {
@@ -128,8 +147,14 @@ impl Durable {
         }
     }
 
-    /// Takes in one more record, of this number.
+    /// Takes in one more record, of this number. A record that no member can have written stands in the place of a lost one.
+    ///
+    /// A record is not compared with earlier ones. It may write committed entries again, or be of a later replica of the group.
     pub(super) fn fold(&mut self, number: u64, record: Record) {
+        if record.largest_number() >= STORED_END {
+            self.memory_lost = true;
+            return;
+        }
         match record {
             Record::Booted { boot, born } => {
                 self.boot = boot;
@@ -181,17 +206,24 @@ impl Durable {
         }
     }
 
+    /// Makes what the records say together keep the [invariants](super::invariants), whatever the disk has returned.
+    ///
     /// What is lost may be the very record that stood for the beginning of the log, when those before it had been
     /// released: a disk that answers a sync and writes nothing loses the newest record. What follows an unknown beginning
     /// is then of no use, and the votes that the record repeated are lost with it. The same holds if the lost record had the
-    /// entries of released ones, so that the log ends before what an older record calls committed.
-    pub(super) fn drop_groundless_log(&mut self) {
-        let lacks_beginning = self.log.base().index > Index(0) && self.log.base().term == Term(0);
-        if lacks_beginning || self.commit > self.log.last_index() {
+    /// entries of released ones, so that the log ends before what an older record calls committed, and if the log's terms fall.
+    ///
+    /// A salvaged log may begin at a state whose term no record has entered. `take_in_applied` says why that term has no vote.
+    pub(super) fn make_consistent(&mut self) {
+        if !self.log.is_possible() || self.commit > self.log.last_index() {
             self.memory_lost = true;
             self.log = Log::default();
             self.commit = Index(0);
             self.needed = Needed::default();
+        }
+        self.commit = self.commit.max(self.log.base().index);
+        if self.log.last_term() > self.term {
+            (self.term, self.vote) = (self.log.last_term(), None);
         }
     }
 }
@@ -207,7 +239,7 @@ mod tests {
         let record = Record::Appended { after: Index(7), entries: vec![entry], commit: Index(8) };
         let mut durable = Durable { boot: 3, ..Durable::default() };
         durable.fold(9, record);
-        durable.drop_groundless_log();
+        durable.make_consistent();
         let nothing = Durable { boot: 3, memory_lost: true, ..Durable::default() };
         assert_eq!(durable, nothing);
     }
@@ -227,7 +259,7 @@ mod tests {
         };
         let mut durable = Durable::default();
         durable.fold(9, compacted);
-        durable.drop_groundless_log();
+        durable.make_consistent();
         let nothing = Durable { boot: 3, term: Term(3), memory_lost: true, ..Durable::default() };
         assert_eq!(durable, nothing);
     }
@@ -262,7 +294,7 @@ mod tests {
                 commit,
             },
         );
-        durable.drop_groundless_log();
+        durable.make_consistent();
         assert!(!durable.memory_lost);
         assert_eq!((durable.log.base().index, durable.log.last_index()), (Index(49), Index(52)));
     }

@@ -72,7 +72,8 @@ impl Raft {
         } else {
             self.enter_term(config, term, Some(config.me), out);
             let voted = out.persisted();
-            self.role = Role::Candidate { votes: SortedSet::from([config.me]), voted };
+            self.role =
+                Role::Candidate { votes: SortedSet::from([config.me]), voted, is_durable: false };
         }
         self.has_heard_leader = false;
         out.arm(Timer::Election, config.election_timeout..config.election_timeout * 2);
@@ -123,13 +124,20 @@ impl Raft {
                     && term == self.term
                     && self.vote.is_none_or(|vote| vote == from)
             };
-        if is_granted && !is_pre && self.vote.is_none() {
+        let (has_voted, persisted) = (self.vote.is_some(), out.persisted());
+        if is_granted && !is_pre && !has_voted {
             self.vote = Some(from);
             self.role = Role::Follower { leader: None };
             if !config.mutants.has("forgets_its_vote") {
                 out.persist(Record::Voted { term, vote: self.vote });
             }
             self.await_leader(config, out);
+        }
+        if is_granted && !is_pre {
+            let is_written = has_voted || out.persisted() > persisted;
+            config
+                .assert(self.vote == Some(from), "only the candidate that has the vote is told so");
+            config.assert(is_written, "a vote is written before it is sent");
         }
         if !is_up_to_date && self.leader(config).is_none() {
             self.stand_in(config, out);
@@ -170,15 +178,21 @@ impl Raft {
         self.count_votes(config, out);
     }
 
-    /// Candidate: once our own vote is durable it counts; the others were asked only after that.
+    /// Candidate: once our own vote is durable it counts. The others are asked only after that, so an earlier grant is of a
+    /// faulty peer, or answers a forgotten run. It must not elect us yet, because a leader's messages do not wait for its disk.
     pub(super) fn on_vote_synced(&mut self, config: &Config, upto: u64, out: &mut Out<'_, Self>) {
-        if matches!(self.role, Role::Candidate { voted, .. } if voted <= upto) {
+        if let Role::Candidate { voted, is_durable, .. } = &mut self.role
+            && *voted <= upto
+        {
+            *is_durable = true;
             self.count_votes(config, out);
         }
     }
 
     fn count_votes(&mut self, config: &Config, out: &mut Out<'_, Self>) {
-        let (Role::PreCandidate { votes } | Role::Candidate { votes, .. }) = &self.role else {
+        let (Role::PreCandidate { votes } | Role::Candidate { votes, is_durable: true, .. }) =
+            &self.role
+        else {
             return;
         };
         let membership = self.counted(config, Count::Votes);
@@ -193,6 +207,10 @@ impl Raft {
     }
 
     fn lead(&mut self, config: &Config, out: &mut Out<'_, Self>) {
+        let is_durable = matches!(self.role, Role::Candidate { is_durable: true, .. });
+        config.assert(is_durable && self.vote == Some(config.me), "a leader's own vote is durable");
+        config.assert(self.log.last_term() < self.term, "a term's entries follow its election");
+        config.assert(!self.needs_snapshot, "a leader has a state");
         let next = self.log.last_index().next();
         self.role = Role::Leader(Box::new(Leader {
             progress: Default::default(),
@@ -257,12 +275,12 @@ impl Raft {
 
     fn enter_term(
         &mut self,
-        _config: &Config,
+        config: &Config,
         term: Term,
         vote: Option<NodeId>,
         out: &mut Out<'_, Self>,
     ) {
-        assert!(term > self.term, "a term is entered once");
+        config.assert(term > self.term, "a term is entered once");
         self.term = term;
         self.vote = vote;
         out.persist(Record::Voted { term, vote });

@@ -67,15 +67,11 @@ impl Raft {
             }
             self.conflict_at(previous)
         };
-        let handshake = self.handshake_for(from);
         if config.is_thrifty && is_match && may_be_early {
             if is_new_round && !is_empty {
                 // Reads need not wait for the sync: this is the answer to the same message without its entries.
                 let outcome = self.matched(previous.min(self.durable));
-                out.send_early(
-                    from,
-                    Message::Appended { term: self.term, round, outcome, handshake },
-                );
+                self.answer_early(config, from, round, outcome, out);
             }
             let is_acknowledged = is_empty && !is_new_round && previous <= self.durable;
             if is_acknowledged && self.commit > commit_before {
@@ -83,12 +79,30 @@ impl Raft {
                 return;
             }
         }
-        let message = Message::Appended { term: self.term, round, outcome, handshake };
         if is_early || config.mutants.has("acknowledges_before_durable") {
-            out.send_early(from, message);
+            self.answer_early(config, from, round, outcome, out);
         } else {
-            out.send(from, message);
+            let handshake = self.handshake_for(from);
+            out.send(from, Message::Appended { term: self.term, round, outcome, handshake });
         }
+    }
+
+    /// Answers a leader without waiting for the disk.
+    pub(super) fn answer_early(
+        &self,
+        config: &Config,
+        leader: NodeId,
+        round: u64,
+        outcome: Outcome,
+        out: &mut Out<'_, Self>,
+    ) {
+        if let Outcome::Matched(matched) | Outcome::NeedsSnapshot(matched) = outcome {
+            let rule = "an early acknowledgement claims only durable entries";
+            config.assert(matched <= self.durable, rule);
+        }
+        config.assert(self.is_run_durable(), "a run is durable before it acknowledges");
+        let (term, handshake) = (self.term, self.handshake_for(leader));
+        out.send_early(leader, Message::Appended { term, round, outcome, handshake });
     }
 
     /// Follower: the host has dropped a message of the present leader. It counts only as a sign of life.
@@ -181,7 +195,7 @@ impl Raft {
             // The entries may let this member go, and take it in again.
             let mut changes = new.iter().filter_map(|entry| entry.membership.as_ref());
             let was_named = self.is_named(config) && changes.all(|it| self.is_named_in(config, it));
-            self.truncate_after(after);
+            self.truncate_after(config, after);
             self.append(config, new, out);
             if !was_named && self.is_named(config) {
                 self.greet_as_newcomer(config, out);
@@ -197,7 +211,9 @@ impl Raft {
         Some(matched)
     }
 
-    pub(super) fn truncate_after(&mut self, index: Index) {
+    pub(super) fn truncate_after(&mut self, config: &Config, index: Index) {
+        config.assert(index >= self.commit, "a committed entry is never removed");
+        config.assert(!self.is_leader(), "a leader only appends");
         self.log.truncate_after(index);
         self.memberships.truncate_after(index);
         self.durable = self.durable.min(index);
@@ -219,9 +235,11 @@ impl Raft {
     }
 }
 
-/// Whether the terms of a message's entries rise from that before them to the sender's, as in every leader's log.
+/// Whether the terms of a message's entries rise from that before them to the sender's, as in every leader's log. Term 0 has
+/// no leader, and so no entries.
 fn terms_rise(append: &Append) -> bool {
     let mut before = append.previous_term;
     let mut rises = |term| std::mem::replace(&mut before, term) <= term;
-    append.entries.iter().all(|entry| rises(entry.term)) && rises(append.term)
+    append.entries.iter().all(|entry| entry.term > Term(0) && rises(entry.term))
+        && rises(append.term)
 }

@@ -6,7 +6,7 @@
 //! Safety: election safety, leader append-only, log matching, leader completeness, state machine safety; a proposal is
 //! committed at most once, however often it was sent ([`proposals`]); what stands for the beginning of a log was
 //! committed ([`snapshot`]); reads are linearizable. All but the last, which can only be seen from where the clients are,
-//! are checked by [`properties`].
+//! are checked by [`properties`]. A member also asserts its own [`invariants`], and refuses input that would break them.
 //! Liveness: a proposal is committed. Needs: a majority that is up and can reach each other for a few election
 //! timeouts. Terms have no end, so this is judged by seeds and not by exploration.
 //! Departures: proposals and reads may be put to any member, which passes them on; a proposal that a change of leader
@@ -28,6 +28,7 @@ pub mod backlog;
 pub mod changes;
 pub mod durable;
 pub mod founding;
+pub mod invariants;
 pub mod lease;
 pub mod log;
 pub mod membership;
@@ -279,10 +280,7 @@ pub enum Timer {
     Spares,
 }
 
-/// A member of a Raft group.
-///
-/// Invariants, each a theorem of §5 that the simulator checks: `commit` never falls; entries up to `commit` never
-/// change; `term` never falls; there is one vote a term; `durable <= log.last_index()`.
+/// A member of a Raft group. [`invariants`] lists the rules that its state keeps.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Raft {
     boot: u64,
@@ -327,7 +325,7 @@ pub struct Raft {
     is_batch_armed: bool,
     is_flush_armed: bool,
     is_retry_armed: bool,
-    /// Messages that made no sense, and were ignored.
+    /// The invalid messages and states that were refused.
     nonsense: u64,
 }
 
@@ -343,6 +341,7 @@ enum Role {
     Candidate {
         votes: SortedSet<NodeId>,
         voted: u64,
+        is_durable: bool,
     },
     Leader(Box<Leader>),
 }
@@ -497,7 +496,7 @@ impl Raft {
         self.unsynced_run.is_none()
     }
 
-    /// The number of messages that made no sense.
+    /// The number of invalid messages, and of invalid states of the application, that this run has refused.
     pub fn nonsense(&self) -> u64 {
         self.nonsense
     }
@@ -659,7 +658,7 @@ impl Protocol for Raft {
     }
 
     fn recover(config: &Config, mut durable: Durable, out: &mut Out<'_, Self>) -> Self {
-        durable.drop_groundless_log();
+        durable.make_consistent();
         let (memory, boot, record) = memory::start(config, &durable, out);
         let Durable { term, vote, commit, mut log, needed, applied, .. } = durable;
         log.begin_with(&config.bootstrap);
@@ -669,7 +668,9 @@ impl Protocol for Raft {
         // All that bears the number of this run waits for this record, so no two runs ever speak under one number.
         raft.unsynced_run = Some(out.persist(record));
         raft.release_at_start(out);
+        let stored = raft.position();
         raft.take_in_applied(config, applied.unwrap_or_default(), out);
+        raft.assert_invariants(config, stored);
         raft.promise_again(config, out);
         raft.say_hello(config, out);
         // If there is a leader, its voters refuse the pre-vote; if there is none, there should be one soon.
@@ -681,6 +682,7 @@ impl Protocol for Raft {
         if self.is_asleep && self.wake_for(config, &input, out) {
             return;
         }
+        let before = self.position();
         match input {
             Input::Deliver { from, message } => self.deliver(config, from, message, out),
             Input::Fire(Timer::Election) => self.on_election_timeout(config, out),
@@ -699,6 +701,7 @@ impl Protocol for Raft {
             Input::Synced { upto } => self.on_synced(config, upto, out),
             Input::Lost { peer } => self.on_lost(config, peer, out),
         }
+        self.assert_invariants(config, before);
     }
 
     fn view(&self) -> String {

@@ -177,6 +177,13 @@ impl Log {
         Some(Snapshot { index, term, membership })
     }
 
+    /// Whether leaders can have written this log: its base is possible, and its terms rise from there.
+    pub(super) fn is_possible(&self) -> bool {
+        let terms = self.entries.iter().map(|entry| entry.term);
+        self.base.is_possible()
+            && [self.base.term.max(Term(1))].into_iter().chain(terms).is_sorted()
+    }
+
     /// A log of the held entries after `after`, up to `last`; none if there is no such entry.
     pub(super) fn copy_between(&self, after: Index, last: Index) -> Option<Log> {
         let base = self.snapshot_at(after.max(self.base.index))?;
@@ -186,10 +193,6 @@ impl Log {
 
     /// Adds an entry at the end.
     pub fn push(&mut self, entry: Entry) {
-        // Only in tests: what a peer or a disk has sent must not make a node panic.
-        if quorate_core::Mutants::ARE_COMPILED_IN {
-            assert!(entry.term >= self.last_term(), "terms fall along the log");
-        }
         self.entries.push(entry);
     }
 

@@ -262,6 +262,7 @@ impl Raft {
         let mut own = Vec::new();
         while leader.reads.open.front().is_some_and(|round| round.number <= confirmed) {
             let Some(Round { index, questions, .. }) = leader.reads.open.pop_front() else { break };
+            config.assert(index >= leader.opened_at, "a read waits for a commit in the term");
             for (asker, ticket) in questions {
                 if asker == config.me {
                     own.push((ticket, index));

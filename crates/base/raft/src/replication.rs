@@ -347,6 +347,9 @@ impl Raft {
             let rest = entries.split_off(count_within(&entries, config.append_bytes_max));
             let after = self.log.last_index();
             for entry in &entries {
+                let is_own = entry.term == self.term;
+                config.assert(entry.term >= self.log.last_term(), "terms rise along the log");
+                config.assert(is_own || !self.is_leader(), "a leader appends in its own term");
                 self.log.push(entry.clone());
                 if let Some(membership) = &entry.membership {
                     self.memberships.push(self.log.last_index(), membership.clone());
@@ -523,7 +526,7 @@ impl Raft {
                 progress.probe_from(guess.min(rejected));
                 self.arm_flush(out);
                 if config.mutants.has("yields_to_conflicts") && rejected > self.commit {
-                    self.truncate_after(rejected.previous());
+                    self.truncate_after(config, rejected.previous());
                 }
             }
             Outcome::Conflict { .. } => {}
@@ -575,8 +578,10 @@ impl Raft {
                 leader.progress.get(&node).map_or(Index(0), Progress::matched)
             }
         });
+        config.assert(index <= self.log.last_index(), "a match lies within the leader's log");
         // §5.4.2: an entry of an older term is never counted; a later leader may still overwrite it.
         if self.log.term_at(index) == Some(self.term) || config.mutants.has("counts_older_term") {
+            config.assert(index >= leader.opened_at, "a leader counts only entries of its term");
             self.commit_to(config, index, out);
         }
     }
@@ -596,7 +601,7 @@ impl Raft {
         if index <= self.commit {
             return;
         }
-        assert!(index <= self.log.last_index(), "commit index beyond the log");
+        config.assert(index <= self.log.last_index(), "the commit index lies within the log");
         let previous = self.commit;
         self.commit = index;
         if let Role::Leader(leader) = &mut self.role {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use quorate_core::Out;
 
+use super::invariants::STORED_END;
 use super::log::{Entry, Index, Term};
 use super::membership::Membership;
 use super::replication::Progress;
@@ -38,6 +39,14 @@ pub struct Snapshot {
     pub term: Term,
     /// Who takes part after it.
     pub membership: Arc<Membership>,
+}
+
+impl Snapshot {
+    /// Whether any log can have this prefix. Only the empty one is of term 0.
+    pub(super) fn is_possible(&self) -> bool {
+        (self.index == Index(0)) == (self.term == Term(0))
+            && self.index.0.max(self.term.0) < STORED_END
+    }
 }
 
 /// Which records a member still needs to know after a crash what it knows now.
@@ -132,6 +141,7 @@ impl Raft {
         if first > self.log.first_index()
             && let Some(base) = self.log.snapshot_at(first.previous())
         {
+            config.assert(base.index <= self.durable, "only durable entries are compacted");
             self.compact_log(config, base);
             self.sum_up(config, true, out);
         }
@@ -272,19 +282,29 @@ impl Raft {
     ///
     /// The entries behind it stay if the log holds its last entry; else none of them can be committed, since what is
     /// committed there differs, and they go (§7). Other members are told that we hold it once the record is durable.
+    ///
+    /// A state that contradicts a committed entry is refused, and the member then [needs another](Raft::needs_snapshot).
     pub fn installed(&mut self, config: &Config, snapshot: Snapshot, out: &mut Out<'_, Self>) {
-        self.needs_snapshot = false;
+        let (before, snapshot_index) = (self.position(), snapshot.index);
         let leader = self.end_of_transfer();
-        let snapshot_index = snapshot.index;
+        config.assert(
+            snapshot.index >= self.log.base().index,
+            "an installed snapshot reaches the log",
+        );
+        if self.contradicts_committed(&snapshot) {
+            self.nonsense += 1;
+            return self.request_snapshot(config, out);
+        }
+        self.needs_snapshot = false;
         if snapshot.index > self.log.base().index {
             let keeps_tail = self.log.term_at(snapshot.index) == Some(snapshot.term)
                 || (config.mutants.has("installs_without_resetting_log")
                     && snapshot.index <= self.log.last_index());
             let knew_no_member = self.memberships.newest().members.is_empty();
             let was_named = self.is_named(config);
-            // Only a first state can be of a later term: a leader has told us its own. See `take_in_applied`.
-            if knew_no_member && snapshot.term > self.term {
-                (self.term, self.vote) = (snapshot.term, None);
+            if !keeps_tail {
+                // A leader only appends.
+                self.resign(config, out);
             }
             self.begin_at(config, snapshot, keeps_tail, out);
             // The election timer of a member that knows no group runs out for good, and no leader may exist to start it again.
@@ -298,6 +318,7 @@ impl Raft {
         if let Some(leader) = leader {
             self.acknowledge(leader, snapshot_index, out);
         }
+        self.assert_invariants(config, before);
     }
 
     fn begin_at(
@@ -313,6 +334,11 @@ impl Raft {
             self.commit_to(config, index, out);
             self.compact_log(config, base);
         } else {
+            config.assert(index > self.commit, "a snapshot replaces no committed entry");
+            // Only a first state, or one at the start, can be of a later term: a leader has told us its own.
+            if term > self.term {
+                (self.term, self.vote) = (term, None);
+            }
             self.log.reset(base);
             self.durable = Index(0);
             self.unsynced.clear();
@@ -339,6 +365,9 @@ impl Raft {
     /// A term that is newer than ours was lost with records that were not durable. So was any vote in it, which has
     /// therefore never left.
     ///
+    /// A state that contradicts a committed entry is of another history, or its marker is damaged. The log stays then, and the state
+    /// is refused.
+    ///
     /// All this holds as well if our memory was lost, for what is in the log and in the state is as good as ever. Only the
     /// term and the vote may be wrong then; but we speak for an incarnation in which we have neither voted nor acknowledged.
     pub(super) fn take_in_applied(
@@ -347,16 +376,15 @@ impl Raft {
         applied: Snapshot,
         out: &mut Out<'_, Self>,
     ) {
-        if applied.index < self.log.base().index {
+        if !applied.is_possible() || self.contradicts_committed(&applied) {
+            self.nonsense += 1;
+            self.needs_snapshot = true;
+        } else if applied.index < self.log.base().index {
             // The log begins later than the state ends: what is between is nowhere here.
             self.needs_snapshot = true;
         } else if self.log.term_at(applied.index) == Some(applied.term) {
             self.commit = self.commit.max(applied.index);
         } else {
-            if applied.term > self.term {
-                self.term = applied.term;
-                self.vote = None;
-            }
             self.begin_at(config, applied, false, out);
         }
     }

@@ -211,9 +211,10 @@ impl Raft {
     }
 
     /// Leader: the application has taken a view of its state, and will give chunks of it to the transfer to `peer`.
-    pub fn offer_snapshot(&mut self, peer: NodeId, snapshot: Snapshot) {
-        assert!(snapshot.index <= self.commit, "a state is offered that is not committed");
-        assert!(snapshot.index >= self.log.base().index, "a state is offered that the log is past");
+    pub fn offer_snapshot(&mut self, config: &Config, peer: NodeId, snapshot: Snapshot) {
+        config.assert(snapshot.index <= self.commit, "an offered snapshot is committed");
+        config
+            .assert(snapshot.index >= self.log.base().index, "an offered snapshot reaches the log");
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&peer) else { return };
         let Some(transfer) = progress.transfer_mut() else { return };
@@ -370,7 +371,8 @@ impl Raft {
             self.nonsense += 1;
             return;
         }
-        if install.snapshot.term > install.term || install.snapshot.index >= Index::END {
+        let state = &install.snapshot;
+        if !state.is_possible() || state.term > install.term || state.index >= Index::END {
             self.nonsense += 1;
             return;
         }
@@ -390,14 +392,16 @@ impl Raft {
             // The entries behind that state are gone here. We may have installed it before, and the leader missed our answer.
             self.tell_chunks_taken(from, transfer, 0, out);
             return;
-        } else if snapshot.index <= self.commit
-            && self.log.term_at(snapshot.index) != Some(snapshot.term)
+        }
+        let name = (term, transfer);
+        // The checks above are about this chunk's snapshot, but the first chunk's is the one that will be installed.
+        let is_of_another =
+            |receipt: &Receipt| receipt.name == name && receipt.snapshot != snapshot;
+        if self.contradicts_committed(&snapshot) || self.receipt.as_ref().is_some_and(is_of_another)
         {
-            // That state contradicts what is committed.
             self.nonsense += 1;
             return;
         }
-        let name = (term, transfer);
         if self.receipt.as_ref().is_some_and(|receipt| receipt.name > name) {
             return;
         }
@@ -443,6 +447,7 @@ impl Raft {
         self.receipt.as_ref().is_some_and(is_arriving)
             && matches!(self.role, Role::Follower { .. })
             && snapshot.index >= oldest
+            && !self.contradicts_committed(snapshot)
     }
 
     /// Follower: the application has taken one more chunk of those that it fetched. It need not be durable: after a

@@ -129,6 +129,8 @@ impl Raft {
         if bytes_of(&entries) > BYTES_MAX {
             return false;
         }
+        let is_alone = self.memberships.newest().is_only_voter(config.me);
+        config.assert(is_alone, "only an only voter withdraws an entry");
         let before = index.previous();
         self.log.truncate_after(before);
         entries.iter().for_each(|it| self.log.push(it.clone()));

@@ -1,6 +1,7 @@
 //! One replica of one group: a Raft member, the state that its committed entries make, and the requests that wait for them.
 //!
-//! Invariants: `applied <= commit`; the state is a function of the applied entries; a query is answered from a state that holds
+//! Invariants: an applied entry is committed, and the log has all later ones, unless the replica waits for a snapshot. These two are
+//! [asserted](raft::invariants). The state is a function of the applied entries; a query is answered from a state that holds
 //! everything that was acknowledged before the query was sent.
 
 mod apply;
@@ -117,7 +118,7 @@ impl<S: StateMachine> Replica<S> {
                 let applied = decode_snapshot(Bytes::copy_from_slice(marker));
                 applied.is_ok_and(|it| it.membership.is_only_voter(config.raft.me))
             });
-        let applied = match Bytes::copy_from_slice(state.marker()) {
+        let mut applied = match Bytes::copy_from_slice(state.marker()) {
             none if none.is_empty() => Snapshot::default(),
             bytes => decode_snapshot(bytes).unwrap_or_else(|error| {
                 let what = "what a store says of itself".into();
@@ -132,6 +133,12 @@ impl<S: StateMachine> Replica<S> {
                 raft.resume_greetings(&config.raft, out);
                 raft
             });
+        if raft.nonsense() > 0 {
+            cx.host.invalid_inputs += 1;
+            let why = format!("its entry {} does not fit the log", applied.index);
+            stop = Some(EngineError::Corrupt { what: "the store".into(), why }.into());
+            applied = Snapshot::default();
+        }
         let (memory, reply_bytes_max) = (config.memory.account(), config.memory.reply_bytes_max);
         let mut replica = Replica {
             raft,
@@ -432,6 +439,8 @@ impl<S: StateMachine> Replica<S> {
     /// Storage has [installed](crate::model::Storage::install) the state of a snapshot.
     pub fn installed(&mut self, snapshot: Snapshot, cx: &mut Context<'_>) {
         let index = snapshot.index;
+        let is_wanted = index > self.applied || self.raft.needs_snapshot();
+        self.config.raft.assert(is_wanted, "a snapshot never takes a sound state back");
         if let Some(sessions) = &mut self.sessions {
             sessions.skip_to(&snapshot);
         }

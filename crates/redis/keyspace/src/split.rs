@@ -292,7 +292,10 @@ impl Slots {
         may_fill: &mut bool,
         cx: &mut Context<'_>,
     ) -> Result<bool, EngineError> {
-        let has_state = |replica: &SlotShard| replica.applied() >= FIRST_INDEX;
+        // A replica that has lost a later state cannot use the first one if its log begins behind that.
+        let has_state = |replica: &SlotShard| {
+            replica.applied() >= FIRST_INDEX || replica.raft().log().base().index > FIRST_INDEX
+        };
         match self.shards.get(child.group) {
             // The entry is applied again, and the new shard's replica has left since.
             None if self.shards.has_tombstone(child.group) => Ok(true),

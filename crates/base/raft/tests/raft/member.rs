@@ -40,6 +40,11 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
+    /// The records, for a test that damages them.
+    pub(crate) fn records_mut(&mut self) -> &mut VecDeque<Record> {
+        &mut self.records
+    }
+
     /// Keeps only the records of the last run, as a disk may that loses the record for which older ones were released.
     pub(crate) fn last_run_only(mut self) -> Disk {
         let start = self.records.iter().rposition(|it| matches!(it, Record::Booted { .. }));
@@ -164,7 +169,7 @@ impl Member {
         for (record, number) in self.records.iter().zip(self.released + 1..) {
             Replica::fold(&mut durable, number, record.clone());
         }
-        durable.raft.memory_lost = self.memory_lost;
+        durable.raft.memory_lost |= self.memory_lost;
         let last = self.last_record();
         let mut hands =
             Hands { deeds: Deeds::default(), timers: &mut self.timers, choices: &mut self.choices };

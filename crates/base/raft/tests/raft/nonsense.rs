@@ -1,19 +1,26 @@
-//! Invalid messages: whatever a peer sends, a member neither panics nor breaks its promises.
+//! Invalid input: whatever a peer sends or a disk returns, a member neither panics nor breaks its promises.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_core::{Input, NodeId, RequestId, Visible};
 use quorate_raft as raft;
-use quorate_raft::properties::Properties;
 use quorate_raft::{
-    Append, Config, Entry, Handshake, Index, InstallSnapshot, Membership, Message, Origin, Outcome,
-    Raft, Request, Snapshot, Standing, Submission, Term, Ticket, Timer, VoteKind,
+    Append, Config, Entry, Handshake, Index, InstallSnapshot, KnownIncarnation, Membership,
+    Message, Origin, Outcome, Raft, Record, Request, Snapshot, Standing, Submission, Term, Ticket,
+    Timer, VoteKind,
 };
 
 use crate::dice::Dice;
 use crate::member::{Deeds, Member};
+use crate::replica::{Replica, State};
 
 fn three() -> Member {
-    let mut member = Member::new(Config::new(NodeId(1), (1..=3).map(NodeId).collect()));
+    started(Config::new(NodeId(1), (1..=3).map(NodeId).collect()))
+}
+
+fn started(config: Config) -> Member {
+    let mut member = Member::new(config);
     member.boot();
     member.sync(member.unsynced());
     member
@@ -25,20 +32,15 @@ fn hear(member: &mut Member, from: u64, message: Message) -> Deeds {
     deeds
 }
 
+fn grant(term: Term, is_pre: bool) -> Message {
+    Message::Vote { term, is_pre, is_granted: true, handshake: Handshake::default() }
+}
+
 /// Makes it the leader of term 1.
 fn elect(member: &mut Member) {
     member.fire(Timer::Election);
     for is_pre in [true, false] {
-        hear(
-            member,
-            2,
-            Message::Vote {
-                term: Term(1),
-                is_pre,
-                is_granted: true,
-                handshake: Handshake::default(),
-            },
-        );
+        hear(member, 2, grant(Term(1), is_pre));
     }
     assert!(member.raft().is_some_and(Raft::is_leader), "two votes of three elect");
 }
@@ -114,36 +116,257 @@ fn a_snapshot_of_no_possible_log_is_not_taken() {
     assert_eq!((raft.term(), raft.nonsense()), (Term(0), 3));
 }
 
+/// The chunk of a state at an index and a term. Eight bytes are a whole state.
+fn chunk(term: u64, at: (u64, u64), number: u64, bytes: &'static [u8], is_last: bool) -> Message {
+    Message::InstallSnapshot(InstallSnapshot {
+        term: Term(term),
+        transfer: 1,
+        snapshot: state_at(at).snapshot,
+        number,
+        bytes: Bytes::from_static(bytes),
+        is_last,
+        handshake: Handshake::default(),
+    })
+}
+
+fn state_at((index, term): (u64, u64)) -> State {
+    let membership = Membership::of_voters((1..=3).map(NodeId)).into();
+    State { snapshot: Snapshot { index: Index(index), term: Term(term), membership }, digest: 0 }
+}
+
 #[test]
-fn no_message_makes_a_member_panic() {
-    for seed in 0..2000 {
-        let mut dice = Dice(seed);
+fn a_snapshot_of_an_older_term_than_a_committed_entry_is_not_taken() {
+    let mut member = three();
+    hear(&mut member, 2, append(3, (0, 0), &[3, 3], 2));
+    hear(&mut member, 2, chunk(3, (9, 2), 0, b"12345678", true));
+    assert!(!member.save_arrived());
+    hear(&mut member, 2, chunk(3, (9, 3), 0, b"12345678", true));
+    assert!(member.save_arrived());
+}
+
+#[test]
+fn a_chunk_of_a_newer_snapshot_does_not_complete_one_that_the_log_has_passed() {
+    let mut member = three();
+    hear(&mut member, 2, chunk(1, (1, 1), 0, b"1234", false));
+    hear(&mut member, 2, append(1, (0, 0), &[1, 1], 2));
+    hear(&mut member, 2, chunk(1, (9, 1), 1, b"5678", true));
+    assert_eq!(member.raft().map(Raft::nonsense), Some(1));
+}
+
+#[test]
+fn no_grant_elects_a_candidate_before_its_own_vote_is_durable() {
+    let mut member = three();
+    hear(&mut member, 2, Message::Hello { handshake: Handshake::default() });
+    member.fire(Timer::Election);
+    for is_pre in [true, false] {
+        let message = grant(Term(1), is_pre);
+        member.input(Input::Deliver { from: NodeId(2), message });
+    }
+    assert_eq!(member.raft().map(Raft::is_leader), Some(false));
+    member.sync(member.unsynced());
+    assert_eq!(member.raft().map(Raft::is_leader), Some(true));
+}
+
+#[test]
+fn a_stored_state_of_another_history_is_refused_and_the_log_stays() {
+    for at in [(1, 1), (2, 4), (9, 2), (9, 0), (0, 3), (u64::MAX, 3), (9, u64::MAX)] {
         let mut member = three();
+        hear(&mut member, 2, append(3, (0, 0), &[3, 3], 2));
+        hear(&mut member, 2, append(3, (2, 3), &[3], 2));
+        member.crash(0);
+        member.replace_saved(Some(state_at(at)));
+        member.boot();
+        let raft = member.raft().expect("it is up");
+        assert!(raft.needs_snapshot(), "{at:?}");
+        assert_eq!((raft.commit(), raft.log().last_index()), (Index(2), Index(3)), "{at:?}");
+    }
+}
+
+#[test]
+fn an_impossible_record_costs_a_member_its_incarnation() {
+    let falling = vec![entry(2), entry(1)];
+    for record in [
+        Record::Appended { after: Index(0), entries: falling, commit: Index(0) },
+        Record::Appended { after: Index(u64::MAX), entries: vec![entry(1)], commit: Index(0) },
+        Record::Voted { term: Term(u64::MAX), vote: None },
+        Record::Booted { boot: u64::MAX, born: 0 },
+    ] {
+        let mut member = three();
+        member.crash(0);
+        let mut disk = member.copy_disk();
+        disk.records_mut().push_back(record.clone());
+        member.replace_disk(Some(disk), false);
+        member.boot();
+        let raft = member.raft().expect("it is up");
+        assert!(raft.incarnation() != 0 && raft.log().last_index() == Index(0), "{record:?}");
+    }
+}
+
+#[test]
+fn no_message_and_no_record_makes_a_member_panic_or_change_a_committed_entry() {
+    let mut reached = BTreeMap::new();
+    for seed in 0..4000 {
+        let mut dice = Dice(seed);
+        let config = Config {
+            is_thrifty: dice.chance(500),
+            states_promises: dice.chance(500),
+            early_bytes_max: dice.below(2) << 10,
+            entries_kept: dice.below(2) as u64,
+            ..three().config
+        };
+        let mut member = started(config);
         if dice.chance(500) {
             elect(&mut member);
         }
+        // Among few wild inputs, a leader lasts for long enough to compact its log and to send snapshots.
+        let wild = [50, 500][dice.below(2)];
         for _ in 0..100 {
-            let from = [0, 1, 2, 3, 4][dice.below(5)];
-            let message = anything(&mut dice);
-            let deeds = hear(&mut member, from, message.clone());
-            for visible in deeds.visible {
-                let Visible::Send { to, .. } = visible else { continue };
-                assert!(to != NodeId(1), "it spoke to itself");
+            if dice.chance(wild / 20) {
+                restart_from_any_disk(&mut member, &mut dice);
             }
-            let armed: Vec<Timer> = member.armed().collect();
-            if dice.chance(300) && !armed.is_empty() {
-                member.fire(armed[dice.below(armed.len())]);
+            let before = member.raft().expect("it is up").clone();
+            let did = act(&mut member, wild, &mut dice);
+            let after = member.raft().expect("it is up");
+            assert!(keeps_committed(&before, after), "seed {seed}, after {did}");
+            if after.commit() > before.commit() || after.log().base() != before.log().base() {
+                *reached.entry((did, after.is_leader())).or_insert(0) += 1;
             }
-            if dice.chance(50) {
-                member.ask(Request::Propose(Bytes::from_static(b"x")));
-                member.ask(Request::Read);
-            }
-            let raft = member.raft().expect("it is up");
-            // Two leaders of one term may well have spoken here, so only what one member can promise is asked for.
-            Properties::default()
-                .observe(&[(NodeId(1), raft)])
-                .unwrap_or_else(|broken| panic!("seed {seed}, {message:?}: {broken}"));
         }
+    }
+    for way in [
+        ("a message", true),
+        ("a message", false),
+        ("a sync", true),
+        ("a compaction", true),
+        ("an install", false),
+    ] {
+        assert!(reached.get(&way) > Some(&20), "too little progress by {way:?}: {reached:?}");
+    }
+}
+
+/// Whether the committed entries that both logs hold are the same. Peers may lie here, so no promise of the group is checked.
+fn keeps_committed(before: &Raft, after: &Raft) -> bool {
+    let (old, new) = (before.log(), after.log());
+    let mut both = (new.base().index.0..=before.commit().0).map(Index);
+    after.commit() >= before.commit()
+        && new.term_at(after.commit()) >= old.term_at(before.commit())
+        && both.all(|at| {
+            old.term_at(at) == new.term_at(at)
+                && (at == new.base().index || old.get(at) == new.get(at))
+        })
+}
+
+/// Gives a member one input, and says which kind it was. Of a thousand messages, `wild` have arbitrary numbers.
+fn act(member: &mut Member, wild: usize, dice: &mut Dice) -> &'static str {
+    let raft = member.raft().expect("it is up");
+    let arrived = member.replica().and_then(Replica::arrived);
+    let armed: Vec<Timer> = member.armed().collect();
+    let (did, deeds) = match dice.below(20) {
+        0..4 if arrived.is_some_and(|it| raft.may_install(&it.snapshot)) => {
+            member.save_arrived();
+            ("an install", member.install())
+        }
+        0..4 if !armed.is_empty() => ("a timer", member.fire(armed[dice.below(armed.len())])),
+        4..7 => {
+            ("a sync", member.sync(dice.below(member.unsynced() + 1).max(member.unsynced() / 2)))
+        }
+        7 if dice.chance(100) => ("damage", member.damage()),
+        7 => {
+            member.save();
+            ("a compaction", if dice.chance(700) { member.compact() } else { member.write_again() })
+        }
+        8 if dice.chance(700) => ("a proposal", member.ask(Request::Propose("x".into())).1),
+        8 => ("a read", member.ask(Request::Read).1),
+        _ => {
+            let message =
+                if dice.chance(wild) { anything(dice) } else { plausible(raft, wild, dice) };
+            let from = NodeId([0, 1, 2, 2, 2, 3, 3, 4][dice.below(8)]);
+            ("a message", member.input(Input::Deliver { from, message }))
+        }
+    };
+    for visible in deeds.visible {
+        assert!(!matches!(visible, Visible::Send { to: NodeId(1), .. }), "it spoke to itself");
+    }
+    did
+}
+
+/// Crashes a member, and starts it again from a disk that may have lost, gained or exchanged records, or have any marker.
+fn restart_from_any_disk(member: &mut Member, dice: &mut Dice) {
+    member.crash(dice.below(member.unsynced() + 1));
+    let mut disk = member.copy_disk();
+    let records = disk.records_mut();
+    for _ in 0..dice.below(3) {
+        let at = dice.below(records.len() + 1);
+        if dice.chance(500) {
+            records.remove(at);
+        }
+        if dice.chance(700) {
+            records.insert(at, record(dice));
+        }
+    }
+    member.replace_disk(Some(disk), dice.chance(50));
+    if dice.chance(300) {
+        member.replace_saved(Some(State { snapshot: snapshot(dice), digest: 0 }));
+    }
+    member.boot();
+}
+
+/// A message whose numbers are close to the member's own, so that it passes the first checks.
+fn plausible(raft: &Raft, wild: usize, dice: &mut Dice) -> Message {
+    let mut near = |own: u64| {
+        if dice.chance(wild) { (own + dice.below(3) as u64).saturating_sub(1) } else { own }
+    };
+    let (term, last) = (near(raft.term().0), near(raft.log().last_index().0));
+    let (older, earlier) = (near(raft.log().last_term().0), near(raft.commit().0));
+    let index = if dice.chance(700) { last } else { earlier };
+    let held = raft.log().term_at(Index(index)).map_or(older, |term| term.0);
+    let answer = |outcome| Message::Appended {
+        term: Term(term),
+        round: raft.read_round(),
+        outcome,
+        handshake: Handshake::default(),
+    };
+    match dice.below(8) {
+        0 => grant(Term(term + u64::from(raft.is_pre_candidate())), raft.is_pre_candidate()),
+        1 | 2 => append(term, (index, held), &[older, term, term][dice.below(4)..], last + 1),
+        3 => {
+            let bytes = if dice.chance(500) { &b"1234"[..] } else { b"12345678" };
+            let at = (index + dice.below(3) as u64, older);
+            chunk(term, at, dice.below(2) as u64, bytes, dice.chance(700))
+        }
+        4 => {
+            answer(Outcome::Conflict { rejected: Index(index), term: None, first: Index(earlier) })
+        }
+        5 => answer(outcome(dice)),
+        _ => answer(Outcome::Matched(Index(index))),
+    }
+}
+
+fn snapshot(dice: &mut Dice) -> Snapshot {
+    Snapshot { index: Index(number(dice)), term: term(dice), membership: membership(dice).into() }
+}
+
+fn record(dice: &mut Dice) -> Record {
+    let (peer, boot, commit) = (NodeId(number(dice)), number(dice), Index(number(dice)));
+    let known = KnownIncarnation { incarnation: number(dice), boot: number(dice), told_in: boot };
+    let vote = dice.chance(500).then_some(peer);
+    match dice.below(8) {
+        0 => Record::Booted { boot, born: number(dice) },
+        1 => Record::Reborn { incarnation: number(dice), boot },
+        2 => Record::Known { peer, known },
+        3 => Record::Voted { term: term(dice), vote },
+        4 | 5 => Record::Appended { after: Index(number(dice)), entries: entries(dice), commit },
+        _ => Record::Compacted {
+            snapshot: snapshot(dice),
+            keeps_tail: dice.chance(500),
+            incarnation: dice.below(2) as u64,
+            born: number(dice),
+            boot,
+            known: [(peer, known)].into_iter().collect(),
+            term: term(dice),
+            vote,
+            commit,
+        },
     }
 }
 
@@ -216,7 +439,7 @@ fn outcome(dice: &mut Dice) -> Outcome {
 
 fn anything(dice: &mut Dice) -> Message {
     let ticket = Ticket { boot: number(dice), number: number(dice) };
-    match dice.below(12) {
+    match dice.below(13) {
         0 => Message::RequestVote {
             term: term(dice),
             last_term: term(dice),
@@ -256,19 +479,16 @@ fn anything(dice: &mut Dice) -> Message {
         7 => Message::InstallSnapshot(InstallSnapshot {
             term: term(dice),
             transfer: number(dice),
-            snapshot: Snapshot {
-                index: Index(number(dice)),
-                term: term(dice),
-                membership: membership(dice).into(),
-            },
+            snapshot: snapshot(dice),
             number: number(dice),
-            bytes: Bytes::from_static(b"zz"),
+            bytes: Bytes::from_static(b"12345678"),
             is_last: dice.chance(200),
             handshake: handshake(dice),
         }),
         8 => Message::Hello { handshake: handshake(dice) },
         9 => Message::Sleep { term: term(dice), index: Index(number(dice)) },
         10 => Message::Asleep { term: term(dice), index: Index(number(dice)) },
+        11 => Message::Promised { term: term(dice), round: number(dice), length_ms: number(dice) },
         _ => Message::ReadIndexAnswer { ticket, index: Index(number(dice)) },
     }
 }

@@ -121,7 +121,7 @@ impl Replica {
             let Some(ChunkWanted { peer, snapshot, number }) = wanted else { break };
             let Some(snapshot) = snapshot else {
                 self.views.insert(peer, self.state.clone());
-                self.raft.offer_snapshot(peer, self.state.snapshot.clone());
+                self.raft.offer_snapshot(config, peer, self.state.snapshot.clone());
                 continue;
             };
             let view = &self.views[&peer];

@@ -583,12 +583,7 @@ fn every_mutant_without_a_scenario_breaks_a_promise_in_some_storm() {
     for mutant in MUTANTS.iter().filter(|mutant| !told(mutant)) {
         let found = (0..SEEDS_TO_FIND_A_MUTANT).find_map(|seed| {
             let (size, spare) = [(3, 0), (5, 0), (3, 2)][(seed % 3) as usize];
-            // An assertion of the protocol's own that fails is a bug found as well.
-            match std::panic::catch_unwind(|| ride(seed, size, spare, Mutants::only(mutant))) {
-                Ok(Ok(_)) => None,
-                Ok(Err(broken)) => Some((seed, broken)),
-                Err(panic) => Some((seed, format!("panic: {:?}", panic.downcast_ref::<String>()))),
-            }
+            Some((seed, ride(seed, size, spare, Mutants::only(mutant)).err()?))
         });
         match found {
             Some((seed, broken)) => println!("{mutant}: seed {seed}: {broken}"),

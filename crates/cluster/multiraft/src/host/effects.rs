@@ -173,7 +173,11 @@ impl Sink<Raft> for GroupSink<'_> {
             }
             Effect::Send { message: raft::Message::Promised { .. }, .. }
                 if host.root.level < LEASE_LEVEL => {}
-            Effect::Send { to, message, gate } => host.outbox.push(to, gate, group, message),
+            Effect::Send { to, message, gate } => {
+                let may_leave = gate == Gate::Durable || !message.is_vote();
+                host.config.raft.assert(may_leave, "a vote is durable before it is sent");
+                host.outbox.push(to, gate, group, message);
+            }
             Effect::Reply { id, response } => answer(id, response),
             Effect::Arm { timer: raft::Timer::Heartbeat, after } => {
                 let beats = after.start.div_duration_f64(host.config.raft.heartbeat_interval);

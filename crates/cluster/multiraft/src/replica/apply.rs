@@ -13,6 +13,11 @@ impl<S: StateMachine> Replica<S> {
     /// Applies all committed entries. It stops at an entry that fails, and while the storage is saturated or memory is short.
     pub(super) fn apply_committed(&mut self, cx: &mut Context<'_>) {
         self.is_throttled = false;
+        if !self.raft.needs_snapshot() {
+            let (config, base) = (&self.config.raft, self.raft.log().base().index);
+            config.assert(self.applied <= self.raft.commit(), "an applied entry is committed");
+            config.assert(self.applied >= base, "the log has the entries that are not applied");
+        }
         if self.applied >= self.raft.commit() || self.is_blocked() || self.raft.needs_snapshot() {
             return;
         }
@@ -55,13 +60,8 @@ impl<S: StateMachine> Replica<S> {
         self.confirm_applied(cx);
         cx.host.keep_applied(self.group, self.raft.log(), before, self.applied);
         cx.host.tell(Activity::Applied(self.group, self.applied));
-        assert!(
-            self.committed.is_empty()
-                || self.is_throttled
-                || self.is_blocked()
-                || self.config.mutants().has("applies_twice_after_restart"),
-            "a command was committed at an index that was applied before"
-        );
+        let is_answered = self.committed.is_empty() || self.is_throttled || self.is_blocked();
+        self.config.raft.assert(is_answered, "no command is committed at an applied index");
     }
 
     /// Ends the state's batch with the marker of the applied entries. Returns false if the log cannot name them.

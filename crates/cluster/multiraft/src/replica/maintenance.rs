@@ -138,6 +138,7 @@ impl<S: StateMachine> Replica<S> {
                 self.maintenance.is_full = false;
                 self.maintenance.unwritten = None;
                 if let Some(upto) = self.maintenance.settle(durable) {
+                    self.config.raft.assert(upto <= applied, "only applied entries are compacted");
                     let room = self.memory.kept_room(self.maintenance.quiet_for >= QUIET_TICKS);
                     let kept = self.with_raft(cx, |raft, config, out| {
                         raft.compact_within(config, upto, room, out)

@@ -250,7 +250,7 @@ impl<S: StateMachine> Replica<S> {
                     positions: VecDeque::new(),
                 };
                 self.transfers.outgoing.insert(peer, going);
-                self.with_raft(cx, |raft, _, _| raft.offer_snapshot(peer, snapshot));
+                self.with_raft(cx, |raft, config, _| raft.offer_snapshot(config, peer, snapshot));
                 true
             }
             Err(error) => {

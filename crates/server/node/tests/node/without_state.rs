@@ -85,6 +85,34 @@ fn a_replica_without_a_state_answers_nothing_and_gives_no_backup() {
     assert_eq!(given_out(&mut behind_its_log(Mutants::NONE)), [""; 0]);
 }
 
+#[test]
+fn a_store_that_contradicts_a_committed_entry_counts_as_damaged() {
+    let disk = MemoryDisk::new();
+    let on_disk = || {
+        let mut durable = Durable::in_memory(&GROUPS);
+        durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()).into());
+        durable
+    };
+    // The store gets the first entry of term 1.
+    let mut node = Driven::boot_with(1, on_disk(), |config| config.flush_entries = 1);
+    node.fire(Timer::Group(GROUP, raft::Timer::Election));
+    node.settle();
+    node.fire(Timer::Tick);
+
+    let (mut node, mut durable) = (Driven::boot(3), on_disk());
+    let entry = Entry { term: Term(2), origin: None, payload: Bytes::new(), membership: None };
+    let record =
+        raft::Record::Appended { after: Index(0), entries: vec![entry; 2], commit: Index(2) };
+    <Node as Protocol>::fold(&mut durable, 1, Record::of_raft(GROUP, record));
+    node.deeds = Deeds::default();
+    node.host = Host::boot(&node.config, durable, 1, &mut node.deeds);
+    let shard = node.host.state().shard(GROUP).expect("it is here");
+    assert!(shard.failure().is_some_and(quorate_engine::EngineError::is_damage));
+    assert_eq!((shard.applied(), shard.raft().log().last_index()), (Index(0), Index(2)));
+    assert_eq!(node.host.state().nonsense(), 1);
+    assert_eq!(given_out(&mut node), [""; 0]);
+}
+
 /// The answers to long reads are read by other threads, which can't tell the replica.
 #[test]
 fn damage_that_a_reader_of_a_view_has_found_costs_the_replica_its_state() {
