@@ -14,7 +14,8 @@ pub enum Failure {
     Overloaded,
     /// The disk is full, or the quota is exceeded.
     NoSpace,
-    /// The replica could not read its state.
+    /// The replica could not read its state. A write gets this only before it is proposed, or once its entry is durably
+    /// [withdrawn](quorate_raft::withdrawal). A committed write that a replica cannot apply ends as [`Failure::Unknown`].
     Storage(EngineError),
     /// The data model does not execute such a request.
     Unsupported(&'static str),
@@ -41,7 +42,12 @@ impl Failure {
         match self {
             Failure::Unknown => Certainty::MayHaveHappened,
             Failure::ReplyLost => Certainty::Happened,
-            _ => Certainty::DidNotHappen,
+            Failure::Unavailable
+            | Failure::NoShard
+            | Failure::Overloaded
+            | Failure::NoSpace
+            | Failure::Storage(_)
+            | Failure::Unsupported(_) => Certainty::DidNotHappen,
         }
     }
 

@@ -71,12 +71,72 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the request has happened.
+    /// Whether the request has happened. Each case is listed, so that a new error does not count as safe to repeat by default.
     pub fn certainty(&self) -> Certainty {
         match self {
             Error::TimedOut | Error::Stopped => Certainty::MayHaveHappened,
-            _ => Certainty::DidNotHappen,
+            Error::Store(error) => certainty_of(error),
+            Error::TooManyRequests
+            | Error::NoSpace
+            | Error::Corrupt
+            | Error::NoLeader
+            | Error::NotLeader
+            | Error::MemberNotFound
+            | Error::MemberExists
+            | Error::PeerUrlExists
+            | Error::MemberBadUrls
+            | Error::MemberNotEnoughStarted
+            | Error::MemberHasReplicas
+            | Error::MemberNotLearner
+            | Error::LearnerNotReady
+            | Error::TooManyLearners
+            | Error::ChangeUnderWay
+            | Error::Unsupported(_)
+            | Error::Refused(_) => Certainty::DidNotHappen,
         }
+    }
+}
+
+/// Whether a request that the store has refused has happened.
+fn certainty_of(error: &StoreError) -> Certainty {
+    match error {
+        // Only the answer is missing.
+        StoreError::AnswerTooLarge | StoreError::AnswerUnreadable => Certainty::Happened,
+        // A replica gives no answer to a committed write that it cannot apply, so this is as in `Failure::Storage`.
+        StoreError::Storage(_)
+        | StoreError::EmptyKey
+        | StoreError::KeyTooLong
+        | StoreError::NameTooLong
+        | StoreError::KeyNotFound
+        | StoreError::ValueProvided
+        | StoreError::LeaseProvided
+        | StoreError::LeaseNotFound
+        | StoreError::LeaseExists
+        | StoreError::LeaseTtlTooLarge
+        | StoreError::TooManyOperations
+        | StoreError::DuplicateKey
+        | StoreError::Compacted
+        | StoreError::FutureRevision
+        | StoreError::NoRevisionLeft
+        | StoreError::RootUserNotExist
+        | StoreError::RootRoleNotExist
+        | StoreError::UserExists
+        | StoreError::UserEmpty
+        | StoreError::UserNotFound
+        | StoreError::RoleExists
+        | StoreError::RoleEmpty
+        | StoreError::RoleNotFound
+        | StoreError::PermissionNotGiven
+        | StoreError::PermissionDenied
+        | StoreError::RoleNotGranted
+        | StoreError::PermissionNotGranted
+        | StoreError::AuthNotEnabled
+        | StoreError::InvalidAuthToken
+        | StoreError::InvalidAuthMgmt
+        | StoreError::AuthOldRevision
+        | StoreError::DirectoryChanged
+        | StoreError::Conflict
+        | StoreError::Unsupported(_) => Certainty::DidNotHappen,
     }
 }
 
@@ -106,5 +166,20 @@ impl From<Failure> for Error {
             Failure::Unsupported(what) => Error::Unsupported(what),
             Failure::Unknown | Failure::ReplyLost => Error::TimedOut,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_that_lacks_only_its_answer_is_not_safe_to_repeat() {
+        for error in [StoreError::AnswerTooLarge, StoreError::AnswerUnreadable] {
+            assert_eq!(Error::Store(error.clone()).certainty(), Certainty::Happened);
+            assert_ne!(Error::from(error).certainty(), Certainty::DidNotHappen);
+        }
+        assert_eq!(Error::from(Failure::ReplyLost).certainty(), Certainty::MayHaveHappened);
+        assert_eq!(Error::from(StoreError::Conflict).certainty(), Certainty::DidNotHappen);
     }
 }

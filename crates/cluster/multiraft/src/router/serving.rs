@@ -188,8 +188,16 @@ impl<M: Model> Shards<M> {
             {
                 Outcome::Damaged
             }
-            Err(_) if self.leads_in(group).is_some() => Outcome::NotNow,
-            Err(_) => self.not_leader(group),
+            // The router repeats the request after these, so none of them may have happened.
+            Err(
+                Failure::Unavailable
+                | Failure::NoShard
+                | Failure::Storage(_)
+                | Failure::Unsupported(_),
+            ) => match self.leads_in(group) {
+                Some(_) => Outcome::NotNow,
+                None => self.not_leader(group),
+            },
         };
         if node == self.config.raft.me {
             return self.on_outcome(node, id, outcome, cx);

@@ -211,10 +211,7 @@ impl Client {
             Some(patience) => Call::AskUnless(slot, command, patience.departure.clone()),
             None => Call::Ask(slot, command),
         };
-        self.mailbox.call(call).await.map_err(|error| match error {
-            Error::TimedOut => Unavailable::Unknown(error.to_string()),
-            _ => Unavailable::NotDone(error.to_string()),
-        })
+        self.mailbox.call(call).await.map_err(Unavailable::from)
     }
 }
 
