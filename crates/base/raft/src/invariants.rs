@@ -1,8 +1,8 @@
 //! The invariants that a member asserts while it runs, and the refusals that keep peers and disks from breaking them.
 //!
-//! [`properties`](super::properties) judges a whole group, and runs only in tests. A member can check the rules below alone and in
-//! constant time, so it also does in production. A broken rule is a bug in this code. The member then panics, before it writes or
-//! sends anything more.
+//! [`properties`](super::properties) judges a whole group, and runs only in tests. A member can check the rules below alone
+//! and in constant time, so it also does in production. A broken rule is a bug in this code. The member then panics, before
+//! it writes or sends anything more.
 //!
 //! | rule | asserted in | input that is refused first |
 //! |---|---|---|
@@ -21,17 +21,19 @@
 //! | Compaction takes only committed entries, and is never undone (§7). | `compact_log`, every step | |
 //! | A snapshot is committed, and reaches the log. | `offer_snapshot`, `installed` | an old snapshot, or a chunk of another one |
 //!
-//! *Refusals.* An invalid message is dropped, and counted in [`Raft::nonsense`]. An invalid state of the application is counted too, and
-//! the member asks for a snapshot. An invalid record or stored log is dropped, and the member has then [lost its memory](super::memory).
-//! A member cannot refuse a lie that fits its own state: Raft does not tolerate Byzantine peers.
+//! *Refusals.* An invalid message is dropped, and counted in [`Raft::nonsense`]. An invalid state of the application is
+//! counted too, and the member asks for a snapshot. An invalid record or stored log is dropped, and the member has then
+//! [lost its memory](super::memory). A member cannot refuse a lie that fits its own state: Raft does not tolerate Byzantine
+//! peers.
 //!
-//! *Exceptions.* The rules hold within one run. A restart may lose a commit index that was not written, and a new incarnation may have
-//! lost anything. Salvage, restore and recovery write a new log or state while the member is down, and the start checks those like any
-//! other. A [pause](Raft::pause_commits) only delays commits. One committed entry does change: an only voter may empty a proposal that
-//! no client and no other log knows ([`withdrawal`](super::withdrawal)). The entry keeps its index and its term.
+//! *Exceptions.* The rules hold within one run. A restart may lose a commit index that was not written, and a new incarnation
+//! may have lost anything. Salvage, restore and recovery write a new log or state while the member is down, and the start
+//! checks those like any other. A [pause](Raft::pause_commits) only delays commits. One committed entry does change: an only
+//! voter may empty a proposal that no client and no other log knows ([`withdrawal`](super::withdrawal)). The entry keeps its
+//! index and its term.
 //!
-//! *Mutants.* A deliberate bug exists to show which promise of the group it breaks. So all assertions are silent while any mutant is
-//! switched on ([`Config::assert`]), and the run goes on until a check outside names that promise.
+//! *Mutants.* A deliberate bug exists to show which promise of the group it breaks. So all assertions are silent while any
+//! mutant is switched on ([`Config::assert`]), and the run goes on until a check outside names that promise.
 
 use quorate_core::NodeId;
 

@@ -365,8 +365,8 @@ impl Raft {
     /// A term that is newer than ours was lost with records that were not durable. So was any vote in it, which has
     /// therefore never left.
     ///
-    /// A state that contradicts a committed entry is of another history, or its marker is damaged. The log stays then, and the state
-    /// is refused.
+    /// A state that contradicts a committed entry is of another history, or its marker is damaged. The log stays then, and
+    /// the state is refused.
     ///
     /// All this holds as well if our memory was lost, for what is in the log and in the state is as good as ever. Only the
     /// term and the vote may be wrong then; but we speak for an incarnation in which we have neither voted nor acknowledged.

@@ -1,8 +1,8 @@
 //! One replica of one group: a Raft member, the state that its committed entries make, and the requests that wait for them.
 //!
-//! Invariants: an applied entry is committed, and the log has all later ones, unless the replica waits for a snapshot. These two are
-//! [asserted](raft::invariants). The state is a function of the applied entries; a query is answered from a state that holds
-//! everything that was acknowledged before the query was sent.
+//! Invariants: an applied entry is committed, and the log has all later ones, unless the replica waits for a snapshot. These
+//! two are [asserted](raft::invariants). The state is a function of the applied entries; a query is answered from a state
+//! that holds everything that was acknowledged before the query was sent.
 
 mod apply;
 mod integrity;

@@ -320,7 +320,8 @@ impl<M: Model> Shards<M> {
                 attempt.into_iter().for_each(|attempt| attempt.is_in_doubt = true);
             }
             Outcome::Unknown if access == Access::Write => self.end(id, Failure::Unknown),
-            // A write comes here only after `NotNow`. The other cases are listed so that no new outcome repeats a write by default.
+            // A write comes here only after `NotNow`. The other cases are listed so that no new outcome repeats a write by
+            // default.
             Outcome::NotNow | Outcome::Unknown | Outcome::ReplyLost | Outcome::Reply(_) => {
                 self.router.open.entry(id).and_modify(|open| open.hops = HOPS_MAX);
                 self.route_again(id, cx);
