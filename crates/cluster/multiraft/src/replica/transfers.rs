@@ -240,7 +240,7 @@ impl Replica {
                     positions: VecDeque::new(),
                 };
                 self.transfers.outgoing.insert(peer, going);
-                self.with_raft(cx, |raft, _, _| raft.offer_snapshot(peer, snapshot));
+                self.with_raft(cx, |raft, config, _| raft.offer_snapshot(config, peer, snapshot));
                 true
             }
             Err(error) => {
