@@ -9,7 +9,7 @@ use quorate_duties::{BoxFuture, KeyShards, LocalNode, calls};
 use quorate_kv::request::{KeyRange, Revision};
 use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::{Changes, Detail, Page, PageRequest, Portion};
-use quorate_kv::watch::{History, SilentShard};
+use quorate_kv::watch::{History, SilentShard, Wanted};
 use quorate_members::removal_check::{Checking, RemovalCheck};
 use quorate_multiraft::EventLoop;
 use quorate_root::backup::Backup;
@@ -143,6 +143,17 @@ impl RangesClient<'_> {
 impl KeyShards for RangeReader {
     fn history(&self, node: &LocalNode, root: History) -> History {
         remote::history(root, || RangesClient(node).fetch())
+    }
+
+    fn changes(
+        &self,
+        node: &LocalNode,
+        revisions: (Revision, Revision),
+        portion: Portion,
+        wanted: Wanted<'_>,
+    ) -> Result<Changes, Error> {
+        let fetch = RangesClient(node).fetch();
+        remote::wanted_changes(&fetch, revisions, PrefixCompaction::NONE, portion, false, wanted)
     }
 
     fn backup(&self, node: &LocalNode, root: Backup) -> Backup {

@@ -63,7 +63,7 @@ fn changes(
 ///
 /// # Errors
 /// `Compacted`, or why a shard could not be read.
-pub fn wanted_changes(
+pub(crate) fn wanted_changes(
     fetch: &Fetch,
     (from, upto): (Revision, Revision),
     prefix_compaction: PrefixCompaction,

@@ -14,11 +14,10 @@ use quorate_kafka_keyspace::{NewTopic, TopicError, TopicRefusal};
 use quorate_kv::auth::acl::{CLUSTER_NAME, Operation, ResourceType};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Query, RangeRequest};
-use quorate_redis::capture::Outbox;
 use quorate_root::error::Error;
 
 use crate::access::{may, may_deliver};
-use crate::{Interruption, duties, etcd, redis};
+use crate::{Interruption, Lag, duties, etcd};
 
 /// The bounds of a backlog unless its creator chooses others, and the lowest that it may choose.
 const BYTES_DEFAULT: u64 = 1 << 30;
@@ -56,19 +55,6 @@ pub struct FeedSnapshot {
     pub feed: FeedEntry,
     /// Its lag, or why that is not known. None unless it has started and is live.
     pub lag: Option<Result<Lag, String>>,
-}
-
-/// How far a feed is behind.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Lag {
-    /// The records in the outboxes of Redis shards, or the revisions of etcd's keyspace that it has not passed.
-    pub changes: u64,
-    /// The bytes of the largest outbox.
-    pub bytes: u64,
-    /// Whether some of the keys that it begins with are still to be read.
-    pub is_copying: bool,
-    /// Whether a Redis shard has passed the bound. The feed stops once that shard has delivered what it has.
-    pub has_overflowed: bool,
 }
 
 /// Why a command has failed.
@@ -316,15 +302,5 @@ async fn lag(
         let changes = now.saturating_sub(delivered.unwrap_or(start)).max(0).unsigned_abs();
         return Ok(Lag { changes, is_copying: delivered.is_none(), ..Lag::default() });
     }
-    let mut lag = Lag::default();
-    for page in redis::inspect(&KafkaClient::new(node), feed.id, is_linearizable).await? {
-        let outbox: Outbox = page.outbox.ok_or(Interruption::Ended)?;
-        // The rest of a large value counts: a lag of 0 means that the topic is complete.
-        let owed = u64::from(outbox.owes_contents());
-        lag.changes += outbox.next.saturating_sub(outbox.first) + owed;
-        lag.bytes = lag.bytes.max(outbox.bytes);
-        lag.has_overflowed |= outbox.has_overflowed;
-        lag.is_copying |= outbox.is_scanning();
-    }
-    Ok(lag)
+    quorate_changes::source(node)?.lag(node, feed.id, is_linearizable).await
 }

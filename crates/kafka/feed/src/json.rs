@@ -1,22 +1,8 @@
-//! The JSON form of changes. `docs/kafka/feeds.md` documents it, and consumers depend on it: fields may only be added.
+//! The JSON form of etcd's changes. `docs/kafka/feeds.md` documents it, and consumers depend on it: fields may only be added.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use quorate_changes::json::{CONTENTS, bytes, finish};
 use quorate_kv::request::{KeyValue, Revision};
-use quorate_redis::capture::{Cause, Change, Effect, Origin, Part, Splice, Write};
-use quorate_redis::command::Kind;
-use quorate_redis::score::Score;
-use quorate_redis::stream::Id;
-use quorate_redis::{Slot, SlotRange};
 use serde_json::{Value, json};
-
-/// The transaction of the keys that a feed begins with.
-const CONTENTS: &str = "contents";
-/// Escapes can double a text. A longer record has its elements in Base64, so that the longest element fits a batch.
-const TEXT_RECORD_BYTES_MAX: usize = 192 << 20;
-
-/// How the bytes of elements are written.
-type Encoding = fn(&[u8]) -> Value;
 
 /// An etcd key that a feed begins with.
 pub(crate) fn etcd_contents(feed: u64, kv: &KeyValue) -> Vec<u8> {
@@ -33,50 +19,6 @@ pub(crate) fn etcd_change(feed: u64, kv: &KeyValue, is_deletion: bool) -> Vec<u8
     finish(record, feed, revision.to_string())
 }
 
-/// A change in a Redis shard.
-pub(crate) fn redis_change(feed: u64, change: &Change) -> Vec<u8> {
-    Some(redis_record(feed, change, bytes))
-        .filter(|record| record.len() <= TEXT_RECORD_BYTES_MAX)
-        .unwrap_or_else(|| redis_record(feed, change, binary))
-}
-
-fn redis_record(feed: u64, Change { origin, at, effect }: &Change, encoding: Encoding) -> Vec<u8> {
-    let range = |slots: &SlotRange| [slots.first.number(), slots.last.number()];
-    let mut record = match effect {
-        Effect::Write(write) => redis_write(write, encoding),
-        Effect::Delete { database, key, cause } => json!({
-            "op": "delete",
-            "db": database.number(),
-            "key": bytes(key),
-            "slot": Slot::of(key).number(),
-            "cause": match cause {
-                Cause::Command => "command",
-                Cause::Expired => "expired",
-                Cause::Evicted => "evicted",
-            },
-        }),
-        Effect::Flush { database, slots } => {
-            json!({"op": "flush", "db": database.map(|it| it.number()), "slots": range(slots)})
-        }
-        Effect::Swap { databases: (a, b), slots } => {
-            json!({"op": "swap", "dbs": [a.number(), b.number()], "slots": range(slots)})
-        }
-    };
-    record["time"] = at.0.into();
-    let transaction = match origin {
-        Origin::Contents => CONTENTS.into(),
-        Origin::Local { shard, first } => format!("{}-{first}", shard.number()),
-        Origin::Shared(id) => format!("x{:016x}", id.0),
-    };
-    finish(record, feed, transaction)
-}
-
-fn finish(mut record: Value, feed: u64, transaction: String) -> Vec<u8> {
-    record["feed"] = feed.into();
-    record["txn"] = transaction.into();
-    record.to_string().into_bytes()
-}
-
 fn etcd_put(kv: &KeyValue) -> Value {
     json!({
         "op": "put",
@@ -88,109 +30,4 @@ fn etcd_put(kv: &KeyValue) -> Value {
         // As `etcdctl` shows it. JavaScript could not read the number.
         "lease": (kv.lease.0 != 0).then(|| format!("{:016x}", kv.lease.0)),
     })
-}
-
-fn redis_write(write: &Write, encoding: Encoding) -> Value {
-    let mut record = json!({
-        "op": if write.is_new { "put" } else { "update" },
-        "db": write.database.number(),
-        "key": bytes(&write.key),
-        "slot": Slot::of(&write.key).number(),
-        "type": match write.kind {
-            Kind::String => "string",
-            Kind::Hash => "hash",
-            Kind::List => "list",
-            Kind::Set => "set",
-            Kind::SortedSet => "zset",
-            Kind::Stream => "stream",
-            Kind::Tasks => "tasks",
-        },
-        "length": write.length,
-        "expires_at": write.deadline.map(|it| it.0),
-    });
-    if write.is_partial {
-        record["partial"] = true.into();
-    }
-    if write.kind == Kind::Stream {
-        record["first_id"] = write.first_id.map(id).into();
-    }
-    for part in &write.parts {
-        let (name, element) = redis_part(part, encoding);
-        match &mut record[name] {
-            place if matches!(part, Part::Value(_)) => *place = element,
-            Value::Array(elements) => elements.push(element),
-            place => *place = Value::Array(vec![element]),
-        }
-    }
-    record
-}
-
-/// The field that a part goes into, and its form there.
-fn redis_part(part: &Part, bytes: Encoding) -> (&'static str, Value) {
-    match part {
-        Part::Value(value) => ("value", bytes(value)),
-        Part::Span((offset, value)) => ("spans", json!({"offset": offset, "value": bytes(value)})),
-        Part::Field { name, value, deadline } => {
-            let mut field = json!({"name": bytes(name), "value": bytes(value)});
-            if let Some(deadline) = deadline {
-                field["expires_at"] = deadline.0.into();
-            }
-            ("fields", field)
-        }
-        Part::Member(name) => ("members", bytes(name)),
-        Part::Scored((name, it)) => ("scores", json!({"member": bytes(name), "score": score(*it)})),
-        Part::Splice(Splice { index, removed, items }) => {
-            let items: Vec<Value> = items.iter().map(|item| bytes(item)).collect();
-            ("splices", json!({"index": index, "remove": removed, "insert": items}))
-        }
-        Part::Entry((entry, fields)) => {
-            let fields: Vec<_> = fields.iter().map(|(name, it)| [bytes(name), bytes(it)]).collect();
-            ("entries", json!({"id": id(*entry), "fields": fields}))
-        }
-        Part::Task { id, state, payload } => {
-            ("tasks", json!({"id": bytes(id), "state": state.name(), "payload": bytes(payload)}))
-        }
-        Part::Removed(name) => ("removed", bytes(name)),
-        Part::RemovedEntry(entry) => ("removed", id(*entry).into()),
-    }
-}
-
-/// Text stays text. Control characters would take six bytes each, so they count as binary.
-fn bytes(bytes: &[u8]) -> Value {
-    let is_plain = bytes.iter().all(|byte| *byte >= b' ' || b"\t\n\r".contains(byte));
-    match str::from_utf8(bytes) {
-        Ok(text) if is_plain => text.into(),
-        _ => binary(bytes),
-    }
-}
-
-fn binary(bytes: &[u8]) -> Value {
-    json!({"base64": STANDARD.encode(bytes)})
-}
-
-fn id(Id { ms, sequence }: Id) -> String {
-    format!("{ms}-{sequence}")
-}
-
-/// JSON has no number for infinity.
-fn score(score: Score) -> Value {
-    match score.get() {
-        number if number.is_finite() => number.into(),
-        number if number > 0.0 => "inf".into(),
-        _ => "-inf".into(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn text_stays_text_and_all_other_bytes_are_base64() {
-        assert_eq!(bytes("é \"a\"\n".as_bytes()), json!("é \"a\"\n"));
-        assert_eq!(
-            [bytes(b"\xff"), bytes(b"\0")],
-            ["/w==", "AA=="].map(|it| json!({"base64": it}))
-        );
-    }
 }

@@ -4,9 +4,9 @@
 //! |---|---|
 //! | `commands.rs` | creates and deletes feeds, and measures their lag |
 //! | `supervisor.rs` | runs the *relay* of each feed on the node that leads its first partition |
-//! | `relay.rs`, `etcd.rs`, `redis.rs` | the relays: they read changes from the history, or from the outboxes of shards |
+//! | `relay.rs`, `etcd.rs`, `redis.rs` | the relays: they read changes from the history, or from a [source](quorate_changes) |
 //! | `delivery.rs` | writes each record to its partition exactly once |
-//! | `json.rs` | the form of the records |
+//! | `json.rs` | the form of etcd's records |
 //! | `duties.rs` | what root's leader does: it starts feeds, releases history, and enforces etcd's bound |
 //! | `access.rs` | stops a feed whose creator has lost a permission |
 //! | `survey.rs` | keeps the lag of all feeds, for metrics |
@@ -31,9 +31,9 @@ use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::auth::{Principal, ROOT};
 
 pub use access::RedisCheck;
-pub use commands::{FeedError, FeedSnapshot, Lag, NewFeed, create, delete, list};
+pub use commands::{FeedError, FeedSnapshot, NewFeed, create, delete, list};
 pub use duties::start_feed;
-pub use relay::Interruption;
+pub use quorate_changes::{Interruption, Lag};
 pub use supervisor::supervise;
 pub use survey::FeedSurvey;
 

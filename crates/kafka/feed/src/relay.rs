@@ -4,40 +4,13 @@ use std::time::Duration;
 
 use quorate_kafka_catalog::{FeedDirectory, FeedEntry};
 use quorate_kafka_keyspace::KafkaClient;
-use quorate_multiraft::Failure;
 use quorate_root::error::Error;
 use quorate_tls::LogThrottle;
 
-use crate::{RedisCheck, etcd, redis};
+use crate::{Interruption, RedisCheck, etcd, redis};
 
 /// The pause after a failure.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
-
-/// Why a relay does not go on.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Interruption {
-    /// It begins again after a pause.
-    #[error("{0}")]
-    Retry(String),
-    /// The feed stops for good, because it would skip changes, or has lost a permission.
-    #[error("{0}")]
-    Stop(String),
-    /// The feed was stopped or deleted.
-    #[error("the feed has ended")]
-    Ended,
-}
-
-impl From<Error> for Interruption {
-    fn from(error: Error) -> Self {
-        Interruption::Retry(error.to_string())
-    }
-}
-
-impl From<Failure> for Interruption {
-    fn from(failure: Failure) -> Self {
-        Error::from(failure).into()
-    }
-}
 
 /// Delivers the changes of a feed that has started, until the feed ends.
 pub(crate) async fn run(node: KafkaClient, feed: FeedEntry, redis_check: RedisCheck) {

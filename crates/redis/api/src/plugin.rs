@@ -208,6 +208,7 @@ impl KeyspacePlugin for RedisPlugin {
     }
 
     fn start(&mut self, node: &PluginHost, parts: &mut NodeParts) {
+        quorate_redis_changes::register(&node.client);
         quorate_redis_duties::orphans::start(&node.client);
         quorate_redis_duties::key_counts::start(&node.client);
         quorate_redis_duties::slow_replicas::start(&node.client, self.config.quota_bytes);

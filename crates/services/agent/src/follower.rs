@@ -11,13 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_etcd_keyspace::client::RangesClient;
-use quorate_etcd_keyspace::remote;
 use quorate_frontend::node_client::Ranged;
 use quorate_frontend::tasks;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyValue, RangeRequest, Revision};
-use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::{Changes, Portion};
 use quorate_kv::watch::{History, Known, Wanted};
 use quorate_registry::layout::{self, PREFIX, Section};
@@ -115,20 +112,8 @@ impl Follower {
 
     fn changes(&self, history: &History, from: Revision) -> Result<Changes, Error> {
         let holds = |key: &Bytes| key.starts_with(PREFIX.as_bytes());
-        let (upto, wanted) = (history.now, Wanted::new(&layout::everything, &holds));
-        if history.is_sharded {
-            // This tells a compaction from other errors, which the history does not.
-            remote::wanted_changes(
-                &RangesClient(self.agent.node()).fetch(),
-                (from, upto),
-                PrefixCompaction::NONE,
-                PORTION,
-                false,
-                wanted,
-            )
-        } else {
-            Ok(history.read_wanted(from, upto, PORTION, false, wanted)?)
-        }
+        let wanted = Wanted::new(&layout::everything, &holds);
+        self.agent.node().read_changes(history, from, PORTION, wanted)
     }
 
     /// After a restart without a majority, a shard may not know that its last entries are committed, and cannot be read at root's

@@ -219,6 +219,7 @@ impl Workload<Node> for Duties {
             );
             let (node, mut services) = (LocalNode::new(process.clone()), PeerServices::default());
             node.set_key_shards(&RangeReader);
+            quorate_redis_changes::register(&node);
             quorate_duties::tickets::serve(&node, &mut services);
             (self.boot)(&node, &mut services);
             let tasks = SortedMap::new();

@@ -4,7 +4,8 @@ use std::fmt::Debug;
 
 use futures_util::future::BoxFuture;
 use quorate_kv::request::{Command, Query, RangeRequest, RangeResponse, Response, Revision};
-use quorate_kv::watch::{History, Known, SilentShard};
+use quorate_kv::store::{Changes, Portion};
+use quorate_kv::watch::{History, Known, SilentShard, Wanted};
 use quorate_root::backup::Backup;
 use quorate_root::error::Error;
 use quorate_root::long_read::{LongDigest, LongRead};
@@ -17,6 +18,14 @@ use crate::{LocalNode, boxed};
 pub trait KeyShards: Debug + Sync {
     /// Adds the changes in the shards.
     fn history(&self, node: &LocalNode, root: History) -> History;
+    /// Reads changes for [`LocalNode::read_changes`], from the first of the `revisions` up to the last.
+    fn changes(
+        &self,
+        node: &LocalNode,
+        revisions: (Revision, Revision),
+        portion: Portion,
+        wanted: Wanted<'_>,
+    ) -> Result<Changes, Error>;
     /// Adds the keys in the shards.
     fn backup(&self, node: &LocalNode, root: Backup) -> Backup;
     /// Makes the digest cover the keys in the shards.
@@ -108,6 +117,23 @@ impl LocalNode {
     /// The changes in the node's store: immediately, or once there is more than `beyond`.
     pub async fn history(&self, beyond: Option<Known>) -> Result<History, Error> {
         Ok(self.with_shards(self.ask(RequestBody::History { beyond }).await?, KeyShards::history))
+    }
+
+    /// Reads a history's changes from a revision on, without previous values. It blocks, so it must not run on an event loop.
+    ///
+    /// # Errors
+    /// `Compacted` if a shard has dropped some of the changes. [`History::read_wanted`] does not tell that from other errors.
+    pub fn read_changes(
+        &self,
+        history: &History,
+        from: Revision,
+        portion: Portion,
+        wanted: Wanted<'_>,
+    ) -> Result<Changes, Error> {
+        match self.shared.key_shards.get().filter(|_| history.is_sharded) {
+            Some(shards) => shards.changes(self, (from, history.now), portion, wanted),
+            None => Ok(history.read_wanted(from, history.now, portion, false, wanted)?),
+        }
     }
 
     /// The shards that do not give their changes; none if the node cannot tell.

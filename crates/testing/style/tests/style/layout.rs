@@ -72,6 +72,16 @@ fn the_cluster_imports_from_no_api() {
     assert_eq!(Vec::from_iter(&imports()["cluster"]), ["base", "core"]);
 }
 
+/// An API reaches another through a trait of `cluster`.
+#[test]
+fn no_api_imports_another() {
+    let (imports, apis) = (imports(), ["etcd", "redis", "kafka", "services"]);
+    for api in apis {
+        let others = Vec::from_iter(apis.iter().filter(|it| imports[api].contains(**it)));
+        assert!(others.is_empty(), "{api} imports {others:?}");
+    }
+}
+
 #[test]
 fn kafka_stays_in_its_folder() {
     assert_rarely_named("kafka", &["kafka/"]);
