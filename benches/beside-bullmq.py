@@ -27,9 +27,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 sys.dont_write_bytecode = True
-sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/redis")]
+sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/harness", "tests/redis")]
+from compared_clusters import QuorateCluster
 from libraries import FROM_NPM
-from local_cluster import TARGET, ClusterError, QuorateCluster, node_modules_with, stop_when_terminated
+from local_cluster import TARGET, ClusterError, node_modules_with, stop_when_terminated
 from measuring import REDIS_PORT_OFFSET, Valkey, cell, cpu_s, machine, valkey_program, version, wait_until_it_writes
 
 PAYLOAD_BYTES = 256

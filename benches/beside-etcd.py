@@ -25,8 +25,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
-from local_cluster import TARGET, ClusterError, QuorateCluster, stop_when_terminated
+sys.path.extend(str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/harness"))
+from compared_clusters import QuorateCluster
+from local_cluster import TARGET, ClusterError, stop_when_terminated
 from measuring import Etcd, bench, cell, commas, costs, etcd_program, machine, version
 from resharding import ask
 

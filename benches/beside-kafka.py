@@ -31,9 +31,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 sys.dont_write_bytecode = True
-sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/kafka", "tests/redis")]
+sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/harness", "tests/kafka", "tests/redis")]
+from compared_clusters import QuorateCluster
 from kafka_programs import format_broker, go_clients, jars, java
-from local_cluster import PORTS_PER_NODE, TARGET, Cluster, ClusterError, QuorateCluster, stop_when_terminated
+from local_cluster import PORTS_PER_NODE, TARGET, Cluster, ClusterError, stop_when_terminated
 from measuring import disk_bytes
 
 NODES = 3

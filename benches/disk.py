@@ -18,9 +18,10 @@ import time
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/kafka", "tests/redis")]
+sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/harness", "tests/kafka", "tests/redis")]
+from compared_clusters import QuorateCluster
 from kafka_programs import go_clients
-from local_cluster import PORTS_PER_NODE, TARGET, ClusterError, QuorateCluster, stop_when_terminated
+from local_cluster import PORTS_PER_NODE, TARGET, ClusterError, stop_when_terminated
 from measuring import (
     REDIS_PORT_OFFSET,
     commas,

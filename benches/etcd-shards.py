@@ -20,8 +20,9 @@ from collections import Counter
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
-from local_cluster import TARGET, Cluster, QuorateCluster, stop_when_terminated
+sys.path.extend(str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/harness"))
+from compared_clusters import QuorateCluster
+from local_cluster import TARGET, Cluster, stop_when_terminated
 from measuring import Etcd, bench, cpu_s, etcd_program, version
 from resharding import OPENER, ask, wait_for_rest
 

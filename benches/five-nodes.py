@@ -34,8 +34,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
-from local_cluster import PORTS_PER_NODE, TARGET, Cluster, ClusterError, QuorateCluster, stop_when_terminated
+sys.path.extend(str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/harness"))
+from compared_clusters import QuorateCluster
+from local_cluster import PORTS_PER_NODE, TARGET, Cluster, ClusterError, stop_when_terminated
 from measuring import (
     REDIS_PORT_OFFSET,
     DiskProbe,

@@ -19,8 +19,9 @@ import time
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
-from local_cluster import NODES, PORTS_PER_NODE, TARGET, QuorateCluster, is_healthy, stop_when_terminated
+sys.path.extend(str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/harness"))
+from compared_clusters import QuorateCluster
+from local_cluster import NODES, PORTS_PER_NODE, TARGET, is_healthy, stop_when_terminated
 
 WITHIN_S = 1800
 
@@ -61,7 +62,6 @@ class Large:
         self.cluster, self.binary, self.lines = cluster, binary, lines
         self.commands = {pid: command_line(pid) for pid in cluster.pids()}
         self.pids = list(self.commands)
-        self.own = []
 
     def say(self, line):
         print(line, flush=True)
@@ -103,15 +103,15 @@ class Large:
         """Starts a node that was killed; says how long it takes until it serves, and until it has all keys."""
         words = [word for word in self.commands[self.pids[node]] if word != "--exit-with-stdin"]
         began = time.monotonic()
-        with open(self.cluster.directory / f"again-{node}.log", "wb") as log:
-            process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        self.own.append(process)
+        again = self.cluster.harness.prepare_program(f"again-{node}", words)
+        again.start()
+        process = again.process
         self.commands[process.pid] = self.commands[self.pids[node]]
         self.pids[node] = process.pid
         served = None
         while True:
             if process.poll() is not None or time.monotonic() - began > WITHIN_S:
-                sys.exit(f"n{node + 1} does not come back; see {self.cluster.directory / f'again-{node}.log'}")
+                sys.exit(f"n{node + 1} does not come back; see {again.log}")
             if served is None and is_healthy(self.cluster.endpoints()[node]):
                 served = time.monotonic() - began
             if served is not None and (self.count(node) or 0) >= keys:
@@ -131,26 +131,21 @@ def main():
     lines = []
     with QuorateCluster(arguments.binary, arguments.dir) as cluster:
         large = Large(cluster, arguments.binary.resolve(), lines)
-        try:
-            fill = [str(large.binary), "bench", "fill", "--keys", str(arguments.keys), "--value-size", "256"]
-            began = time.monotonic()
-            subprocess.run([*fill, "--endpoints", ",".join(cluster.endpoints())], check=True)
-            took = time.monotonic() - began
-            large.say(f"{arguments.keys} keys of 256 bytes in {took:.0f} s: {arguments.keys / took:.0f} a second")
-            large.show("filled")
-            for node in range(NODES):
-                large.await_keys(node, arguments.keys)
-            large.show("counted")
-            large.kill(1)
-            large.start(1, arguments.keys, "killed and started again, n2")
-            large.kill(2)
-            shutil.rmtree(large.directory(2))
-            large.start(2, arguments.keys, "emptied and started again, n3")
-            large.show("at the end")
-        finally:
-            for process in large.own:
-                process.terminate()
-                process.wait()
+        fill = [str(large.binary), "bench", "fill", "--keys", str(arguments.keys), "--value-size", "256"]
+        began = time.monotonic()
+        subprocess.run([*fill, "--endpoints", ",".join(cluster.endpoints())], check=True)
+        took = time.monotonic() - began
+        large.say(f"{arguments.keys} keys of 256 bytes in {took:.0f} s: {arguments.keys / took:.0f} a second")
+        large.show("filled")
+        for node in range(NODES):
+            large.await_keys(node, arguments.keys)
+        large.show("counted")
+        large.kill(1)
+        large.start(1, arguments.keys, "killed and started again, n2")
+        large.kill(2)
+        shutil.rmtree(large.directory(2))
+        large.start(2, arguments.keys, "emptied and started again, n3")
+        large.show("at the end")
     (TARGET / "large.txt").write_text("\n".join(lines) + "\n")
 
 

@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import Any
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
-from local_cluster import QuorateCluster, stop_when_terminated
+sys.path.extend(str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/harness"))
+from compared_clusters import QuorateCluster
+from local_cluster import stop_when_terminated
 from measuring import Etcd
 
 POLL_EVERY_S = 0.01

@@ -27,8 +27,9 @@ from pathlib import Path
 from typing import Any, Self
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
-from local_cluster import TARGET, QuorateCluster, stop_when_terminated
+sys.path.extend(str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/harness"))
+from compared_clusters import QuorateCluster
+from local_cluster import TARGET, stop_when_terminated
 from measuring import DiskProbe, Etcd
 from resharding import wait_for_rest
 

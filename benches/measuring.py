@@ -20,7 +20,8 @@ from subprocess import PIPE
 from typing import Any, Self
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
+sys.path.extend(str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/harness"))
+from compared_clusters import QuorateCluster
 from local_cluster import (
     PORTS_PER_NODE,
     READY_WITHIN_S,
@@ -28,7 +29,6 @@ from local_cluster import (
     Cluster,
     ClusterError,
     EtcdCluster,
-    QuorateCluster,
     conda_program,
     etcd_program,
 )

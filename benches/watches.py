@@ -15,15 +15,14 @@ import sys
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
-sys.path.insert(0, str(Path(__file__).resolve().parent))
-from local_cluster import TARGET, stop_when_terminated
-from restart import Node
+sys.path.extend(str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/harness"))
+from clusters import temporary_cluster
+from local_cluster import TARGET
 
 
 def bench(binary, node, *arguments):
     """What one `quorate bench` prints about this node."""
-    command = [str(binary), "bench", *map(str, arguments), "--endpoints", node.endpoint, "--pids", str(node.process.pid)]
+    command = [str(binary), "bench", *map(str, arguments), "--endpoints", f"127.0.0.1:{node.port}", "--pids", str(node.process.pid)]
     return subprocess.run(command, check=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True).stdout
 
 
@@ -35,18 +34,13 @@ def main():
     parser.add_argument("--binary", type=Path, default=TARGET / "release" / "quorate", help="the node's")
     parser.add_argument("--client", type=Path, help="the client's, if it is another")
     args = parser.parse_args()
-    stop_when_terminated()
+    TARGET.mkdir(exist_ok=True)
     client = (args.client or args.binary).resolve()
     text = ""
     for workload, flags in [("watches", ["--streams", args.streams]), ("leases", ["--ttl", args.ttl])]:
-        node = Node([str(args.binary.resolve()), "serve"], {}, TARGET / "watches" / workload)
-        try:
-            node.start()
+        with temporary_cluster(str(args.binary.resolve()), TARGET) as cluster:
+            (node,) = cluster.start(1, [])
             text += bench(client, node, workload, "--keys", args.count, *flags) + "\n"
-        finally:
-            if node.process and node.process.poll() is None:
-                node.process.kill()
-                node.process.wait()
     text = text.rstrip("\n") + "\n"
     print(text, end="")
     (TARGET / "watches.txt").write_text(text)

@@ -1,4 +1,4 @@
-"""Clusters on this machine, of Quorate and of etcd, for the scripts that talk to one.
+"""Ports, installed programs, and local clusters of the systems that Quorate is compared with. tests/harness starts Quorate.
 
 A cluster is made by entering its context and is gone, with every process, once that is left: by the end of the
 script, an error, Ctrl-C or SIGTERM (`stop_when_terminated`). Everything listens on 127.0.0.1 only.
@@ -21,8 +21,6 @@ import urllib.error
 import urllib.request
 import venv
 from pathlib import Path
-
-from resharding import Resharding, wait_for_rest
 
 ROOT = Path(__file__).resolve().parent.parent
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target")
@@ -260,55 +258,6 @@ def is_healthy(endpoint):
             return json.load(answer).get("health") == "true"
     except (OSError, urllib.error.URLError, ValueError):
         return False
-
-
-class QuorateCluster(Cluster):
-    """`quorate up`; with shards that split and move, if the environment asks for that (see `resharding`)."""
-
-    def __init__(self, binary, directory, nodes=NODES, flags=()):
-        super().__init__(directory, nodes)
-        self.binary, self.flags = Path(binary).resolve(), list(flags)
-        self.shards, self.resharding = os.environ.get("RESHARD"), None
-        # Replicas can move only where a member has none.
-        self.replicas = max(1, min(3, nodes - 1))
-
-    def another(self, directory):
-        """A cluster of the same binary and size. Each node has all shards, so that one that is cut off can read every key."""
-        cluster = QuorateCluster(self.binary, directory, self.nodes)
-        cluster.replicas = self.nodes
-        return cluster
-
-    def start(self):
-        where = ["--dir", str(self.directory / "cluster"), "--base-port", str(self.base_port)]
-        shards = ["--shards", self.shards] if self.shards else []
-        command = [str(self.binary), "up", "--nodes", str(self.nodes), *where, *shards, *self.flags]
-        # Comparisons with etcd run without the other APIs. Variables, because earlier releases refuse the flags.
-        self.launch(command, "up.log", {"QUORATE_REDIS": "false", "QUORATE_CONSUL": "false", **os.environ})
-
-    def switch(self, shards):
-        """Starts all nodes again, so that their keys go into so many shards. Returns when these are at rest."""
-        self.stop()
-        self.processes = []
-        self.flags += ["--shards", str(shards)]
-        self.start()
-        self.wait_until_healthy()
-        wait_for_rest(self.endpoints()[0])
-
-    def wait_until_healthy(self):
-        super().wait_until_healthy()
-        if self.shards and not self.resharding:
-            self.resharding = Resharding(self.endpoints(), self.replicas)
-            self.resharding.start()
-
-    def stop(self):
-        if self.resharding:
-            print(f"{self.shards} shards at first; {self.resharding.stop()}")
-        super().stop()
-
-    def pids(self):
-        """The process of each node, in order."""
-        layout = json.loads((self.directory / "cluster" / "cluster.json").read_text())
-        return [member["pid"] for member in layout["members"]]
 
 
 class EtcdCluster(Cluster):

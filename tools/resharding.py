@@ -1,6 +1,6 @@
 """Splits and moves the shards of a cluster's etcd keyspace while a script uses it.
 
-With `RESHARD=N` in the environment, every `QuorateCluster` of `local_cluster` begins with N shards and is treated so.
+With `RESHARD=N` in the environment, every `QuorateCluster` of `compared_clusters` begins with N shards and is treated so.
 """
 
 from __future__ import annotations

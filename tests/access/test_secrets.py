@@ -1,6 +1,5 @@
 """Passwords stay out of `ps` and of errors, and may come from files of any editor."""
 
-import os
 import subprocess
 from contextlib import closing
 from pathlib import Path
@@ -40,14 +39,13 @@ def test_a_password_file_may_have_a_byte_order_mark(cluster):
     [(["--requirepass", SECRET], {}), ([], {"QUORATE_REQUIREPASS": SECRET}), ([], {"QUORATE_REQUIREPASS_FILE": "password"})],
 )
 def test_the_redis_password_is_not_in_the_list_of_processes(cluster, flags, variables):
-    port, log = free_base_port(1), cluster.directory / "redis.log"
+    port = free_base_port(1)
     (cluster.directory / "password").write_bytes(FROM_WINDOWS)
-    command = ["redis-server", *flags, "--bind", "127.0.0.1", "--port", str(port)]
-    with log.open("wb") as output:
-        process = subprocess.Popen(command, executable=cluster.binary, cwd=cluster.directory, env=os.environ | variables, stdout=output)
-    cluster.cleanup.enter_context(process)
-    cluster.cleanup.callback(process.kill)
-    cluster.until("it serves", lambda: "Ready to accept" in log.read_text())
+    server = cluster.prepare_program("redis", ["redis-server", *flags, "--bind", "127.0.0.1", "--port", str(port)], variables)
+    server.executable, server.working_directory = cluster.binary, cluster.directory
+    server.start()
+    server.await_output("Ready to accept")
+    process, log = server.process, server.log
     shown = Path(f"/proc/{process.pid}/cmdline").read_text()
     assert str(port) in shown and SECRET not in shown + log.read_text()
     assert shown.startswith("redis-server\0")

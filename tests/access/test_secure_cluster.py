@@ -37,14 +37,11 @@ def make_certificates(cluster):
 
 def start(cluster, *flags):
     """Runs a local cluster in the test's directory. Returns its process and its introduction."""
-    log = cluster.directory / "up.log"
-    with log.open("wb") as output:
-        process = subprocess.Popen([cluster.binary, "up", f"--dir={cluster.directory}", *flags], stdout=output, stderr=output)
-    cluster.cleanup.enter_context(process)
-    cluster.cleanup.callback(process.terminate)
-    cluster.until("it is ready", lambda: process.poll() is not None or "Ctrl-C stops" in log.read_text())
-    assert process.poll() is None
-    return process, log.read_text()
+    up = cluster.prepare_up(cluster.directory, flags)
+    up.start()
+    up.await_ready()
+    assert up.process.poll() is None
+    return up.process, up.log.read_text()
 
 
 def as_root(cluster, line, code=0):
@@ -160,7 +157,8 @@ def test_a_certificate_name_that_would_never_match_is_refused(cluster):
 
 def test_an_open_cluster_does_not_pass_for_a_secure_one(cluster):
     start(cluster, "--nodes=1", f"--base-port={free_base_port(1)}", "--redis=false", "--consul=false")
-    assert "was made without it" in run(cluster, cluster.binary, "up", "--dir=.", "--secure", code=2)
+    refused = cluster.prepare_up(cluster.directory).try_start("--secure")
+    assert refused.returncode == 2 and "was made without it" in refused.stderr
 
 
 def test_the_log_status_and_the_console_list_what_is_open(cluster):

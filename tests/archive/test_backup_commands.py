@@ -82,8 +82,8 @@ def test_bad_settings_name_their_cause_and_change_nothing(cluster, tmp_path):
         error = refusal(cluster, "set", *words, code=code)
         assert cause in error and "HIDDEN" not in error
     assert "no archive" in refusal(cluster, "list", new)
-    flags = [f"{flag}={value}" for flag, value in node.flags.items()]
-    assert "backup flags" in run(cluster, "serve", *flags, f"--backup-url={new}", "--backup-interval=0", code=2).stderr
+    refused = node.try_start(f"--backup-url={new}", "--backup-interval=0")
+    assert refused.returncode == 2 and "backup flags" in refused.stderr
     assert not new.exists() and not backup(cluster, "status")["is_on"]
 
 

@@ -43,8 +43,10 @@ class Operator:
     def __init__(self, cluster):
         self.cluster, self.port, self.lines, self.flags = cluster, free_base_port(5), [], []
         self.directory = cluster.directory / "up"
-        flags = f"--secure --kafka --nodes=4 --base-port={self.port} --redis-port-offset=2 --dir={self.directory}"
-        self.start(f"up {flags}", "Ctrl-C stops")
+        flags = f"--secure --kafka --nodes=4 --base-port={self.port} --redis-port-offset=2"
+        up = cluster.prepare_up(self.directory, flags.split())
+        up.start()
+        up.await_ready()
         endpoints = ",".join(f"127.0.0.1:{self.port + 10 * it}" for it in range(4))
         login = f"--user=root --password-file={self.directory}/root.password --cacert={self.directory}/certs/ca.pem"
         # The timeout only keeps the speed of the host out of the verdict.

@@ -37,33 +37,23 @@ kcat() {{ command kcat -m {WITHIN_S} "$@"; }}
 
 
 class Up:
-    """One directory of `quorate up`. The `cluster` fixture ends its processes and shows its log."""
+    """One directory of `quorate up`, with what its user sees and does."""
 
     def __init__(self, cluster: Cluster, nodes: int = 1) -> None:
         self.cluster, self.port = cluster, free_base_port(nodes)
-        directory = cluster.directory / f"up-{self.port}"
-        self.log, self.file = directory.with_suffix(".log"), directory / "cluster.json"
-        self.command = [cluster.binary, "up", f"--nodes={nodes}", f"--base-port={self.port}", f"--dir={directory}"]
+        self.size, name = [f"--nodes={nodes}", f"--base-port={self.port}"], f"up-{self.port}"
+        self.server = server = cluster.prepare_up(cluster.directory / name, name=name)
+        self.log, self.file, self.layout = server.log, server.file, server.layout
+        self.stop, self.printed = server.stop, server.await_output
 
     def launch(self, *flags: str, **variables: str) -> None:
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen([*self.command, *flags], stdout=log, stderr=log, env=os.environ | variables)
-        self.cluster.cleanup.callback(self.stop)
+        self.server.arguments, self.server.environment = [*self.size, *flags], variables
+        self.server.start()
+        self.process = self.server.process
 
     def start(self, *flags: str, **variables: str) -> None:
         self.launch(*flags, **variables)
-        self.printed("Ctrl-C stops")
-
-    def stop(self) -> None:
-        self.process.terminate()
-        self.process.wait(WITHIN_S)
-
-    def printed(self, pattern: str) -> str:
-        """Waits for output that matches, and returns the match."""
-        self.cluster.until(pattern, lambda: self.process.poll() is not None or re.search(pattern, self.log.read_text()))
-        found = re.search(pattern, self.log.read_text())
-        assert found, f"up has exited without printing {pattern}"
-        return found[0]
+        self.server.await_ready()
 
     def stop_balancer(self, *launcher: str) -> None:
         """Keeps the leaders in place. `launcher` enters the cluster's network, if it has its own."""
@@ -83,9 +73,6 @@ class Up:
 
     def redis(self, command: str) -> str:
         return shell(self.printed(r"redis-cli -p \d+ ") + command)
-
-    def layout(self) -> dict:
-        return json.loads(self.file.read_text())
 
 
 def shell(line: str) -> str:
@@ -164,7 +151,7 @@ def test_the_commands_of_the_readme_work_beside_a_cluster_on_the_default_ports(c
     if subprocess.run(["unshare", "-rn", "true"], check=False).returncode != 0:
         pytest.skip("this user may not make a network of its own")
     up = Up(cluster)
-    up.command = ["unshare", "-rn", sys.executable, "-c", WITH_LOOPBACK, cluster.binary, "up", f"--dir={up.file.parent}"]
+    up.size, up.server.words = [], ["unshare", "-rn", sys.executable, "-c", WITH_LOOPBACK, *up.server.words]
     up.start(QUORATE_ELECTION_TIMEOUT="5000")
     beside = ["nsenter", f"--target={up.process.pid}", "--user", "--net", "--preserve-credentials"]
     up.stop_balancer(*beside)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from clusters import http, node_ports
 from kafka_connection import Connection as KafkaConnection
-from nodes import KAFKA_PORT_OFFSET, WITHIN_S, Node, PatientConnection, wait_until
+from nodes import KAFKA_PORT_OFFSET, WITHIN_S, PatientConnection, wait_until
 from restoring import at, restore, run
 from wire import Error, Status
 
@@ -235,8 +235,8 @@ def test_a_new_cluster_that_is_killed_at_level_0_stays_new(cluster):
         return {"KAFKA_LISTENERS": f"PLAINTEXT://127.0.0.1:{ports[index] + 7}"}
 
     # A cluster forms only once all its members have met, so the first node stays at level 0.
-    first = Node(cluster.binary, 0, ports, cluster.directory, None, APIS, variables(0))
-    cluster.cleanup.callback(first.kill)
+    first = cluster.prepare(ports, APIS, variables(0))
+    first.start()
     wait_until([first], "it has started", lambda: "node started" in first.log.read_text())
     assert is_open("127.0.0.1", first.port + 7)
     first.kill()

@@ -3,7 +3,6 @@
 import contextlib
 import json
 import os
-import signal
 import socket
 import subprocess
 import tempfile
@@ -12,11 +11,11 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-from local_cluster import EtcdCluster, etcd_go_clients, etcd_program, free_base_port
+from clusters import Cluster, node_ports
+from local_cluster import EtcdCluster, etcd_go_clients, etcd_program
 
 SERVES_WITHIN_S = 30
 LISTED_WITHIN_S = 30
-STOPS_WITHIN_S = 20
 COMMAND_WITHIN_S = 30
 
 
@@ -48,12 +47,11 @@ class Node:
 
     def __init__(self, session):
         self.session = session
-        self.program = program(session.server.cluster, "etcd")
         self.temporary = tempfile.TemporaryDirectory(prefix="quorate-conformance-node-")
         self.directory = Path(self.temporary.name)
-        base = free_base_port(1)
-        self.client, self.peer = f"127.0.0.1:{base}", f"127.0.0.1:{base + 1}"
-        self.process = None
+        (port,) = node_ports(1)
+        self.client, self.peer = f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}"
+        self.cluster = Cluster(str(program(session.server.cluster, "etcd")), self.directory)
 
     def __enter__(self):
         return self
@@ -75,15 +73,10 @@ class Node:
         """Starts the node with these words, or with the usual flags. Returns whether it serves before it ends."""
         usual = [f"--{name}={value}" for name, value in self.usual().items()]
         words = usual if words is None else words
-        with open(self.directory / "log", "ab") as log:
-            self.process = subprocess.Popen([str(self.program), *words], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                            env=environment(variables), cwd=self.directory)
-        deadline = time.monotonic() + SERVES_WITHIN_S
-        while self.process.poll() is None and time.monotonic() < deadline:
-            if self.accepts() if is_https else self.is_healthy():
-                return True
-            time.sleep(0.05)
-        return False
+        server = self.cluster.prepare_program("node", [self.cluster.binary, *words], dict(variables))
+        server.inherits_settings, server.working_directory = False, self.directory
+        server.start()
+        return server.comes_up(self.accepts if is_https else self.is_healthy, SERVES_WITHIN_S)
 
     def is_healthy(self):
         try:
@@ -98,17 +91,10 @@ class Node:
         return False
 
     def log(self):
-        return (self.directory / "log").read_text(errors="replace")
+        return (self.directory / "node.log").read_text(errors="replace")
 
     def stop(self):
-        if self.process is None or self.process.poll() is not None:
-            return
-        self.process.send_signal(signal.SIGTERM)
-        try:
-            self.process.wait(STOPS_WITHIN_S)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
+        self.cluster.cleanup.close()
 
     def ask(self, path, **message):
         """Asks through the JSON gateway."""

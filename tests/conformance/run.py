@@ -34,9 +34,10 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 HERE = Path(__file__).resolve().parent
-sys.path[:0] = [str(HERE), str(HERE.parents[1] / "tools")]
+sys.path[:0] = [str(HERE), str(HERE.parents[1] / "tools"), str(HERE.parent / "harness")]
 import recordings
-from local_cluster import ROOT, ClusterError, QuorateCluster, python_with, stop_when_terminated
+from compared_clusters import QuorateCluster
+from local_cluster import ROOT, ClusterError, python_with, stop_when_terminated
 from programs import ReferenceEtcd
 
 PAGE = ROOT / "docs" / "etcd" / "conformance.md"
@@ -177,8 +178,8 @@ def main():
     stop_when_terminated()
     sys.stdout.reconfigure(line_buffering=True)
     from differences import DIFFERENCES
+    from grpc_methods import methods as all_methods
     from session import Server
-    from wire import methods as all_methods
     methods = all_methods()
     recorded, is_live = recordings.read(), args.live or args.record
     with tempfile.TemporaryDirectory(prefix="quorate-conformance-") as temporary, contextlib.ExitStack() as running:

@@ -20,7 +20,8 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 ROOT = Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT / "tools"))
+sys.path.extend(str(ROOT / folder) for folder in ("tools", "tests/harness"))
+from clusters import temporary_cluster
 from local_cluster import (
     CACHE,
     PORTS_PER_NODE,
@@ -160,27 +161,22 @@ def series_of(endpoints):
 def check_nodes(checks, binary, directory, what, nodes, series=()):
     """Starts the members that a file describes, and checks that they serve."""
     nodes, endpoints = on_loopback(nodes, free_base_port(len(nodes)))
-    directory = directory / re.sub(r"\W", "", what)
-    directory.mkdir()
-    inherited = {key: value for key, value in os.environ.items() if not key.startswith(("QUORATE_", "ETCD_"))}
-    processes = []
-    try:
-        for name, settings in nodes.items():
+    ports = [int(endpoint.rpartition(":")[2]) for endpoint in endpoints]
+    with temporary_cluster(str(binary), directory) as cluster:
+        for index, (name, settings) in enumerate(nodes.items()):
             # Without a quota, its series is missing.
-            settings = settings | {"QUORATE_DATA_DIR": str(directory / name), "QUORATE_QUOTA_BACKEND_BYTES": "1000000000"}
+            settings = settings | {"QUORATE_DATA_DIR": str(cluster.directory / name), "QUORATE_QUOTA_BACKEND_BYTES": "1000000000"}
             settings |= {"QUORATE_REDIS_PORT_OFFSET": "3", "QUORATE_KAFKA_PORT_OFFSET": "6"}
             if series:
                 settings |= {"QUORATE_REDIS": "true", "QUORATE_REDIS_QUOTA_BYTES": "1000000000", "QUORATE_KAFKA": "true"}
                 port = int(settings["QUORATE_ADVERTISE_CLIENT_URLS"].rpartition(":")[2])
                 settings |= {"QUORATE_CONSUL": "true", "QUORATE_LISTEN_DNS": f"127.0.0.1:{port + 8}"}
-                settings |= {"QUORATE_BACKUP_URL": str(directory / "archive")}
-            log = (directory / f"{name}.log").open("w")
-            command = [str(binary), "serve"]
-            processes.append(subprocess.Popen(command, env=inherited | settings, stdin=subprocess.DEVNULL, stderr=log))
-        deadline = time.monotonic() + READY_WITHIN_S
-        while not all(map(is_healthy, endpoints)) and time.monotonic() < deadline:
-            time.sleep(0.1)
-        logs = "\n".join((directory / f"{name}.log").read_text()[-1000:] for name in nodes)
+                settings |= {"QUORATE_BACKUP_URL": str(cluster.directory / "archive")}
+            node = cluster.prepare(ports, environment=settings, index=index)
+            node.flags, node.inherits_settings = {}, False
+            cluster.add(node)
+        cluster.nodes[0].comes_up(lambda: all(map(is_healthy, endpoints)), READY_WITHIN_S)
+        logs = "\n".join(node.log.read_text()[-1000:] for node in cluster.nodes)
         checks.holds(f"three members of {what} serve", all(map(is_healthy, endpoints)), logs)
         if series:
             put = [str(binary), "put", "k", "v", "--endpoints", endpoints[0]]
@@ -193,11 +189,6 @@ def check_nodes(checks, binary, directory, what, nodes, series=()):
                 subprocess.run(feed, check=False, capture_output=True)
                 time.sleep(0.1)
             checks.holds("each series of the alerts and the dashboard is there", not missing, sorted(missing))
-    finally:
-        for process in processes:
-            process.terminate()
-        for process in processes:
-            process.wait()
 
 
 def main():

@@ -35,24 +35,21 @@ class Container:
         replies = []
 
         def has_replied():
-            assert node.poll() is None
+            assert node.process.poll() is None
             with suppress(OSError), closing(Connection(self.port + 2, WITHIN_S)) as connection:
                 replies.append(connection.ask(*words) if isinstance(connection.ask("DBSIZE"), int) else None)
             return any(replies)
 
-        with (self.cluster.directory / "node.log").open("a") as log:
-            node = subprocess.Popen(self.command(user, f"exec {line}"), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        with node:
-            try:
-                self.cluster.until("the node replies", has_replied)
-            finally:
-                node.kill()
+        node = self.cluster.prepare_program("node", self.command(user, f"exec {line}"))
+        node.start()
+        self.cluster.until("the node replies", has_replied)
+        node.kill()
         return replies[-1]
 
     def advice(self, line):
         """The command that the image's user is told to run."""
         before = self.files()
-        done = subprocess.run(self.command(IMAGE_USER, f"exec {line}"), capture_output=True, text=True, timeout=WITHIN_S, check=False)
+        done = self.cluster.prepare_program("node", self.command(IMAGE_USER, f"exec {line}")).try_start()
         assert done.returncode == 1 and self.files() == before, done.stderr
         return "".join(re.findall(r"start the node again: (.*)", done.stdout + done.stderr)[-1:])
 

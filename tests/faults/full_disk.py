@@ -21,8 +21,9 @@ import time
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
-from local_cluster import PORTS_PER_NODE, etcd_binaries, free_base_port, is_healthy, stop_when_terminated
+sys.path.extend(str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/harness"))
+from clusters import Cluster, node_ports
+from local_cluster import etcd_binaries, stop_when_terminated
 
 NODES = 3
 # What three nodes allocate for their logs, and something for their stores.
@@ -38,23 +39,22 @@ IN_NAMESPACE = "QUORATE_TEST_IN_NAMESPACE"
 class Nodes:
     """Three nodes, and a stock client."""
 
-    def __init__(self, binary, etcdctl, directories):
+    def __init__(self, binary, etcdctl):
         self.binary = binary
         self.etcdctl = etcdctl
-        self.base = free_base_port()
-        self.processes = []
-        members = ",".join(f"n{k + 1}=http://127.0.0.1:{self.port(k) + 1}" for k in range(NODES))
-        for k, directory in enumerate(directories):
-            client, peer = f"http://127.0.0.1:{self.port(k)}", f"http://127.0.0.1:{self.port(k) + 1}"
-            words = [binary, "serve", "--name", f"n{k + 1}", "--data-dir", str(directory / f"n{k + 1}")]
-            words += ["--listen-client-urls", client, "--listen-peer-urls", peer, "--initial-cluster", members]
-            with open(Path(os.environ["LOGS"]) / f"n{k + 1}.log", "wb") as log:
-                self.processes.append(subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
-        for k in range(NODES):
-            until("a node serves", lambda k=k: is_healthy(f"127.0.0.1:{self.port(k)}"))
+        self.cluster = Cluster(binary, Path(os.environ["LOGS"]))
+
+    def start(self, directories):
+        ports = node_ports(NODES)
+        for index, directory in enumerate(directories):
+            node = self.cluster.prepare(ports, index=index)
+            node.flags["--data-dir"] = str(directory / node.name)
+            self.cluster.add(node)
+        for node in self.cluster.nodes:
+            self.cluster.await_ready(node)
 
     def port(self, node):
-        return self.base + PORTS_PER_NODE * node
+        return self.cluster.nodes[node].port
 
     def ask(self, node, *words, stdin=""):
         """Whether etcdctl succeeded through a node, and what it said."""
@@ -78,14 +78,8 @@ class Nodes:
         return at is not None and (own == leader or self.ask(at, "move-leader", f"{own:x}")[0])
 
     def memory_mb(self, node):
-        lines = Path(f"/proc/{self.processes[node].pid}/status").read_text().splitlines()
+        lines = Path(f"/proc/{self.cluster.nodes[node].process.pid}/status").read_text().splitlines()
         return next(int(line.split()[1]) // 1024 for line in lines if line.startswith("VmRSS"))
-
-    def stop(self):
-        for process in self.processes:
-            process.terminate()
-        for process in self.processes:
-            process.wait()
 
 
 def until(what, holds):
@@ -216,8 +210,9 @@ def main():
             disk.mkdir(), room.mkdir()
             subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK_MB}m", "none", str(disk)], check=True)
             directories = [disk if k in who_is_full else room for k in range(NODES)]
-            nodes = Nodes(binary, etcdctl, directories)
+            nodes = Nodes(binary, etcdctl)
             try:
+                nodes.start(directories)
                 acknowledged = []
                 for k in range(NODES):
                     demand(f"n{k + 1} takes writes", nodes.put(k, f"key {k:05}")[0])
@@ -228,7 +223,7 @@ def main():
                 scenario(nodes, disk, acknowledged)
                 nothing_is_lost(nodes, acknowledged)
             finally:
-                nodes.stop()
+                nodes.cluster.cleanup.close()
                 subprocess.run(["umount", str(disk)], check=True)
 
 

@@ -1,6 +1,9 @@
 """The one way to start nodes. A `Cluster` owns the ports, processes, connections and logs of one test or benchmark.
 
 pytest gives it as the fixture `cluster`. A script puts this folder on `sys.path`, and enters `temporary_cluster`.
+
+Most tests need only `start`. A test of the start itself takes a process that does not run yet, and changes its attributes:
+`prepare` gives a node, `prepare_up` gives `quorate up`, and `prepare_program` takes any command line.
 """
 
 from __future__ import annotations
@@ -16,26 +19,21 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
+from typing import TypeVar
 
 sys.path.extend(str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/redis"))
 
 from local_cluster import free_base_port, stop_when_terminated
-from nodes import KAFKA_PORT_OFFSET, PORTS_PER_NODE, WITHIN_S, Node, ask, await_leaders, wait_until
+from nodes import KAFKA_PORT_OFFSET, PORTS_PER_NODE, WITHIN_S, Node, Process, Up, ask, await_leaders, wait_until
 from servers import redis_8, running, valkey
 from wire import Connection
+
+Owned = TypeVar("Owned", bound=Process)
 
 LOG_TAIL_CHARACTERS = 4000
 FOUR_SHARDS = ("--redis", "--redis-shards", "4")
 # For tests whose claim an election would rightly break. A stall of the host must not cause one.
 NO_ELECTIONS = ("--election-timeout", "5000")
-
-
-class NodeWithoutFlags(Node):
-    """A node that takes its name, its data directory and its peers from its variables."""
-
-    def start(self) -> None:
-        self.flags = {"--listen-client-urls": self.flags["--listen-client-urls"]}
-        super().start()
 
 
 class Cluster:
@@ -85,7 +83,7 @@ class Cluster:
 
         self.until("a data node is added", is_added)
         arguments = [*first.arguments, "--initial-cluster-state", "existing"]
-        return self._launch_node(len(self.nodes), ports, self.directory, arguments, environment or {})
+        return self.add(self.prepare(ports, arguments, environment, index=len(self.nodes)))
 
     def launch(
         self,
@@ -96,16 +94,47 @@ class Cluster:
     ) -> list[Node]:
         """Starts a node at each of these `node_ports`, and does not wait. `directory` may hold their data, in n1, n2 and so on."""
         for index in range(len(ports)):
-            self._launch_node(index, ports, directory or self.directory, arguments, environment(index))
+            self.add(self.prepare(ports, arguments, environment(index), index, directory))
         return self.nodes
 
     def launch_without_flags(self, port: int, environment: Mapping[str, str]) -> Node:
         """Starts a node as a container does, with only its client port as a flag, and does not wait."""
         index = len(self.nodes)
-        node = NodeWithoutFlags(self.binary, index, [port] * (index + 1), self.directory, None, (), environment)
-        self.cleanup.callback(node.kill)
+        node = self.prepare([port] * (index + 1), (), environment, index)
+        node.flags = {"--listen-client-urls": node.flags["--listen-client-urls"]}
+        return self.add(node)
+
+    def prepare(
+        self,
+        ports: Sequence[int] | None = None,
+        arguments: Sequence[str] = (),
+        environment: Mapping[str, str] | None = None,
+        index: int = 0,
+        directory: Path | None = None,
+    ) -> Node:
+        """One of the nodes at these `node_ports`, which does not run yet. Without ports, it is a lone node at free ones."""
+        return self._own(Node(self.binary, index, ports or node_ports(1), directory or self.directory, arguments, environment))
+
+    def add(self, node: Node) -> Node:
+        """Starts a prepared node as one of `nodes`, and does not wait."""
+        node.start()
         self.nodes.append(node)
         return node
+
+    def prepare_up(self, directory: Path, arguments: Sequence[str] = (), name: str = "up") -> Up:
+        """`quorate up` in a directory, which does not run yet. `name` names its log."""
+        return self._own(Up(self.binary, directory, self.directory / f"{name}.log", arguments))
+
+    def prepare_program(self, name: str, words: Sequence[str | Path], environment: Mapping[str, str] | None = None) -> Process:
+        """A server with a command line of its own, such as `redis-server`, which does not run yet. `name` names its log."""
+        return self._own(Process(words, self.directory / f"{name}.log", environment))
+
+    def link(self, name: str) -> Path:
+        """The binary under another program's name."""
+        link = self.directory / name
+        if not link.exists():
+            link.symlink_to(Path(self.binary).resolve())
+        return link
 
     def await_ready(self, node: Node) -> None:
         """Waits until the node's `/readyz` answers 200."""
@@ -182,6 +211,15 @@ class Cluster:
         port = (node or self.nodes[0]).redis_port
         return self.cleanup.enter_context(closing(Connection(port, WITHIN_S)))
 
+    def start_redis_api(self) -> tuple[int, int]:
+        """Starts a lone node, or the example `standalone`, which is only the API. Returns the ports for any client and for cluster clients."""
+        if Path(self.binary).name == "standalone":
+            port = free_base_port(1)
+            self.cleanup.enter_context(running([self.binary, str(port), str(port + 1)], port, self.directory / "api.log"))
+        else:
+            port = self.start(1, FOUR_SHARDS)[0].redis_port
+        return port, port + 1
+
     def start_valkey(self) -> int:
         """Starts a real Valkey to compare with, and returns its port."""
         port = free_base_port(1)
@@ -194,8 +232,8 @@ class Cluster:
 
     def start_clone(self, copies: Path, arguments: Sequence[str]) -> Node:
         """Starts a lone node on the copy of its disk, at other ports. It is not among `nodes`."""
-        clone = Node(self.binary, 0, node_ports(1), copies, None, arguments, {})
-        self.cleanup.callback(clone.kill)
+        clone = self.prepare(arguments=arguments, directory=copies)
+        clone.start()
         self.await_ready(clone)
         return clone
 
@@ -205,13 +243,9 @@ class Cluster:
         for log in sorted(self.directory.glob("*.log")):
             print(f"--- {log}\n{log.read_text(errors='replace')[-LOG_TAIL_CHARACTERS:]}")
 
-    def _launch_node(
-        self, index: int, ports: Sequence[int], directory: Path, arguments: Sequence[str], environment: Mapping[str, str]
-    ) -> Node:
-        node = Node(self.binary, index, ports, directory, None, arguments, environment)
-        self.cleanup.callback(node.kill)
-        self.nodes.append(node)
-        return node
+    def _own(self, process: Owned) -> Owned:
+        self.cleanup.callback(process.close)
+        return process
 
 
 @contextmanager

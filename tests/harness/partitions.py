@@ -28,20 +28,19 @@ MTU = 1400
 NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, INODE_OFFSET = 4, 20, 84
 
 
-class RelayedNode(Node):
-    """A member whose peers call its relay. They use TLS if it has a certificate for peers."""
+def use_relays(node: Node) -> Node:
+    """Makes a prepared member and its peers call each other's relays. They use TLS if the member has a certificate for peers."""
 
-    def start(self) -> None:
-        def relay(peer_port: re.Match[str]) -> str:
-            offset = (int(peer_port[1]) - self.port) % PORTS_PER_NODE
-            return f":{int(peer_port[1]) - offset + RELAY_PORT_OFFSET}"
+    def relay(peer_port: re.Match[str]) -> str:
+        offset = (int(peer_port[1]) - node.port) % PORTS_PER_NODE
+        return f":{int(peer_port[1]) - offset + RELAY_PORT_OFFSET}"
 
-        self.flags["--initial-cluster"] = re.sub(r":(\d+)", relay, self.flags["--initial-cluster"])
-        self.flags["--initial-advertise-peer-urls"] = f"http://127.0.0.1:{self.port + RELAY_PORT_OFFSET}"
-        if "--peer-cert-file" in self.arguments:
-            for flag in ("--initial-cluster", "--initial-advertise-peer-urls", "--listen-peer-urls"):
-                self.flags[flag] = self.flags[flag].replace("http:", "https:")
-        super().start()
+    node.flags["--initial-cluster"] = re.sub(r":(\d+)", relay, node.flags["--initial-cluster"])
+    node.flags["--initial-advertise-peer-urls"] = f"http://127.0.0.1:{node.port + RELAY_PORT_OFFSET}"
+    if "--peer-cert-file" in node.arguments:
+        for flag in ("--initial-cluster", "--initial-advertise-peer-urls", "--listen-peer-urls"):
+            node.flags[flag] = node.flags[flag].replace("http:", "https:")
+    return node
 
 
 @dataclass(eq=False)
@@ -88,8 +87,7 @@ class Network:
         cluster.cleanup.callback(is_over.set)
         cluster.until("the relays listen", is_listening.is_set)
         for index in range(count):
-            cluster.nodes.append(RelayedNode(cluster.binary, index, ports, cluster.directory, None, arguments, environment(index)))
-            cluster.cleanup.callback(cluster.nodes[-1].kill)
+            cluster.add(use_relays(cluster.prepare(ports, arguments, environment(index), index)))
         for node in cluster.nodes:
             cluster.await_ready(node)
 

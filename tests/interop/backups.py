@@ -16,38 +16,33 @@ import tempfile
 import urllib.error
 import urllib.request
 from base64 import b64decode, b64encode
+from contextlib import contextmanager
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
+sys.path.extend(str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/harness"))
+from clusters import node_ports, temporary_cluster
 from ctl import Tally, environment
-from local_cluster import PORTS_PER_NODE, Cluster, ClusterError, EtcdCluster, etcd_binaries, stop_when_terminated
+from local_cluster import ClusterError, EtcdCluster, etcd_binaries, stop_when_terminated
 
 ANSWERS_WITHIN_S = 30
 PASSWORDS = {"root": "secret", "alice": "wonder"}
 ALL = {"key": "AA==", "range_end": "AA=="}
 
 
-class Quorate(Cluster):
-    """A new cluster of Quorate, empty or restored from a backup."""
-
-    def __init__(self, binary, directory, nodes, backup=None, restored_with=()):
-        super().__init__(directory, nodes)
-        self.binary, self.backup, self.restored_with = str(binary), backup, restored_with
-
-    def start(self):
-        ports = {f"n{k + 1}": self.base_port + PORTS_PER_NODE * k for k in range(self.nodes)}
-        together = ",".join(f"{name}=http://127.0.0.1:{port + 1}" for name, port in ports.items())
-        commands = []
-        for name, port in ports.items():
-            client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 1}"
-            who = ["--name", name, "--data-dir", str(self.directory / name), "--initial-cluster", together,
-                   "--initial-advertise-peer-urls", peer]
-            if self.backup:
-                call(self.binary, "snapshot", "restore", self.backup, *who, *self.restored_with)
-            commands.append((["serve", *who, "--listen-peer-urls", peer, "--listen-client-urls", client], name))
-        for words, name in commands:
-            self.launch([self.binary, *words], f"{name}.log")
+@contextmanager
+def started(binary, count, backup=None, restored_with=()):
+    """The endpoints of a new cluster of Quorate, empty or restored from a backup."""
+    with temporary_cluster(str(binary)) as cluster:
+        ports = node_ports(count)
+        for index in range(count):
+            node = cluster.prepare(ports, index=index)
+            if backup:
+                call(binary, "snapshot", "restore", backup, *node.identity(), *restored_with)
+            cluster.add(node)
+        for node in cluster.nodes:
+            cluster.await_ready(node)
+        yield [f"127.0.0.1:{port}" for port in ports]
 
 
 class Etcd(EtcdCluster):
@@ -197,9 +192,9 @@ def compare(tally, where, found, expected):
     tally.check(where, f"each key at each of {len(keys(expected))} revisions", others, [])
 
 
-def goes_on(tally, where, cluster):
+def goes_on(tally, where, endpoints):
     """The next write has the next revision and version."""
-    api = Api(cluster.endpoints()[0], "root")
+    api = Api(endpoints[0], "root")
     def pair():
         return api.ask("kv/range", key=text("leased"))["kvs"][0]
 
@@ -228,14 +223,14 @@ def from_etcd(tally, binary, home):
         call(etcd_binaries() / "etcdctl", "--endpoints", endpoint, user, "snapshot", "save", backup)
     both_name_it_alike(tally, binary, backup)
     os.rename(home / "etcd/n1/member/snap/db", raw)
-    with Quorate(binary, home / "moved", 3, backup) as quorate:
-        for number, endpoint in enumerate(quorate.endpoints()):
+    with started(binary, 3, backup) as endpoints:
+        for number, endpoint in enumerate(endpoints):
             compare(tally, f"etcd's backup in Quorate, node {number + 1}", held(endpoint), expected)
         again = home / "back"
-        save(quorate, again)
-        goes_on(tally, "etcd's backup in Quorate", quorate)
-    with Quorate(binary, home / "copied", 1, raw, ["--skip-hash-check"]) as quorate:
-        compare(tally, "etcd's member/snap/db in Quorate", held(quorate.endpoints()[0]), expected)
+        save(endpoints, again)
+        goes_on(tally, "etcd's backup in Quorate", endpoints)
+    with started(binary, 1, raw, ["--skip-hash-check"]) as endpoints:
+        compare(tally, "etcd's member/snap/db in Quorate", held(endpoints[0]), expected)
     with Etcd(home / "returned", again) as etcd:
         compare(tally, "and back in etcd", held(etcd.endpoints()[0]), expected)
 
@@ -243,20 +238,20 @@ def from_etcd(tally, binary, home):
 def from_quorate(tally, binary, home):
     """Quorate → etcd."""
     backup = home / "of-quorate"
-    with Quorate(binary, home / "quorate", 3) as quorate:
-        fill(Api(quorate.endpoints()[0]))
-        expected = held(quorate.endpoints()[0])
-        save(quorate, backup)
+    with started(binary, 3) as endpoints:
+        fill(Api(endpoints[0]))
+        expected = held(endpoints[0])
+        save(endpoints, backup)
     both_name_it_alike(tally, binary, backup)
     with Etcd(home / "left", backup) as etcd:
         compare(tally, "Quorate's backup in etcd", held(etcd.endpoints()[0]), expected)
-        goes_on(tally, "Quorate's backup in etcd", etcd)
+        goes_on(tally, "Quorate's backup in etcd", etcd.endpoints())
 
 
-def save(quorate, backup):
+def save(endpoints, backup):
     user = f"--user=root:{PASSWORDS['root']}"
     etcdctl = etcd_binaries() / "etcdctl"
-    call(etcdctl, "--endpoints", quorate.endpoints()[0], user, "snapshot", "save", backup)
+    call(etcdctl, "--endpoints", endpoints[0], user, "snapshot", "save", backup)
 
 
 def main():

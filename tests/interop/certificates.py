@@ -12,19 +12,16 @@ the cache.
 import argparse
 import datetime
 import os
-import subprocess
 import sys
-import tempfile
-import time
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
+sys.path.extend(str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/harness"))
+from clusters import temporary_cluster
 from ctl import UNUSABLE, Tally, commands, parse
-from local_cluster import ClusterError, etcd_binaries, free_base_port, python_with, stop_when_terminated
+from local_cluster import ClusterError, etcd_binaries, python_with
 
 PACKAGES = ("cryptography==46.0.3",)
-READY_WITHIN_S = 30
 
 
 def in_environment():
@@ -82,32 +79,24 @@ def certificates(directory):
         authority.issue(user)
 
 
-def serve(command, directory):
-    """Starts a node that demands certificates. Returns its process and its endpoint."""
-    base = free_base_port(1)
-    client, peer = f"https://127.0.0.1:{base}", f"http://127.0.0.1:{base + 1}"
-    flags = {
-        "--name": "n1", "--data-dir": directory / "data", "--listen-client-urls": client, "--advertise-client-urls": client,
-        "--listen-peer-urls": peer, "--initial-advertise-peer-urls": peer, "--initial-cluster": f"n1={peer}",
-        "--cert-file": directory / "server.crt", "--key-file": directory / "server.key",
-        "--trusted-ca-file": directory / "ca.crt",
-    }
-    words = [*command, *(str(word) for flag in flags.items() for word in flag), "--client-cert-auth"]
-    with open(directory / "log.txt", "wb") as log:
-        process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-    return process, client
+def serve(cluster):
+    """Starts a node that demands certificates. Returns its endpoint."""
+    files = {"--cert-file": "server.crt", "--key-file": "server.key", "--trusted-ca-file": "ca.crt"}
+    node = cluster.prepare(arguments=["--client-cert-auth", *(f"{flag}={cluster.directory / name}" for flag, name in files.items())])
+    endpoint = f"https://127.0.0.1:{node.port}"
+    node.flags |= {"--listen-client-urls": endpoint, "--advertise-client-urls": endpoint}
+    cluster.add(node)
+    return endpoint
 
 
-def ask(directory, endpoint, tally, kind, etcdctl):
+def ask(cluster, endpoint, tally, kind, etcdctl):
+    directory = cluster.directory
     nobody = kind(etcdctl, endpoint, "tls", tally, ("--cacert", str(directory / "ca.crt")))
     root, alice = (
         nobody.using("--cert", str(directory / f"{name}.crt"), "--key", str(directory / f"{name}.key"))
         for name in ("root", "alice")
     )
-    deadline = time.monotonic() + READY_WITHIN_S
-    while root.run("get ready").returncode != 0:
-        if time.monotonic() > deadline:
-            raise ClusterError(f"no answer within {READY_WITHIN_S} s:\n{(directory / 'log.txt').read_text()}")
+    cluster.until("it answers", lambda: root.run("get ready").returncode == 0)
     root.says("put k v", "OK")
     root.says("get k", "k", "v")
     for stranger in (nobody, kind(etcdctl, endpoint, "tls", tally), root.using("--cacert", str(directory / "alice.crt"))):
@@ -138,20 +127,13 @@ def main():
     target.add_argument("--against-etcd", action="store_true", help="ask an etcd instead")
     args = parse(parser)
     in_environment()
-    stop_when_terminated()
     sys.stdout.reconfigure(line_buffering=True)
     tally = Tally()
-    command = [str(etcd_binaries() / "etcd")] if args.against_etcd else [str(Path(args.binary).resolve()), "serve"]
-    with tempfile.TemporaryDirectory(prefix="quorate-certificates-") as temporary:
-        directory = Path(temporary)
-        certificates(directory)
-        kind, etcdctl = commands(args, directory)
-        process, endpoint = serve(command, directory)
-        try:
-            ask(directory, endpoint, tally, kind, etcdctl)
-        finally:
-            process.terminate()
-            process.wait()
+    program = etcd_binaries() / "etcd" if args.against_etcd else Path(args.binary).resolve()
+    with temporary_cluster(str(program)) as cluster:
+        certificates(cluster.directory)
+        kind, etcdctl = commands(args, cluster.directory)
+        ask(cluster, serve(cluster), tally, kind, etcdctl)
     print(f"{tally.passed} passed, {tally.failed} failed")
     return 1 if tally.failed or not tally.passed else 0
 

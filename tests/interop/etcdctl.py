@@ -22,12 +22,13 @@ import time
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
+sys.path.extend(str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/harness"))
 import check
 import held
 import users
+from compared_clusters import QuorateCluster
 from ctl import BAD_ARGUMENTS, Tally, commands, parse
-from local_cluster import ClusterError, EtcdCluster, QuorateCluster, stop_when_terminated
+from local_cluster import ClusterError, EtcdCluster, stop_when_terminated
 
 SETTLES_WITHIN_S = 20
 

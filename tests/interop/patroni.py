@@ -21,12 +21,12 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from backups import Api, text
+from compared_clusters import QuorateCluster
 from ctl import Tally
 from local_cluster import (
     PORTS_PER_NODE,
     ClusterError,
     EtcdCluster,
-    QuorateCluster,
     free_base_port,
     stop_when_terminated,
 )

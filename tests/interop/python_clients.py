@@ -16,8 +16,9 @@ import tempfile
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
-from local_cluster import ClusterError, EtcdCluster, QuorateCluster, python_with, stop_when_terminated
+sys.path.extend(str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/harness"))
+from compared_clusters import QuorateCluster
+from local_cluster import ClusterError, EtcdCluster, python_with, stop_when_terminated
 
 NODES = 3
 CLIENT_WITHIN_S = 60

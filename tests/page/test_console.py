@@ -424,13 +424,10 @@ def test_a_certificate_logs_in_the_page_of_a_member_and_no_other_page(cluster):
     words = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=root -addext subjectAltName=IP:127.0.0.1"
     subprocess.run([*words.split(), "-out", certificate, "-keyout", key], check=True, capture_output=True)
     url, plain = f"https://127.0.0.1:{port}", f"http://127.0.0.1:{port + 2}"
-    flags = {
-        "data-dir": cluster.directory / "data", "listen-client-urls": url, "advertise-client-urls": f"{url},{plain}",
-        "listen-peer-urls": f"http://127.0.0.1:{port + 1}", "initial-advertise-peer-urls": f"http://127.0.0.1:{port + 1}",
-        "cert-file": certificate, "key-file": key, "trusted-ca-file": certificate, "client-cert-auth": "true", "bcrypt-cost": 4,
-    }  # fmt: skip
-    node = cluster.cleanup.enter_context(subprocess.Popen([cluster.binary, "serve", *(f"--{it}={flags[it]}" for it in flags)]))
-    cluster.cleanup.callback(node.kill)
+    node = cluster.prepare([port], ["--client-cert-auth=true", "--bcrypt-cost=4"])
+    node.flags |= {"--listen-client-urls": url, "--advertise-client-urls": f"{url},{plain}"}
+    node.flags |= {"--cert-file": certificate, "--key-file": key, "--trusted-ca-file": certificate}
+    cluster.add(node)
     client = [cluster.binary, "--endpoints", url, "--cacert", certificate, "--cert", certificate, "--key", key]
     for command in (f"user add root:{SECRET}", "user grant-role root root", "auth enable"):
         cluster.until(command, lambda command=command: subprocess.run([*client, *command.split()], check=False).returncode == 0)

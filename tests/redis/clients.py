@@ -13,7 +13,6 @@ import os
 import shutil
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from pathlib import Path
@@ -21,6 +20,7 @@ from typing import Any
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
 PACKAGE = "redis==8.2.1"
 WORKERS = 8
@@ -31,7 +31,6 @@ WITHIN_S = 180
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the server")
-    parser.add_argument("--port", type=int, default=23_110, help="the first of ten ports")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if not options.inside:
@@ -41,13 +40,12 @@ def main() -> None:
         sys.exit(subprocess.run([python, __file__, *sys.argv[1:], "--inside"], check=False).returncode)
 
     import redis  # type: ignore[import-not-found]
-    from servers import ELECTION_TIMEOUT, quorate
+    from clusters import temporary_cluster
+    from servers import ELECTION_TIMEOUT
 
     os.environ.update(ELECTION_TIMEOUT)
-    with (
-        tempfile.TemporaryDirectory() as name,
-        quorate(options.program, options.port, Path(name)) as (port, cluster_port),
-    ):
+    with temporary_cluster(options.program) as server:
+        port, cluster_port = server.start_redis_api()
         for version in (2, 3):
             plain = redis.Redis(port=port, protocol=version, decode_responses=True)
             use(plain)

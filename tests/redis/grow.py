@@ -15,19 +15,19 @@ import json
 import math
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 import urllib.request
 from collections import Counter
 from collections.abc import Callable
-from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from servers import ServerError, await_ready
+import clusters
+from servers import ServerError
 from survive import Client
 from wire import Connection, Status
 
@@ -43,37 +43,21 @@ Shard = dict[str, Any]
 
 
 class Cluster:
-    """Nodes that are processes of this one. Each has ten ports: for clients, for peers, and for the Redis API."""
+    """The nodes, by their index, and what an operator does with them."""
 
-    def __init__(self, program: str, port: int, directory: Path, stack: ExitStack) -> None:
-        self.program, self.port, self.directory, self.stack = program, port, directory, stack
-        self.processes: list[subprocess.Popen[bytes]] = []
+    def __init__(self, harness: clusters.Cluster) -> None:
+        self.harness, self.program, self.ports = harness, harness.binary, clusters.node_ports(NODES + 1)
 
     def url(self, node: int, offset: int = 0) -> str:
-        return f"http://127.0.0.1:{self.port + 10 * node + offset}"
+        return f"http://127.0.0.1:{self.ports[node] + offset}"
 
     def redis_port(self, node: int) -> int:
-        return self.port + 10 * node + 2
+        return self.harness.nodes[node].redis_port
 
     def start(self, members: int, state: str) -> None:
         """Starts the next node."""
-        node = len(self.processes)
-        flags = {
-            "name": f"n{node}",
-            "data-dir": self.directory / f"n{node}",
-            "listen-client-urls": self.url(node),
-            "listen-peer-urls": self.url(node, 1),
-            "initial-cluster": ",".join(f"n{other}={self.url(other, 1)}" for other in range(members)),
-            "initial-cluster-state": state,
-            "redis-port-offset": 2,
-            "redis-shards": 4,
-        }
-        command = [self.program, "serve", "--redis", *(f"--{name}={value}" for name, value in flags.items())]
-        with (self.directory / f"n{node}.log").open("wb") as log:
-            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        self.stack.callback(process.wait)
-        self.stack.callback(process.kill)
-        self.processes.append(process)
+        arguments = [*clusters.FOUR_SHARDS, "--initial-cluster-state", state]
+        self.harness.add(self.harness.prepare(self.ports[:members], arguments, index=len(self.harness.nodes)))
 
     def run(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Runs a command against the first node."""
@@ -88,11 +72,11 @@ class Cluster:
         """Adds or removes a member. A command whose answer was lost is refused from then on, so the list of members decides."""
 
         def is_done() -> bool:
-            self.run("member", verb, f"n{node}", *words)
+            self.run("member", verb, f"n{node + 1}", *words)
             members = self.run("member", "list")
             return members.returncode == 0 and (self.url(node, 1) in members.stdout) == (verb == "add")
 
-        self.wait(f"member {verb} n{node}", is_done)
+        self.wait(f"member {verb} n{node + 1}", is_done)
 
     def wait(self, what: str, is_done: Callable[[], bool]) -> None:
         deadline = time.monotonic() + WITHIN_S
@@ -172,12 +156,12 @@ def grow(cluster: Cluster, clients: list[Client], ports: list[int]) -> list[str]
 
 def shrink(cluster: Cluster, clients: list[Client]) -> None:
     began = time.monotonic()
-    cluster.processes[1].kill()
+    cluster.harness.nodes[1].kill()
     cluster.change_member(1, "remove")
     cluster.settle(NODES)
     print(f"a node is killed and removed: healed {took(began, clients)}")
     began = time.monotonic()
-    cluster.insist("shards", "drain", "n2", "--wait")
+    cluster.insist("shards", "drain", "n3", "--wait")
     cluster.change_member(2, "remove")
     cluster.settle(NODES - 1)
     print(f"a node is drained and removed {took(began, clients)}")
@@ -196,21 +180,19 @@ def losses(clients: list[Client], connection: Connection) -> list[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the binary quorate")
-    parser.add_argument("--port", type=int, default=23_600, help="the first of sixty ports")
     options = parser.parse_args()
-    with ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        cluster = Cluster(options.program, options.port, directory, stack)
+    with clusters.temporary_cluster(options.program) as harness:
+        cluster = Cluster(harness)
         for _ in range(NODES):
             cluster.start(NODES, "new")
-        await_ready(cluster.processes[0], cluster.redis_port(0), directory / "n0.log")
+        harness.await_ready(harness.nodes[0])
         connection = Connection(cluster.redis_port(0))
         pairs = [word for key in range(KEYS) for word in (f"key:{key}", str(key))]
         cluster.wait("the first keys", lambda: connection.ask("MSET", *pairs) == Status("OK"))
         cluster.split()
         cluster.settle(NODES)
         stop = threading.Event()
-        stack.callback(stop.set)
+        harness.cleanup.callback(stop.set)
         ports = [cluster.redis_port(node) for node in range(NODES)]
         clients = [Client(number, ports, stop) for number in range(CLIENTS)]
         for client in clients:

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import argparse
 import sys
-import tempfile
 import threading
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from servers import quorate
+from clusters import temporary_cluster
 from wire import Connection, Error, Status, encode
 
 # What the server may take: unread replies have at most 512 MiB.
@@ -27,17 +27,14 @@ CLIENTS = 40
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the server")
-    parser.add_argument("--port", type=int, default=23_120, help="the first of ten ports")
     options = parser.parse_args()
     # What the transactions write stays in memory, so they have a server of their own.
     for checks in (
         (malformed, long_string, long_pipeline, silent_clients),
         (long_transaction, refused_watch, many_watched),
     ):
-        with (
-            tempfile.TemporaryDirectory() as name,
-            quorate(options.program, options.port, Path(name)) as (port, _),
-        ):
+        with temporary_cluster(options.program) as cluster:
+            port, _ = cluster.start_redis_api()
             for check in checks:
                 check(port)
                 memory = used_memory(port)

@@ -1,4 +1,4 @@
-"""Nodes of Quorate with the Redis API, each a process that a test can kill, stop and start again."""
+"""The processes of Quorate that a test can kill, stop and start again. `clusters` creates and owns them."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ PORTS_PER_NODE = 10
 KAFKA_PORT_OFFSET = 6
 # Long enough for a machine that is busy with other work. No test waits that long unless it fails.
 WITHIN_S = 180
+STOP_WITHIN_S = 30
 
 
 class Log(PosixPath):
@@ -45,52 +46,49 @@ def is_logging(pid: int) -> bool:
     return False
 
 
-class Node:
-    """One member. Its ports are, from `port` on: for clients of etcd, for peers, four for Redis, and one for Kafka."""
+class Process:
+    """A server with its log. A test may change the attributes before each `start`."""
 
-    def __init__(
-        self,
-        program: str,
-        number: int,
-        ports: Sequence[int],
-        directory: Path,
-        shards: int | None,
-        arguments: Sequence[str] = ("--redis",),
-        environment: Mapping[str, str] | None = None,
-    ) -> None:
-        self.program, self.name, self.port = program, f"n{number + 1}", ports[number]
-        self.redis_port = self.port + 2
-        self.kafka_port = self.port + KAFKA_PORT_OFFSET
-        self.log = Log(directory / f"{self.name}.log")
-        self.arguments = list(arguments)
+    process: subprocess.Popen[bytes]
+
+    def __init__(self, words: Sequence[str | Path], log: Path, environment: Mapping[str, str] | None = None) -> None:
+        self.words, self.name, self.log = list(words), log.stem, Log(log)
         self.environment = dict(environment or {})
-        if shards is not None:
-            self.environment["QUORATE_REDIS_SHARDS"] = str(shards)
-        client, peer = f"http://127.0.0.1:{self.port}", f"http://127.0.0.1:{self.port + 1}"
-        members = (f"n{place + 1}=http://127.0.0.1:{port + 1}" for place, port in enumerate(ports))
-        self.flags = {
-            "--name": self.name,
-            "--data-dir": str(directory / self.name),
-            "--listen-client-urls": client,
-            "--advertise-client-urls": client,
-            "--listen-peer-urls": peer,
-            "--initial-advertise-peer-urls": peer,
-            "--initial-cluster": ",".join(members),
-            "--redis-port-offset": "2",
-        }
-        self.start()
+        # Whether the server sees the variables QUORATE… and ETCD… of this process.
+        self.inherits_settings = True
+        self.working_directory: Path | None = None
+        # The file that is executed, if the first word names another.
+        self.executable: str | None = None
+
+    def command_line(self) -> list[str]:
+        return list(map(str, self.words))
 
     def start(self) -> None:
-        words = [word for flag in self.flags.items() for word in flag]
+        """Starts the server, and does not wait. The log continues."""
         with self.log.open("ab") as output:
-            self.process = subprocess.Popen(
-                [self.program, "serve", *self.arguments, *words],
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                env=os.environ | self.environment,
-            )
+            self.process = subprocess.Popen(self.command_line(), stdout=output, stderr=output, **self._options())
         self.log.process = self.process
+
+    def try_start(self, *words: object) -> subprocess.CompletedProcess[str]:
+        """Runs the command line with more words, for a start that must be refused. A running server goes on."""
+        line = [*self.command_line(), *map(str, words)]
+        return subprocess.run(line, capture_output=True, text=True, timeout=WITHIN_S, check=False, **self._options())
+
+    def comes_up(self, is_up: Callable[[], bool], within_s: float = WITHIN_S, pause_max_s: float = 0.1) -> bool:
+        """Whether a condition holds in time, and before the server ends."""
+        try:
+            wait_until([self], "it is up", is_up, within_s, pause_max_s)
+        except ServerError:
+            return False
+        return True
+
+    def await_output(self, pattern: str) -> str:
+        """Waits until the log matches, and returns the match. The server may have ended after it wrote that."""
+        self.comes_up(lambda: bool(re.search(pattern, self.log.read_text())))
+        found = re.search(pattern, self.log.read_text())
+        if not found:
+            raise ServerError(f"{self.name} has not written {pattern}: {self.log.read_text()[-2000:]}")
+        return found[0]
 
     def kill(self) -> None:
         self.process.kill()
@@ -105,6 +103,88 @@ class Node:
         """Sends SIGTERM and returns the exit code."""
         self.process.terminate()
         return self.process.wait(WITHIN_S)
+
+    def close(self) -> None:
+        """Ends the server if it runs. The signal is SIGTERM first, so that the server can end its own children."""
+        if self.log.process:
+            self.process.terminate()
+            with suppress(subprocess.TimeoutExpired):
+                self.process.wait(STOP_WITHIN_S)
+            self.kill()
+
+    def _options(self) -> dict[str, Any]:
+        hidden = () if self.inherits_settings else ("QUORATE", "ETCD")
+        variables = {name: value for name, value in os.environ.items() if not name.startswith(hidden)} | self.environment
+        return {"stdin": subprocess.DEVNULL, "env": variables, "cwd": self.working_directory, "executable": self.executable}
+
+
+class Up(Process):
+    """`quorate up`, which runs the nodes of one directory."""
+
+    def __init__(self, program: str, directory: Path, log: Path, arguments: Sequence[str]) -> None:
+        super().__init__([program, "up", f"--dir={directory}"], log)
+        self.arguments, self.file = list(arguments), directory / "cluster.json"
+
+    def command_line(self) -> list[str]:
+        return [*super().command_line(), *self.arguments]
+
+    def start(self) -> None:
+        """Starts the nodes, and does not wait. The log begins again, because each run introduces the cluster."""
+        self.log.write_bytes(b"")
+        super().start()
+
+    def await_ready(self) -> None:
+        self.await_output("Ctrl-C stops")
+
+    def layout(self) -> dict[str, Any]:
+        """The members with their ports and processes."""
+        return json.loads(self.file.read_text())
+
+
+class Node(Process):
+    """One member. Its ports are, from `port` on: for clients of etcd, for peers, four for Redis, and one for Kafka.
+
+    A program named etcd, the real one or a link to Quorate, gets only etcd's flags.
+    """
+
+    def __init__(
+        self,
+        program: str,
+        number: int,
+        ports: Sequence[int],
+        directory: Path,
+        arguments: Sequence[str],
+        environment: Mapping[str, str] | None,
+    ) -> None:
+        is_etcd = Path(program).name == "etcd"
+        super().__init__([] if is_etcd else ["serve"], directory / f"n{number + 1}.log", environment)
+        self.program, self.port = program, ports[number]
+        self.redis_port = self.port + 2
+        self.kafka_port = self.port + KAFKA_PORT_OFFSET
+        self.arguments = list(arguments)
+        client, peer = f"http://127.0.0.1:{self.port}", f"http://127.0.0.1:{self.port + 1}"
+        members = (f"n{place + 1}=http://127.0.0.1:{port + 1}" for place, port in enumerate(ports))
+        self.flags = {
+            "--name": self.name,
+            "--data-dir": str(directory / self.name),
+            "--listen-client-urls": client,
+            "--advertise-client-urls": client,
+            "--listen-peer-urls": peer,
+            "--initial-advertise-peer-urls": peer,
+            "--initial-cluster": ",".join(members),
+        } | ({} if is_etcd else {"--redis-port-offset": "2"})
+
+    def command_line(self) -> list[str]:
+        return [self.program, *super().command_line(), *self.arguments, *(word for flag in self.flags.items() for word in flag)]
+
+    def identity(self) -> list[str]:
+        """The flags that `snapshot restore` needs to make this node's data directory."""
+        names = "--name", "--data-dir", "--initial-cluster", "--initial-advertise-peer-urls"
+        return [f"{name}={self.flags[name]}" for name in names]
+
+    def close(self) -> None:
+        if self.log.process:
+            self.kill()
 
     def command(self, *words: str) -> str | None:
         """What a command of the binary prints that asks this node; None if it fails."""
@@ -154,17 +234,19 @@ def leader_of(nodes: Sequence[Node]) -> Node:
     return leaders[0]
 
 
-def wait_until(nodes: Sequence[Node], what: str, is_so: Callable[[], bool]) -> None:
+def wait_until(
+    nodes: Sequence[Process], what: str, is_so: Callable[[], bool], within_s: float = WITHIN_S, pause_max_s: float = 0.1
+) -> None:
     """Waits for something, while these nodes run."""
-    deadline, pause_s = time.monotonic() + WITHIN_S, 0.005
+    deadline, pause_s = time.monotonic() + within_s, 0.005
     while not is_so():
         for node in nodes:
             if node.process.poll() is not None:
                 raise ServerError(f"{node.name} ended by itself: {node.log.read_text(errors='replace')[-2000:]}")
         if time.monotonic() > deadline:
-            raise ServerError(f"waited {WITHIN_S} s in vain until {what}")
+            raise ServerError(f"waited {within_s} s in vain until {what}")
         time.sleep(pause_s)
-        pause_s = min(2 * pause_s, 0.1)
+        pause_s = min(2 * pause_s, pause_max_s)
 
 
 def ask(node: Node, *words: str | int) -> Reply:

@@ -22,7 +22,7 @@ from typing import Any
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from clusters import node_ports, temporary_cluster
+from clusters import Cluster, node_ports, temporary_cluster
 from nodes import PORTS_PER_NODE, WITHIN_S, Node, ask, await_leaders, wait_until
 from wire import Connection, Error, Reply
 
@@ -69,36 +69,33 @@ def await_shards(nodes: Sequence[Node], what: str, is_so: Callable[[dict[str, An
     wait_until(nodes, what, lambda: all(map(is_settled, nodes)))
 
 
-def join(nodes: list[Node]) -> None:
+def join(cluster: Cluster) -> None:
     """Adds the next member. It is not told the number of loops."""
-    first = nodes[0]
+    nodes, first = cluster.nodes, cluster.nodes[0]
     ports = [first.port + PORTS_PER_NODE * number for number in range(len(nodes) + 1)]
     name = f"n{len(ports)}"
     add = ("member", "add", name, "--peer-urls", f"http://127.0.0.1:{ports[-1] + 1}")
     wait_until(nodes, f"{name} is added", lambda: bool(first.command(*add)) or is_member(first, ports[-1]))
-    nodes.append(Node(first.program, len(nodes), ports, first.log.parent, SHARDS))
-
-
-def kill_all(nodes: list[Node]) -> None:
-    for node in nodes:
-        node.kill()
+    cluster.add(cluster.prepare(ports, ["--redis"], {"QUORATE_REDIS_SHARDS": str(SHARDS)}, len(nodes)))
 
 
 def is_member(asked: Node, port: int) -> bool:
     return f":{port + 1}" in (asked.command("member", "list") or "")
 
 
-def grows_to_three(nodes: list[Node]) -> None:
+def grows_to_three(cluster: Cluster) -> None:
     """one node grows to three, and each has a replica of each shard"""
+    nodes = cluster.nodes
     del os.environ["QUORATE_EVENT_LOOPS"]
     os.environ["QUORATE_INITIAL_CLUSTER_STATE"] = "existing"
     for _ in range(2):
-        join(nodes)
+        join(cluster)
         await_shards(nodes, "each node has each shard", lambda shard: len(shard["members"]) == len(nodes))
 
 
-def wrong_values_change_nothing(nodes: list[Node]) -> None:
+def wrong_values_change_nothing(cluster: Cluster) -> None:
     """wrong values are refused, and change nothing"""
+    nodes = cluster.nodes
     before = run(nodes[0], "shards", "placement", "--json").stdout
     assert before
     for reason, words in WRONG:
@@ -107,10 +104,11 @@ def wrong_values_change_nothing(nodes: list[Node]) -> None:
     assert len(nodes[0].shards()) == SHARDS
 
 
-def a_fourth_takes_its_share(nodes: list[Node]) -> None:
+def a_fourth_takes_its_share(cluster: Cluster) -> None:
     """with three replicas, a fourth node takes its share"""
+    nodes = cluster.nodes
     insist(nodes, "shards", "placement", "--replicas", "3")
-    join(nodes)
+    join(cluster)
     wait_until(nodes, "n4 has its share", lambda: ask(nodes[3], "PING") is not None and replicas_at(nodes[3]) >= 2)
     await_shards(nodes, "each shard has three replicas", lambda shard: len(shard["members"]) == 3)
 
@@ -130,8 +128,9 @@ def await_writes(nodes: Sequence[Node]) -> None:
             wait_until(nodes, f"{node.name} takes DEL {key}", partial(takes_write, node, key))
 
 
-def each_is_restarted(nodes: list[Node]) -> None:
+def each_is_restarted(cluster: Cluster) -> None:
     """nodes without a replica of a shard take writes for it while its leader is down, and after it is back"""
+    nodes = cluster.nodes
     for node in nodes:
         await_writes(nodes)
         node.kill()
@@ -145,8 +144,9 @@ def each_is_restarted(nodes: list[Node]) -> None:
     await_writes(nodes)
 
 
-def a_disk_is_emptied(nodes: list[Node]) -> None:
+def a_disk_is_emptied(cluster: Cluster) -> None:
     """a node starts with an empty directory, and gets its replicas back"""
+    nodes = cluster.nodes
     node, member = nodes[1], nodes[1].member_id()
     node.kill()
     shutil.rmtree(node.flags["--data-dir"])
@@ -155,8 +155,9 @@ def a_disk_is_emptied(nodes: list[Node]) -> None:
     wait_until(nodes, "n2 has keys", lambda: all(s["keys"] for s in node.shards() if member in s["members"]))
 
 
-def one_is_drained(nodes: list[Node]) -> None:
+def one_is_drained(cluster: Cluster) -> None:
     """a running member is removed only after a drain"""
+    nodes = cluster.nodes
     leaver, member = nodes[3], nodes[3].member_id()
     await_refusal(nodes, "drain", "member", "remove", leaver.name)
     insist(nodes, "shards", "drain", leaver.name, "--wait")
@@ -165,8 +166,9 @@ def one_is_drained(nodes: list[Node]) -> None:
     await_shards(nodes, "each shard has three replicas", lambda shard: len(shard["members"]) == 3)
 
 
-def a_dead_one_is_removed(nodes: list[Node]) -> None:
+def a_dead_one_is_removed(cluster: Cluster) -> None:
     """a dead member is removed without a drain"""
+    nodes = cluster.nodes
     nodes[2].kill()
     remove(nodes, nodes[2])
     await_shards(nodes, "each shard has two replicas", lambda shard: len(shard["members"]) == 2)
@@ -194,7 +196,7 @@ WRONG = [
     ("second Redis keyspace", "create --shards 4 --replicas 3"),
 ]
 
-STEPS: list[Callable[[list[Node]], None]] = [
+STEPS: list[Callable[[Cluster], None]] = [
     grows_to_three,
     wrong_values_change_nothing,
     a_fourth_takes_its_share,
@@ -247,11 +249,10 @@ def main() -> None:
     with temporary_cluster(options.program) as cluster:
         # The ports after the first node's are claimed for the members that join.
         nodes = cluster.launch(node_ports(4)[:1], ["--redis", "--redis-shards", str(SHARDS)])
-        cluster.cleanup.callback(kill_all, nodes)
         await_leaders(nodes, SHARDS)
         for number, step in enumerate(STEPS):
             write(nodes, expected, number)
-            step(nodes)
+            step(cluster)
             expected["DBSIZE",] = 4 * KEYS_PER_TYPE * (number + 1)
             for node in nodes:
                 wait_until(nodes, f"{node.name} answers", partial(answers_all, node, expected))

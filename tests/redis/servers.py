@@ -1,4 +1,4 @@
-"""Starts a real Redis or Valkey, and the program that is compared with it, on ports of 127.0.0.1."""
+"""Starts a real Redis or Valkey on ports of 127.0.0.1."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 
-from local_cluster import CACHE, conda_program
+from local_cluster import CACHE, ClusterError, conda_program
 from wire import Connection, Status
 
 REDIS = "redis-server"
@@ -30,23 +30,8 @@ STRING_BYTES_MAX = 128 << 20
 ELECTION_TIMEOUT = {"QUORATE_ELECTION_TIMEOUT": "5000"}
 
 
-class ServerError(Exception):
+class ServerError(ClusterError):
     """A server did not come to be."""
-
-
-@contextmanager
-def quorate(program: str, port: int, directory: Path) -> Iterator[tuple[int, int]]:
-    """The ports for any client and for cluster clients of a node of Quorate, or of the program `standalone`, which is only the
-    API. Ten ports from `port` on must be free."""
-    if Path(program).name != "quorate":
-        with running([program, str(port), str(port + 1)], port, directory / "quorate.log"):
-            yield port, port + 1
-        return
-    command = [program, "up", "--nodes", "1", "--base-port", str(port), "--dir", str(directory / "quorate")]
-    # The client and the peer port come first.
-    environment = {"QUORATE_REDIS": "true", "QUORATE_REDIS_PORT_OFFSET": "2"}
-    with running(command, port + 2, directory / "quorate.log", environment):
-        yield port + 2, port + 3
 
 
 @contextmanager

@@ -22,11 +22,9 @@ class Server:
 
     def __init__(self, cluster, name="server", port=None):
         self.cluster, self.dir, self.port = cluster, cluster.directory / name, port or free_base_port(1)
-        self.log, self.program = Log(cluster.directory / f"{name}.log"), cluster.directory / "redis-server"
+        self.log, self.program = Log(cluster.directory / f"{name}.log"), cluster.link("redis-server")
         self.name = name
         self.dir.mkdir()
-        if not self.program.exists():
-            self.program.symlink_to(cluster.binary)
 
     def command(self, *words):
         return [self.program, *map(str, words), "--bind", "127.0.0.1", "--port", str(self.port), "--dir", self.dir]
@@ -36,14 +34,13 @@ class Server:
         return self.await_ready()
 
     def launch(self, *words, **variables):
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(self.command(*words), stdout=log, stderr=log, env=os.environ | variables)
-        self.log.process = self.process
-        self.cluster.cleanup.enter_context(self.process)
-        self.cluster.cleanup.callback(self.process.kill)
+        self.server = self.cluster.prepare_program(self.name, self.command(*words), variables)
+        self.server.log.write_bytes(b"")
+        self.server.start()
+        self.process, self.log = self.server.process, self.server.log
 
     def await_ready(self):
-        wait_until([self], "it is ready", lambda: "Ready to accept connections" in self.log.read_text())
+        self.server.await_output("Ready to accept connections")
         return self.connect()
 
     def connect(self, at=None):
@@ -51,7 +48,7 @@ class Server:
 
     def run(self, *words):
         """The exit code and the errors of a start that ends by itself."""
-        done = subprocess.run(self.command(*words), capture_output=True, text=True, timeout=WITHIN_S, check=False)
+        done = self.cluster.prepare_program(self.name, self.command(*words)).try_start()
         return done.returncode, done.stderr
 
     def shut_down(self, client):

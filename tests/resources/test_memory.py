@@ -18,7 +18,6 @@ from kafka_connection import Connection as KafkaConnection
 from kafka_connection import new_topic
 from kafka_protocol import batch
 from nodes import WITHIN_S, Node, has_timed_out
-from servers import running
 from wire import Connection, Error, encode
 
 MIB = 1 << 20
@@ -266,15 +265,14 @@ def test_a_node_stays_within_its_budget(cluster: Cluster, count: int, loads: lis
 @pytest.mark.full
 def test_redis_server_takes_maxmemory_and_an_overhead(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("QUORATE_MEMORY")
-    program, log, (port,) = cluster.directory / "redis-server", cluster.directory / "redis.log", node_ports(1)
-    program.symlink_to(Path(cluster.binary).resolve())
-    command = [str(program), "--bind", "127.0.0.1", "--port", str(port), "--dir", str(cluster.directory)]
-    with running([*command, "--maxmemory", "64mb", "--maxmemory-policy", "allkeys-lru"], port, log):
-        fill_cache(cluster, port)
-        with closing(Connection(port)) as connection:
-            pid = int(re.search(rb"process_id:(\d+)", connection.ask("INFO", "server"))[1])
-        assert_within_budget("redis-server", [pid])
-    assert f"budget_mib={BUDGET_MIB}" in log.read_text()
+    (port,) = node_ports(1)
+    command = [cluster.link("redis-server"), "--bind", "127.0.0.1", "--port", str(port), "--dir", cluster.directory]
+    server = cluster.prepare_program("redis", [*command, "--maxmemory", "64mb", "--maxmemory-policy", "allkeys-lru"])
+    server.start()
+    server.await_output("Ready to accept connections")
+    fill_cache(cluster, port)
+    assert_within_budget("redis-server", [server.process.pid])
+    assert f"budget_mib={BUDGET_MIB}" in server.log.read_text()
 
 
 def test_the_budget_comes_from_a_file_or_a_variable(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

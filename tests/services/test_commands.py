@@ -7,7 +7,6 @@ import socket
 import subprocess
 
 import pytest
-from local_cluster import free_base_port
 from nodes import WITHIN_S
 from registries import Agent, start_quorate
 
@@ -65,12 +64,10 @@ def test_a_missing_flag_and_an_empty_name_are_pointed_out(cluster):
         (["--config={file}"], '--probe-networks "loopback"'),
     ],
 )
-def test_a_flag_that_cannot_work_stops_the_start(binary, tmp_path, flags, said):
-    port, file, data = free_base_port(1), tmp_path / "node.toml", tmp_path / "data"
+def test_a_flag_that_cannot_work_stops_the_start(cluster, tmp_path, flags, said):
+    node, file, data = cluster.prepare(), tmp_path / "node.toml", tmp_path / "n1"
     file.write_text('consul = true\nprobe-networks = ["127.0.0.1", "loopback"]\n')
-    client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 1}"
-    usual = [f"--data-dir={data}", f"--listen-client-urls={client}", f"--listen-peer-urls={peer}"]
     with socket.socket(type=socket.SOCK_DGRAM) as taken:
-        taken.bind(("127.0.0.1", port + 7))
-        done = run(binary, "serve", *usual, *(flag.format(dns=port + 7, file=file) for flag in flags))
+        taken.bind(("127.0.0.1", node.port + 7))
+        done = node.try_start(*(flag.format(dns=node.port + 7, file=file) for flag in flags))
     assert done.returncode != 0 and said in done.stderr and not data.exists(), done.stderr

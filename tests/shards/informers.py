@@ -29,8 +29,9 @@ from pathlib import Path
 from typing import TypeVar
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
-from local_cluster import QuorateCluster, etcd_binaries, stop_when_terminated
+sys.path.extend(str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/harness"))
+from compared_clusters import QuorateCluster
+from local_cluster import etcd_binaries, stop_when_terminated
 from resharding import OPENER, Json, Refused, ask, shards, wait_for_rest
 
 LOST = (Refused, OSError, http.client.HTTPException, ValueError)
@@ -311,11 +312,10 @@ def restore(cluster: Cluster) -> None:
     cluster.run("snapshot", "save", str(backup))
     cluster.stop()
     endpoint = cluster.endpoints()[0]
-    peer = f"http://127.0.0.1:{cluster.base_port + 1}"
-    identity = ["--name=r", f"--data-dir={restored}", f"--initial-cluster=r={peer}", f"--initial-advertise-peer-urls={peer}"]
-    subprocess.run([cluster.binary, "snapshot", "restore", backup, *identity], check=True, capture_output=True)
-    ports = [f"--listen-client-urls=http://{endpoint}", f"--listen-peer-urls={peer}"]
-    cluster.launch([str(cluster.binary), "serve", *identity, *ports], "restored.log")
+    restored.mkdir()
+    node = cluster.harness.prepare([cluster.base_port], directory=restored)
+    subprocess.run([cluster.binary, "snapshot", "restore", backup, *node.identity()], check=True, capture_output=True)
+    node.start()
     until("the restored node has shards", lambda: len(shards(endpoint)) == count)
     assert listing(endpoint) == (revision, store)
     assert insist(endpoint, "kv/range", revision=revision - 1, **EVERYTHING)["kvs"] == old

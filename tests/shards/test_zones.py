@@ -241,7 +241,8 @@ def test_wrong_requests_are_refused_with_a_reason(cluster):
     at_node = ["--endpoints", f"127.0.0.1:{node.port}"]
     peer_url = f"http://127.0.0.1:{node.port + 5}"
     assert "a data node before all members" in refusal("member", "add", "n2", "--data-node", "--peer-urls", peer_url, *at_node)
-    assert "eu-west-1a" in refusal("serve", "--zone", "a b", *(word for flag in node.flags.items() for word in flag))
+    refused = node.try_start("--zone", "a b")
+    assert refused.returncode != 0 and "eu-west-1a" in refused.stderr
 
 
 @pytest.mark.full

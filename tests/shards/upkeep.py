@@ -19,9 +19,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
+sys.path.extend(str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/harness"))
+from compared_clusters import QuorateCluster
 from informers import EVERYTHING, LOST, b64, put, until
-from local_cluster import QuorateCluster, stop_when_terminated
+from local_cluster import stop_when_terminated
 from resharding import Refused, ask, wait_for_rest
 
 QUOTA_BYTES = 16 << 20

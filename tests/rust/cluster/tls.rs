@@ -1,16 +1,16 @@
 //! Three processes that use TLS between each other and with clients: which clients are served, which are refused, and which
 //! settings change without a restart.
 
-use std::fs::{self, File};
+use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use quorate_core::NodeId;
 use quorate_server::{Config, Settings};
 use quorate_tls::{Allowed, Authorities, Caller, Dialer, PairFiles, Versions};
-use quorate_torture::http;
-use quorate_torture::ports::{self, Claim};
+use quorate_torture::{Cluster, NodeIndex, http};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -64,61 +64,54 @@ impl Authority {
     }
 }
 
-/// A port that stays reserved as long as `claims` lives.
-fn free_port(claims: &mut Vec<Claim>) -> u16 {
-    let claim = ports::claim().unwrap();
-    let port = claim.port;
-    claims.push(claim);
-    port
-}
-
-/// Nodes that end with the test.
+/// A cluster with its certificates. Node 0 is named n1.
 struct Nodes {
+    cluster: Cluster,
+    /// The working directory of the nodes and of commands.
     dir: TempDir,
-    clients: Vec<u16>,
-    peers: Vec<String>,
-    /// The scheme of clients' URLs.
-    scheme: String,
     /// What every node is told; `NODE` stands for its name.
     flags: Vec<String>,
-    processes: Vec<Child>,
-    _claims: Vec<Claim>,
 }
 
 impl Nodes {
+    /// Nodes that do not run yet, with more flags.
+    fn stopped(dir: TempDir, size: usize, flags: &[&str]) -> Self {
+        let cluster = Cluster::stopped(env!("CARGO_BIN_EXE_quorate"), size).unwrap();
+        Nodes { cluster, dir, flags: flags.iter().map(|flag| flag.to_string()).collect() }
+    }
+
     /// Starts `size` nodes, whose URLs have these schemes, with more flags.
-    fn start(dir: TempDir, size: usize, schemes: (&str, &str), flags: &[&str]) -> Self {
-        let mut claims = Vec::new();
-        let clients: Vec<u16> = (0..size).map(|_| free_port(&mut claims)).collect();
-        let peers: Vec<String> = (0..size)
-            .map(|_| format!("{}://127.0.0.1:{}", schemes.1, free_port(&mut claims)))
-            .collect();
-        let flags = flags.iter().map(|flag| flag.to_string()).collect();
-        let scheme = schemes.0.to_owned();
-        let mut nodes =
-            Nodes { dir, clients, peers, scheme, flags, processes: Vec::new(), _claims: claims };
-        nodes.processes = (0..size).map(|at| nodes.launch(at)).collect();
+    fn start(
+        dir: TempDir,
+        size: usize,
+        schemes: (&'static str, &'static str),
+        flags: &[&str],
+    ) -> Self {
+        let mut nodes = Nodes::stopped(dir, size, flags);
+        (0..size).for_each(|at| nodes.cluster.set_schemes(NodeIndex(at), schemes));
+        (0..size).for_each(|at| nodes.launch(at));
         nodes
     }
 
-    fn launch(&self, at: usize) -> Child {
-        let members = self.peers.iter().enumerate().map(|(at, url)| format!("n{at}={url}"));
-        let members: Vec<String> = members.collect();
-        let name = format!("n{at}");
-        let mut command = quorate();
-        command.current_dir(self.dir.path()).args(["serve", "--exit-with-stdin"]);
-        command.args(["--name", &name, "--data-dir", &name]);
-        let client_url = format!("{}://127.0.0.1:{}", self.scheme, self.clients[at]);
-        command.args(["--listen-client-urls", &client_url, "--listen-peer-urls", &self.peers[at]]);
-        command.args(["--initial-cluster", &members.join(",")]);
-        command.args(self.flags.iter().map(|flag| flag.replace("NODE", &name)));
-        let log = File::create(self.file(&format!("{name}.log"))).unwrap();
-        command.stdin(Stdio::piped()).stderr(log).spawn().unwrap()
+    fn launch(&mut self, at: usize) {
+        let node = NodeIndex(at);
+        let mut command = self.cluster.command(node);
+        command.args(self.flags.iter().map(|flag| flag.replace("NODE", &node.to_string())));
+        command.current_dir(self.dir.path());
+        self.cluster.launch_with(node, command).unwrap();
     }
 
     fn stop(&mut self, at: usize) {
-        self.processes[at].kill().unwrap();
-        self.processes[at].wait().unwrap();
+        self.cluster.kill_9(NodeIndex(at)).unwrap();
+    }
+
+    fn client(&self, at: usize) -> SocketAddr {
+        self.cluster.client_address(NodeIndex(at))
+    }
+
+    /// A file that a node has made for its own TLS.
+    fn fixture(&self, at: usize, name: &str) -> String {
+        self.cluster.data_dir(NodeIndex(at)).join("fixtures").join(name).display().to_string()
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -127,7 +120,7 @@ impl Nodes {
 
     /// Runs a command of the client's with a node.
     fn run(&self, node: usize, scheme: &str, args: &[&str]) -> Output {
-        let endpoint = format!("{scheme}127.0.0.1:{}", self.clients[node]);
+        let endpoint = format!("{scheme}{}", self.client(node));
         quorate()
             .current_dir(self.dir.path())
             .args(args)
@@ -158,17 +151,7 @@ impl Nodes {
     }
 
     fn log(&self, node: usize) -> String {
-        fs::read_to_string(self.file(&format!("n{node}.log"))).unwrap()
-    }
-}
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        for process in &mut self.processes {
-            // It may have ended by itself.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
+        self.cluster.log(NodeIndex(node))
     }
 }
 
@@ -228,22 +211,28 @@ fn a_node_that_makes_its_own_certificates_keeps_them_and_is_reached_by_who_has_t
     let nodes = Nodes::start(tempfile::tempdir().unwrap(), 3, ("https", "https"), &flags);
     let trusting = ["put", "k", "v", "--insecure-transport=false", "--insecure-skip-tls-verify"];
     nodes.eventually(0, "", &trusting);
-    let said =
-        nodes.eventually(1, "https://", &["get", "k", "--cacert", "n1/fixtures/client/cert.pem"]);
+    let said = nodes.eventually(
+        1,
+        "https://",
+        &["get", "k", "--cacert", &nodes.fixture(1, "client/cert.pem")],
+    );
     assert!(said.contains('v'), "{said}");
-    let said =
-        nodes.refused(1, "https://", &["get", "k", "--cacert", "n0/fixtures/client/cert.pem"]);
+    let said = nodes.refused(
+        1,
+        "https://",
+        &["get", "k", "--cacert", &nodes.fixture(0, "client/cert.pem")],
+    );
     assert!(said.contains("certificate"), "{said}");
-    assert!(nodes.file("n2/fixtures/peer/key.pem").exists());
+    assert!(Path::new(&nodes.fixture(2, "peer/key.pem")).exists());
 }
 
-/// How many connections the node that serves clients on this port has refused on its peer port.
-async fn refused(port: u16) -> u64 {
-    metric(port, "quorate_peer_strangers_total").await
+/// How many connections the node that serves clients at this address has refused on its peer port.
+async fn refused(client: SocketAddr) -> u64 {
+    metric(client, "quorate_peer_strangers_total").await
 }
 
-async fn metric(port: u16, name: &str) -> u64 {
-    let metrics = http::get(([127, 0, 0, 1], port).into(), "/metrics", WITHIN).await;
+async fn metric(client: SocketAddr, name: &str) -> u64 {
+    let metrics = http::get(client, "/metrics", WITHIN).await;
     let metrics = metrics.expect("it serves its metrics").body;
     let number = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     number.expect("it has the metric").parse().expect("a number")
@@ -251,40 +240,26 @@ async fn metric(port: u16, name: &str) -> u64 {
 
 #[tokio::test]
 async fn peers_that_do_not_agree_on_tls_say_so_once() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut claims = Vec::new();
-    let client = [free_port(&mut claims), free_port(&mut claims)];
-    let peer = [free_port(&mut claims), free_port(&mut claims)];
-    let members = format!("n0=https://127.0.0.1:{},n1=http://127.0.0.1:{}", peer[0], peer[1]);
-    let serve = |at: usize, scheme: &str, members: &str| {
-        let mut command = quorate();
-        command.current_dir(dir.path()).args(["serve", "--exit-with-stdin", "--peer-auto-tls"]);
-        command.args(["--name", &format!("n{at}"), "--initial-cluster", members]);
-        command.arg("--listen-client-urls").arg(format!("http://127.0.0.1:{}", client[at]));
-        command.arg("--listen-peer-urls").arg(format!("{scheme}://127.0.0.1:{}", peer[at]));
-        let log = File::create(dir.path().join(format!("n{at}.log"))).unwrap();
-        command.stdin(Stdio::piped()).stderr(log).spawn().unwrap()
-    };
+    let mut nodes = Nodes::stopped(tempfile::tempdir().unwrap(), 2, &["--peer-auto-tls"]);
+    nodes.cluster.set_schemes(NodeIndex(0), ("http", "https"));
+    nodes.launch(0);
     // The second one has not heard that the first speaks TLS.
-    let plain = members.replace("https", "http");
-    let mut both = [serve(0, "https", &members), serve(1, "http", &plain)];
-    let log = |at: usize| fs::read_to_string(dir.path().join(format!("n{at}.log"))).unwrap();
+    nodes.cluster.set_schemes(NodeIndex(0), ("http", "http"));
+    nodes.launch(1);
+    let log = |at: usize| nodes.log(at);
     let deadline = Instant::now() + WITHIN;
     let told = "does not speak TLS and this port does";
     while !(log(0).contains(told) && log(1).contains(told)) {
-        assert!(Instant::now() < deadline, "n0:\n{}\nn1:\n{}", log(0), log(1));
+        assert!(Instant::now() < deadline, "n1:\n{}\nn2:\n{}", log(0), log(1));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    while refused(client[0]).await < 4 {
+    while refused(nodes.client(0)).await < 4 {
         assert!(Instant::now() < deadline, "no further attempt was made:\n{}", log(1));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    both.iter_mut().for_each(|node| {
-        let _ = node.kill();
-        let _ = node.wait();
-    });
+    nodes.cluster.kill_9_all().unwrap();
     for at in 0..2 {
-        assert_eq!(log(at).matches(told).count(), 1, "n{at}:\n{}", log(at));
+        assert_eq!(nodes.log(at).matches(told).count(), 1, "{}", nodes.log(at));
     }
 }
 
@@ -292,7 +267,7 @@ async fn peers_that_do_not_agree_on_tls_say_so_once() {
 async fn a_member_that_was_away_lets_in_one_that_has_moved_meanwhile() {
     let dir = tempfile::tempdir().unwrap();
     let authority = Authority::new(dir.path(), "ca");
-    ["n0", "n1", "n2"].iter().for_each(|name| authority.sign(dir.path(), name));
+    ["n1", "n2", "n3"].iter().for_each(|name| authority.sign(dir.path(), name));
     // Who is called can be reached at either host; what a caller shows names the one that it has.
     authority.sign_for(dir.path(), "called", &["127.0.0.1", "localhost"]);
     let flags = [
@@ -306,23 +281,23 @@ async fn a_member_that_was_away_lets_in_one_that_has_moved_meanwhile() {
     nodes.eventually(2, "", &["put", "k", "before"]);
     nodes.stop(2);
 
-    let moved = nodes.peers[0].replace("127.0.0.1", "localhost");
-    nodes.eventually(1, "", &["member", "update", "n0", "--peer-urls", &moved]);
+    let moved = nodes.cluster.peer_url(NodeIndex(0)).replace("127.0.0.1", "localhost");
+    nodes.eventually(1, "", &["member", "update", "n1", "--peer-urls", &moved]);
     // Once it reads what is newest, it knows that the change is committed.
     nodes.eventually(1, "", &["get", "k"]);
     nodes.stop(0);
-    authority.sign_for(nodes.dir.path(), "n0", &["localhost"]);
-    nodes.processes[0] = nodes.launch(0);
+    authority.sign_for(nodes.dir.path(), "n1", &["localhost"]);
+    nodes.launch(0);
     nodes.eventually(0, "", &["put", "k", "after"]);
     // Only who leads has something to say to the one that was away.
     let deadline = Instant::now() + WITHIN;
-    while metric(nodes.clients[0], "etcd_server_is_leader").await == 0 {
+    while metric(nodes.client(0), "etcd_server_is_leader").await == 0 {
         assert!(Instant::now() < deadline, "{}", nodes.log(0));
         // A node that does not lead refuses.
-        nodes.run(1, "", &["move-leader", "n0"]);
+        nodes.run(1, "", &["move-leader", "n1"]);
     }
 
-    nodes.processes[2] = nodes.launch(2);
+    nodes.launch(2);
     let said = nodes.eventually(2, "", &["get", "k"]);
     assert!(said.contains("after"), "{said}");
 }
@@ -366,21 +341,19 @@ async fn a_clients_certificate_makes_nobody_a_member() {
     let nodes = Nodes::start(dir, 3, ("https", "https"), &flags.concat());
     nodes.eventually(0, "https://", &[&["put", "greeting", "hello"][..], &GOOD].concat());
 
+    let cluster = &nodes.cluster;
     let mut settings = Settings {
-        name: "n0".into(),
-        listen_peer_urls: vec![nodes.peers[0].clone()],
-        initial_cluster: nodes
-            .peers
-            .iter()
-            .enumerate()
-            .map(|(at, url)| format!("n{at}={url}"))
-            .collect(),
+        name: "n1".into(),
+        listen_peer_urls: vec![cluster.peer_url(NodeIndex(0))],
+        initial_cluster: cluster.all().map(|it| format!("{it}={}", cluster.peer_url(it))).collect(),
+        initial_cluster_token: cluster.token().into(),
         ..Default::default()
     };
     settings.tls.peer_cert_file = Some(nodes.file("node.crt"));
     settings.tls.peer_key_file = Some(nodes.file("node.key"));
     let config = Config::from_settings(settings).expect("as the nodes have it");
-    let id = |at: usize| config.members.iter().find(|m| m.name == format!("n{at}")).unwrap().id;
+    let id =
+        |at: usize| config.members.iter().find(|m| m.name == NodeIndex(at).to_string()).unwrap().id;
     let pair = PairFiles { cert: nodes.file("ada.crt"), key: nodes.file("ada.key") };
     let dialer = Dialer::new(&Caller {
         pair: Some(pair),
@@ -396,7 +369,7 @@ async fn a_clients_certificate_makes_nobody_a_member() {
             frames::removal(config.cluster.0, id(other)),
             hello(config.cluster.0, id(other), id(at)),
         ] {
-            let address = nodes.peers[at].strip_prefix("https://").unwrap();
+            let address = cluster.peer_address(NodeIndex(at));
             let tcp = TcpStream::connect(address).await.unwrap();
             let mut stream = dialer.connect("127.0.0.1", tcp).await.unwrap();
             stream.write_all(&said).await.unwrap();
@@ -409,7 +382,7 @@ async fn a_clients_certificate_makes_nobody_a_member() {
         crate::logs::await_words(&|| nodes.log(at), words);
     }
     let said = nodes.eventually(0, "https://", &[&["member", "list"][..], &GOOD].concat());
-    assert!((0..3).all(|at| said.contains(&format!("n{at}"))), "{said}");
+    assert!(cluster.all().all(|node| said.contains(&node.to_string())), "{said}");
     let refused = (0..3).filter(|at| nodes.log(*at).contains("refused to change the members"));
     assert_eq!(refused.count(), 1, "the leader looked into it");
 }

@@ -34,11 +34,14 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 const ASK_EVERY: Duration = Duration::from_millis(20);
 /// How often a cluster is started again because a port was taken.
 const STARTS_MAX: usize = 5;
+const PLAIN: (&str, &str) = ("http", "http");
 
 #[derive(Debug)]
 struct Node {
     client: Claim,
     peer: Claim,
+    /// The schemes of its URLs for clients and for peers.
+    schemes: (&'static str, &'static str),
     process: Option<Process>,
     is_paused: bool,
     /// What `--initial-cluster` says to a node that joined; none for those that were there from the beginning.
@@ -50,7 +53,15 @@ struct Node {
 impl Node {
     fn new() -> Result<Self, TortureError> {
         let (client, peer) = (ports::claim()?, ports::claim()?);
-        Ok(Node { client, peer, process: None, is_paused: false, joins: None, relays: None })
+        Ok(Node {
+            client,
+            peer,
+            schemes: PLAIN,
+            process: None,
+            is_paused: false,
+            joins: None,
+            relays: None,
+        })
     }
 }
 
@@ -90,6 +101,12 @@ impl Cluster {
         backup: &Path,
     ) -> Result<Self, TortureError> {
         Self::start_on(binary.into(), size, &[], Some(backup), Node::new).await
+    }
+
+    /// Takes ports and a directory for `size` nodes, and starts none. It is for tests of the start itself.
+    pub fn stopped(binary: impl Into<PathBuf>, size: usize) -> Result<Self, TortureError> {
+        let nodes = (0..size).map(|_| Node::new()).collect::<Result<_, _>>()?;
+        Self::prepare(binary.into(), nodes, &[])
     }
 
     async fn start_on(
@@ -164,6 +181,16 @@ impl Cluster {
         process.end().is_none().then(|| process.pid())
     }
 
+    /// Sets the schemes of a node's URLs for clients and for peers, in all later commands. Readiness is asked without TLS.
+    pub fn set_schemes(&mut self, node: NodeIndex, schemes: (&'static str, &'static str)) {
+        self.nodes[node.0].schemes = schemes;
+    }
+
+    /// The value of `--initial-cluster-token`.
+    pub fn token(&self) -> &str {
+        &self.token
+    }
+
     /// Where a node listens for clients.
     pub fn client_address(&self, node: NodeIndex) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.nodes[node.0].client.port).into()
@@ -176,7 +203,7 @@ impl Cluster {
 
     /// What a client connects to.
     pub fn client_url(&self, node: NodeIndex) -> String {
-        format!("http://{}", self.client_address(node))
+        format!("{}://{}", self.nodes[node.0].schemes.0, self.client_address(node))
     }
 
     /// What clients connect to, node by node.
@@ -210,7 +237,8 @@ impl Cluster {
         command.arg("serve").arg("--name").arg(node.to_string());
         command.arg("--data-dir").arg(self.data_dir(node));
         command.arg("--listen-client-urls").arg(self.client_url(node));
-        command.arg("--listen-peer-urls").arg(format!("http://{}", self.peer_address(node)));
+        let peer_url = format!("{}://{}", self.nodes[node.0].schemes.1, self.peer_address(node));
+        command.arg("--listen-peer-urls").arg(peer_url);
         if let Some(relays) = &self.nodes[node.0].relays {
             command.args(relays.flags());
         }
@@ -240,7 +268,11 @@ impl Cluster {
     /// Where a node's peers reach it.
     pub fn peer_url(&self, node: NodeIndex) -> String {
         let relay = self.nodes[node.0].relays.as_ref().map(Relays::peer_address);
-        format!("http://{}", relay.unwrap_or_else(|| self.peer_address(node)))
+        format!(
+            "{}://{}",
+            self.nodes[node.0].schemes.1,
+            relay.unwrap_or_else(|| self.peer_address(node))
+        )
     }
 
     /// The founding members, in the form of `--initial-cluster`.

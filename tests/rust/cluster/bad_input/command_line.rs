@@ -3,6 +3,8 @@
 use std::net::TcpListener;
 use std::process::Command;
 
+use quorate_torture::{Cluster, NodeIndex};
+
 use super::{FAILED, MISUSED, fails};
 
 /// `quorate` with these arguments and nothing from the environment.
@@ -17,16 +19,32 @@ fn quorate(arguments: &[&str]) -> Command {
     command
 }
 
+const NODE: NodeIndex = NodeIndex(0);
+
+/// A lone node that does not run.
+fn stopped() -> Cluster {
+    Cluster::stopped(env!("CARGO_BIN_EXE_quorate"), 1).expect("loopback has free ports")
+}
+
+/// The node's command with more flags. The last value of a flag counts.
+fn serve(cluster: &Cluster, flags: &[&str]) -> Command {
+    let mut command = cluster.command(NODE);
+    command.args(flags);
+    command
+}
+
 #[tokio::test]
 async fn an_unknown_flag_is_misuse_and_the_nearest_one_is_named() {
-    let misspelt = quorate(&["serve", "--data-dri", "d"]);
+    let cluster = stopped();
+    let misspelt = serve(&cluster, &["--data-dri", "d"]);
     fails(misspelt, MISUSED, &["--data-dri", "--data-dir", "--help"]).await;
     fails(quorate(&["sevre"]), MISUSED, &["sevre", "serve"]).await;
 }
 
 #[tokio::test]
 async fn a_malformed_list_of_members_is_misuse_and_the_right_form_is_shown() {
-    let serve = |members| quorate(&["serve", "--name", "n1", "--initial-cluster", members]);
+    let cluster = stopped();
+    let serve = |members| serve(&cluster, &["--initial-cluster", members]);
     fails(serve("n1:2380"), MISUSED, &["--initial-cluster n1:2380", "NAME=URL"]).await;
     let no_scheme = serve("n1=127.0.0.1:2380");
     fails(no_scheme, MISUSED, &["--initial-cluster", "127.0.0.1:2380", "http://"]).await;
@@ -52,32 +70,27 @@ async fn a_new_member_whose_name_a_shell_would_run_is_refused_before_anybody_is_
 
 #[tokio::test]
 async fn a_port_in_use_is_named_with_the_flag_that_gives_another() {
-    let holder = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
-    let taken = format!("http://{}", holder.local_addr().expect("it is bound"));
-    let other = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
-    let free = format!("http://{}", other.local_addr().expect("it is bound"));
-    drop(other);
-    let dir = tempfile::tempdir().expect("a directory");
-    let data_dir = dir.path().join("data");
-    for (client, peer, flag) in
-        [(&taken, &free, "--listen-client-urls"), (&free, &taken, "--listen-peer-urls")]
-    {
-        let mut command = quorate(&["serve", "--listen-client-urls", client]);
-        command.args(["--listen-peer-urls", peer]).arg("--data-dir").arg(&data_dir);
-        let port = taken.rsplit(':').next().expect("a URL has a port");
+    let cluster = stopped();
+    let (client, peer) = (cluster.client_address(NODE), cluster.peer_address(NODE));
+    for (taken, flag) in [(client, "--listen-client-urls"), (peer, "--listen-peer-urls")] {
+        let _holder = TcpListener::bind(taken).expect("the port is claimed");
+        let (command, port) = (cluster.command(NODE), &taken.port().to_string());
         fails(command, FAILED, &["cannot listen", port, flag, "stop what is listening"]).await;
-        assert!(!data_dir.exists(), "a node that cannot listen leaves nothing behind");
+        assert!(
+            !cluster.data_dir(NODE).exists(),
+            "a node that cannot listen leaves nothing behind"
+        );
     }
 }
 
 #[tokio::test]
 async fn the_last_words_of_a_node_are_in_the_form_of_its_log_and_said_once() {
-    let holder = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
-    let taken = format!("http://{}", holder.local_addr().expect("it is bound"));
+    let cluster = stopped();
+    let _holder = TcpListener::bind(cluster.client_address(NODE)).expect("the port is claimed");
     let dir = tempfile::tempdir().expect("a directory");
     let serve = |outputs: &str| {
-        let mut command = quorate(&["serve", "--log-format=json", "--log-outputs", outputs]);
-        command.arg("--listen-client-urls").arg(&taken).current_dir(&dir);
+        let mut command = serve(&cluster, &["--log-format=json", "--log-outputs", outputs]);
+        command.current_dir(&dir);
         command
     };
     let finished = fails(serve("stderr"), FAILED, &["cannot listen"]).await;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-use crate::{files, root};
+use crate::{files, root, violations};
 
 /// So many source files may name a keyspace outside its folder: those that list the keyspaces, and those with stored names.
 const NAMING_FILES_MAX: usize = 15;
@@ -80,6 +80,29 @@ fn no_api_imports_another() {
         let others = Vec::from_iter(apis.iter().filter(|it| imports[api].contains(**it)));
         assert!(others.is_empty(), "{api} imports {others:?}");
     }
+}
+
+/// `quorate-torture` starts and stops nodes. `tests/harness/test_clusters.py` has the same rule for Python.
+#[test]
+fn no_test_starts_nodes_in_its_own_way() {
+    let starts_a_node = |text: &str| {
+        let text = String::from_iter(text.split_whitespace());
+        ["serve", "up"]
+            .iter()
+            .any(|it| ['[', '('].iter().any(|open| text.contains(&format!("{open}\"{it}\""))))
+    };
+    assert!(
+        starts_a_node("command.arg(\"serve\")") && starts_a_node("quorate(&[\n    \"up\",\n])")
+    );
+    // The lab has a command `serve` of its own, and this file has the examples above.
+    let is_exempt = |path: &str| path.starts_with("tests/rust/lab/") || path.contains("/style/");
+    let found = violations(".rs", |path, text| {
+        let is_test = path.split('/').any(|it| ["tests", "examples", "benches"].contains(&it));
+        Vec::from_iter(
+            (is_test && !is_exempt(path) && starts_a_node(text)).then(|| path.to_owned()),
+        )
+    });
+    assert!(found.is_empty(), "use `quorate_torture::Cluster` in {found:?}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use super::{Cluster, Node, NodeIndex};
+use super::{Cluster, Node, NodeIndex, PLAIN};
 use crate::error::TortureError;
 use crate::ports::{self, Claim};
 use crate::relay::Relay;
@@ -54,7 +54,15 @@ impl Node {
             redis: relay(&to_cluster, &cluster)?,
             _claims: [redis, cluster, to_client, unused, to_cluster, to_peer],
         });
-        Ok(Node { client, peer, process: None, is_paused: false, joins: None, relays })
+        Ok(Node {
+            client,
+            peer,
+            schemes: PLAIN,
+            process: None,
+            is_paused: false,
+            joins: None,
+            relays,
+        })
     }
 }
 

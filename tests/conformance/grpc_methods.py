@@ -2,9 +2,10 @@
 
 import tempfile
 from pathlib import Path
+from typing import Any
 
-from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
-from grpc_tools import protoc
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory  # type: ignore[import-untyped]
+from grpc_tools import protoc  # type: ignore[import-not-found]
 
 PROTOS = Path(__file__).resolve().parents[2] / "crates" / "etcd" / "proto" / "proto"
 
@@ -12,7 +13,7 @@ PROTOS = Path(__file__).resolve().parents[2] / "crates" / "etcd" / "proto" / "pr
 class Method:
     """One RPC: where it is, and what it takes and gives."""
 
-    def __init__(self, descriptor):
+    def __init__(self, descriptor: Any) -> None:
         service = descriptor.containing_service
         self.name = f"{service.name}.{descriptor.name}"
         self.path = f"/{service.full_name}/{descriptor.name}"
@@ -21,7 +22,7 @@ class Method:
         self.response = message_factory.GetMessageClass(descriptor.output_type)
 
 
-def methods():
+def methods() -> dict[str, Method]:
     """Every method of etcd by its name, `KV.Range`, in the order of the files. Quorate's own services are left out."""
     files = sorted(path.name for path in PROTOS.glob("*.proto"))
     with tempfile.NamedTemporaryFile(suffix=".pb") as compiled:
