@@ -6,10 +6,11 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
+use quorate_core::lock;
 use quorate_runtime::alarm::Alarm;
 
 use crate::connection::{Answer, Call, Connection, Request};
@@ -250,9 +251,4 @@ impl Lane {
             self.tally.misses += u64::from(!is_found);
         }
     }
-}
-
-/// Nothing that holds the lock can panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -51,8 +51,6 @@ mod snapshot;
 mod users;
 mod watch;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use cache::{CacheOptions, CacheStats, PrefixCache};
 pub use client::{BoxFuture, Client, Options, Snapshot};
 pub use endpoint::Endpoint;
@@ -65,8 +63,3 @@ pub use recipes::{Entered, FencingToken, Guard, Leadership, Observer, RecipeErro
 pub use resilience::Policy;
 pub use routed::{RedisClient, RedisOptions, ServiceError, Transaction, events, eventual, tasks};
 pub use watch::Watch;
-
-/// Locks a mutex. No code of a caller runs under these locks, so a panic elsewhere leaves their data whole.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
+use quorate_core::lock;
 use tonic::metadata::{Ascii, Binary, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -10,7 +11,6 @@ use tonic::transport::Channel;
 use tonic::{GrpcMethod, Request, Response, Status};
 
 use crate::error::ClientError;
-use crate::locked;
 use crate::proto::etcdserverpb::auth_client::AuthClient;
 use crate::proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 
@@ -117,12 +117,12 @@ impl Login {
     }
 
     pub(crate) fn token(&self) -> Option<Token> {
-        locked(&self.token).clone()
+        lock(&self.token).clone()
     }
 
     /// Drops the token, so that the next operation logs in again.
     pub(crate) fn forget(&self) {
-        *locked(&self.token) = None;
+        *lock(&self.token) = None;
     }
 
     /// Asks for a token.
@@ -154,7 +154,7 @@ impl Login {
             }
             Err(error) => return Err(error),
         };
-        *locked(&self.token) = Some(token.clone());
+        *lock(&self.token) = Some(token.clone());
         Ok(token)
     }
 

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
+use quorate_core::lock;
 
 use crate::{Batch, BatchNumber, Engine, EngineError, Import, Result, Size, View};
 
@@ -75,17 +76,17 @@ impl MemoryDisk {
 
     /// A disk with what this one holds now, and a life of its own.
     pub fn copy(&self) -> MemoryDisk {
-        MemoryDisk { kept: Arc::new(Mutex::new(self.kept().clone())) }
+        MemoryDisk { kept: Arc::new(Mutex::new(lock(&self.kept).clone())) }
     }
 
     /// From here on every read finds damage, until an imported map takes the place of this one.
     pub fn rot(&self) {
-        self.kept().damage = Some(damage());
+        lock(&self.kept).damage = Some(damage());
     }
 
     /// Damages the durable values of some keys. A read of one finds that, until the key gets another value. Returns how many.
     pub fn rot_keys(&self, is_hit: impl Fn(&[u8]) -> bool) -> usize {
-        let mut kept = self.kept();
+        let mut kept = lock(&self.kept);
         let hit = kept.map.iter().filter(|(key, _)| is_hit(key));
         let hit = Vec::from_iter(hit.map(|(key, value)| (key.clone(), value.clone())));
         let count = hit.len();
@@ -95,43 +96,39 @@ impl MemoryDisk {
 
     /// Whether it has rotted, and nothing has taken the place of what was there.
     pub fn is_rotten(&self) -> bool {
-        self.kept().damage.is_some()
+        lock(&self.kept).damage.is_some()
     }
 
     /// Says whether there is space for anything more.
     pub fn set_full(&self, is_full: bool) {
-        self.kept().is_full = is_full;
+        lock(&self.kept).is_full = is_full;
     }
 
     /// Says whether reads and writes fail, as where the process has no file left to open. What is there stays good.
     pub fn set_failing(&self, is_failing: bool) {
-        let mut kept = self.kept();
+        let mut kept = lock(&self.kept);
         (kept.is_failing, kept.uses_left) = (is_failing, None);
     }
 
     /// Says whether the reads of all views fail, also of those that were taken while the disk worked.
     pub fn set_views_failing(&self, are_failing: bool) {
-        self.kept().are_views_failing = are_failing;
+        lock(&self.kept).are_views_failing = are_failing;
     }
 
     /// Has the next `uses` reads and writes succeed, and all after them fail until [`MemoryDisk::set_failing`] ends that.
     pub fn fail_after(&self, uses: u64) {
-        let mut kept = self.kept();
+        let mut kept = lock(&self.kept);
         (kept.is_failing, kept.uses_left) = (false, Some(uses));
     }
 
     /// Whether reads and writes fail.
     pub fn is_failing(&self) -> bool {
-        self.kept().is_failing
+        lock(&self.kept).is_failing
     }
 
     /// How many scans the views of its engines have begun.
     pub fn scans_of_views(&self) -> u64 {
-        self.kept().scans
-    }
-
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.kept).scans
     }
 }
 
@@ -191,7 +188,7 @@ pub struct MemoryEngine {
 impl MemoryEngine {
     /// Opens the engine on a disk.
     pub fn open(disk: MemoryDisk) -> Self {
-        let map = disk.kept().map.clone();
+        let map = lock(&disk.kept).map.clone();
         MemoryEngine {
             disk,
             map,
@@ -218,16 +215,16 @@ impl MemoryEngine {
 
     /// Reads once. Returns why that fails, if it does.
     fn read(&self) -> Option<EngineError> {
-        self.found.meet(self.disk.kept().use_once())
+        self.found.meet(lock(&self.disk.kept).use_once())
     }
 
     fn rotten(&self) -> Option<Arc<Map>> {
-        self.disk.kept().rotten.clone()
+        lock(&self.disk.kept).rotten.clone()
     }
 
     /// Damaged data is found when it is read, and can be overwritten.
     fn check_writable(&self) -> Result<()> {
-        let trouble = self.disk.kept().use_once().filter(|trouble| !trouble.is_damage());
+        let trouble = lock(&self.disk.kept).use_once().filter(|trouble| !trouble.is_damage());
         trouble.map_or(Ok(()), Err)
     }
 }
@@ -277,7 +274,7 @@ impl Engine for MemoryEngine {
     }
 
     fn view(&self) -> MemoryView {
-        let trouble = self.disk.kept().trouble();
+        let trouble = lock(&self.disk.kept).trouble();
         MemoryView {
             found: self.found.clone(),
             map: self.map.clone(),
@@ -296,22 +293,25 @@ impl Engine for MemoryEngine {
         if let Some(damage) = self.found.0.get() {
             return Err(damage.clone());
         }
-        if self.flushing.is_some() && self.disk.kept().is_full {
+        if self.flushing.is_some() && lock(&self.disk.kept).is_full {
             return Err(EngineError::Full { what: "the simulated engine".into() });
         }
         if self.flushing.is_some() {
             self.check_writable()?;
         }
         if let Some((map, upto)) = self.flushing.take() {
-            self.disk.kept().map = map;
+            lock(&self.disk.kept).map = map;
             self.durable = upto;
         }
         Ok(self.durable)
     }
 
     fn size(&self) -> Size {
-        let disk_bytes =
-            self.disk.kept().map.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+        let disk_bytes = lock(&self.disk.kept)
+            .map
+            .iter()
+            .map(|(key, value)| key.len() + value.len())
+            .sum::<usize>();
         Size {
             disk_bytes: disk_bytes as u64,
             unflushed_bytes: self.unflushed_bytes,
@@ -335,7 +335,7 @@ impl Engine for MemoryEngine {
         self.unflushed_bytes = 0;
         self.written.0 += 1;
         self.durable = self.written;
-        let mut kept = self.disk.kept();
+        let mut kept = lock(&self.disk.kept);
         kept.map = self.map.clone();
         (kept.damage, kept.rotten) = (None, None);
         Ok(())
@@ -358,7 +358,7 @@ impl MemoryView {
     fn read(&self) -> Option<EngineError> {
         let lasts = |trouble: &EngineError| trouble.is_damage() || self.disk.is_failing();
         let trouble = self.trouble.clone().filter(lasts);
-        self.found.meet(trouble.or_else(|| self.disk.kept().are_views_failing.then(failure)))
+        self.found.meet(trouble.or_else(|| lock(&self.disk.kept).are_views_failing.then(failure)))
     }
 }
 
@@ -376,7 +376,7 @@ impl View for MemoryView {
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> {
         let trouble = self.read();
         let is_whole = trouble.is_none();
-        self.disk.kept().scans += 1;
+        lock(&self.disk.kept).scans += 1;
         let pairs = self.found.pairs(&self.map, self.rotten.clone(), range);
         trouble.map(Err).into_iter().chain(pairs.filter(move |_| is_whole))
     }

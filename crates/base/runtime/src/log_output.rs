@@ -6,8 +6,10 @@
 use std::io::{self, ErrorKind, Write};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
+
+use quorate_core::{ignore_poison, lock};
 
 /// The most bytes that wait for one output. An empty queue takes a line of any length.
 const QUEUE_BYTES_MAX: usize = 8 << 20;
@@ -126,7 +128,7 @@ impl Writer {
     fn next_lines(&self) -> Vec<u8> {
         let queue = lock(&self.shared.queue);
         let queue = self.shared.has_lines.wait_while(queue, |queue| queue.lines.is_empty());
-        std::mem::take(&mut queue.unwrap_or_else(PoisonError::into_inner).lines)
+        std::mem::take(&mut ignore_poison(queue).lines)
     }
 
     /// Returns how many of the lines were not written whole.
@@ -180,10 +182,6 @@ fn piece_length(lines: &[u8]) -> usize {
     let is_end = |byte: &u8| *byte == b'\n';
     let fitting = lines[..lines.len().min(WRITE_BYTES)].iter().rposition(is_end);
     fitting.or_else(|| lines.iter().position(is_end)).map_or(lines.len(), |end| end + 1)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! The runtime's counters, which any thread can read.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_core::{NodeId, SortedMap};
+use quorate_core::{NodeId, SortedMap, lock};
 
 use crate::pulse::LoopPulses;
 
@@ -42,12 +42,12 @@ pub struct PeerBytes {
 impl PeerBytes {
     /// Where the peer asks to be called back, as it says itself; empty if it does not say, none if it does not call now.
     pub fn calls_from(&self) -> Option<String> {
-        self.calls_from.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.calls_from).clone()
     }
 
     pub(crate) fn note_calls_from(&self, address: Option<String>) {
         Metrics::add(&self.disconnects, usize::from(address.is_none()));
-        *self.calls_from.lock().unwrap_or_else(PoisonError::into_inner) = address;
+        *lock(&self.calls_from) = address;
     }
 }
 
@@ -134,13 +134,13 @@ pub struct Metrics {
 impl Metrics {
     /// The bytes exchanged with each peer that there was a connection with.
     pub fn peers(&self) -> Vec<(NodeId, Arc<PeerBytes>)> {
-        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = lock(&self.peers);
         peers.iter().map(|(peer, bytes)| (*peer, bytes.clone())).collect()
     }
 
     /// Where the bytes exchanged with a peer are counted.
     pub fn peer(&self, peer: NodeId) -> Arc<PeerBytes> {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = lock(&self.peers);
         if peers.len() >= PEERS_MAX && !peers.contains_key(&peer) {
             return Arc::default();
         }

@@ -7,9 +7,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
+
+use quorate_core::lock;
 
 /// A loop that has neither ended a turn nor computed for so long has stalled. An idle loop has turns for its ticks.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
@@ -41,7 +43,7 @@ impl LoopPulses {
     pub(crate) fn register(&self) -> Arc<AtomicBool> {
         let (has_turned, now) = (Arc::new(AtomicBool::new(true)), Instant::now());
         if let Ok(task) = fs::read_link("/proc/thread-self") {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).push(LoopPulse {
+            lock(&self.0).push(LoopPulse {
                 has_turned: has_turned.clone(),
                 thread: thread::current().id(),
                 stat_file: Path::new("/proc").join(task).join("stat"),
@@ -58,7 +60,7 @@ impl LoopPulses {
     /// stalled, or has been in one turn for `turn_max`.
     pub fn sample_busy(&self, turn_max: Duration) -> bool {
         let (now, me) = (Instant::now(), thread::current().id());
-        let mut pulses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pulses = lock(&self.0);
         pulses.retain(|it| it.thread != me && Arc::strong_count(&it.has_turned) > 1);
         let mut is_busy = false;
         pulses.iter_mut().for_each(|it| is_busy |= it.sample_busy(now));
@@ -71,7 +73,7 @@ impl LoopPulses {
     /// The longest time for which a loop has waited in one turn without progress. Each call adds `step`, so a pause of the whole
     /// process does not count. Neither does the wait for a core.
     pub fn sample_blocked(&self, step: Duration) -> Duration {
-        let mut pulses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pulses = lock(&self.0);
         pulses.retain(|it| Arc::strong_count(&it.has_turned) > 1);
         pulses.iter_mut().filter_map(|it| it.sample_blocked(step)).max().unwrap_or_default()
     }

@@ -2,8 +2,9 @@
 
 use std::future::pending;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use quorate_core::lock;
 use tokio::sync::watch;
 
 use crate::{Certificate, CertificateId};
@@ -38,7 +39,7 @@ impl Blocklist {
 
     /// Replaces the list, which must be sorted, and tells the connections whose certificates are in it.
     pub fn set(&self, revoked: Arc<[CertificateId]>) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         state.revoked = revoked;
         for (_, is_revoked) in state.connections.iter().filter(|(id, _)| state.has(id)) {
             is_revoked.send_replace(true);
@@ -48,7 +49,7 @@ impl Blocklist {
     /// Registers a connection. Its owner must close it when [`Standing::revoked`] ends.
     pub fn standing(&self, shown: Option<&Certificate>) -> Standing {
         let Some(id) = shown.map(Certificate::id) else { return Standing::default() };
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         // The list may have changed since the handshake.
         let (sender, receiver) = watch::channel(state.has(&id));
         let connections = &mut state.connections;
@@ -68,7 +69,7 @@ impl Blocklist {
                 state.connections.iter().map(|it| &it.1).filter(|it| *it.borrow()).cloned(),
             )
         };
-        let senders = told(&self.lock());
+        let senders = told(&lock(&self.state));
         for sender in senders {
             sender.closed().await;
         }
@@ -79,14 +80,10 @@ impl Blocklist {
         let Some(id) = shown.map(Certificate::id) else { return Ok(()) };
         // The wait cannot fail, because `self` owns the sender.
         let _ = self.is_held.subscribe().wait_for(|is_held| !is_held).await;
-        match self.lock().has(&id) {
+        match lock(&self.state).has(&id) {
             true => Err(format!("its certificate {} is revoked; replace it", id.serial)),
             false => Ok(()),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,9 +5,10 @@
 //! only when [`Link::try_flush`] reports it.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use bytes::BytesMut;
+use quorate_core::lock;
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::ClientConnection;
 
@@ -71,7 +72,7 @@ impl Link {
     pub fn try_flush(&self) -> io::Result<()> {
         match self {
             Link::Plain(_) => Ok(()),
-            Link::Tls(link) => link.flush(&mut link.lock()),
+            Link::Tls(link) => link.flush(&mut lock(&link.session)),
         }
     }
 
@@ -93,12 +94,8 @@ impl Link {
 }
 
 impl TlsLink {
-    fn lock(&self) -> MutexGuard<'_, ClientConnection> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        let mut session = self.lock();
+        let mut session = lock(&self.session);
         self.flush(&mut session)?;
         let accepted = session.writer().write(bytes)?;
         match self.flush(&mut session) {
@@ -115,7 +112,7 @@ impl TlsLink {
     }
 
     fn try_read(&self, buffer: &mut BytesMut) -> io::Result<usize> {
-        let mut session = self.lock();
+        let mut session = lock(&self.session);
         loop {
             let mut bytes = [0; READ_BYTES];
             match session.reader().read(&mut bytes) {

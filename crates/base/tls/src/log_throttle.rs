@@ -1,8 +1,10 @@
 //! Limits repeated log lines: a wrongly configured client connects again and again, and causes the same message each time.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use quorate_core::lock;
 
 /// How long a complaint is not repeated.
 const AGAIN_AFTER: Duration = Duration::from_secs(60);
@@ -17,7 +19,7 @@ impl LogThrottle {
     /// Whether this was not said lately, and so is to be said now.
     pub fn is_news(&self, complaint: &str) -> bool {
         let now = Instant::now();
-        let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut said = lock(&self.0);
         said.retain(|_, at| now.duration_since(*at) < AGAIN_AFTER);
         if said.contains_key(complaint) || said.len() >= REMEMBERED_MAX {
             return false;

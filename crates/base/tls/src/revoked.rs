@@ -8,8 +8,9 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use quorate_core::lock;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 
@@ -55,7 +56,7 @@ impl RevocationFile {
     }
 
     fn current(&self) -> Result<Arc<Revoked>, TlsError> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = lock(&self.last);
         // Before the file is read, so that a change meanwhile is seen next time.
         let now = stamp(&self.path);
         if now.is_none() || now != last.0 {

@@ -7,9 +7,10 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use quorate_core::lock;
 use tracing::{error, info};
 
 use crate::error::TlsError;
@@ -57,7 +58,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
     /// The value, as the files have it.
     pub(crate) async fn current(self: &Arc<Self>) -> Arc<T> {
         let known = {
-            let mut state = self.lock();
+            let mut state = lock(&self.state);
             let known = state.value.clone();
             if state.looked_at.elapsed() < LOOK_EVERY {
                 return known;
@@ -72,11 +73,11 @@ impl<T: Send + Sync + 'static> Watched<T> {
 
     fn look(&self) -> Arc<T> {
         let now = stamps(&self.files);
-        if self.lock().stamps == now {
-            return self.lock().value.clone();
+        if lock(&self.state).stamps == now {
+            return lock(&self.state).value.clone();
         }
         let made = (self.make)();
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         state.stamps = now;
         match made {
             Ok(value) => {
@@ -88,11 +89,6 @@ impl<T: Send + Sync + 'static> Watched<T> {
             }
         }
         state.value.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State<T>> {
-        // Nothing that holds it leaves it half changed.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,11 +1,12 @@
 //! Opens an archive's store for a command, which waits while that store is busy.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorate_archive::{ObjectStore, StoreError};
 use quorate_bucket::Patience;
+use quorate_core::lock;
 use quorate_terminal::units::positive_time;
 
 use crate::quoting::printable;
@@ -28,7 +29,7 @@ impl WaitArgs {
 
 fn warn(error: &StoreError, left: Duration) {
     static WARNED_AT: Mutex<Option<Instant>> = Mutex::new(None);
-    let mut warned_at = WARNED_AT.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut warned_at = lock(&WARNED_AT);
     if warned_at.is_none_or(|it| it.elapsed() >= WARN_EVERY) {
         *warned_at = Some(Instant::now());
         let (why, seconds) = (error.to_string(), left.as_secs());

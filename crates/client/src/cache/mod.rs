@@ -18,9 +18,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_core::lock;
 
 use crate::error::ClientError;
-use crate::locked;
 pub(crate) use entries::Source;
 use entries::{Entries, Keys};
 pub use prefix::PrefixCache;
@@ -95,7 +95,7 @@ impl<V: Clone> Cache<V> {
         key: &[u8],
         fetch: impl Future<Output = Result<Fetched<V>, ClientError>>,
     ) -> Result<V, ClientError> {
-        let hit = || locked(&self.entries).hit(key, Instant::now());
+        let hit = || lock(&self.entries).hit(key, Instant::now());
         if let Some(value) = hit() {
             return Ok(value);
         }
@@ -112,10 +112,10 @@ impl<V: Clone> Cache<V> {
             return result.clone();
         }
         let began = self.numbers.fetch_add(1, Ordering::SeqCst);
-        locked(&self.entries).begin_read(caller.key.clone());
+        lock(&self.entries).begin_read(caller.key.clone());
         let result = fetch.await.map(|Fetched { value, bytes, source }| {
             if let Some(source) = source {
-                locked(&self.entries).finish_read(key, value.clone(), bytes, source);
+                lock(&self.entries).finish_read(key, value.clone(), bytes, source);
             }
             value
         });
@@ -124,7 +124,7 @@ impl<V: Clone> Cache<V> {
     }
 
     pub(crate) fn stats(&self) -> CacheStats {
-        locked(&self.entries).stats()
+        lock(&self.entries).stats()
     }
 
     pub(crate) fn invalidate(&self, key: &[u8]) {
@@ -136,22 +136,22 @@ impl<V: Clone> Cache<V> {
     }
 
     fn invalidate_range(&self, keys: Keys<'_>) {
-        locked(&self.entries).invalidate(keys);
+        lock(&self.entries).invalidate(keys);
     }
 
     /// Adds a connection that has just begun to send invalidations.
     pub(crate) fn add_source(&self) -> Source {
-        locked(&self.entries).add_source(Instant::now() + self.silence_max)
+        lock(&self.entries).add_source(Instant::now() + self.silence_max)
     }
 
     /// Notes that a connection has answered a probe. Time counts from the request, since an answer can wait in a buffer.
     pub(crate) fn confirm(&self, source: Source, asked: Instant) {
-        locked(&self.entries).confirm(source, asked + self.silence_max);
+        lock(&self.entries).confirm(source, asked + self.silence_max);
     }
 
     /// Notes that a connection is lost or silent.
     pub(crate) fn lose(&self, source: Source) {
-        locked(&self.entries).lose(source);
+        lock(&self.entries).lose(source);
     }
 }
 
@@ -165,7 +165,7 @@ struct Caller<'a, V: Clone> {
 impl<'a, V: Clone> Caller<'a, V> {
     fn join(cache: &'a Cache<V>, key: &[u8]) -> Self {
         let key = Bytes::copy_from_slice(key);
-        let mut turns = locked(&cache.turns);
+        let mut turns = lock(&cache.turns);
         let (callers, turn) = turns.entry(key.clone()).or_default();
         *callers += 1;
         Caller { cache, key, turn: turn.clone() }
@@ -174,12 +174,12 @@ impl<'a, V: Clone> Caller<'a, V> {
 
 impl<V: Clone> Drop for Caller<'_, V> {
     fn drop(&mut self) {
-        let mut turns = locked(&self.cache.turns);
+        let mut turns = lock(&self.cache.turns);
         let Some((callers, _)) = turns.get_mut(&self.key) else { return };
         *callers -= 1;
         if *callers == 0 {
             turns.remove(&self.key);
-            locked(&self.cache.entries).cancel_read(&self.key);
+            lock(&self.cache.entries).cancel_read(&self.key);
         }
     }
 }
@@ -230,6 +230,6 @@ mod tests {
     fn a_dropped_read_leaves_nothing_behind() {
         let (cache, _) = cache();
         assert!(poll(pin!(cache.get(b"k", std::future::pending()))).is_pending());
-        assert!(locked(&cache.turns).is_empty());
+        assert!(lock(&cache.turns).is_empty());
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use quorate_core::lock;
 use tokio::task::AbortHandle;
 
 use super::writes::EtcdCache;
@@ -11,9 +12,9 @@ use crate::client::{BoxFuture, Client};
 use crate::error::ClientError;
 use crate::proto::etcdserverpb::WatchCreateRequest;
 use crate::proto::mvccpb::KeyValue;
+use crate::requests;
 use crate::resilience::{Backoff, Policy, pause};
 use crate::watch::{Heard, Probed};
-use crate::{locked, requests};
 
 /// Reads etcd keys under a prefix, and keeps them until they change. Cheap to clone; clones share their keys.
 ///
@@ -101,7 +102,7 @@ impl PrefixCache {
 impl Shared {
     async fn fetch(&self, key: &[u8]) -> Result<Fetched<Option<KeyValue>>, ClientError> {
         // Only a watch that is older than the read is sure to tell of all later changes.
-        let source = *locked(&self.source);
+        let source = *lock(&self.source);
         let found = self.client.range(requests::one(Bytes::copy_from_slice(key))).await?;
         // The answer's bytes are slices of a larger buffer, which the cache must not keep alive.
         let value = found.kvs.first().map(|kv| KeyValue {
@@ -118,7 +119,7 @@ impl Shared {
         let request = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
         let watch = self.client.created_watch(request).await?;
         let source = self.cache.add_source();
-        *locked(&self.source) = Some(source);
+        *lock(&self.source) = Some(source);
         let silence_max = self.cache.silence_max;
         Ok((Probed::new(watch, silence_max / 3, silence_max * 2 / 3), source))
     }

@@ -3,8 +3,9 @@
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, Weak};
 
+use quorate_core::lock;
+
 use super::Cache;
-use crate::locked;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest, PutRequest, TxnRequest};
 use crate::proto::mvccpb::KeyValue;
@@ -24,7 +25,7 @@ pub(crate) struct Caches(Mutex<Vec<Weak<EtcdCache>>>);
 
 impl Caches {
     pub(super) fn add(&self, cache: &Arc<EtcdCache>) {
-        let mut caches = locked(&self.0);
+        let mut caches = lock(&self.0);
         caches.retain(|cache| cache.strong_count() > 0);
         caches.push(Arc::downgrade(cache));
     }
@@ -43,7 +44,7 @@ pub(crate) struct Writing<'a> {
 
 impl Drop for Writing<'_> {
     fn drop(&mut self) {
-        let caches = locked(&self.caches.0);
+        let caches = lock(&self.caches.0);
         caches.iter().filter_map(Weak::upgrade).for_each(|cache| self.write.invalidate(&cache));
     }
 }

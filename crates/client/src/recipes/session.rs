@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::lock;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -17,7 +18,6 @@ use tokio::time::{Instant, sleep_until};
 use super::RecipeError;
 use crate::client::{BoxFuture, Client};
 use crate::error::ClientError;
-use crate::locked;
 use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{RangeRequest, TxnRequest};
 use crate::proto::mvccpb::KeyValue;
@@ -150,7 +150,7 @@ impl Lease {
 
     /// Asks the clock too: after a pause of the process, the renewing task may not have run yet.
     pub(super) fn is_alive(&self) -> bool {
-        let renewed = locked(&self.renewed);
+        let renewed = lock(&self.renewed);
         *self.state.borrow() == State::Alive && Instant::now() < *renewed + self.ttl * 2 / 3
     }
 
@@ -232,7 +232,7 @@ impl Lease {
     }
 
     fn renewed(&self) -> Instant {
-        *locked(&self.renewed)
+        *lock(&self.renewed)
     }
 
     /// Returns whether the state has changed.
@@ -254,7 +254,7 @@ impl Lease {
                     return;
                 };
                 // Under the lock, so that a session that was seen as lost does not return.
-                let mut renewed = locked(&self.renewed);
+                let mut renewed = lock(&self.renewed);
                 if Instant::now() >= last_moment {
                     return;
                 }

@@ -13,11 +13,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::error::ClientError;
-use crate::locked;
 pub(crate) use backoff::Backoff;
 use breaker::{Breaker, Ticket};
 use budget::Budget;
 use bulkhead::Bulkhead;
+use quorate_core::lock;
 
 const BREAKER_IS_OPEN: &str =
     "not sent: the circuit breaker is open, because the last requests failed; try again later";
@@ -75,7 +75,7 @@ impl Retries {
 
     /// Begins an operation.
     pub(crate) fn begin(&self) -> Attempts<'_> {
-        locked(&self.budget).deposit();
+        lock(&self.budget).deposit();
         let left = self.policy.attempts_max.saturating_sub(1);
         Attempts { budget: &self.budget, backoff: Backoff::new(self.policy.backoff), left }
     }
@@ -91,7 +91,7 @@ pub(crate) struct Attempts<'a> {
 impl Attempts<'_> {
     /// Pauses before another attempt. Returns false, without a pause, if none is allowed.
     pub(crate) async fn retry(&mut self) -> bool {
-        if self.left == 0 || !locked(self.budget).withdraw() {
+        if self.left == 0 || !lock(self.budget).withdraw() {
             return false;
         }
         self.left -= 1;
@@ -122,7 +122,7 @@ impl Gate {
             endpoint: endpoint.to_string(),
             message: why.into(),
         };
-        let (breaker, bulkhead) = &mut *locked(&self.0);
+        let (breaker, bulkhead) = &mut *lock(&self.0);
         if !bulkhead.enter() {
             return Err(shed(BULKHEAD_IS_FULL));
         }
@@ -150,7 +150,7 @@ impl Pass {
 
 impl Drop for Pass {
     fn drop(&mut self) {
-        let (breaker, bulkhead) = &mut *locked(&self.gate.0);
+        let (breaker, bulkhead) = &mut *lock(&self.gate.0);
         bulkhead.leave();
         match self.has_failed {
             Some(false) => breaker.on_success(self.ticket),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use quorate_core::lock;
 use quorate_resp_client::Resp3Value as Value;
 use quorate_tls::Dialer;
 
@@ -16,7 +17,6 @@ use crate::cache::Source;
 use crate::client::{Options, Repeat};
 use crate::endpoint::Endpoint;
 use crate::error::{ClientError, Outcome};
-use crate::locked;
 use crate::resilience::{Gate, Policy, Retries, is_bulkhead_full, is_shed};
 
 /// How often one attempt follows `MOVED`. Nodes disagree about a leader for a moment, and more requests would not help.
@@ -147,7 +147,7 @@ impl Router {
     }
 
     fn leader(&self, slot: u16) -> (Option<String>, usize) {
-        let routes = locked(&self.routes);
+        let routes = lock(&self.routes);
         (routes.slots.leader(slot).map(String::from), routes.refreshes)
     }
 
@@ -232,7 +232,7 @@ impl Router {
     async fn refresh(&self, seen: usize, failed: &str) -> Result<(), ClientError> {
         let _refreshing = self.refreshing.lock().await;
         let mut candidates = {
-            let routes = locked(&self.routes);
+            let routes = lock(&self.routes);
             if routes.refreshes != seen {
                 return routes.failure.clone().map_or(Ok(()), Err);
             }
@@ -275,7 +275,7 @@ impl Router {
     }
 
     fn finish_refresh(&self, result: Result<SlotMap, ClientError>) {
-        let routes = &mut *locked(&self.routes);
+        let routes = &mut *lock(&self.routes);
         routes.refreshes = routes.refreshes.wrapping_add(1);
         routes.failure = result.map(|slots| routes.slots = slots).err();
     }
@@ -300,7 +300,7 @@ impl Router {
             let has_failed =
                 reply.as_ref().is_err_and(ClientError::is_transient) && !connection.is_usable();
             pass.end(has_failed);
-            let mut spares = locked(&node.spares);
+            let mut spares = lock(&node.spares);
             if has_failed {
                 spares.clear();
             } else if !is_shared && connection.is_usable() && spares.len() < SPARES_MAX {
@@ -323,7 +323,7 @@ impl Router {
     }
 
     fn node(&self, endpoint: &str) -> Arc<Node> {
-        let Routes { nodes, slots, .. } = &mut *locked(&self.routes);
+        let Routes { nodes, slots, .. } = &mut *lock(&self.routes);
         if let Some(node) = nodes.get(endpoint) {
             return node.clone();
         }
@@ -348,7 +348,7 @@ impl Router {
         let connect = async {
             if !is_shared {
                 let spare =
-                    std::iter::from_fn(|| locked(&node.spares).pop()).find(|it| it.is_usable());
+                    std::iter::from_fn(|| lock(&node.spares).pop()).find(|it| it.is_usable());
                 return match spare {
                     Some(spare) => Ok(spare),
                     None => {

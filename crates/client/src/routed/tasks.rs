@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use quorate_core::lock;
 use quorate_resp_client::Resp3Value as Value;
 
 use super::command::Cmd;
@@ -20,7 +21,6 @@ use super::request::{BLOCK_MAX, Request};
 use super::{RedisClient, ServiceError, Transaction};
 use crate::client::Repeat;
 use crate::error::Outcome;
-use crate::locked;
 pub use management::{QueueStats, Rate};
 
 /// An id that is kept for less may be forgotten between two attempts to add its task.
@@ -302,14 +302,14 @@ impl Queue {
         lease: Duration,
         wait: Duration,
     ) -> Result<Option<Claim>, ServiceError> {
-        let refused_at = *locked(&self.refused_at);
+        let refused_at = *lock(&self.refused_at);
         if refused_at.is_some_and(|time| time.elapsed() < PLAIN_CLAIMS_FOR) {
             return self.claim(lease, wait).await;
         }
         let mut claim = match self.claim_with(lease, wait, Some("CONFIRM")).await {
             Ok(Some(claim)) => claim,
             Err(error) if is_unknown_option(&error) => {
-                *locked(&self.refused_at) = Some(Instant::now());
+                *lock(&self.refused_at) = Some(Instant::now());
                 return self.claim(lease, wait).await;
             }
             other => return other,

@@ -12,9 +12,10 @@ mod tests;
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_core::lock;
 use quorate_duties::LocalNode;
 use quorate_kv::auth::quota::QuotaRates;
 use quorate_kv::request::Revision;
@@ -92,8 +93,4 @@ impl NodeQuotas {
             changed.await;
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

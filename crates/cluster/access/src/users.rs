@@ -8,9 +8,10 @@ mod identities;
 use std::future::pending;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
+use quorate_core::lock;
 use quorate_duties::until;
 use quorate_frontend::certificate_names::CertificateNames;
 use quorate_kv::auth::Principal;
@@ -146,7 +147,7 @@ impl AccessGrant {
 
     /// The connection's login.
     pub fn login(&self) -> MutexGuard<'_, Option<VerifiedLogin>> {
-        self.login.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.login)
     }
 
     /// The [version](UserSource::version) of the users.

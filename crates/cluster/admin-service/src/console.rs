@@ -15,12 +15,13 @@ pub(crate) mod events;
 mod history;
 mod report;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use quorate_admin::console::DataView;
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::private_names;
+use quorate_core::lock;
 use quorate_root::error::Error;
 use quorate_runtime::{beat, tasks};
 use serde_json::Value;
@@ -109,8 +110,4 @@ pub(crate) fn public_events(endpoints: &Endpoints) -> Vec<Value> {
     let console = lock(&endpoints.node.state::<RunningConsole>().0).upgrade();
     let Some(console) = console else { return Vec::new() };
     lock(&console.observer).events(0, &private_names::of(endpoints), Instant::now())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

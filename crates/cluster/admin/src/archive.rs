@@ -1,8 +1,9 @@
 //! The state of the continuous backup, for metrics, commands and the console.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use quorate_archive::{ArchiveError, ArchiveStatus, StoreError, archive_status};
+use quorate_core::lock;
 use quorate_duties::{BoxFuture, LocalNode};
 
 use crate::command::CommandError;
@@ -20,11 +21,11 @@ pub struct FlagsTrouble(Mutex<Option<String>>);
 impl FlagsTrouble {
     /// Replaces the reason. There is none while the flags are in effect.
     pub fn set(&self, trouble: Option<String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+        *lock(&self.0) = trouble;
     }
 
     fn get(&self) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.0).clone()
     }
 }
 

@@ -1,10 +1,10 @@
 //! The duty of every member: it answers root's leader, and runs the [leader's duty](crate::leader) while it leads root.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::{AbortHandle, abortable, try_join};
-use quorate_core::{GroupId, SortedMap};
+use quorate_core::{GroupId, SortedMap, lock};
 use quorate_duties::peers::PeerServices;
 use quorate_duties::{BoxFuture, LocalNode, until};
 use quorate_multiraft::archive::LogPosition;
@@ -94,7 +94,7 @@ impl MemberArchiver {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, ArchiverState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     pub(crate) fn open_store(&self, url: &str) -> Result<Arc<dyn ObjectStore>, StoreError> {

@@ -9,11 +9,12 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_archive::{Page, StoreError, StoreFuture};
+use quorate_core::lock;
 
 use crate::store::{Backend, KeyPrefix, ListQuery, PutMode, is_valid_part};
 use crate::{invalid, unavailable};
@@ -86,10 +87,7 @@ impl Backend for Folder {
     fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()> {
         Box::pin(async move {
             let (root, path) = (self.root.clone(), self.path_of(name)?);
-            let swept = std::mem::replace(
-                &mut *self.swept.lock().unwrap_or_else(PoisonError::into_inner),
-                folder_of(&path).into(),
-            );
+            let swept = std::mem::replace(&mut *lock(&self.swept), folder_of(&path).into());
             let delete = move |path: &Path| {
                 if_present(fs::remove_file(path))?;
                 if swept != folder_of(path) {

@@ -9,8 +9,8 @@ mod transport;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, RetryConfig, RetryError};
 use quorate_archive::{Page, StoreError, StoreFuture};
+use quorate_core::lock;
 
 use crate::store::{Backend, KeyPrefix, ListQuery, PutMode};
 use crate::{invalid, unavailable};
@@ -254,7 +255,7 @@ impl Bucket {
             page.has_more = page_token.is_some();
             let may_end = !greatest.is_empty() && !greatest[query.folder.len()..].contains('/');
             if may_end || !page.has_more {
-                let mut next_pages = self.next_pages();
+                let mut next_pages = lock(&self.next_pages);
                 next_pages.truncate(NEXT_PAGES_MAX - 1);
                 if let Some(token) = page_token {
                     next_pages.push_front((query.folder.clone(), greatest, token));
@@ -270,13 +271,9 @@ impl Bucket {
 
     /// A token is used only once, so the repetition of a failed listing does not depend on it.
     fn take_token(&self, query: &ListQuery) -> Option<String> {
-        let mut next_pages = self.next_pages();
+        let mut next_pages = lock(&self.next_pages);
         let place = next_pages.iter().position(|it| it.0 == query.folder && it.1 == query.after)?;
         next_pages.remove(place).map(|it| it.2)
-    }
-
-    fn next_pages(&self) -> MutexGuard<'_, VecDeque<(String, String, String)>> {
-        self.next_pages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

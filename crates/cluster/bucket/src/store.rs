@@ -1,9 +1,10 @@
 //! The part of [`ObjectStore`] that is the same for folders and buckets.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use quorate_archive::{ObjectInfo, ObjectStore, Page, StoreError, StoreFuture};
+use quorate_core::lock;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 
@@ -147,7 +148,7 @@ async fn create(backend: &dyn Backend, name: &str, bytes: &Bytes) -> Result<(), 
 /// All stores share one thread. Hashing an object or parsing a listing takes milliseconds, which would delay a node's clients.
 fn runtime() -> std::io::Result<Handle> {
     static STARTED: Mutex<Option<Handle>> = Mutex::new(None);
-    let mut started = STARTED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut started = lock(&STARTED);
     if let Some(handle) = started.as_ref() {
         return Ok(handle.clone());
     }

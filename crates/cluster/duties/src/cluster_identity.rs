@@ -6,11 +6,11 @@
 //! without an identity is refused only for a holder, so a member that has missed the draw can still learn the identity.
 
 use std::num::NonZeroU64;
+use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use quorate_core::{Mutants, NodeId, SortedSet};
+use quorate_core::{Mutants, NodeId, SortedSet, lock};
 use quorate_root::Root;
 
 use crate::calls;
@@ -106,12 +106,12 @@ impl Runs {
 impl KnownDisks {
     /// Switches deliberate bugs on.
     pub fn set_mutants(&self, mutants: Mutants) {
-        self.known().mutants = mutants;
+        lock(&self.known).mutants = mutants;
     }
 
     /// The cluster that this node's disk belongs to.
     pub fn own(&self) -> DiskIdentity {
-        self.known().own
+        lock(&self.known).own
     }
 
     /// The identity on this node's disk; 0 if it has none.
@@ -121,23 +121,23 @@ impl KnownDisks {
 
     /// Notes what this node's disk durably says.
     pub fn set_own(&self, own: DiskIdentity) {
-        self.known().own = own;
+        lock(&self.known).own = own;
         self.identity.store(if let DiskIdentity::Of(it) = own { it.get() } else { 0 }, Relaxed);
     }
 
     /// Notes that this node knows a leader.
     pub fn note_leader(&self) {
-        self.known().has_served = true;
+        lock(&self.known).has_served = true;
     }
 
     /// Whether this node has known a leader in this run. Its disk then was that of a working cluster, and has not changed since.
     pub fn has_served(&self) -> bool {
-        self.known().has_served
+        lock(&self.known).has_served
     }
 
     /// Notes the members, each with whether it is a holder.
     pub fn set_members(&self, members: &[(NodeId, bool)]) {
-        let Known { holders, foreign, members: all, .. } = &mut *self.known();
+        let Known { holders, foreign, members: all, .. } = &mut *lock(&self.known);
         *all = members.iter().map(|(node, _)| *node).collect();
         // A member stays a holder, also while this node reads an older part of the log.
         holders.extend(members.iter().filter(|(_, holds)| *holds).map(|(node, _)| *node));
@@ -146,12 +146,12 @@ impl KnownDisks {
 
     /// What this node tells a peer.
     pub fn claim_for(&self, peer: NodeId) -> Claim {
-        self.known().claim_for(peer)
+        lock(&self.known).claim_for(peer)
     }
 
     /// Whether this node and the peer that makes this claim have disks of two clusters. Both come to the same result.
     pub fn is_foreign(&self, peer: NodeId, theirs: Claim) -> bool {
-        let known = self.known();
+        let known = lock(&self.known);
         let ours = known.claim_for(peer);
         let lacks = |claim: Claim, other: Claim| {
             other.expects_identity && claim.identity == 0 && !claim.is_blank
@@ -168,7 +168,7 @@ impl KnownDisks {
 
     /// Notes whether a member has come with the disk of another cluster.
     pub fn note(&self, peer: NodeId, is_foreign: bool) {
-        let mut known = self.known();
+        let mut known = lock(&self.known);
         if is_foreign && known.members.contains(&peer) {
             known.foreign.insert(peer);
         } else {
@@ -178,11 +178,7 @@ impl KnownDisks {
 
     /// Whether a member has last come with the disk of another cluster.
     pub fn was_foreign(&self, peer: NodeId) -> bool {
-        self.known().foreign.contains(&peer)
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.known).foreign.contains(&peer)
     }
 }
 

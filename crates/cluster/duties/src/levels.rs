@@ -2,10 +2,11 @@
 //!
 //! Neither is in root's log: the first is needed while earlier versions read that log, and the second changes with a restart.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_core::lock;
 use quorate_kv::request::Level;
 use quorate_raft::Membership;
 use quorate_root::Root;
@@ -110,7 +111,7 @@ impl LocalNode {
     /// The level that the cluster would reach by the flags of its members alone.
     async fn level_of_flags(&self) -> Result<Level, Error> {
         let flags = self.state::<KnownFlags>();
-        let known = *flags.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = *lock(&flags.0);
         if let Some((level, _)) = known.filter(|(_, at)| self.uptime() < *at + FLAGS_KEPT_FOR) {
             return Ok(level);
         }
@@ -119,7 +120,7 @@ impl LocalNode {
             true => ALL_CLUSTERS,
             false => answers.iter().map(level_needed).min().unwrap_or(Level(0)),
         };
-        *flags.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((level, self.uptime()));
+        *lock(&flags.0) = Some((level, self.uptime()));
         Ok(level)
     }
 }

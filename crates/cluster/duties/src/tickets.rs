@@ -4,9 +4,9 @@
 //! receiver calls that member at its peer URL, and asks whether the number is one of its open tickets.
 
 use std::future::ready;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
-use quorate_core::SortedSet;
+use quorate_core::{SortedSet, lock};
 
 use crate::LocalNode;
 use crate::peers::{PeerCall, PeerError, PeerServices};
@@ -43,13 +43,13 @@ impl LocalNode {
     /// Opens a ticket.
     pub fn open_ticket(&self) -> PeerTicket {
         let ticket = PeerTicket { number: self.random().max(1), open: self.state() };
-        ticket.open.numbers().insert(ticket.number);
+        lock(&ticket.open.0).insert(ticket.number);
         ticket
     }
 
     /// Whether this node has an open ticket with a number.
     pub fn has_ticket(&self, number: u64) -> bool {
-        self.state::<OpenTickets>().numbers().contains(&number)
+        lock(&self.state::<OpenTickets>().0).contains(&number)
     }
 
     /// Asks the process at an address whether it has an open ticket with a number. Earlier versions cannot say.
@@ -67,15 +67,9 @@ impl LocalNode {
     }
 }
 
-impl OpenTickets {
-    fn numbers(&self) -> MutexGuard<'_, SortedSet<u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Drop for PeerTicket {
     fn drop(&mut self) {
-        self.open.numbers().remove(&self.number);
+        lock(&self.open.0).remove(&self.number);
     }
 }
 

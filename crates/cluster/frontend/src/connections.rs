@@ -5,8 +5,10 @@
 
 use std::hash::{DefaultHasher, Hasher};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
+
+use quorate_core::lock;
 
 use crate::origin::{ClientOrigin, CredentialLabel};
 
@@ -123,10 +125,6 @@ pub fn of_user(user: &str) -> Vec<ListedConnection> {
         }));
     }
     listed
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@
 //! The field `omitted` counts the denials of that API since its previous line.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use quorate_core::{SortedMap, SortedSet};
+use quorate_core::{SortedMap, SortedSet, lock};
 
 use crate::origin::ClientOrigin;
 
@@ -64,7 +64,7 @@ pub fn log_denial(
     let what =
         hash(&[action, resource, origin.host(), credential, credential_id.unwrap_or_default()]);
     let (who, address) = (hash(&[user]), origin.address.as_str());
-    let mut windows = WINDOWS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut windows = lock(&WINDOWS);
     let admitted = windows.entry(api).or_default().admit(Instant::now(), who, what);
     drop(windows);
     if let Some(omitted) = admitted {

@@ -6,8 +6,10 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use quorate_core::lock;
 
 const SAMPLES_MAX: usize = 1024;
 /// Longer keys and names of users are cut.
@@ -80,7 +82,7 @@ pub fn record(api: &'static str, user: &str, key: &[u8], part: i32) {
     SKIPS.set(next.gap - 1);
     let user = user[..user.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
     let key = key[..key.len().min(NAME_BYTES_MAX)].to_vec();
-    let mut samples = SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut samples = lock(&SAMPLES);
     if samples.len() == SAMPLES_MAX {
         samples.pop_front();
     }
@@ -89,7 +91,7 @@ pub fn record(api: &'static str, user: &str, key: &[u8], part: i32) {
 
 /// The recent samples, and the time that they cover.
 pub fn recent() -> (Vec<LoadSample>, Duration) {
-    let samples = SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
+    let samples = lock(&SAMPLES);
     let now = Instant::now();
     let covered = samples.front().map_or(AGE_MAX, |(at, _)| AGE_MAX.min(now - *at));
     let recent = samples.iter().filter(|(at, _)| now - *at <= covered);

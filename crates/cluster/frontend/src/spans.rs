@@ -9,10 +9,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, lock};
 pub use quorate_runtime::trace::{SpanContext, current, within};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
@@ -248,7 +248,7 @@ impl RateLimit {
     }
 
     fn admits(&self, now: Instant) -> bool {
-        let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = lock(&self.window);
         if now - window.0 >= Duration::from_secs(1) {
             *window = (now, 0);
         }

@@ -16,12 +16,12 @@ mod report;
 mod tests;
 
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quorate_core::{NodeId, SortedSet};
+use quorate_core::{NodeId, SortedSet, lock};
 use quorate_duties::busy_loops::SetImpaired;
 use quorate_duties::event_loops::ClusterView;
 use quorate_duties::peers::{PeerCall, PeerServices};
@@ -147,7 +147,7 @@ struct Duty<'a> {
 impl SharedMeasure {
     /// The measure. Hold it only for a moment.
     pub fn lock(&self) -> MutexGuard<'_, Measure> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -10,10 +10,10 @@
 )]
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use quorate_core::GroupId;
+use quorate_core::{GroupId, lock};
 use quorate_engine::EngineError;
 use quorate_raft::Membership;
 
@@ -151,23 +151,23 @@ impl Exported {
     /// # Errors
     /// If the storage could not be read, or the number is any other.
     pub fn chunk(&self, number: u64) -> Result<Option<Bytes>, EngineError> {
-        let chunk = self.reader.lock().unwrap_or_else(PoisonError::into_inner).chunk(number);
+        let chunk = lock(&self.reader).chunk(number);
         chunk.map_err(|error| if self.is_only_copy { error.in_only_copy() } else { error })
     }
 
     /// See [`Export::skip_damage`].
     pub fn skip_damage(&self) {
-        self.reader.lock().unwrap_or_else(PoisonError::into_inner).skip_damage();
+        lock(&self.reader).skip_damage();
     }
 
     /// See [`Export::skipped`].
     pub fn skipped(&self) -> Vec<String> {
-        self.reader.lock().unwrap_or_else(PoisonError::into_inner).skipped()
+        lock(&self.reader).skipped()
     }
 
     /// See [`Export::keys_left`].
     pub fn keys_left(&self) -> Option<u64> {
-        self.reader.lock().unwrap_or_else(PoisonError::into_inner).keys_left()
+        lock(&self.reader).keys_left()
     }
 
     /// All chunks, from the first on.

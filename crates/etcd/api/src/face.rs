@@ -1,6 +1,6 @@
 //! What every call of the API needs: the configuration, the node, and what the calls share.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_access::UsersBarrier;
@@ -9,7 +9,7 @@ use quorate_access::password::{BCRYPT_COST, Passwords};
 use quorate_access::quotas::NodeQuotas;
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::metrics::grpc::GrpcMetrics;
-use quorate_core::{NodeId, SortedMap};
+use quorate_core::{NodeId, SortedMap, lock};
 use quorate_frontend::access::{RedisGuard, RedisPasswords};
 use quorate_frontend::backups::Backups;
 use quorate_frontend::memory::ReplyWindow;
@@ -276,7 +276,7 @@ impl EtcdService {
 
     /// The face for the calls of one user.
     pub(crate) fn asked_by(&self, principal: Principal) -> Arc<Self> {
-        let mut faces = self.by_user.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut faces = lock(&self.by_user.0);
         let is_current = |face: &&Arc<EtcdService>| face.node.user() == Some(&principal);
         if let Some(face) = faces.get(&principal.user).filter(is_current) {
             return face.clone();

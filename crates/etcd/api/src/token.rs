@@ -24,13 +24,13 @@ mod clock;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use quorate_access::signing;
 use quorate_access::token_key::RestoredKey;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, lock};
 use quorate_kv::auth::{Principal, TokenKey};
 use quorate_kv::error::Error as StoreError;
 use serde::{Deserialize, Serialize};
@@ -253,7 +253,7 @@ impl Tokens {
 
     /// Whose a token is, if it was looked at before and still holds.
     pub(crate) fn remembered(&self, token: &str) -> Option<Principal> {
-        let mut remembered = self.remembered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut remembered = lock(&self.remembered);
         let now = Instant::now();
         let found = remembered
             .get_mut(token)
@@ -302,7 +302,7 @@ impl Tokens {
         }?;
         let principal = Principal::new(user, Some(revision));
         let now = Instant::now();
-        let mut remembered = self.remembered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut remembered = lock(&self.remembered);
         if remembered.len() >= REMEMBERED_MIN && remembered.len() == remembered.capacity() {
             remembered.retain(|_, found| found.until > now);
         }
@@ -331,7 +331,7 @@ impl Tokens {
 
     /// Forgets a token that the node has found to count for nothing.
     pub(crate) fn forget(&self, principal: &Principal) {
-        let mut remembered = self.remembered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut remembered = lock(&self.remembered);
         remembered.retain(|_, found| found.principal != *principal);
     }
 }

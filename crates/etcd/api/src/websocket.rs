@@ -7,7 +7,7 @@
 
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use base64::Engine;
@@ -21,6 +21,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use hyper::body::Body;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
+use quorate_core::lock;
 use quorate_frontend::memory::{Reservation, SMALL_BYTES, StallTimer};
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_frontend::tasks;
@@ -61,7 +62,7 @@ impl Unread {
     }
 
     fn add(&self, bytes: usize) -> io::Result<()> {
-        let mut unread = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unread = lock(&self.0);
         unread.0 += bytes;
         let all = unread.0;
         unread.1.grow_to(all).map_err(io::Error::other)
@@ -69,7 +70,7 @@ impl Unread {
 
     /// Is ready if the client has stalled within a large message while memory is short.
     fn poll_eviction(&self, timer: &mut StallTimer, context: &mut Context<'_>) -> Poll<io::Error> {
-        let (bytes, reservation) = &*self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (bytes, reservation) = &*lock(&self.0);
         if *bytes <= SMALL_BYTES {
             return Poll::Pending;
         }
@@ -78,7 +79,7 @@ impl Unread {
 
     /// Call this when a message is whole.
     fn clear(&self) {
-        let mut unread = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unread = lock(&self.0);
         unread.0 = 0;
         unread.1.shrink_to(0);
     }

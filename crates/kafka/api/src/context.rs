@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use quorate_access::labels;
 use quorate_access::logins::Identity;
 use quorate_access::quotas::QuotaMeter;
 use quorate_access::users::{AccessDenial, AccessGrant, UserSource, VerifiedLogin};
+use quorate_core::{ignore_poison, lock};
 use quorate_frontend::access::RedisLogin;
 use quorate_frontend::denials::log_denial;
 use quorate_frontend::load_samples;
@@ -134,11 +135,11 @@ impl Session {
     }
 
     pub(crate) fn login_state(&self) -> MutexGuard<'_, LoginState> {
-        self.login_state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.login_state)
     }
 
     pub(crate) fn fetches(&self) -> MutexGuard<'_, ConnectionFetches> {
-        self.fetches.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.fetches)
     }
 
     pub(crate) fn set_login(&self, login: VerifiedLogin) {
@@ -152,7 +153,7 @@ impl Session {
 
     /// Has the next check find the rights again.
     pub(crate) fn forget_rights(&self) {
-        *self.rights.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *lock(&self.rights) = None;
     }
 
     /// The name under which the client has its rights; none without a login.
@@ -163,7 +164,7 @@ impl Session {
 
     /// What the connection may do by the node's copy of the users. While they do not change, it takes no shared lock.
     pub(crate) fn rights(&self) -> Arc<Rights> {
-        let mut known = self.rights.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.rights);
         known.take_if(|(version, _)| *version != self.users.version());
         let (_, rights) = known.get_or_insert_with(|| {
             let table = self.service.table.current();
@@ -349,14 +350,14 @@ impl Context {
 
     /// The reply's reservation.
     pub(crate) fn reply_memory(&self) -> MutexGuard<'_, Reservation> {
-        self.reply_memory.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.reply_memory)
     }
 
     /// Encodes the response.
     pub(crate) fn reply(self, response: &impl Response) -> Result<Option<Reply>, Close> {
         let frame = response.to_frame(self.version, self.correlation_id);
         self.reserve(frame.len())?;
-        let memory = self.reply_memory.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let memory = ignore_poison(self.reply_memory.into_inner());
         Ok(Some(Reply { frame, memory }))
     }
 }

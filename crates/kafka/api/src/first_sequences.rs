@@ -5,9 +5,9 @@
 //! whether an earlier one has failed. If none has, it sends the batch again as `Command::AppendAnywhere`.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
-use quorate_core::SortedMap;
+use quorate_core::{SortedMap, lock};
 use quorate_kafka_wire::batch::BatchHeader;
 
 /// A connection with more failed streams than this begins all further ones at sequence 0.
@@ -36,7 +36,7 @@ impl BatchPlace {
 
 impl FailedBatches {
     pub(crate) fn note(&self, BatchPlace { stream, sequence }: BatchPlace, has_failed: bool) {
-        let mut lowest = self.lock();
+        let mut lowest = lock(&self.0);
         if lowest.len() > STREAMS_MAX {
             return;
         }
@@ -51,12 +51,8 @@ impl FailedBatches {
 
     /// Whether a batch may overtake one that has failed.
     pub(crate) fn precede(&self, place: BatchPlace) -> bool {
-        let lowest = self.lock();
+        let lowest = lock(&self.0);
         lowest.len() > STREAMS_MAX
             || lowest.get(&place.stream).is_some_and(|it| *it < place.sequence)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SortedMap<u64, i32>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,6 @@
 //! Names a client's address and credential, for the logs and for the list of a user's connections.
 
-use std::sync::PoisonError;
-
+use quorate_core::lock;
 use quorate_frontend::connections::LoginSource;
 use quorate_frontend::origin::{ClientOrigin, CredentialKind, CredentialLabel};
 
@@ -9,7 +8,7 @@ use crate::context::Session;
 
 impl Session {
     pub(crate) fn origin(&self) -> ClientOrigin {
-        let shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let shown = lock(&self.shown).clone();
         let credential = match shown.kind {
             CredentialKind::None => self.admission.credential_label(&self.certificate),
             _ => shown,
@@ -19,7 +18,7 @@ impl Session {
 
     /// Notes the credential of a login by SASL, or of the console, before it is checked.
     pub(crate) fn show(&self, credential: CredentialLabel) {
-        *self.shown.lock().unwrap_or_else(PoisonError::into_inner) = credential;
+        *lock(&self.shown) = credential;
     }
 }
 

@@ -7,10 +7,11 @@
 //! or for a quota is no work.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use quorate_access::quotas::{QuotaClient, QuotaMeter};
+use quorate_core::lock;
 use quorate_duties::BoxFuture;
 use quorate_kafka_wire::{ApiKey, Response};
 use quorate_kv::auth::quota::{ANONYMOUS, QuotaKind};
@@ -51,7 +52,7 @@ impl WorkTimer {
 
     /// Returns the previous beginning.
     fn restart(&self) -> Instant {
-        let mut since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = lock(&self.since);
         std::mem::replace(&mut since, Instant::now())
     }
 }
@@ -59,14 +60,10 @@ impl WorkTimer {
 impl ConnectionThrottle {
     /// Leaves a large request in the socket while the connection is muted, so that the request holds no memory.
     pub(crate) async fn before_reading(&self, length: usize) {
-        let meter = if length > SMALL_BYTES { self.meter().clone() } else { None };
+        let meter = if length > SMALL_BYTES { lock(&self.0).clone() } else { None };
         if let Some(meter) = meter {
             meter.unmuted().await;
         }
-    }
-
-    fn meter(&self) -> MutexGuard<'_, Option<Arc<QuotaMeter>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -125,7 +122,7 @@ impl Context {
     fn meter_for(&self, topic_kind: Option<QuotaKind>) -> Arc<QuotaMeter> {
         let user = self.session.user_name().unwrap_or_else(|| ANONYMOUS.into());
         let client = QuotaClient { user, id: self.client_id.clone(), topic_kind, is_timed: true };
-        let mut last = self.session.throttle.meter();
+        let mut last = lock(&self.session.throttle.0);
         last.take_if(|meter| *meter.client() != client);
         last.get_or_insert_with(|| QuotaMeter::new(&self.session.service.quotas, client)).clone()
     }

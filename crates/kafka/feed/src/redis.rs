@@ -7,14 +7,14 @@
 //! The task of an idle shard waits in a long poll. Its reply only says when to read again.
 
 use std::convert::Infallible;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use quorate_core::SortedSet;
+use quorate_core::{SortedSet, lock};
 use quorate_duties::until;
 use quorate_kafka_catalog::{FeedDirectory, FeedEntry};
 use quorate_kafka_keyspace::KafkaClient;
@@ -189,7 +189,7 @@ impl Relay<'_> {
             )));
         }
         if delivered >= outbox.split_at {
-            self.cleared.lock().unwrap_or_else(PoisonError::into_inner).extend(last.next());
+            lock(&self.cleared).extend(last.next());
         }
         if delivered == number && !outbox.owes_contents() {
             return Ok(Round::Idle);
@@ -205,7 +205,7 @@ impl Relay<'_> {
     }
 
     fn is_cleared(&self, shard: Slot) -> bool {
-        self.cleared.lock().unwrap_or_else(PoisonError::into_inner).contains(&shard)
+        lock(&self.cleared).contains(&shard)
             || self.node.mutants().has("delivers_a_new_shard_early")
     }
 }

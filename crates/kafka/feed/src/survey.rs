@@ -1,8 +1,9 @@
 //! What each node knows of all feeds, for its metrics. It asks the shards, so the lag shows while a relay is stuck.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_core::lock;
 use quorate_kafka_catalog::FeedDirectory;
 use quorate_kafka_keyspace::KafkaClient;
 
@@ -17,7 +18,7 @@ pub struct FeedSurvey(Arc<Mutex<Vec<FeedSnapshot>>>);
 impl FeedSurvey {
     /// See the type.
     pub fn feeds(&self) -> Vec<FeedSnapshot> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.0).clone()
     }
 
     /// Runs until the node stops. The supervisor keeps the catalog fresh.
@@ -26,7 +27,7 @@ impl FeedSurvey {
             let catalog = node.cached_catalog();
             let feeds =
                 commands::inspect(&node, catalog.directory().feeds().collect(), false).await;
-            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = feeds;
+            *lock(&self.0) = feeds;
             node.next_round(SURVEY_EVERY).await;
         }
     }

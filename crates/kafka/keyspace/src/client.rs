@@ -15,9 +15,9 @@ mod feeds;
 mod placement;
 mod settings;
 
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, RwLock};
 
-use quorate_core::{GroupId, NodeId, SortedMap};
+use quorate_core::{GroupId, NodeId, SortedMap, ignore_poison};
 use quorate_duties::{Call, LocalNode};
 use quorate_multiraft::{EventLoop, Failure};
 use quorate_root::error::Certainty;
@@ -65,7 +65,7 @@ impl KafkaClient {
 
     /// The newest catalog that was read, without asking the node. A broker's server reads one several times a second.
     pub fn cached_catalog(&self) -> Arc<TopicCatalog> {
-        self.kafka.catalog.read().unwrap_or_else(PoisonError::into_inner).clone()
+        ignore_poison(self.kafka.catalog.read()).clone()
     }
 
     /// The topics and brokers: with every change that was acknowledged before, or as far as this node knows.
@@ -79,7 +79,7 @@ impl KafkaClient {
             return Ok(cached);
         }
         let catalog = Arc::new(TopicCatalog::of(cluster, &cached, self.uptime()));
-        let mut cached = self.kafka.catalog.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = ignore_poison(self.kafka.catalog.write());
         // Another thread may have read a newer one meanwhile.
         if catalog.version() >= cached.version() {
             *cached = catalog.clone();

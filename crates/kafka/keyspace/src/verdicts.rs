@@ -3,11 +3,11 @@
 //! The node that takes a client's EndTxn calls [`KafkaClient::finish_transaction`]. [The duty](start) finishes the other
 //! transactions: after a timeout, a crash or a restore. Their shards may be in several event loops, so no loop can do that.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
-use quorate_core::{GroupId, SortedMap, SortedSet};
+use quorate_core::{GroupId, SortedMap, SortedSet, lock};
 use quorate_duties::event_loops::ClusterView;
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_kafka_catalog::TopicDirectory;
@@ -51,7 +51,7 @@ enum Location {
 impl TransactionCounts {
     /// The newest counts.
     pub fn get(&self) -> Census {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.0)
     }
 }
 
@@ -72,7 +72,7 @@ async fn run(client: KafkaClient) -> Result<(), Error> {
         if with_doubts {
             doubt_at = client.uptime() + DOUBT_EVERY;
         }
-        *counts.0.lock().unwrap_or_else(PoisonError::into_inner) = unfinished.counts;
+        *lock(&counts.0) = unfinished.counts;
         let mut begin = |job: Job, work: BoxFuture<'static, ()>| {
             if in_flight.insert(job) {
                 let done = done.clone();

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use quorate_core::lock;
 use quorate_sim::{
     Campaign, Failure, Plan, Replay, Report, Shrunk, Until, run_seeds, seeds, shrink_while,
 };
@@ -215,7 +216,7 @@ fn campaign(args: &SimulateArgs, is_stopped: &AtomicBool) -> Trials {
         let part = run_seeds(batch, threads, Until::FirstFailure, |seed| {
             let outcome = suite.run_seed(seed);
             if outcome.result.is_ok() {
-                coverage.lock().expect("no thread panics with the lock").add(outcome.workload);
+                lock(&coverage).add(outcome.workload);
             }
             outcome.result
         });

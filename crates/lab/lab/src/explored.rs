@@ -1,11 +1,11 @@
 //! A harness in the explorer: its model, and the run that a counterexample shows.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, lock};
 use quorate_explore::{
     Action, Bounds, Counterexample, Ending, Eventually, Goal, Interruption, Letter, Model, Options,
     Progress, Report, Snapshot, Step, Syncs, UNBOUNDED, Verdict, explore,
@@ -48,14 +48,14 @@ impl Explorable {
         let judged = checks.during(judge);
         if checks.known() != known {
             self.known.fetch_or(checks.known(), Ordering::Relaxed);
-            self.checks.lock().unwrap_or_else(PoisonError::into_inner).merge(checks);
+            lock(&self.checks).merge(checks);
         }
         judged
     }
 
     /// The verdicts of an exploration. A claim of liveness was checked if some state had to wait for it, and no run was cut off.
     fn verdicts(&self, report: &Report<AnyProtocol>, broken: Option<&Broken>) -> Verdicts {
-        let mut checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut checks = lock(&self.checks).clone();
         let is_exhausted = matches!(report.verdict, Verdict::Exhausted);
         for awaited in &report.awaited {
             let claim = Broken::read(awaited.name).claim;

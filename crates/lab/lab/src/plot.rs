@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use quorate_core::{ignore_poison, lock};
 use quorate_sim::seeds::quietly;
 
 use crate::curve::{Curve, Points};
@@ -38,7 +39,7 @@ pub fn points(
                     setups.get(place).map(|setup| (place, setup))
                 } {
                     let mean = mean(row, curve, setup, go_on);
-                    let mut means = means.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+                    let mut means = lock(&means);
                     match (mean, &mut *means) {
                         (Ok(mean), Ok(means)) => means[place] = mean,
                         (Ok(_), Err(_)) => {}
@@ -51,7 +52,7 @@ pub fn points(
             });
         }
     });
-    let means = means.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner())?;
+    let means = ignore_poison(means.into_inner())?;
     let xs = curve.values.iter().map(|value| *value as f64);
     Ok(means
         .chunks(curve.values.len())

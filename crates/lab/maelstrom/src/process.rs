@@ -10,9 +10,11 @@ use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use quorate_core::lock;
 
 use crate::address::NodeIndex;
 use crate::fault::StartError;
@@ -168,7 +170,7 @@ impl Process {
                 if let Some(log) = &mut log {
                     let _ = writeln!(log, "{line}");
                 }
-                let mut words = words.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut words = lock(&words);
                 if words.len() == LAST_WORDS_MAX {
                     words.pop_front();
                 }
@@ -238,7 +240,7 @@ impl Nodes for Processes {
         // The process is killed first: only then is it certain that all of its last lines have arrived.
         let _ = process.child.kill();
         let _ = process.complaints_end.recv_timeout(END_WITHIN);
-        process.last_words.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        lock(&process.last_words).iter().cloned().collect()
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use quorate_access::logins::Identity;
 use quorate_access::users::AccessGrant;
+use quorate_core::lock;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_transaction::{Patience, ScriptSite, Wait};
@@ -19,7 +20,6 @@ use crate::acl::rights::{Rights, are_reduced};
 use crate::keyspace::{
     Asking, Keyspace, REDUCED, Topology, Unavailable, UserSource, VerifiedLogin, uptime_at,
 };
-use crate::mutex::lock;
 use crate::no_touch;
 
 pub(crate) const NO_AUTH: &str = "NOAUTH Authentication required.";

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
 use futures_util::future::join_all;
-use quorate_core::SortedMap;
+use quorate_core::{SortedMap, lock};
 use quorate_frontend::memory::MemoryPool;
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::script::Cancellation;
@@ -36,7 +36,6 @@ use quorate_redis_transaction::ABANDONED;
 use tokio::sync::oneshot;
 
 use crate::keyspace::{Keyspace, Unavailable};
-use crate::mutex::lock;
 use relays::{Pace, Relayed};
 
 /// The longest command that joins a batch, in bytes of its key and value.

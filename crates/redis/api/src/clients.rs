@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use quorate_core::SortedMap;
+use quorate_core::{SortedMap, lock};
 use quorate_frontend::origin::CredentialLabel;
 use quorate_redis::database::Database;
 use quorate_tls::Stream;
@@ -20,7 +20,6 @@ use crate::access::Access;
 use crate::batcher::Departure;
 use crate::inbox::Inbox;
 use crate::monitoring::counters::{Counters, ThreadCounters, Total};
-use crate::mutex::lock;
 use crate::resp::value::Resp;
 use crate::settings::output_limits::ClientClass;
 

@@ -8,10 +8,10 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
+use quorate_core::lock;
 use quorate_frontend::memory::{MemoryPool, Reservation};
 use quorate_redis::message::Publication;
 
-use crate::mutex::lock;
 use crate::settings::output_limits::CurrentLimits;
 
 /// How much each client may leave unread when the memory that all share is taken.

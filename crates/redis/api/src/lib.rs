@@ -56,7 +56,6 @@ mod loads;
 pub mod memory;
 mod messages;
 mod monitoring;
-mod mutex;
 mod no_touch;
 mod operation;
 mod output;

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::lock;
 use quorate_redis::database::Database;
 use quorate_redis::extended::Extended;
 use quorate_redis::lock::Lock;
@@ -22,7 +23,6 @@ use tokio::time::sleep;
 
 use crate::answer;
 use crate::keyspace::Keyspace;
-use crate::mutex::lock;
 use crate::operation::Keyed;
 use crate::parse::lock::BUSY;
 use crate::resp::value::Value;

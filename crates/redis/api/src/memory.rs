@@ -5,6 +5,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use quorate_core::lock;
 use quorate_engine::AnyEngine;
 use quorate_frontend::clock::now;
 use quorate_redis::extended::BEFORE_UPGRADE;
@@ -17,7 +18,6 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::keyspace::{Asking, Keyspace, Member, Shard, Topology, Unavailable};
-use crate::mutex::lock;
 use crate::scripting::lua::LuaEvaluator;
 
 /// How long a listener waits for events before expired keys are removed.

@@ -8,11 +8,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use quorate_core::lock;
 use quorate_redis::Slot;
 use quorate_redis::message::Publication;
 
 use crate::keyspace::{Member, Topology};
-use crate::mutex::lock;
 use crate::service::Service;
 
 const SWITCH_CHANNEL: &[u8] = b"+switch-master";

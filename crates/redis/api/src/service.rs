@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_core::lock;
 use quorate_duties::behaviours::NodeBehaviours;
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::listener::KeepAlive;
@@ -29,7 +30,6 @@ use crate::loads::Loads;
 use crate::messages::hub::Hub;
 use crate::messages::link;
 use crate::monitoring::Monitoring;
-use crate::mutex::lock;
 use crate::replicas::Replicas;
 use crate::router::LongKeys;
 use crate::scripting::registry::Registry;

@@ -7,10 +7,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_core::lock;
 use quorate_tls::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
-
-use crate::mutex::lock;
 
 /// How often a socket with unread requests is checked for the end of its input. Such a socket is always ready, and wakes no task.
 const CHECK_EVERY: Duration = Duration::from_millis(20);

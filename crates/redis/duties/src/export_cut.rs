@@ -4,13 +4,13 @@
 //! earlier versions. So while the locks are held, this node forks each of its own replicas that has applied as much as the
 //! leader's view. It copies the other shards from their views into engines of its own. After that, the cut needs no other member.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_backup::{
     BackupPart, BackupService, BackupStep, CutPart, ExportShards, MemberView, text,
 };
-use quorate_core::{GroupId, SortedMap, StableSort, UnixMillis};
+use quorate_core::{GroupId, SortedMap, StableSort, UnixMillis, lock};
 use quorate_duties::LocalNode;
 use quorate_engine::AnyEngine;
 use quorate_members::LocalMember;
@@ -228,8 +228,4 @@ fn slots_of(state: &StateInfo) -> Result<SlotRange, String> {
     ends.and_then(|(first, last)| SlotRange::new(first, last))
         .filter(|_| state.kind == u32::from(Kind::SLOTS.0))
         .ok_or_else(|| format!("the view of shard {} names no slots", state.group))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

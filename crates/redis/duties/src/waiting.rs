@@ -12,7 +12,7 @@ mod crowds;
 mod registration;
 mod shared_polls;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -66,8 +66,4 @@ impl Waiting {
     pub fn new(host: Box<dyn WaitHost>) -> Arc<Self> {
         Arc::new(Waiting { host, unsent: Mutex::default(), crowds: Mutex::default() })
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,8 +1,8 @@
 //! The check before a member's removal. Eventual keys have no leader to ask, so the members say what they have of them.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, lock};
 use quorate_duties::LocalNode;
 use quorate_members::LocalMember;
 use quorate_members::removal_check::{Checking, RemovalCheck};
@@ -54,5 +54,5 @@ impl RemovalCheck for RingRemovalCheck {
 
 /// Reads or changes what a node has seen of the ring since its start.
 pub(crate) fn with_ring_memory<T>(node: &LocalNode, act: impl FnOnce(&mut RingMemory) -> T) -> T {
-    act(&mut node.state::<Mutex<RingMemory>>().lock().unwrap_or_else(PoisonError::into_inner))
+    act(&mut lock(&node.state::<Mutex<RingMemory>>()))
 }

@@ -7,7 +7,9 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex};
+
+use quorate_core::{ignore_poison, lock};
 
 /// After how many bytes another file is begun.
 const FILE_BYTES: u64 = 64 << 20;
@@ -33,7 +35,7 @@ struct Segment {
 
 impl Backlog {
     pub(crate) fn append(&self, bytes: &[u8]) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if state.files.back().is_none_or(|last| last.written >= FILE_BYTES) {
             state.files.push_back(Segment { file: tempfile::tempfile()?, written: 0, read: 0 });
         }
@@ -47,17 +49,13 @@ impl Backlog {
 
     /// Nothing more will be appended.
     pub(crate) fn close(&self) {
-        self.state().is_closed = true;
+        lock(&self.state).is_closed = true;
         self.changed.notify_one();
     }
 
     /// Whether all was read that is there now.
     pub(crate) fn is_empty(&self) -> bool {
-        self.state().is_empty()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state).is_empty()
     }
 }
 
@@ -70,8 +68,9 @@ impl State {
 impl Read for &Backlog {
     /// Waits for bytes, unless the backlog is closed.
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let waited = self.changed.wait_while(self.state(), |it| it.is_empty() && !it.is_closed);
-        let mut state = waited.unwrap_or_else(PoisonError::into_inner);
+        let waited =
+            self.changed.wait_while(lock(&self.state), |it| it.is_empty() && !it.is_closed);
+        let mut state = ignore_poison(waited);
         let Some(first) = state.files.front_mut() else { return Ok(0) };
         let length = (first.written - first.read).min(bytes.len() as u64);
         first.file.read_exact_at(&mut bytes[..length as usize], first.read)?;

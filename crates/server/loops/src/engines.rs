@@ -12,7 +12,7 @@ use std::task::Poll;
 use std::thread::{self, JoinHandle};
 
 use quorate_core::sorted::Entry;
-use quorate_core::{GroupId, SortedMap, SortedSet};
+use quorate_core::{GroupId, SortedMap, SortedSet, lock};
 use quorate_engine::{
     AnyEngine, Engine, EngineError, EngineOptions, FlushObserver, Limits, LsmEngine, Resources,
 };
@@ -116,7 +116,7 @@ impl EngineResources {
 
     /// Waits until there is memory to read a log.
     pub(crate) fn await_replay(&self) -> Option<MutexGuard<'_, ()>> {
-        self.replay.as_ref()?.lock().ok()
+        self.replay.as_deref().map(lock)
     }
 
     fn options(&self, group: GroupId) -> EngineOptions {

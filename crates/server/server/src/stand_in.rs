@@ -3,11 +3,12 @@
 //! That loop's thread accepts the connections. So another thread takes them from copies of the listeners until it is back.
 
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use std::{io, thread};
 
 use quorate_admin_service::hung;
+use quorate_core::lock;
 use quorate_frontend::ports::{BoundPort, ClientTls};
 use quorate_http::HttpConfig;
 use quorate_plugin::PluginHost;
@@ -67,7 +68,7 @@ impl StandIn {
 
     /// An event loop hangs. This does not wait.
     pub(crate) fn on_hung(&self) {
-        let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut thread = lock(&self.thread);
         let is_free = thread.as_ref().is_none_or(thread::JoinHandle::is_finished);
         let Some(ports) = self.ports.upgrade().filter(|_| is_free) else { return };
         let run = move || {

@@ -1,10 +1,10 @@
 //! The handle of the registry on one node.
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use quorate_core::{Mutants, NodeId};
+use quorate_core::{Mutants, NodeId, ignore_poison};
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
@@ -109,7 +109,8 @@ impl Agent {
 
     /// Reads the view as it is, also without a majority. Changes wait meanwhile, so `read` must be short.
     pub fn read<T>(&self, read: impl FnOnce(&View) -> T) -> T {
-        read(&self.view.read().unwrap_or_else(PoisonError::into_inner))
+        let view = ignore_poison(self.view.read());
+        read(&view)
     }
 
     /// A waiter that is woken by each change of a topic from now on. Get it before reading the view.
@@ -202,12 +203,12 @@ impl Agent {
 
     /// Replaces the view's [members](View::members).
     pub fn set_members(&self, members: Vec<Arc<Stored<Instance>>>) {
-        self.view.write().unwrap_or_else(PoisonError::into_inner).set_members(members);
+        ignore_poison(self.view.write()).set_members(members);
     }
 
     /// Changes the view, and wakes those who wait for that.
     pub(crate) fn update(&self, change: impl FnOnce(&mut View) -> Changed) {
-        let mut view = self.view.write().unwrap_or_else(PoisonError::into_inner);
+        let mut view = ignore_poison(self.view.write());
         let (changed, revision) = (change(&mut view), view.revision());
         drop(view);
         self.waiters.wake(&changed);

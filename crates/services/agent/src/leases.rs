@@ -1,8 +1,9 @@
 //! Carries the heartbeats of hosts from the members to root's leader. [`quorate_registry::leases`] has the rules.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_core::lock;
 use quorate_duties::LocalNode;
 use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_duties::service::Member;
@@ -50,19 +51,13 @@ impl PeerCall for GetHeartbeats {
     type Reply = HeartbeatReport;
 }
 
-impl Received {
-    fn lock(&self) -> MutexGuard<'_, Heartbeats> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Agent {
     /// Notes a host's heartbeat.
     ///
     /// # Errors
     /// `NoLeader` if this member learns of no leader soon. It may be cut off, so the host must try another member.
     pub async fn renew(&self, lease: HostLease) -> Result<(), Error> {
-        self.node().state::<Received>().lock().note(lease.began, now_ms(self.node()));
+        lock(&self.node().state::<Received>().0).note(lease.began, now_ms(self.node()));
         let mut leadership = self.leadership();
         let led = timeout(LEADER_WITHIN, leadership.wait_for(|it| it.leader.is_some()));
         if matches!(led.await, Ok(Ok(_))) { Ok(()) } else { Err(Error::NoLeader) }
@@ -145,7 +140,7 @@ async fn answer(node: LocalNode, call: GetHeartbeats) -> Result<HeartbeatReport,
 }
 
 fn own_report(node: &LocalNode) -> HeartbeatReport {
-    let ages = node.state::<Received>().lock().ages(now_ms(node));
+    let ages = lock(&node.state::<Received>().0).ages(now_ms(node));
     let (leases, ages_ms) = ages.into_iter().map(|(lease, age_ms)| (lease.0, age_ms)).unzip();
     HeartbeatReport { member: Some(node.me().0), leases, ages_ms }
 }

@@ -1,8 +1,8 @@
 //! The queries that wait for a change, by their topics.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
-use quorate_core::SortedMap;
+use quorate_core::{SortedMap, lock};
 use quorate_registry::topic::{Changed, Topic};
 use tokio::sync::watch;
 
@@ -20,20 +20,16 @@ pub struct Waiter {
 
 impl Waiters {
     pub(crate) fn add(self: &Arc<Self>, topic: Topic) -> Waiter {
-        let mut waiting = self.lock();
+        let mut waiting = lock(&self.0);
         let (sender, count) = waiting.entry(topic.clone()).or_default();
         *count += 1;
         Waiter { waiters: self.clone(), topic, changes: sender.subscribe() }
     }
 
     pub(crate) fn wake(&self, changed: &Changed) {
-        for (sender, _) in changed.among(&self.lock()).into_values() {
+        for (sender, _) in changed.among(&lock(&self.0)).into_values() {
             sender.send_replace(());
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SortedMap<Topic, (watch::Sender<()>, usize)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -47,7 +43,7 @@ impl Waiter {
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        let mut waiting = self.waiters.lock();
+        let mut waiting = lock(&self.waiters.0);
         if let Some((_, count)) = waiting.get_mut(&self.topic) {
             *count -= 1;
             if *count == 0 {

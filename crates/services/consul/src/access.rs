@@ -12,6 +12,7 @@ use http::request::Parts;
 use quorate_access::labels;
 use quorate_access::logins::{Identity, NodeLogins};
 use quorate_access::users::UserSource;
+use quorate_core::lock;
 use quorate_frontend::connections::ClientConnection;
 use quorate_frontend::origin::{ClientOrigin, CredentialKind, CredentialLabel};
 use quorate_kv::auth::Principal;
@@ -19,7 +20,6 @@ use quorate_kv::store::AuthTable;
 use sha2::{Digest, Sha256};
 use tokio::sync::OnceCell;
 
-use crate::answers::lock;
 use crate::caller::Caller;
 use crate::failure::ConsulError;
 use crate::service::Service;

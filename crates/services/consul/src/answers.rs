@@ -3,11 +3,12 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_agent::Agent;
+use quorate_core::lock;
 use quorate_frontend::memory::{MEMORY_WITHIN, MemoryPool, SMALL_BYTES, guarded};
 use quorate_kv::request::Revision;
 use quorate_registry::topic::Topic;
@@ -177,8 +178,4 @@ async fn evict_in_shortage(cache: Weak<Cache>, index: u64, replies: Arc<MemoryPo
             return;
         }
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

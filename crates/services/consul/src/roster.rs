@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use http::Uri;
 use quorate_agent::{Agent, Authority};
-use quorate_core::NodeId;
+use quorate_core::{NodeId, lock};
 use quorate_duties::service::Member;
 use quorate_kv::request::Revision;
 use quorate_registry::nodes::MEMBERS_SERVICE;
@@ -21,8 +21,6 @@ use quorate_root::error::Error;
 use quorate_runtime::Metrics;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-use crate::answers::lock;
 
 const ROUND_EVERY: Duration = Duration::from_secs(1);
 /// Members compare their clocks all the time. So a connected member that sends nothing for so many rounds has stalled.

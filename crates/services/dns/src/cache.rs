@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::RData;
+use quorate_core::lock;
 use quorate_frontend::tasks;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
@@ -79,7 +80,7 @@ impl Cache {
     }
 
     fn entry(&self, question: &[u8]) -> watch::Sender<Entry> {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = lock(&self.entries);
         if entries.len() >= ENTRIES_MAX && !entries.contains_key(question) {
             // Queries for unknown names must not push out the answers that an outage needs.
             let least = entries

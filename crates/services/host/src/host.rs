@@ -1,10 +1,11 @@
 //! The state that the agent's tasks share.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_agent::Networks;
 use quorate_api_consul::ANONYMOUS_SECRET;
+use quorate_core::lock;
 use quorate_http::HttpPort;
 use quorate_tls::LogThrottle;
 use tokio::sync::{Notify, watch};
@@ -124,8 +125,4 @@ impl fmt::Debug for HostAgent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.identity.name)
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

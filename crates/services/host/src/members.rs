@@ -17,6 +17,7 @@ use quorate_api_consul::decode::{NODE_HEADER, PREFIX};
 use quorate_api_consul::{MAY_HAVE_HAPPENED, NO_LEADER};
 use quorate_command::endpoints::{Nodes, TlsChoice};
 use quorate_command::error::CliError;
+use quorate_core::lock;
 use quorate_frontend::memory::{MemoryPool, SMALL_BYTES, guarded};
 use quorate_http::{ResponseBody, next_piece};
 use quorate_tls::{Dialer, Stream};
@@ -24,8 +25,6 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
-
-use crate::host::lock;
 
 /// A member may keep a call waiting for memory for a minute.
 const ANSWER_WITHIN: Duration = Duration::from_secs(75);

@@ -16,6 +16,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, Once};
 use std::time::{Duration, Instant};
 
+use quorate_core::{ignore_poison, lock};
+
 use crate::counters::Counters;
 use crate::failure::{Failure, Report};
 
@@ -92,7 +94,7 @@ pub fn run_seeds(
                 end.fetch_min(seed + 1, Ordering::Relaxed);
             }
             // Another thread's panic is passed on when the scope ends; what it left here is whole.
-            results.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).push((seed, result));
+            lock(&results).push((seed, result));
         }
     };
     std::thread::scope(|scope| {
@@ -100,7 +102,7 @@ pub fn run_seeds(
             scope.spawn(work);
         }
     });
-    let mut results = results.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner());
+    let mut results = ignore_poison(results.into_inner());
     results.sort_by_key(|(seed, _)| *seed);
     // Threads may have run ahead of the first failure. What they found there depends on how far they came.
     let end = end.into_inner();

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use etcd_client::{Client, ConnectOptions};
 use quorate_check::kv_model::{KvHistory, KvInput, KvOutput};
 use quorate_check::{ClientId, OpId};
+use quorate_core::lock;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -171,7 +172,7 @@ impl Recorder {
     }
 
     pub(crate) fn history(&self) -> MutexGuard<'_, KvHistory> {
-        self.history.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        lock(&self.history)
     }
 }
 

@@ -7,12 +7,13 @@ mod process;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+pub(crate) use quorate_core::lock;
 use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
 use quorate_duties::LocalNode;
 use quorate_duties::peers::{PeerError, PeerServices};
@@ -291,9 +292,4 @@ impl Wake for TaskWaker {
             process.push(Effect::Poll(self.1));
         }
     }
-}
-
-/// Locks state that tasks share with their part.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -6,12 +6,13 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::ops::Bound;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Table, ValueType};
+use quorate_core::lock;
 
 use super::garbage::{Garbage, TombstoneFilter};
 use super::long_merges::MergeTurn;
@@ -227,7 +228,7 @@ impl Background {
             may_move: false,
         };
         let shared = Arc::new(Shared { tree, state: Mutex::new(state), changed: Condvar::new() });
-        shared.schedule(&mut shared.state());
+        shared.schedule(&mut lock(&shared.state));
         (Background { shared }, tables)
     }
 
@@ -238,7 +239,7 @@ impl Background {
     /// Hands over a memtable to be made durable, which was filled in this time.
     pub(super) fn flush(&self, sealed: Sealed, filled_in: Duration) {
         self.shared.tree.orders.note_filled(sealed.memtable.bytes(), filled_in);
-        let mut state = self.shared.state();
+        let mut state = lock(&self.shared.state);
         state.sealed.push_back(sealed);
         self.shared.schedule(&mut state);
     }
@@ -246,7 +247,7 @@ impl Background {
     /// Has the garbage dropped once a batch is durable.
     pub(super) fn reclaim(&self, upto: BatchNumber, effort: Effort) -> Reclaim {
         let (reclaim, completion) = Reclaim::begin();
-        let mut state = self.shared.state();
+        let mut state = lock(&self.shared.state);
         // The caller must not wait out the pause after damage.
         let has_met_damage = state.merging.error.as_ref().is_some_and(EngineError::is_damage);
         state.merging.held_until.take_if(|_| has_met_damage);
@@ -257,12 +258,12 @@ impl Background {
     }
 
     pub(super) fn garbage(&self) -> Arc<Garbage> {
-        self.shared.state().garbage.clone()
+        lock(&self.shared.state).garbage.clone()
     }
 
     /// What was done. What failed is tried again from here on, and stays an error until it succeeds.
     pub(super) fn progress(&self) -> Progress {
-        let mut state = self.shared.state();
+        let mut state = lock(&self.shared.state);
         if state.flushing.release() | state.merging.release() {
             self.shared.schedule(&mut state);
         }
@@ -286,7 +287,7 @@ impl Background {
 
     /// Has the merges go on around the damage, which no other map will replace.
     pub(super) fn accept_damage(&self, may_move: bool) {
-        let mut state = self.shared.state();
+        let mut state = lock(&self.shared.state);
         let is_news = std::mem::replace(&mut state.may_move, may_move) != may_move;
         if is_news || matches!(state.damage, KeptDamage::None | KeptDamage::Unlocated) {
             (state.damage, state.has_new_tables) = (KeptDamage::Unlocated, true);
@@ -297,12 +298,12 @@ impl Background {
 
     /// Why the last flush has failed, if it has.
     pub(super) fn flush_error(&self) -> Option<EngineError> {
-        self.shared.state().flushing.error.clone()
+        lock(&self.shared.state).flushing.error.clone()
     }
 
     /// Frees what is read no more, elsewhere.
     pub(super) fn retire(&self, retired: Retired) {
-        let mut state = self.shared.state();
+        let mut state = lock(&self.shared.state);
         state.retired.memtables.extend(retired.memtables);
         state.retired.tables.extend(retired.tables);
         state.retired.ranges.extend(retired.ranges);
@@ -312,7 +313,7 @@ impl Background {
 
     /// Waits until a batch is durable, or something went wrong.
     pub(super) fn wait(&self, upto: BatchNumber) {
-        let mut state = self.shared.state();
+        let mut state = lock(&self.shared.state);
         state.is_awaited = true;
         let is_waiting = |state: &mut State| {
             state.durable < upto && !state.flushing.is_held() && !state.merging.is_held()
@@ -322,7 +323,7 @@ impl Background {
 
     /// Asks the jobs to stop. What is retired is still freed.
     pub(super) fn stop(&self) {
-        let mut state = self.shared.state();
+        let mut state = lock(&self.shared.state);
         self.shared.tree.orders.stop();
         self.shared.schedule(&mut state);
     }
@@ -337,7 +338,7 @@ impl Drop for Background {
     fn drop(&mut self) {
         let OpenTree { tree, orders, resources, .. } = &self.shared.tree;
         // Under the lock, so that no merge is queued from here on.
-        let state = self.shared.state();
+        let state = lock(&self.shared.state);
         orders.stop();
         drop(state);
         // The merge first: when it ends, it may queue the other job.
@@ -347,11 +348,6 @@ impl Drop for Background {
 }
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing panics while it holds the lock and has changed half of the state.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn is_stopped(&self) -> bool {
         self.tree.orders.is_stopped()
     }
@@ -396,7 +392,7 @@ impl Shared {
             Job::Flush => self.free_retired_and_flush(),
             Job::Merge => self.merge(),
         };
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if let Err(error) = outcome
             && !self.is_stopped()
         {
@@ -414,7 +410,7 @@ impl Shared {
             let known = state.known.clone();
             drop(state);
             self.remove_strays(&known);
-            state = self.state();
+            state = lock(&self.state);
             (state.flushing.is_under_way, state.merging.is_under_way) = (false, false);
             state.has_strays = false;
         }
@@ -424,12 +420,12 @@ impl Shared {
     }
 
     fn free_retired_and_flush(&self) -> Result<()> {
-        let retired = std::mem::take(&mut self.state().retired);
+        let retired = std::mem::take(&mut lock(&self.state).retired);
         drop(retired.tables);
         drop(retired.reclaimed);
         drop(retired.ranges);
         retired.memtables.into_iter().for_each(|memtable| self.free(memtable));
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if self.is_stopped() {
             // It takes a while to free them, so it is done here, and without the lock.
             let sealed = std::mem::take(&mut state.sealed);
@@ -466,7 +462,7 @@ impl Shared {
             }
             let (key, value) = change.map_err(|_| stopped())?;
             steps.take(key.len() + value.as_ref().map_or(0, Bytes::len), || {
-                let state = self.state();
+                let state = lock(&self.state);
                 state.is_awaited
                     || orders.is_reclaiming()
                     || state.sealed.len() > sealed.len()
@@ -479,7 +475,7 @@ impl Shared {
             })
         });
         // A flush that has failed may have left values on the disk that the tree does not know of.
-        let has_failed = self.state().flushing.error.is_some();
+        let has_failed = lock(&self.state).flushing.error.is_some();
         let mut filter = TombstoneFilter::over(Tables::of(&self.tree), resources.steps.clone());
         let changes = changes.filter(move |change| match change {
             Ok(change) if change.is_tombstone() => has_failed || filter.keeps(&change.key.user_key),
@@ -507,7 +503,7 @@ impl Shared {
         let mut turn = None;
         loop {
             self.merge_once(&mut turn)?;
-            let has_more = !self.is_stopped() && self.state().may_merge();
+            let has_more = !self.is_stopped() && lock(&self.state).may_merge();
             if !has_more || !turn.as_ref().is_some_and(MergeTurn::has_time_left) {
                 return Ok(());
             }
@@ -516,7 +512,7 @@ impl Shared {
 
     /// Does one merge, if there is a reason to. Its new tables are the reason to look again.
     fn merge_once<'a>(&'a self, turn: &mut Option<MergeTurn<'a>>) -> Result<()> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if self.is_stopped() || !state.may_merge() {
             return Ok(());
         }
@@ -526,7 +522,7 @@ impl Shared {
         if due.is_empty() && state.damage != KeptDamage::None {
             drop(state);
             let outcome = self.merge_around_damage();
-            let mut state = self.state();
+            let mut state = lock(&self.state);
             state.has_new_tables |= outcome.is_err();
             return outcome.map(|()| state.merging.error = None);
         }
@@ -544,7 +540,7 @@ impl Shared {
                 Some(wanted) => self.rewrite(Some(wanted.effort), &plan),
             }
         });
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         for Wanted { completion, .. } in due {
             // The levels were not looked at.
             state.has_new_tables = true;
@@ -563,15 +559,15 @@ impl Shared {
 
     fn merge_around_damage(&self) -> Result<()> {
         let OpenTree { tree, tree_dir, orders, .. } = &self.tree;
-        let known = self.state().damage;
+        let known = lock(&self.state).damage;
         let frozen = match known {
             KeptDamage::From(level) => level,
             KeptDamage::None | KeptDamage::Unlocated => {
                 damaged_tree::find_frozen_level(&self.tree)?
             }
         };
-        self.state().damage = KeptDamage::From(frozen);
-        if frozen == 0 && !self.state().may_move {
+        lock(&self.state).damage = KeptDamage::From(frozen);
+        if frozen == 0 && !lock(&self.state).may_move {
             return Ok(());
         }
         let Some((step, frozen)) = damaged_tree::next_step(&self.tree, frozen) else {
@@ -587,7 +583,7 @@ impl Shared {
             Err(error) => {
                 if error.is_damage() {
                     let frozen = damaged_tree::find_frozen_level(&self.tree)?;
-                    self.state().damage = KeptDamage::From(frozen);
+                    lock(&self.state).damage = KeptDamage::From(frozen);
                 }
                 Err(error)
             }
@@ -595,12 +591,12 @@ impl Shared {
     }
 
     fn plan_merge(&self) -> Result<Arc<MergePlan>> {
-        let state = self.state();
+        let state = lock(&self.state);
         let (last, tables) = (state.plan.clone(), state.tables.clone());
         drop(state);
         let plan = Arc::new(last.next(&tables, self.tree.resources.limits.merge_bytes)?);
         self.tree.orders.set_long(plan.has_long_values());
-        self.state().plan = plan.clone();
+        lock(&self.state).plan = plan.clone();
         Ok(plan)
     }
 
@@ -621,9 +617,9 @@ impl Shared {
     /// Rewrites all tables without their garbage, if that is worth the effort. There is none unless a caller has asked.
     fn rewrite(&self, effort: Option<Effort>, plan: &MergePlan) -> Result<Merged> {
         let OpenTree { tree, tree_dir, orders, .. } = &self.tree;
-        let tables = self.state().tables.clone();
+        let tables = lock(&self.state).tables.clone();
         let garbage = Arc::new(Garbage::of(&tables)?);
-        self.state().garbage = garbage.clone();
+        lock(&self.state).garbage = garbage.clone();
         let is_due = tables.is_worth_rewriting()
             || plan.is_stuck(&tables)
             || garbage.is_worth_rewriting(effort)
@@ -658,7 +654,7 @@ impl Shared {
             self.tree
                 .orders
                 .hurry_merges(tables.newest_runs() > 2 * usize::from(tables.runs_to_merge()));
-            let mut state = self.state();
+            let mut state = lock(&self.state);
             // The other job may have been faster with something newer.
             if tables.version() >= state.tables.version() {
                 state.has_new_tables |= tables.version() != state.tables.version();

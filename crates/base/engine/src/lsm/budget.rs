@@ -4,7 +4,9 @@
 //! reports its sizes when it is polled, and learns then whether it is among the largest, which have to be flushed.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use quorate_core::lock;
 
 /// The memory that memtables may take together.
 pub(super) struct Budget {
@@ -35,26 +37,21 @@ impl Budget {
     }
 
     pub(super) fn account(self: &Arc<Self>) -> Account {
-        let mut usage = self.usage();
+        let mut usage = lock(&self.usage);
         usage.accounts += 1;
         Account { budget: self.clone(), number: usage.accounts, active_bytes: 0, sealed_bytes: 0 }
     }
 
     /// What all memtables take, as last reported.
     pub(super) fn used_bytes(&self) -> u64 {
-        let usage = self.usage();
+        let usage = lock(&self.usage);
         usage.active_bytes + usage.sealed_bytes
     }
 
     /// Whether flushes must hurry: the budget is exceeded, or half of it waits for them.
     pub(super) fn is_tight(&self) -> bool {
-        let usage = self.usage();
+        let usage = lock(&self.usage);
         usage.active_bytes.max(usage.sealed_bytes) + usage.sealed_bytes > self.bytes_max
-    }
-
-    fn usage(&self) -> MutexGuard<'_, Usage> {
-        // Nothing panics under the lock.
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -64,7 +61,7 @@ impl Account {
         if (active_bytes, sealed_bytes) == (self.active_bytes, self.sealed_bytes) {
             return;
         }
-        let mut usage = self.budget.usage();
+        let mut usage = lock(&self.budget.usage);
         usage.active.remove(&(self.active_bytes, self.number));
         if active_bytes > 0 {
             usage.active.insert((active_bytes, self.number));
@@ -76,7 +73,7 @@ impl Account {
 
     /// Whether the budget would still be exceeded if all larger memtables were flushed.
     pub(super) fn is_due(&self) -> bool {
-        let usage = self.budget.usage();
+        let usage = lock(&self.budget.usage);
         // Sealed memtables count for half of the budget at most. If the disk is behind, many tiny flushes would not help it.
         let room = self.budget.bytes_max - usage.sealed_bytes.min(self.budget.bytes_max / 2);
         let mut left = usage.active_bytes;

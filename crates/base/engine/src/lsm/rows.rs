@@ -8,12 +8,13 @@
 
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use arrayvec::ArrayVec;
 use bytes::Bytes;
 use quick_cache::unsync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
+use quorate_core::lock;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::memtable::prefetch::{GROUP, touch};
@@ -190,11 +191,6 @@ impl Weighter<u64, Row> for BySize {
         // The allocator rounds sizes up, by an eighth on average.
         (bytes + bytes / 8 + ROW_OVERHEAD_BYTES).max(ROW_WEIGHT_MIN)
     }
-}
-
-fn lock(part: &Mutex<Part>) -> MutexGuard<'_, Part> {
-    // Nothing panics under these locks.
-    part.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 
 use lsm_tree::TreeId;
+use quorate_core::lock;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -37,7 +38,7 @@ impl Workers {
         tree: TreeId,
         job: impl FnOnce() + Send + 'static,
     ) -> io::Result<()> {
-        let mut queue = self.queue();
+        let mut queue = lock(&self.queue);
         if queue.threads < self.threads_max {
             let workers = self.clone();
             match thread::Builder::new().name(self.name.into()).spawn(move || workers.work()) {
@@ -53,13 +54,13 @@ impl Workers {
 
     /// Whether a job waits for a thread.
     pub(super) fn is_crowded(&self) -> bool {
-        let queue = self.queue();
+        let queue = lock(&self.queue);
         queue.waiting.len() + queue.running.len() > queue.threads
     }
 
     /// How many threads there are.
     pub(super) fn threads(&self) -> usize {
-        self.queue().threads
+        lock(&self.queue).threads
     }
 
     /// Drops the waiting jobs of a tree, and waits until its running ones have ended and dropped all that they held.
@@ -68,28 +69,23 @@ impl Workers {
             queue.waiting.retain(|(of, _)| *of != tree);
             queue.running.contains(&tree)
         };
-        drop(self.ended.wait_while(self.queue(), is_running));
+        drop(self.ended.wait_while(lock(&self.queue), is_running));
     }
 
     fn work(&self) {
-        let mut queue = self.queue();
+        let mut queue = lock(&self.queue);
         while let Some((tree, job)) = queue.waiting.pop_front() {
             queue.running.push(tree);
             drop(queue);
             // The panic has been printed, and the other trees still need this thread.
             let _ = catch_unwind(AssertUnwindSafe(job));
-            queue = self.queue();
+            queue = lock(&self.queue);
             if let Some(place) = queue.running.iter().position(|of| *of == tree) {
                 queue.running.swap_remove(place);
             }
             self.ended.notify_all();
         }
         queue.threads -= 1;
-    }
-
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        // No job runs under the lock.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -15,11 +15,12 @@ mod tests;
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_core::lock;
 use quorate_tls::LogThrottle;
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
@@ -104,7 +105,7 @@ impl MemoryPool {
     pub fn for_api(&self) -> Arc<Self> {
         Arc::new(MemoryPool {
             limit: self.limit,
-            account: self.accounts().open(self.bytes() / 4 * 3),
+            account: lock(&self.accounts).open(self.bytes() / 4 * 3),
             accounts: self.accounts.clone(),
             log_throttle: self.log_throttle.clone(),
             stalled_after: self.stalled_after,
@@ -128,7 +129,7 @@ impl MemoryPool {
 
     /// Sets whether [`Reservation::wait_for`] fills only half of the pool. A larger reservation then waits until it is alone.
     pub fn set_halved(&self, is_halved: bool) {
-        let mut accounts = self.accounts();
+        let mut accounts = lock(&self.accounts);
         if std::mem::replace(&mut accounts.is_halved, is_halved) && !is_halved {
             accounts.grant(Instant::now());
         }
@@ -136,7 +137,7 @@ impl MemoryPool {
 
     /// Sets whether [`Reservation::wait_for`] delays claims of more than a quarter of the pool, even if they fit.
     pub fn pause_largest(&self, is_paused: bool) {
-        let mut accounts = self.accounts();
+        let mut accounts = lock(&self.accounts);
         accounts.pauses_largest = is_paused;
         accounts.grant(Instant::now());
     }
@@ -148,27 +149,27 @@ impl MemoryPool {
 
     /// The sum of the reservations of all APIs.
     pub fn reserved_bytes(&self) -> usize {
-        self.accounts().reserved
+        lock(&self.accounts).reserved
     }
 
     /// How often a reservation did not fit.
     pub fn shortages(&self) -> u64 {
-        self.accounts().shortages
+        lock(&self.accounts).shortages
     }
 
     /// Whether a reservation waits, or this API has passed its limit.
     pub fn is_short(&self) -> bool {
-        self.accounts().is_short(self.account)
+        lock(&self.accounts).is_short(self.account)
     }
 
     /// Whether forced reservations have passed the pool's size by more than a quarter.
     pub fn is_overdrawn(&self) -> bool {
-        self.accounts().would_overdraw(0)
+        lock(&self.accounts).would_overdraw(0)
     }
 
     /// Counts and logs a shortage, which evicts the stalled clients.
     pub fn refuse(&self) -> MemoryRefusal {
-        self.accounts().shortages += 1;
+        lock(&self.accounts).shortages += 1;
         self.log("further large ones wait, or are refused")
     }
 
@@ -188,10 +189,6 @@ impl MemoryPool {
             tracing::warn!("{}: {effect}", self.limit);
         }
         self.limit
-    }
-
-    fn accounts(&self) -> MutexGuard<'_, PoolAccounts> {
-        self.accounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -245,11 +242,11 @@ impl Reservation {
             }
             let (pool, claim) = (self.pool.clone(), self.claim(bytes));
             let refusal = pool.refuse();
-            let (ticket, mut granted) = pool.accounts().enqueue(claim, Instant::now());
+            let (ticket, mut granted) = lock(&pool.accounts).enqueue(claim, Instant::now());
             let _place = QueuePlace { reservation: self, ticket, more: claim.more };
             let waiting = async {
                 while timeout(REVIEW_EVERY, &mut granted).await.is_err() {
-                    pool.accounts().review(ticket, Instant::now());
+                    lock(&pool.accounts).review(ticket, Instant::now());
                 }
             };
             timeout(patience, waiting).await.map_err(|_| refusal)
@@ -275,7 +272,7 @@ impl Reservation {
     /// Releases the bytes beyond `bytes`.
     pub fn shrink_to(&mut self, bytes: usize) {
         if bytes < self.bytes {
-            let mut accounts = self.pool.accounts();
+            let mut accounts = lock(&self.pool.accounts);
             accounts.release(self.pool.account, self.bytes - bytes);
             self.bytes = bytes;
             if accounts.has_waiters() {
@@ -290,7 +287,7 @@ impl Reservation {
 
     fn grow_if(&mut self, bytes: usize, allows: fn(&PoolAccounts, ByteClaim) -> bool) -> bool {
         if bytes > self.bytes {
-            let (claim, mut accounts) = (self.claim(bytes), self.pool.accounts());
+            let (claim, mut accounts) = (self.claim(bytes), lock(&self.pool.accounts));
             if !allows(&accounts, claim) {
                 return false;
             }
@@ -336,7 +333,7 @@ impl Drop for Reservation {
 
 impl Drop for QueuePlace<'_> {
     fn drop(&mut self) {
-        if !self.reservation.pool.accounts().dequeue(self.ticket, Instant::now()) {
+        if !lock(&self.reservation.pool.accounts).dequeue(self.ticket, Instant::now()) {
             self.reservation.bytes += self.more;
         }
     }

@@ -9,9 +9,10 @@
 //! - It doubles while no request ends, so that requests which wait for a lock or a leader do not block the others.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_core::lock;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
@@ -57,7 +58,7 @@ impl ReplyWindow {
 
     /// A permit, unless the window is full.
     pub fn try_enter(self: &Arc<Self>) -> Option<WindowPermit> {
-        let is_admitted = self.counts().admit(Instant::now());
+        let is_admitted = lock(&self.counts).admit(Instant::now());
         is_admitted.then(|| WindowPermit { window: self.clone(), reply_bytes: None })
     }
 
@@ -73,10 +74,6 @@ impl ReplyWindow {
             }
         })
     }
-
-    fn counts(&self) -> MutexGuard<'_, WindowCounts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl WindowPermit {
@@ -88,7 +85,7 @@ impl WindowPermit {
 
 impl Drop for WindowPermit {
     fn drop(&mut self) {
-        self.window.counts().release(self.reply_bytes, Instant::now());
+        lock(&self.window.counts).release(self.reply_bytes, Instant::now());
         self.window.freed.notify_one();
     }
 }

@@ -3,10 +3,10 @@
 //! A TLS handshake has large packets. So on a link that loses those, only a connection from before can show that small ones still
 //! arrive. Small and large probes have a connection each, because nothing behind a lost packet arrives either.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use bytes::Bytes;
-use quorate_core::SortedMap;
+use quorate_core::{SortedMap, lock};
 use quorate_tls::Stream;
 use tokio::time::{Duration, Instant, timeout};
 
@@ -58,7 +58,7 @@ impl ProbeConnections {
             let began = Instant::now();
             match timeout(within, converse(&mut stream, &question)).await {
                 Ok(Ok(answer)) => {
-                    self.lock().insert(lane, (stream, Instant::now()));
+                    lock(&self.0).insert(lane, (stream, Instant::now()));
                     return Ok((answer, began.elapsed()));
                 }
                 // The peer has restarted, or is of a version that closes each connection.
@@ -70,13 +70,9 @@ impl ProbeConnections {
     }
 
     fn take(&self, lane: &Lane) -> Option<Box<Stream>> {
-        let mut all = self.lock();
+        let mut all = lock(&self.0);
         all.retain(|_, (_, used_at)| used_at.elapsed() < KEPT_FOR / 2);
         all.remove(lane).map(|(stream, _)| stream)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SortedMap<Lane, (Box<Stream>, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

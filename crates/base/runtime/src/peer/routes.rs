@@ -18,10 +18,10 @@
 //! that its protocol names.
 
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::BytesMut;
-use quorate_core::{NodeId, SortedMap, SortedSet};
+use quorate_core::{NodeId, SortedMap, SortedSet, lock};
 use quorate_tls::{Dialer, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy_buf};
 use tokio::net::TcpStream;
@@ -126,15 +126,15 @@ impl Routes {
 
     /// Names the members that should not relay, and the peers whose links lose large packets.
     pub fn set_doubts(&self, impaired: SortedSet<NodeId>, lossy_links: SortedSet<NodeId>) {
-        *self.doubts() = Doubts { impaired, lossy_links };
+        *lock(&self.doubts) = Doubts { impaired, lossy_links };
     }
 
     pub(crate) fn is_link_lossy(&self, peer: NodeId) -> bool {
-        self.doubts().lossy_links.contains(&peer)
+        lock(&self.doubts).lossy_links.contains(&peer)
     }
 
     pub(crate) fn set_members(&self, members: SortedMap<NodeId, Vec<String>>) {
-        *self.members() = members;
+        *lock(&self.members) = members;
     }
 
     /// Connects to a peer port: at `host:port`, or in TLS at `https://host:port`. It takes the detour that is in use, if any.
@@ -144,7 +144,7 @@ impl Routes {
 
     /// The route that the first event loop uses to an address, or else the direct one.
     pub(super) fn route_to(&self, address: &str) -> Arc<Route> {
-        let known = self.lock().values().find(|it| it.address == address).cloned();
+        let known = lock(&self.in_use).values().find(|it| it.address == address).cloned();
         known.unwrap_or_else(|| Arc::new(Route::direct(address)))
     }
 
@@ -176,13 +176,13 @@ impl Routes {
 
     /// A detour to the receiver of a hello. The members that are reached directly take turns as its relay.
     pub(crate) fn detour(&self, hello: &Hello, address: &str, turn: usize) -> Option<Route> {
-        let in_use = self.lock();
+        let in_use = lock(&self.in_use);
         let relays = in_use
             .iter()
             .filter(|(peer, it)| **peer != hello.to && self.reaches_member(**peer, it));
         let relays = Vec::from_iter(relays);
         let mut sound = relays.clone();
-        sound.retain(|(peer, _)| !self.doubts().impaired.contains(peer));
+        sound.retain(|(peer, _)| !lock(&self.doubts).impaired.contains(peer));
         // The impaired members get every fourth turn, because the others may not reach the target.
         let (relays, turn) = match turn % 4 {
             _ if sound.is_empty() || sound.len() == relays.len() => (relays, turn),
@@ -197,7 +197,7 @@ impl Routes {
 
     pub(crate) fn note_in_use(&self, peer: NodeId, route: Route) -> InUse {
         let route = Arc::new(route);
-        self.lock().insert(peer, route.clone());
+        lock(&self.in_use).insert(peer, route.clone());
         InUse { routes: self.clone(), peer, route }
     }
 
@@ -208,8 +208,8 @@ impl Routes {
         from: NodeId,
         to: NodeId,
     ) -> io::Result<()> {
-        let route = self.lock().get(&to).filter(|it| self.reaches_member(to, it)).cloned();
-        let route = route.filter(|_| self.members().contains_key(&from));
+        let route = lock(&self.in_use).get(&to).filter(|it| self.reaches_member(to, it)).cloned();
+        let route = route.filter(|_| lock(&self.members).contains_key(&from));
         let (Some(route), Ok(_permit)) = (route, self.relayed.try_acquire()) else {
             return Err(ErrorKind::ConnectionRefused.into());
         };
@@ -247,19 +247,8 @@ impl Routes {
 
     /// Whether a route that is in use leads directly to a member, at one of that member's own addresses.
     fn reaches_member(&self, peer: NodeId, route: &Route) -> bool {
-        route.is_proven() && self.members().get(&peer).is_some_and(|it| it.contains(&route.address))
-    }
-
-    fn doubts(&self) -> MutexGuard<'_, Doubts> {
-        self.doubts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn members(&self) -> MutexGuard<'_, SortedMap<NodeId, Vec<String>>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SortedMap<NodeId, Arc<Route>>> {
-        self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
+        route.is_proven()
+            && lock(&self.members).get(&peer).is_some_and(|it| it.contains(&route.address))
     }
 }
 
@@ -276,7 +265,7 @@ impl Route {
 
 impl Drop for InUse {
     fn drop(&mut self) {
-        let mut in_use = self.routes.lock();
+        let mut in_use = lock(&self.routes.in_use);
         // A newer connection to the peer may have replaced it.
         if in_use.get(&self.peer).is_some_and(|it| Arc::ptr_eq(it, &self.route)) {
             in_use.remove(&self.peer);

@@ -18,7 +18,9 @@ mod faults;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use quorate_core::lock;
 
 use self::content::Content;
 use self::faults::Faults;
@@ -509,9 +511,4 @@ fn moved(path: PathBuf, from: &Path, to: &Path) -> PathBuf {
 
 fn parent(path: &Path) -> &Path {
     path.parent().unwrap_or(Path::new(""))
-}
-
-/// A panic elsewhere leaves the disk as it was at that moment, which is what disks do.
-fn lock(disk: &Mutex<Disk>) -> MutexGuard<'_, Disk> {
-    disk.lock().unwrap_or_else(PoisonError::into_inner)
 }

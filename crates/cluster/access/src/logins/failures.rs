@@ -4,11 +4,11 @@
 //! It doubles with each new guess for a name. A client that repeats an outdated password does not raise it.
 
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use quorate_core::SortedMap;
+use quorate_core::{SortedMap, lock};
 use quorate_duties::BoxFuture;
 
 const DELAY_MIN: Duration = Duration::from_millis(10);
@@ -47,7 +47,7 @@ impl FailedLogins {
         self.count.fetch_add(1, Ordering::Relaxed);
         let (place, hash) =
             (self.hasher.hash_one(name) % RECORDS_MAX, self.hasher.hash_one((name, secret)) as u16);
-        let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut records = lock(&self.records);
         let delay = match records.get(&place).filter(|last| now < last.at + FORGET_AFTER) {
             Some(last) if last.hash == hash => return last.delay,
             Some(last) => DELAY_MAX.min(2 * last.delay),

@@ -4,10 +4,10 @@
 //! All such tokens share that read, and reads have a pause between them. So clients cannot flood the provider through a node.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_core::{SortedMap, UnixMillis};
+use quorate_core::{SortedMap, UnixMillis, lock};
 use quorate_frontend::clock;
 use quorate_root::error::Error;
 use quorate_tls::LogThrottle;
@@ -85,7 +85,7 @@ impl OpenIdProvider {
         }
         let hash = digest(&SHA256, text.as_bytes());
         let mut keys = self.last_read.borrow().keys.clone();
-        let known = keys.verified().get(hash.as_ref()).cloned();
+        let known = lock(&keys.verified).get(hash.as_ref()).cloned();
         if let Some(identity) = known.filter(|it| !it.expiry().is_some_and(has_passed)) {
             return Ok(Some(identity));
         }
@@ -97,7 +97,7 @@ impl OpenIdProvider {
         }
         Ok(match outcome {
             Ok(identity) => {
-                let mut verified = keys.verified();
+                let mut verified = lock(&keys.verified);
                 if verified.len() >= VERIFIED_MAX {
                     verified.clear();
                 }
@@ -164,11 +164,5 @@ impl OpenIdProvider {
             tracing::warn!(why, "refused an OpenID token");
         }
         None
-    }
-}
-
-impl KeySet {
-    fn verified(&self) -> MutexGuard<'_, SortedMap<Vec<u8>, Identity>> {
-        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

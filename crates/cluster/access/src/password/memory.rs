@@ -3,8 +3,9 @@
 //! An entry belongs to a stored hash, not to a user. A new password has a new hash, so no entry needs to be revoked.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use quorate_core::lock;
 use ring::hmac;
 use ring::rand::SystemRandom;
 
@@ -25,18 +26,18 @@ impl HashingMemory {
 
     /// Whether this is the password of a hash; none if that password is not remembered.
     pub(super) fn recall(&self, hash: &str, password: &[u8]) -> Option<bool> {
-        let tag = *self.by_hash.lock().unwrap_or_else(PoisonError::into_inner).get(hash)?;
+        let tag = *lock(&self.by_hash).get(hash)?;
         Some(hmac::verify(self.key.as_ref()?, &salted(hash, password), tag.as_ref()).is_ok())
     }
 
     pub(super) fn forget(&self, hash: &str) {
-        self.by_hash.lock().unwrap_or_else(PoisonError::into_inner).remove(hash);
+        lock(&self.by_hash).remove(hash);
     }
 
     pub(super) fn keep(&self, hash: &str, password: &[u8]) {
         let Some(key) = &self.key else { return };
         let tag = hmac::sign(key, &salted(hash, password));
-        let mut by_hash = self.by_hash.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_hash = lock(&self.by_hash);
         if by_hash.len() >= ENTRIES_MAX
             && let Some(any) = by_hash.keys().next().cloned()
         {

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
+use quorate_core::lock;
 use tokio::sync::{Mutex as Queue, OwnedMutexGuard};
 
 #[derive(Default)]
@@ -16,7 +17,7 @@ impl<K: Eq + Hash> Queues<K> {
     }
 
     fn queue(&self, key: K) -> Arc<Queue<()>> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = lock(&self.0);
         if queues.len() == queues.capacity() {
             queues.retain(|_, queue| queue.strong_count() > 0);
         }

@@ -4,12 +4,12 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_core::SortedMap;
+use quorate_core::{SortedMap, lock};
 use quorate_kv::auth::quota::{QuotaKey, QuotaKind, QuotaRates};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::{QuotaClient, lock};
+use super::QuotaClient;
 
 /// A full bucket holds the tokens of this time.
 const BURST: Duration = Duration::from_secs(1);

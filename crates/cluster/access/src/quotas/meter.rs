@@ -9,13 +9,14 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use quorate_core::lock;
 use quorate_duties::BoxFuture;
 use quorate_kv::auth::Principal;
 use quorate_kv::auth::quota::{ANONYMOUS, QuotaKind};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::NodeQuotas;
 use super::buckets::{QUEUED_BYTES_MAX, QuotaBucket};
-use super::{NodeQuotas, lock};
 
 /// About the memory that a short request takes in a queue.
 pub(super) const QUEUED_BYTES_MIN: usize = 4 << 10;

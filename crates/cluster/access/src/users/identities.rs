@@ -4,9 +4,9 @@
 //! or the login name, but not with a password. A certificate also logs in a connection that is older than `auth enable`.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
-use quorate_core::UnixMillis;
+use quorate_core::{UnixMillis, lock};
 use quorate_duties::BoxFuture;
 use quorate_frontend::certificate_names::CertificateNames;
 use quorate_kv::auth::Principal;
@@ -30,7 +30,7 @@ impl AccessGrant {
 
     /// The certificate or token that the connection uses.
     pub fn identity(&self) -> MutexGuard<'_, Option<Identity>> {
-        self.identity.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.identity)
     }
 
     /// When the connection's token expires.

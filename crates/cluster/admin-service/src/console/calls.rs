@@ -18,6 +18,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use quorate_admin::console::{Refusal, ViewRequest, parse, samples};
 use quorate_admin::endpoints::{Endpoints, JSON};
+use quorate_core::lock;
 use quorate_duties::BoxFuture;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::certificate_names::CertificateNames;
@@ -33,7 +34,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tonic::{Code, Status};
 
-use super::{Console, PREFIX, lock, report};
+use super::{Console, PREFIX, report};
 
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// How long a read of data may take.

@@ -7,7 +7,7 @@ use std::time::Instant;
 use quorate_admin::console::millis;
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::{archive, private_names, wire};
-use quorate_core::{NodeId, SortedMap, StableSort};
+use quorate_core::{NodeId, SortedMap, StableSort, lock};
 use quorate_duties::service::{Member, Status};
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
@@ -19,7 +19,7 @@ use quorate_multiraft::health::{KeyspaceHealth, ShardHealth};
 use quorate_root::error::Error;
 use serde_json::{Value, json};
 
-use super::{Console, events, lock};
+use super::{Console, events};
 use crate::checkup::progress::own_causes;
 
 pub(super) async fn of(

@@ -3,10 +3,10 @@
 //! It is active only while it follows a sampled request or entry. It reads the clock, and the node reads nothing of it.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quorate_core::{GroupId, NodeId, Protocol, RequestId};
+use quorate_core::{GroupId, NodeId, Protocol, RequestId, lock};
 use quorate_frontend::spans::{SpanContext, Spans, Subject};
 use quorate_multiraft::activity::{self, Activity};
 use quorate_multiraft::{Envelope, Record, Traced, TracedPart};
@@ -63,10 +63,6 @@ pub fn observer<N: Protocol<Message = Envelope, Record = Record> + 'static>(
 /// What a message says of the span that one of its parts belongs to.
 pub(super) fn traced(part: TracedPart, SpanContext { trace, span }: SpanContext) -> Traced {
     Traced { part, trace, span }
-}
-
-fn lock(followed: &Mutex<Followed>) -> MutexGuard<'_, Followed> {
-    followed.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Followed {

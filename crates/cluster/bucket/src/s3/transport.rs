@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -18,6 +18,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
     HttpResponse, HttpService,
 };
+use quorate_core::lock;
 use quorate_tls::{Allowed, Authorities, Caller, Dialer, Stream, Versions};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -98,12 +99,12 @@ impl Transport {
         let body = read_body(body).await?;
         let connection =
             IdleConnection { origin: origin.to_owned(), sender, since: Instant::now() };
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
+        lock(&self.idle).push(connection);
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 
     fn take_idle(&self, origin: &str) -> Option<SendRequest<HttpRequestBody>> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = lock(&self.idle);
         idle.retain(|it| it.since.elapsed() < IDLE_FOR_MAX);
         let newest = idle.iter().rposition(|it| it.origin == origin)?;
         Some(idle.remove(newest).sender)

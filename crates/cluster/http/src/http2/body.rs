@@ -2,11 +2,12 @@
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
+use quorate_core::lock;
 
 /// The body of a request. Any task may read it.
 #[derive(Debug)]
@@ -152,9 +153,4 @@ impl Body for StreamBody {
     fn is_end_stream(&self) -> bool {
         self.is_over
     }
-}
-
-/// No change under these locks can panic half way.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

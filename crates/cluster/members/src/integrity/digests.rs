@@ -3,12 +3,12 @@
 //! A digest reads a whole replica, which may take minutes. So one is computed at a time, and the caller asks again
 //! until it is there.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::{ok, ready};
 use prost::Message;
-use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
+use quorate_core::{GroupId, NodeId, SortedMap, SortedSet, lock};
 use quorate_duties::LocalNode;
 use quorate_duties::peers::{PeerCall, PeerError, PeerServices};
 use quorate_duties::service::Member;
@@ -326,11 +326,6 @@ async fn compute_shard(node: &LocalNode, group: GroupId, index: Index) -> Digest
         replica.ask(Task::Wake).await;
     }
     outcome
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing panics under these locks.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -6,7 +6,9 @@
 )]
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use quorate_core::lock;
 
 /// Carries work that cannot be cloned or compared in an answer. Only the first [`Parcel::take`] gets it.
 pub struct Parcel<T>(Arc<Mutex<Option<T>>>);
@@ -19,14 +21,14 @@ impl<T> Parcel<T> {
 
     /// Looks at the work, unless it was taken out.
     pub fn inspect(&self, look: impl FnOnce(&T)) {
-        if let Some(work) = self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref() {
+        if let Some(work) = lock(&self.0).as_ref() {
             look(work);
         }
     }
 
     /// Takes the work out.
     pub fn take(&self) -> Option<T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        lock(&self.0).take()
     }
 }
 

@@ -6,10 +6,10 @@
 //! there.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, lock};
 use serde::{Deserialize, Serialize};
 
 /// The clock of one run of a node.
@@ -79,7 +79,7 @@ impl Clocks {
     /// Remembers what another node's clock shows now.
     pub(super) fn learn(&self, node: NodeId, reading: ClockReading) {
         let ahead = i128::from(self.own.read().ms) - i128::from(reading.ms);
-        let mut known = self.ahead_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.ahead_ms);
         // Keep one run of each node. Tokens of earlier runs expire by the system clock.
         known.retain(|(other, _), _| *other != node.0);
         known.insert((node.0, reading.run), ahead);
@@ -91,7 +91,7 @@ impl Clocks {
         let ahead = if (given.node, given.run) == (self.me.0, run) {
             0
         } else {
-            let known = self.ahead_ms.lock().unwrap_or_else(PoisonError::into_inner);
+            let known = lock(&self.ahead_ms);
             *known.get(&(given.node, given.run))?
         };
         let age_ms = i128::from(ms) - i128::from(given.at_ms) - ahead;

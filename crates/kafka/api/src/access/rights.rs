@@ -9,9 +9,8 @@
 //! | a certificate without a user, if there is an authorizer | its subject, or the result of the rules for names | never |
 //! | a client without a login | `ANONYMOUS` | never |
 
-use std::sync::PoisonError;
-
 use quorate_access::logins::Identity;
+use quorate_core::lock;
 use quorate_frontend::certificate_names::CertificateNames;
 use quorate_kafka_keyspace::acl::{ClientAcls, GuardedResources, Operations};
 use quorate_kv::auth::ROOT;
@@ -183,8 +182,7 @@ impl Session {
 
     /// The connections of a node share them, because they are made from all ACLs.
     fn guarded_resources(&self, table: &AuthTable) -> GuardedResources {
-        let mut known =
-            self.service.guarded_resources.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.service.guarded_resources);
         if known.0 != table.version() {
             *known = (table.version(), GuardedResources::of(table));
         }

@@ -13,12 +13,11 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::{Mutants, SortedMap};
+use quorate_core::{Mutants, SortedMap, lock};
 use quorate_engine::{BatchNumber, EngineError};
 use quorate_multiraft::model::Stop;
 
 use super::folder::Folder;
-use super::pool::lock;
 use super::segment::{Extent, Files, Segment, Span, Writer, unless_damaged};
 use crate::Cursors;
 use crate::entry::Clean;

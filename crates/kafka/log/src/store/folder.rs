@@ -8,9 +8,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use bytes::{BufMut, Bytes};
+use quorate_core::ignore_poison;
 use quorate_engine::{DiskSpace, EngineError};
 use quorate_storage::data_dir::LOG_NAME;
 use quorate_storage::vfs::{Vfs, VfsFile};
@@ -116,7 +117,7 @@ impl Folder {
 
     /// Makes all later uses fail.
     pub(crate) fn close(&self) {
-        *self.is_closed.write().unwrap_or_else(PoisonError::into_inner) = true;
+        *ignore_poison(self.is_closed.write()) = true;
     }
 
     /// Fails once the folder is closed, so that a long read does not delay the end of the process.
@@ -313,7 +314,7 @@ impl Folder {
         name: &str,
         act: impl FnOnce(&dyn Disk, PathBuf) -> io::Result<T>,
     ) -> Result<T, EngineError> {
-        let is_closed = self.is_closed.read().unwrap_or_else(PoisonError::into_inner);
+        let is_closed = ignore_poison(self.is_closed.read());
         let result = match *is_closed {
             true => Err(io::Error::other("its replica has stopped")),
             false => act(&*self.disk, self.path.join(name)),

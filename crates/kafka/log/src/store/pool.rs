@@ -8,9 +8,10 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, TryRecvError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 use std::task::Poll;
 
+use quorate_core::{ignore_poison, lock};
 use quorate_engine::EngineError;
 
 /// Runs a function on another thread.
@@ -83,7 +84,7 @@ impl Pool {
 
     /// Waits for the work that is running. All other work is dropped.
     pub(crate) fn stop(&self) {
-        *self.0.is_stopped.write().unwrap_or_else(PoisonError::into_inner) = true;
+        *ignore_poison(self.0.is_stopped.write()) = true;
     }
 }
 
@@ -96,7 +97,7 @@ impl Drop for Queued {
 impl Shared {
     fn work(&self) {
         while let Some(work) = self.next() {
-            let is_stopped = self.is_stopped.read().unwrap_or_else(PoisonError::into_inner);
+            let is_stopped = ignore_poison(self.is_stopped.read());
             if !*is_stopped {
                 work();
             }
@@ -131,8 +132,4 @@ impl<T> Job<T> {
             }
         }
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -9,12 +9,11 @@
 use std::sync::{Arc, Mutex};
 
 use prost::Message as _;
-use quorate_core::{Mutants, SortedMap, SortedSet, StableSort};
+use quorate_core::{Mutants, SortedMap, SortedSet, StableSort, lock};
 use quorate_engine::EngineError;
 
 use super::checkpoint::SegmentRecord;
 use super::folder::Folder;
-use super::pool::lock;
 use super::segment::{Files, Segment, unless_damaged};
 use crate::log::{Log, Trimmed};
 

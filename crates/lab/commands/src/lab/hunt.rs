@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use quorate_core::lock;
 use quorate_lab::{Broken, Refusal, Row, Setup, Shrunk, catalogue};
 use quorate_sim::Counters;
 use quorate_terminal::{CommandError, print, units};
@@ -171,7 +172,7 @@ impl Hunt<'_> {
             Err(refusal) => return Err(super::refused(refusal)),
         };
         let claim = (name, broken.claim.clone());
-        if !self.known.lock().unwrap_or_else(PoisonError::into_inner).insert(claim) {
+        if !lock(&self.known).insert(claim) {
             return Ok(None);
         }
         say(&format!("{name}: {} was broken; shrinking the run…", broken.claim));

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use quorate_access::quotas::NodeQuotas;
-use quorate_core::SortedSet;
+use quorate_core::{SortedSet, lock};
 use quorate_kv::auth::redis::{RedisChange, RedisUser};
 pub(super) use quorate_kv::auth::roles::REDIS_ROLE;
 use quorate_kv::auth::{Principal, ROOT};
@@ -26,7 +26,6 @@ use super::selector::Source;
 use super::user::{User, sha256};
 use super::{DEFAULT, log};
 use crate::keyspace::{Asking, Unavailable, UserSource, VerifiedLogin};
-use crate::mutex::lock;
 use crate::service::Service;
 
 /// A change that root is asked for.

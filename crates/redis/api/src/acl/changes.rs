@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use quorate_core::{SortedMap, SortedSet};
+use quorate_core::{SortedMap, SortedSet, lock};
 use quorate_kv::auth::redis::{RedisChange, RedisUser};
 use quorate_kv::auth::{AuthCommand, Principal, ROOT};
 use quorate_kv::store::AuthTable;
@@ -16,7 +16,6 @@ use super::user::{User, sha256, valid_name};
 use super::{DEFAULT, grant_rules, revoked};
 use crate::access::Access;
 use crate::keyspace::{Credential, VerifiedLogin};
-use crate::mutex::lock;
 
 /// How often a change is made again after changes through other nodes came first.
 const ATTEMPTS_MAX: usize = 32;

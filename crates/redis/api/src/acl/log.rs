@@ -4,11 +4,11 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
+use quorate_core::lock;
 use quorate_frontend::clock::now;
 use quorate_frontend::denials::log_denial;
 use quorate_frontend::origin::ClientOrigin;
 
-use crate::mutex::lock;
 use crate::resp::value::Value;
 
 /// The most entries, whatever `acllog-max-len` says. Each has a few kilobytes at most.

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use quorate_core::lock;
 use quorate_kv::auth::ROOT;
 use quorate_kv::auth::roles::{REDIS_ROLE, RoleGrants};
 use quorate_kv::store::AuthTable;
@@ -13,7 +14,6 @@ use super::selector::Source;
 use super::user::User;
 use super::{DEFAULT, grant_rules};
 use crate::keyspace::{Credential, VerifiedLogin};
-use crate::mutex::lock;
 
 /// The most logins whose rights are remembered.
 const REMEMBERED_MAX: usize = 4096;

@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::vec;
 
-use quorate_core::Mutants;
+use quorate_core::{Mutants, lock};
 use quorate_redis::{Command, Reply};
 use quorate_redis_transaction::{Leg, Relay};
 use tokio::sync::oneshot;
 
 use super::{Batcher, COMMANDS_MAX, Waiting};
 use crate::keyspace::{Topology, Unavailable};
-use crate::mutex::lock;
 
 /// The most legs of a relay, however many clients there are.
 const LEGS_MAX: usize = 32;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use quorate_core::lock;
 use quorate_frontend::spans;
 use quorate_redis::command::UnixMillis;
 use quorate_redis::script::{Call, Evaluator, ScriptMemory};
@@ -19,7 +20,6 @@ use super::group::Executor;
 use super::script_thread::{IdleThreads, ScriptThread};
 use super::shapes::Shapes;
 use crate::keyspace::{Asking, Keyspace, Unavailable, uptime_at};
-use crate::mutex::lock;
 use crate::scripting::lua;
 
 /// How many scripts of transactions a node runs at one time. Each takes a thread and an interpreter.

@@ -8,6 +8,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_core::lock;
 use quorate_redis::collection::{Collection, ListAction};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::slot::Position;
@@ -18,7 +19,6 @@ use tokio::time::timeout;
 use super::cluster::Coordinator;
 use super::group::{self, Executor, Member};
 use crate::keyspace::{Asking, Keyspace};
-use crate::mutex::lock;
 
 /// The most commands and bytes of a transaction that joins a lane, and the most transactions that run together.
 const COMMANDS_MAX: usize = 128;

@@ -15,6 +15,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_core::lock;
 use quorate_redis::extended::Extended;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot};
@@ -23,7 +24,6 @@ use tokio::time::timeout;
 
 use super::group::{self, Executor, Member};
 use crate::keyspace::{Topology, Unavailable};
-use crate::mutex::lock;
 
 /// With two, one pool keeps the node and the shards' leaders busy at the same time, and two clients never wait for each other.
 const IN_FLIGHT_MAX: usize = 2;

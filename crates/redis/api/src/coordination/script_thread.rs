@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
+use quorate_core::lock;
 use quorate_redis::command::UnixMillis;
 use quorate_redis::script::{Call, Cancellation, Data, Evaluation, Evaluator, TIME_MAX};
 use quorate_redis::{Command, Refusal, Reply, StoreLevel};
 use quorate_redis_transaction::{Predictor, Script, ScriptEvent};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use crate::mutex::lock;
 use crate::scripting::lua::LuaEvaluator;
 
 /// How long a thread waits for another script before it returns to tokio's pool.

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use quorate_core::lock;
 use quorate_redis_duties::ChangeCounts;
 use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
 use tokio::task::spawn_blocking;
@@ -12,7 +13,6 @@ use tokio::time::sleep;
 use super::{ExportSink, RdbCut};
 use crate::access::Access;
 use crate::eventual::EventualKeys;
-use crate::mutex::lock;
 use crate::rdb_file::RdbFile;
 use crate::service::Service;
 use crate::settings::SaveRules;

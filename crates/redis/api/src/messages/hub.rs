@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{SortedMap, SortedSet};
+use quorate_core::{SortedMap, SortedSet, lock};
 use quorate_frontend::memory::{MemoryPool, NodeMemory, Reservation, SMALL_BYTES};
 use quorate_redis::message::{Event, Gap, Publication, TOPICS_BYTES_MAX, Topic, TopicKind};
 use quorate_redis::publish_order::PublishOrder;
@@ -25,7 +25,6 @@ use crate::answer::unavailable_text;
 use crate::clients::Client;
 use crate::inbox::{Limits, Push, Shared};
 use crate::keyspace::{Keyspace, Topology, Unavailable};
-use crate::mutex::lock;
 use crate::resp::value::ErrorText;
 
 /// The most patterns of all clients of a node: each message is matched against them.

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::SortedSet;
+use quorate_core::{SortedSet, lock};
 use quorate_redis::message::{Topic, TopicKind};
 
 use super::changes::Change;
 use super::hub::Hub;
 use super::signed::Signed;
 use crate::clients::Client;
-use crate::mutex::lock;
 
 /// What a connection subscribes to. That ends when this is dropped.
 pub(crate) struct Subscriber {

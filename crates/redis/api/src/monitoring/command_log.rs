@@ -5,12 +5,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
+use quorate_core::lock;
 
 use super::shown::{Bounds, shown};
 use super::system_time;
 use crate::clients::Client;
 use crate::commands::table::wrong_subcommand;
-use crate::mutex::lock;
 use crate::parse::words::{Parsed, integer};
 use crate::resp::value::{Resp, Value};
 

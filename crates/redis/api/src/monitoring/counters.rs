@@ -5,11 +5,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use quorate_core::SortedMap;
+use quorate_core::{SortedMap, lock};
 
 use super::call::{Call, Known};
 use super::histogram::{Buckets, Histogram};
-use crate::mutex::lock;
 use crate::resp::value::Value;
 
 /// The most codes of errors that a thread tells apart, and the longest. A script can return any text as an error.

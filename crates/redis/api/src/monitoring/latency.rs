@@ -6,12 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{SortedMap, SortedSet};
+use quorate_core::{SortedMap, SortedSet, lock};
 
 use super::counters::{CommandTotals, Counters};
 use super::{integer, system_time};
 use crate::commands::table::{self, wrong_subcommand};
-use crate::mutex::lock;
 use crate::resp::value::Value;
 
 /// How many seconds an event keeps, as in Redis.

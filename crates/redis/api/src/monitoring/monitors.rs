@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use quorate_core::SortedMap;
+use quorate_core::{SortedMap, lock};
 
 use super::call::Call;
 use super::shown::{Bounds, shown};
@@ -15,7 +15,6 @@ use super::system_time;
 use crate::clients::Client;
 use crate::commands::spec::Flag;
 use crate::inbox::{Limits, Push};
-use crate::mutex::lock;
 
 /// One large request must not fill an inbox.
 const SHOWN: Bounds = Bounds { words: 4096, word_bytes: 64 << 10, bytes: 256 << 10 };

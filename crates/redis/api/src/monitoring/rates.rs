@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use quorate_core::lock;
+
 use super::counters::{Counters, Total};
-use crate::mutex::lock;
 
 /// How often each port asks for a sample.
 pub(crate) const SAMPLE_EVERY: Duration = Duration::from_millis(500);

@@ -6,9 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_core::GroupId;
-
-use crate::mutex::lock;
+use quorate_core::{GroupId, lock};
 
 const LOST_AFTER: Duration = Duration::from_secs(5);
 

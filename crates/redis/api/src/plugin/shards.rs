@@ -4,10 +4,10 @@
 //! was redirected. They are only hints: a shard itself knows which slots it owns. If there is no Redis keyspace yet, it is
 //! created then.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId, SortedSet};
+use quorate_core::{GroupId, NodeId, SortedSet, lock};
 use quorate_duties::service::Alarm;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
@@ -195,7 +195,7 @@ impl NodeKeyspace {
         let lately_led =
             leaderships.update(topology.led_by(id(me)), &shards, self.eventual.active_count() > 0);
         let topology = Arc::new(topology.with_lately_led(lately_led));
-        *self.topology.lock().unwrap_or_else(PoisonError::into_inner) = topology;
+        *lock(&self.topology) = topology;
         Ok(())
     }
 
@@ -251,7 +251,7 @@ impl Keyspace for NodeKeyspace {
     }
 
     fn topology(&self) -> Arc<Topology> {
-        self.topology.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.topology).clone()
     }
 }
 

@@ -18,14 +18,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quorate_core::SortedMap;
+use quorate_core::{SortedMap, lock};
 use quorate_redis::Slot;
 use quorate_redis::capture::Outbox;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::keyspace::Keyspace;
-use crate::mutex::lock;
 use crate::resp::value::Value;
 use outboxes::Outboxes;
 

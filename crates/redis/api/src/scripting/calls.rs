@@ -1,6 +1,7 @@
 //! `EVAL`, `EVALSHA` and `FCALL`, also with `_RO`: from the words of a request to a call for a shard.
 
 use bytes::Bytes;
+use quorate_core::lock;
 use quorate_redis::Reply;
 use quorate_redis::number::parse_integer;
 use quorate_redis::script::{Call, Script};
@@ -10,7 +11,6 @@ use super::scripts::{self, NO_SCRIPT};
 use super::{functions, source};
 use crate::answer::{self, Form, Teller};
 use crate::keyspace::Keyspace;
-use crate::mutex::lock;
 use crate::operation::Keyed;
 use crate::parse::words::{NOT_AN_INTEGER, Parsed};
 use crate::port::Port;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::SortedSet;
+use quorate_core::{SortedSet, lock};
 use quorate_rdb::{Error, read, write};
 use quorate_redis::script::Script;
 use quorate_redis::{Reply, pattern, wire};
@@ -15,7 +15,6 @@ use super::catalog::{Catalog, Declared, Library, decode};
 use super::registry::{Registry, ask_registry, check, kill};
 use super::{lua, running, source};
 use crate::commands::table::wrong_subcommand;
-use crate::mutex::lock;
 use crate::parse::words::{are_flush_options, quoted};
 use crate::resp::value::{ErrorText, Value};
 

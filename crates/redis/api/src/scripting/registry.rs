@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use futures_util::future::join_all;
+use quorate_core::lock;
 use quorate_duties::LocalNode;
 use quorate_duties::caches;
 use quorate_duties::peers::PeerServices;
@@ -16,7 +17,6 @@ use super::catalog::Catalog;
 use super::sharing::Sharing;
 use crate::answer;
 use crate::keyspace::Keyspace;
-use crate::mutex::lock;
 use crate::operation::Keyed;
 use crate::resp::value::{ErrorText, Value};
 use crate::router::Pipeline;

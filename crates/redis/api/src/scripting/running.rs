@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_core::lock;
 use quorate_redis::script::Call;
 
-use crate::mutex::lock;
 use crate::resp::value::Value;
 
 /// A shorter call is not reported: its arguments are another client's.

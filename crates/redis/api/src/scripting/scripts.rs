@@ -1,14 +1,13 @@
 //! `SCRIPT`, and finding a script by its digest.
 
 use bytes::Bytes;
-use quorate_core::SortedMap;
+use quorate_core::{SortedMap, lock};
 use quorate_redis::script::Script;
 
 use super::cache::DIGEST_BYTES;
 use super::lua;
 use super::registry::{Registry, ask_registry, check, kill};
 use super::source;
-use crate::mutex::lock;
 use crate::parse::words::{are_flush_options, quoted, wrong_arity};
 use crate::resp::value::{ErrorText, Value};
 

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_core::lock;
 use quorate_redis::script::Script;
 use quorate_redis::{Reply, Slot};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -16,7 +17,6 @@ use tokio::time::timeout;
 
 use super::source;
 use crate::keyspace::Keyspace;
-use crate::mutex::lock;
 
 /// How often the registry is asked about one text. Another node may have flushed it.
 const CHECK_EVERY: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use quorate_core::SortedSet;
+use quorate_core::{SortedSet, lock};
 use quorate_redis::eviction::Eviction;
 use quorate_redis::pattern;
 use quorate_settings::Verdict;
@@ -12,7 +12,6 @@ use super::state::Session;
 use super::{memory_limit, notifications};
 use crate::answer;
 use crate::keyspace::{Keyspace, Unavailable};
-use crate::mutex::lock;
 use crate::parse::words::{SYNTAX, wrong_arity};
 use crate::port::Port;
 use crate::resp::value::{ErrorText, Value};

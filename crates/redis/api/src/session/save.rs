@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::lock;
 use tokio::time::sleep;
 
 use super::state::Session;
 use crate::answer;
-use crate::mutex::lock;
 use crate::parse::words::{Request, SYNTAX};
 use crate::resp::value::Value;
 use crate::service::Service;

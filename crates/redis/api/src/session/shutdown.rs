@@ -1,10 +1,10 @@
 //! `SHUTDOWN`, which stops a node that runs under the name `redis-server`.
 
 use bytes::Bytes;
+use quorate_core::lock;
 
 use super::state::Session;
 use crate::export::saves::StopSave;
-use crate::mutex::lock;
 use crate::parse::words::SYNTAX;
 use crate::resp::value::Value;
 

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::StableSort;
+use quorate_core::{StableSort, lock};
 use quorate_redis::message::Topic;
 
 use super::state::Session;
@@ -19,7 +19,6 @@ use crate::inbox::Push;
 use crate::messages::hub::INVALIDATIONS;
 use crate::messages::signed::Signed;
 use crate::messages::subscriber::{Options, Tracking};
-use crate::mutex::lock;
 use crate::parse::words::{SYNTAX, integer, wrong_arity};
 use crate::resp::value::{ErrorText, Resp, Value};
 use crate::scripting::reads::Report;

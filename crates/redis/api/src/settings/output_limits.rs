@@ -4,8 +4,9 @@ use std::fmt;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use quorate_core::lock;
+
 use super::setting::{bytes, integer_in};
-use crate::mutex::lock;
 
 /// The classes in their order, by the names that `CONFIG GET` tells.
 const NAMES: [&str; 3] = ["normal", "slave", "pubsub"];

@@ -7,14 +7,14 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use quorate_core::{SortedMap, SortedSet};
+use quorate_core::{SortedMap, SortedSet, lock};
 use quorate_duties::{boxed, until};
 use quorate_redis::blocking::{Block, Offer, Status, question};
 use quorate_redis::{Command, Reply, SlotRange};
 
+use super::Waiting;
 use super::crowds::{Check, Crowd, Registering};
 use super::registration::{Registration, Turn};
-use super::{Waiting, lock};
 
 /// How long to wait before a shard is asked again that gave no answer. The pause doubles with each further failure.
 const PAUSE: Duration = Duration::from_millis(5);

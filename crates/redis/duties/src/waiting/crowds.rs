@@ -14,14 +14,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use quorate_core::{SortedMap, SortedSet};
+use quorate_core::{SortedMap, SortedSet, lock};
 use quorate_duties::until;
 use quorate_redis::blocking::{Block, Status, crowd_attempt, existence, ticket_after};
 use quorate_redis::{Command, Reply, wire};
 use tokio::sync::{Notify, oneshot};
 
+use super::Waiting;
 use super::registration::{Registration, Turn};
-use super::{Waiting, lock};
 
 /// Fewer clients get no proxy, which adds two round trips to the way of an element.
 const CLIENTS_MIN: usize = 8;

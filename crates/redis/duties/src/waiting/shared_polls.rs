@@ -6,12 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::SortedMap;
+use quorate_core::{SortedMap, lock};
 use quorate_redis::Slot;
 use quorate_redis::blocking::{Block, News, Status, WaiterId};
 use tokio::sync::oneshot;
 
-use super::{Waiting, lock};
+use super::Waiting;
 
 /// How long a request waits for further waiters.
 const GATHER_FOR: Duration = Duration::from_millis(2);

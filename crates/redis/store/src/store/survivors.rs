@@ -13,10 +13,10 @@
 
 use std::collections::VecDeque;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use quorate_core::SortedSet;
+use quorate_core::{SortedSet, lock};
 use quorate_engine::EngineError;
 
 use super::elements::{Elements, NAMES};
@@ -57,7 +57,7 @@ impl Survivors {
         if Arc::strong_count(&self.0) == 1 {
             return;
         }
-        let mut hints = lock_hints();
+        let mut hints = lock(&HINTS);
         let Some(hint) = hints.iter_mut().find(|it| self.owns(it, hash.id)) else { return };
         if Arc::make_mut(&mut hint.checksums).insert(crc32c::crc32c(name)) {
             trim(&mut hints);
@@ -65,18 +65,18 @@ impl Survivors {
     }
 
     pub(super) fn forget(&self, id: u64) {
-        lock_hints().retain(|it| !self.owns(it, id));
+        lock(&HINTS).retain(|it| !self.owns(it, id));
     }
 
     fn get(&self, id: u64) -> Option<Arc<NameChecksums>> {
-        lock_hints().iter().find(|it| self.owns(it, id)).map(|it| it.checksums.clone())
+        lock(&HINTS).iter().find(|it| self.owns(it, id)).map(|it| it.checksums.clone())
     }
 
     fn set(&self, id: u64, checksums: Arc<NameChecksums>) {
         if checksums.len() > REMEMBERED_MAX {
             return;
         }
-        let mut hints = lock_hints();
+        let mut hints = lock(&HINTS);
         hints.retain(|it| !self.owns(it, id));
         hints.push_back(Hint { owner: self.clone(), id, checksums });
         trim(&mut hints);
@@ -173,10 +173,6 @@ impl Store {
         }
         Ok(None)
     }
-}
-
-fn lock_hints() -> MutexGuard<'static, VecDeque<Hint>> {
-    HINTS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn trim(hints: &mut VecDeque<Hint>) {

@@ -84,6 +84,7 @@ fn the_client_depends_on_nothing_of_the_server() {
             "base/resp-client",
             "base/tls",
             "client",
+            "core",
             "etcd/proto"
         ]
     );

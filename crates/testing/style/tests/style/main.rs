@@ -112,6 +112,22 @@ fn no_crate_asserts_in_debug_builds_alone() {
     }));
 }
 
+/// Asserts that one source file has a piece of code, however that is wrapped. Test programs may have it too.
+#[track_caller]
+fn assert_only_in(home: &str, code: &str) {
+    let found = violations(".rs", |file, text| {
+        let is_source = file.starts_with("crates/") && file.contains("/src/");
+        let has_code = is_source && String::from_iter(text.split_whitespace()).contains(code);
+        Vec::from_iter(has_code.then(|| file.to_owned()))
+    });
+    assert_eq!(found, [home], "use what {home} offers instead of `{code}`");
+}
+
+#[test]
+fn one_function_locks_a_poisoned_mutex() {
+    assert_only_in("crates/core/src/poison.rs", ".lock().unwrap_or_else(");
+}
+
 #[test]
 fn each_check_finds_what_it_is_for() {
     let body = "        step();\n".repeat(99);

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use quorate_core::lock;
 
 use crate::NodeIndex;
 
@@ -14,12 +16,12 @@ pub(super) struct Callers(Arc<Mutex<BTreeMap<NodeIndex, Vec<u32>>>>);
 
 impl Callers {
     pub(super) fn set(&self, node: NodeIndex, pids: Vec<u32>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, pids);
+        lock(&self.0).insert(node, pids);
     }
 
     /// The [`name`] of the node that has the socket with this address. It is empty if that is none of ours.
     pub(super) fn identify(&self, address: SocketAddr) -> String {
-        let nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let nodes = lock(&self.0).clone();
         // The table is no snapshot: a read can miss a line while sockets come and go.
         let found = (0..3).find_map(|_| {
             let sockets = sockets_at(address.port());

@@ -4,10 +4,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use quorate_core::SortedSet;
+use quorate_core::{SortedSet, lock};
 
 use super::step::Keys;
-use crate::store::pool::lock;
 
 /// A replica that has failed is not polled. It loses its turn once each of the others has asked so often.
 const PATIENCE_POLLS: usize = 50;

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::Mutex;
 
 use bytes::{Buf, Bytes};
-use quorate_core::SortedMap;
+use quorate_core::{SortedMap, lock};
 use quorate_engine::EngineError;
 use quorate_kafka_wire::batch::Marker;
 
@@ -21,7 +21,6 @@ use super::{
 };
 use crate::batch::Batch;
 use crate::store::folder::VERSION;
-use crate::store::pool::lock;
 
 /// A batch's offset and length. The length does not count these bytes.
 const PREFIX_BYTES: usize = 12;
