@@ -12,7 +12,7 @@
 //! | `browse.rs` | runs the reads of the console in a session |
 //! | `serve.rs`, `connection.rs` | accept clients, and read their requests |
 //! | `session/` | executes one connection's commands |
-//! | `service.rs`, `memory.rs` | hold what all connections share; shards in memory, for tests and examples |
+//! | `service.rs` | holds what all connections share |
 //! | `settings/`, `sentinel.rs` | read and rewrite `redis.conf`; choose the primary for Sentinel clients |
 //! | `export/` | writes RDB files from a cut of all shards, and follows the rules of `save` |
 //! | `eventual/` | executes commands on eventual keys, and declares their prefixes |
@@ -35,6 +35,10 @@
 //!
 //! Open first: `commands/table.rs`, `session/dispatch.rs`, `router.rs`.
 
+// The tests' module `memory` is also compiled in other crates, so it imports from this one by name.
+#[cfg(test)]
+extern crate self as quorate_api_redis;
+
 mod access;
 pub mod acl;
 pub mod admin;
@@ -53,7 +57,9 @@ mod inbox;
 mod info_text;
 pub mod keyspace;
 mod loads;
-pub mod memory;
+#[cfg(test)]
+#[path = "../tests/doubles/memory.rs"]
+mod memory;
 mod messages;
 mod monitoring;
 mod no_touch;

@@ -1,5 +1,8 @@
 //! The Redis API over real connections: pipelines, wrong input, slow clients, users, and clients of a cluster.
 
+#[path = "doubles/memory.rs"]
+mod memory;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,7 +12,6 @@ use quorate_api_redis::keyspace::{
     AccessFuture, Asking, Credential, LoggingIn, Member, MemberId, Shard, Topology, Unavailable,
     UserSource, VerifiedLogin,
 };
-use quorate_api_redis::memory::MemoryKeyspace;
 use quorate_api_redis::{Config, Keyspace, Port, Service, serve};
 use quorate_frontend::listener::ClientListener;
 use quorate_frontend::memory::MemoryPool;
@@ -19,6 +21,8 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::time::timeout;
+
+use crate::memory::MemoryKeyspace;
 
 const SHARDS: u16 = 5;
 const WITHIN: Duration = Duration::from_secs(60);

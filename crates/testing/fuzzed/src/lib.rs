@@ -18,6 +18,9 @@ mod dns;
 mod eventual;
 mod face;
 mod kafka;
+#[expect(dead_code, reason = "only the tests of the Redis API change the topology")]
+#[path = "../linked/memory.rs"]
+mod memory;
 mod openid;
 mod peer;
 mod people;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_api_redis::keyspace::{Member, MemberId};
-use quorate_api_redis::memory::MemoryKeyspace;
 use quorate_api_redis::{Config, Port, Service, serve};
 use quorate_engine::AnyEngine;
 use quorate_frontend::listener::ClientListener;
@@ -18,6 +17,7 @@ use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, Store};
 use quorate_resp_client::RespDecoder;
 use tempfile::TempDir;
 
+use crate::memory::MemoryKeyspace;
 use crate::tasks;
 
 const ANSWERED_WITHIN: Duration = Duration::from_secs(20);

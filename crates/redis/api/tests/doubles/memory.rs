@@ -1,10 +1,14 @@
-//! A keyspace in memory, for tests and for trying the API out: some shards in one process, and nothing is durable.
+//! A keyspace in memory, for tests and fuzz targets: some shards in one process, and nothing is durable.
 //! They have no locks, so they refuse transactions across shards as a cluster below feature level 9 does.
 //! That includes a long read in a pipeline or `MULTI` that also writes.
+//!
+//! The unit tests, `connections.rs` and `quorate-fuzzed` each compile this file as their module `memory`.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use quorate_api_redis::LuaEvaluator;
+use quorate_api_redis::keyspace::{Asking, Keyspace, Member, Shard, Topology, Unavailable};
 use quorate_core::lock;
 use quorate_engine::AnyEngine;
 use quorate_frontend::clock::now;
@@ -17,16 +21,13 @@ use quorate_redis::{Command, Reply, Slot, SlotRange, Store};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::keyspace::{Asking, Keyspace, Member, Shard, Topology, Unavailable};
-use crate::scripting::lua::LuaEvaluator;
-
 /// How long a listener waits for events before expired keys are removed.
 const POLL: Duration = Duration::from_millis(100);
 /// How long a script may run.
 const SCRIPT_TIME_MAX: Duration = Duration::from_millis(200);
 
 /// Shards in memory, with equal parts of the slots. All of them are led by one member, except those that are given to others.
-pub struct MemoryKeyspace {
+pub(crate) struct MemoryKeyspace {
     stores: Vec<Mutex<(Store, Evictor)>>,
     topology: Mutex<Arc<Topology>>,
     /// Told when a listener has got events, or has received some.
@@ -38,7 +39,7 @@ impl MemoryKeyspace {
     ///
     /// # Panics
     /// If there is no member.
-    pub fn new(shards: u16, members: Vec<Member>) -> Self {
+    pub(crate) fn new(shards: u16, members: Vec<Member>) -> Self {
         let me = members.first().expect("a keyspace has a member").id;
         let shards = shards.clamp(1, SLOTS);
         let slot = |shard: u16| u32::from(shard) * u32::from(SLOTS) / u32::from(shards);
@@ -73,7 +74,7 @@ impl MemoryKeyspace {
     }
 
     /// Replaces what the API is told about shards and members. The stores stay as they are.
-    pub fn tell(&self, topology: Topology) {
+    pub(crate) fn tell(&self, topology: Topology) {
         *lock(&self.topology) = Arc::new(topology);
     }
 

@@ -1,0 +1,1 @@
+../../../redis/api/tests/doubles/memory.rs
