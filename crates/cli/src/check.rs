@@ -13,9 +13,8 @@ use quorate_client::proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, DeleteRangeRequest, RangeRequest,
 };
 use quorate_client::{Client, Endpoint, Options};
+use quorate_http_client::TextClient;
 use quorate_terminal::{Progress, units};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::endpoints::{EndpointArgs, Nodes, TlsChoice};
 use crate::error::CliError;
@@ -31,7 +30,7 @@ const SLOWEST_MAX: f64 = 0.5;
 /// The largest standard deviation of those times, in seconds.
 const DEVIATION_MAX: f64 = 0.1;
 /// The longest page of metrics that is read.
-const METRICS_BYTES_MAX: u64 = 16 << 20;
+const METRICS_BYTES_MAX: usize = 16 << 20;
 
 /// Check that a cluster is fast enough, how much memory it needs, or a recorded history
 #[derive(Debug, Args)]
@@ -319,33 +318,11 @@ async fn resident_bytes(endpoint: &Endpoint, tls: &TlsChoice) -> Result<f64, Cli
             "FAIL: Could not read process_resident_memory_bytes: {endpoint}: {why}"
         ))
     };
-    let ask = async {
-        let address = endpoint.to_string();
-        let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
-        let request =
-            format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-        let stream = TcpStream::connect(&address).await?;
-        let mut answer = Vec::new();
-        match tls.dialer(endpoint.has_tls(), &["http/1.1"]) {
-            Ok(Some(dialer)) if endpoint.has_tls() => {
-                let mut stream = dialer.connect(host, stream).await?;
-                stream.write_all(request.as_bytes()).await?;
-                stream.flush().await?;
-                stream.take(METRICS_BYTES_MAX).read_to_end(&mut answer).await?;
-            }
-            _ => {
-                let mut stream = stream;
-                stream.write_all(request.as_bytes()).await?;
-                stream.take(METRICS_BYTES_MAX).read_to_end(&mut answer).await?;
-            }
-        }
-        Ok::<_, std::io::Error>(String::from_utf8_lossy(&answer).into_owned())
-    };
-    let answer = match tokio::time::timeout(TIMEOUT, ask).await {
-        Ok(answer) => answer.map_err(|error| failed(error.to_string()))?,
-        Err(_) => return Err(failed("no answer in time".into())),
-    };
-    let value = answer.lines().find_map(|line| line.strip_prefix(METRIC)?.trim().parse().ok());
+    let (address, dialer) = (&endpoint.to_string(), tls.dialer(endpoint.has_tls(), &["http/1.1"])?);
+    let dialer = dialer.as_ref().filter(|_| endpoint.has_tls());
+    let client = TextClient { address, dialer, within: TIMEOUT, body_bytes_max: METRICS_BYTES_MAX };
+    let answer = client.call("GET", "/metrics", "").await.map_err(|it| failed(it.to_string()))?;
+    let value = answer.body.lines().find_map(|line| line.strip_prefix(METRIC)?.trim().parse().ok());
     value.ok_or_else(|| failed("its metrics do not have it".into()))
 }
 

@@ -125,21 +125,21 @@ async fn etcd(client: Client) -> Result<(), CliError> {
 /// The checks have a TTL, so the nodes connect to none of the instances.
 pub(super) async fn registry(target: DemoTarget) -> Result<(), CliError> {
     let (port, dialer) = (target.client_ports[0], target.dialer.as_ref());
-    let call = async |line: &str, body: &str| {
-        call_http(port, dialer, line, body, ANSWER_WITHIN).await.map_err(CliError::NotDone)
+    let call = async |method: &str, path: &str, body: &str| {
+        call_http(port, dialer, method, path, body, ANSWER_WITHIN).await.map_err(CliError::NotDone)
     };
-    call("PUT /v1/kv/demo/web/banner", "Fresh tea every day").await?;
+    call("PUT", "/v1/kv/demo/web/banner", "Fresh tea every day").await?;
     for (name, port, _) in INSTANCES {
         let check = r#"{"TTL": "30s", "Status": "passing"}"#;
         let instance = format!(
             r#"{{"ID": "{name}-{port}", "Name": "{name}", "Port": {port}, "Check": {check}}}"#
         );
-        call("PUT /v1/agent/service/register", &instance).await?;
+        call("PUT", "/v1/agent/service/register", &instance).await?;
     }
     loop {
         for (name, port, report) in INSTANCES {
-            call(&format!("PUT /v1/agent/check/{report}/service:{name}-{port}"), "").await?;
-            call(&format!("GET /v1/health/service/{name}"), "").await?;
+            call("PUT", &format!("/v1/agent/check/{report}/service:{name}-{port}"), "").await?;
+            call("GET", &format!("/v1/health/service/{name}"), "").await?;
             sleep(PAUSE).await;
         }
     }

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use quorate_http_client::{Answer, TextClient};
 use quorate_tls::{Dialer, Stream};
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::error::CliError;
@@ -22,6 +22,8 @@ use crate::up::{redis, secure};
 const LAST_LINES: usize = 5;
 /// Where these lines are looked for at most, from the end of the log.
 const TAIL_BYTES: u64 = 8 * 1024;
+/// The most that is read of a node's answer over HTTP.
+const REASON_BYTES_MAX: usize = 8 * 1024;
 /// How long a node may take to say whether it is ready.
 const READY_ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
@@ -208,49 +210,29 @@ pub(super) async fn connect(port: u16, dialer: Option<&Dialer>) -> std::io::Resu
 
 /// Whether the node on this port says that it is ready; why not, otherwise.
 pub(crate) async fn ask_ready(port: u16, dialer: Option<&Dialer>) -> Result<(), String> {
-    call_http(port, dialer, "GET /readyz", "", READY_ANSWER_WITHIN).await
+    call_http(port, dialer, "GET", "/readyz", "", READY_ANSWER_WITHIN).await
 }
 
-/// Sends an HTTP request, whose `line` is a method and a path. Any status but 200 is an error with the node's reason.
+/// Sends an HTTP request. Any status but 200 is an error with the node's reason.
 pub(super) async fn call_http(
     port: u16,
     dialer: Option<&Dialer>,
-    line: &str,
+    method: &str,
+    path: &str,
     body: &str,
     within: Duration,
 ) -> Result<(), String> {
-    let ask = async {
-        let mut stream = connect(port, dialer).await?;
-        let request = format!(
-            "{line} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        stream.write_all(request.as_bytes()).await?;
-        stream.flush().await?;
-        let mut answer = Vec::new();
-        let read = stream.take(TAIL_BYTES).read_to_end(&mut answer).await;
-        // An answer counts even if TLS was not closed in order after it.
-        match read {
-            Err(error) if answer.is_empty() => Err(error),
-            _ => Ok::<_, std::io::Error>(answer),
-        }
-    };
-    let answer = match tokio::time::timeout(within, ask).await {
-        Ok(answer) => answer.map_err(|error| error.to_string())?,
-        Err(_) => return Err("it does not answer".into()),
-    };
-    read_status(&String::from_utf8_lossy(&answer))
+    let address = &format!("127.0.0.1:{port}");
+    let client = TextClient { address, dialer, within, body_bytes_max: REASON_BYTES_MAX };
+    read_status(&client.call(method, path, body).await.map_err(|error| error.to_string())?)
 }
 
 /// What an HTTP answer says: 200 is success, everything else a reason.
-fn read_status(answer: &str) -> Result<(), String> {
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((answer, ""));
-    let first = head.lines().next().unwrap_or_default();
-    match first.split(' ').nth(1) {
-        Some("200") => Ok(()),
-        Some(_) if !body.trim().is_empty() => Err(body.trim().into()),
-        Some(status) => Err(format!("it answers with status {status}")),
-        None => Err("it does not answer as a node does".into()),
+fn read_status(answer: &Answer) -> Result<(), String> {
+    match (answer.status, answer.body.trim()) {
+        (200, _) => Ok(()),
+        (status, "") => Err(format!("it answers with status {status}")),
+        (_, reason) => Err(reason.into()),
     }
 }
 
@@ -260,11 +242,10 @@ mod tests {
 
     #[test]
     fn a_node_is_ready_when_it_says_so_and_otherwise_has_a_reason() {
-        assert_eq!(read_status("HTTP/1.1 200 OK\r\n\r\nok"), Ok(()));
-        let body = read_status("HTTP/1.1 503 Service Unavailable\r\na: b\r\n\r\nno leader\n");
-        assert_eq!(body, Err("no leader".into()));
-        assert_eq!(read_status("HTTP/1.1 503 x\r\n\r\n"), Err("it answers with status 503".into()));
-        assert!(read_status("").is_err());
+        let read = |status, body: &str| read_status(&Answer { status, body: body.into() });
+        assert_eq!(read(200, "ok"), Ok(()));
+        assert_eq!(read(503, "no leader\n"), Err("no leader".into()));
+        assert_eq!(read(503, ""), Err("it answers with status 503".into()));
     }
 
     #[test]

@@ -4,25 +4,21 @@
 //! has not happened, or if it can be repeated.
 
 use std::io;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::response::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
-use hyper::body::Incoming;
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
 use quorate_api_consul::decode::{NODE_HEADER, PREFIX};
 use quorate_api_consul::{MAY_HAVE_HAPPENED, NO_LEADER};
 use quorate_command::endpoints::{Nodes, TlsChoice};
 use quorate_command::error::CliError;
 use quorate_core::lock;
 use quorate_frontend::memory::{MemoryPool, SMALL_BYTES, guarded};
-use quorate_http::{ResponseBody, next_piece};
-use quorate_tls::{Dialer, Stream};
+use quorate_http_client::{Connection, IdleConnections};
+use quorate_tls::Dialer;
 use serde_json::Value;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -53,7 +49,7 @@ pub(crate) struct Member {
     address: String,
     dialer: Option<Dialer>,
     connect_within: Duration,
-    idle: Mutex<Vec<(SendRequest<ResponseBody>, Instant)>>,
+    idle: IdleConnections,
 }
 
 pub(crate) struct Members {
@@ -171,10 +167,9 @@ impl Members {
     ) -> Result<Response<Bytes>, Failure> {
         let request =
             self.request(member, call).map_err(|error| Failure::DidNotHappen(error.to_string()))?;
-        let (sender, response) = member.exchange(request).await?;
-        let (mut head, body) = response.into_parts();
-        let body = self.read(body).await.map_err(Failure::MayHaveHappened)?;
-        member.keep(sender);
+        let (mut connection, mut head) = member.exchange(&request).await?;
+        let body = self.read(&mut connection).await.map_err(Failure::MayHaveHappened)?;
+        member.idle.keep(&member.address, connection);
         head.headers.remove(header::CONNECTION);
         let knows_hosts = head.headers.remove(NODE_HEADER).is_some();
         // Programs would read this 404 as "there is none".
@@ -195,8 +190,8 @@ impl Members {
         Ok(Response::from_parts(head, body))
     }
 
-    fn request(&self, member: &Member, call: &MemberCall) -> http::Result<Request<ResponseBody>> {
-        let mut request = Request::new(ResponseBody::plain(call.body.clone()));
+    fn request(&self, member: &Member, call: &MemberCall) -> http::Result<Request<Bytes>> {
+        let mut request = Request::new(call.body.clone());
         *request.method_mut() = call.method.clone();
         *request.uri_mut() = format!("{PREFIX}{}", call.path).parse()?;
         *request.headers_mut() = call.headers.clone();
@@ -209,10 +204,10 @@ impl Members {
     }
 
     /// A short body needs no reservation, so that programs which do not read cannot stop the heartbeats.
-    async fn read(&self, mut body: Incoming) -> Result<Bytes, String> {
+    async fn read(&self, connection: &mut Connection) -> Result<Bytes, String> {
         let (mut whole, mut reservation) = (Vec::new(), self.replies.reservation());
         while let Some(piece) =
-            next_piece(Pin::new(&mut body)).await.map_err(|_| "the response is incomplete")?
+            connection.next_piece().await.map_err(|_| "the response is incomplete")?
         {
             whole.extend_from_slice(&piece);
             if whole.len() > SMALL_BYTES {
@@ -232,7 +227,8 @@ impl Member {
         let members = Vec::from_iter(nodes.endpoints.iter().map(|endpoint| {
             let dialer = dialer.clone().filter(|_| endpoint.has_tls());
             let connect_within = nodes.options.connect_timeout;
-            Member { address: endpoint.to_string(), dialer, connect_within, idle: Mutex::default() }
+            let idle = IdleConnections::new(IDLE_FOR_MAX, IDLE_CONNECTIONS_MAX);
+            Member { address: endpoint.to_string(), dialer, connect_within, idle }
         }));
         match members.iter().any(|it| it.address.starts_with("unix://")) {
             true => Err(CliError::misuse(
@@ -242,61 +238,27 @@ impl Member {
         }
     }
 
-    async fn exchange(
-        &self,
-        mut request: Request<ResponseBody>,
-    ) -> Result<(SendRequest<ResponseBody>, Response<Incoming>), Failure> {
+    /// The member may have closed an idle connection. A request that was not written to it goes to the next connection.
+    async fn exchange(&self, request: &Request<Bytes>) -> Result<(Connection, Parts), Failure> {
         loop {
-            let (mut sender, is_new) = match self.take_idle() {
-                Some(sender) => (sender, false),
-                None => (
-                    self.connect()
-                        .await
-                        .map_err(|error| Failure::DidNotHappen(error.to_string()))?,
-                    true,
-                ),
+            let idle = self.idle.take(&self.address).await;
+            let is_new = idle.is_none();
+            let mut connection = match idle {
+                Some(connection) => connection,
+                None => Connection::open(&self.address, self.dialer.as_ref(), self.connect_within)
+                    .await
+                    .map_err(|error| Failure::DidNotHappen(error.to_string()))?,
             };
-            // A closed connection gives the request back below.
-            let _ = sender.ready().await;
-            let sent = sender.try_send_request(request).await;
-            let mut failed = match sent {
-                Ok(response) => return Ok((sender, response)),
-                Err(failed) => failed,
-            };
-            request = match failed.take_message() {
-                Some(unsent) if !is_new => unsent,
-                Some(_) => {
+            match connection.send(request.clone()).await {
+                Ok(head) => return Ok((connection, head)),
+                Err(error) if error.may_have_happened => {
+                    return Err(Failure::MayHaveHappened(io::Error::from(error).to_string()));
+                }
+                Err(_) if is_new => {
                     return Err(Failure::DidNotHappen("it has closed the connection".into()));
                 }
-                None => return Err(Failure::MayHaveHappened(failed.into_error().to_string())),
-            };
-        }
-    }
-
-    async fn connect(&self) -> io::Result<SendRequest<ResponseBody>> {
-        let tcp = timeout(self.connect_within, TcpStream::connect(self.address.as_str())).await??;
-        tcp.set_nodelay(true)?;
-        let host = self.address.rsplit_once(':').map_or("", |(host, _)| host);
-        let stream = match &self.dialer {
-            Some(dialer) => timeout(self.connect_within, dialer.connect(host, tcp)).await??,
-            None => Stream::Plain(tcp),
-        };
-        let handshake = http1::handshake::<_, ResponseBody>(TokioIo::new(stream));
-        let (sender, connection) = handshake.await.map_err(io::Error::other)?;
-        quorate_frontend::tasks::spawn("connection to a member", connection);
-        Ok(sender)
-    }
-
-    fn take_idle(&self) -> Option<SendRequest<ResponseBody>> {
-        let mut idle = lock(&self.idle);
-        idle.retain(|(_, since)| since.elapsed() < IDLE_FOR_MAX);
-        idle.pop().map(|(sender, _)| sender)
-    }
-
-    fn keep(&self, sender: SendRequest<ResponseBody>) {
-        let mut idle = lock(&self.idle);
-        if idle.len() < IDLE_CONNECTIONS_MAX {
-            idle.push((sender, Instant::now()));
+                Err(_) => {}
+            }
         }
     }
 }

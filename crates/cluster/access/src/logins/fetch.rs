@@ -3,16 +3,13 @@
 //! Only the flags and the provider's discovery document name a URL. A token never does, and redirects are not followed.
 
 use std::fs::File;
-use std::future::poll_fn;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::pin::{Pin, pin};
 
+use bytes::Bytes;
 use http::header::{ACCEPT, HOST, USER_AGENT};
 use http::{Request, Uri};
-use hyper::body::{Body, Incoming};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use quorate_http_client::{Connection, HeadOptions};
 use quorate_tls::{Allowed, Authorities, Caller, Dialer, Stream, Versions};
 use serde_json::Value;
 use tokio::net::TcpStream;
@@ -90,32 +87,14 @@ async fn get(url: &Uri, config: &ProviderConfig) -> io::Result<Value> {
         .header(HOST, url.authority().map_or(host, |it| it.as_str()))
         .header(ACCEPT, "application/json, */*")
         .header(USER_AGENT, "quorate")
-        .body(String::new())
+        .body(Bytes::new())
         .map_err(io::Error::other)?;
-    let (mut sender, connection) =
-        http1::handshake::<_, String>(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    let mut exchange = pin!(async {
-        let response = sender.send_request(request).await.map_err(io::Error::other)?;
-        if !response.status().is_success() {
-            return Err(io::Error::other(format!("{url} answers {}", response.status())));
-        }
-        read_json(response.into_body()).await
-    });
-    tokio::select! {
-        document = &mut exchange => document,
-        // The exchange learns how the connection has ended.
-        _ = connection => exchange.await,
+    let mut connection = Connection::over(stream, HeadOptions::default()).await?;
+    let status = connection.send(request).await?.status;
+    if !status.is_success() {
+        return Err(io::Error::other(format!("{url} answers {status}")));
     }
-}
-
-async fn read_json(mut body: Incoming) -> io::Result<Value> {
-    let mut bytes = Vec::new();
-    while bytes.len() <= DOCUMENT_BYTES_MAX
-        && let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
-    {
-        bytes.extend_from_slice(&frame.map_err(io::Error::other)?.into_data().unwrap_or_default());
-    }
-    json(&bytes)
+    json(&connection.read_body(DOCUMENT_BYTES_MAX).await?)
 }
 
 fn json(bytes: &[u8]) -> io::Result<Value> {

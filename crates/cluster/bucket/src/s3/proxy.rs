@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use http::Uri;
+use bytes::Bytes;
+use http::header::{HOST, PROXY_AUTHORIZATION};
+use http::{Request, Uri};
 use percent_encoding::percent_decode_str;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::Settings;
 
-const HEAD_BYTES_MAX: usize = 16 << 10;
 /// These are always reached directly, because to a proxy they mean another machine.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.0/8", "::1"];
 
@@ -94,24 +94,19 @@ impl Proxy {
         target: &str,
         is_reached: &AtomicBool,
     ) -> io::Result<TcpStream> {
-        let (mut stream, mut head) = (self.connect().await?, Vec::new());
-        let login = self.login.as_ref().map(|it| format!("proxy-authorization: {it}\r\n"));
-        let login = login.unwrap_or_default();
-        let request = format!("CONNECT {target} HTTP/1.1\r\nhost: {target}\r\n{login}\r\n");
-        stream.write_all(request.as_bytes()).await?;
-        // The bytes after the head are the server's, so none is read ahead.
-        while !head.ends_with(b"\r\n\r\n") && head.len() < HEAD_BYTES_MAX {
-            head.push(stream.read_u8().await?);
+        let mut head = Request::connect(target).header(HOST, target);
+        if let Some(login) = &self.login {
+            head = head.header(PROXY_AUTHORIZATION, login);
         }
-        let status = String::from_utf8_lossy(&head).split(' ').nth(1).map(str::parse::<u16>);
-        if matches!(status, Some(Ok(429 | 503))) {
-            is_reached.store(true, Ordering::Relaxed);
-        }
-        let answer = match status {
-            Some(Ok(200..300)) => return Ok(stream),
-            Some(Ok(407)) => "407; check the login in HTTPS_PROXY".into(),
-            Some(Ok(status)) => status.to_string(),
-            _ => "no HTTP".into(),
+        let request = head.body(Bytes::new()).map_err(io::Error::other)?;
+        let answer = match quorate_http_client::tunnel(self.connect().await?, request).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(status)) if status == 407 => "407; check the login in HTTPS_PROXY".into(),
+            Ok(Err(status)) => {
+                is_reached.fetch_or(matches!(status.as_u16(), 429 | 503), Ordering::Relaxed);
+                status.as_u16().to_string()
+            }
+            Err(error) => format!("no HTTP: {error}"),
         };
         Err(io::Error::other(format!("the proxy {} answers {answer}", self.address)))
     }

@@ -1,24 +1,19 @@
-//! HTTP/1.1 for `object_store`, on hyper and our TLS. It follows no redirect.
+//! HTTP/1.1 for `object_store`, on our client and our TLS. It follows no redirect.
 
-use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use http::header::{CONTENT_LENGTH, HOST, PROXY_AUTHORIZATION, USER_AGENT};
-use http::{HeaderValue, Method, Uri};
-use hyper::body::{Body, Incoming};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
+use http::{HeaderValue, Method, Request, Uri};
+use http_body_util::BodyExt;
 use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
-    HttpResponse, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
-use quorate_core::lock;
+use quorate_http_client::{Connection, HeadOptions, IdleConnections};
 use quorate_tls::{Allowed, Authorities, Caller, Dialer, Stream, Versions};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -41,14 +36,7 @@ pub(super) struct Transport {
     is_reached: Arc<AtomicBool>,
     /// The first TLS connection creates the dialer, so plain HTTP works on a host without authorities.
     dialer: OnceLock<Dialer>,
-    idle: Mutex<Vec<IdleConnection>>,
-}
-
-#[derive(Debug)]
-struct IdleConnection {
-    origin: String,
-    sender: SendRequest<HttpRequestBody>,
-    since: Instant,
+    idle: IdleConnections,
 }
 
 impl Transport {
@@ -57,20 +45,17 @@ impl Transport {
         proxies: Proxies,
         is_reached: Arc<AtomicBool>,
     ) -> Self {
-        Self { ca_file, proxies, is_reached, dialer: OnceLock::new(), idle: Mutex::default() }
+        let idle = IdleConnections::new(IDLE_FOR_MAX, usize::MAX);
+        Self { ca_file, proxies, is_reached, dialer: OnceLock::new(), idle }
     }
 
     async fn exchange(&self, origin: &str, mut request: HttpRequest) -> io::Result<HttpResponse> {
         let url = request.uri().clone();
         let (is_plain, host, port) = server_of(&url);
         let proxy = self.proxies.choose(is_plain, host, port)?;
-        let mut sender = loop {
-            let Some(mut sender) = self.take_idle(origin) else {
-                break timeout(CONNECT_WITHIN, self.dial(&url, proxy.as_ref())).await??;
-            };
-            if matches!(timeout(CONNECT_WITHIN, sender.ready()).await, Ok(Ok(()))) {
-                break sender;
-            }
+        let mut connection = match self.idle.take(origin).await {
+            Some(connection) => connection,
+            None => timeout(CONNECT_WITHIN, self.dial(&url, proxy.as_ref())).await??,
         };
         let bytes = request.body().content_length() as u64;
         if [Method::PUT, Method::POST].contains(request.method()) {
@@ -94,27 +79,16 @@ impl Transport {
         }
 
         let within = SILENCE_MAX + Duration::from_secs(bytes / UPLOAD_BYTES_PER_SECOND_MIN);
-        let response = timeout(within, sender.send_request(request)).await?;
-        let (head, body) = response.map_err(io::Error::other)?.into_parts();
-        let body = read_body(body).await?;
-        let connection =
-            IdleConnection { origin: origin.to_owned(), sender, since: Instant::now() };
-        lock(&self.idle).push(connection);
+        let (head, body) = request.into_parts();
+        // An object is in one piece, so this copies nothing.
+        let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
+        let head = timeout(within, connection.send(Request::from_parts(head, body))).await??;
+        let body = read_body(&mut connection).await?;
+        self.idle.keep(origin, connection);
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 
-    fn take_idle(&self, origin: &str) -> Option<SendRequest<HttpRequestBody>> {
-        let mut idle = lock(&self.idle);
-        idle.retain(|it| it.since.elapsed() < IDLE_FOR_MAX);
-        let newest = idle.iter().rposition(|it| it.origin == origin)?;
-        Some(idle.remove(newest).sender)
-    }
-
-    async fn dial(
-        &self,
-        url: &Uri,
-        proxy: Option<&Proxy>,
-    ) -> io::Result<SendRequest<HttpRequestBody>> {
+    async fn dial(&self, url: &Uri, proxy: Option<&Proxy>) -> io::Result<Connection> {
         let (is_plain, host, port) = server_of(url);
         let tcp = match proxy {
             None => TcpStream::connect(format!("{host}:{port}")).await?,
@@ -124,12 +98,8 @@ impl Transport {
         tcp.set_nodelay(true)?;
         let stream =
             if is_plain { Stream::Plain(tcp) } else { self.dialer()?.connect(host, tcp).await? };
-        let handshake = http1::handshake::<_, HttpRequestBody>(TokioIo::new(stream));
-        let (sender, connection) = handshake.await.map_err(io::Error::other)?;
-        // The task ends when the sender is dropped, and the requests get its errors.
-        tokio::spawn(connection);
         self.is_reached.store(true, Ordering::Relaxed);
-        Ok(sender)
+        Connection::over(stream, HeadOptions::default()).await
     }
 
     fn dialer(&self) -> io::Result<&Dialer> {
@@ -173,13 +143,14 @@ impl HttpService for Transport {
     }
 }
 
-async fn read_body(mut body: Incoming) -> io::Result<Vec<u8>> {
+async fn read_body(connection: &mut Connection) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    while body.size_hint().lower().saturating_add(bytes.len() as u64) <= RESPONSE_BYTES_MAX {
-        bytes.reserve_exact(body.size_hint().lower() as usize);
-        let next = poll_fn(|context| Pin::new(&mut body).poll_frame(context));
-        let Some(frame) = timeout(SILENCE_MAX, next).await? else { return Ok(bytes) };
-        bytes.extend_from_slice(&frame.map_err(io::Error::other)?.into_data().unwrap_or_default());
+    while connection.announced_bytes().saturating_add(bytes.len() as u64) <= RESPONSE_BYTES_MAX {
+        bytes.reserve_exact(connection.announced_bytes() as usize);
+        let Some(piece) = timeout(SILENCE_MAX, connection.next_piece()).await?? else {
+            return Ok(bytes);
+        };
+        bytes.extend_from_slice(&piece);
     }
     Err(io::Error::other("the answer is larger than any object of an archive"))
 }

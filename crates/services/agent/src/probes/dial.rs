@@ -1,17 +1,14 @@
 //! Runs one probe.
 
-use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::response::Parts;
 use http::{Request, StatusCode};
-use hyper::body::{Body, Incoming};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use quorate_http_client::{Connection, HeadOptions};
 use quorate_registry::records::{Probe, Status};
 use quorate_tls::{Allowed, Authorities, Caller, Dialer, Stream, Versions};
 use rustix::io::Errno;
@@ -175,34 +172,20 @@ impl Connector {
     }
 }
 
-async fn exchange(
-    stream: Stream,
-    request: Request<String>,
-    deadline: Instant,
-) -> io::Result<Parts> {
-    let mut builder = http1::Builder::new();
-    builder.title_case_headers(true).max_buf_size(RESPONSE_BYTES_MAX);
-    let handshake = builder.handshake(TokioIo::new(stream));
-    let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
-    let mut exchange = pin!(async {
-        let response = timeout_at(deadline, sender.send_request(request)).await?;
-        let (head, body) = response.map_err(io::Error::other)?.into_parts();
-        // The status is known, whatever becomes of the body.
-        let _ = timeout(BODY_WITHIN, discard(body)).await;
-        Ok(head)
-    });
-    tokio::select! {
-        head = &mut exchange => head,
-        // The exchange learns how the connection has ended.
-        _ = connection => exchange.await,
-    }
+async fn exchange(stream: Stream, request: Request<Bytes>, deadline: Instant) -> io::Result<Parts> {
+    let options = HeadOptions { has_title_case: true, bytes_max: Some(RESPONSE_BYTES_MAX) };
+    let mut connection = Connection::over(stream, options).await?;
+    let head = timeout_at(deadline, connection.send(request)).await??;
+    // The status is known, whatever becomes of the body.
+    let _ = timeout(BODY_WITHIN, discard_body(connection)).await;
+    Ok(head)
 }
 
-async fn discard(mut body: Incoming) {
+async fn discard_body(mut connection: Connection) {
     let mut bytes = 0;
     while bytes < RESPONSE_BYTES_MAX
-        && let Some(Ok(frame)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+        && let Ok(Some(piece)) = connection.next_piece().await
     {
-        bytes += frame.data_ref().map_or(0, |data| data.len());
+        bytes += piece.len();
     }
 }

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::uri::{Authority, PathAndQuery};
 use http::{Method, Request, Uri};
@@ -32,7 +33,7 @@ pub(super) struct Target {
 #[derive(Debug)]
 pub(super) enum Exchange {
     None,
-    Http(Box<Request<String>>),
+    Http(Box<Request<Bytes>>),
     Grpc { url: Uri, service: String },
 }
 
@@ -114,7 +115,7 @@ impl Target {
         };
         let authority = url.authority().filter(|it| !it.as_str().contains('@')).ok_or(invalid)?;
         let (host, port) = host_and_port(authority, Some(usual_port)).ok_or(invalid)?;
-        let mut request = Request::new(probe.body.clone());
+        let mut request = Request::new(probe.body.clone().into());
         // A URL such as `http://host?query` has an empty path, which is sent as a slash.
         let path = url.query().map_or(url.path().into(), |query| format!("{}?{query}", url.path()));
         *request.uri_mut() = path.parse::<PathAndQuery>().map_err(|_| invalid)?.into();

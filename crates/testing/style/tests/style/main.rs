@@ -129,6 +129,19 @@ fn one_function_locks_a_poisoned_mutex() {
 }
 
 #[test]
+fn one_client_speaks_http_1() {
+    assert_only_in("crates/base/http-client/src/connection.rs", "client::conn::http1");
+    // A request line in a string is a client by hand. Tests and fuzz targets need those, to send what no client would.
+    assert_none(&violations(".rs", |file, text| {
+        let is_test =
+            !file.contains("/src/") || file.ends_with("tests.rs") || file.contains("/fuzzed/");
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let is_client = !is_test && code.contains(" HTTP/1.1\\r\\n");
+        Vec::from_iter(is_client.then(|| format!("{file}: use quorate-http-client")))
+    }));
+}
+
+#[test]
 fn each_check_finds_what_it_is_for() {
     let body = "        step();\n".repeat(99);
     let long = format!("impl Node {{\n    pub(crate) fn run(&self) {{\n{body}    }}\n}}\n");
