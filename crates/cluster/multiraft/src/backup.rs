@@ -10,10 +10,10 @@
 )]
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use quorate_core::GroupId;
+use quorate_core::{GroupId, lock};
 use quorate_engine::EngineError;
 use quorate_raft::Membership;
 
@@ -141,32 +141,28 @@ impl Exported {
     /// # Errors
     /// If the storage could not be read, or the number is any other.
     pub fn chunk(&self, number: u64) -> Result<Option<Bytes>, EngineError> {
-        let chunk = self.reader().chunk(number);
+        let chunk = lock(&self.reader).chunk(number);
         chunk.map_err(|error| if self.is_only_copy { error.in_only_copy() } else { error })
     }
 
     /// See [`Export::skip_damage`](crate::model::Export::skip_damage).
     pub fn skip_damage(&self) {
-        self.reader().export.skip_damage();
+        lock(&self.reader).export.skip_damage();
     }
 
     /// See [`Export::skipped`](crate::model::Export::skipped).
     pub fn skipped(&self) -> Vec<String> {
-        self.reader().export.skipped()
+        lock(&self.reader).export.skipped()
     }
 
     /// See [`Export::keys_left`](crate::model::Export::keys_left).
     pub fn keys_left(&self) -> Option<u64> {
-        self.reader().export.keys_left()
+        lock(&self.reader).export.keys_left()
     }
 
     /// All chunks, from the first on.
     pub fn chunks(&self) -> ChunkStream<'_> {
         Box::new((0..).map_while(|number| self.chunk(number).transpose()))
-    }
-
-    fn reader(&self) -> MutexGuard<'_, Reader> {
-        self.reader.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,14 +7,14 @@
 //! The task of an idle shard waits in a long poll. Its reply only says when to read again.
 
 use std::convert::Infallible;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quorate_changes::{ChangePage, ChangeRecord, ChangeSource, Rest};
-use quorate_core::SortedSet;
+use quorate_core::{SortedSet, lock};
 use quorate_duties::until;
 use quorate_kafka_catalog::{FeedDirectory, FeedEntry};
 use quorate_kafka_keyspace::KafkaClient;
@@ -144,7 +144,7 @@ impl Relay<'_> {
             )));
         }
         if reaches_split {
-            self.cleared.lock().unwrap_or_else(PoisonError::into_inner).extend(last.checked_add(1));
+            lock(&self.cleared).extend(last.checked_add(1));
         }
         if delivered == number && rest == Rest::Nothing {
             return Ok(Round::Idle);
@@ -154,7 +154,7 @@ impl Relay<'_> {
     }
 
     fn is_cleared(&self, shard: u16) -> bool {
-        self.cleared.lock().unwrap_or_else(PoisonError::into_inner).contains(&shard)
+        lock(&self.cleared).contains(&shard)
             || self.node.mutants().has("delivers_a_new_shard_early")
     }
 }

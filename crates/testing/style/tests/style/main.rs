@@ -112,6 +112,35 @@ fn no_crate_asserts_in_debug_builds_alone() {
     }));
 }
 
+/// Asserts that one source file has a piece of code, however that is wrapped. Test programs may have it too.
+#[track_caller]
+fn assert_only_in(home: &str, code: &str) {
+    let found = violations(".rs", |file, text| {
+        let is_source = file.starts_with("crates/") && file.contains("/src/");
+        let has_code = is_source && String::from_iter(text.split_whitespace()).contains(code);
+        Vec::from_iter(has_code.then(|| file.to_owned()))
+    });
+    assert_eq!(found, [home], "use what {home} offers instead of `{code}`");
+}
+
+#[test]
+fn one_function_locks_a_poisoned_mutex() {
+    assert_only_in("crates/core/src/poison.rs", ".lock().unwrap_or_else(");
+}
+
+#[test]
+fn one_client_speaks_http_1() {
+    assert_only_in("crates/base/http-client/src/connection.rs", "client::conn::http1");
+    // A request line in a string is a client by hand. Tests and fuzz targets need those, to send what no client would.
+    assert_none(&violations(".rs", |file, text| {
+        let is_test =
+            !file.contains("/src/") || file.ends_with("tests.rs") || file.contains("/fuzzed/");
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let is_client = !is_test && code.contains(" HTTP/1.1\\r\\n");
+        Vec::from_iter(is_client.then(|| format!("{file}: use quorate-http-client")))
+    }));
+}
+
 #[test]
 fn each_check_finds_what_it_is_for() {
     let body = "        step();\n".repeat(99);
