@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use quorate_core::Protocol;
-use quorate_storage::log::{Log, LogError, LogOptions, Sequence};
+use quorate_storage::log::{Log, LogError, LogOptions, PendingRecords, Sequence};
 use quorate_storage::vfs::Vfs;
 use tokio::sync::Notify;
 use tracing::{info, warn};
@@ -16,7 +16,6 @@ use tracing::{info, warn};
 use crate::codec::Codec;
 use crate::error::DriverError;
 use crate::log_thread::{Done, Job, LogThread};
-use crate::memory::BUFFER_BYTES_KEPT;
 use crate::metrics::Metrics;
 
 /// How long after its last sync a log counts as resting.
@@ -32,7 +31,7 @@ const SLOW_SYNC: Duration = Duration::from_millis(50);
 /// When the log's thread has waited so long for the disk, the loop waits too. The node falls silent, and its peers notice.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
-/// The log of a node, and the buffer that records are encoded in.
+/// The log of a node, and the records for its next sync.
 pub(crate) struct Journal<V: Vfs> {
     dir: PathBuf,
     /// None while `thread` has it.
@@ -42,14 +41,13 @@ pub(crate) struct Journal<V: Vfs> {
     on_done: Arc<Notify>,
     /// When the last job began.
     began: Instant,
-    /// The encoded records that the log has not taken yet, and the length and the blobs of each.
-    buffer: BytesMut,
-    lengths: Vec<(usize, Vec<(usize, Bytes)>)>,
+    /// The log takes these when their sync begins. Its own buffer is empty then, so it need not copy them.
+    pending: PendingRecords,
     /// The release that the log has not taken yet.
     release_before: Option<u64>,
     durable: u64,
     last_took: Duration,
-    /// The first failure to append; the next sync reports it.
+    /// The first failure to release; the next sync reports it.
     failure: Option<LogError>,
     metrics: Arc<Metrics>,
     last_sync: Instant,
@@ -96,8 +94,7 @@ impl<V: Vfs> Journal<V> {
             thread: None,
             on_done: Arc::default(),
             began: Instant::now(),
-            buffer: BytesMut::new(),
-            lengths: Vec::new(),
+            pending: PendingRecords::default(),
             release_before: None,
             last_took: Duration::ZERO,
             failure: None,
@@ -114,14 +111,10 @@ impl<V: Vfs> Journal<V> {
     }
 
     pub(crate) fn append<P: Protocol, C: Codec<P>>(&mut self, record: &P::Record) {
-        let before = self.buffer.len();
-        let mut blobs = Vec::new();
         match self.allows_blobs {
-            true => blobs = C::encode_around_blobs(record, &mut self.buffer),
-            false => C::encode_record(record, &mut self.buffer),
+            true => self.pending.push_with_blobs(|buffer| C::encode_around_blobs(record, buffer)),
+            false => self.pending.push(|buffer| C::encode_record(record, buffer)),
         }
-        self.lengths.push((self.buffer.len() - before, blobs));
-        self.pass_on();
     }
 
     /// The number of the last durable record.
@@ -132,25 +125,14 @@ impl<V: Vfs> Journal<V> {
     /// Gives up the records before the one of this number.
     pub(crate) fn release(&mut self, before: u64) {
         self.release_before = self.release_before.max(Some(before));
-        self.pass_on();
+        self.pass_on_release();
     }
 
-    /// Gives the log what has waited for it, if it is here.
-    fn pass_on(&mut self) {
-        let Some(log) = &mut self.log else { return };
-        let mut records = &self.buffer[..];
-        for (length, blobs) in self.lengths.drain(..) {
-            let (record, rest) = records.split_at(length);
-            if let Err(error) = log.append_with_blobs(record, &blobs) {
-                self.failure.get_or_insert(error);
-            }
-            records = rest;
-        }
-        self.buffer.clear();
-        if self.buffer.capacity() > BUFFER_BYTES_KEPT {
-            self.buffer = BytesMut::new();
-        }
-        if let Some(before) = self.release_before.take() {
+    /// Gives the log the release that has waited for it, if the log is here.
+    fn pass_on_release(&mut self) {
+        if let Some(log) = &mut self.log
+            && let Some(before) = self.release_before.take()
+        {
             // What is given up makes room.
             self.retry_at = self.retry_at.map(|_| Instant::now());
             if let Err(error) = log.release_before(Sequence(before)) {
@@ -162,7 +144,7 @@ impl<V: Vfs> Journal<V> {
     /// The bytes that a sync would write now; none while the log is busy, or waits for room.
     pub(crate) fn syncable_bytes(&self, now: Instant) -> Option<usize> {
         let log = self.log.as_ref().filter(|_| self.retry_at.is_none_or(|at| at <= now))?;
-        Some(log.buffered_bytes())
+        Some(log.buffered_bytes() + self.pending.framed_bytes())
     }
 
     /// How long the last sync took.
@@ -183,6 +165,9 @@ impl<V: Vfs> Journal<V> {
         V: 'static,
     {
         self.failure.take().map_or(Ok(()), Err)?;
+        if let Some(log) = &mut self.log {
+            log.append_pending(&mut self.pending)?;
+        }
         self.begin(Job::Sync, is_aside)?;
         if self.log.is_some() && self.retry_at.is_none() && self.last_took >= SLOW_SYNC {
             self.last_slow_sync = Some(self.began..self.last_sync);
@@ -264,7 +249,7 @@ impl<V: Vfs> Journal<V> {
             }
             Err(error) => return Err(error.into()),
         }
-        self.pass_on();
+        self.pass_on_release();
         Ok(())
     }
 
@@ -320,6 +305,8 @@ impl<V: Vfs> Journal<V> {
         if let Some(thread) = self.thread.take().filter(|_| self.log.is_none()) {
             self.finish(thread.wait())?;
         }
-        Ok(self.log.map_or(Ok(()), |log| log.close())?)
+        let Some(mut log) = self.log else { return Ok(()) };
+        log.append_pending(&mut self.pending)?;
+        Ok(log.close()?)
     }
 }

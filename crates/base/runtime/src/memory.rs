@@ -18,7 +18,7 @@ pub use window::{ReplyWindow, WindowPermit};
 const REPLY_BYTES_MAX: usize = 512 << 20;
 /// The budget if neither the operator nor the system states a limit.
 pub const DEFAULT_BYTES: usize = 4 << 30;
-/// A buffer for records or messages that has grown beyond this size is freed after its use.
+/// A buffer for messages that has grown beyond this size is freed after its use.
 pub(crate) const BUFFER_BYTES_KEPT: usize = 8 << 20;
 
 /// A use of memory. The shares leave a part of the budget for code, stacks and the allocator.

@@ -58,7 +58,7 @@ mod mutant;
 pub mod vfs;
 
 pub use data_dir::{DataDir, DataDirError, Identity, MemoryLost, Origin, Restoring};
-pub use log::{Log, LogError, LogId, LogOptions, Recovered, Sequence};
+pub use log::{Log, LogError, LogId, LogOptions, PendingRecords, Recovered, Sequence};
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
 pub use vfs::{DiskVfs, MemoryVfs, Vfs, VfsFile};

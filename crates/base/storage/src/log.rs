@@ -2,10 +2,11 @@
 //!
 //! # One batch
 //!
-//! [`Log::append`] copies a record into a buffer and touches no disk. [`Log::sync`] writes the
-//! buffer in one piece over space that is already allocated and zeroed, and asks for one
-//! `fdatasync`. Where the batch runs over the end of a segment, the first part is written and
-//! synced first, then the next segment is opened, then the rest follows. The last write of a batch
+//! A busy caller encodes its records into [`PendingRecords`], whose buffer [`Log::append_pending`]
+//! takes over. [`Log::append`] copies a record into the log's buffer. Neither touches the disk.
+//! [`Log::sync`] writes the buffer in one piece over space that is already allocated and zeroed, and
+//! asks for one `fdatasync`. Where the batch runs over the end of a segment, the first part is written
+//! and synced first, then the next segment is opened, then the rest follows. The last write of a batch
 //! is padded with zeros to a whole page, so that overwriting a recycled file never has to read the
 //! old page first.
 //!
@@ -78,6 +79,7 @@ mod durable_end;
 mod error;
 mod high_water_mark;
 mod options;
+mod pending;
 mod pool;
 mod record;
 mod recovery;
@@ -94,6 +96,7 @@ pub use crate::mutant::Mutant;
 pub use blobs::find_blob;
 pub use error::{LogError, Result};
 pub use options::LogOptions;
+pub use pending::PendingRecords;
 pub use record::{LogId, RECORD_BYTES_MAX, RECORD_OVERHEAD_BYTES_MAX, Sequence};
 pub use recovery::Recovered;
 pub use salvage::{LogRemains, RecordRemains};
@@ -239,12 +242,7 @@ impl<V: Vfs> Log<V> {
     /// [`Log::sync`] has returned that place or a later one. Refuses with [`LogError::TooLarge`]
     /// what is longer than [`Log::record_bytes_max`].
     pub fn append(&mut self, record: &[u8]) -> Result<Sequence> {
-        self.append_parts(&[record])
-    }
-
-    /// Like [`Log::append`], for a record that lies in pieces.
-    pub fn append_parts(&mut self, parts: &[&[u8]]) -> Result<Sequence> {
-        self.append_record(parts.iter().map(|part| Part::Plain(part)))
+        self.append_record(std::iter::once(Part::Plain(record)))
     }
 
     /// Like [`Log::append`], for a record that is `rest` with blobs inserted at these rising positions of `rest`. The
@@ -323,7 +321,8 @@ impl<V: Vfs> Log<V> {
     pub fn write_watermark(&mut self) -> Result<Sequence> {
         self.sync()?;
         if !self.is_marked {
-            self.push(Kind::Watermark, self.durable, std::iter::empty());
+            let header = self.place(self.buffer.len(), Kind::Watermark, std::iter::empty());
+            self.push(&header, std::iter::empty());
             let outcome = self.sync();
             if matches!(outcome, Err(LogError::Full { .. })) {
                 // The mark was all that there was. Another one is made when it is tried again.
@@ -441,7 +440,7 @@ impl<V: Vfs> Log<V> {
         if !self.is_full() {
             return true;
         }
-        let (start, capacity) = self.last_piece();
+        let (start, capacity) = self.piece_at(self.buffer.len());
         let ready = self.pool.ready().saturating_sub(self.cuts.len()) as u64;
         let room = (capacity - start)
             + ready
@@ -471,49 +470,63 @@ impl<V: Vfs> Log<V> {
         &mut self,
         parts: impl Iterator<Item = Part<'a>> + Clone,
     ) -> Result<Sequence> {
+        let sequence = self.next;
+        let header = self.admit(self.buffer.len(), parts.clone())?;
+        self.push(&header, parts);
+        Ok(sequence)
+    }
+
+    /// Numbers a record, and returns its header. The caller puts both at this position, where the batch now ends.
+    fn admit<'a>(
+        &mut self,
+        at: usize,
+        parts: impl Iterator<Item = Part<'a>> + Clone,
+    ) -> Result<[u8; record::HEADER_BYTES]> {
         self.check_alive()?;
         let bytes = parts.clone().map(|part| part.len() as u64).sum();
         let bytes_max = self.record_bytes_max();
         if bytes > bytes_max {
             return Err(LogError::TooLarge { bytes, bytes_max });
         }
-        let sequence = self.next;
-        self.push(Kind::Data, sequence, parts);
-        self.next = sequence.next();
+        let header = self.place(at, Kind::Data, parts);
+        self.next = self.next.next();
         self.is_marked = false;
-        Ok(sequence)
+        Ok(header)
     }
 
-    fn push<'a>(
+    /// The header of a record at this position, where the batch now ends. A record that does not fit begins a new segment.
+    fn place<'a>(
         &mut self,
+        at: usize,
         kind: Kind,
-        sequence: Sequence,
         parts: impl Iterator<Item = Part<'a>> + Clone,
-    ) {
+    ) -> [u8; record::HEADER_BYTES] {
         let payload = parts.clone().map(|part| part.len()).sum();
         let framed = record::framed_bytes(payload) as u64;
-        let (start, capacity) = self.last_piece();
+        let (start, capacity) = self.piece_at(at);
         if start + framed > capacity {
             let needed = (HEADER_BYTES + framed).next_multiple_of(SECTOR_BYTES);
             let index = Index(self.active.header.index.0 + self.cuts.len() as u64).next();
             let capacity = self.options.segment_bytes_at(index).max(needed);
-            self.cuts.push(Cut { at: self.buffer.len(), first: self.next, capacity });
+            self.cuts.push(Cut { at, first: self.next, capacity });
         }
+        let sequence = if kind == Kind::Data { self.next } else { self.durable };
         let stamp = Stamp { epoch: self.epoch(), kind, sequence, synced: self.synced_bytes() };
-        let (header, end) = (
-            record::header(self.options.log_id, stamp, parts.clone()),
-            self.buffer.len() + framed as usize,
-        );
-        self.buffer.push(Part::Plain(&header), self.last_piece().0);
-        parts.for_each(|part| self.buffer.push(part, self.last_piece().0));
-        self.buffer.pad_to(end);
+        record::header(self.options.log_id, stamp, parts)
     }
 
-    /// How far the segment is filled in which the batch now ends, and how long that segment is.
-    fn last_piece(&self) -> (u64, u64) {
+    /// Copies a record to the end of the batch.
+    fn push<'a>(&mut self, header: &[u8], parts: impl Iterator<Item = Part<'a>>) {
+        self.buffer.push(Part::Plain(header), self.piece_at(self.buffer.len()).0);
+        parts.for_each(|part| self.buffer.push(part, self.piece_at(self.buffer.len()).0));
+        self.buffer.pad_to(self.buffer.len().next_multiple_of(ALIGNMENT));
+    }
+
+    /// For a position in the batch's last segment: its offset in that segment, and the length of the segment.
+    fn piece_at(&self, at: usize) -> (u64, u64) {
         match self.cuts.last() {
-            None => (self.active.end + self.buffer.len() as u64, self.active.header.capacity),
-            Some(cut) => (HEADER_BYTES + (self.buffer.len() - cut.at) as u64, cut.capacity),
+            None => (self.active.end + at as u64, self.active.header.capacity),
+            Some(cut) => (HEADER_BYTES + (at - cut.at) as u64, cut.capacity),
         }
     }
 

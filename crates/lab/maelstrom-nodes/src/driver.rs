@@ -10,11 +10,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use quorate_core::{Host, Input, NodeId, Protocol, RequestId, Visible, World};
 use quorate_maelstrom::Workload;
 use quorate_maelstrom::message::{Body, ErrorCode, Message, body, error_body, type_of};
 use quorate_sim::Rng;
+use quorate_storage::PendingRecords;
 use serde_json::{Value, json};
 
 use crate::adapter::{Adapter, Asked, NodeInit};
@@ -43,7 +44,7 @@ pub trait Node {
     fn due(&self) -> Option<Duration>;
 
     /// What is to be made durable, in order.
-    fn take_frames(&mut self) -> Vec<Vec<u8>>;
+    fn take_frames(&mut self) -> PendingRecords;
 
     /// So many more frames are durable than before.
     fn synced(&mut self, now: Duration, frames: usize);
@@ -95,7 +96,7 @@ struct Effects<R: Adapter> {
     now: Duration,
     rng: Rng,
     /// Frames that the world has not taken yet.
-    frames: Vec<Vec<u8>>,
+    frames: PendingRecords,
     /// How many frames there are in all.
     framed: u64,
     timers: BTreeMap<<R::Protocol as Protocol>::Timer, (Duration, u64)>,
@@ -131,7 +132,7 @@ where
         let mut effects = Effects {
             now,
             rng: Rng::for_purpose(self.options.seed, init.boot << 16 | init.me.0),
-            frames: Vec::new(),
+            frames: PendingRecords::default(),
             framed: 0,
             timers: BTreeMap::new(),
             armed: 0,
@@ -216,10 +217,10 @@ where
         self.running.as_ref()?.effects.timers.values().map(|(due, _)| *due).min()
     }
 
-    fn take_frames(&mut self) -> Vec<Vec<u8>> {
+    fn take_frames(&mut self) -> PendingRecords {
         let frames = self.running.as_mut().map(|running| {
             let frames = std::mem::take(&mut running.effects.frames);
-            running.unsynced.extend(frames.iter().map(|frame| frame.first() == Some(&RECORD)));
+            running.unsynced.extend(frames.payloads().map(|frame| frame.first() == Some(&RECORD)));
             frames
         });
         frames.unwrap_or_default()
@@ -336,9 +337,10 @@ impl<R: Adapter> Running<R> {
 
 impl<R: Adapter> Effects<R> {
     fn frame(&mut self, kind: u8, content: &[u8]) {
-        let mut frame = vec![kind];
-        frame.extend_from_slice(content);
-        self.frames.push(frame);
+        self.frames.push(|frame| {
+            frame.put_u8(kind);
+            frame.put_slice(content);
+        });
         self.framed += 1;
     }
 

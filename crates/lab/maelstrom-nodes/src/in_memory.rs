@@ -110,7 +110,7 @@ impl Machine {
             self.durable.extend(frames.into_iter().map(Bytes::from));
             node.synced(now, count);
         }
-        self.unsynced.extend(node.take_frames());
+        self.unsynced.extend(node.take_frames().payloads().map(<[u8]>::to_vec));
         if self.syncing.is_none() && !self.unsynced.is_empty() {
             let end = now + self.disk_rng.duration(&SYNC);
             self.syncing = Some((end, std::mem::take(&mut self.unsynced)));

@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_maelstrom::message::{Message, type_of};
-use quorate_storage::{DiskVfs, Log, LogError, LogId, LogOptions};
+use quorate_storage::{DiskVfs, Log, LogError, LogId, LogOptions, PendingRecords};
 use thiserror::Error;
 
 use crate::driver::{Node, StrangeJournal};
@@ -79,15 +79,10 @@ impl Journal {
     }
 
     /// Returns once all frames are durable.
-    fn write(&mut self, frames: &[Vec<u8>]) -> Result<(), ProgramError> {
+    fn write(&mut self, mut frames: PendingRecords) -> Result<(), ProgramError> {
         let Journal::Disk { path, log } = self else { return Ok(()) };
-        let mut written = || {
-            for frame in frames {
-                log.append(frame)?;
-            }
-            log.sync().map(drop)
-        };
-        written().map_err(|error| ProgramError::Journal { path: path.clone(), error })
+        let written = log.append_pending(&mut frames).and_then(|()| log.sync());
+        written.map(drop).map_err(|error| ProgramError::Journal { path: path.clone(), error })
     }
 }
 
@@ -138,8 +133,9 @@ pub fn play(
             if frames.is_empty() {
                 break;
             }
-            journal.write(&frames)?;
-            node.synced(began.elapsed(), frames.len());
+            let count = frames.len();
+            journal.write(frames)?;
+            node.synced(began.elapsed(), count);
         }
         say(output, &node.take_said()).map_err(ProgramError::Output)?;
     }

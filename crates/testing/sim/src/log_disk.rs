@@ -16,11 +16,11 @@ mod opening;
 
 use std::fmt::Display;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_core::Protocol;
 use quorate_storage::vfs::{Harm, SECTOR_BYTES};
 use quorate_storage::{
-    DataDir, DataDirError, Log, LogError, LogId, LogOptions, MemoryVfs, Sequence,
+    DataDir, DataDirError, Log, LogError, LogId, LogOptions, MemoryVfs, PendingRecords, Sequence,
 };
 use thiserror::Error;
 
@@ -34,7 +34,7 @@ pub trait RecordCodec<P: Protocol> {
     type Error: Display;
 
     /// Appends a record's bytes.
-    fn encode(&self, record: &P::Record, into: &mut Vec<u8>);
+    fn encode(&self, record: &P::Record, into: &mut BytesMut);
     /// Reads a record from its bytes, all of them.
     fn decode(&self, bytes: Bytes) -> Result<P::Record, Self::Error>;
 }
@@ -81,10 +81,10 @@ pub struct LogDisk<P: Protocol, C> {
     open: Option<(DataDir<MemoryVfs>, Log<MemoryVfs>)>,
     /// What was found after a crash, for the boot that follows.
     found: Option<Result<Box<Opened<P>>, LogDiskError>>,
-    /// Records that came while a sync was under way, encoded.
-    pending: Vec<Vec<u8>>,
+    /// The records for the next sync. As in production, the log takes them when that sync begins.
+    pending: PendingRecords,
     is_syncing: bool,
-    /// How many records the log has taken, and how many it has synced, over all boots.
+    /// How many records were persisted, and how many the log has synced, over all boots.
     appended: u64,
     synced: u64,
     /// Which log those were in, and how many logs there have been.
@@ -141,7 +141,7 @@ impl<P: Protocol, C: RecordCodec<P>> LogDisk<P, C> {
             lost_base: None,
             open: None,
             found: None,
-            pending: Vec::new(),
+            pending: PendingRecords::default(),
             is_syncing: false,
             appended: 0,
             synced: 0,
@@ -205,7 +205,12 @@ impl<P: Protocol, C: RecordCodec<P>> LogDisk<P, C> {
 
     /// Loses power, perhaps in the middle of writing what waited for a sync, and comes back as it is then.
     fn lose_power(&mut self, rng: &mut Rng) {
+        let mut pending = std::mem::take(&mut self.pending);
         if let Some((_, mut log)) = self.open.take() {
+            if !self.is_syncing {
+                // Their sync may have just begun. A log that refuses them does not write them.
+                let _ = log.append_pending(&mut pending);
+            }
             self.vfs.stop_after(rng.below(CHANGES_MAX));
             // Whether it got through is for the next opening to find out.
             let _ = log.sync();
@@ -271,19 +276,16 @@ impl<P: Protocol, C: RecordCodec<P>> SimDisk<P> for LogDisk<P, C> {
     type Error = LogDiskError;
 
     fn persist(&mut self, record: P::Record) -> Result<(), LogDiskError> {
-        let mut bytes = Vec::new();
-        self.codec.encode(&record, &mut bytes);
+        self.pending.push(|buffer| self.codec.encode(&record, buffer));
         self.appended += 1;
-        if self.is_syncing {
-            self.pending.push(bytes);
-        } else {
-            self.attempt(|log| log.append(&bytes))?;
-        }
         Ok(())
     }
 
     fn begin_sync(&mut self) -> Result<(), LogDiskError> {
         self.is_syncing = true;
+        let mut pending = std::mem::take(&mut self.pending);
+        self.attempt(|log| log.append_pending(&mut pending))?;
+        self.pending = pending;
         Ok(())
     }
 
@@ -299,17 +301,13 @@ impl<P: Protocol, C: RecordCodec<P>> SimDisk<P> for LogDisk<P, C> {
         }
         self.is_syncing = false;
         self.synced = self.appended - self.pending.len() as u64;
-        for bytes in std::mem::take(&mut self.pending) {
-            self.attempt(|log| log.append(&bytes))?;
-        }
         Ok(SyncEnd::Durable)
     }
 
     fn crash(&mut self, rng: &mut Rng) -> Damage {
-        self.pending.clear();
+        self.lose_power(rng);
         self.is_syncing = false;
         self.has_failed = false;
-        self.lose_power(rng);
         // Sometimes the power fails again while the log opens.
         if rng.below(4) == 0 {
             self.vfs.stop_after(rng.below(OPENING_CHANGES_MAX));

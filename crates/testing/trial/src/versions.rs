@@ -12,7 +12,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_node::wire::newer::{Habits, Newer};
 use quorate_node::{Envelope, Node, Record, wire};
@@ -152,7 +152,7 @@ impl Writer {
 impl RecordCodec<Node> for NodeRecords {
     type Error = wire::WireError;
 
-    fn encode(&self, record: &Record, into: &mut Vec<u8>) {
+    fn encode(&self, record: &Record, into: &mut BytesMut) {
         match self.by.get() {
             Version::This => wire::encode_record(record, into),
             Version::Next => {

@@ -1,9 +1,9 @@
-//! The framed records that are not written yet. They are copied, except for the whole pages of their blobs.
+//! The framed records that are not written yet. They lie in one piece, except for the whole pages of their blobs.
 
 use std::io;
 use std::ops::{Deref, Range};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::PAGE_BYTES;
 use crate::vfs::VfsFile;
@@ -21,7 +21,7 @@ pub(super) enum Part<'a> {
 /// Bytes as the segments will have them. All positions and lengths count the blobs in full.
 #[derive(Debug, Default)]
 pub(super) struct Buffer {
-    copied: Vec<u8>,
+    copied: BytesMut,
     blobs: Vec<BufferedBlob>,
     /// The sum of the blobs' gaps.
     gap_bytes: usize,
@@ -76,6 +76,12 @@ impl Buffer {
         }
     }
 
+    /// Takes over whole framed records without blobs, and gives its own memory in exchange.
+    pub(super) fn exchange(&mut self, records: &mut BytesMut) {
+        assert!(self.is_empty(), "only an empty buffer is exchanged");
+        std::mem::swap(&mut self.copied, records);
+    }
+
     /// Adds zeros at the end, or removes those again.
     pub(super) fn pad_to(&mut self, length: usize) {
         self.copied.resize(length - self.gap_bytes, 0);
@@ -111,15 +117,22 @@ impl Buffer {
         let blobs = self.blobs_before(end).len();
         let gap_bytes: usize = self.blobs.drain(..blobs).map(|it| it.gap.len()).sum();
         self.blobs.iter_mut().for_each(|it| it.gap_at -= end);
-        self.copied.drain(..end - gap_bytes);
+        self.copied.copy_within(end - gap_bytes.., 0);
+        self.copied.truncate(self.copied.len() - (end - gap_bytes));
         self.gap_bytes -= gap_bytes;
     }
 
     pub(super) fn clear(&mut self) {
         self.remove_before(self.len());
-        if self.copied.capacity() > BYTES_KEPT {
-            self.copied = Vec::new();
-        }
+        clear(&mut self.copied);
+    }
+}
+
+/// Empties a buffer for the next batch.
+pub(super) fn clear(bytes: &mut BytesMut) {
+    bytes.clear();
+    if bytes.capacity() > BYTES_KEPT {
+        *bytes = BytesMut::new();
     }
 }
 

@@ -14,7 +14,9 @@ use std::path::Path;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseResult, TestRunner};
 use quorate_storage::log::Result as LogResult;
-use quorate_storage::{Log, LogId, LogOptions, MemoryVfs, Recovered, Sequence, Vfs, VfsFile};
+use quorate_storage::{
+    Log, LogId, LogOptions, MemoryVfs, PendingRecords, Recovered, Sequence, Vfs, VfsFile,
+};
 
 const DIR: &str = "data/log";
 const PAGE_BYTES: u64 = 4096;
@@ -121,15 +123,17 @@ impl Model {
         let has_blobs = self.has_blobs && bytes > 1000;
         let bytes = payload(log.next(), if has_blobs { 7 * bytes } else { bytes }, self.attempts);
         let (left, right) = bytes.split_at(bytes.len() / 3);
-        let appended = match has_blobs {
-            true => {
-                let blobs = [(3, left[3..].to_vec().into()), (4, right[1..].to_vec().into())];
-                log.append_with_blobs(&[&left[..3], &right[..1]].concat(), &blobs)
-            }
-            false => log.append_parts(&[left, right]),
-        };
+        let mut pending = PendingRecords::default();
+        match has_blobs {
+            true => pending.push_with_blobs(|buffer| {
+                buffer.extend([&left[..3], &right[..1]].concat());
+                vec![(3, left[3..].to_vec().into()), (4, right[1..].to_vec().into())]
+            }),
+            false => pending.push(|buffer| buffer.extend_from_slice(&bytes)),
+        }
+        log.append_pending(&mut pending).expect("the record fits");
         self.appended.push(bytes);
-        assert_eq!(appended.expect("the record fits").0, self.appended.len() as u64);
+        assert_eq!(log.next().0 - 1, self.appended.len() as u64);
     }
 
     fn check(&mut self, recovered: &Recovered, records: &Records) -> TestCaseResult {

@@ -7,5 +7,6 @@ mod crashes;
 mod full_disk;
 mod lost_pages;
 mod memory_disk;
+mod pending;
 mod restoring;
 mod set_aside;

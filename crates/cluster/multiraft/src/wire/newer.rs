@@ -136,7 +136,7 @@ impl<D: FnMut(u64) -> u64> Newer<D> {
     }
 
     /// A record.
-    pub fn encode_record(&mut self, record: &Record, into: &mut Vec<u8>) {
+    pub fn encode_record(&mut self, record: &Record, into: &mut impl Extend<u8>) {
         let mut known = Vec::new();
         encode_record(record, &mut known);
         into.extend(self.rewrite(Kind::Record, &known));

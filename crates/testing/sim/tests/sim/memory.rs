@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_core::{Input, NodeId, Out, Protocol, RequestId};
 use quorate_sim::{
     Bounds, Clients, Cluster, Failure, LogDisk, Loss, Plan, RecordCodec, Report, Rule, Simulation,
@@ -196,7 +196,7 @@ struct Codec;
 impl RecordCodec<Register> for Codec {
     type Error = String;
 
-    fn encode(&self, value: &u64, into: &mut Vec<u8>) {
+    fn encode(&self, value: &u64, into: &mut BytesMut) {
         into.extend(value.to_le_bytes());
         into.resize(into.len() + 300, 0xaa);
     }

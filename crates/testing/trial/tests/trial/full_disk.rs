@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_core::{GroupId, Mutants, NodeId, RequestId};
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyRange, PutRequest, Query, RangeEnd, RangeRequest,
@@ -45,10 +45,8 @@ struct Records;
 impl RecordCodec<Node> for Records {
     type Error = WireError;
 
-    fn encode(&self, record: &Record, into: &mut Vec<u8>) {
-        let mut buffer = bytes::BytesMut::new();
-        encode_record(record, &mut buffer);
-        into.extend_from_slice(&buffer);
+    fn encode(&self, record: &Record, into: &mut BytesMut) {
+        encode_record(record, into);
     }
 
     fn decode(&self, bytes: Bytes) -> Result<Record, WireError> {

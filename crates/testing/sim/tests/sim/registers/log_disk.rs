@@ -1,6 +1,6 @@
 //! The protocol over the real log.
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::NodeId;
 use quorate_sim::{Failure, LogDisk, Plan, RecordCodec, Report, Rule, Until, run_seeds};
 use quorate_storage::{LogId, LogOptions};
@@ -17,13 +17,13 @@ struct Codec;
 impl RecordCodec<Registers> for Codec {
     type Error = String;
 
-    fn encode(&self, record: &Record, into: &mut Vec<u8>) {
+    fn encode(&self, record: &Record, into: &mut BytesMut) {
         let (tag, register, (round, node), value) = match *record {
             Record::Promised { register, ballot } => (0, register, ballot, 0),
             Record::Accepted { register, ballot, value } => (1, register, ballot, value),
         };
         let start = into.len();
-        into.push(tag);
+        into.put_u8(tag);
         into.extend(register.to_le_bytes());
         into.extend(round.to_le_bytes());
         into.extend(node.0.to_le_bytes());
