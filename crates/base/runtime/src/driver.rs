@@ -8,15 +8,11 @@
 //! The clock is read once for the timers of a turn, after its inputs were taken and before any of its timers fires: a
 //! timer for the end of the batch comes after every timer whose deadline has passed by then.
 //!
-//! Under load a batch of requests waits briefly for more, and records that no client waits for are synced late (`pace.rs`). The
-//! batches of several leaders share a sync (`shared_sync.rs`), and forwarded requests share messages (`forwards.rs`).
+//! Under load, requests, messages and syncs wait briefly so that their batches are larger. [`crate::batching`] decides that.
 //!
 //! A quick sync happens in the loop, unless the loop has other work: then the log's thread does it (`journal.rs`). Meanwhile,
 //! requests gather for the next sync, so slower disks get larger batches. A node whose disk stalls stops sending messages, so its
 //! peers notice it. A node whose disk is full still takes inputs, and messages that depend on the disk wait until there is room.
-//!
-//! The connections share the loop's thread, so requests may have arrived that no connection has read yet. While several clients
-//! write, a turn begins by letting the connections read those, so that they share its sync.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
@@ -35,30 +31,23 @@ use quorate_storage::vfs::Vfs;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::Identity;
+use crate::batching::{Forwards, Pacer, QUIET_YIELDS, SyncPlan, SyncPlanner, Writer, gather};
 use crate::beat;
 use crate::codec::{Codec, Roster};
 use crate::error::DriverError;
-use crate::forwards::Forwards;
 use crate::handle::{Handle, Question};
 use crate::intake::{BATCH_MAX, Intake};
 use crate::journal::Journal;
 use crate::metrics::Metrics;
-use crate::pace::{BATCH_INTERVAL, Pacer, SyncPlan, SyncPlanner};
 use crate::peer::PeerEvent;
 use crate::peer::connections::Connections;
 use crate::peer::incoming::{Acceptor, Caller, PeerListener};
 use crate::peer::port::PeerPort;
 use crate::peer::routes::Routes;
 use crate::recovered::Recovered;
-use crate::shared_sync::{SharedSync, Writer};
 use crate::timers::Timers;
 use crate::trace::{Observed, Observer};
 
-/// For how long a turn lets the connections read requests, if they go on finding some.
-const GATHER_FOR: Duration = Duration::from_millis(1);
-/// After how many yields without a new request there is none left to read. In the first, the runtime finds the sockets that have
-/// bytes; in the second, their connections run.
-const QUIET_YIELDS: u32 = 2;
 /// How much may wait for the disk until messages are lost.
 const WAITING_MAX: usize = 1 << 16;
 /// Messages that were read from connections and that the loop has not taken; beyond, connections are left unread.
@@ -97,7 +86,6 @@ pub struct Driver<P: Protocol, C, V: Vfs> {
     peer_events: mpsc::Receiver<PeerEvent<P::Message>>,
     next_request: u64,
     pacer: Pacer,
-    planner: SyncPlanner,
     /// What [`Roster::writers`] said last.
     writers: Vec<Writer>,
     /// When the log needs the next turn.
@@ -118,7 +106,7 @@ struct Running<P: Protocol, C, V: Vfs> {
     timers: Timers<P::Timer>,
     /// The [paced](Roster::is_paced) timer, while it is set.
     paced: Option<P::Timer>,
-    shared_sync: SharedSync,
+    planner: SyncPlanner,
     connections: Connections<P::Message>,
     forwards: Forwards<P::Message>,
     answers: HashMap<RequestId, oneshot::Sender<P::Response>, BuildHasherDefault<IdHasher>>,
@@ -211,7 +199,7 @@ where
             journal,
             timers: Timers::new(),
             paced: None,
-            shared_sync: SharedSync::default(),
+            planner: SyncPlanner::default(),
             connections,
             forwards: Forwards::new(),
             answers: HashMap::default(),
@@ -232,7 +220,6 @@ where
             peer_events,
             next_request: 1,
             pacer: Pacer::new(Instant::now()),
-            planner: SyncPlanner::default(),
             writers: Vec::new(),
             sync_at: None,
             roster_version: 0,
@@ -303,8 +290,9 @@ where
             }
             Metrics::count(&self.world.metrics.turns);
             has_turned.iter().for_each(|it| it.store(true, Ordering::Relaxed));
-            if is_writing && questions.len() > 1 && intake.is_empty() {
-                gather(&mut self.questions, &mut questions, Instant::now() + GATHER_FOR).await;
+            if is_writing && intake.is_empty() {
+                let inbox = &mut self.questions;
+                gather(questions.len(), BATCH_MAX, || take_waiting(inbox, &mut questions)).await;
             }
             while messages.len() < BATCH_MAX
                 && let Ok(event) = self.peer_events.try_recv()
@@ -411,24 +399,21 @@ where
         let now = Instant::now();
         self.send(now)?;
         let mut load = C::load(self.host.state(), self.host.durable());
-        self.planner.note_reads(load.reads, self.host.persisted() > self.host.durable());
-        let (journal, mut later, mut has_work) = (&mut self.world.journal, None, false);
+        let (journal, planner) = (&mut self.world.journal, &mut self.world.planner);
+        planner.note_reads(load.reads, self.host.persisted() > self.host.durable());
+        let (mut later, mut has_work) = (None, false);
         if self.host.persisted() == self.host.durable() {
             journal.rest(now)?;
         } else if let Some(bytes) = journal.syncable_bytes(now) {
             self.writers.clear();
             C::writers(self.host.state(), self.host.durable(), &mut self.writers);
-            let plan = match self.world.shared_sync.waits_until(now, &self.writers, bytes) {
-                Some(at) => SyncPlan::Later(at),
-                None => self.planner.plan(now, load, bytes, journal.last_took()),
-            };
+            let plan = planner.plan(now, load, &self.writers, bytes, journal.last_took());
             if let SyncPlan::Later(at) = plan {
                 later = Some(at);
             } else {
                 if let Some(observer) = &mut self.world.observed.active {
                     observer.before_sync();
                 }
-                self.world.shared_sync.begin(now, &self.writers);
                 journal.sync(plan == SyncPlan::Aside)?;
                 if self.report_sync() {
                     self.send(Instant::now())?;
@@ -566,8 +551,8 @@ where
         let spread = after.end.saturating_sub(after.start).as_nanos() as u64;
         let drawn = if spread == 0 { 0 } else { self.next_random() % spread };
         let mut at = Instant::now() + after.start + Duration::from_nanos(drawn);
-        if C::awaits_sync_of_peer(&timer) && self.shared_sync.has_several_writers() {
-            at += BATCH_INTERVAL;
+        if C::awaits_sync_of_peer(&timer) {
+            at += self.planner.delay_of_peers();
         }
         self.timers.arm(timer, at);
     }
@@ -599,54 +584,16 @@ where
     connections.push(to, C::is_bulk(message), |buffer| C::encode_message(message, buffer));
 }
 
-/// Adds what waits in an inbox to a batch, as far as it has room. Returns whether there was anything.
-fn take_waiting<T>(inbox: &mut mpsc::UnboundedReceiver<T>, batch: &mut Vec<T>) -> bool {
-    let before = batch.len();
-    batch.extend(std::iter::from_fn(|| inbox.try_recv().ok()).take(BATCH_MAX - before));
-    batch.len() > before
-}
-
-/// Lets the other tasks of this thread run for as long as they bring requests, and adds those to a batch.
-async fn gather<T>(inbox: &mut mpsc::UnboundedReceiver<T>, batch: &mut Vec<T>, until: Instant) {
-    let mut quiet = 0;
-    while quiet < QUIET_YIELDS && batch.len() < BATCH_MAX && Instant::now() < until {
-        tokio::task::yield_now().await;
-        quiet = if take_waiting(inbox, batch) { 0 } else { quiet + 1 };
-    }
+/// Adds what waits in an inbox to a batch, as far as it has room. Returns the size of the batch.
+fn take_waiting<T>(inbox: &mut mpsc::UnboundedReceiver<T>, batch: &mut Vec<T>) -> usize {
+    let room = BATCH_MAX - batch.len();
+    batch.extend(std::iter::from_fn(|| inbox.try_recv().ok()).take(room));
+    batch.len()
 }
 
 async fn sleep_until(at: Option<Instant>) {
     match at {
         Some(at) => beat::sleep_until(at).await,
         None => std::future::pending().await,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// What is gathered from a task that brings so many requests, one each time that it runs.
-    async fn gathered(requests: usize, within: Duration) -> usize {
-        let (sender, mut inbox) = mpsc::unbounded_channel();
-        tokio::spawn(async move {
-            for request in 0..requests {
-                let _ = sender.send(request);
-                tokio::task::yield_now().await;
-            }
-            // The inbox stays open: gathering must end because it is quiet.
-            std::future::pending::<()>().await;
-        });
-        let mut batch = Vec::new();
-        gather(&mut inbox, &mut batch, Instant::now() + within).await;
-        batch.len()
-    }
-
-    #[tokio::test]
-    async fn gathering_ends_when_no_request_comes_the_batch_is_full_or_the_time_is_over() {
-        let long = Duration::from_secs(3600);
-        assert_eq!(gathered(10, long).await, 10);
-        assert_eq!(gathered(2 * BATCH_MAX, long).await, BATCH_MAX);
-        assert_eq!(gathered(10, Duration::ZERO).await, 0);
     }
 }

@@ -7,9 +7,10 @@
 //!
 //! What must never live here: anything that depends on a particular protocol.
 //!
-//! Open first: [`driver`], [`handle`], `peer/mod.rs`.
+//! Open first: [`driver`], [`handle`], `peer/mod.rs`. [`batching`] decides when a batch leaves.
 
 pub mod alarm;
+pub mod batching;
 pub mod beat;
 pub mod codec;
 pub mod driver;
@@ -24,26 +25,23 @@ pub mod tasks;
 pub mod trace;
 
 mod error;
-mod forwards;
 mod journal;
 mod log_thread;
 mod main_task;
-mod pace;
 mod peer;
 mod recovered;
 mod rpc;
-mod shared_sync;
 mod timers;
 
 use quorate_core::NodeId;
 
+pub use batching::{Load, Writer};
 pub use codec::{Codec, Merge, Roster, Undecodable};
 pub use driver::{Driver, NodeHandle, Options};
 pub use error::DriverError;
 pub use handle::{Handle, Stopped};
 pub use main_task::run_as_task;
 pub use metrics::Metrics;
-pub use pace::Load;
 pub use peer::incoming::{Caller, GET_MEMBERS, PeerListener};
 pub use peer::port::PeerPort;
 pub use peer::probes::ProbeConnections;
@@ -51,7 +49,6 @@ pub use peer::routes::Routes;
 pub use peer::screen::{Badge, Screen};
 pub use recovered::Recovered;
 pub use rpc::{RpcError, enquire, enquire_timed};
-pub use shared_sync::Writer;
 
 /// Who a node is to its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,15 +15,14 @@
 //! - A batch of writes is small enough for one step of eviction to make room for it.
 //! - Each thread has its own batches, because a thread that waits for a disk sends nothing.
 //!
-//! While several writes wait, the connections first read the requests that have arrived, for at most 1 ms. Nothing
-//! waits for a request that has not arrived.
+//! While several writes wait, the connections first read the requests that have arrived: see [`gather`].
 
 mod relays;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, ThreadId};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use std::vec::IntoIter;
 
 use futures_util::future::join_all;
@@ -33,6 +32,7 @@ use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Refusal, Reply, Slot};
 use quorate_redis_transaction::ABANDONED;
+use quorate_runtime::batching::gather;
 use tokio::sync::oneshot;
 
 use crate::keyspace::{Keyspace, Unavailable};
@@ -47,11 +47,6 @@ const COMMANDS_MAX: usize = 256;
 const WRITTEN_BYTES_MAX: usize = 15 << 10;
 /// What the memory limit counts for a write beside its key and value.
 const WRITE_OVERHEAD_BYTES: usize = 16;
-/// For how long connections may go on reading writes that then share a sync.
-const GATHER_FOR: Duration = Duration::from_millis(1);
-/// After how many yields without a new command there is none left to read. In the first, the runtime finds the sockets that have
-/// bytes; in the second, their connections run.
-const QUIET_YIELDS: u32 = 2;
 
 /// With so many clients that wait for replies, a batch is likely to leave for each shard anyway.
 const BUSY_CLIENTS: usize = 8;
@@ -216,21 +211,9 @@ impl Batcher {
     }
 
     async fn send_waiting(self: Arc<Self>, departure: Cancellation) {
-        if self.waiting().iter().filter(|it| !it.is_read()).count() > 1 {
-            self.gather().await;
-        }
+        let writes = self.waiting().iter().filter(|it| !it.is_read()).count();
+        gather(writes, COMMANDS_MAX, || self.commands()).await;
         join_all(self.take_batches().into_iter().map(|batch| batch.send(&self, &departure))).await;
-    }
-
-    /// Lets the connections run for as long as they bring commands.
-    async fn gather(&self) {
-        let until = Instant::now() + GATHER_FOR;
-        let (mut known, mut quiet) = (self.commands(), 0);
-        while quiet < QUIET_YIELDS && known < COMMANDS_MAX && Instant::now() < until {
-            tokio::task::yield_now().await;
-            let before = std::mem::replace(&mut known, self.commands());
-            quiet = if known > before { 0 } else { quiet + 1 };
-        }
     }
 
     /// Sorts what waits into batches.

@@ -1,4 +1,4 @@
-//! Lets the requests that a node forwards to a peer share a message. The types here read no clock.
+//! Lets the requests that a node forwards to a peer share a message.
 //!
 //! The forwards of one turn always do. Those of several turns do only while they come as a *steady stream*, which does not wait
 //! for answers: then they are held for a moment, or until another message goes to that peer. This only delays messages, as any
@@ -8,14 +8,12 @@
 //! clients that wait for their answers may cause it. But their stream dries up when it is held, and then holding is tried more
 //! and more rarely.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use quorate_core::{NodeId, SortedMap};
 
-/// Held forwards leave with the first one that comes so long after the oldest. So a stream needs no wake-up by a timer.
-const HOLD_FOR: Duration = Duration::from_micros(900);
-/// A stream has dried up after so long without a forward.
-const DRY_AFTER: Duration = Duration::from_micros(1_500);
+use super::{DRY_AFTER, HOLD_FOR};
+
 /// Holding begins after so many unanswered messages.
 const UNANSWERED_MIN: u32 = 2;
 /// Holding ends once so many holds in a row were cut short, because those do not show that the stream goes on.
@@ -142,6 +140,8 @@ impl Stream {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     const PEER: NodeId = NodeId(1);
