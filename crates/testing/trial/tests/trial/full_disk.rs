@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_core::{GroupId, Mutants, NodeId, RequestId};
 use quorate_duties::root_calls::{Execute, ReadStore};
 use quorate_keyspaces::KEYSPACES;
@@ -47,10 +47,8 @@ struct Records;
 impl RecordCodec<Node> for Records {
     type Error = WireError;
 
-    fn encode(&self, record: &Record, into: &mut Vec<u8>) {
-        let mut buffer = bytes::BytesMut::new();
-        encode_record(record, &mut buffer);
-        into.extend_from_slice(&buffer);
+    fn encode(&self, record: &Record, into: &mut BytesMut) {
+        encode_record(record, into);
     }
 
     fn decode(&self, bytes: Bytes) -> Result<Record, WireError> {
