@@ -7,7 +7,7 @@ use quorate_root::error::Error;
 
 use crate::AuthCache;
 use crate::password::Passwords;
-use crate::users::{AccessFuture, Credential, LoggingIn, UserSource, VerifiedLogin};
+use crate::users::{Credential, LoggingIn, UserSource, VerifiedLogin};
 
 /// Checks the logins of one API.
 pub struct NodeUsers {
@@ -108,21 +108,5 @@ impl UserSource for NodeUsers {
     fn permits(&self, login: Option<&VerifiedLogin>) -> bool {
         let Some(table) = self.cache.table() else { return false };
         !table.is_enabled() || login.is_some_and(|it| table.is_valid(&it.principal()))
-    }
-
-    fn version(&self) -> u64 {
-        self.cache.version()
-    }
-
-    fn changed(&self, version: u64) -> AccessFuture<'_> {
-        Box::pin(self.cache.changed(version))
-    }
-
-    fn has_lease(&self) -> bool {
-        self.cache.has_lease()
-    }
-
-    fn leased(&self) -> AccessFuture<'_> {
-        Box::pin(self.cache.leased())
     }
 }

@@ -36,6 +36,8 @@ pub type LoggingIn<'a> =
     Pin<Box<dyn Future<Output = Result<Option<VerifiedLogin>, Error>> + Send + 'a>>;
 
 /// This node's copy of the users, as one API sees it. `version` and `has_lease` are called for each request, and must be cheap.
+///
+/// The version and the lease are those of [`UserSource::auth_cache`]. A source without one never changes, and has no lease.
 pub trait UserSource: Send + Sync + 'static {
     /// A login, if this is the password of that user, and the user may use the API. `host` is the client's host, or empty.
     fn log_in(&self, name: String, password: String, host: String) -> LoggingIn<'_>;
@@ -54,16 +56,30 @@ pub trait UserSource: Send + Sync + 'static {
     fn permits(&self, login: Option<&VerifiedLogin>) -> bool;
 
     /// Rises whenever an answer of [`UserSource::permits`] may have changed.
-    fn version(&self) -> u64;
+    fn version(&self) -> u64 {
+        self.auth_cache().map_or(0, AuthCache::version)
+    }
 
     /// Waits for a version above this one.
-    fn changed(&self, version: u64) -> AccessFuture<'_>;
+    fn changed(&self, version: u64) -> AccessFuture<'_> {
+        match self.auth_cache() {
+            Some(cache) => Box::pin(cache.changed(version)),
+            None => Box::pin(pending()),
+        }
+    }
 
     /// Whether the copy is known to have every acknowledged revocation. No data is served without this lease.
-    fn has_lease(&self) -> bool;
+    fn has_lease(&self) -> bool {
+        self.auth_cache().is_some_and(AuthCache::has_lease)
+    }
 
     /// Waits until the copy has its lease.
-    fn leased(&self) -> AccessFuture<'_>;
+    fn leased(&self) -> AccessFuture<'_> {
+        match self.auth_cache() {
+            Some(cache) => Box::pin(cache.leased()),
+            None => Box::pin(pending()),
+        }
+    }
 }
 
 /// A successful login.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_access::users::{AccessFuture, LoggingIn, UserSource, VerifiedLogin};
+use quorate_access::users::{LoggingIn, UserSource, VerifiedLogin};
 use quorate_access::{AuthCache, NodeUsers};
 
 use super::principal;
@@ -42,21 +42,5 @@ impl UserSource for ListenerUsers {
         let is_valid =
             |login| self.users.cache.table().is_some_and(|it| it.is_valid(&principal(login)));
         self.users.permits(login) && (!self.always_checks_logins() || login.is_some_and(is_valid))
-    }
-
-    fn version(&self) -> u64 {
-        self.users.version()
-    }
-
-    fn changed(&self, version: u64) -> AccessFuture<'_> {
-        self.users.changed(version)
-    }
-
-    fn has_lease(&self) -> bool {
-        self.users.has_lease()
-    }
-
-    fn leased(&self) -> AccessFuture<'_> {
-        self.users.leased()
     }
 }

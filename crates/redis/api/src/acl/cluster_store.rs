@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_access::password::Passwords;
 use quorate_access::quotas::NodeQuotas;
-use quorate_access::users::{AccessFuture, LoggingIn, UserSource, VerifiedLogin};
+use quorate_access::users::{LoggingIn, UserSource, VerifiedLogin};
 use quorate_access::{AuthCache, NodeUsers, UsersBarrier};
 use quorate_duties::log_start_wait;
 use quorate_frontend::access::RedisPasswords;
@@ -222,22 +222,6 @@ impl UserSource for ClusterStore {
 
     fn permits(&self, login: Option<&VerifiedLogin>) -> bool {
         self.users.permits(login)
-    }
-
-    fn version(&self) -> u64 {
-        self.users.version()
-    }
-
-    fn changed(&self, version: u64) -> AccessFuture<'_> {
-        self.users.changed(version)
-    }
-
-    fn has_lease(&self) -> bool {
-        self.users.has_lease()
-    }
-
-    fn leased(&self) -> AccessFuture<'_> {
-        self.users.leased()
     }
 }
 

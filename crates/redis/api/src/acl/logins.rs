@@ -11,9 +11,7 @@ use super::accounts::{Account, Acl, Role, role_of, roles_apply, takes_any_passwo
 use super::rights::Rights;
 use super::roles::ByRoles;
 use super::user::sha256;
-use crate::keyspace::{
-    AccessFuture, Credential, LoggingIn, Unavailable, UserSource, VerifiedLogin,
-};
+use crate::keyspace::{Credential, LoggingIn, Unavailable, UserSource, VerifiedLogin};
 
 const NOT_READY: &str = "the users of this node's configuration are not stored yet";
 
@@ -243,22 +241,6 @@ impl UserSource for Acl {
                 Some(login) => self.holds(&table, login),
                 None => self.is_open(&table),
             })
-    }
-
-    fn version(&self) -> u64 {
-        self.store.version()
-    }
-
-    fn changed(&self, version: u64) -> AccessFuture<'_> {
-        self.store.changed(version)
-    }
-
-    fn has_lease(&self) -> bool {
-        self.store.has_lease()
-    }
-
-    fn leased(&self) -> AccessFuture<'_> {
-        self.store.leased()
     }
 }
 
