@@ -249,7 +249,7 @@ def test_a_revocation_holds_on_all_members_on_the_peer_port_and_after_a_restore(
     third.process.send_signal(signal.SIGSTOP)
     cluster.until("n3 is named", lambda: "n3 did not confirm" in tls.attempt("cert revoke certs/client-bob.pem").stderr)
     third.kill()
-    assert "n3 is down" in tls.revoke("certs/client-bob.pem")
+    cluster.until("n3 is down", lambda: "n3 is down" in tls.do("cert revoke certs/client-bob.pem", code=1))
     tls.restart(third)
     tls.revoke("certs/client-bob.pem")
     tls.expect(Credential("bob"), "bob", False)

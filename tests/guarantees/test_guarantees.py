@@ -221,13 +221,16 @@ def one_wrong_clock(table):
 
 
 def access(table):
-    """`quorate revoke` and the deletion of a user each end its access on open connections, and stop its feeds."""
+    """`quorate revoke`, `role revoke` and the deletion of a user each end its access on open connections, and stop its feeds."""
     nodes = table.start(3, ("--bcrypt-cost", "4"))
     for user in ("root", "app"):
         run(table.cluster, "user", "add", f"{user}:{SECRET}", *at(nodes[0]))
     run(table.cluster, "auth", "enable", *at(nodes[0]))
     grants = [f"--{kind}=*" for kind in ("etcd", "redis", "topic", "group", "transactional-id", "service", "consul-key", "node", "session")]
     access_ends(table, nodes, ("grant", "app", *grants), ("revoke", "app", *grants))
+    for words in ("role", "add", "team"), ("user", "grant-role", "app", "team"):
+        run(table.cluster, *words, "--user", f"root:{SECRET}", *at(nodes[0]))
+    access_ends(table, nodes, ("role", "grant", "team", *grants), ("role", "revoke", "team", *grants))
     access_ends(table, nodes, ("user", "grant-role", "app", "root"), ("user", "delete", "app"))
 
 

@@ -21,6 +21,22 @@ def topic(node, *words, given="", code=0):
     return done.stderr if code else done.stdout
 
 
+def test_a_consumer_goes_on_and_says_so_if_the_start_moves_past_it(cluster):
+    (node,) = cluster.start_kafka()
+    topic(node, "create", "scans")
+    # Each record needs its own fetch, and is larger than a pipe.
+    for _ in range(3):
+        topic(node, "produce", "scans", given="x" * 900_000)
+    topic(node, "produce", "scans", "last")
+    command = [node.program, "topic", "consume", "scans", "--brokers", f"127.0.0.1:{node.kafka_port}"]
+    with subprocess.Popen(command, bufsize=0, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as consumer:
+        assert consumer.stdout.read(1) == b"x"
+        topic(node, "delete-records", "scans", "--partition", "0", "--before-offset", "3")
+        printed, said = consumer.communicate(timeout=WITHIN_S)
+    assert consumer.returncode == 0 and printed.endswith(b"x\nlast\n")
+    assert b"offsets 1 to 2 of partition 0 were deleted" in said
+
+
 def test_a_topic_is_created_used_changed_and_deleted_through_any_node(cluster):
     # The producer of kcat is not idempotent, so a change of leader could double a record.
     first, second, third = cluster.start_kafka(3, NO_ELECTIONS)

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use super::directory::CertDirectory;
 use crate::error::CliError;
 use crate::output::{CallArgs, joined, print_json};
+use crate::print;
 use crate::quoting::{self, printable};
 use crate::table::{self, Align};
-use crate::{complain, print};
 
 /// How often the members are asked to confirm a revocation.
 const ATTEMPTS_MAX: usize = 4;
@@ -78,32 +78,25 @@ pub(super) fn revoke(certs: &CertDirectory, args: RevokeArgs) -> Result<(), CliE
         }
         Ok(answer)
     })?;
-    if !answer.unconfirmed.is_empty() {
+    let down = answer.down.iter().map(|member| format!("{member} is down"));
+    let silent = answer.unconfirmed.iter().map(|member| format!("{member} did not confirm it"));
+    let lacking = Vec::from_iter(down.chain(silent));
+    if !lacking.is_empty() {
         return Err(CliError::NotDone(format!(
-            "the change is stored, and in force on the other members, but {} did not confirm it. Such a member goes by the old list \
-             until it has caught up; see `quorate doctor`",
-            printable(&answer.unconfirmed.join(", "))
+            "the change is stored, and in force on the other members, but {}. Such a member goes by the old list until it has \
+             caught up; see `quorate doctor`, and run this command again to check",
+            printable(&lacking.join(", and "))
         )));
     }
-    for member in &answer.down {
-        complain(&format!(
-            "{} is down, and goes by the old list until it has caught up",
-            printable(member)
-        ));
-    }
     let objects = Value::from_iter(request.certificates.iter().map(fields));
-    flags.output.show(
-        None,
-        json!({ "certificates": objects, "revoked": !undo, "down": answer.down }),
-        || {
-            let state = if *undo { "is accepted again" } else { "is revoked" };
-            let line = |it: &RevokedCertificate| match it.name.as_str() {
-                "" => format!("The serial number {} {state}, for all issuers.\n", it.serial),
-                name => format!("The certificate {} of {} {state}.\n", it.serial, printable(name)),
-            };
-            request.certificates.iter().map(line).collect()
-        },
-    )
+    flags.output.show(None, json!({ "certificates": objects, "revoked": !undo }), || {
+        let state = if *undo { "is accepted again" } else { "is revoked" };
+        let line = |it: &RevokedCertificate| match it.name.as_str() {
+            "" => format!("The serial number {} {state}, for all issuers.\n", it.serial),
+            name => format!("The certificate {} of {} {state}.\n", it.serial, printable(name)),
+        };
+        request.certificates.iter().map(line).collect()
+    })
 }
 
 /// The certificates that the arguments name. A serial number gets its issuer and its name from the directory, if that has them.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Args, value_parser};
 use quorate_command::error::CliError;
-use quorate_command::print_bytes;
+use quorate_command::{complain, print_bytes};
 use quorate_core::{SortedMap, SortedSet};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::batch::{BatchError, Record, Records};
@@ -99,7 +99,11 @@ pub(super) async fn run(brokers: &mut Brokers, args: ConsumeArgs) -> Result<(), 
             request.topics[0].topic_id = topic.topic_id;
             let topics = brokers.at(leader, 13, &request).await.into_iter();
             for data in topics.flat_map(|it| it.responses).flat_map(|it| it.partitions) {
-                if !is_transient(data.error_code) {
+                if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
+                    && consumer.skip_deleted(brokers, data.partition_index).await?
+                {
+                    unanswered.remove(&data.partition_index);
+                } else if !is_transient(data.error_code) {
                     consumer.take(&data)?;
                     unanswered.remove(&data.partition_index);
                 }
@@ -140,6 +144,28 @@ impl Consumer {
             topics,
             ..Default::default()
         }
+    }
+
+    /// Moves to the start of a partition, if retention or a trim has moved that past the position. Returns whether it has.
+    async fn skip_deleted(
+        &mut self,
+        brokers: &mut Brokers,
+        partition: i32,
+    ) -> Result<bool, CliError> {
+        let Some(&(next, end)) = self.positions.get(&partition) else { return Ok(false) };
+        let starts = brokers.offsets(&self.args.topic, Some(partition), EARLIEST).await?;
+        let Some(&(_, start)) = starts.first().filter(|(_, start)| *start > next) else {
+            return Ok(false);
+        };
+        let last = start.min(end) - 1;
+        complain(&format!(
+            "offsets {next} to {last} of partition {partition} were deleted before they were read"
+        ));
+        match start < end {
+            true => self.positions.insert(partition, (start, end)),
+            false => self.positions.remove(&partition),
+        };
+        Ok(true)
     }
 
     /// Prints the records of one partition, and advances its position.
