@@ -27,6 +27,7 @@ class Connection:
             self.socket = tls.wrap_socket(self.socket, server_hostname="127.0.0.1")
         self.input = self.socket.makefile("rb")
         self.sent = 0
+        self.client_id = b"test"
         self.pending: deque[tuple[int, Codec]] = deque()
         self.topic_ids: dict[str, bytes] = {}
         assert user is None or self.log_in(user) == 0
@@ -53,7 +54,7 @@ class Connection:
     def send(self, api: str, version: int, **fields: Any) -> None:
         self.sent += 1
         codec = Codec(api, version)
-        self.send_frame(codec.encode(self.sent, fields))
+        self.send_frame(codec.encode(self.sent, fields, self.client_id))
         if fields.get("Acks") != 0:
             self.pending.append((self.sent, codec))
 

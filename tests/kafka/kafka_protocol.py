@@ -85,9 +85,9 @@ class Codec:
         self.request, self.response = specification(f"{api}Request"), specification(f"{api}Response")
         self.api, self.version, self.flexible = api, version, includes(self.request["flexibleVersions"], version)
 
-    def encode(self, correlation_id: int, message: Message) -> bytes:
+    def encode(self, correlation_id: int, message: Message, client_id: bytes = b"test") -> bytes:
         """A request's frame without its length. Fields that the version lacks are dropped."""
-        header = struct.pack(">hhih4s", self.request["apiKey"], self.version, correlation_id, 4, b"test")
+        header = struct.pack(">hhih", self.request["apiKey"], self.version, correlation_id, len(client_id)) + client_id
         return header + b"\0" * self.flexible + self.write_struct(self.request, message)
 
     def decode(self, frame: bytes) -> tuple[int, Message]:

@@ -7,6 +7,7 @@ from contextlib import closing, suppress
 
 import pytest
 from clusters import http, node_ports
+from doctor_findings import await_findings
 from kafka_connection import SECRET, WITHIN_S, Connection, error_codes
 from kafka_programs import kcat
 from kafka_protocol import batch
@@ -168,6 +169,40 @@ def test_a_sasl_listener_checks_all_kinds_of_users_while_another_listener_is_ope
     words = "acl", "add", "shop", "--deny=all", "--topic=orders", "-b", f"127.0.0.1:{node.port + OUTSIDE}", "--user=bob:two"
     assert "no effect yet" in run(cluster, *words).stderr
     assert "acls-not-enforced" in http(node, "/v3/shards/openings", b"{}")[1]
+
+
+def test_only_a_client_that_asks_for_it_stores_an_acl_that_is_not_enforced(cluster):
+    (node,) = start(cluster, {})
+    denial, brokers = acl(TOPIC, "orders", ALL, "shop", DENY), ("-b", f"127.0.0.1:{node.kafka_port}")
+    cluster.until("ACLs can be listed", lambda: not inside(cluster, node).ask("DescribeAcls", 3, **EVERY_ACL)["ErrorCode"])
+    # Some clients number their requests from 0.
+    for first_id in 0, 1:
+        stock = inside(cluster, node)
+        stock.client_id, stock.sent = b"quorate", first_id - 1
+        assert [add(stock, denial) for _ in range(2)] == [{SECURITY_DISABLED}] * 2
+    assert "client.id=store-unenforced-acls" in stock.ask("CreateAcls", 3, Creations=[denial])["Results"][0]["ErrorMessage"]
+    await_findings(cluster.binary, node, {})
+
+    stock.client_id = b"store-unenforced-acls"
+    (result,) = stock.ask("CreateAcls", 3, Creations=[denial])["Results"]
+    assert not result["ErrorCode"] and "no effect yet" in result["ErrorMessage"]
+    assert "no effect yet" in run(cluster, "acl", "list", *brokers).stderr
+    assert "stored, but not enforced" in cluster.status()
+    await_findings(cluster.binary, node, {"acls-not-enforced": [node]})
+
+    run(cluster, "acl", "delete", "shop", *brokers)
+    run(cluster, "user", "add", "shop:pw", *at(node))
+    assert "stored, but not enforced" in run(cluster, "grant", "shop", "--topic=orders", *at(node)).stderr
+    enable_auth(cluster, node)
+    assert not run(cluster, "grant", "shop", "--topic=other", "--user=root:other", *at(node)).stderr
+    assert not run(cluster, "acl", "list", "--user=root:other", *brokers).stderr
+
+
+@pytest.mark.full
+def test_the_command_of_the_last_release_still_prepares_acls(cluster, last_release):
+    (node,) = start(cluster, {})
+    cluster.binary = last_release
+    assert "no effect yet" in run(cluster, "acl", "add", "shop", "--deny=all", "--topic=orders", "-b", f"127.0.0.1:{node.kafka_port}").stderr
 
 
 @pytest.mark.full

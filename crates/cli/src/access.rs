@@ -75,7 +75,13 @@ fn apply(args: &ApplyArgs) -> Result<(), CliError> {
     let file = AccessFile::parse(&text).map_err(|fault| wrong_file(args, &fault))?;
     let send = |digest| {
         let request = ApplyAccessRequest { holders: file.holders.clone(), digest };
-        flags.endpoints.call(async |client| client.apply_access(request).await)
+        flags.endpoints.call(async |client| {
+            let answer = client.apply_access(request).await?;
+            if digest != 0 {
+                crate::user::grants::report_idle_acls(client).await;
+            }
+            Ok(answer)
+        })
     };
     let mut plan = send(0)?;
     let passwords = first_passwords(args, &file, &mut plan)?;

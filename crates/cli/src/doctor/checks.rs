@@ -9,6 +9,7 @@ use quorate_client::proto::shards::Finding;
 use quorate_server::hung_disk_in;
 
 use super::facts::{Facts, NodeFacts, OTHER_CLUSTER, cause, not_checked};
+use crate::user::grants::IDLE_ACLS;
 use crate::{backup, counted};
 
 /// Fewer voters or replicas do not survive the loss of one.
@@ -32,7 +33,12 @@ pub(super) fn findings(facts: &Facts, is_strict: bool) -> Vec<Finding> {
     all.extend(versions(facts));
     all.extend(redundancy(facts, is_production));
     for node in &facts.nodes {
-        let open = node.openings.iter().flatten().filter(|it| is_strict || !it.is_local);
+        // A port on a loopback address may be open on purpose. An ACL shows that this one is not meant to be.
+        let open = node
+            .openings
+            .iter()
+            .flatten()
+            .filter(|it| is_strict || !it.is_local || it.kind == IDLE_ACLS);
         all.extend(open.map(|it| Finding::warning(&it.kind, &it.risk, &it.fix).on(&node.name())));
     }
     all.extend_from_slice(&facts.failures);

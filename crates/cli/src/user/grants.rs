@@ -15,6 +15,9 @@ use crate::quoting::printable;
 use crate::table::{self, Align};
 use crate::{complain, is_etcdctl};
 
+/// The kind of opening that a node reports while it has ACLs and does not enforce them.
+pub(crate) const IDLE_ACLS: &str = "acls-not-enforced";
+
 /// The kinds of grants: each one's flag, value and help.
 const KINDS: [(&str, &str, &str); 13] = [
     ("etcd", "PREFIX", "The etcd keys with this prefix; * for all"),
@@ -162,6 +165,14 @@ pub(crate) fn grant(GrantArgs { grants, user }: GrantArgs) -> Result<(), CliErro
     edit(&user, UserAction::Grant, grants.0, "granted to")
 }
 
+/// Says so if the cluster has ACLs that nothing enforces. A node that cannot tell does not fail the command.
+pub(crate) async fn report_idle_acls(client: &Client) {
+    let openings = client.openings().await;
+    if let Some(idle) = openings.iter().flatten().find(|it| it.kind == IDLE_ACLS) {
+        complain(&format!("{}; {}", printable(&idle.risk), printable(&idle.fix)));
+    }
+}
+
 /// Whether a name is that of a file, or a subject in a form that would never match.
 pub(crate) fn is_mistaken_certificate_name(name: &str) -> bool {
     if name.contains("://") {
@@ -273,7 +284,13 @@ fn edit(
     done: &str,
 ) -> Result<(), CliError> {
     let request = ChangeUserRequest { grants, ..request(name, action) };
-    flags.endpoints.call(async |client| change(client, request).await)?;
+    flags.endpoints.call(async |client| {
+        change(client, request).await?;
+        if action == UserAction::Grant {
+            report_idle_acls(client).await;
+        }
+        Ok(())
+    })?;
     flags
         .output
         .show(None, json!({ "user": name }), || format!("Rights {done} user {}\n", printable(name)))

@@ -58,6 +58,8 @@ pub(crate) struct Session {
     pub(crate) failed_batches: FailedBatches,
     /// Whether ApiVersions has named Kafka's own Java client.
     pub(crate) is_java: AtomicBool,
+    /// How many requests have had the correlation id 0.
+    zero_ids: AtomicU64,
     /// The stamp of the last lookup of a group's topics. See `groups/subscriptions.rs`.
     pub(crate) surveyed: AtomicU64,
     pub(crate) address: SocketAddr,
@@ -114,6 +116,7 @@ impl Session {
             throttle: ConnectionThrottle::default(),
             failed_batches: FailedBatches::default(),
             is_java: AtomicBool::new(false),
+            zero_ids: AtomicU64::new(0),
             surveyed: AtomicU64::new(0),
             address,
             certificate: CredentialLabel::default(),
@@ -254,6 +257,9 @@ impl Session {
 
 impl Context {
     pub(crate) fn new(session: Arc<Session>, header: RequestHeader) -> Self {
+        if header.correlation_id == 0 {
+            session.zero_ids.fetch_add(1, Ordering::Relaxed);
+        }
         Context {
             version: header.api_version,
             client_id: header.client_id.unwrap_or_default(),
@@ -265,6 +271,12 @@ impl Context {
             reply_memory: Mutex::new(session.service.reply_memory.reservation()),
             session,
         }
+    }
+
+    /// Whether the client is a command of Quorate, of any release. Another client may have the same client id by accident, but it
+    /// numbers its requests. The commands give all their requests the correlation id 0, and begin with Metadata.
+    pub(crate) fn is_own_command(&self) -> bool {
+        self.client_id == "quorate" && self.session.zero_ids.load(Ordering::Relaxed) > 1
     }
 
     pub(crate) fn node(&self) -> &KafkaClient {

@@ -21,6 +21,8 @@ use crate::rows::RowFormat;
 /// Kafka's numbers for any value in a filter, and for all patterns that match a name.
 const ANY: i8 = 1;
 const MATCH: i8 = 2;
+const NOT_ENFORCED: &str = "the ACLs are stored, but have no effect yet: authentication is off, so every client may do everything. \
+    Run `quorate user add root && quorate auth enable`.";
 
 /// Allow or deny users of the Kafka API to use topics and groups
 #[derive(Debug, Args)]
@@ -221,10 +223,7 @@ async fn add(brokers: &mut Brokers, wanted: Vec<DeleteAclsFilter>) -> Result<Vec
         check_message(result.error_code, result.error_message, "ACLs")?;
     }
     if has_remark || brokers.is_authentication_off().await {
-        complain(
-            "the ACLs are stored, but have no effect yet: authentication is off, so every client may do everything. \
-             Run `quorate user add root && quorate auth enable`.",
-        );
+        complain(NOT_ENFORCED);
     }
     Ok(acls)
 }
@@ -239,7 +238,7 @@ fn matches_no_topic(acl: &Acl) -> bool {
 }
 
 async fn list(brokers: &mut Brokers, filters: Vec<DeleteAclsFilter>) -> Result<Vec<Acl>, CliError> {
-    let mut acls = Vec::new();
+    let (mut acls, mut has_remark) = (Vec::new(), false);
     for filter in filters {
         let is_literal = filter.pattern_type_filter == Pattern::Literal as i8;
         let request = DescribeAclsRequest {
@@ -252,6 +251,7 @@ async fn list(brokers: &mut Brokers, filters: Vec<DeleteAclsFilter>) -> Result<V
             permission_type: filter.permission_type,
         };
         let response = brokers.any(3, &request).await?;
+        has_remark |= response.error_message.as_ref().is_some_and(|it| !it.is_empty());
         check_message(response.error_code, response.error_message, "ACLs")?;
         for of in response.resources {
             acls.extend(of.acls.into_iter().map(|it| {
@@ -259,6 +259,9 @@ async fn list(brokers: &mut Brokers, filters: Vec<DeleteAclsFilter>) -> Result<V
                 acl_of(resource, it.principal, it.host, (it.operation, it.permission_type))
             }));
         }
+    }
+    if has_remark {
+        complain(NOT_ENFORCED);
     }
     Ok(acls)
 }

@@ -24,10 +24,13 @@ const BATCH_MAX: usize = 512;
 /// About what an ACL in a response takes of memory beside its texts.
 const ACL_BYTES: usize = 256;
 
-/// The client id of Quorate's commands. They tell their user if ACLs are not enforced.
-const OWN_CLIENT_ID: &str = "quorate";
+/// The client id with which a program says that it knows that its ACLs are not enforced yet.
+const PREPARING_CLIENT_ID: &str = "store-unenforced-acls";
 const NOT_ENFORCED: &str = "ACLs are not enforced, so every client may do everything. Start the nodes with authorizer.class.name, \
-    or run `quorate auth enable`. `quorate acl add` stores ACLs for later";
+    or run `quorate auth enable`. To store ACLs for later, use `quorate acl add`, or set client.id=store-unenforced-acls";
+/// The message beside the error code NONE.
+const ONLY_STORED: &str = "the ACLs are stored, but have no effect yet: every client may do everything. Run `quorate user add root \
+    && quorate auth enable`, or start the nodes with authorizer.class.name";
 
 /// Kafka's numbers for any value of a field, and for all patterns that match a name.
 const ANY: i8 = 1;
@@ -59,6 +62,8 @@ pub(crate) async fn describe(
     let found = table.as_ref().map_err(Refused::clone).and_then(|it| matching(it, &filter));
     let (error_code, error_message) = cx.report(found.as_ref().err().cloned());
     let found = found.unwrap_or_default();
+    let are_idle = !found.is_empty() && table.as_ref().is_ok_and(|it| !enforces(cx, it));
+    let error_message = error_message.or(are_idle.then(|| ONLY_STORED.into()));
     reserve(cx, &mut 0, &found)?;
     let mut by_resource = SortedMap::<_, Vec<_>>::new();
     for acl in found {
@@ -79,11 +84,9 @@ pub(crate) async fn describe(
 
 pub(crate) async fn create(cx: &Context, request: CreateAclsRequest) -> CreateAclsResponse {
     let permission = Change::Create.check(cx);
-    let service = &cx.session.service;
-    let enforces = |table: &AuthTable| table.is_enabled() || service.authorizer(table).is_some();
     // This node's copy may lack another member's authorizer.
-    let is_enforced =
-        enforces(&service.table.current()) || cx.newest_users().await.is_ok_and(|it| enforces(&it));
+    let is_enforced = enforces(cx, &cx.session.service.table.current())
+        || cx.newest_users().await.is_ok_and(|it| enforces(cx, &it));
     let checked = |acl: Acl| {
         permission.clone()?;
         if !is_enforced && !may_prepare(cx, &acl) {
@@ -96,7 +99,7 @@ pub(crate) async fn create(cx: &Context, request: CreateAclsRequest) -> CreateAc
     let results = acls.iter().map(|acl| {
         let refused = acl.as_ref().map_or_else(Some, |acl| failures.get(acl));
         let (error_code, error_message) = cx.report(refused.cloned());
-        let remark = (!is_enforced && refused.is_none()).then(|| NOT_ENFORCED.into());
+        let remark = (!is_enforced && refused.is_none()).then(|| ONLY_STORED.into());
         AclCreationResult { error_code, error_message: error_message.or(remark) }
     });
     CreateAclsResponse { results: results.collect(), ..Default::default() }
@@ -104,15 +107,21 @@ pub(crate) async fn create(cx: &Context, request: CreateAclsRequest) -> CreateAc
 
 /// Whether a client may store an ACL that is not enforced yet.
 ///
-/// A client with a certificate or a Redis password belongs to a cluster that is being prepared for logins. It may store an
-/// allowance, which is true already. A denial would be false.
+/// Most clients drop the message of a successful reply. So a client must show that it expects no effect yet, as Quorate's
+/// commands and [`PREPARING_CLIENT_ID`] do. A client with a certificate or a Redis password belongs to a cluster that is being
+/// prepared for logins. It may store an allowance, which is true already. A denial would be false.
 fn may_prepare(cx: &Context, acl: &Acl) -> bool {
     let session = &cx.session;
     let has_certificate = session.admission.identity().is_some();
     let is_known = has_certificate || session.redis_login.get().is_some();
     cx.config().is_waiting
-        || cx.client_id == OWN_CLIENT_ID
+        || cx.is_own_command()
+        || cx.client_id == PREPARING_CLIENT_ID
         || (is_known && acl.effect() == Effect::Allow)
+}
+
+fn enforces(cx: &Context, table: &AuthTable) -> bool {
+    table.is_enabled() || cx.session.service.authorizer(table).is_some()
 }
 
 pub(crate) async fn delete(
