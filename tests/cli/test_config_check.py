@@ -113,6 +113,21 @@ def test_a_check_of_etcds_settings_reads_variables_only_on_request_and_touches_n
     assert not (cluster.directory / "data").exists()
 
 
+def test_an_unknown_key_of_yaml_is_refused_if_it_may_be_meant_as_a_setting(cluster):
+    harmless = "colour: red\nlabels:\n  owner: ops\nx-tls: &tls\n  client-cert-auth: true\n"
+    assert len(check(cluster, write(cluster, "etcd.yaml", harmless))["warnings"]) == 3
+    for text, name, line in (
+        ("client-transport-securty:\n  client-cert-auth: true", "client-transport-securty", 6),
+        ("etcd:\n  member:\n    data_dir: /data", "etcd", 6),
+        ("client-transport-security:\n  verify-clients: true", "client-transport-security.verify-clients", 7),
+        ("peer-transport-security:\n  <<: *tls", "peer-transport-security.<<", 7),
+        ("allowed-cn: peer", "allowed-cn", 6),
+    ):
+        found = verdicts(check(cluster, write(cluster, "etcd.yaml", harmless + text), code=1))
+        assert {it: at for it, (at, verdict) in found.items() if verdict == "refused"} == {name: line}
+    assert "did you mean" in check(cluster, write(cluster, "etcd.yaml", "client-cert-auht: true"), code=1)["error"]
+
+
 def test_properties_are_checked_as_at_a_start(cluster, monkeypatch):
     monkeypatch.setenv("KAFKA_LISTENERS", "SSL://unusable")
     file = write(cluster, "broker.conf", "# Mine\nnum.partitions=3\n")

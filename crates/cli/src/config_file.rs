@@ -7,8 +7,8 @@
 //! The file is turned into flags and parsed with the others ([`crate::serve::flags`]). So it accepts the same names and values,
 //! and gives the same errors.
 //!
-//! etcd ignores unknown keys, and old files still have keys that etcd has dropped. So an unknown key in a YAML file is only a
-//! warning. A key that is nearly the name of a flag is a mistake, and an error.
+//! etcd ignores unknown keys, and old files still have keys that etcd has dropped. So an unknown key in a YAML file is harmless,
+//! unless it was probably meant as a setting. A key that is nearly the name of a flag is an error. [`refusal`] has the others.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -184,7 +184,7 @@ fn of_yaml<'a>(
                 continue;
             }
             _ => {
-                file.add(&key, key_of(flags, &key), value, || hint(&key, keys(flags)))?;
+                file.add(&key, key_of(flags, &key), value, flags, || hint(&key, keys(flags)))?;
                 continue;
             }
         };
@@ -208,7 +208,7 @@ fn of_yaml<'a>(
                 flags.find(&format!("{}{flag}", if is_list { "client-" } else { prefix }))
             });
             let hint = || hint(&entry, TLS_KEYS.iter().map(|(name, _)| *name));
-            file.add(&format!("{key}: {entry}"), arg, value, hint)?;
+            file.add(&format!("{key}: {entry}"), arg, value, flags, hint)?;
         }
     }
     Ok(file)
@@ -258,6 +258,7 @@ impl<'a> FileFlags<'a> {
         key: &str,
         arg: Option<&'a Arg>,
         value: Yaml,
+        flags: Flags<'_>,
         hint: impl FnOnce() -> String,
     ) -> Result<(), String> {
         if matches!(value, Yaml::Null | Yaml::BadValue) {
@@ -268,6 +269,10 @@ impl<'a> FileFlags<'a> {
             let hint = hint();
             // No flag is a section, so a section is not a misspelt flag.
             if hint.is_empty() || matches!(value, Yaml::Hash(_)) {
+                if let Some(why) = refusal(name, !place.is_empty(), &value, flags) {
+                    self.review.refuse(self.origin(key), why);
+                    return Ok(());
+                }
                 self.warnings.push(format!(
                     "{}, line {}: the key '{}' has no effect: no flag has this name",
                     self.path,
@@ -299,6 +304,37 @@ impl<'a> FileFlags<'a> {
         }
         Ok(())
     }
+}
+
+/// Why an unknown key cannot be ignored: the node might run without its TLS, its members or its data directory.
+fn refusal(name: &str, is_in_tls: bool, value: &Yaml, flags: Flags<'_>) -> Option<&'static str> {
+    Some(match value {
+        Yaml::String(text) if text.is_empty() => return None,
+        _ if name == "<<" => "a merge is not read; write its keys here",
+        _ if is_in_tls => {
+            "this section has no such key, and the port might be left open; correct or remove the key"
+        }
+        _ if is_near_tls_key(name) => {
+            "this key belongs below client-transport-security or peer-transport-security"
+        }
+        _ if !name.starts_with("x-") && has_setting(value, flags) => {
+            "no section has this name, so the settings in it would be lost; correct the name, or begin it with x- to keep it for aliases"
+        }
+        _ => return None,
+    })
+}
+
+fn is_near_tls_key(name: &str) -> bool {
+    nearest(name, TLS_KEYS.iter().map(|(name, _)| *name)).is_some()
+}
+
+/// Whether a value has a key, at any depth, that is or resembles a setting.
+fn has_setting(value: &Yaml, flags: Flags<'_>) -> bool {
+    let is_setting = |name: String| is_near_tls_key(&name) || nearest(&name, keys(flags)).is_some();
+    value.as_hash().into_iter().flatten().any(|(name, value)| {
+        let name = name.as_str().map(str::to_ascii_lowercase);
+        (!value.is_null() && name.is_some_and(is_setting)) || has_setting(value, flags)
+    })
 }
 
 fn scalar(value: Yaml) -> Option<String> {

@@ -25,7 +25,7 @@ fn page() -> String {
          - Blanks and empty entries in lists are skipped.\n\
          - `--experimental-NAME` is `--NAME`.\n\n\
          A program that is called `etcd` is `quorate serve`: with a link of that name, a command line that was written for etcd \
-         starts a node as it is. There is a warning for each variable `ETCD_…` and each key in YAML that names no flag. \
+         starts a node as it is. There is a warning for each variable `ETCD_…` and each harmless key in YAML that names no flag. \
          Each of etcd's settings is [honoured, harmless or refused](foreign-settings.md).\n\n\
          A node that has data reads its cluster from there. `--initial-cluster`, `--initial-cluster-token`, \
          `--initial-cluster-state` and `--initial-advertise-peer-urls` then have no effect, and may be out of date.\n\n\

@@ -9,7 +9,7 @@ use quorate_kafka_catalog::{BrokerIds, SettingValues};
 use quorate_kv::auth::authorizer::Authorizer;
 use quorate_kv::auth::quota::ANONYMOUS;
 use quorate_root::behaviours::{Behaviours, IGNORES_VARIABLES};
-use quorate_settings::Review;
+use quorate_settings::{Origin, Place, Review};
 use thiserror::Error;
 
 use super::listeners::{self, ClientPorts, ListenerConfig};
@@ -134,11 +134,32 @@ impl KafkaFlags {
         kept: Behaviours,
         review: &mut Review,
     ) -> Result<Shape, KafkaFlagError> {
-        Ok(if self.kafka {
-            Shape::read(&self.properties(kept)?, node, review)
-        } else {
-            Shape::default()
-        })
+        if self.kafka {
+            return Ok(Shape::read(&self.properties(kept)?, node, review));
+        }
+        self.refuse_lost_shape(node, kept, review);
+        Ok(Shape::default())
+    }
+
+    /// Without `--kafka`, the node has no Kafka port, so most settings cannot matter. But those for the data directory and the
+    /// members hold for all APIs. Variables may be meant for another program, unless the folder that they name has a node's data.
+    fn refuse_lost_shape(&self, node: NodeFlags<'_>, kept: Behaviours, review: &mut Review) {
+        let of_file = Properties::read(self.kafka_config.as_deref()).unwrap_or_default();
+        let shape = |properties: &Properties| Shape::read(properties, node, &mut Review::default());
+        let flag = |name| Origin::new(name, Place::Flag);
+        if shape(&of_file) != Shape::default() {
+            let why = "it names the data directory or the members, but is read only with --kafka; give both flags, or neither";
+            review.refuse(flag("--kafka-config"), why);
+        } else if !kept.has(IGNORES_VARIABLES)
+            && let Some(dir) = shape(&of_file.with_variables()).data_dir
+            && (node.data_in)(&dir).is_some()
+        {
+            let dir = dir.display();
+            let why = format!(
+                "without this flag, Kafka's log directory does not count, and the node would start without its data; give --kafka, or --data-dir {dir}"
+            );
+            review.refuse(flag("--kafka"), &why);
+        }
     }
 
     /// Checks the flags, for a cluster that keeps these earlier behaviours.
