@@ -64,6 +64,17 @@ def test_a_refused_setting_stops_a_new_node_before_it_writes_and_also_at_a_later
     assert is_refused(node)
 
 
+def test_a_misspelt_section_of_yaml_stops_only_a_new_cluster(cluster, last_release):
+    file = cluster.directory / "etcd.yaml"
+    file.write_text("client-transport-securty:\n  client-cert-auth: true\n")
+    (node,) = upgraded(cluster, last_release, 1, lambda _: {"ETCD_CONFIG_FILE": str(file)})
+    assert "etcd.yaml, line 1: client-transport-securty" in run(cluster, *ADOPT, *at(node), code=1).stderr
+    assert node.stop() == 0
+    shutil.rmtree(node.flags["--data-dir"])
+    node.start()
+    assert node.process.wait(WITHIN_S) == 2
+
+
 def test_an_upgraded_cluster_ignores_settings_until_they_are_adopted_also_on_an_empty_disk(cluster, last_release):
     first, second, third = upgraded(cluster, last_release, 3, lambda index: REFUSED | CLOSED if index == 2 else {})
     restart(cluster, third, wipe=True)
@@ -86,13 +97,6 @@ def test_an_upgraded_cluster_ignores_settings_until_they_are_adopted_also_on_an_
     third.environment = REFUSED
     third.start()
     assert is_refused(third)
-
-
-@pytest.mark.full
-def test_initial_members_stop_if_no_cluster_answers(cluster):
-    for node in cluster.launch(node_ports(3), (), lambda _: REFUSED):
-        assert is_refused(node) and "--initial-cluster-state existing" in node.log.read_text()
-        assert not Path(node.flags["--data-dir"]).exists()
 
 
 @pytest.mark.full

@@ -91,11 +91,21 @@ impl ServeArgs {
     /// Checks settings. An error names the variable or the file that is to blame.
     pub(crate) fn config(&self, settings: Settings) -> Result<Config, CliError> {
         let checked = match self.purpose {
-            Purpose::Start => Config::for_start(settings),
+            Purpose::Start => Config::for_start(settings, &|| {
+                self.log.start().map_err(|error| error.to_string())?;
+                let told = told_to_stop(self.exit_with_stdin);
+                Ok(Box::pin(told.map_err(|error| CliError::Runtime(error).to_string())?))
+            }),
             Purpose::Check { reads_variables } => Config::for_check(settings, reads_variables),
         };
         let mut config = checked.map_err(|error| match error {
             ConfigError::Refused(lines) => CliError::Misuse(lines),
+            ConfigError::CannotWait(why) => CliError::NotDone(why),
+            // The node has written nothing, so nothing is left to do.
+            ConfigError::Stopped => {
+                quorate_runtime::log_output::flush_all();
+                std::process::exit(0)
+            }
             error => {
                 let blamed = self.sources.blame(&error.to_string());
                 blamed.map_or_else(|| CliError::misuse(error), CliError::Misuse)

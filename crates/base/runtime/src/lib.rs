@@ -49,6 +49,7 @@ pub use peer::port::PeerPort;
 pub use peer::probes::ProbeConnections;
 pub use peer::routes::Routes;
 pub use peer::screen::{Badge, Screen};
+pub use peer::waiting::WaitingNode;
 pub use recovered::Recovered;
 pub use rpc::{RpcError, enquire, enquire_timed};
 pub use shared_sync::Writer;

@@ -8,6 +8,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::{self, ServerConfig};
 
 use crate::error::TlsError;
@@ -18,7 +19,7 @@ use crate::provider::provider_with;
 use crate::revoked::RevocationFile;
 use crate::stream::Stream;
 use crate::watched::Watched;
-use crate::{Blocklist, CertificateId, verify, x509};
+use crate::{Blocklist, CertificateId, self_signed, verify, x509};
 
 /// How long a handshake may take, from the first byte on.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
@@ -113,11 +114,24 @@ impl Acceptor {
             let expiry = Expiry::read(Some(&port.pair), &port.authorities, decoders.as_ref());
             let shown =
                 CertificateId::of_file(&port.pair.cert, decoders.as_ref().map(|it| &it.pair));
-            server_config(&port, is_optional, decoders.as_ref())
+            server_config(&port, is_optional, decoders.as_ref(), None)
                 .map(|config| (Arc::new(config), expiry, shown))
         };
         let config = Watched::new(files, Box::new(load))?;
         Ok(Acceptor { config, revoked, blocklist: Arc::default() })
+    }
+
+    /// Shows a new self-signed certificate for `hosts` that is in no file, in place of the port's own.
+    pub fn with_temporary_certificate(port: &Port, hosts: &[String]) -> Result<Self, TlsError> {
+        let config =
+            Arc::new(server_config(port, false, None, Some(self_signed::in_memory(hosts)?))?);
+        let load =
+            move || Ok((config.clone(), Expiry { certificate: None, authority: None }, None));
+        Ok(Acceptor {
+            config: Watched::new(Vec::new(), Box::new(load))?,
+            revoked: RevocationFile::open(port.allowed.revoked_in.as_deref())?,
+            blocklist: Arc::default(),
+        })
     }
 
     /// When the certificates expire that the next handshake would use.
@@ -172,6 +186,7 @@ fn server_config(
     port: &Port,
     is_optional: bool,
     decoders: Option<&Decoders>,
+    pair: Option<Arc<SingleCertAndKey>>,
 ) -> Result<ServerConfig, TlsError> {
     let builder = ServerConfig::builder_with_provider(provider_with(&port.cipher_suites))
         .with_protocol_versions(&port.versions.supported())
@@ -189,8 +204,8 @@ fn server_config(
         )?),
         None => builder.with_no_client_auth(),
     };
-    let mut config =
-        builder.with_cert_resolver(read_pair(&port.pair, decoders.map(|it| &it.pair))?);
+    let pair = pair.map_or_else(|| read_pair(&port.pair, decoders.map(|it| &it.pair)), Ok)?;
+    let mut config = builder.with_cert_resolver(pair);
     config.alpn_protocols = port.protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     Ok(config)
 }

@@ -4,18 +4,21 @@ use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair,
     KeyUsagePurpose, date_time_ymd,
 };
-use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tracing::{info, warn};
 
 use crate::error::TlsError;
 use crate::options::PairFiles;
+use crate::provider::provider;
 use crate::x509;
 
 const CERT_NAME: &str = "cert.pem";
@@ -46,6 +49,17 @@ pub fn ensure(dir: &Path, hosts: &[String], years: u32) -> Result<PairFiles, Tls
     }
     info!(?hosts, years, file = %files.cert.display(), "made a certificate");
     Ok(files)
+}
+
+/// Makes a certificate for `hosts` that lasts only as long as the process.
+pub(crate) fn in_memory(hosts: &[String]) -> Result<Arc<SingleCertAndKey>, TlsError> {
+    let failed = |error: rcgen::Error| TlsError::Setup(error.to_string());
+    let key = KeyPair::generate().map_err(failed)?;
+    let certificate = params(hosts, 1).and_then(|it| it.self_signed(&key)).map_err(failed)?;
+    let key =
+        provider().key_provider.load_private_key(PrivateKeyDer::Pkcs8(key.serialize_der().into()));
+    let key = key.map_err(|error| TlsError::Setup(error.to_string()))?;
+    Ok(Arc::new(CertifiedKey::new(vec![certificate.der().clone()], key).into()))
 }
 
 fn params(hosts: &[String], years: u32) -> Result<CertificateParams, rcgen::Error> {

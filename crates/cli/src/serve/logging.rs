@@ -5,7 +5,7 @@ use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -64,6 +64,10 @@ pub(crate) struct LogArgs {
     /// The `logfile` of a `redis.conf`, which takes the place of the outputs.
     #[arg(skip)]
     file: Option<PathBuf>,
+
+    /// The result of the log's start.
+    #[arg(skip)]
+    started: OnceLock<bool>,
 }
 
 impl LogArgs {
@@ -79,8 +83,12 @@ impl LogArgs {
         }
     }
 
-    /// Starts the log, with the version as its first line. Returns whether errors of this program appear on the standard error.
+    /// Starts the log with the version as its first line, unless it runs already. Returns whether errors of this program
+    /// appear on the standard error.
     pub(crate) fn start(&self) -> Result<bool, CliError> {
+        if let Some(is_seen) = self.started.get() {
+            return Ok(*is_seen);
+        }
         // Levels of etcd's that are beyond the gravest here.
         let level = match self.log_level.as_str() {
             "panic" | "fatal" | "dpanic" => "error",
@@ -112,7 +120,9 @@ impl LogArgs {
         tracing::info!("quorate {}", crate::version::own_text());
         // A filter by module may keep this program's own errors out.
         let is_heard = tracing::enabled!(tracing::Level::ERROR);
-        Ok(is_heard && self.log_outputs.iter().any(|name| is_stderr(name)))
+        Ok(*self
+            .started
+            .get_or_init(|| is_heard && self.log_outputs.iter().any(|name| is_stderr(name))))
     }
 }
 

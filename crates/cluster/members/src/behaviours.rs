@@ -21,7 +21,7 @@ use quorate_root::behaviours::{
 use quorate_root::error::Error;
 use tracing::{info, warn};
 
-use crate::calls::MemberList;
+use crate::calls::{MemberList, ReadClock};
 
 /// A new node checks often for so long, because its start waits for the result.
 const EAGER_FOR: Duration = Duration::from_secs(10);
@@ -39,6 +39,17 @@ pub enum Certainty {
     Unknown,
 }
 
+/// What a member says to a node that does not run yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// The cluster exists, and keeps these behaviours.
+    Keeps(Behaviours),
+    /// It is an initial member with an empty disk, and has no sign that its cluster exists.
+    Blank,
+    /// It has such a sign, but has yet to learn the behaviours.
+    Unsure,
+}
+
 /// Writes the known behaviours to the node's disk, durably. The error is for the log.
 pub type SaveBehaviours = Arc<dyn Fn(Behaviours) -> Result<(), String> + Send + Sync>;
 
@@ -47,9 +58,15 @@ pub type SaveBehaviours = Arc<dyn Fn(Behaviours) -> Result<(), String> + Send + 
 struct ReadBehaviours {
     #[prost(bool, tag = "240")]
     mark: bool,
+    /// Whether the caller has found all initial members blank.
+    #[prost(bool, tag = "242")]
+    is_new: bool,
+    /// The caller's name, if it stops for that reason.
+    #[prost(string, optional, tag = "243")]
+    stopping: Option<String>,
 }
 
-/// An earlier version sends neither field.
+/// An earlier version sends none of these fields.
 #[derive(Message)]
 struct BehavioursReply {
     #[prost(bool, tag = "240")]
@@ -57,6 +74,23 @@ struct BehavioursReply {
     /// None if the member has yet to learn them.
     #[prost(uint32, optional, tag = "241")]
     kept: Option<u32>,
+    /// See [`Answer::Blank`].
+    #[prost(bool, tag = "242")]
+    is_blank: bool,
+}
+
+impl ReadBehaviours {
+    const PLAIN: Self = ReadBehaviours { mark: true, is_new: false, stopping: None };
+
+    /// Tells the operator of a blank member why its cluster does not begin.
+    fn log_stop(&self) {
+        if let Some(member) = &self.stopping {
+            warn!(
+                member,
+                "an initial member stops, because a new cluster refuses one of its settings; see its log"
+            );
+        }
+    }
 }
 
 impl PeerCall for ReadBehaviours {
@@ -66,20 +100,45 @@ impl PeerCall for ReadBehaviours {
 
 /// The question of a node that does not run yet, to a member of `cluster`.
 pub fn question(cluster: u64) -> Vec<u8> {
-    with_head(cluster, ReadBehaviours { mark: true }.encode_to_vec())
+    with_head(cluster, ReadBehaviours::PLAIN.encode_to_vec())
 }
 
-/// The best guess after an answer to [`question`]; none if the answer tells nothing. A member of an earlier version answers with
-/// the list of members, and the lowest level that one of them has announced stands in for the cluster's.
-pub fn guess_from(cluster: u64, answer: Bytes) -> Option<Behaviours> {
+/// As [`question`], for a member that has left it unanswered. An earlier version lists the members only while it has a leader.
+/// It takes this question for a [`ReadClock`], and so shows at least that it is an earlier version.
+pub fn question_without_leader(cluster: u64) -> Vec<u8> {
+    [ReadClock::CALL.encode_to_vec(), question(cluster)].concat()
+}
+
+/// Tells an initial member that its cluster is new. `stopping` is the name of the sender, if that stops it.
+pub fn news(cluster: u64, stopping: Option<&String>) -> Vec<u8> {
+    let call = ReadBehaviours { mark: true, is_new: true, stopping: stopping.cloned() };
+    with_head(cluster, call.encode_to_vec())
+}
+
+/// Answers for a blank member that does not run yet, without waiting. `on_news` is called for each of the [`news`].
+pub fn serve_blank(services: &mut PeerServices, on_news: Box<dyn Fn() + Send + Sync>) {
+    services.add(move |call: ReadBehaviours| {
+        call.log_stop();
+        if call.is_new {
+            on_news();
+        }
+        std::future::ready(Ok(BehavioursReply { is_understood: true, kept: None, is_blank: true }))
+    });
+}
+
+/// Reads an answer to [`question`]; none if it is invalid. A member of an earlier version answers with the list of members, and
+/// the lowest level that one of them has announced stands in for the cluster's.
+pub fn answer_in(cluster: u64, answer: Bytes) -> Option<Answer> {
     check_head(Some(cluster), &answer).ok()?;
     let reply = BehavioursReply::decode(answer.clone()).ok()?;
     if reply.is_understood {
-        return reply.kept.map(Behaviours);
+        let without = if reply.is_blank { Answer::Blank } else { Answer::Unsure };
+        return Some(reply.kept.map_or(without, |kept| Answer::Keeps(Behaviours(kept))));
     }
     let members = Members::from(MemberList::decode(answer).ok()?).members;
     let lowest = members.iter().map(|it| it.info.level).filter(|level| *level > 0).min();
-    Some(if lowest.map(Level).is_some_and(are_ended_by) { IGNORES_SETTINGS } else { EARLIER })
+    let has_ended = lowest.map(Level).is_some_and(are_ended_by);
+    Some(Answer::Keeps(if has_ended { IGNORES_SETTINGS } else { EARLIER }))
 }
 
 /// Sets the node's [`NodeBehaviours`], and answers its peers. The returned duty ends only if the node must start again, because
@@ -94,10 +153,18 @@ pub fn start(
 ) -> BoxFuture<'static, ()> {
     let state = node.state::<NodeBehaviours>();
     state.start(kept, certainty == Certainty::Known);
-    let told = state.clone();
-    services.add(move |_: ReadBehaviours| {
-        let kept = told.kept().map(|it| it.0);
-        std::future::ready(Ok(BehavioursReply { is_understood: true, kept }))
+    let began_blank = certainty == Certainty::Bootstrapping && kept == Behaviours::NONE;
+    let asked = node.clone();
+    services.add(move |call: ReadBehaviours| {
+        let node = asked.clone();
+        async move {
+            let kept = node.state::<NodeBehaviours>().kept().map(|it| it.0);
+            let is_blank = began_blank && kept.is_none() && node.status().await?.incarnation == 0;
+            if is_blank {
+                call.log_stop();
+            }
+            Ok(BehavioursReply { is_understood: true, kept, is_blank })
+        }
     });
     let duty = Duty { node: node.clone(), state, save };
     Box::pin(async move {
@@ -150,7 +217,7 @@ impl Duty {
         if leader != node.me() && status.level < LEVEL {
             let members = node.members(false).await.ok()?.members;
             let leader = members.iter().find(|it| it.node == leader)?;
-            let reply = node.call_member(leader, &ReadBehaviours { mark: true }).await.ok()?;
+            let reply = node.call_member(leader, &ReadBehaviours::PLAIN).await.ok()?;
             if reply.is_understood {
                 return reply.kept.map(Behaviours);
             }
@@ -231,8 +298,8 @@ mod tests {
     use super::*;
     use crate::calls::ListMembers;
 
-    fn guess(services: &PeerServices, cluster: u64) -> Option<Behaviours> {
-        guess_from(cluster, services.answer(7, question(cluster).into())?.now_or_never()?)
+    fn guess(services: &PeerServices, cluster: u64) -> Option<Answer> {
+        answer_in(cluster, services.answer(7, question(cluster).into())?.now_or_never()?)
     }
 
     #[test]
@@ -248,14 +315,19 @@ mod tests {
                 });
                 std::future::ready(Ok(Members { term: 1, members: members.into() }.into()))
             });
-            assert_eq!(guess(&earlier, 7), Some(kept), "{levels:?}");
+            assert_eq!(guess(&earlier, 7), Some(Answer::Keeps(kept)), "{levels:?}");
         }
         for kept in [None, Some(0), Some(5)] {
             let mut services = PeerServices::default();
             services.add(move |_: ReadBehaviours| {
-                std::future::ready(Ok(BehavioursReply { is_understood: true, kept }))
+                std::future::ready(Ok(BehavioursReply {
+                    is_understood: true,
+                    kept,
+                    is_blank: false,
+                }))
             });
-            assert_eq!(guess(&services, 7), kept.map(Behaviours));
+            let expected = kept.map_or(Answer::Unsure, |it| Answer::Keeps(Behaviours(it)));
+            assert_eq!(guess(&services, 7), Some(expected));
             assert_eq!(guess(&services, 8), None, "a member of another cluster");
         }
     }

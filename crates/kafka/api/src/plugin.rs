@@ -38,7 +38,7 @@ pub(crate) use listeners::ListenerConfig;
 pub(crate) use listeners::names::JAAS_FILE;
 pub use listeners::stores::StoreReaders;
 use ports::BoundListener;
-pub use shape::{DataDirSource, NodeData, NodeFlags, Quorum, Seat, Shape};
+pub use shape::{DataDirSource, NAMES_DATA_DIR, NodeData, NodeFlags, Quorum, Seat, Shape};
 
 /// The plug-in for topics, their coordinators and change feeds.
 pub struct KafkaPlugin {

@@ -8,7 +8,6 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_core::Mutants;
 use quorate_engine::{EngineOptions, LsmEngine};
@@ -17,20 +16,16 @@ use quorate_kv::store::Store;
 use quorate_kv::wire;
 use quorate_loops::engines;
 use quorate_loops::recovery::{draw_log_id, log_options, read_log};
-use quorate_members::behaviours::{Certainty, guess_from, question};
-use quorate_members::calls::read_member_list;
+use quorate_members::behaviours::Certainty;
 use quorate_node::behaviours::{
     Behaviours, EARLIER, EARLIER_UPTO, IGNORES_SETTINGS, LEVEL, kept_at,
 };
 use quorate_node::{DEFAULT_GROUP, Durable};
-use quorate_runtime::{Routes, enquire};
 use quorate_storage::data_dir::{self, DataDir, DataDirError, Identity, LOG_NAME, Origin};
 use quorate_storage::vfs::DiskVfs;
-use quorate_tls::Dialer;
-use tokio::task::JoinSet;
 use tracing::warn;
 
-use crate::config::{ClusterState, Config, HttpUrl};
+use crate::config::{ClusterState, Config};
 use crate::{ownership, rebuild, wal_dir};
 
 pub(crate) const NAME: &str = "BEHAVIOURS";
@@ -40,8 +35,6 @@ const WORDS: [(&str, Certainty); 3] = [
     ("bootstrapping", Certainty::Bootstrapping),
     ("unknown", Certainty::Unknown),
 ];
-/// How long a member may take to answer a node that does not run yet.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// An entry that raises the level is shorter than this.
 const RAISE_BYTES_MAX: usize = 64;
 
@@ -155,43 +148,6 @@ fn in_data(config: &Config, identity: &Identity) -> Option<Behaviours> {
     }
     durable.engines.remove(&DEFAULT_GROUP)?.close().ok()?;
     is_whole.then(|| if level >= LEVEL { kept } else { kept_at(level) })
-}
-
-/// The first answer of another member. It blocks for a few seconds at most.
-pub(crate) fn ask(config: &Config) -> Option<Behaviours> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    let kept = runtime.block_on(ask_members(config));
-    // A lookup of a name may still run.
-    runtime.shutdown_background();
-    kept
-}
-
-async fn ask_members(config: &Config) -> Option<Behaviours> {
-    let dialer = config.peer_tls.as_ref().map(|tls| Dialer::new(&tls.port.caller()));
-    let routes = Routes::new(dialer.transpose().ok()?);
-    let own_cluster = (config.cluster_state == ClusterState::New).then_some(config.cluster.0);
-    let others = config.members.iter().filter(|member| member.id != config.node);
-    let mut asked = JoinSet::new();
-    for address in others.flat_map(|member| member.peer_urls()).map(HttpUrl::address) {
-        let routes = routes.clone();
-        asked.spawn(async move {
-            let cluster = match own_cluster {
-                Some(cluster) => cluster,
-                None => {
-                    let list = enquire(&address, &routes, &[], ANSWER_WITHIN).await.ok()?;
-                    read_member_list(list).ok()?.0
-                }
-            };
-            let answer = enquire(&address, &routes, &question(cluster), ANSWER_WITHIN).await;
-            guess_from(cluster, answer.ok()?)
-        });
-    }
-    while let Some(answer) = asked.join_next().await {
-        if let Ok(Some(kept)) = answer {
-            return Some(kept);
-        }
-    }
-    None
 }
 
 #[cfg(test)]

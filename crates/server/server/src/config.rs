@@ -44,6 +44,7 @@ mod tests;
 
 pub use crate::behaviours::StartBehaviours;
 pub use crate::enrolment::Enrolment;
+pub use crate::inquiry::BeginWait;
 pub use error::ConfigError;
 pub use identity::{Beginning, cluster_id, member_id};
 pub(crate) use limits::check_zone;
@@ -213,7 +214,11 @@ impl Config {
     /// settings for founding a cluster have no effect, and errors in them are only warnings. This is as in etcd.
     ///
     /// It also finds the behaviours that the node's cluster keeps. For that it may read the node's data, or ask other members.
-    pub fn for_start(mut settings: Settings) -> Result<Self, ConfigError> {
+    /// If it must wait for them, it calls `begin_wait` first.
+    pub fn for_start(
+        mut settings: Settings,
+        begin_wait: BeginWait<'_>,
+    ) -> Result<Self, ConfigError> {
         // If the directory can't be read, the errors of the settings are reported.
         let identity = data_dir::identity_at(&DiskVfs, &settings.data_dir()).ok().flatten();
         let has_data = identity.is_some();
@@ -226,15 +231,19 @@ impl Config {
             match srv::discover(&mut settings, &srv::Resolver::of_system()) {
                 // Its log may name them.
                 Err(error) if has_data => {
-                    let mut config =
-                        Self::for_start(Settings { discovery_srv: String::new(), ..settings })?;
+                    let settings = Settings { discovery_srv: String::new(), ..settings };
+                    let mut config = Self::for_start(settings, begin_wait)?;
                     config.warnings.push(error.to_string());
                     return Ok(config);
                 }
                 outcome => outcome?,
             }
         }
-        start::choose(&|kept| Self::for_start_keeping(&settings, has_data, kept), has_data)
+        start::choose(
+            &|kept| Self::for_start_keeping(&settings, has_data, kept),
+            has_data,
+            begin_wait,
+        )
     }
 
     /// Checks the settings as the start of a new cluster does, but reads no data and asks no member. A refused setting is no

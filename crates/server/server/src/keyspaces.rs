@@ -7,6 +7,7 @@ use std::path::Path;
 use clap::{Arg, Args};
 use quorate_api_consul::plugin::{RegistryConfig, RegistryFlags, RegistryPlugin};
 use quorate_api_etcd::plugin::{EtcdFlags, EtcdKeyspaceConfig, EtcdPlugin};
+pub(crate) use quorate_api_kafka::plugin::NAMES_DATA_DIR;
 use quorate_api_kafka::plugin::{
     ClientPorts, DataDirSource, KafkaFlags, KafkaKeyspaceConfig, KafkaPlugin, NodeData, NodeFlags,
     Quorum, Seat, StoreReaders,

@@ -6,7 +6,8 @@
 //!
 //! A node's life:
 //!
-//! 1. Check the configuration, under the behaviours that the cluster keeps (`behaviours.rs`).
+//! 1. Check the configuration, under the behaviours that the cluster keeps (`behaviours.rs`). With an empty disk, the node may
+//!    have to ask the other members for them (`inquiry.rs`).
 //! 2. Bind the ports. So a second start fails before it touches any data.
 //! 3. Find the node's identity ([`node_identity`]). A node that joins a cluster asks the members.
 //! 4. Lock the data directory, and compare it with that identity.
@@ -37,6 +38,7 @@ mod disk_reserve;
 mod enrolment;
 mod event_loops;
 mod founders;
+mod inquiry;
 mod layout;
 mod lone_volume;
 mod member_dir;

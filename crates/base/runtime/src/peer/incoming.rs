@@ -27,7 +27,7 @@ use crate::handle::Handle;
 use crate::metrics::Metrics;
 
 /// How long a connection may take to say who it is.
-const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the answer to an enquiry may take; the caller has given up by then.
 const ENQUIRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most connections from peers for each event loop. There must be a limit, because any process that knows the cluster's id
@@ -90,8 +90,8 @@ pub struct Caller {
 /// Where a node listens for its peers.
 #[derive(Debug)]
 pub struct PeerListener {
-    listener: TcpListener,
-    tls: Option<quorate_tls::Acceptor>,
+    pub(super) listener: TcpListener,
+    pub(super) tls: Option<quorate_tls::Acceptor>,
 }
 
 impl PeerListener {
@@ -108,7 +108,7 @@ impl From<TcpListener> for PeerListener {
 }
 
 /// What a connection begins with.
-enum FirstFrame {
+pub(super) enum FirstFrame {
     Hello(Hello),
     Enquiry(Bytes),
     Detour(Hello),
@@ -125,7 +125,10 @@ enum Admitted {
     },
 }
 
-async fn greet(stream: &mut Stream, buffer: &mut BytesMut) -> Result<FirstFrame, String> {
+pub(super) async fn greet(
+    stream: &mut Stream,
+    buffer: &mut BytesMut,
+) -> Result<FirstFrame, String> {
     let (kind, body) = loop {
         // No greeting of ours begins so: it would be longer than any is.
         if looks_like_tls(buffer) {

@@ -32,6 +32,7 @@ pub(crate) mod probes;
 pub(crate) mod routes;
 pub(crate) mod screen;
 mod unidentified;
+pub(crate) mod waiting;
 
 use std::io;
 use std::sync::Arc;

@@ -21,6 +21,7 @@ use quorate_frontend::url::HttpUrl;
 use quorate_settings::Review;
 
 use crate::properties::Properties;
+pub use folders::NAMES_DATA_DIR;
 pub(super) use quorum::host_name;
 pub use quorum::{Quorum, Seat};
 pub(super) use role::Role;

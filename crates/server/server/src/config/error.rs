@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::{HttpUrl, UrlFault};
 
-/// Why a node cannot start with what it was told. Nothing has been touched on the disk or the network.
+/// Why a node cannot start with what it was told. Its data has not been touched.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConfigError {
     /// A URL that a node cannot use.
@@ -43,6 +43,12 @@ pub enum ConfigError {
     /// Settings that were written for another server are refused. Each line of the message names one, and its place.
     #[error("{0}")]
     Refused(String),
+    /// The node must wait for the other members, and cannot open its log or its peer port for that.
+    #[error("{0}")]
+    CannotWait(String),
+    /// The node was told to stop while it waited for the other members.
+    #[error("the node was stopped before it had started")]
+    Stopped,
     /// A name that could not be written in `--initial-cluster`.
     #[error("--name {name:?}: a name must not be empty nor contain '=', ',' or white space")]
     BadName {

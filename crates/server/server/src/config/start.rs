@@ -3,8 +3,6 @@
 //! The behaviours decide which settings count, and the settings say where the node's data and its peers are. So the settings are
 //! checked both for a new cluster and for an old one, and the data or the peers then tell which of the two it is.
 
-use std::time::{Duration, Instant};
-
 use quorate_core::SortedMap;
 use quorate_duties::behaviours::WaitingSettings;
 use quorate_members::behaviours::Certainty;
@@ -14,17 +12,20 @@ use quorate_storage::data_dir;
 use quorate_storage::vfs::DiskVfs;
 
 use super::{Config, ConfigError, StartBehaviours};
+use crate::inquiry::{self, BeginWait, Stake};
+use crate::keyspaces::NAMES_DATA_DIR;
 
-/// For so long an initial member asks the others before a setting stops it. They may be starting at the same time.
-const ASKS_FOR: Duration = Duration::from_secs(5);
-const ASK_EVERY: Duration = Duration::from_millis(200);
-const UNANSWERED: &str = "No other member has answered, so this node counts as the initial member of a new cluster. If the \
-    cluster exists, start another member first, or give --initial-cluster-state existing";
+const IS_NEW: &str = "All initial members have empty disks, so the cluster is new. If it exists and has other members, name them in \
+    --initial-cluster, and give --initial-cluster-state existing";
 
 type Checked = Result<Config, ConfigError>;
 
 /// `keeping` checks the settings for a cluster with the given behaviours.
-pub(super) fn choose(keeping: &dyn Fn(Behaviours) -> Checked, has_data: bool) -> Checked {
+pub(super) fn choose(
+    keeping: &dyn Fn(Behaviours) -> Checked,
+    has_data: bool,
+    begin_wait: BeginWait<'_>,
+) -> Checked {
     let (new, earlier) = (keeping(Behaviours::NONE), keeping(EARLIER));
     let less_old = keeping(IGNORES_SETTINGS);
     // A setting that earlier releases ignored may name another data directory, or other members.
@@ -37,23 +38,39 @@ pub(super) fn choose(keeping: &dyn Fn(Behaviours) -> Checked, has_data: bool) ->
         return if has_data { earlier } else { new };
     };
     let mut behaviours = StartBehaviours::on_disk(either);
-    // A running node corrects a wrong guess. But with the wrong settings it may not come to run.
+    // A running node corrects a wrong guess. But with the wrong settings it may not come to run, or write to the wrong folder.
     if behaviours.certainty != Certainty::Known && !are_alike(&new, &earlier) {
         let refusal = obstacle(&new);
-        // The behaviours with which the node would start, if it would not in a new cluster.
-        let needed = [(IGNORES_SETTINGS, &less_old), (EARLIER, &earlier)].into_iter();
-        let needed = needed.filter(|_| refusal.is_some()).find(|it| obstacle(it.1).is_none());
+        // The behaviours of the old clusters in which the node would start, each with its configuration there.
+        let old = [(IGNORES_SETTINGS, &less_old), (EARLIER, &earlier)].into_iter();
+        let old = old.filter(|it| obstacle(it.1).is_none());
+        let old = Vec::from_iter(old.filter_map(|(kept, it)| Some((kept, it.as_ref().ok()?))));
         let is_initial = behaviours.certainty == Certainty::Bootstrapping;
-        match (ask(either, needed.is_some() && is_initial), needed) {
-            (Some(kept), _) => behaviours.kept = kept,
-            (None, None) => {}
-            (None, Some(_)) if is_initial => {
-                let why = refusal.unwrap_or_default();
-                return Err(ConfigError::Refused(format!("{why}\n{UNANSWERED}")));
+        // The only member of an old cluster has no other member to ask. With an empty disk, its cluster is gone.
+        let mut with_others = old.iter().map(|it| it.1).filter(|it| it.members.len() > 1);
+        let stake = match (&refusal, &new) {
+            // At an earlier start, a member has said that the cluster exists.
+            _ if behaviours.kept != Behaviours::NONE => None,
+            (Some(why), _) if is_initial => with_others.next().map(|_| refusal_at_stake(why)),
+            (None, Ok(new)) if with_data.is_none() => with_others
+                .find(|it| it.data_dir != new.data_dir)
+                .map(|it| folder_at_stake(new, it)),
+            _ => None,
+        };
+        let told = match &stake {
+            Some(stake) => inquiry::wait(either, stake, begin_wait)?,
+            None => inquiry::ask(either),
+        };
+        match (told, refusal, old.first()) {
+            (Some(kept), ..) => behaviours.kept = kept,
+            (None, Some(why), _) if stake.is_some() => {
+                return Err(ConfigError::Refused(format!("{why}\n{IS_NEW}")));
             }
             // Without its settings, a node that adds itself would bootstrap a cluster of its own.
-            (None, Some(_)) if either.enrolment.enrols => {}
-            (None, Some((kept, _))) => behaviours.kept = behaviours.kept.with(kept),
+            (None, Some(_), Some((kept, _))) if !is_initial && !either.enrolment.enrols => {
+                behaviours.kept = behaviours.kept.with(*kept);
+            }
+            (None, ..) => {}
         }
     }
     let kept = behaviours.kept;
@@ -80,15 +97,22 @@ fn obstacle(checked: &Checked) -> Option<String> {
     checked.as_ref().map_or_else(|error| Some(error.to_string()), |it| it.review.refusal())
 }
 
-fn ask(config: &Config, is_patient: bool) -> Option<Behaviours> {
-    let began = Instant::now();
-    loop {
-        let answer = crate::behaviours::ask(config);
-        if answer.is_some() || !is_patient || began.elapsed() >= ASKS_FOR {
-            return answer;
-        }
-        std::thread::sleep(ASK_EVERY);
-    }
+fn refusal_at_stake(why: &str) -> Stake {
+    let why = why.replace('\n', "; ");
+    let text =
+        format!("It starts in a cluster of an earlier release, but a new cluster refuses {why}");
+    Stake { text, is_refusal: true }
+}
+
+fn folder_at_stake(new: &Config, old: &Config) -> Stake {
+    let setting = new.review.findings().iter().find(|it| it.reason == NAMES_DATA_DIR);
+    let text = format!(
+        "In a new cluster, {} puts its data into {}. In a cluster of an earlier release, its data belongs in {}",
+        setting.map_or("a setting".into(), |it| it.origin.to_string()),
+        new.data_dir.display(),
+        old.data_dir.display()
+    );
+    Stake { text, is_refusal: false }
 }
 
 /// The settings that have no effect in `config`, but would have one in `new`. `adopted` is the result of ending the wait.

@@ -20,7 +20,8 @@ use crate::properties::{Properties, items};
 
 /// A data directory must be empty at first. A volume may have other files, such as those of `kafka-storage format`.
 const SUBFOLDER: &str = "quorate";
-const ON_VOLUME: &str = "the node's data lies in this folder";
+/// The effect of the setting that decides on the data directory.
+pub const NAMES_DATA_DIR: &str = "the node's data lies in this folder";
 /// The log directories of the files that come with Kafka.
 const EXAMPLES: [&str; 4] = [
     "/tmp/kafka-logs",
@@ -42,7 +43,7 @@ pub(super) fn data_dir(
     let (origin, folders) = named(properties, role).or_else(|| mounted(properties, flags))?;
     let own = real(flags.data_dir);
     if folders.iter().any(|it| own.starts_with(real(it))) {
-        review.honour(origin, ON_VOLUME);
+        review.honour(origin, NAMES_DATA_DIR);
         return None;
     }
     let places = folders.iter().flat_map(|it| [it.join(SUBFOLDER), it.clone()]);
@@ -68,7 +69,7 @@ pub(super) fn data_dir(
         return None;
     } else if let Some(found) = used.into_iter().next() {
         // Also while the setting waits, because the node must not come up empty beside its data.
-        review.honour(origin, ON_VOLUME);
+        review.honour(origin, NAMES_DATA_DIR);
         return Some(found);
     } else if let Some(folder) = folders.iter().find(|it| has_records(it)) {
         format!(
@@ -76,7 +77,7 @@ pub(super) fn data_dir(
             folder.display()
         )
     } else {
-        return review.takes_effect(origin, ON_VOLUME).then(|| first.join(SUBFOLDER));
+        return review.takes_effect(origin, NAMES_DATA_DIR).then(|| first.join(SUBFOLDER));
     };
     review.refuse(origin, &why);
     None
