@@ -11,7 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 
-use crate::{Batch, BatchNumber, Engine, EngineError, Import, Result, Size, View};
+use crate::{
+    Batch, BatchNumber, Effort, Engine, EngineError, FileCheck, Import, Reclaim, Result, Scrub,
+    Size, View,
+};
 
 type Map = BTreeMap<Bytes, Bytes>;
 
@@ -28,6 +31,8 @@ struct Kept {
     damage: Option<EngineError>,
     /// The pairs that cannot be read, while the others can.
     rotten: Option<Arc<Map>>,
+    /// Whether there is damage that no read of a key meets.
+    has_cold_damage: bool,
     is_full: bool,
     is_failing: bool,
     are_views_failing: bool,
@@ -93,9 +98,15 @@ impl MemoryDisk {
         count
     }
 
+    /// Damages a part that no read of a key needs. Only a scrub finds that, until an imported map takes the place of this one.
+    pub fn rot_cold_data(&self) {
+        self.kept().has_cold_damage = true;
+    }
+
     /// Whether it has rotted, and nothing has taken the place of what was there.
     pub fn is_rotten(&self) -> bool {
-        self.kept().damage.is_some()
+        let kept = self.kept();
+        kept.damage.is_some() || kept.has_cold_damage
     }
 
     /// Says whether there is space for anything more.
@@ -322,6 +333,19 @@ impl Engine for MemoryEngine {
         }
     }
 
+    fn reclaim(&mut self, _: Effort) -> Reclaim {
+        self.flush();
+        Reclaim::done()
+    }
+
+    fn scrub(&self, below: u64) -> Option<Scrub> {
+        let bytes_left = self.size().disk_bytes;
+        let kept = self.disk.kept();
+        let trouble = kept.trouble().or_else(|| kept.has_cold_damage.then(damage));
+        let check = MemoryCheck { bytes_left, trouble, found: self.found.clone() };
+        (below > check.number()).then(|| Box::new(check) as Scrub)
+    }
+
     fn import(&mut self) -> Result<MemoryImport> {
         self.check_writable()?;
         Ok(MemoryImport { map: Map::new() })
@@ -337,8 +361,31 @@ impl Engine for MemoryEngine {
         self.durable = self.written;
         let mut kept = self.disk.kept();
         kept.map = self.map.clone();
-        (kept.damage, kept.rotten) = (None, None);
+        (kept.damage, kept.rotten, kept.has_cold_damage) = (None, None, false);
         Ok(())
+    }
+}
+
+/// The scrub of a [`MemoryDisk`] as it was. The disk counts as one file.
+struct MemoryCheck {
+    bytes_left: u64,
+    trouble: Option<EngineError>,
+    found: Found,
+}
+
+impl FileCheck for MemoryCheck {
+    fn number(&self) -> u64 {
+        0
+    }
+
+    fn step(&mut self, bytes_max: u64) -> Result<u64> {
+        let bytes = self.bytes_left.min(bytes_max);
+        self.bytes_left -= bytes;
+        self.trouble.clone().map_or(Ok(bytes), Err)
+    }
+
+    fn report(&self, damage: &EngineError) {
+        self.found.meet(Some(damage.clone()));
     }
 }
 

@@ -22,6 +22,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 const DRAWN_WITHIN: Duration = Duration::from_secs(4);
 const DRAWN_CHECK_EVERY: Duration = Duration::from_millis(10);
 
+/// Fills a new key with random bytes. The server uses [`system_key`].
+pub type DrawKey = fn(&LocalNode, &mut [u8]) -> Result<(), Error>;
+
 /// What a node knows of the provisional key of its restore.
 #[derive(Debug, Default)]
 pub struct RestoredKey {
@@ -44,10 +47,10 @@ impl RestoredKey {
 }
 
 /// Has the cluster of a restored node draw its first key, unless it has one.
-pub fn replace_restored_key(node: &LocalNode) {
+pub fn replace_restored_key(node: &LocalNode, draw: DrawKey) {
     node.state::<RestoredKey>().is_provisional.store(true, Ordering::Release);
     let root = node.on_behalf_of(Principal::new(ROOT.into(), None));
-    node.spawn("first key for tokens", draw_first_key(root));
+    node.spawn("first key for tokens", draw_first_key(root, draw));
 }
 
 /// Waits until the node's store has a key that may be used.
@@ -77,11 +80,20 @@ pub fn await_usable_key(node: &LocalNode) -> BoxFuture<'_, Result<(), Error>> {
 
 /// Replaces the key, and ends all logins. The node's user needs the role root.
 pub fn rotate_key(node: &LocalNode) -> BoxFuture<'_, Result<(), Error>> {
-    Box::pin(propose_key(node, false))
+    Box::pin(propose_key(node, system_key, false))
+}
+
+/// Fills a key with the system's random numbers.
+///
+/// # Errors
+/// If the system has none.
+pub fn system_key(_: &LocalNode, key: &mut [u8]) -> Result<(), Error> {
+    let drawn = SystemRandom::new().fill(key);
+    drawn.map_err(|_| Error::Refused("a new key on a system without random numbers"))
 }
 
 /// Each restored node proposes a key, because the leader may have joined later. The store takes only the first.
-async fn draw_first_key(node: LocalNode) {
+async fn draw_first_key(node: LocalNode, draw: DrawKey) {
     let (state, mut provisional) = (node.state::<RestoredKey>(), None);
     while let Ok(status) = node.status().await {
         if let Ok(history) = node.history(None).await {
@@ -94,7 +106,7 @@ async fn draw_first_key(node: LocalNode) {
             }
             provisional = history.auth.token_key().cloned();
             let is_due = status.level >= LEVEL && status.leader.is_some();
-            if is_due && propose_key(&node, true).await.is_ok() {
+            if is_due && propose_key(&node, draw, true).await.is_ok() {
                 continue;
             }
         }
@@ -102,10 +114,9 @@ async fn draw_first_key(node: LocalNode) {
     }
 }
 
-async fn propose_key(node: &LocalNode, is_first: bool) -> Result<(), Error> {
+async fn propose_key(node: &LocalNode, draw: DrawKey, is_first: bool) -> Result<(), Error> {
     let mut key = vec![0; KEY_BYTES];
-    let drawn = SystemRandom::new().fill(&mut key);
-    drawn.map_err(|_| Error::Refused("a new key on a system without random numbers"))?;
+    draw(node, &mut key)?;
     let change = AccessChange::RotateKey(KeyRotation { key: key.into(), is_first });
     let command = AccessCommand { host: String::new(), change: Some(change) };
     node.command(Command::Auth(AuthCommand::Access(Box::new(command)))).await.map(drop)

@@ -1,20 +1,12 @@
-//! Logs which member does not answer at the peer URL that the cluster knows, and the command that changes that URL.
-//!
-//! A node that is started at another address calls the others, and tells them where to call it back. So it may serve as before,
-//! but the list of members is out of date. If the node cannot say where it is, because it listens at `0.0.0.0`, the others never
-//! reach it, and it finds no leader.
+//! Logs the findings of the [check of peer URLs](quorate_members::address_check), with the command that changes such a URL.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_duties::LocalNode;
-use quorate_duties::peers::PeerError;
 use quorate_duties::service::Member;
 use quorate_frontend::ports::Listener;
 use quorate_frontend::url::HttpUrl;
-use quorate_members::calls::ReadClock;
-use quorate_members::known_members;
+use quorate_members::address_check::AddressWatch;
 use quorate_quoting::shell_word;
 use quorate_runtime::Metrics;
 use quorate_tls::LogThrottle;
@@ -24,9 +16,6 @@ use tracing::warn;
 const LOG_TARGET: &str = "quorate_admin::address_check";
 /// Stands for what only the person who runs the node knows.
 const UNKNOWN: &str = "http://ADDRESS:PORT";
-const CHECK_PEERS_EVERY: Duration = Duration::from_secs(10);
-/// How often a node checks whether it is at its own peer URL, until it is.
-const FIND_SELF_EVERY: Duration = Duration::from_secs(3);
 
 /// Where this node is, as far as it can tell.
 #[derive(Clone, Debug)]
@@ -58,78 +47,40 @@ impl Whereabouts {
 }
 
 /// Compares where members are with what the cluster knows.
-struct AddressCheck {
-    node: LocalNode,
+pub struct AddressLog {
     metrics: Arc<Metrics>,
+    whereabouts: Whereabouts,
+    is_listening: bool,
     log_throttle: LogThrottle,
 }
 
-/// Starts the checks. `peer_url` is this node's, by its flags.
-pub fn start(
-    node: &LocalNode,
-    metrics: Arc<Metrics>,
-    whereabouts: Whereabouts,
-    peer_url: &HttpUrl,
-) {
-    let log_throttle = LogThrottle::default();
-    let check = Arc::new(AddressCheck { node: node.clone(), metrics, log_throttle });
-    node.spawn("peer addresses", check.clone().check_peers());
-    // Without a listener, another program may have that port.
-    if !whereabouts.listeners.is_empty() && peer_url.port != 0 {
-        node.spawn("own address", check.find_self(whereabouts));
+impl AddressLog {
+    /// `peer_url` is this node's, by its flags.
+    pub fn new(metrics: Arc<Metrics>, whereabouts: Whereabouts, peer_url: &HttpUrl) -> Self {
+        let is_listening = !whereabouts.listeners.is_empty() && peer_url.port != 0;
+        AddressLog { metrics, whereabouts, is_listening, log_throttle: LogThrottle::default() }
+    }
+
+    fn is_news(&self, node: NodeId, now: &str) -> bool {
+        self.log_throttle.is_news(&format!("{node} moved to {now}"))
     }
 }
 
-impl AddressCheck {
-    /// Root's leader checks the members that call it.
-    async fn check_peers(self: Arc<Self>) {
-        while let Ok(status) = self.node.status().await {
-            let me = self.node.me();
-            if status.leader == Some(me) {
-                for member in known_members(&self.node).await.iter().filter(|it| it.node != me) {
-                    self.check_peer(member).await;
-                }
-            }
-            self.node.next_round(CHECK_PEERS_EVERY).await;
-        }
+impl AddressWatch for AddressLog {
+    fn is_listening(&self) -> bool {
+        self.is_listening
     }
 
-    async fn check_peer(&self, member: &Member) {
-        // A member that starts during the calls has not moved.
-        if self.metrics.peer(member.node).calls_from().is_none() {
-            return;
-        }
-        for address in self.node.peer_addresses(member) {
-            let answer = self.node.call_address(&address, &ReadClock::CALL).await;
-            if !matches!(answer, Err(PeerError::Unreachable(_))) {
-                return;
-            }
-        }
-        self.warn_of_unreachable(member);
+    fn is_calling(&self, peer: NodeId) -> bool {
+        self.metrics.peer(peer).calls_from().is_some()
     }
 
-    /// The node may have been started at another peer URL than the cluster knows, or that URL may have been changed.
-    async fn find_self(self: Arc<Self>, whereabouts: Whereabouts) {
-        let mut found_at = Vec::new();
-        while self.node.status().await.is_ok() {
-            self.node.next_round(FIND_SELF_EVERY).await;
-            let members = known_members(&self.node).await;
-            let Some(own) = members.iter().find(|it| it.node == self.node.me()) else { continue };
-            if found_at != own.info.peer_urls && self.check_own(own, &whereabouts).await {
-                found_at.clone_from(&own.info.peer_urls);
-            }
-        }
+    fn known_addresses(&self, member: &Member) -> Vec<String> {
+        urls_of(member).iter().map(HttpUrl::address).collect()
     }
 
-    /// Warns if this node does not answer at its own peer URL. Returns whether it does.
-    async fn check_own(&self, own: &Member, whereabouts: &Whereabouts) -> bool {
-        let (known, ticket) = (urls_of(own), self.node.open_ticket());
-        for url in &known {
-            if self.node.confirm_ticket(&url.address(), ticket.number).await == Ok(Some(true)) {
-                return true;
-            }
-        }
-        if let Some(now) = whereabouts.moved_from(&known)
+    fn on_own_unreachable(&self, own: &Member) {
+        if let Some(now) = self.whereabouts.moved_from(&urls_of(own))
             && self.is_news(own.node, &now)
         {
             warn!(
@@ -141,11 +92,9 @@ impl AddressCheck {
                 update(own, &now)
             );
         }
-        false
     }
 
-    /// Warns if a member that calls this node cannot be reached at its peer URL.
-    fn warn_of_unreachable(&self, member: &Member) {
+    fn on_unreachable(&self, member: &Member) {
         let Some(calls_from) = self.metrics.peer(member.node).calls_from() else { return };
         let known = urls_of(member);
         let moved_to = url_of(&calls_from).filter(|url| !known.contains(url));
@@ -161,10 +110,6 @@ impl AddressCheck {
                 update(member, &now)
             );
         }
-    }
-
-    fn is_news(&self, node: NodeId, now: &str) -> bool {
-        self.log_throttle.is_news(&format!("{node} moved to {now}"))
     }
 }
 

@@ -30,7 +30,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 const ALARM_LASTS: Duration = Duration::from_secs(30);
 
 /// Starts the reports, and scrubs files with a pause of `period` if there is one. [`LocalMember::start`] starts the comparisons.
-pub fn start(local: &LocalMember, period: Option<Duration>) {
+pub(crate) fn start(local: &LocalMember, period: Option<Duration>) {
     let LocalMember { node, vitals, .. } = local;
     node.spawn("damage report", report(node.clone(), vitals.clone()));
     node.spawn("damage alarm", keep_alarm(local.clone()));
@@ -112,13 +112,14 @@ async fn keep_alarm(local: LocalMember) {
             (integrity.damage_found, integrity.damaged() > 0)
         };
         let is_raised = local.has_alarm(Alarm::Damaged).await;
-        if is_damaged || found > reported {
+        if is_damaged || (found > reported && !node.mutants().has("overlooks_repaired_damage")) {
             if is_raised == Some(true)
                 || (is_raised == Some(false) && local.set_alarm(Alarm::Damaged, true).await)
             {
                 (reported, damaged_at) = (found, Some(node.uptime()));
             }
         } else if is_raised == Some(true)
+            && !node.mutants().has("keeps_the_damage_alarm")
             && damaged_at.is_none_or(|at| node.uptime() - at >= ALARM_LASTS)
         {
             local.set_alarm(Alarm::Damaged, false).await;

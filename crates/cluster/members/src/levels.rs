@@ -20,7 +20,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// Starts the duty, which ends once the cluster has the level, and answers the questions of other members.
-pub fn start(member: &LocalMember, services: &mut PeerServices) {
+pub(crate) fn start(member: &LocalMember, services: &mut PeerServices) {
     quorate_duties::levels::serve(&member.node, services);
     member.node.spawn("feature level", run(member.clone()));
 }
@@ -54,6 +54,7 @@ async fn ask_members(member: &LocalMember, cluster: ClusterView) -> Result<(), E
         node.call(NoteEarlierMember(cluster.members)).await?;
     } else if answers.iter().all(|(_, answer)| answer.is_some_and(|it| !it.holds_level))
         && answers.iter().any(asks_for_less)
+        && !node.mutants().has("demands_no_level")
     {
         member.change(MemberChange::demand(node.me(), LEVEL)).await?;
     }

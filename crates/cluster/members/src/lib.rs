@@ -2,16 +2,20 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `background` | starts the duties, and names the [`Hardware`] that they need |
 //! | `changes` | changes the members through root's leader |
 //! | [`removal_check`] | refuses to remove a member that a keyspace needs |
 //! | `survey` | finds out the health of all shards |
 //! | [`progress`] | judges the member by its syncs, round trips and pauses, and ends it if its disk hangs |
-//! | [`integrity`] | compares replicas, scrubs files, and reports damage |
+//! | `integrity` | compares replicas, scrubs files, and reports damage |
 //! | [`maintenance`] | introduces the node, promotes learners, compacts the history, and notices the node's removal |
-//! | [`levels`] | brings the cluster to this version's feature level |
+//! | `levels` | brings the cluster to this version's feature level |
 //! | [`quotas`] | raises the alarms of quotas, and frees space under pressure |
+//! | `disk_reserve` | counts the disk as full while it has room left for deletions |
+//! | `clocks` | gives the event loops their clock readings |
+//! | [`address_check`] | finds the members whose peer URLs are out of date |
 //! | [`readiness`], [`drain`] | follow the node's start and its planned stop |
-//! | [`zones`] | logs the zones that the cluster cannot afford to lose |
+//! | `zones`, `lease_reads` | log the zones that the cluster cannot afford to lose, and missing leases |
 //! | [`behaviours`] | finds out which behaviours of earlier releases the cluster keeps |
 //! | [`cluster_identity`] | draws the cluster's identity, and ends a node with the disk of another cluster |
 //! | [`vitals`] | keeps the results for probes and metrics |
@@ -19,18 +23,23 @@
 //!
 //! What must never live here: a call of one keyspace, or reading a clock, a socket, a file or randomness.
 //!
-//! Open first: `changes.rs`, `removal_check.rs`, `integrity/comparison.rs`.
+//! Open first: `background.rs`, `changes.rs`, `integrity/comparison.rs`.
 
+pub mod address_check;
+mod background;
 pub mod behaviours;
 pub mod calls;
 mod changes;
+mod clocks;
 pub mod cluster_identity;
 mod compactor;
+mod disk_reserve;
 pub mod drain;
 mod founding;
-pub mod integrity;
+mod integrity;
 mod leader_log;
-pub mod levels;
+mod lease_reads;
+mod levels;
 pub mod maintenance;
 mod own_alarm;
 pub mod progress;
@@ -41,7 +50,7 @@ pub mod removal_check;
 mod survey;
 pub mod version;
 pub mod vitals;
-pub mod zones;
+mod zones;
 
 use std::time::Duration;
 
@@ -49,6 +58,7 @@ use quorate_duties::LocalNode;
 use quorate_duties::peers::PeerServices;
 use quorate_duties::service::Member;
 
+pub use background::{DutySettings, Hardware};
 pub use compactor::AutoCompaction;
 use removal_check::RemovalCheck;
 use vitals::Vitals;

@@ -144,7 +144,7 @@ impl MemberMaintenance {
                 }
             }
             let leads = status.leader == Some(self.local.node.me());
-            if leads {
+            if leads && !node.mutants().has("promotes_no_learner") {
                 self.promote(&members).await;
             }
             if let Some(compactor) = &mut compactor {

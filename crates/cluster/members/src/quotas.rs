@@ -37,8 +37,7 @@ pub struct KeyspaceQuota {
     pub remedy: &'static str,
 }
 
-/// Starts the duties. `quotas` must also have the keyspaces that the node does not serve, because it may hold their replicas.
-pub fn start(local: &LocalMember, quotas: Vec<KeyspaceQuota>) {
+pub(crate) fn start(local: &LocalMember, quotas: Vec<KeyspaceQuota>) {
     for &quota in &quotas {
         local.node.spawn("quota", local.clone().keep_quota(quota));
     }
@@ -63,7 +62,11 @@ impl LocalMember {
             self.vitals.keyspaces.send_modify(|all| {
                 all.insert(keyspace, KeyspaceSize { used_bytes, quota_bytes });
             });
-            let is_exceeded = quota.is_exceeded_by(used_bytes);
+            let mutants = self.node.mutants();
+            let is_exceeded = match quota.is_exceeded_by(used_bytes) {
+                true => !mutants.has("raises_no_quota_alarm"),
+                false => is_raised == Some(true) && mutants.has("keeps_the_quota_alarm"),
+            };
             if is_raised == Some(!is_exceeded) && self.set_alarm(alarm, is_exceeded).await {
                 match is_exceeded {
                     true => warn!(

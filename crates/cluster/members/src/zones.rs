@@ -10,7 +10,7 @@ use tracing::{info, warn};
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 /// Runs until the node stops. Risks are logged once two checks in a row agree, so not while the balancer removes them.
-pub async fn log_risks(node: LocalNode, has_zone: bool) {
+pub(crate) async fn log_risks(node: LocalNode, has_zone: bool) {
     node.sleep(CHECK_EVERY).await;
     let mut log_at = Duration::ZERO;
     while has_zone && node.status().await.is_ok_and(|status| status.level < KEYSPACES) {

@@ -39,10 +39,8 @@ pub use survey::FeedSurvey;
 
 /// Runs this node's part in all feeds, until the node stops. Returns what it measures.
 pub fn start(node: &LocalNode, redis_check: RedisCheck) -> FeedSurvey {
-    let survey = FeedSurvey::default();
     supervise(node, redis_check, |_, is_leader| is_leader);
-    node.spawn("feed survey", survey.clone().run(as_root(node)));
-    survey
+    FeedSurvey::start(node)
 }
 
 /// The relays check the permissions of a feed's creator themselves.

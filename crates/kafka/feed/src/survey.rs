@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_duties::LocalNode;
 use quorate_kafka_catalog::FeedDirectory;
 use quorate_kafka_keyspace::KafkaClient;
 
@@ -15,13 +16,20 @@ const SURVEY_EVERY: Duration = Duration::from_secs(1);
 pub struct FeedSurvey(Arc<Mutex<Vec<FeedSnapshot>>>);
 
 impl FeedSurvey {
+    /// Surveys the feeds until the node stops.
+    pub fn start(node: &LocalNode) -> Self {
+        let survey = FeedSurvey::default();
+        node.spawn("feed survey", survey.clone().run(crate::as_root(node)));
+        survey
+    }
+
     /// See the type.
     pub fn feeds(&self) -> Vec<FeedSnapshot> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Runs until the node stops. The supervisor keeps the catalog fresh.
-    pub(crate) async fn run(self, node: KafkaClient) {
+    /// The supervisor keeps the catalog fresh.
+    async fn run(self, node: KafkaClient) {
         loop {
             let catalog = node.cached_catalog();
             let feeds =

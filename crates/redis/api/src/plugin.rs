@@ -208,9 +208,7 @@ impl KeyspacePlugin for RedisPlugin {
     }
 
     fn start(&mut self, node: &PluginHost, parts: &mut NodeParts) {
-        quorate_redis_duties::orphans::start(&node.client);
-        quorate_redis_duties::key_counts::start(&node.client);
-        quorate_redis_duties::slow_replicas::start(&node.client, self.config.quota_bytes);
+        quorate_redis_duties::start(&node.client, self.config.quota_bytes);
         quorate_redis_duties::ChangeCounts::serve(&node.client, &mut parts.peer_services);
         let eventual =
             quorate_redis_eventual::start(&node.client, &node.users, &node.member.vitals);

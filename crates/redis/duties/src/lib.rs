@@ -13,7 +13,7 @@ mod freeze;
 pub mod key_counts;
 mod member;
 pub mod orphans;
-pub mod slow_replicas;
+mod slow_replicas;
 pub mod waiting;
 
 pub use changes::{ChangeCounts, EventualWrites};
@@ -25,3 +25,10 @@ pub use export_cut::{CutShard, ExportCut, ScratchEngines};
 pub use freeze::RedisBackup;
 pub use member::{SlotsRemovalCheck, quota};
 pub use quorate_redis_keyspace::{QueueStatus, ShardStatus};
+
+/// Starts the duties that each node runs for the Redis keyspace, also without Redis ports.
+pub fn start(node: &quorate_duties::LocalNode, quota_bytes: Option<u64>) {
+    orphans::start(node);
+    key_counts::start(node);
+    slow_replicas::start(node, quota_bytes);
+}

@@ -22,7 +22,7 @@ const CHECK_DISK_EVERY: Duration = Duration::from_secs(1);
 const IN_FLIGHT_BYTES: u64 = 1 << 20;
 
 /// Watches the outboxes on this node until it stops.
-pub fn start(node: &LocalNode, quota_bytes: Option<u64>) {
+pub(crate) fn start(node: &LocalNode, quota_bytes: Option<u64>) {
     node.spawn("slow Redis replicas", run(node.clone(), quota_bytes));
 }
 
@@ -50,7 +50,9 @@ async fn run(node: LocalNode, quota_bytes: Option<u64>) -> Result<(), Error> {
         let (bytes, bytes_max) = (backlogs.values().sum(), distance.max(IN_FLIGHT_BYTES));
         peak_bytes = u64::max(peak_bytes, bytes);
         let largest = backlogs.iter().max_by_key(|(_, bytes)| **bytes);
-        if let Some((id, _)) = largest.filter(|_| bytes > bytes_max) {
+        if let Some((id, _)) =
+            largest.filter(|_| bytes > bytes_max && !node.mutants().has("keeps_a_slow_replica"))
+        {
             detach(&node, &shards, *id).await;
         } else if peak_bytes - bytes > bytes_max / 2 && reclaiming.is_terminated() {
             (peak_bytes, reclaiming) = (bytes, reclaim(node.clone()).boxed().fuse());

@@ -212,12 +212,20 @@ impl Slots {
                 && cx.host.peers().is_stopping(self.config.raft.me));
         let is_ready = |it: &&SlotShard| has_time && (it.state.transfer.is_none() || !is_logged);
         let replica = self.shards.get(group).filter(is_ready).ok_or(Failure::Unavailable)?;
-        if command.takes_room() && replica.is_full() {
+        if replica.is_full() && self.is_refused_when_full(&command) {
             return Err(Failure::NoSpace);
         }
         let level = self.level_for(group, origin, &command, cx.host).ok_or(Failure::Unavailable)?;
         self.raise_store(group, level, command.is_read(), cx);
         self.admit(group, origin, command, cx).ok_or(Failure::Unavailable)
+    }
+
+    fn is_refused_when_full(&self, command: &Command) -> bool {
+        let mutants = self.config.mutants();
+        match command.takes_room() {
+            true => !mutants.has("grows_beyond_the_quota"),
+            false => !command.is_read() && mutants.has("refuses_deletions_beyond_the_quota"),
+        }
     }
 
     /// Proposes a command with the present time.

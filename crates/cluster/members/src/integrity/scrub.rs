@@ -20,7 +20,9 @@ pub(super) async fn run(pause: Duration, local: LocalMember) -> Result<(), Error
     loop {
         local.node.sleep(pause).await;
         for replica in local.node.replicas().await? {
-            scrub(&replica, &local).await?;
+            if replica.info.kind.is_none() || !local.node.mutants().has("scrubs_only_root") {
+                scrub(&replica, &local).await?;
+            }
         }
     }
 }
@@ -67,6 +69,9 @@ async fn check(
 async fn on_damage(replica: &LocalReplica, file: Scrub, error: &EngineError, local: &LocalMember) {
     let group = replica.info.group;
     let Some(position) = replica.position().await else { return };
+    if local.node.mutants().has("scrubs_without_reporting") {
+        return;
+    }
     if position.voters.len() > 1 || group != GUEST {
         file.report(error);
         replica.ask(Task::Wake).await;

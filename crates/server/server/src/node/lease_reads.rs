@@ -1,4 +1,4 @@
-//! Keeps the promises of `--lease-reads` across a restart with other flags, and logs when they are missing.
+//! Keeps the promises of `--lease-reads` across a restart with other flags.
 //!
 //! A leader's [lease](quorate_raft::lease) rests on its followers not voting for a while. So a file in the data directory says
 //! how long the promises of a run last, and the next run begins by waiting so long.
@@ -8,10 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_duties::LocalNode;
-use quorate_node::levels::LEASE_READS;
 use quorate_raft::Lease;
-use tracing::warn;
 
 use super::ServerError;
 use crate::config::Config;
@@ -19,9 +16,6 @@ use crate::config::Config;
 /// How far the rate of a clock may be off. All versions must assume the same.
 pub(super) const LEASE: Lease = Lease { drift_ppm: 50_000 };
 const FILE_NAME: &str = "lease-promise-ms";
-const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// Promises are missing for a moment while a cluster starts, or after a lost message.
-const WARN_AFTER_CHECKS: u64 = 3;
 
 /// Waits until the promises of the last run have ended, and notes the length of this run's.
 pub(super) async fn keep_promises(config: &Config) -> Result<(), ServerError> {
@@ -34,22 +28,6 @@ pub(super) async fn keep_promises(config: &Config) -> Result<(), ServerError> {
     tokio::time::sleep(longest).await;
     // A node with a full disk must still start.
     if earlier == own { Ok(()) } else { write(&config.data_dir, own).map_err(failed) }
-}
-
-/// Warns once for each period in which this node leads root and gets no lease. Runs until the node stops.
-pub(super) async fn log_missing_promises(node: LocalNode) {
-    let mut checks = 0;
-    while let Ok(status) = node.status().await {
-        checks = if status.lacks_promises { checks + 1 } else { 0 };
-        if checks == WARN_AFTER_CHECKS {
-            let fix = match status.level < LEASE_READS {
-                true => "upgrade all members, and start them without --hold-feature-level",
-                false => "give all members this flag and the same --election-timeout",
-            };
-            warn!("--lease-reads has no effect, so reads still ask a majority; {fix}");
-        }
-        tokio::time::sleep(CHECK_EVERY).await;
-    }
 }
 
 /// A torn file is from a run that had waited, and had promised nothing yet.

@@ -10,9 +10,10 @@ use quorate_access::logins::NodeLogins;
 use quorate_access::quotas::NodeQuotas;
 use quorate_access::{AuthCache, UsersBarrier, token_key};
 use quorate_admin::service_manager::{self, ServiceManager};
-use quorate_admin_service::{address_check, certificates};
+use quorate_admin_service::address_check::{AddressLog, Whereabouts};
+use quorate_admin_service::certificates;
+use quorate_duties::BoxFuture;
 use quorate_duties::behaviours::NodeBehaviours;
-use quorate_duties::{BoxFuture, busy_loops};
 use quorate_frontend::listener::BUDGET_BYTES_PER_CONNECTION;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::port_tls::TlsConfig;
@@ -20,7 +21,7 @@ use quorate_http::{HttpConfig, HttpPort};
 use quorate_members::cluster_identity::Refusal;
 use quorate_members::maintenance::MemberMaintenance;
 use quorate_members::vitals::Vitals;
-use quorate_members::{LocalMember, behaviours, integrity, levels, quotas, readiness, zones};
+use quorate_members::{DutySettings, LocalMember, behaviours, readiness};
 use quorate_node::behaviours::{Behaviours, IGNORES_SETTINGS};
 use quorate_plugin::{AdmitsAlone, NodeParts, PluginHost};
 use quorate_runtime::{Metrics, tasks};
@@ -31,11 +32,12 @@ use tokio::task::JoinSet;
 use super::startup::StartedNode;
 use crate::callers::Callers;
 use crate::config::{Config, HttpUrl, StartBehaviours};
+use crate::hardware::ThisHardware;
 use crate::keyspaces::Keyspaces;
 use crate::node_identity::NodeIdentity;
 use crate::ports::Ports;
 use crate::stand_in::StandIn;
-use crate::{backup, clocks, cluster_identity, disk_reserve, progress};
+use crate::{backup, cluster_identity, progress};
 
 /// The tasks that take part in the node's stop.
 pub(super) struct NodeTasks {
@@ -67,32 +69,16 @@ pub(super) fn start(
     let wrong_guess = start_behaviours(config, client, &mut parts);
     let refused = start_identity(config, member, &mut parts);
     quorate_duties::event_loops::start(client);
-    let runtime = metrics.clone();
-    let sample_busy = move || runtime.pulses.sample_busy(busy_loops::EXCUSED_MAX);
-    busy_loops::start(client, config.election_timeout, Box::new(sample_busy));
-    tasks::spawn("clock", clocks::run(client.local(), member.vitals.clone()));
     config.enrolment.serve(member, &mut parts.peer_services);
     quorate_duties::tickets::serve(client, &mut parts.peer_services);
-    member.start(config.corrupt_check_time, &mut parts.peer_services);
+    start_duties(config, &mut keyspaces, &node, started.whereabouts, &mut parts);
     let (runtime, dirs) =
         ((metrics.clone(), started.routes), [config.data_dir.clone(), started.log_dir]);
     let port = http_port(config, &node);
     let bound = Vec::from_iter(ports.sockets.http.iter().chain(&ports.metrics));
     let stand_in = StandIn::new(&node, port.config.clone(), &bound)?;
     progress::start(member, runtime, dirs, stand_in, &mut parts.peer_services)?;
-    levels::start(member, &mut parts.peer_services);
     tasks::spawn("peer admission", callers(config, identity, client).serve(started.callers));
-    tasks::spawn(
-        "disk reserve",
-        disk_reserve::keep(member.clone(), config.data_dir.clone(), metrics.clone()),
-    );
-    quotas::start(member, keyspaces.needs().iter().filter_map(|it| it.quota).collect());
-    integrity::start(member, config.corrupt_check_time);
-    address_check::start(client, metrics.clone(), started.whereabouts, &config.peer_url);
-    tasks::spawn("zone risks", zones::log_risks(client.local(), node.has_zone));
-    if config.reads_by_lease {
-        tasks::spawn("lease reads", super::lease_reads::log_missing_promises(client.local()));
-    }
 
     for keyspace in keyspaces.all() {
         keyspace.start(&node, &mut parts);
@@ -131,6 +117,25 @@ pub(super) fn start(
     let maintenance = maintenance(config, node.member, node.metrics);
     let last_save = keyspaces.redis.take_last_save();
     Ok(NodeTasks { listeners, last_save, stop, maintenance, wrong_guess, refused, manager })
+}
+
+fn start_duties(
+    config: &Config,
+    keyspaces: &mut Keyspaces,
+    PluginHost { member, metrics, has_zone, .. }: &PluginHost,
+    whereabouts: Whereabouts,
+    parts: &mut NodeParts,
+) {
+    let settings = DutySettings {
+        corrupt_check_time: config.corrupt_check_time,
+        quotas: keyspaces.needs().iter().filter_map(|it| it.quota).collect(),
+        has_zone: *has_zone,
+        reads_by_lease: config.reads_by_lease,
+    };
+    let (data_dir, mutants) = (config.data_dir.clone(), member.node.mutants());
+    let hardware = ThisHardware { metrics: metrics.clone(), data_dir, mutants };
+    let addresses = AddressLog::new(metrics.clone(), whereabouts, &config.peer_url);
+    member.start_all(settings, Arc::new(hardware), Arc::new(addresses), &mut parts.peer_services);
 }
 
 fn start_behaviours(
@@ -176,7 +181,7 @@ fn host(
     let users = AuthCache::new(started.client.local(), config.election_timeout);
     NodeQuotas::start(&started.client);
     if identity.identity.origin == Origin::Restored {
-        token_key::replace_restored_key(&started.client);
+        token_key::replace_restored_key(&started.client, token_key::system_key);
     }
     let keeps_lease = keyspaces.needs().iter().any(|it| it.keeps_users_lease);
     let admits_alone = AdmitsAlone::default();

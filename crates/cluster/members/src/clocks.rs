@@ -1,16 +1,15 @@
-//! Gives the event loops their [clock readings](quorate_node::clock), and logs wrong clocks.
+//! Gives the event loops their [clock readings](quorate_multiraft::clock), and logs wrong clocks.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_core::{NodeId, SortedSet, UnixMillis};
-use quorate_duties::{LocalNode, START_GRACE};
-use quorate_frontend::clock;
-use quorate_frontend::vitals::Vitals;
-use quorate_node::clock::{ClockStatus, SHARD_AHEAD_MS_MAX};
-use quorate_node::event_loops::SetClocks;
+use quorate_duties::START_GRACE;
+use quorate_duties::event_loops::SetClocks;
+use quorate_multiraft::clock::{ClockStatus, SHARD_AHEAD_MS_MAX};
 use tracing::{info, warn};
 
-use crate::mutant::CLOCK_PANICS;
+use crate::{Hardware, LocalMember};
 
 const READ_EVERY: Duration = Duration::from_millis(100);
 /// A shorter time without agreement is normal while nodes restart.
@@ -20,53 +19,58 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 struct ClockLog {
     wrong: SortedSet<NodeId>,
     /// When a majority last agreed, or the node started; none after the warning.
-    agreed_at: Option<Instant>,
+    agreed_at: Option<Duration>,
     has_agreed: bool,
     is_shard_ahead: bool,
 }
 
 /// Runs until the node stops.
-pub(crate) async fn run(node: LocalNode, vitals: Vitals) {
-    assert!(!node.mutants().has(CLOCK_PANICS), "the mutant {CLOCK_PANICS} is on");
+pub(crate) async fn run(
+    LocalMember { node, vitals, .. }: LocalMember,
+    hardware: Arc<dyn Hardware>,
+) {
     let mut log = ClockLog {
         wrong: SortedSet::new(),
-        agreed_at: Some(Instant::now()),
+        agreed_at: Some(node.uptime()),
         has_agreed: false,
         is_shard_ahead: false,
     };
-    while let Ok(mut status) = node.call(SetClocks(clock::read())).await {
-        follow_hold(status.held_time);
+    while let Ok(mut status) = node.call(SetClocks(hardware.read_clocks())).await {
+        log_hold(node.held_time(), status.held_time);
+        hardware.hold_time(status.held_time);
         for other in node.loops().skip(1) {
+            let call = node.call_loop(other, SetClocks(hardware.read_clocks()));
             // A busy loop must not keep the readings from the others, unless the correction needs its reply.
-            let patience = if status.is_agreed { READ_EVERY } else { Duration::MAX };
-            let call = node.call_loop(other, SetClocks(clock::read()));
-            let Ok(Ok(reply)) = tokio::time::timeout(patience, call).await else { continue };
+            let reply = match status.is_agreed {
+                true => node.timeout(READ_EVERY, call).await,
+                false => Some(call.await),
+            };
+            let Some(Ok(reply)) = reply else { continue };
             status.shard_ahead_ms = status.shard_ahead_ms.max(reply.shard_ahead_ms);
             if !status.is_agreed {
                 // Only a loop with shards can rule out a clock that is behind the data.
                 status.correction_ms = status.correction_ms.max(reply.correction_ms);
             }
         }
-        clock::correct(status.correction_ms);
-        log.update(&status);
+        hardware.correct_clock(status.correction_ms);
+        log.update(&status, node.uptime());
         vitals.clocks.send_replace(status);
         node.next_round(READ_EVERY).await;
     }
 }
 
-fn follow_hold(held_time: Option<UnixMillis>) {
-    match (clock::held(), held_time) {
+fn log_hold(before: Option<UnixMillis>, now: Option<UnixMillis>) {
+    match (before, now) {
         (None, Some(_)) => {
             warn!("time is held: nothing expires until `quorate backup release-time`")
         }
         (Some(_), None) => info!("the hold of time is released"),
         _ => {}
     }
-    clock::hold(held_time);
 }
 
 impl ClockLog {
-    fn update(&mut self, status: &ClockStatus) {
+    fn update(&mut self, status: &ClockStatus, now: Duration) {
         for (member, offset) in &status.offsets {
             let member_id = format_args!("{:x}", member.0);
             if !offset.exceeds_tolerance() {
@@ -84,7 +88,7 @@ impl ClockLog {
         if !status.is_agreed {
             let awaits_members = !self.has_agreed && self.wrong.is_empty();
             let patience = if awaits_members { START_GRACE } else { WARN_AFTER };
-            if self.agreed_at.take_if(|at| at.elapsed() > patience).is_some() {
+            if self.agreed_at.take_if(|at| now > *at + patience).is_some() {
                 warn!(
                     clocks_read = status.offsets.len(),
                     "no majority of the members' clocks is known to agree; Redis keys expire by this node's monotonic clock"
@@ -93,7 +97,7 @@ impl ClockLog {
             return;
         }
         self.has_agreed = true;
-        if self.agreed_at.replace(Instant::now()).is_none() {
+        if self.agreed_at.replace(now).is_none() {
             info!("a majority of the members' clocks agrees");
         }
         let is_shard_ahead = status.shard_ahead_ms > SHARD_AHEAD_MS_MAX;

@@ -6,19 +6,17 @@
 //! The *data keyspaces*, which are all but etcd's, stop first. Root and etcd's shards may then borrow up to half of the reserve,
 //! but no more than the data keyspaces occupy. So a disk that etcd's keys have filled keeps its whole reserve.
 
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use quorate_duties::disk_pressure::DiskPressure;
 use quorate_engine::DiskSpace;
-use quorate_members::LocalMember;
-use quorate_members::vitals::DiskCapacity;
-use quorate_node::care::DiskUsage;
-use quorate_node::directory::Kind;
-use quorate_node::error::Error;
-use quorate_runtime::Metrics;
+use quorate_multiraft::care::DiskUsage;
+use quorate_multiraft::directory::Kind;
+use quorate_root::error::Error;
+
+use crate::vitals::DiskCapacity;
+use crate::{Hardware, LocalMember};
 
 const CHECK_DISK_EVERY: Duration = Duration::from_millis(200);
 /// The interval while the disk fills up near its reserve. The writes of one interval still get in.
@@ -55,34 +53,30 @@ struct Reserve {
 }
 
 /// Ends when the node has stopped.
-pub(crate) async fn keep(
-    local: LocalMember,
-    data_dir: PathBuf,
-    metrics: Arc<Metrics>,
-) -> Result<(), Error> {
+pub(crate) async fn keep(local: LocalMember, hardware: Arc<dyn Hardware>) -> Result<(), Error> {
     let (mut space, mut reserve) = (ReplicaSpace::default(), Reserve::default());
     let (mut was_full, mut told) = (false, None);
     loop {
         if let Some(usage) = local.node.timeout(SIZES_WITHIN, local.node.disk_usage()).await {
             space = ReplicaSpace::of(&usage?);
         }
-        let dir = data_dir.clone();
+        let measured = hardware.clone();
         // A disk that hangs must not stop the event loop.
-        let disk = tokio::task::spawn_blocking(move || DiskSpace::at(&dir)).await;
-        let disk = disk.ok().flatten();
+        let disk = local.node.run_blocking(move || measured.disk_space()).await.ok().flatten();
         reserve = disk.map(|it| reserve.next(it, space)).unwrap_or_default();
         if local.node.take_defragmented() && reserve.is_touched {
             reserve.defragmented_left_bytes = Some(reserve.left_bytes);
         }
-        let is_full = space.is_refused || reserve.is_touched;
+        let is_full = space.is_refused
+            || reserve.is_touched
+            || (was_full && local.node.mutants().has("stays_full"));
         if std::mem::replace(&mut was_full, is_full) != is_full {
-            metrics.note_disk_full(is_full);
+            hardware.note_disk_full(is_full);
         }
-        let is_root_full = reserve.is_short_for_root
-            || space.is_root_refused
-            || metrics.is_first_log_full.load(Relaxed);
+        let is_root_full =
+            reserve.is_short_for_root || space.is_root_refused || hardware.is_first_log_full();
         let pressure = DiskPressure {
-            spares_root: metrics.is_disk_full() && !is_root_full,
+            spares_root: local.node.is_disk_full() && !is_root_full,
             stops_followers: reserve.stops_followers,
         };
         let news = (pressure, local.node.loop_count());
@@ -93,7 +87,7 @@ pub(crate) async fn keep(
         local.vitals.disk.send_replace(DiskCapacity {
             free_bytes,
             size_bytes,
-            is_full: metrics.is_disk_full(),
+            is_full: local.node.is_disk_full(),
         });
         let pause = if reserve.is_filling { CHECK_FILLING_DISK_EVERY } else { CHECK_DISK_EVERY };
         local.node.next_round(pause).await;
