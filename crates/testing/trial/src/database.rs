@@ -12,6 +12,7 @@ use quorate_node::levels::LEVEL;
 use quorate_sim::{Bounds, Outcome, Plan, Rng};
 
 use crate::access::UserLeases;
+use crate::all_duties::{AllDuties, Hazards};
 use crate::backups::BackupTrial;
 use crate::backups::archive::ArchiveTrial;
 use crate::ensemble::{Ensemble, Tallies};
@@ -125,6 +126,12 @@ impl Setting {
         Setting { upgrade_from: setting.upgrade_from.and(Some(UPGRADE_FROM)), ..setting }
     }
 
+    /// What all duties meet, if `everything` runs them with this seed.
+    fn hazards(&self, seed: u64) -> Option<Hazards> {
+        let can_rot = !self.has_lost_disks && !self.has_member_changes;
+        Hazards::draw(seed, self.is_calm, self.has_zones, can_rot).filter(|_| !self.has_timed)
+    }
+
     fn transactions(&self, plan: &Plan) -> Profile {
         let profile = Profile {
             has_mishaps: !self.is_calm,
@@ -176,6 +183,11 @@ pub fn describe(seed: u64) -> String {
 
 pub(crate) fn describe_with_backups(seed: u64) -> String {
     describe_setting(seed, Setting { has_users: false, ..Setting::with_backups(seed) })
+}
+
+/// What a seed of `everything` decides about the duties, in words.
+pub(crate) fn describe_duties(seed: u64) -> String {
+    Setting::of(seed).hazards(seed).map_or_else(|| ", duties".into(), Hazards::describe)
 }
 
 fn describe_setting(seed: u64, setting: Setting) -> String {
@@ -267,21 +279,22 @@ pub(crate) fn run(
         testbed.machines.readers = UNEQUAL;
     }
     let machines = testbed.machines;
-    let (checks, has_checks) = (
-        MemberChecks::new(mutants),
-        matches!(addition, Addition::MemberChecks | Addition::Everything(_)),
-    );
+    let hazards = setting.hazards(seed).filter(|_| matches!(addition, Addition::Everything(_)));
+    let duties = hazards.map(AllDuties::new);
+    let checks = duties.as_ref().map_or(MemberChecks::new(mutants), |it| it.processes(mutants));
+    let has_checks = matches!(addition, Addition::MemberChecks | Addition::Everything(_));
     let growth = setting.has_member_changes.then(|| {
         Growth::new(seed, machines)
             .with_redundancy(setting.has_lost_disks)
             .with_zones(setting.has_zones)
+            .with_all_duties(duties.is_some())
             .with_checked_removal(has_checks.then(|| checks.wanted.clone()))
     });
     testbed.initial_members = growth.as_ref().map_or(machines.count, |growth| growth.founders);
     testbed.is_traced = is_traced;
     let etcd = RangeTrial::new(plan, REPLICAS);
     let etcd = if setting.has_users { etcd.with_users(mutants) } else { etcd };
-    let clocks = WrongClocks::new(seed, machines);
+    let clocks = WrongClocks::new(seed, machines).read_by(duties.clone());
     // Records expire and tasks are due by cluster time, which is only as right as a majority of the clocks.
     let clocks = if matches!(addition, Addition::None | Addition::WithoutBacklogs) {
         clocks
@@ -290,6 +303,7 @@ pub(crate) fn run(
     };
     let has_tasks = matches!(addition, Addition::Tasks | Addition::Everything(_));
     let transactions = || Transactions::new(setting.transactions(plan), mutants);
+    let stops = PlannedStops::new(plan, machines, setting.is_calm).without_puts();
     let heartbeat_interval = slots::election_timeout(seed) / 10;
     let parts = Ensemble::of(SlotTrial::new(plan.bounds.operations, REPLICAS, growth, machines))
         .with_if(
@@ -301,10 +315,7 @@ pub(crate) fn run(
         .with_if(setting.has_timed, Timed::new())
         .with_if(setting.has_transactions && !has_tasks, transactions())
         .with_if(has_tasks, Services::new(transactions()))
-        .with_if(
-            setting.has_stops,
-            PlannedStops::new(plan, machines, setting.is_calm).without_puts(),
-        )
+        .with_if(setting.has_stops, stops.drained_by(duties.clone()))
         .with_if(
             !setting.has_timed,
             if setting.has_wrong_clocks { clocks } else { clocks.set_right() },
@@ -317,25 +328,34 @@ pub(crate) fn run(
         )
         .with_if(
             setting.upgrade_from.is_some(),
-            RollingUpgrade::new(after_upgrade(level), testbed.versions.clone()),
+            RollingUpgrade::new(after_upgrade(level), testbed.versions.clone(), duties.is_some()),
         );
     let parts = addition.install(mutants, plan, &mut testbed, parts);
+    let parts = duties.iter().fold(parts, |parts, it| it.install(&testbed, parts));
     testbed.run(parts, &|config| {
         setting.configure(seed, mutants, config);
         config.level = level;
-        if let Addition::Kafka(topics) | Addition::Everything(topics) = addition {
-            topics.configure(config);
+        if duties.is_some() {
+            // So only the duty of feature levels asks for more.
+            config.level_needed = level;
         }
-        if let Addition::Archive = addition {
-            ArchiveTrial::configure(seed, config);
-        }
-        if let Addition::Eventual | Addition::Archive | Addition::Everything(_) = addition {
-            eventual::configure(seed, mutants, config);
-        }
+        addition.configure(seed, mutants, config);
     })
 }
 
 impl Addition<'_> {
+    fn configure(self, seed: u64, mutants: Mutants, config: &mut Config) {
+        if let Addition::Kafka(topics) | Addition::Everything(topics) = self {
+            topics.configure(config);
+        }
+        if let Addition::Archive = self {
+            ArchiveTrial::configure(seed, config);
+        }
+        if let Addition::Eventual | Addition::Archive | Addition::Everything(_) = self {
+            eventual::configure(seed, mutants, config);
+        }
+    }
+
     fn install(
         self,
         mutants: Mutants,

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_duties::LocalNode;
 use quorate_duties::peers::{PeerError, PeerServices};
 use quorate_duties::service::{NodeRequest, NodeResponse, RequestBody};
@@ -43,6 +43,8 @@ pub(crate) struct Duties {
     pub(crate) peer_delays: Option<Range<Duration>>,
     /// By how many milliseconds cluster time is ahead for all duties.
     pub(crate) clock_ahead_ms: Arc<Mutex<u64>>,
+    /// If set, the processes keep these gauges.
+    pub(crate) gauges: Option<Arc<Mutex<Gauges>>>,
     mutants: Mutants,
     boot: Boot,
     running: SortedMap<NodeId, Running>,
@@ -50,6 +52,15 @@ pub(crate) struct Duties {
     events: SortedMap<u64, Event>,
     /// Numbers both wake-ups and tasks.
     last_token: u64,
+}
+
+/// What the processes of all machines share with their part.
+#[derive(Default)]
+pub(crate) struct Gauges {
+    /// The machines whose disks count as full.
+    pub(crate) full_disks: SortedSet<NodeId>,
+    /// How often the tasks of each name were woken after their start.
+    pub(crate) wake_ups: SortedMap<&'static str, u64>,
 }
 
 struct Running {
@@ -90,6 +101,7 @@ impl Duties {
             sleeps: None,
             peer_delays: None,
             clock_ahead_ms: Arc::default(),
+            gauges: None,
             mutants,
             boot: Box::new(boot),
             running,
@@ -215,6 +227,7 @@ impl Workload<Node> for Duties {
                 machine,
                 self.mutants,
                 self.clock_ahead_ms.clone(),
+                self.gauges.clone(),
                 clients,
             );
             let (node, mut services) = (LocalNode::new(process.clone()), PeerServices::default());

@@ -15,6 +15,7 @@
 //! | the same with Kafka | [`kafka`] | `kafka/topics.rs`, `kafka/group.rs` |
 //! | the same with tasks and events | [`slots::services`] | `slots/services/actors.rs`, `slots/services/task_rules.rs` |
 //! | the same with the users' lease and barrier | [`access`] | `duties.rs` |
+//! | all duties, with quotas and the scrub | [`all_duties`] | `all_duties/boot.rs`, `all_duties/checks.rs` |
 //! | change feeds | [`feeds`] | `feeds/workload.rs`, `feeds/rules.rs` |
 //! | eventual keys | [`eventual`] | `eventual/clients.rs`, `eventual/history.rs` |
 //! | backups and the archive | [`backups`] | `backups/redis.rs`, `backups/kafka.rs`, `backups/archive.rs` |
@@ -24,6 +25,7 @@
 //! All share `losses.rs`, `versions.rs`, `levels.rs` and `users.rs`. [`Suite`] says which of them a seed runs.
 
 pub mod access;
+pub mod all_duties;
 pub mod backups;
 pub mod campaign;
 pub mod database;

@@ -5,6 +5,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId};
@@ -18,7 +19,7 @@ use quorate_node::{Node, REMOVAL_CHECKS};
 use quorate_sim::{Clients, Cluster, Workload};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use crate::duties::{Duties, FIRST_TOKEN};
+use crate::duties::{Duties, FIRST_TOKEN, Gauges};
 use crate::ensemble::Part;
 
 const POLL: u64 = FIRST_TOKEN - 1;
@@ -48,12 +49,22 @@ impl MemberChecks {
 
     /// The same, with more duties that each process starts.
     pub(crate) fn with(mutants: Mutants, start_more: fn(&LocalMember, &mut PeerServices)) -> Self {
+        Self::starting(mutants, move |local, services| {
+            local.start(Some(COMPARE_EVERY), services);
+            start_more(local, services);
+        })
+    }
+
+    /// The same, with a function that starts all duties of a process.
+    pub(crate) fn starting(
+        mutants: Mutants,
+        start: impl Fn(&LocalMember, &mut PeerServices) + 'static,
+    ) -> Self {
         let findings = Rc::<RefCell<Vec<Vitals>>>::default();
         let booted = findings.clone();
         let duties = Duties::new(mutants, move |node, services| {
             let local = member_of(node);
-            local.start(Some(COMPARE_EVERY), services);
-            start_more(&local, services);
+            start(&local, services);
             booted.borrow_mut().push(local.vitals);
         });
         MemberChecks {
@@ -63,6 +74,11 @@ impl MemberChecks {
             duties,
             findings,
         }
+    }
+
+    pub(crate) fn with_gauges(mut self, gauges: Arc<Mutex<Gauges>>) -> Self {
+        self.duties.gauges = Some(gauges);
+        self
     }
 
     /// The node of a machine that is up.

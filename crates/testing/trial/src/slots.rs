@@ -54,7 +54,7 @@ use texts::{Text, TextInput, TextOutput};
 pub use timed::judge_timed;
 pub use workers::judge_workers;
 pub(crate) use {
-    clocks::WrongClocks,
+    clocks::{EPOCH_MS, WrongClocks},
     growth::{Growth, unbalanced},
     pubsub::PubSub,
     queues::Queues,

@@ -99,7 +99,8 @@ impl Suite {
             Suite::Feeds => database::describe(seed).replace(", users", "") + ", change feeds",
             Suite::Everything => {
                 database::describe_with_backups(seed)
-                    + ", Kafka, tasks, change feeds, eventual keys, duties"
+                    + ", Kafka, tasks, change feeds, eventual keys"
+                    + &database::describe_duties(seed)
             }
             Suite::Archive => {
                 database::describe_with_backups(seed) + ", change feeds, eventual keys, an archive"

@@ -10,13 +10,17 @@ use quorate_raft::Membership;
 pub(crate) const LEVEL: Level = Level(8);
 const ZONES: u64 = 3;
 
+pub(crate) fn zone_of(node: NodeId) -> String {
+    format!("zone-{}", node.0 % ZONES)
+}
+
 /// What a node still needs to be a member with a zone. One that is no member becomes a data node.
 pub(crate) fn next_change(node: NodeId, root: &Membership) -> Option<MemberChange> {
     let Some(member) = root.get(node) else {
         return Some(MemberChange::AddDataNode { node, peer_urls: vec![format!("http://{node}")] });
     };
     MemberInfo::decode_or_default(&member.context).zone.is_empty().then(|| {
-        let zone = format!("zone-{}", node.0 % ZONES);
+        let zone = zone_of(node);
         MemberChange::Introduce { node, name: node.to_string(), client_urls: Vec::new(), zone }
     })
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, pending, ready};
+use futures_util::future::{BoxFuture, pending, poll_fn, ready};
 use quorate_core::{Mutants, NodeId, UnixMillis};
 use quorate_duties::event_loops::EventLoop;
 use quorate_duties::peers::{ANSWER_WITHIN, PeerError};
@@ -23,7 +23,7 @@ use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Clients, Machines, Rng, Time};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use super::{Effect, Event, lock};
+use super::{Effect, Event, Gauges, lock};
 
 pub(super) const CLUSTER_ID: u64 = 1;
 
@@ -43,6 +43,7 @@ pub(super) struct SimulatedProcess {
     started_at: Time,
     now: Mutex<Time>,
     clock_ahead_ms: Arc<Mutex<u64>>,
+    gauges: Option<Arc<Mutex<Gauges>>>,
     rng: Mutex<Rng>,
     /// None after a crash.
     effects: Mutex<Option<Vec<Effect>>>,
@@ -56,6 +57,7 @@ impl SimulatedProcess {
         me: NodeId,
         mutants: Mutants,
         clock_ahead_ms: Arc<Mutex<u64>>,
+        gauges: Option<Arc<Mutex<Gauges>>>,
         clients: &mut Clients<'_, Node>,
     ) -> Arc<Self> {
         Arc::new_cyclic(|this| SimulatedProcess {
@@ -66,6 +68,7 @@ impl SimulatedProcess {
             started_at: clients.now(),
             now: Mutex::new(clients.now()),
             clock_ahead_ms,
+            gauges,
             rng: Mutex::new(Rng::new(clients.rng().bits())),
             effects: Mutex::new(Some(Vec::new())),
         })
@@ -214,8 +217,16 @@ impl Process for SimulatedProcess {
         lock(&self.rng).bits()
     }
 
-    fn spawn_on(&self, _: EventLoop, _: &'static str, task: BoxFuture<'static, ()>) {
-        self.push(Effect::Spawn(task));
+    fn spawn_on(&self, _: EventLoop, name: &'static str, mut task: BoxFuture<'static, ()>) {
+        let Some(gauges) = self.gauges.clone() else { return self.push(Effect::Spawn(task)) };
+        let mut has_started = false;
+        let counted = poll_fn(move |context| {
+            if std::mem::replace(&mut has_started, true) {
+                *lock(&gauges).wake_ups.entry(name).or_default() += 1;
+            }
+            task.as_mut().poll(context)
+        });
+        self.push(Effect::Spawn(counted.boxed()));
     }
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
@@ -229,7 +240,7 @@ impl Process for SimulatedProcess {
     }
 
     fn is_disk_full(&self) -> bool {
-        false
+        self.gauges.as_ref().is_some_and(|it| lock(it).full_disks.contains(&self.me))
     }
 
     fn count_failed_read(&self, _: &Error) {}

@@ -26,6 +26,8 @@ const BETWEEN_NODES: Duration = Duration::from_millis(300);
 /// See the module.
 pub(crate) struct RollingUpgrade {
     levels: Levels,
+    /// Whether the duties ask for the level, and announce it.
+    has_all_duties: bool,
     violation: Option<String>,
     /// Whether the level rose while both keyspaces had shards and faults struck.
     rose_under_load: bool,
@@ -33,9 +35,15 @@ pub(crate) struct RollingUpgrade {
 }
 
 impl RollingUpgrade {
-    pub(crate) fn new(to: Level, versions: Versions) -> Self {
+    pub(crate) fn new(to: Level, versions: Versions, has_all_duties: bool) -> Self {
         let levels = Levels::new(ANNOUNCE, vec![DEFAULT_GROUP], to, versions);
-        RollingUpgrade { levels, violation: None, rose_under_load: false, is_done: false }
+        RollingUpgrade {
+            levels,
+            has_all_duties,
+            violation: None,
+            rose_under_load: false,
+            is_done: false,
+        }
     }
 }
 
@@ -64,7 +72,7 @@ impl Workload<Node> for RollingUpgrade {
         if token == ANNOUNCE {
             self.is_done =
                 self.levels.tally.raised > 0 && self.levels.unsettled(&clients.cluster()).is_none();
-            self.levels.act(clients);
+            if self.has_all_duties { self.levels.pause(clients) } else { self.levels.act(clients) }
         } else if !clients.is_healed() {
             let is_old = |node: &NodeId| self.levels.versions.of(*node) == Version::This;
             if let Some(node) = clients.machines().into_iter().find(is_old) {

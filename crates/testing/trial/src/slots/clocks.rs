@@ -19,6 +19,7 @@ use quorate_redis_duties::SlotCommand;
 use quorate_sim::{Clients, Cluster, Fault, Machines, Outcome, Plan, Workload};
 
 use super::{ask, machines, run_beside};
+use crate::all_duties::AllDuties;
 use crate::ensemble::{Part, Tallies};
 
 /// The tokens of this workload's wake-ups.
@@ -29,7 +30,7 @@ const CLIENT: u64 = 2;
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: i64 = 86_400_000;
 /// What a right clock shows at the start of a run.
-const EPOCH_MS: u64 = 1_000 * HOUR_MS;
+pub(crate) const EPOCH_MS: u64 = 1_000 * HOUR_MS;
 /// When clocks that began ahead are set right.
 const SET_RIGHT_AT: Duration = Duration::from_secs(5);
 /// By then every node has had the time to follow them.
@@ -45,6 +46,8 @@ pub(crate) struct WrongClocks {
     is_any_wrong: bool,
     ahead_ms: i64,
     read_every: Duration,
+    /// If set, the duties read the clocks.
+    duties: Option<AllDuties>,
     open: SortedMap<(NodeId, RequestId), Action>,
     /// How many keys with an hour to live were acknowledged.
     long_keys: i64,
@@ -78,6 +81,7 @@ impl WrongClocks {
             ahead_ms: 0,
             // Rare readings let a node lead before it has compared its clock.
             read_every: Duration::from_millis([100, 900][(seed / 4 % 2) as usize]),
+            duties: None,
             open: SortedMap::new(),
             long_keys: 0,
             is_short_key_set: false,
@@ -96,12 +100,19 @@ impl WrongClocks {
         WrongClocks { is_any_wrong: false, read_every: Duration::from_millis(100), ..self }
     }
 
+    pub(crate) fn read_by(self, duties: Option<AllDuties>) -> Self {
+        WrongClocks { duties, ..self }
+    }
+
     fn read_clock(&self, node: NodeId, clients: &mut Clients<'_, Node>) {
         let ahead_ms = match self.wrong {
             Some(wrong) if wrong == self.machines.machine_of(node) => self.ahead_ms,
             None if self.is_any_wrong && clients.now().since_start() < SET_RIGHT_AT => DAY_MS,
             _ => 0,
         };
+        if let Some(duties) = &self.duties {
+            return duties.set_clock(self.machines.machine_of(node), ahead_ms);
+        }
         let steady = UnixMillis(clients.now().0 / 1_000_000);
         let system = UnixMillis((EPOCH_MS + steady.0).saturating_add_signed(ahead_ms));
         let body = SetClocks(Reading { steady, system }).into();

@@ -65,6 +65,8 @@ pub(crate) struct Growth {
     has_left: bool,
     /// If set, the removal goes through the server's duty instead of straight to root.
     checked_removal: Option<WantedRemoval>,
+    /// Whether the duties promote the learners.
+    has_all_duties: bool,
     /// The newest entry of root that the operator has seen committed.
     commit: Index,
     tally: GrowthTally,
@@ -107,6 +109,7 @@ impl Growth {
             leaver: None,
             has_left: false,
             checked_removal: None,
+            has_all_duties: false,
             commit: Index(0),
             tally: GrowthTally::default(),
         }
@@ -126,6 +129,10 @@ impl Growth {
 
     pub(crate) fn with_checked_removal(self, checked_removal: Option<WantedRemoval>) -> Self {
         Growth { checked_removal, ..self }
+    }
+
+    pub(crate) fn with_all_duties(self, has_all_duties: bool) -> Self {
+        Growth { has_all_duties, ..self }
     }
 
     pub(crate) fn configure(config: &mut Config) {
@@ -231,13 +238,13 @@ impl Growth {
             .filter(|node| !self.is_data_node(*node));
         let node = nodes.find(|node| !members.is_voter(*node) && self.leaver != Some(*node))?;
         if members.get(node).is_some() {
-            return Some(MemberChange::Promote { node });
+            return (!self.has_all_duties).then_some(MemberChange::Promote { node });
         }
         let peer_urls = vec![format!("http://{node}")];
         (clients.rng().below(6) == 0).then_some(MemberChange::Add {
             node,
             peer_urls,
-            is_learner: true,
+            is_learner: !self.has_all_duties,
         })
     }
 

@@ -21,6 +21,7 @@ use quorate_redis_duties::SlotCommand;
 use quorate_sim::{Clients, Cluster, Fault, Machines, Outcome, Plan, Ppm, Workload};
 
 use super::{KEYS, ask, has_keyspace, machines, run_beside};
+use crate::all_duties::AllDuties;
 use crate::ensemble::{Part, Tallies};
 use crate::{members, outages};
 
@@ -42,6 +43,8 @@ pub(crate) struct PlannedStops {
     stopping_since: Option<Duration>,
     /// The event loops that have yet to drain, or to be ready.
     awaited: SortedSet<NodeId>,
+    /// If set, the duties drain the machine.
+    duties: Option<AllDuties>,
     sends_puts: bool,
     puts: SortedSet<RequestId>,
     violation: Option<String>,
@@ -71,6 +74,7 @@ impl PlannedStops {
             machine: None,
             stopping_since: None,
             awaited: (1..=plan.bounds.nodes as u64).map(NodeId).collect(),
+            duties: None,
             sends_puts: true,
             puts: SortedSet::new(),
             violation: None,
@@ -81,6 +85,10 @@ impl PlannedStops {
     /// For a run in which another part has etcd clients, and must know all writes.
     pub(crate) fn without_puts(self) -> Self {
         PlannedStops { sends_puts: false, ..self }
+    }
+
+    pub(crate) fn drained_by(self, duties: Option<AllDuties>) -> Self {
+        PlannedStops { duties, ..self }
     }
 
     /// A plan without faults, on a network like TCP.
@@ -116,6 +124,10 @@ impl PlannedStops {
             }
             Some(_) => {
                 self.write(clients);
+                if let Some((duties, machine)) = self.duties.as_ref().zip(self.machine) {
+                    let drained = if duties.drain(machine) { self.loops() } else { Vec::new() };
+                    return drained.into_iter().for_each(|node| self.on_drained(node, clients));
+                }
                 (self.loops(), RequestBody::from(Drain))
             }
             None if self.awaited.is_empty() && now < self.last_stop_at => {

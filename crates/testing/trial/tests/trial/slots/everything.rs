@@ -5,7 +5,7 @@ use quorate_trial::{database, reads};
 
 use super::Trial;
 
-const EVERYTHING: Trial = Trial {
+pub(super) const EVERYTHING: Trial = Trial {
     prefix: "EVERYTHING",
     arguments: "--test trial everything::all_keyspaces",
     seeds: 24,

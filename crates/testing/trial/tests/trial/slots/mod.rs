@@ -22,6 +22,7 @@ mod archive;
 mod backups;
 mod contention;
 mod crowds;
+mod duties;
 mod eventual;
 mod everything;
 mod feeds;
