@@ -340,7 +340,7 @@ impl Engine for MemoryEngine {
 
     fn scrub(&self, below: u64) -> Option<Scrub> {
         let bytes_left = self.size().disk_bytes;
-        let kept = self.disk.kept();
+        let kept = lock(&self.disk.kept);
         let trouble = kept.trouble().or_else(|| kept.has_cold_damage.then(damage));
         let check = MemoryCheck { bytes_left, trouble, found: self.found.clone() };
         (below > check.number()).then(|| Box::new(check) as Scrub)

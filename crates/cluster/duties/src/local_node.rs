@@ -10,10 +10,10 @@ mod repair_rate;
 use std::any::Any;
 use std::ops::Deref;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, ignore_poison};
 use quorate_kv::auth::Principal;
 use quorate_multiraft::EventLoop;
 use quorate_multiraft::repair_rate::RepairRate;
@@ -90,9 +90,9 @@ impl LocalNode {
         let find = |states: &[Arc<dyn Any + Send + Sync>]| {
             states.iter().find(|it| it.is::<T>())?.clone().downcast().ok()
         };
-        let found = find(&self.shared.states.read().unwrap_or_else(PoisonError::into_inner));
+        let found = find(&ignore_poison(self.shared.states.read()));
         found.unwrap_or_else(|| {
-            let mut states = self.shared.states.write().unwrap_or_else(PoisonError::into_inner);
+            let mut states = ignore_poison(self.shared.states.write());
             find(&states).unwrap_or_else(|| {
                 let state = Arc::<T>::default();
                 states.push(state.clone());

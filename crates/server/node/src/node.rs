@@ -255,7 +255,8 @@ impl Protocol for Node {
 
     fn view(&self) -> String {
         let roots = self.shards().map(|(group, root)| (group, root.view()));
-        let shards = self.keyspaces.shards().flat_map(Shards::iter).map(|(group, it)| (group, it.view()));
+        let shards =
+            self.keyspaces.shards().flat_map(Shards::iter).map(|(group, it)| (group, it.view()));
         match &Vec::from_iter(roots.chain(shards))[..] {
             [(_, only)] => only.clone(),
             all => {

@@ -18,11 +18,12 @@
 //! have the data of an old cluster, or may start later and find no member to ask.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use quorate_core::lock;
 use quorate_core::{NodeId, SortedSet};
 use quorate_duties::log_start_wait;
 use quorate_duties::peers::{self, PeerServices};
@@ -200,7 +201,7 @@ impl<'a> Inquirer<'a> {
         for member in self.config.members.iter().filter(|it| it.id != self.config.node) {
             all.extend(member.peer_urls().map(|url| (Some(member.id), url.address())));
         }
-        for caller in self.port.callers().iter() {
+        for caller in lock(&self.port.callers).iter() {
             if !all.iter().any(|(_, address)| address == caller) {
                 all.push((None, caller.clone()));
             }
@@ -223,11 +224,7 @@ impl<'a> Inquirer<'a> {
     }
 }
 
-impl OwnPort {
-    fn callers(&self) -> MutexGuard<'_, SortedSet<String>> {
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+impl OwnPort {}
 
 impl WaitingNode for OwnPort {
     fn answer(&self, question: Bytes) -> Option<Bytes> {
@@ -235,7 +232,7 @@ impl WaitingNode for OwnPort {
     }
 
     fn refuse(&self, cluster: u64, address: String) -> String {
-        let mut callers = self.callers();
+        let mut callers = lock(&self.callers);
         if cluster == self.cluster && !address.is_empty() && callers.len() < CALLERS_MAX {
             callers.insert(address);
         }
