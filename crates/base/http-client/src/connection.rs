@@ -76,7 +76,7 @@ impl Connection {
         })
     }
 
-    /// Sends a request, and returns the head of the response. The caller sets all headers, `Host` too, but a body gets its length.
+    /// Sends a request, and returns the head of the response. The caller sets all headers but a body's `Content-Length`.
     pub fn send(&mut self, request: Request<Bytes>) -> BoxFuture<'_, Result<Parts, SendError>> {
         Box::pin(async move {
             let sent = self.sender.try_send_request(request.map(Full::new)).await;

@@ -11,7 +11,7 @@
 //! a [`quorate_tls::Stream`], and the body is always in memory. No function is generic, and the futures are boxed, so the
 //! crates that call them compile none of that code.
 //!
-//! What must never live here: a retry or a redirect. Only the caller knows whether a request may be sent twice, and to which hosts.
+//! What must never live here: a retry or a redirect. Only the caller knows whether a request may be sent again, and where.
 //!
 //! Open first: `connection.rs`, `text.rs`, `idle.rs`.
 
