@@ -16,7 +16,7 @@ use quorate_node::members::MemberInfo;
 use quorate_node::service::NodeResponse;
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis_eventual::EventualStatus;
-use quorate_sim::{Clients, Cluster, Workload};
+use quorate_sim::{Clients, Cluster, Loss, Workload};
 
 use super::ballast::Ballast;
 use super::boot::{DISK_BYTES, ProcessState};
@@ -42,6 +42,8 @@ pub(super) struct DutyChecks {
     rot: Rot,
     /// The members that were seen with an alarm or another result of a duty, by the name of its tally.
     seen: SortedMap<&'static str, SortedSet<NodeId>>,
+    /// The machines that have lost a disk. Their replicas may rightly find damage.
+    ruined: SortedSet<NodeId>,
     /// A promise that was not kept at the last poll.
     unsettled: Option<String>,
 }
@@ -53,6 +55,7 @@ impl DutyChecks {
             rot: Rot::new(disks, duties.hazards.has_rot),
             duties,
             seen: SortedMap::new(),
+            ruined: SortedSet::new(),
             unsettled: Some("the duties have not begun".into()),
         }
     }
@@ -104,7 +107,7 @@ impl DutyChecks {
         ] {
             self.seen.entry(name).or_default().extend(is_so.then_some(me));
         }
-        if has_found_damage && !self.rot.may_have_struck(me) {
+        if has_found_damage && !self.rot.may_have_struck(me) && !self.ruined.contains(&me) {
             self.duties.complain(format!("{me} finds damage on a sound disk"));
         }
         let promises = [
@@ -177,6 +180,10 @@ impl Workload<Node> for DutyChecks {
     fn reply(&mut self, _: NodeId, _: RequestId, _: NodeResponse, _: &mut Clients<'_, Node>) {}
 
     fn crashed(&mut self, _: NodeId, _: &BTreeSet<RequestId>, _: &mut Clients<'_, Node>) {}
+
+    fn lost_memory(&mut self, node: NodeId, _: Loss, _: &mut Clients<'_, Node>) {
+        self.ruined.insert(node);
+    }
 
     fn healed(&mut self, _: &mut Clients<'_, Node>) {
         let mut world = self.duties.world();

@@ -125,7 +125,10 @@ impl PlannedStops {
             Some(_) => {
                 self.write(clients);
                 if let Some((duties, machine)) = self.duties.as_ref().zip(self.machine) {
-                    let drained = if duties.drain(machine) { self.loops() } else { Vec::new() };
+                    // The duty has seen the loops a moment ago, so one that leads by now is waited for.
+                    let is_drained = |it: &NodeId| !clients.cluster().state(*it).is_some_and(leads);
+                    let has_drained = duties.drain(machine) && self.loops().iter().all(is_drained);
+                    let drained = if has_drained { self.loops() } else { Vec::new() };
                     return drained.into_iter().for_each(|node| self.on_drained(node, clients));
                 }
                 (self.loops(), RequestBody::from(Drain))

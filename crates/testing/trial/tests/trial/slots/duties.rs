@@ -35,6 +35,12 @@ fn quotas_and_the_scrub_keep_their_promises() {
 }
 
 #[test]
+fn a_run_with_all_duties_is_a_function_of_its_seed() {
+    let [first, second] = [1, 1].map(|seed| DUTIES.run(Mutants::NONE, seed).workload);
+    assert_eq!(first, second);
+}
+
+#[test]
 fn bugs_of_quotas_and_the_scrub_are_caught() {
     for (name, words) in [
         ("raises_no_quota_alarm", "no alarm stops the writes"),
