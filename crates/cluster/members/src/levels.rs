@@ -54,7 +54,6 @@ async fn ask_members(member: &LocalMember, cluster: ClusterView) -> Result<(), E
         node.call(NoteEarlierMember(cluster.members)).await?;
     } else if answers.iter().all(|(_, answer)| answer.is_some_and(|it| !it.holds_level))
         && answers.iter().any(asks_for_less)
-        && !node.mutants().has("demands_no_level")
     {
         member.change(MemberChange::demand(node.me(), LEVEL)).await?;
     }

@@ -336,7 +336,7 @@ pub(crate) fn run(
         setting.configure(seed, mutants, config);
         config.level = level;
         if duties.is_some() {
-            // So only the duty of feature levels asks for more.
+            // So the duty of feature levels finds members whose flags need less, and demands the newest level.
             config.level_needed = level;
         }
         addition.configure(seed, mutants, config);

@@ -123,15 +123,10 @@ const ACTS: &[&str] = &[
 ];
 
 #[test]
-fn only_the_duties_promote_learners_and_raise_the_level() {
-    // Each of these runs waits in vain for two simulated minutes.
-    if !crate::runs_all_seeds() {
-        return;
-    }
-    for (name, words) in
-        [("promotes_no_learner", "member changes"), ("demands_no_level", "an upgrade")]
-    {
-        let seeds = Vec::from_iter(seeds_with(&["all duties", words]).take(4));
-        EVERYTHING.catch_among(&[name], &seeds);
+fn only_the_duties_promote_learners() {
+    // The run waits in vain for two simulated minutes.
+    if crate::runs_all_seeds() {
+        let seeds = Vec::from_iter(seeds_with(&["all duties", "member changes"]).take(4));
+        EVERYTHING.catch_among(&["promotes_no_learner"], &seeds);
     }
 }
