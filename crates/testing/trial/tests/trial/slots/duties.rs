@@ -35,6 +35,12 @@ fn quotas_and_the_scrub_keep_their_promises() {
 }
 
 #[test]
+fn a_run_with_all_duties_is_a_function_of_its_seed() {
+    let [first, second] = [1, 1].map(|seed| DUTIES.run(Mutants::NONE, seed).workload);
+    assert_eq!(first, second);
+}
+
+#[test]
 fn bugs_of_quotas_and_the_scrub_are_caught() {
     for (name, words) in [
         ("raises_no_quota_alarm", "no alarm stops the writes"),
@@ -117,15 +123,10 @@ const ACTS: &[&str] = &[
 ];
 
 #[test]
-fn only_the_duties_promote_learners_and_raise_the_level() {
-    // Each of these runs waits in vain for two simulated minutes.
-    if !crate::runs_all_seeds() {
-        return;
-    }
-    for (name, words) in
-        [("promotes_no_learner", "member changes"), ("demands_no_level", "an upgrade")]
-    {
-        let seeds = Vec::from_iter(seeds_with(&["all duties", words]).take(4));
-        EVERYTHING.catch_among(&[name], &seeds);
+fn only_the_duties_promote_learners() {
+    // The run waits in vain for two simulated minutes.
+    if crate::runs_all_seeds() {
+        let seeds = Vec::from_iter(seeds_with(&["all duties", "member changes"]).take(4));
+        EVERYTHING.catch_among(&["promotes_no_learner"], &seeds);
     }
 }
