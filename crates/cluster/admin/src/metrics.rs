@@ -11,7 +11,6 @@ pub mod grpc;
 mod health;
 mod memory;
 mod peers;
-pub mod probes;
 mod process;
 mod progress;
 pub mod requests;

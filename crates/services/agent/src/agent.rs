@@ -1,11 +1,10 @@
 //! The handle of the registry on one node.
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use quorate_core::{Mutants, NodeId};
-use quorate_frontend::node_client::NodeClient;
+use quorate_core::NodeId;
+use quorate_duties::LocalNode;
 use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Query, Response, Revision};
@@ -17,8 +16,8 @@ use quorate_registry::view::{Stored, View};
 use quorate_registry::write::{Outcome, Refusal, Step, Write, Writer};
 use quorate_root::error::Error;
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout;
 
+use crate::follower::ViewRunner;
 use crate::leader::{self, Leadership};
 use crate::waiters::{Waiter, Waiters};
 
@@ -28,10 +27,10 @@ const CATCH_UP_WITHIN: Duration = Duration::from_secs(7);
 /// The registry on one node.
 #[derive(Debug)]
 pub struct Agent {
-    me: NodeId,
+    pub(crate) runner: ViewRunner,
     datacenter: &'static str,
-    anonymous: NodeClient,
-    root: NodeClient,
+    anonymous: LocalNode,
+    root: LocalNode,
     view: RwLock<View>,
     /// The view's revision.
     revision: watch::Sender<Revision>,
@@ -71,17 +70,17 @@ impl Agent {
     /// Every node has one, because any node can lead. Unless it `serves` clients, it loads its view only once it leads a
     /// cluster whose registry has keys.
     pub fn start(
-        node: &NodeClient,
-        me: NodeId,
+        node: &LocalNode,
+        runner: ViewRunner,
         serves: bool,
         datacenter: &'static str,
     ) -> Arc<Self> {
         let agent = Arc::new(Agent {
-            me,
+            runner,
             datacenter,
             anonymous: node.clone(),
             root: node.on_behalf_of(Principal::new(ROOT.into(), None)),
-            view: RwLock::new(View::new(Mutants::NONE).in_datacenter(datacenter)),
+            view: RwLock::new(View::new(node.mutants()).in_datacenter(datacenter)),
             revision: watch::Sender::default(),
             users: watch::Sender::default(),
             waiters: Arc::default(),
@@ -94,7 +93,7 @@ impl Agent {
 
     /// This node.
     pub fn me(&self) -> NodeId {
-        self.me
+        self.root.me()
     }
 
     /// The datacenter's name.
@@ -103,7 +102,7 @@ impl Agent {
     }
 
     /// Asks the node with root's permissions.
-    pub fn node(&self) -> &NodeClient {
+    pub fn node(&self) -> &LocalNode {
         &self.root
     }
 
@@ -145,8 +144,9 @@ impl Agent {
     /// # Errors
     /// Those of a linearizable read.
     pub async fn sync(&self) -> Result<(), Error> {
+        let is_local = self.root.mutants().has("syncs_without_a_majority");
         // This query needs no user and no shard. There is a key if authentication is enabled.
-        let read = match self.anonymous.query(Query::Auth(AuthQuery::TokenKey), false).await?.1 {
+        let read = match self.anonymous.query(Query::Auth(AuthQuery::TokenKey), is_local).await?.1 {
             Response::Auth(read) => read,
             other => unreachable!("the node answered a query about users with {other:?}"),
         };
@@ -171,7 +171,7 @@ impl Agent {
         self.loaded().await?;
         let is_anonymous = matches!(authority, Authority::Anonymous);
         let node = if is_anonymous { &self.anonymous } else { &self.root };
-        let random = RandomState::new().hash_one(self.me);
+        let random = node.random();
         let mut writer = match authority {
             Authority::Client(rights) => Writer::new(write, random, true).with_rights(rights),
             Authority::Anonymous | Authority::Node => Writer::new(write, random, false),
@@ -236,6 +236,6 @@ impl Agent {
                 let _ = progress.changed().await;
             }
         };
-        timeout(CATCH_UP_WITHIN, caught_up).await.map_err(|_| Error::TimedOut)
+        self.root.timeout(CATCH_UP_WITHIN, caught_up).await.ok_or(Error::TimedOut)
     }
 }

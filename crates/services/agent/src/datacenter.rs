@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_duties::peers::{PeerCall, PeerServices};
-use tokio::time::timeout;
 
 use crate::Agent;
 
@@ -24,10 +23,10 @@ impl PeerCall for Datacenter {
 }
 
 /// Answers the other members from now on, and asks them once there is a leader.
-pub fn compare_datacenters(agent: Arc<Agent>, services: &mut PeerServices) {
+pub fn compare_datacenters(agent: &Arc<Agent>, services: &mut PeerServices) {
     let own = agent.datacenter();
     services.add(move |_: Datacenter| ready(Ok(Datacenter { name: own.into() })));
-    quorate_frontend::tasks::spawn("comparison of datacenters", compare(agent));
+    agent.node().spawn("comparison of datacenters", compare(agent.clone()));
 }
 
 async fn compare(agent: Arc<Agent>) {
@@ -37,8 +36,8 @@ async fn compare(agent: Arc<Agent>) {
     let Ok(known) = agent.node().members(false).await else { return };
     for member in known.members {
         if member.node != agent.me()
-            && let Ok(Ok(other)) =
-                timeout(ANSWER_WITHIN, agent.node().call_member(&member, &own)).await
+            && let Some(Ok(other)) =
+                agent.node().timeout(ANSWER_WITHIN, agent.node().call_member(&member, &own)).await
             && !other.name.is_empty()
             && other.name != own.name
         {

@@ -23,7 +23,6 @@ use quorate_kv::watch::{History, Known, Wanted};
 use quorate_registry::layout::{self, PREFIX, Section};
 use quorate_registry::view::View;
 use quorate_root::error::Error;
-use tokio::time::{sleep, timeout};
 
 use crate::agent::Agent;
 
@@ -39,6 +38,16 @@ const LOCAL_READ_WITHIN: Duration = Duration::from_secs(1);
 /// Readers of the view wait while one portion is applied.
 const PORTION: Portion = Portion { changes: 1024, bytes: 4 << 20 };
 
+/// Where the follower runs. Its reads block: they wait for the disk, and for shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ViewRunner {
+    /// On a thread of its own, as in a server.
+    Thread,
+    /// As a task of the node, which hands the reads that may wait for shards to `run_blocking`. The simulator has no other way.
+    Task,
+}
+
+#[derive(Clone)]
 struct Follower {
     agent: Arc<Agent>,
     /// None before the first load.
@@ -48,6 +57,9 @@ struct Follower {
 
 pub(crate) fn start(agent: Arc<Agent>) {
     let follower = Follower { agent, known: None, has_seen_keys: false };
+    if follower.agent.runner == ViewRunner::Task {
+        return follower.agent.node().clone().spawn("registry view", follower.run());
+    }
     let run = || match tokio::runtime::Builder::new_current_thread().enable_time().build() {
         Ok(runtime) => runtime.block_on(tasks::supervised("registry view", follower.run())),
         Err(error) => tracing::error!(%error, "cannot follow the service registry"),
@@ -59,7 +71,7 @@ pub(crate) fn start(agent: Arc<Agent>) {
 
 impl Follower {
     async fn run(mut self) {
-        let mut is_failing = false;
+        let (node, mut is_failing) = (self.agent.node().clone(), false);
         loop {
             let before = self.agent.read(View::revision);
             let round = self.round().await;
@@ -69,13 +81,13 @@ impl Follower {
             let pause = if is_busy && is_unused { UNUSED_PAUSE } else { IDLE_PAUSE };
             match &round {
                 Ok(true) => {}
-                Ok(false) => drop(timeout(pause, self.agent.hurry.notified()).await),
+                Ok(false) => _ = node.timeout(pause, self.agent.hurry.notified()).await,
                 Err(Error::Stopped) => return,
                 Err(error) => {
                     if !is_failing {
                         tracing::info!(%error, "the service registry waits for its keys to be readable");
                     }
-                    sleep(ERROR_PAUSE).await;
+                    node.sleep(ERROR_PAUSE).await;
                 }
             }
             is_failing = round.is_err();
@@ -92,7 +104,12 @@ impl Follower {
         {
             let is_kept = (from > history.compacted || from > history.whole_after)
                 && from > history.prefix_compaction.0;
-            let read = (self.has_seen_keys && is_kept).then(|| self.changes(&history, from));
+            let read = if self.has_seen_keys && is_kept {
+                let (follower, past) = (self.clone(), history.clone());
+                Some(self.block(history.is_sharded, move || follower.changes(&past, from)).await)
+            } else {
+                None
+            };
             match read {
                 None | Some(Err(Error::Store(StoreError::Compacted))) => {
                     if let Err(error) = self.load(None).await {
@@ -111,6 +128,18 @@ impl Follower {
         let revision = self.agent.read(View::revision);
         self.known = Some(Known { revision, auth: history.auth.version() });
         Ok(has_changed)
+    }
+
+    /// Executes a read that blocks.
+    async fn block<T: Send + 'static>(
+        &self,
+        may_ask_shards: bool,
+        read: impl FnOnce() -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        match self.agent.runner {
+            ViewRunner::Task if may_ask_shards => self.agent.node().run_blocking(read).await?,
+            ViewRunner::Task | ViewRunner::Thread => read(),
+        }
     }
 
     fn changes(&self, history: &History, from: Revision) -> Result<Changes, Error> {
@@ -142,8 +171,9 @@ impl Follower {
         while low <= high {
             let middle = low + (high - low) / 2;
             let count = RangeRequest { count_only: true, ..local_read(Some(Revision(middle))) };
-            match timeout(LOCAL_READ_WITHIN, self.agent.node().read(count)).await {
-                Ok(Ok(_)) => (low, newest) = (middle + 1, Some(Revision(middle))),
+            match self.agent.node().timeout(LOCAL_READ_WITHIN, self.agent.node().read(count)).await
+            {
+                Some(Ok(_)) => (low, newest) = (middle + 1, Some(Revision(middle))),
                 _ => high = middle - 1,
             }
         }
@@ -152,25 +182,9 @@ impl Follower {
 
     /// Reads all keys as this node has them, so that a node without a majority has a view too.
     async fn load(&mut self, at: Option<Revision>) -> Result<(), Error> {
-        let request = local_read(at);
-        let (mut kvs, mut has_keys) = (Vec::new(), false);
-        let mut take = |kv| {
-            has_keys = true;
-            kvs.extend(needed(kv));
-            ControlFlow::<()>::Continue(())
-        };
-        let revision = match self.agent.node().read(request).await? {
-            Ranged::Answer { range, .. } => {
-                let _ = range.kvs.into_iter().try_for_each(&mut take);
-                range.revision
-            }
-            Ranged::Long(read) => {
-                let mut reader = read.reader();
-                let revision = reader.count()?.revision;
-                reader.read(&mut take)?;
-                revision
-            }
-        };
+        let answer = self.agent.node().read(local_read(at)).await?;
+        let is_long = matches!(answer, Ranged::Long(_));
+        let (kvs, has_keys, revision) = self.block(is_long, || gather(answer)).await?;
         if has_keys {
             // The keys may be newer than this round's users, and a user who has lost access since must not see them.
             self.agent.update_users(&self.agent.node().history(None).await?.auth);
@@ -183,6 +197,29 @@ impl Follower {
 
 fn local_read(revision: Option<Revision>) -> RangeRequest {
     RangeRequest { serializable: true, revision, ..RangeRequest::of(layout::everything()) }
+}
+
+/// The [`needed`] keys of an answer, whether it has any key, and its revision.
+fn gather(answer: Ranged) -> Result<(Vec<KeyValue>, bool, Revision), Error> {
+    let (mut kvs, mut has_keys) = (Vec::new(), false);
+    let mut take = |kv| {
+        has_keys = true;
+        kvs.extend(needed(kv));
+        ControlFlow::<()>::Continue(())
+    };
+    let revision = match answer {
+        Ranged::Answer { range, .. } => {
+            let _ = range.kvs.into_iter().try_for_each(&mut take);
+            range.revision
+        }
+        Ranged::Long(read) => {
+            let mut reader = read.reader();
+            let revision = reader.count()?.revision;
+            reader.read(&mut take)?;
+            revision
+        }
+    };
+    Ok((kvs, has_keys, revision))
 }
 
 /// Drops what the view would skip, so that the keys of others take no memory meanwhile.

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_duties::LocalNode;
 use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_duties::service::Member;
@@ -10,8 +11,6 @@ use quorate_kv::request::Revision;
 use quorate_registry::leases::{Heartbeats, HostLeases, ROUND_EVERY_MS};
 use quorate_registry::view::HostLease;
 use quorate_root::error::Error;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use crate::agent::Agent;
 use crate::leader;
@@ -64,8 +63,8 @@ impl Agent {
     pub async fn renew(&self, lease: HostLease) -> Result<(), Error> {
         self.node().state::<Received>().lock().note(lease.began, now_ms(self.node()));
         let mut leadership = self.leadership();
-        let led = timeout(LEADER_WITHIN, leadership.wait_for(|it| it.leader.is_some()));
-        if matches!(led.await, Ok(Ok(_))) { Ok(()) } else { Err(Error::NoLeader) }
+        let led = self.node().timeout(LEADER_WITHIN, leadership.wait_for(|it| it.leader.is_some()));
+        if matches!(led.await, Some(Ok(_))) { Ok(()) } else { Err(Error::NoLeader) }
     }
 
     /// Answers the leader's questions about heartbeats from now on.
@@ -98,25 +97,17 @@ async fn collect(agent: &Agent) -> Result<Vec<(Revision, u64)>, Error> {
     let mut others = node.members(false).await?.members;
     let voters = others.iter().filter(|it| !it.is_learner).count();
     others.retain(|it| it.node != node.me());
-    let (mut asked, mut reports) = (JoinSet::new(), vec![own_report(node)]);
-    for member in &others {
-        asked.spawn(ask(node.clone(), member.clone(), member.node.0));
-    }
-    while let Some(report) = asked.join_next().await {
-        reports.extend(report.ok().flatten());
-    }
+    let mut reports = vec![own_report(node)];
+    let asked = others.iter().map(|member| ask(node.clone(), member.clone(), member.node.0));
+    reports.extend(join_all(Vec::from_iter(asked)).await.into_iter().flatten());
     // A member whose link to the leader is cut still serves its hosts, so a third member asks it.
     let (reached, missed): (Vec<Member>, Vec<Member>) = others
         .into_iter()
         .partition(|member| reports.iter().any(|it| it.member == Some(member.node.0)));
     if !reached.is_empty() {
-        for member in missed {
-            let third = reached[node.random() as usize % reached.len()].clone();
-            asked.spawn(ask(node.clone(), third, member.node.0));
-        }
-    }
-    while let Some(report) = asked.join_next().await {
-        reports.extend(report.ok().flatten());
+        let third = || reached[node.random() as usize % reached.len()].clone();
+        let asked = missed.iter().map(|member| ask(node.clone(), third(), member.node.0));
+        reports.extend(join_all(Vec::from_iter(asked)).await.into_iter().flatten());
     }
     if 2 * reports.len() <= voters {
         return Err(Error::TimedOut);
@@ -131,7 +122,7 @@ async fn collect(agent: &Agent) -> Result<Vec<(Revision, u64)>, Error> {
 /// Asks `receiver` for the report of `member`.
 async fn ask(node: LocalNode, receiver: Member, member: u64) -> Option<HeartbeatReport> {
     let call = GetHeartbeats { member, is_indirect: receiver.node.0 != member };
-    timeout(ANSWER_WITHIN, node.call_member(&receiver, &call)).await.ok()?.ok()
+    node.timeout(ANSWER_WITHIN, node.call_member(&receiver, &call)).await?.ok()
 }
 
 async fn answer(node: LocalNode, call: GetHeartbeats) -> Result<HeartbeatReport, Error> {

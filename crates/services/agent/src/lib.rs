@@ -10,6 +10,8 @@
 //! | `datacenter` | compares the members' names for the datacenter |
 //! | `probes` | runs HTTP and TCP checks, within the allowed networks |
 //!
+//! All modules but `probes` take time, tasks and randomness from the node's `Process`, so the simulator runs them too.
+//!
 //! What must never live here: a rule about the registry's data (`quorate-registry`), and the wire formats of HTTP and DNS.
 //!
 //! Open first: `agent.rs`, `follower.rs`, `leader.rs`.
@@ -19,11 +21,17 @@ mod datacenter;
 mod follower;
 mod leader;
 mod leases;
+#[allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "the simulator has no sockets to probe"
+)]
 mod probes;
 mod waiters;
 
 pub use agent::{Agent, Authority, WriteError};
 pub use datacenter::compare_datacenters;
+pub use follower::ViewRunner;
 pub use leader::Leadership;
-pub use probes::{Connector, Networks, start_probes};
+pub use probes::{Connector, Networks, ProbeMetrics, start_probes};
 pub use waiters::Waiter;

@@ -5,6 +5,7 @@
 mod dial;
 mod grpc;
 mod member;
+mod metrics;
 mod networks;
 mod redirect;
 mod target;
@@ -13,7 +14,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use quorate_admin::metrics::probes::ProbeMetrics;
 use quorate_frontend::tasks;
 use quorate_kv::request::{Command, LeaseId, Response, TxnRequest};
 use quorate_registry::probing::{Attempt, Prober};
@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep};
 use crate::Agent;
 pub use dial::Connector;
 use dial::Finding;
+pub use metrics::ProbeMetrics;
 pub use networks::Networks;
 
 /// The most probes in flight. Each takes a file.

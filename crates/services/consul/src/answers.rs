@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_agent::Agent;
 use quorate_frontend::memory::{MEMORY_WITHIN, MemoryPool, SMALL_BYTES, guarded};
+use quorate_frontend::node_client::NodeClient;
 use quorate_kv::request::Revision;
 use quorate_registry::topic::Topic;
 use quorate_registry::view::View;
@@ -31,6 +32,7 @@ type Question = (Query, Option<Caller>);
 #[derive(Debug)]
 pub(crate) struct Answers {
     agent: Arc<Agent>,
+    client: NodeClient,
     /// The shared node.
     pub(crate) node: Arc<StoredNode>,
     /// Each with the number of its requests.
@@ -65,9 +67,10 @@ pub(crate) struct Answer {
 }
 
 impl Answers {
-    pub(crate) fn new(agent: Arc<Agent>, node: StoredNode) -> Self {
+    pub(crate) fn new(agent: Arc<Agent>, client: NodeClient, node: StoredNode) -> Self {
         Answers {
-            replies: agent.node().memory().replies.for_api(),
+            replies: client.memory().replies.for_api(),
+            client,
             agent,
             node: Arc::new(node),
             queries: Mutex::default(),
@@ -102,7 +105,7 @@ impl Answers {
         if bytes <= SHORT_BYTES && !is_slow {
             return Ok(work());
         }
-        let readers = self.agent.node().readers();
+        let readers = self.client.readers();
         Ok(readers.run(readers.begin_to_read().await?, work).await?)
     }
 }

@@ -1,6 +1,7 @@
-//! The families `quorate_consul_…` and `quorate_registry_…`.
+//! The families `quorate_consul_…`, `quorate_registry_…` and `quorate_probe…`.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use http::StatusCode;
@@ -9,6 +10,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use quorate_admin::metrics::encode::{Histogram, counter, gauge};
 use quorate_admin::metrics::{ApiMetrics, Traffic};
+use quorate_agent::ProbeMetrics;
 use quorate_frontend::request_stats::BUCKETS;
 use quorate_registry::layout::Section;
 use quorate_runtime::metrics::Durations;
@@ -37,6 +39,10 @@ pub(crate) struct Stats {
     pub(crate) wakeups: AtomicU64,
     blocked: AtomicI64,
 }
+
+/// The families of this node's probes.
+#[derive(Debug)]
+pub(crate) struct Probes(pub(crate) Arc<ProbeMetrics>);
 
 /// Counts as a blocked query until it is dropped.
 pub(crate) struct Blocked<'a>(&'a Stats);
@@ -120,5 +126,30 @@ impl ApiMetrics for Service {
         )?;
         let help = "The size of the registry, as its limit counts it";
         gauge(encoder, "quorate_registry_bytes", help, self.agent.read(|view| view.bytes()) as i64)
+    }
+}
+
+impl ApiMetrics for Probes {
+    fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let help = "HTTP and TCP checks that this node probes, or is asked to confirm";
+        gauge(encoder, "quorate_probed_checks", help, self.0.checks.load(Relaxed))?;
+        let help = "Probes that have begun and whose result is not stored yet";
+        gauge(encoder, "quorate_probes_in_flight", help, self.0.in_flight.load(Relaxed))?;
+
+        let help = "Probes by their result; unknown if this node lacked files or memory";
+        let mut family =
+            encoder.encode_descriptor("quorate_probes", help, None, MetricType::Counter)?;
+        for (result, count) in self.0.results() {
+            ConstCounter::new(count).encode(family.encode_family(&[("result", result)])?)?;
+        }
+
+        let (name, help) =
+            ("quorate_probe_delay_seconds", "How long a probe waited after it was due");
+        Histogram::of(&self.0.delays).encode(encoder.encode_descriptor(
+            name,
+            help,
+            None,
+            MetricType::Histogram,
+        )?)
     }
 }

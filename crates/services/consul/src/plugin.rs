@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate_admin::metrics::requests::RequestMetrics;
 use quorate_admin::security::{OpenWhile, Risk};
-use quorate_agent::{Agent, compare_datacenters, start_probes};
+use quorate_agent::{Agent, ViewRunner, compare_datacenters, start_probes};
 use quorate_dns::{Server, Sockets};
 use quorate_frontend::dual_stack::Families;
 use quorate_frontend::ports::{NodeSockets, PortError};
@@ -16,6 +16,7 @@ use quorate_root::levels;
 
 use crate::grants::RegistryGrants;
 use crate::listing::RegistryAdmin;
+use crate::metrics::Probes;
 use crate::{BODY_BYTES_MAX, Config, Service};
 pub use flags::{RegistryConfig, RegistryFlagError, RegistryFlags};
 
@@ -79,7 +80,8 @@ impl KeyspacePlugin for RegistryPlugin {
         let datacenter: &'static str = self.config.datacenter.clone().leak();
         parts.grant_languages.push(Arc::new(RegistryGrants { datacenter }));
         parts.admins.push(Arc::new(RegistryAdmin { datacenter }));
-        let agent = Agent::start(&node.client, node.client.me(), self.config.is_served, datacenter);
+        let agent =
+            Agent::start(&node.client, ViewRunner::Thread, self.config.is_served, datacenter);
         agent.report_heartbeats(&mut parts.peer_services);
         if !self.config.is_served {
             // Other members may serve the registry, or this one did earlier. This key exists then.
@@ -88,7 +90,7 @@ impl KeyspacePlugin for RegistryPlugin {
         }
         let (networks, files_max) = (self.config.probe_networks.clone(), node.connections_max / 2);
         let probes = start_probes(agent.clone(), networks.clone(), files_max, node.stopped.clone());
-        parts.mounts.metrics.push(probes);
+        parts.mounts.metrics.push(Arc::new(Probes(probes)));
         if !self.dns.is_empty() {
             self.serve_dns(agent.clone(), node, parts);
         }
@@ -99,9 +101,10 @@ impl KeyspacePlugin for RegistryPlugin {
             audit: node.audit,
             probe_networks: networks,
         };
-        compare_datacenters(agent.clone(), &mut parts.peer_services);
+        compare_datacenters(&agent, &mut parts.peer_services);
         let service = Arc::new(Service::new(
             agent,
+            node.client.clone(),
             node.member.clone(),
             node.logins(),
             node.metrics.clone(),

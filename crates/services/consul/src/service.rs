@@ -13,6 +13,7 @@ use quorate_access::logins::{Identity, sleep_until};
 use quorate_access::quotas::NodeQuotas;
 use quorate_access::users::UserSource;
 use quorate_agent::{Agent, Authority, Networks};
+use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::plain_http::{HttpApi, HttpRequest, Responding, TEXT, text};
 use quorate_frontend::spans::{self, OpenSpan};
 use quorate_kv::request::Level;
@@ -62,6 +63,7 @@ pub struct Config {
 /// The API on one node.
 pub struct Service {
     pub(crate) agent: Arc<Agent>,
+    client: NodeClient,
     pub(crate) answers: Answers,
     pub(crate) stats: Stats,
     pub(crate) config: Config,
@@ -76,6 +78,7 @@ impl Service {
     /// Blocking queries answer when `stopped` changes or its sender is gone.
     pub fn new(
         agent: Arc<Agent>,
+        client: NodeClient,
         member: LocalMember,
         users: Arc<dyn UserSource>,
         traffic: Arc<Metrics>,
@@ -84,7 +87,7 @@ impl Service {
     ) -> Self {
         let node = json::shared_node(decode::uuid(config.cluster_id.into()), config.host.clone());
         Service {
-            answers: Answers::new(agent.clone(), node),
+            answers: Answers::new(agent.clone(), client.clone(), node),
             stats: Stats::new(),
             roster: Roster::start(agent.clone(), traffic),
             config,
@@ -92,6 +95,7 @@ impl Service {
             member,
             quotas: agent.node().state(),
             agent,
+            client,
             stopped,
         }
     }
@@ -137,7 +141,7 @@ impl Service {
                 .get(header::ACCEPT)
                 .is_some_and(|it| it.as_bytes().starts_with(b"text/plain"));
         }
-        let span = self.agent.node().spans().and_then(|spans| span::begin(spans, &head));
+        let span = self.client.spans().and_then(|spans| span::begin(spans, &head));
         let mut usage = QuotaUsage::new(head.uri.path().len() + body.len());
         // A blocking query must not keep them for minutes. The body of a write carries its reservation.
         drop(head);
@@ -354,7 +358,9 @@ impl Service {
         headers.insert("x-consul-knownleader", HeaderValue::from_static(has_leader));
         headers.insert(
             "x-consul-lastcontact",
-            lost_at.map_or(0, |at| at.elapsed().as_millis() as u64).into(),
+            lost_at
+                .map_or(0, |at| self.client.uptime().saturating_sub(at).as_millis() as u64)
+                .into(),
         );
     }
 

@@ -39,7 +39,7 @@ impl Duties {
     /// The duties that are due. `now_ms` is from a monotonic clock, and was read after the view's last change.
     pub fn due(&mut self, view: &View, now_ms: u64) -> Vec<Duty> {
         let mut due = Vec::new();
-        if self.sessions_clean_at != Some(view.changed_at) {
+        if self.sessions_clean_at != Some(view.changed_at) && !view.mutants.has("ends_no_session") {
             let dead = view.sessions().filter(|it| !view.is_alive(it)).map(|it| &it.id);
             let ended = view.keys_by_holder.keys().filter(|id| view.session(id).is_none());
             due.extend(dead.chain(ended).cloned().map(Duty::EndSession));

@@ -189,7 +189,7 @@ impl<'a> Draft<'a> {
         if lease == LeaseId(0) || self.leases.ended.contains(&lease) {
             return false;
         }
-        if !self.leases.renewed.contains(&lease) {
+        if !self.leases.renewed.contains(&lease) && !self.view.mutants.has("renews_no_lease") {
             self.before.push(Command::LeaseRenew(lease));
         }
         true

@@ -305,6 +305,9 @@ impl View {
                 .flat_map(|section| under(self.stamps(section), prefix))
                 .map(|(_, stamp)| stamp.modified)
                 .fold(self.deleted_at(prefix), Revision::max),
+            Topic::Sessions if self.mutants.has("indexes_only_live_sessions") => {
+                self.sessions().map(|it| it.modified).max().unwrap_or_default()
+            }
             Topic::Session(_) | Topic::Sessions => self.sessions_index,
             Topic::Queries => self.queries_index,
             Topic::Probes => self.revision,

@@ -40,7 +40,9 @@ pub(super) fn single(draft: &mut Draft<'_>, operation: &KeyOperation) -> Result<
         Err(Failure::Condition(why)) => return Ok(Outcome::Failed(vec![(0, why)])),
         Err(Failure::Refused(refusal)) => return Err(refusal),
     }
-    if matches!(operation.verb, Verb::Set | Verb::Delete | Verb::DeleteTree) {
+    if matches!(operation.verb, Verb::Set | Verb::Delete | Verb::DeleteTree)
+        || draft.view.mutants.has("swaps_unconditionally")
+    {
         draft.conditions.clear();
     }
     if operation.verb == Verb::Delete {

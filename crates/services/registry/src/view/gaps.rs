@@ -15,7 +15,7 @@ const MASKED_OUTPUT: &str = "TTL expired or a failure was reported, while the st
 
 impl View {
     /// Whether a full store has refused a write that the registry depends on, and the leader has not made up for it yet.
-    pub(crate) fn is_incomplete(&self) -> bool {
+    pub fn is_incomplete(&self) -> bool {
         self.count(Section::Used) > 0 && self.stamp(Section::Complete, "").is_none()
     }
 
