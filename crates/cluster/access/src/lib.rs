@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`AuthCache`] | keeps the copy, and renews its lease |
 //! | [`UsersBarrier`] | waits until no node serves clients by an older copy |
+//! | [`changes`] | commits an operator's change of a user or a role, and passes the barrier |
 //! | [`users`], [`NodeUsers`] | log a connection in, and tell when its access ends |
 //! | [`logins`] | logs in by certificate or OpenID token, and delays failed logins |
 //! | [`password`], [`scram`] | hash and check passwords |
@@ -21,6 +22,7 @@
 
 mod barrier;
 mod cache;
+pub mod changes;
 pub mod labels;
 pub mod level;
 #[expect(

@@ -1,7 +1,7 @@
 //! The commands that show, change and test one user on all APIs.
 //!
 //! Each API keeps its own records of rights, and translates between them and a list of grants as a [`GrantLanguage`]. A change
-//! is planned on one version of the users, and root applies it in one entry, or refuses it if another change came first.
+//! is planned here, and [`UsersChange`] commits it.
 
 pub(crate) mod apply;
 mod effective;
@@ -12,6 +12,7 @@ pub(crate) mod roles;
 use std::sync::Arc;
 
 use quorate_access::UsersBarrier;
+use quorate_access::changes::{UsersChange, UsersEdit, newest_users};
 use quorate_access::level::{await_level, demand};
 use quorate_admin::audit::part;
 use quorate_admin::command::{CommandCall, CommandError};
@@ -23,20 +24,20 @@ use quorate_admin::wire::{self, UserAction};
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::grants::{LEVEL, UserChange};
 use quorate_kv::auth::quota::label;
-use quorate_kv::auth::{AuthCommand, AuthQuery, ROOT};
+use quorate_kv::auth::{AuthQuery, ROOT};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Command, Query};
+use quorate_kv::request::Query;
 use quorate_kv::store::AuthTable;
 use quorate_root::error::Error;
 
 use login_names::LoginNames;
 use roles::Groups;
 
-/// How often a change is planned again after other changes came first.
-const ATTEMPTS_MAX: usize = 32;
 /// The most grants in one request.
 const GRANTS_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 1024;
+const OVERTAKEN: &str =
+    "the user was not changed, because other changes of users came first; try again";
 const NO_LEVEL: &str = "the user was not changed: grants need all members to run, with feature level 18; see `quorate status`. \
     The members keep asking for that level. Once it is reached, they cannot go back to an earlier version";
 
@@ -51,7 +52,7 @@ pub(crate) async fn describe(
         let separate_users = languages(call).flat_map(|it| it.separate_users(&table)).collect();
         return Ok(wire::DescribeUserResponse { separate_users, ..Default::default() });
     }
-    let table = newest_users(call.node, &request.user).await?;
+    let table = newest_users(call.node, Some(&request.user)).await?;
     let has_level = call.node.status().await?.level >= LEVEL;
     let user = UserView { table: &table, name: &request.user };
     let found = description(call, user)?;
@@ -67,7 +68,7 @@ pub(crate) async fn check(
     call: &CommandCall<'_>,
     request: wire::CheckUserRequest,
 ) -> Result<wire::CheckUserResponse, CommandError> {
-    let table = newest_users(call.node, &request.user).await?;
+    let table = newest_users(call.node, Some(&request.user)).await?;
     let user = UserView { table: &table, name: &request.user };
     description(call, user)?;
     language_of(call, &request.kind)?.check(user, &request)
@@ -79,21 +80,28 @@ pub(crate) async fn change(
     barrier: Option<&UsersBarrier>,
     request: wire::ChangeUserRequest,
 ) -> Result<wire::ChangeUserResponse, CommandError> {
-    let outcome = match request.action() {
+    let request = &request;
+    let change = UsersChange { node: call.node, barrier, user: Some(&request.user), is_missing };
+    let notes = match request.action() {
         UserAction::KeepOldPassword | UserAction::DropOldPassword => {
-            passwords::change(call, &request).await
+            let notes =
+                change.run(&|table| Box::pin(passwords::plan(call, table, request))).await?;
+            notes.ok_or_else(roles::overtaken)?
         }
-        _ => commit(call, leader, &request).await,
+        _ => {
+            let notes =
+                change.run(&|table| Box::pin(prepare(call, leader, table, request))).await?;
+            notes.ok_or_else(|| CommandError::Refused(OVERTAKEN.into()))?
+        }
     };
-    // A client that has timed out in the barrier repeats its revocation, and takes "no such grant" for success.
-    let is_missing = matches!(
-        outcome,
-        Err(CommandError::Missing(_) | CommandError::Node(Error::Store(StoreError::UserNotFound)))
-    );
-    if let Some(barrier) = barrier.filter(|_| outcome.is_ok() || is_missing) {
-        barrier.pass_for_names().await?;
-    }
-    outcome.map(|notes| wire::ChangeUserResponse { notes })
+    Ok(wire::ChangeUserResponse { notes })
+}
+
+fn is_missing(error: &CommandError) -> bool {
+    matches!(
+        error,
+        CommandError::Missing(_) | CommandError::Node(Error::Store(StoreError::UserNotFound))
+    )
 }
 
 /// The subject of a change in the audit log. It never has the password.
@@ -110,47 +118,26 @@ pub(crate) fn subject(request: &wire::ChangeUserRequest) -> String {
     words.join(" ")
 }
 
-/// Has root make a change. Returns the notes for the operator.
-async fn commit(
+/// Plans a change, and raises the feature level for it.
+async fn prepare(
     call: &CommandCall<'_>,
     leader: &NodeClient,
+    table: Arc<AuthTable>,
     request: &wire::ChangeUserRequest,
-) -> Result<Vec<String>, CommandError> {
+) -> Result<(UsersEdit, Vec<String>), CommandError> {
     let node = call.node;
-    for _ in 0..ATTEMPTS_MAX {
-        let table = newest_users(node, &request.user).await?;
-        check_change_of_users(node, &table)?;
-        let mut plan = plan(call, UserView { table: &table, name: &request.user }, request)?;
-        if node.status().await?.level < LEVEL {
-            leader.change_members(demand(node)).await?;
-            if !await_level(node, LEVEL).await? {
-                return Err(CommandError::Refused(NO_LEVEL.into()));
-            }
-        }
-        if matches!(
-            request.action(),
-            UserAction::Grant | UserAction::Revoke | UserAction::RevokeAll
-        ) {
-            login_names::review(&mut plan, &node.state(), node.status().await?.level)?;
-        }
-        match node.command(Command::Auth(AuthCommand::User(Box::new(plan.change)))).await {
-            Ok(_) => return Ok(plan.notes),
-            Err(Error::Store(StoreError::Conflict)) => {}
-            Err(error) => return Err(error.into()),
+    check_change_of_users(node, &table)?;
+    let mut plan = plan(call, UserView { table: &table, name: &request.user }, request)?;
+    if node.status().await?.level < LEVEL {
+        leader.change_members(demand(node)).await?;
+        if !await_level(node, LEVEL).await? {
+            return Err(CommandError::Refused(NO_LEVEL.into()));
         }
     }
-    Err(CommandError::Refused(
-        "the user was not changed, because other changes of users came first; try again".into(),
-    ))
-}
-
-/// The users with every acknowledged change, if the client is root or the user with this name.
-async fn newest_users(node: &NodeClient, name: &str) -> Result<Arc<AuthTable>, Error> {
-    match node.query(Query::Auth(AuthQuery::User(name.into())), false).await {
-        Ok(_) | Err(Error::Store(StoreError::UserNotFound)) => {}
-        Err(error) => return Err(error),
+    if matches!(request.action(), UserAction::Grant | UserAction::Revoke | UserAction::RevokeAll) {
+        login_names::review(&mut plan, &node.state(), node.status().await?.level)?;
     }
-    Ok(node.history(None).await?.auth)
+    Ok((UsersEdit::User(Box::new(plan.change)), plan.notes))
 }
 
 fn plan<'a>(

@@ -9,14 +9,14 @@ mod planner;
 use std::sync::Arc;
 
 use quorate_access::UsersBarrier;
+use quorate_access::changes::{ATTEMPTS_MAX, commit, newest_users};
 use quorate_access::logins::NodeLogins;
 use quorate_admin::command::{CommandCall, CommandError};
 use quorate_admin::wire;
 use quorate_root::error::Error;
 use tokio::task::spawn_blocking;
 
-use super::ATTEMPTS_MAX;
-use super::roles::{all_users, commit_batch, overtaken};
+use super::roles::{batch, overtaken};
 use lines::Languages;
 
 pub(crate) async fn apply(
@@ -26,7 +26,7 @@ pub(crate) async fn apply(
 ) -> Result<wire::ApplyAccessResponse, CommandError> {
     let holders = Arc::new(request.holders);
     for _ in 0..ATTEMPTS_MAX {
-        let table = all_users(call.node).await?;
+        let table = newest_users(call.node, None).await?;
         let (languages, caller) = (Languages::of(call), call.node.user().cloned());
         let (before, holders) = (table.clone(), holders.clone());
         let logins = call.node.state::<NodeLogins>();
@@ -42,7 +42,9 @@ pub(crate) async fn apply(
                 "nothing was changed: the users have changed since the difference was shown; try again".into(),
             ));
         }
-        if commands.is_empty() || commit_batch(call.node, &table, commands).await? {
+        if commands.is_empty()
+            || commit(call.node, &table, batch(call.node, &table, commands).await?).await?
+        {
             // Also without a difference: an earlier attempt may have timed out after its commit.
             if let Some(barrier) = barrier {
                 barrier.pass_for_names().await?;
@@ -57,7 +59,7 @@ pub(crate) async fn export(
     call: &CommandCall<'_>,
     _: wire::ExportAccessRequest,
 ) -> Result<wire::ExportAccessResponse, CommandError> {
-    let (table, languages) = (all_users(call.node).await?, Languages::of(call));
+    let (table, languages) = (newest_users(call.node, None).await?, Languages::of(call));
     Ok(spawn_blocking(move || languages.export(&table)).await.map_err(|_| Error::Stopped)?)
 }
 

@@ -1,5 +1,8 @@
 //! Lets a user have two passwords while its clients change from one to the other.
 
+use std::sync::Arc;
+
+use quorate_access::changes::UsersEdit;
 use quorate_access::password::Passwords;
 use quorate_admin::audit::part;
 use quorate_admin::command::{CommandCall, CommandError};
@@ -9,37 +12,33 @@ use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::AuthCommand;
 use quorate_kv::auth::roles::PasswordOverlap;
+use quorate_kv::store::AuthTable;
 
-use super::roles::{commit_batch, overtaken};
-use super::{ATTEMPTS_MAX, description, languages, newest_users};
+use super::roles::batch;
+use super::{description, languages};
 
-/// Keeps or drops a user's old password. Returns the notes for the operator.
-pub(super) async fn change(
+/// Plans to keep or drop a user's old password.
+pub(super) async fn plan(
     call: &CommandCall<'_>,
+    table: Arc<AuthTable>,
     request: &ChangeUserRequest,
-) -> Result<Vec<String>, CommandError> {
-    for _ in 0..ATTEMPTS_MAX {
-        let table = newest_users(call.node, &request.user).await?;
-        let user = UserView { table: &table, name: &request.user };
-        let has_separate_password = description(call, user)?.has_separate_password;
-        let change = if request.action() == UserAction::KeepOldPassword {
-            if let Some(why) = objection(call, user, has_separate_password, &request.password) {
-                return Err(CommandError::Refused(format!("the password was not changed: {why}")));
-            }
-            let hashed = Passwords::overlap(&table, user.name, request.password.clone()).await;
-            hashed
-                .map_err(|error| CommandError::Refused(error.to_string()))?
-                .ok_or_else(|| CommandError::Invalid("the user has this password already".into()))?
-        } else if table.old_password(user.name).is_some() {
-            PasswordOverlap { user: user.name.into(), ..PasswordOverlap::default() }
-        } else {
-            return Err(CommandError::Missing("the user has no old password".into()));
-        };
-        if commit_batch(call.node, &table, vec![AuthCommand::Overlap(Box::new(change))]).await? {
-            return Ok(Vec::new());
+) -> Result<(UsersEdit, Vec<String>), CommandError> {
+    let user = UserView { table: &table, name: &request.user };
+    let has_separate_password = description(call, user)?.has_separate_password;
+    let change = if request.action() == UserAction::KeepOldPassword {
+        if let Some(why) = objection(call, user, has_separate_password, &request.password) {
+            return Err(CommandError::Refused(format!("the password was not changed: {why}")));
         }
-    }
-    Err(overtaken())
+        let hashed = Passwords::overlap(&table, user.name, request.password.clone()).await;
+        hashed
+            .map_err(|error| CommandError::Refused(error.to_string()))?
+            .ok_or_else(|| CommandError::Invalid("the user has this password already".into()))?
+    } else if table.old_password(user.name).is_some() {
+        PasswordOverlap { user: user.name.into(), ..PasswordOverlap::default() }
+    } else {
+        return Err(CommandError::Missing("the user has no old password".into()));
+    };
+    Ok((batch(call.node, &table, vec![AuthCommand::Overlap(Box::new(change))]).await?, Vec::new()))
 }
 
 /// The finding of `quorate doctor` about old passwords, which never expire. Only root learns the names of their users.

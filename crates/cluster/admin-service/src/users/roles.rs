@@ -1,6 +1,9 @@
 //! The commands that show and change one role on all APIs, and the groups that give a role.
 
+use std::sync::Arc;
+
 use quorate_access::UsersBarrier;
+use quorate_access::changes::{UsersChange, UsersEdit};
 use quorate_access::level::await_level;
 use quorate_admin::audit::part;
 use quorate_admin::command::{CommandCall, CommandError};
@@ -10,14 +13,14 @@ use quorate_admin::users::{
 };
 use quorate_admin::wire::{self, Grant, UserAction};
 use quorate_frontend::node_client::NodeClient;
-use quorate_kv::auth::roles::{AuthBatch, LEVEL, RoleDefinition};
+use quorate_kv::auth::roles::{LEVEL, RoleDefinition};
 use quorate_kv::auth::{AuthCommand, AuthQuery, ROOT};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Command, Query};
+use quorate_kv::request::Query;
 use quorate_kv::store::AuthTable;
 use quorate_root::error::Error;
 
-use super::{ATTEMPTS_MAX, GRANTS_MAX, edit_of, language_of, languages};
+use super::{GRANTS_MAX, edit_of, is_missing, language_of, languages};
 
 const GROUP: &str = "oidc-group";
 const NO_LEVEL: &str = "nothing was changed: this needs feature level 21. Upgrade and start all members, and end a hold with \
@@ -91,12 +94,10 @@ pub(crate) async fn change(
     barrier: Option<&UsersBarrier>,
     request: wire::ChangeRoleRequest,
 ) -> Result<wire::ChangeUserResponse, CommandError> {
-    let outcome = commit(call, &request).await;
-    // A client that has timed out in the barrier repeats its revocation, and takes "no such grant" for success.
-    if let (Some(barrier), Ok(_) | Err(CommandError::Missing(_))) = (barrier, &outcome) {
-        barrier.pass().await?;
-    }
-    outcome.map(|notes| wire::ChangeUserResponse { notes })
+    let request = &request;
+    let change = UsersChange { node: call.node, barrier, user: None, is_missing };
+    let notes = change.run(&|table| Box::pin(prepare(call, table, request))).await?;
+    Ok(wire::ChangeUserResponse { notes: notes.ok_or_else(overtaken)? })
 }
 
 /// The subject of a change in the audit log.
@@ -105,28 +106,17 @@ pub(crate) fn subject(request: wire::ChangeRoleRequest) -> String {
     super::subject(&wire::ChangeUserRequest { user, action, grants, ..Default::default() })
 }
 
-/// The users with every acknowledged change, if the client is root.
-pub(super) async fn all_users(node: &NodeClient) -> Result<std::sync::Arc<AuthTable>, Error> {
-    node.query(Query::Auth(AuthQuery::Root), false).await?;
-    Ok(node.history(None).await?.auth)
-}
-
-/// Has root apply commands that were made from `table`. Returns false if another change came first.
-pub(super) async fn commit_batch(
+/// The edit for commands that were made from `table`, if the client and the feature level allow a batch.
+pub(super) async fn batch(
     node: &NodeClient,
     table: &AuthTable,
     commands: Vec<AuthCommand>,
-) -> Result<bool, CommandError> {
+) -> Result<UsersEdit, CommandError> {
     check_change_of_users(node, table)?;
     if !await_level(node, LEVEL).await? {
         return Err(CommandError::Refused(NO_LEVEL.into()));
     }
-    let batch = AuthBatch { version: table.version(), commands };
-    match node.command(Command::Auth(AuthCommand::Batch(batch))).await {
-        Ok(_) => Ok(true),
-        Err(Error::Store(StoreError::Conflict)) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
+    Ok(UsersEdit::Batch(commands))
 }
 
 pub(super) fn overtaken() -> CommandError {
@@ -146,18 +136,14 @@ pub(super) fn definition(table: &AuthTable, name: &str) -> Result<RoleDefinition
     }
 }
 
-async fn commit(
+async fn prepare(
     call: &CommandCall<'_>,
+    table: Arc<AuthTable>,
     request: &wire::ChangeRoleRequest,
-) -> Result<Vec<String>, CommandError> {
-    for _ in 0..ATTEMPTS_MAX {
-        let table = all_users(call.node).await?;
-        let RolePlan { role, notes } = plan(call, &table, request)?;
-        if commit_batch(call.node, &table, vec![AuthCommand::SetRole(Box::new(role))]).await? {
-            return Ok(notes);
-        }
-    }
-    Err(overtaken())
+) -> Result<(UsersEdit, Vec<String>), CommandError> {
+    let RolePlan { role, notes } = plan(call, &table, request)?;
+    let edit = batch(call.node, &table, vec![AuthCommand::SetRole(Box::new(role))]).await?;
+    Ok((edit, notes))
 }
 
 fn plan(
