@@ -3,7 +3,10 @@
 //! Safety: once a change has passed its barrier, no member holds a lease on an older copy.
 //! Liveness: after the faults, all voters hold their leases.
 //!
-//! Each change adds an unused role, so the rights of other parts' clients stay as they are.
+//! Each change adds an unused role, so the rights of other parts' clients stay as they are. Some runs also enable authentication,
+//! and give and revoke the grants of `access/grants.rs`.
+
+pub(crate) mod grants;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -25,6 +28,7 @@ use crate::duties::{Duties, lock};
 use crate::ensemble::{Ensemble, Part, Tallies};
 use crate::members;
 use crate::testbed::Testbed;
+use grants::Grants;
 
 /// The deliberate bugs that [`cut_link`] catches if the cut outlasts a lease.
 pub const MUTANTS: [&str; 2] =
@@ -39,6 +43,7 @@ pub(crate) struct UserLeases {
     shared: Arc<Mutex<Shared>>,
     /// For how long to cut a link to root's leader, once all voters hold their leases.
     cut: Option<Duration>,
+    grants: Option<Grants>,
     changes: usize,
     holders: SortedSet<NodeId>,
     lost_leases: u64,
@@ -66,7 +71,28 @@ impl UserLeases {
             lock(&of_boot).copies.insert(node.me(), (cache, barrier));
         });
         let (cut, changes, holders, lost_leases, violation, is_done) = Default::default();
-        UserLeases { duties, shared, cut, changes, holders, lost_leases, violation, is_done }
+        let grants = None;
+        UserLeases {
+            duties,
+            shared,
+            cut,
+            grants,
+            changes,
+            holders,
+            lost_leases,
+            violation,
+            is_done,
+        }
+    }
+
+    /// The same, with authentication and grants if they are wanted. Then etcd clients of other parts need a user.
+    pub(crate) fn with_grants(self, are_wanted: bool) -> Self {
+        UserLeases { grants: are_wanted.then(Grants::default), ..self }
+    }
+
+    /// The grants of this run, which may be none.
+    pub(crate) fn grants(&self) -> Grants {
+        self.grants.clone().unwrap_or_default()
     }
 
     fn tick(&mut self, clients: &mut Clients<'_, Node>) {
@@ -92,6 +118,15 @@ impl UserLeases {
             let administrator = node.on_behalf_of(Administrator::principal());
             node.spawn("change of users", change(administrator, self.changes, self.shared.clone()));
         }
+        let Some(grants) = &self.grants else { return };
+        // Two operators, so that their changes meet.
+        for machine in [(); 2].map(|()| *clients.rng().pick(&machines)) {
+            if let Some(node) = self.duties.node(machine) {
+                let barrier = lock(&self.shared).copies[&machine].1.clone();
+                grants.read_key(node, clients.rng());
+                grants.operate(node, barrier, clients.rng());
+            }
+        }
     }
 
     fn check(&mut self, clients: &mut Clients<'_, Node>) {
@@ -104,6 +139,9 @@ impl UserLeases {
                 continue;
             }
             self.holders.insert(*machine);
+            if let Some((grants, table)) = self.grants.as_ref().zip(cache.table()) {
+                grants.check_kafka(*machine, &table);
+            }
             let held = cache.table().map_or(0, |table| table.revision());
             if let Some(due) = shared.in_force.get(machine).filter(|due| held < **due) {
                 self.violation = Some(format!(
@@ -153,26 +191,29 @@ impl Workload<Node> for UserLeases {
     }
 
     fn invariant(&mut self, _: NodeId, _: &Cluster<'_, Node>) -> Result<(), String> {
-        self.violation.take().map_or(Ok(()), Err)
+        let of_grants = || self.grants.as_ref()?.take_violation();
+        self.violation.take().or_else(of_grants).map_or(Ok(()), Err)
     }
 
     fn is_done(&self) -> bool {
         self.is_done
     }
 
-    fn verdict(&mut self, _: &Cluster<'_, Node>) -> Result<(), String> {
+    fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+        self.invariant(NodeId(0), cluster)?;
         let stuck =
             (!self.is_done).then(|| format!("only {:?} hold a lease on the users", self.holders));
-        self.violation.take().or(stuck).map_or(Ok(()), Err)
+        stuck.map_or(Ok(()), Err)
     }
 }
 
 impl Part for UserLeases {
     fn tally(&self) -> Vec<(&'static str, u64)> {
-        vec![
+        let own = [
             ("barriers passed", lock(&self.shared).barriers),
             ("leases on the users lost", self.lost_leases),
-        ]
+        ];
+        own.into_iter().chain(self.grants.iter().flat_map(Grants::tally)).collect()
     }
 }
 

@@ -23,6 +23,7 @@ use crate::loops::{UNEQUAL, UNEQUAL_LOOPS};
 use crate::losses::LostDisks;
 use crate::member_checks::MemberChecks;
 use crate::ranges::{self, RangeTrial};
+use crate::registry::Registry;
 use crate::slots::transactions::Profile;
 use crate::slots::{
     self, Growth, PlannedStops, PubSub, Queues, Services, SlotTrial, Timed, Transactions,
@@ -174,8 +175,9 @@ pub fn describe(seed: u64) -> String {
     describe_setting(seed, Setting::of(seed))
 }
 
-pub(crate) fn describe_with_backups(seed: u64) -> String {
-    describe_setting(seed, Setting { has_users: false, ..Setting::with_backups(seed) })
+pub(crate) fn describe_with_backups(seed: u64, may_have_users: bool) -> String {
+    let setting = Setting::with_backups(seed);
+    describe_setting(seed, Setting { has_users: setting.has_users && may_have_users, ..setting })
 }
 
 fn describe_setting(seed: u64, setting: Setting) -> String {
@@ -358,7 +360,9 @@ impl Addition<'_> {
             }
             Addition::Everything(topics) => {
                 let parts = parts.with(Feeds::new(plan, mutants)).with(eventual());
-                topics.install(testbed, parts).with(leases()).with(BackupTrial::new(mutants))
+                let users = leases().with_grants(Setting::of(seed).has_users);
+                let parts = parts.with(Registry::new(plan, mutants, users.grants()));
+                topics.install(testbed, parts).with(users).with(BackupTrial::new(mutants))
             }
             Addition::None
             | Addition::WithoutBacklogs

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quorate_core::{Mutants, NodeId, RequestId, SortedMap};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap, StableSort};
 use quorate_duties::LocalNode;
 use quorate_duties::peers::{PeerError, PeerServices};
 use quorate_duties::service::{NodeRequest, NodeResponse, RequestBody};
@@ -43,6 +43,8 @@ pub(crate) struct Duties {
     pub(crate) peer_delays: Option<Range<Duration>>,
     /// By how many milliseconds cluster time is ahead for all duties.
     pub(crate) clock_ahead_ms: Arc<Mutex<u64>>,
+    /// Must be set if several tasks wait for one `watch` channel, because tokio wakes them in a random order.
+    pub(crate) sorts_wake_ups: bool,
     mutants: Mutants,
     boot: Boot,
     running: SortedMap<NodeId, Running>,
@@ -90,6 +92,7 @@ impl Duties {
             sleeps: None,
             peer_delays: None,
             clock_ahead_ms: Arc::default(),
+            sorts_wake_ups: false,
             mutants,
             boot: Box::new(boot),
             running,
@@ -120,7 +123,12 @@ impl Duties {
                 self.schedule(rest, Event::Resume(machine), clients);
                 continue;
             }
-            for effect in running.process.take_effects() {
+            let mut effects = running.process.take_effects();
+            if self.sorts_wake_ups {
+                effects
+                    .stable_sort_by_key(|it| if let Effect::Poll(task) = it { *task } else { 0 });
+            }
+            for effect in effects {
                 self.execute(machine, effect, clients);
             }
         }

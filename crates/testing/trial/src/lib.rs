@@ -14,7 +14,8 @@
 //! | all keyspaces together | [`database`], `ensemble.rs`, `testbed.rs` | [`ranges`] and [`slots`], which also run alone |
 //! | the same with Kafka | [`kafka`] | `kafka/topics.rs`, `kafka/group.rs` |
 //! | the same with tasks and events | [`slots::services`] | `slots/services/actors.rs`, `slots/services/task_rules.rs` |
-//! | the same with the users' lease and barrier | [`access`] | `duties.rs` |
+//! | the same with the users' lease and barrier | [`access`] | `duties.rs`, `access/grants.rs` |
+//! | the service registry | [`registry`] | `registry/clients.rs`, `registry/ledger.rs` |
 //! | change feeds | [`feeds`] | `feeds/workload.rs`, `feeds/rules.rs` |
 //! | eventual keys | [`eventual`] | `eventual/clients.rs`, `eventual/history.rs` |
 //! | backups and the archive | [`backups`] | `backups/redis.rs`, `backups/kafka.rs`, `backups/archive.rs` |
@@ -33,6 +34,7 @@ pub mod guarantees;
 pub mod kafka;
 pub mod ranges;
 pub mod reads;
+pub mod registry;
 pub mod scale;
 pub mod slots;
 pub mod workload;

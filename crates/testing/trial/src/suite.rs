@@ -98,11 +98,12 @@ impl Suite {
             Suite::Tasks => database::describe(seed) + ", tasks and events",
             Suite::Feeds => database::describe(seed).replace(", users", "") + ", change feeds",
             Suite::Everything => {
-                database::describe_with_backups(seed)
-                    + ", Kafka, tasks, change feeds, eventual keys, duties"
+                database::describe_with_backups(seed, true)
+                    + ", Kafka, tasks, change feeds, eventual keys, the registry, duties"
             }
             Suite::Archive => {
-                database::describe_with_backups(seed) + ", change feeds, eventual keys, an archive"
+                database::describe_with_backups(seed, false)
+                    + ", change feeds, eventual keys, an archive"
             }
             _ if self.is_database(seed) => database::describe(seed),
             _ => campaign::describe(seed),

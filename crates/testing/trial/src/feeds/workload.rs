@@ -25,6 +25,7 @@ use quorate_sim::{Clients, Cluster, Plan, Rng, Workload};
 
 use super::ending::Stage;
 use super::rules::{Acknowledged, COUNTERS};
+use crate::administrator::Administrator;
 use crate::duties::{Duties, lock};
 use crate::ensemble::Part;
 use crate::{members, slots};
@@ -450,12 +451,14 @@ async fn create(node: KafkaClient, name: &'static str, feed: FeedEntry) {
 /// Compacts all history, as the etcd API does.
 async fn compact(node: KafkaClient) -> Result<bool, Error> {
     let revision = node.status().await?.revision;
-    node.command(Command::Compact(CompactRequest { revision, physical: false })).await?;
+    let root = node.on_behalf_of(Administrator::principal());
+    root.command(Command::Compact(CompactRequest { revision, physical: false })).await?;
     node.follow_compaction(revision, Duration::ZERO).await
 }
 
 fn ask(machine: NodeId, body: RequestBody, clients: &mut Clients<'_, Node>) -> Option<RequestId> {
-    clients.ask(machine, NodeRequest::new(DEFAULT_GROUP, body))
+    let user = Some(Administrator::principal());
+    clients.ask(machine, NodeRequest { user, ..NodeRequest::new(DEFAULT_GROUP, body) })
 }
 
 fn put(key: String) -> PutRequest {

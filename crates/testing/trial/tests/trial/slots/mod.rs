@@ -26,6 +26,7 @@ mod eventual;
 mod everything;
 mod feeds;
 mod kafka;
+mod registry;
 mod services;
 
 use std::sync::Mutex;
