@@ -1,4 +1,4 @@
-//! The service registry: the server's agent with its view and duties on all machines, and clients that use it as the HTTP API does.
+//! The service registry: the server's agent with its view and duties on all machines, and its clients.
 //!
 //! | file | what it has |
 //! |---|---|
