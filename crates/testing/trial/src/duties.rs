@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 pub(crate) use quorate_core::lock;
-use quorate_core::{Mutants, NodeId, RequestId, SortedMap, SortedSet};
+use quorate_core::{Mutants, NodeId, RequestId, SortedMap, SortedSet, StableSort};
 use quorate_duties::LocalNode;
 use quorate_duties::peers::{PeerError, PeerServices};
 use quorate_duties::service::{NodeRequest, NodeResponse, RequestBody};
@@ -46,6 +46,8 @@ pub(crate) struct Duties {
     pub(crate) clock_ahead_ms: Arc<Mutex<u64>>,
     /// If set, the processes keep these gauges.
     pub(crate) gauges: Option<Arc<Mutex<Gauges>>>,
+    /// Must be set if several tasks wait for one `watch` channel, because tokio wakes them in a random order.
+    pub(crate) sorts_wake_ups: bool,
     mutants: Mutants,
     boot: Boot,
     running: SortedMap<NodeId, Running>,
@@ -103,6 +105,7 @@ impl Duties {
             peer_delays: None,
             clock_ahead_ms: Arc::default(),
             gauges: None,
+            sorts_wake_ups: false,
             mutants,
             boot: Box::new(boot),
             running,
@@ -133,7 +136,12 @@ impl Duties {
                 self.schedule(rest, Event::Resume(machine), clients);
                 continue;
             }
-            for effect in running.process.take_effects() {
+            let mut effects = running.process.take_effects();
+            if self.sorts_wake_ups {
+                effects
+                    .stable_sort_by_key(|it| if let Effect::Poll(task) = it { *task } else { 0 });
+            }
+            for effect in effects {
                 self.execute(machine, effect, clients);
             }
         }
