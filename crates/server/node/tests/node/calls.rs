@@ -21,7 +21,8 @@ fn find_declared(folder: &Path, names: &mut Vec<String>) {
     for entry in fs::read_dir(folder).expect("the folder can be listed") {
         let path = entry.expect("the folder can be listed").path();
         // The Rust client has a macro of the same name, for gRPC.
-        if path.is_dir() && !["tests", "client", "target"].iter().any(|it| path.ends_with(it)) {
+        let is_skipped = ["tests", "crates/client", "target"].iter().any(|it| path.ends_with(it));
+        if path.is_dir() && !is_skipped {
             find_declared(&path, names);
         } else if path.extension().is_some_and(|it| it == "rs") {
             names.extend(declared_in(&fs::read_to_string(path).expect("the file can be read")));
@@ -45,7 +46,8 @@ fn declared_in(text: &str) -> Vec<String> {
 #[test]
 fn every_declared_call_has_a_handler() {
     let mut declared = Vec::new();
-    find_declared(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), &mut declared);
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
+    find_declared(crates.expect("the crate is in a folder of `crates`"), &mut declared);
     declared.sort();
     let mut handled = Vec::from_iter(call_table(KEYSPACES).names());
     handled.sort_unstable();
