@@ -6,6 +6,7 @@ import re
 from base64 import b64decode
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 from clusters import http
@@ -399,6 +400,28 @@ def test_a_salvage_names_the_lost_writes_of_keys_and_keeps_the_later_ones(cluste
     start(cluster, node)
     assert etcd_keys(cluster, node) == {"a": "etcd-a", "c": "etcd-c"}
     assert ask(node, "MGET", "{x}a", "{x}b", "{x}c") == [b"redis-a", None, b"redis-c"]
+
+
+def damage_the_first_entry(log):
+    """Flips a bit in the checksum of a segment's first record with entries. Those are field 4, after an optional group."""
+    data, offset = log.read_bytes(), 512
+    while not re.match(rb"(\x08.)?\x22", data[offset + 32 : offset + 35], re.DOTALL):
+        offset += 32 + -(-int.from_bytes(data[offset + 4 : offset + 8], "little") // 8) * 8
+        assert offset < len(data)
+    flip_a_bit(log, offset)
+
+
+def test_a_salvage_keeps_the_writes_behind_a_lost_first_entry(cluster):
+    (node,) = cluster.start(1, ())
+    etcd(cluster, node, "kv/put", key=b64("a"), value=b64("etcd-a"))
+    node.kill()
+    if in_loops(data_dir(node), "engine/1/*/tables/*"):
+        pytest.skip("the node has flushed root's store before it was killed")
+    damage_the_first_entry(min(it for it in (Path(data_dir(node)) / "log").iterdir() if b"etcd-a" in it.read_bytes()))
+    refuses_to_start(node)
+    salvage(cluster, node, "--yes")
+    start(cluster, node)
+    assert etcd_keys(cluster, node) == {"a": "etcd-a"}
 
 
 @pytest.mark.full

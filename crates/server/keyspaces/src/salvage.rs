@@ -310,7 +310,8 @@ impl SalvagePlan {
         durable: raft::Durable,
         (last, partition): (Index, Option<PartitionReplay>),
     ) {
-        let (indexes, mut last_term) = (base.index.0 + 1..=last.0, base.term);
+        // A lost entry gets the term before it. An empty log's is 0, and a start drops a log with an entry of that term.
+        let (indexes, mut last_term) = (base.index.0 + 1..=last.0, base.term.max(Term(1)));
         // An entry without an origin is not applied.
         let origin = Some(Origin { node: me, boot: durable.boot, request: RequestId(0) });
         self.add(group, durable.into_record_at(base));
