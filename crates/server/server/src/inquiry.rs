@@ -23,8 +23,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use quorate_core::lock;
-use quorate_core::{NodeId, SortedSet};
+use quorate_core::{NodeId, SortedSet, lock};
 use quorate_duties::log_start_wait;
 use quorate_duties::peers::{self, PeerServices};
 use quorate_frontend::ports::{PortError, acceptor, listen_and_note};
@@ -223,8 +222,6 @@ impl<'a> Inquirer<'a> {
         awaited
     }
 }
-
-impl OwnPort {}
 
 impl WaitingNode for OwnPort {
     fn answer(&self, question: Bytes) -> Option<Bytes> {
