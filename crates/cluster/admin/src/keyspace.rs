@@ -15,9 +15,10 @@ use quorate_multiraft::health::ShardHealth;
 use quorate_multiraft::recovery::Finding;
 use quorate_root::error::Error;
 use quorate_root::members::Member;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::command::{CommandCall, Executing};
+use crate::command::{CommandCall, CommandError, Executing};
 use crate::endpoints::Endpoints;
 use crate::wire;
 
@@ -30,7 +31,14 @@ pub trait KeyspaceAdmin: fmt::Debug + Send + Sync {
     }
 
     /// Executes a command, if the command is this keyspace's.
-    fn execute<'a>(&self, call: &'a CommandCall<'_>) -> Option<Executing<'a>>;
+    fn execute<'a>(&self, _: &'a CommandCall<'_>) -> Option<Executing<'a>> {
+        None
+    }
+
+    /// Answers a call that needs no message in `shards.proto`, if the call is this keyspace's.
+    fn answer<'a>(&'a self, _: &'a KeyspaceCall<'_>) -> Option<Replying<'a>> {
+        None
+    }
 
     /// A member's ports of an API, if the API is this keyspace's and this node serves it. The caller fills in the member.
     fn ports(&self, _: &Endpoints, _api: &str, _: &Member) -> Vec<wire::ApiPort> {
@@ -103,6 +111,29 @@ pub trait KeyspaceAdmin: fmt::Debug + Send + Sync {
         Box::pin(async { Ok(()) })
     }
 }
+
+/// A request `POST /keyspaces/KEYSPACE/NAME` in JSON. Its client may send the commands that change the cluster.
+#[derive(Debug)]
+pub struct KeyspaceCall<'a> {
+    /// `KEYSPACE`
+    pub keyspace: &'a str,
+    /// `NAME`
+    pub name: &'a str,
+    /// The JSON.
+    pub body: &'a [u8],
+    /// Calls the node.
+    pub node: &'a NodeClient,
+}
+
+impl KeyspaceCall<'_> {
+    /// Parses the JSON. The error says what is wrong with it.
+    pub fn parse<T: DeserializeOwned>(&self) -> Result<T, CommandError> {
+        crate::console::parse(self.body).map_err(|why| CommandError::Invalid(why.to_string()))
+    }
+}
+
+/// The future of [`KeyspaceAdmin::answer`].
+pub type Replying<'a> = BoxFuture<'a, Result<Value, CommandError>>;
 
 /// The future of [`KeyspaceAdmin::shard_metrics`].
 pub type Collecting<'a> = BoxFuture<'a, Box<dyn Collector>>;

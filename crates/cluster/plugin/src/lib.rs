@@ -32,6 +32,7 @@ use quorate_frontend::backups::Order;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::ports::{ClientTls, NodeSockets, PortError};
 pub use quorate_hosting::KeyspaceSettings;
+use quorate_hosting::KeyspaceSpec;
 use quorate_kv::request::Level;
 use quorate_kv::store::AuthTable;
 use quorate_members::LocalMember;
@@ -51,13 +52,24 @@ pub trait KeyspacePlugin {
     }
 
     /// The keyspace's demands on the node.
-    fn needs(&self) -> PluginNeeds;
+    fn needs(&self) -> PluginNeeds {
+        PluginNeeds::default()
+    }
 
     /// Gives the event loops the keyspace's own settings, and its part of the memory budget.
     fn configure(&self, _: &mut KeyspaceSettings, _: &NodeMemory) {}
 
     /// Spawns the keyspace's duties, and adds its checks, administration, metrics and listeners to `parts`.
     fn start(&mut self, node: &PluginHost, parts: &mut NodeParts);
+}
+
+/// A keyspace without flags, as one entry of the server's list.
+#[derive(Clone, Copy, Debug)]
+pub struct Extension {
+    /// The keyspace in event loops, backups and restores.
+    pub spec: &'static dyn KeyspaceSpec,
+    /// Makes the keyspace's plug-in for one node.
+    pub plugin: fn() -> Box<dyn KeyspacePlugin>,
 }
 
 /// A keyspace's demands on a node.

@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use http::HeaderMap;
+use quorate_admin::command::Command;
 use quorate_admin::console::{self, Answering, DataView, PAGE_ITEMS, Refusal, ViewRequest};
 use quorate_admin_service::console::ConsoleLogin;
 use quorate_duties::BoxFuture;
@@ -63,6 +64,25 @@ impl ConsoleLogin for EtcdService {
         Box::pin(
             async move { Ok(self.on_behalf_of(method, &metadata).await?.node.user().cloned()) },
         )
+    }
+
+    fn admit_change(
+        self: Arc<Self>,
+        headers: &HeaderMap,
+        certified_user: Option<Arc<CertificateNames>>,
+    ) -> BoxFuture<'static, Result<(), Status>> {
+        let metadata = Metadata::of(headers, certified_user);
+        let method = Method::Admin(Command::KeyspaceCreate);
+        Box::pin(async move {
+            let face = self.on_behalf_of(method, &metadata).await?;
+            face.admit(method.open_to()).await?;
+            face.admit_to_redis_data(method, &metadata, &Bytes::new()).await?;
+            Ok(())
+        })
+    }
+
+    fn is_audited(&self) -> bool {
+        self.config.audit
     }
 
     fn token_label(&self, headers: &HeaderMap) -> Option<CredentialLabel> {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_catalog::KeyspaceRecord;
 use quorate_catalog::topics::{COORDINATOR_KEYSPACE, TOPIC_PREFIX, TOPIC_REPLICAS};
 use quorate_multiraft::directory::{
-    Directory, KEYSPACE_PARTITIONS_MAX, Keyspace, Kind, REPLICAS, ShardEntry,
+    Directory, KEYSPACE_PARTITIONS_MAX, Keyspace, Kind, ShardEntry,
 };
 use quorate_raft::Membership;
 
@@ -196,13 +196,7 @@ impl TopicDirectory for Directory {
         event_loops: u32,
         root: &Membership,
     ) -> Result<Directory, &'static str> {
-        let mut base = self.clone();
-        if base.is_empty() {
-            base = base.with_event_loops(event_loops);
-        }
-        if base.is_unused() {
-            base = base.with_placement(REPLICAS);
-        }
+        let base = self.clone().with_first_settings(event_loops);
         let name = (COORDINATOR_KEYSPACE, Kind::COORDINATORS);
         let mut next = base.create_keyspace(name, COORDINATORS, TOPIC_REPLICAS, root)?;
         next.prefer_leaders(self);

@@ -14,9 +14,9 @@ use quorate_api_kafka::plugin::{
 use quorate_api_redis::plugin::{RedisFlags, RedisKeyspaceConfig, RedisPlugin, Standalone};
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_frontend::socket_file::SocketFile;
-pub(crate) use quorate_keyspaces::KEYSPACES;
+use quorate_hosting::{KeyspaceList, KeyspaceSpec};
 use quorate_node::behaviours::Behaviours;
-use quorate_plugin::{KeyspacePlugin, PluginNeeds};
+use quorate_plugin::{Extension, KeyspacePlugin, PluginNeeds};
 use quorate_settings::Review;
 use quorate_storage::data_dir::{Origin, identity_at};
 use quorate_storage::vfs::DiskVfs;
@@ -24,6 +24,29 @@ use quorate_storage::vfs::DiskVfs;
 use crate::config::{ConfigError, Enrolment, HttpUrl, Listener, Settings};
 use crate::founders;
 use crate::node::ServerError;
+
+/// The keyspaces that have no flags. A line here makes the server host a keyspace, back it up and restore it.
+const EXTENSIONS: &[Extension] = &[
+    #[cfg(feature = "examples")]
+    quorate_counter::COUNTERS,
+];
+
+/// The keyspaces that the server shares with the simulator.
+const BUILT_IN: &[&dyn KeyspaceSpec] = quorate_keyspaces::KEYSPACES.0;
+
+/// All keyspaces of the server: the built-in ones, and then the extensions.
+pub(crate) const KEYSPACES: KeyspaceList = KeyspaceList(&{
+    let mut all = [BUILT_IN[0]; BUILT_IN.len() + EXTENSIONS.len()];
+    let mut place = 0;
+    while place < all.len() {
+        all[place] = match place.checked_sub(BUILT_IN.len()) {
+            None => BUILT_IN[place],
+            Some(extension) => EXTENSIONS[extension].spec,
+        };
+        place += 1;
+    }
+    all
+});
 
 /// The first flag of each section of `quorate serve --help`. Any other flag follows the flag that is declared before it.
 const HELP_SECTIONS: &[&str] = &[
@@ -86,6 +109,7 @@ pub(crate) struct Keyspaces {
     pub(crate) etcd: EtcdPlugin,
     kafka: KafkaPlugin,
     registry: RegistryPlugin,
+    extensions: Vec<Box<dyn KeyspacePlugin>>,
 }
 
 impl KeyspaceConfigs {
@@ -142,12 +166,16 @@ impl Keyspaces {
                 },
             ),
             registry: RegistryPlugin::new(configs.registry),
+            extensions: EXTENSIONS.iter().map(|it| (it.plugin)()).collect(),
         })
     }
 
     /// The plug-ins in the order of their start and of their metrics. Redis is first, because change feeds need its users.
     pub(crate) fn all(&mut self) -> Vec<&mut dyn KeyspacePlugin> {
-        vec![&mut self.redis, &mut self.etcd, &mut self.kafka, &mut self.registry]
+        let mut all: Vec<&mut dyn KeyspacePlugin> =
+            vec![&mut self.redis, &mut self.etcd, &mut self.kafka, &mut self.registry];
+        all.extend(self.extensions.iter_mut().map(|it| &mut **it as &mut dyn KeyspacePlugin));
+        all
     }
 
     /// Whether the node serves an API whose connections belong on the threads of the data loops.

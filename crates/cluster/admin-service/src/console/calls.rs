@@ -7,6 +7,8 @@
 //! | `samples` | the keys and users of some requests; only root may ask | members, and those that `--cors` names |
 //! | `VIEW/CALL` | the data of an API | only if `--cors` names them, or the view allows it |
 //!
+//! The route also takes the [calls of keyspaces](KeyspaceCall), which are no part of the page. They are for administrators.
+//!
 //! The page asks all members. So the user's certificate logs in if the page comes from a member's client URL, too.
 
 use std::fmt::Debug;
@@ -16,8 +18,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
+use quorate_admin::audit::{Change, Outcome, part};
+use quorate_admin::command::CommandError;
 use quorate_admin::console::{Refusal, ViewRequest, parse, samples};
 use quorate_admin::endpoints::{Endpoints, JSON};
+use quorate_admin::keyspace::KeyspaceCall;
 use quorate_core::lock;
 use quorate_duties::BoxFuture;
 use quorate_frontend::access::OpenTo;
@@ -36,6 +41,8 @@ use tonic::{Code, Status};
 
 use super::{Console, PREFIX, report};
 
+/// The beginning of the paths of the keyspaces' calls.
+const KEYSPACES_PREFIX: &str = "/keyspaces/";
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// How long a read of data may take.
 const DATA_WITHIN: Duration = Duration::from_secs(15);
@@ -65,6 +72,16 @@ pub trait ConsoleLogin: Debug + Send + Sync {
         reads_data: bool,
     ) -> BoxFuture<'static, Result<Option<Principal>, Status>>;
 
+    /// Refuses a client that may not send the commands that change the cluster.
+    fn admit_change(
+        self: Arc<Self>,
+        headers: &HeaderMap,
+        certified_user: Option<Arc<CertificateNames>>,
+    ) -> BoxFuture<'static, Result<(), Status>>;
+
+    /// Whether the node logs each change, as `--audit` asks.
+    fn is_audited(&self) -> bool;
+
     /// The label of a call's token, which takes precedence over its certificate.
     fn token_label(&self, headers: &HeaderMap) -> Option<CredentialLabel>;
 
@@ -83,7 +100,7 @@ struct ConsoleCall<'a> {
 
 impl HttpRoute for Console {
     fn takes(&self, head: &Parts) -> bool {
-        head.uri.path().starts_with(PREFIX)
+        [PREFIX, KEYSPACES_PREFIX].iter().any(|it| head.uri.path().starts_with(it))
     }
 
     fn handle(self: Arc<Self>, request: RouteRequest<'_>) -> RouteResponse<'_> {
@@ -138,6 +155,9 @@ async fn respond(console: &Console, mut request: RouteRequest<'_>) -> Response<R
 impl ConsoleCall<'_> {
     async fn answer(&self) -> Result<Value, Status> {
         let Console { endpoints, login, history, .. } = self.console;
+        if let Some(path) = self.head.uri.path().strip_prefix(KEYSPACES_PREFIX) {
+            return self.audit_keyspace_call(path).await;
+        }
         let name = self.head.uri.path().strip_prefix(PREFIX).unwrap_or_default();
         if let Some((view, call)) = name.split_once('/') {
             let answer = tokio::time::timeout(DATA_WITHIN, self.read_data(view, call));
@@ -174,6 +194,48 @@ impl ConsoleCall<'_> {
             }
             _ => Err(status(Refusal::UnknownCall)),
         }
+    }
+
+    async fn audit_keyspace_call(&self, path: &str) -> Result<Value, Status> {
+        self.refuse_other_origins(false).await?;
+        let user = self.user(true).await?;
+        let answer = self.call_keyspace(path, user.as_ref()).await;
+        if self.console.login.is_audited() {
+            let origin = &ClientOrigin::new(self.connection.address, self.credential());
+            let (user, subject) = (user.as_ref().map_or("", |it| &it.user), &part(path));
+            let change = Change { method: "KeyspaceCall", user, origin, subject };
+            match &answer {
+                Ok(_) => change.log_executed(Outcome::default()),
+                Err(why) => change.log_refused(&format!("{:?}", why.code()), &why.message()),
+            }
+        }
+        answer
+    }
+
+    async fn call_keyspace(&self, path: &str, user: Option<&Principal>) -> Result<Value, Status> {
+        let Console { endpoints, login, .. } = self.console;
+        let admitted = login.clone().admit_change(&self.head.headers, self.certified_user.clone());
+        admitted.await.inspect_err(|why| {
+            if why.code() != Code::Unavailable {
+                self.log_denial(user);
+            }
+        })?;
+        if user.is_none() {
+            self.refuse_rebinding().await?;
+        }
+        let (keyspace, name) = path.split_once('/').unwrap_or((path, ""));
+        let call = KeyspaceCall { keyspace, name, body: &self.body, node: &endpoints.node };
+        let answer = endpoints.keyspaces.iter().find_map(|it| it.answer(&call));
+        let unknown = || Status::not_found("this node has no calls for such a keyspace");
+        answer.ok_or_else(unknown)?.await.map_err(|error| match error {
+            CommandError::Node(error) => login.status_of(user, error),
+            CommandError::Missing(why) => Status::not_found(why),
+            CommandError::Denied(why) => Status::permission_denied(why),
+            CommandError::Refused(why) => Status::failed_precondition(why),
+            CommandError::Invalid(_) | CommandError::Malformed(_) => {
+                Status::invalid_argument(error.to_string())
+            }
+        })
     }
 
     async fn read_data(&self, name: &str, call: &str) -> Result<Value, Status> {
@@ -259,7 +321,8 @@ impl ConsoleCall<'_> {
     }
 
     fn log_denial(&self, user: Option<&Principal>) {
-        let name = self.head.uri.path().strip_prefix(PREFIX).unwrap_or_default();
+        let path = self.head.uri.path();
+        let name = path.strip_prefix(PREFIX).unwrap_or(path);
         let origin = ClientOrigin::new(self.connection.address, self.credential());
         log_denial("admin", user.map_or("", |it| &it.user), &origin, "console", name);
     }

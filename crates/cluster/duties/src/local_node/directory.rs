@@ -8,8 +8,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use quorate_core::{GroupId, NodeId};
 use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::Level;
 use quorate_multiraft::RootState;
-use quorate_multiraft::directory::{Directory, Placement, PlacementChange};
+use quorate_multiraft::directory::{Directory, Kind, Placement, PlacementChange, REPLICAS};
 use quorate_root::error::Error;
 use quorate_root::levels::KEYSPACES;
 use quorate_root::topology::Topology;
@@ -68,6 +69,43 @@ impl LocalNode {
             }
         };
         self.timeout(ZONES_WITHIN, all_known).await;
+    }
+
+    /// Creates a keyspace of empty partitions, with the cluster's replica count. `needed` is the feature level at which all
+    /// members know the kind. `event_loops` counts if no other keyspace has fixed their number.
+    pub async fn create_keyspace(
+        &self,
+        keyspace: (&str, Kind),
+        partitions: u32,
+        needed: Level,
+        event_loops: u32,
+    ) -> Result<(), Error> {
+        self.change_directory(|ClusterView { directory, members, level, .. }| {
+            if *level < needed.0 {
+                return Err(Error::Unsupported("this keyspace, until all members are upgraded"));
+            }
+            let base = Directory::clone(directory).with_first_settings(event_loops);
+            let replicas = base.placement().map_or(REPLICAS, |it| it.replicas);
+            let next = base.create_keyspace(keyspace, partitions, replicas, members);
+            let mut next = next.map_err(Error::Unsupported)?;
+            next.prefer_leaders(directory);
+            Ok((Some(next), ()))
+        })
+        .await
+    }
+
+    /// The event loop that takes the requests for a partition of a keyspace.
+    pub async fn loop_of_partition(&self, name: &str, number: usize) -> Result<EventLoop, Error> {
+        // Another node may have just created the keyspace, so only a linearizable read can say that it is missing.
+        for is_linearizable in [false, true] {
+            let cluster = self.cluster(is_linearizable).await?;
+            if let Some(shard) =
+                cluster.directory.keyspace(name).and_then(|it| it.shards.get(number))
+            {
+                return Ok(cluster.loop_of_partition(shard));
+            }
+        }
+        Err(Error::Refused("a partition that does not exist; see quorate shards topology"))
     }
 
     /// Has a replica of a shard move from one node to another.

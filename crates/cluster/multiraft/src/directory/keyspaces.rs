@@ -162,6 +162,12 @@ impl Directory {
         built_in.chain(named.take(self.partition_count(kind)))
     }
 
+    /// This directory with the settings that the first keyspace of a cluster fixes: the event loops and the placement.
+    pub fn with_first_settings(self, event_loops: u32) -> Directory {
+        let next = if self.is_empty() { self.with_event_loops(event_loops) } else { self };
+        if next.is_unused() { next.with_placement(REPLICAS) } else { next }
+    }
+
     /// The next directory, with a new keyspace of empty partitions. The error completes the words "not supported:".
     pub fn create_keyspace(
         &self,

@@ -19,7 +19,7 @@ use crate::directory::Directory;
 use crate::erased::{AnyCommand, AnyEvent, AnyModel, AnyReplica, AnyState, EncodeReply, Opaque};
 use crate::model::StateMachine;
 use crate::router::{Access, Origin, Replies};
-use crate::{Config, Context, Failure, Fill, Host, Model, Opened, Replica, Shards};
+use crate::{Config, Context, Failure, Fill, Host, Model, Opened, Replica, Shards, first_marker};
 
 type Answer<M> = Result<<M as StateMachine>::Reply, Failure>;
 
@@ -112,6 +112,49 @@ impl<M: Model> TypedShards<M> {
             AnyEvent::Tick(group) => Event::Tick(group),
             AnyEvent::Transfer(group, to) => Event::Transfer(group, to),
         })
+    }
+
+    /// Handles all events for a model that only applies and queries, until a request of [`TypedShards::send`] has ended.
+    ///
+    /// `bootstrap` writes the marker of a new shard to its volume. A write becomes an entry as it is. Any other command becomes
+    /// a linearizable read, whose query `to_query` makes.
+    pub fn run(
+        &mut self,
+        bootstrap: fn(M::Volume, &[u8]) -> Result<M::Volume, EngineError>,
+        to_query: fn(M::Command) -> M::Query,
+        cx: &mut Context<'_>,
+    ) -> Option<(M::Caller, Answer<M>)> {
+        loop {
+            match self.next_event(cx)? {
+                Event::Wanted { group, initial_members } => {
+                    let fill = initial_members.map(|members| -> Fill<M::Volume> {
+                        Box::new(move |volume| bootstrap(volume, &first_marker(members)))
+                    });
+                    // After an error the event comes again.
+                    self.create(group, fill, cx).ok();
+                }
+                Event::Request { group, origin, command } => {
+                    let id = self.accept(group, origin);
+                    if matches!(M::access(&command), Access::Write) {
+                        let payload = (M::COMMAND.encode)(&command);
+                        self.propose(group, id, payload, Replies::Applied, cx);
+                    } else {
+                        self.read(group, id, to_query(command), cx);
+                    }
+                }
+                Event::Stepped(group) => {
+                    let answers = self.get_mut(group).map(|it| std::mem::take(it.answers()));
+                    for (id, result) in answers.into_iter().flatten() {
+                        self.finish(id, result, cx);
+                    }
+                }
+                Event::Finished(caller, result) => return Some((caller, result)),
+                Event::Transfer(group, to) => {
+                    self.with(group, cx, |replica, cx| replica.transfer_leadership(to, cx));
+                }
+                Event::Tick(_) => {}
+            }
+        }
     }
 
     /// Sends a command to its shard. Exactly one [`Event::Finished`] follows.

@@ -7,10 +7,8 @@ use quorate_multiraft::model::{
     BatchNumber, Codec, Committed, Digest, EngineError, Export, Import, Size, StateMachine, Stop,
     Storage,
 };
-use quorate_multiraft::router::{Access, Replies};
-use quorate_multiraft::{
-    Context, Event, Failure, Fill, Model, Opened, Shards, TypedShards, first_marker,
-};
+use quorate_multiraft::router::Access;
+use quorate_multiraft::{Context, Failure, Model, Opened, Shards, TypedShards};
 use quorate_raft::Raft;
 
 use crate::disk::{File, Outage};
@@ -175,42 +173,9 @@ pub(crate) fn run(
     shards: &mut TypedShards<Counter>,
     cx: &mut Context<'_>,
 ) -> Option<(RequestId, Result<u64, Failure>)> {
-    loop {
-        match shards.next_event(cx)? {
-            Event::Wanted { group, initial_members } => {
-                let fill = initial_members.map(|members| -> Fill<File> {
-                    Box::new(move |file| {
-                        file.replace(encode(0, &first_marker(members)));
-                        Ok(file)
-                    })
-                });
-                // After an error the event comes again.
-                shards.create(group, fill, cx).ok();
-            }
-            Event::Request { group, origin, command } => {
-                let id = shards.accept(group, origin);
-                match command {
-                    0 => shards.read(group, id, (), cx),
-                    _ => shards.propose(
-                        group,
-                        id,
-                        (Counter::COMMAND.encode)(&command),
-                        Replies::Applied,
-                        cx,
-                    ),
-                }
-            }
-            Event::Stepped(group) => {
-                let answers = shards.get_mut(group).map(|it| std::mem::take(it.answers()));
-                for (id, result) in answers.into_iter().flatten() {
-                    shards.finish(id, result, cx);
-                }
-            }
-            Event::Finished(client, result) => return Some((client.id, result)),
-            Event::Transfer(group, to) => {
-                shards.with(group, cx, |replica, cx| replica.transfer_leadership(to, cx));
-            }
-            Event::Tick(_) => {}
-        }
-    }
+    let bootstrap = |file: File, marker: &[u8]| {
+        file.replace(encode(0, marker));
+        Ok(file)
+    };
+    shards.run(bootstrap, |_| (), cx).map(|(client, result)| (client.id, result))
 }

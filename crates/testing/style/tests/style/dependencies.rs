@@ -43,6 +43,13 @@ fn the_database_depends_on_nothing_of_the_lab_or_the_test_tools() {
 }
 
 #[test]
+fn only_the_tests_compile_the_examples() {
+    let has_example = |selection| folders(selection).iter().any(|it| it.starts_with("examples/"));
+    assert!(has_example("--package quorate-server --all-features"));
+    assert!(!has_example(WITH_LAB) && !has_example(WITHOUT_LAB));
+}
+
+#[test]
 fn the_binary_compiles_no_generator_of_protobuf_code() {
     let names = ["protox ", "prost-build ", "prost-reflect ", "prost-types ", "tonic-build "];
     let generators = |selection| {
