@@ -61,6 +61,10 @@ def topology(node):
     return json.loads(node.command("shards", "topology", "--json") or "{}")
 
 
+def shards(node):
+    return json.loads(node.command("shards", "list", "--keyspace", "partitions", "--json") or "[]")
+
+
 def engines(node):
     """The folders of a node's counters. The ids of shards begin at 1024."""
     return [it for it in in_loops(data_directory(node), "engine/*") if it.name.isdigit() and int(it.name) >= 1024]
@@ -105,6 +109,8 @@ def test_a_wiped_node_gets_snapshots_and_leads_and_the_status_names_its_loss(clu
         change(cluster, "drain", node.name)
     await_replicas(cluster, [0, 0, SHARDS])
     assert values(cluster, first) == expected
+    cluster.until("it is listed as the leader", lambda: [it["leader"] for it in shards(first)] == [third.member_id()] * SHARDS)
+    assert "--keyspace partitions" in first.command("shards", "list")
     third.kill()
     await_status(cluster, "unavailable shards of counters")
 

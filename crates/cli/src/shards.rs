@@ -74,6 +74,7 @@ enum Keyspace {
     #[value(alias = "redis")]
     Hash,
     /// The partitions and coordinators of the Kafka API
+    #[value(alias = "partitions")]
     Kafka,
 }
 
@@ -207,6 +208,10 @@ fn list(ListArgs { json, keyspace, endpoints }: &ListArgs) -> Result<(), CliErro
     })?;
     if keyspace.is_none() && topology.keyspaces().iter().any(|it| it.kind == "coordinators") {
         print("--keyspace kafka lists the shards of the Kafka API.\n")?;
+    } else if keyspace.is_none()
+        && topology.keyspaces().iter().any(|it| !["etcd", "redis"].contains(&&*it.name))
+    {
+        print("--keyspace partitions lists the shards of the other keyspaces.\n")?;
     }
     print(&topology.warnings())
 }

@@ -26,6 +26,7 @@ pub fn execute<'a>(
         Command::ReplicaMove => call.run(|it| shards::replica_move(node, it)),
         Command::Placement => call.run(|it| shards::placement(node, it)),
         Command::PlacementChange => call.run(|it| shards::placement_change(node, it)),
+        Command::PartitionList => call.run(|it| shards::partition_list(endpoints, node, it)),
         Command::Topology => call.run(|it| topology::topology(endpoints, node, it)),
         Command::Openings => call.run(|it| openings(endpoints, it)),
         Command::ReplicasSet => call.run(|it| topology::set_replicas(node, it)),

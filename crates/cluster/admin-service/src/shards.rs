@@ -1,10 +1,50 @@
-//! The handlers of the commands that place the shards of all keyspaces.
+//! The handlers of the commands that list and place the shards of all keyspaces.
 
+use quorate_admin::endpoints::Endpoints;
+use quorate_admin::private_names;
 use quorate_admin_proto::shards as wire;
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, SortedMap, StableSort};
+use quorate_duties::event_loops::GetLeaders;
 use quorate_frontend::node_client::NodeClient;
-use quorate_multiraft::directory::PlacementChange;
+use quorate_multiraft::directory::{Kind, PlacementChange};
 use quorate_root::error::Error;
+
+/// Lists the shards of all keyspaces that are divided neither by slots nor by ranges.
+pub(crate) async fn partition_list(
+    endpoints: &Endpoints,
+    node: &NodeClient,
+    _: wire::PartitionsRequest,
+) -> Result<wire::PartitionsResponse, Error> {
+    let cluster = node.cluster_with_loops(false).await?;
+    let (mut partitions, mut by_loop) = (Vec::new(), SortedMap::<_, Vec<_>>::new());
+    let keyspaces = cluster.directory.keyspaces();
+    for keyspace in keyspaces.filter(|it| ![Kind::SLOTS, Kind::RANGES].contains(&it.kind)) {
+        for (shard, number) in keyspace.shards.iter().zip(0..) {
+            by_loop.entry(cluster.loop_of_partition(shard)).or_default().push(shard.group());
+            partitions.push(wire::Partition {
+                id: shard.group().0,
+                keyspace: keyspace.name.to_owned(),
+                number,
+                leader: 0,
+                members: shard.nodes().map(|node| node.0).collect(),
+                leaving: shard.leaving().map(|node| node.0).collect(),
+                is_moving: shard.is_moving(),
+                is_pinned: shard.is_pinned(),
+                preferred_leader: shard.preferred_leader().map_or(0, |node| node.0),
+            });
+        }
+    }
+    let mut leaders = SortedMap::new();
+    for (event_loop, groups) in by_loop {
+        leaders.extend(node.call_loop(event_loop, GetLeaders(groups)).await.unwrap_or_default());
+    }
+    for partition in &mut partitions {
+        partition.leader = leaders.get(&GroupId(partition.id)).map_or(0, |leader| leader.node.0);
+    }
+    partitions.stable_sort_by(|one, other| one.keyspace.cmp(&other.keyspace));
+    private_names::hide(endpoints, node, &mut partitions, |it| &mut it.keyspace).await;
+    Ok(wire::PartitionsResponse { partitions })
+}
 
 pub(crate) async fn replica_move(
     node: &NodeClient,

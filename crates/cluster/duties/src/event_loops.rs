@@ -14,10 +14,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use quorate_core::{GroupId, SortedMap};
 use quorate_multiraft::care;
 use quorate_multiraft::clock::{ClockStatus, Reading};
 use quorate_multiraft::directory::{Directory, ShardEntry};
 use quorate_multiraft::health::LoopReport;
+use quorate_multiraft::host::Leader;
 use quorate_multiraft::host::drain::Remaining;
 use quorate_multiraft::host::handover::Handover;
 use quorate_multiraft::host::readiness::Votes;
@@ -107,6 +109,8 @@ calls! {
     } -> Votes;
     /// Asks a loop for the state of its replicas.
     GetReplicas -> LoopReport, urgent;
+    /// Asks for the leaders of some shards, as far as this node knows them.
+    GetLeaders(Vec<GroupId>) -> SortedMap<GroupId, Leader>;
     /// Tells a loop that the process is about to stop. The process repeats it until nothing remains.
     Drain -> Remaining;
     /// Has a loop look after the disk of its replicas.

@@ -17,8 +17,7 @@ use quorate_admin::endpoints::Endpoints;
 use quorate_admin::keyspace::{
     BackupPart, Collecting, KeyspaceAdmin, MetricsSection, PrivateNames,
 };
-use quorate_admin::{private_names, wire};
-use quorate_core::StableSort;
+use quorate_admin::wire;
 use quorate_duties::BoxFuture;
 use quorate_feed::FeedSurvey;
 use quorate_frontend::node_client::NodeClient;
@@ -86,7 +85,6 @@ impl KeyspaceAdmin for KafkaAdmin {
 
     fn execute<'a>(&self, call: &'a CommandCall<'_>) -> Option<Executing<'a>> {
         Some(match call.command {
-            Command::PartitionList => call.run(|it| partition_list(call.endpoints, call.node, it)),
             Command::FeedCreate => call.run(|it| feeds::create(call.node, call.redis_user, it)),
             Command::FeedList => call.run(|it| feeds::list(call.node, it)),
             Command::FeedDelete => call.run(|it| feeds::delete(call.node, it)),
@@ -130,34 +128,4 @@ impl KeyspaceAdmin for KafkaAdmin {
     fn report_health(&self, shard: &ShardHealth, report: &mut Value) {
         report["without_kafka"] = shard.without_api.iter().map(u64::to_string).collect();
     }
-}
-
-async fn partition_list(
-    endpoints: &Endpoints,
-    node: &NodeClient,
-    _: wire::PartitionsRequest,
-) -> Result<wire::PartitionsResponse, Error> {
-    let catalog = KafkaClient::new(node).catalog(false).await?;
-    let of_topics = catalog.topics.values().flat_map(|topic| &topic.partitions);
-    let leaders = KafkaClient::new(node)
-        .leaders(of_topics.chain(&catalog.coordinators).collect::<Vec<_>>())
-        .await;
-    let keyspaces = catalog.directory().keyspaces();
-    let mut partitions = Vec::new();
-    for keyspace in keyspaces.filter(|it| [Kind::COORDINATORS, Kind::TOPIC].contains(&it.kind)) {
-        partitions.extend(keyspace.shards.iter().zip(0..).map(|(shard, number)| wire::Partition {
-            id: shard.group().0,
-            keyspace: keyspace.name.to_owned(),
-            number,
-            leader: leaders.get(&shard.group()).map_or(0, |leader| leader.node.0),
-            members: shard.nodes().map(|node| node.0).collect(),
-            leaving: shard.leaving().map(|node| node.0).collect(),
-            is_moving: shard.is_moving(),
-            is_pinned: shard.is_pinned(),
-            preferred_leader: shard.preferred_leader().map_or(0, |node| node.0),
-        }));
-    }
-    partitions.stable_sort_by(|one, other| one.keyspace.cmp(&other.keyspace));
-    private_names::hide(endpoints, node, &mut partitions, |it| &mut it.keyspace).await;
-    Ok(wire::PartitionsResponse { partitions })
 }

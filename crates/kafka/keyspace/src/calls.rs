@@ -1,8 +1,7 @@
 //! The calls to partitions and coordinators. Each goes to the event loop that has its shards.
 
-use quorate_core::{GroupId, SortedMap, UnixMillis};
+use quorate_core::UnixMillis;
 use quorate_duties::calls;
-use quorate_multiraft::host::Leader;
 
 use crate::groups::transactions::{Census, Ending, Participant, Ticket};
 use crate::{Failure, groups, log};
@@ -17,8 +16,6 @@ calls! {
     } -> Result<log::Reply, Failure>;
     /// Executes a request in a coordinator, on the node that leads it.
     AskCoordinator(groups::Request) -> Result<groups::Reply, Failure>, urgent if |it| it.0.command.is_heartbeat();
-    /// Asks for the leaders of some shards, as far as this node knows them.
-    GetLeaders(Vec<GroupId>) -> SortedMap<GroupId, Leader>;
     /// Asks which transactions need help. Every loop needs this call several times a second.
     GetUnfinished {
         /// Whether participants are asked too. That visits all partitions.

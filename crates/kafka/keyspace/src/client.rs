@@ -18,12 +18,13 @@ mod settings;
 use std::sync::{Arc, OnceLock, RwLock};
 
 use quorate_core::{GroupId, NodeId, SortedMap, ignore_poison};
+use quorate_duties::event_loops::GetLeaders;
 use quorate_duties::{Call, LocalNode};
 use quorate_multiraft::{EventLoop, Failure};
 use quorate_root::error::Certainty;
 use quorate_root::error::Error;
 
-use crate::{AskCoordinator, AskPartitions, GetLeaders, groups, log};
+use crate::{AskCoordinator, AskPartitions, groups, log};
 pub use catalog::{CatalogBroker, CatalogTopic, KafkaShard, TopicCatalog, TopicId, TopicTraffic};
 pub use changes::TopicError;
 

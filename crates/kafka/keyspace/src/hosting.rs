@@ -18,9 +18,7 @@ use quorate_root::levels::{KAFKA_FAR_TIMESTAMPS, KAFKA_TRANSACTIONS, KAFKA_VERDI
 use crate::groups::transactions::{Participant, Ticket};
 use crate::groups::{Command, Coordinators, GroupState, Options};
 use crate::log::{FarTimestamps, Partitions, Request, Routed};
-use crate::{
-    AskCoordinator, AskPartitions, Failure, GetLeaders, GetUnfinished, KafkaBackup, Unfinished,
-};
+use crate::{AskCoordinator, AskPartitions, Failure, GetUnfinished, KafkaBackup, Unfinished};
 
 /// Batches that follow each other so closely on average are a stream: see `stream_batches` in Raft's settings.
 const STREAM_GAP: Duration = Duration::from_millis(4);
@@ -131,14 +129,6 @@ impl KeyspaceSpec for CoordinatorSpec {
             }
             host.0.send(step.id, request, &mut step.cx);
             None
-        });
-        calls.of::<Hosts>().on(|hosts, GetLeaders(groups), step| {
-            let (partitions, coordinators) = both(hosts);
-            let leader = |group| match coordinators.shards.get(group) {
-                Some(_) => coordinators.shards.leader_of(group, step.cx.host),
-                None => partitions.shards.leader_of(group, step.cx.host),
-            };
-            Some(groups.into_iter().filter_map(|group| Some((group, leader(group)?))).collect())
         });
         calls.of::<Hosts>().on(|hosts, GetUnfinished { with_doubts }, step| {
             let (partitions, coordinators) = both(hosts);

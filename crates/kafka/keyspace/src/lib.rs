@@ -27,7 +27,7 @@ mod quota;
 pub mod verdicts;
 
 pub use backup::KafkaBackup;
-pub use calls::{AskCoordinator, AskPartitions, GetLeaders, GetUnfinished, Unfinished};
+pub use calls::{AskCoordinator, AskPartitions, GetUnfinished, Unfinished};
 pub use client::{
     CatalogBroker, CatalogTopic, KafkaClient, KafkaLeader, KafkaShard, TopicCatalog, TopicError,
     TopicId, TopicTraffic,

@@ -12,7 +12,9 @@ use quorate_hosting::{CallTable, Hosts, KeyspaceHost, KeyspaceList, Step};
 use quorate_multiraft::{GUEST, ROOT};
 use quorate_root::error::Error;
 
-use crate::event_loops::{ClusterView, Drain, GetCluster, GetReplicas, GetVotes, SetClocks};
+use crate::event_loops::{
+    ClusterView, Drain, GetCluster, GetLeaders, GetReplicas, GetVotes, SetClocks,
+};
 use crate::loops::RootWatch;
 use crate::{archive, backups, inputs, loops, maintenance, root};
 
@@ -83,6 +85,14 @@ fn register_health(calls: &mut Handlers<'_, Hosts>) {
         let mut report = cx.report_replicas(&keyspaces.owners(roots));
         report.replicas.extend(keyspaces.iter().filter_map(|it| it.unsharded_report(cx.host)));
         Some(report)
+    });
+    calls.on(|keyspaces, GetLeaders(groups), step| {
+        // Without a replica here, the shards of any keyspace give the leader that the host has heard of.
+        let leader = |group| {
+            let owner = keyspaces.shards().find(|it| it.get(group).is_some());
+            owner.or_else(|| keyspaces.shards().next())?.leader_of(group, step.cx.host)
+        };
+        Some(groups.into_iter().filter_map(|group| Some((group, leader(group)?))).collect())
     });
     calls.on(|keyspaces, Drain, step| Some(step.cx.drain(&mut keyspaces.owners(step.roots))));
 }

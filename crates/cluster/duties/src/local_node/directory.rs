@@ -98,7 +98,7 @@ impl LocalNode {
     pub async fn loop_of_partition(&self, name: &str, number: usize) -> Result<EventLoop, Error> {
         // Another node may have just created the keyspace, so only a linearizable read can say that it is missing.
         for is_linearizable in [false, true] {
-            let cluster = self.cluster(is_linearizable).await?;
+            let cluster = self.cluster_with_loops(is_linearizable).await?;
             if let Some(shard) =
                 cluster.directory.keyspace(name).and_then(|it| it.shards.get(number))
             {

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId, SortedMap, SortedSet};
+use quorate_duties::event_loops::GetLeaders;
 use quorate_duties::event_loops::Propose;
 use quorate_duties::root_calls::{MoveReplica, Tick};
 use quorate_kafka_catalog::{
     BrokerDirectory, COORDINATOR_KEYSPACE, COORDINATORS, TOPIC_REPLICAS, TopicDirectory,
 };
-use quorate_kafka_keyspace::GetLeaders;
 use quorate_multiraft::host::Leader;
 use quorate_node::directory::{Directory, Kind, ShardEntry};
 use quorate_node::levels::KAFKA;
