@@ -18,6 +18,10 @@ calls! {
 
 /// Adds the calls that the files below a folder declare. Tests and comments do not count.
 fn find_declared(folder: &Path, names: &mut Vec<String>) {
+    // Only the server's list has the extensions. For their calls there is the check at a node's start.
+    if fs::read_to_string(folder.join("lib.rs")).is_ok_and(|it| it.contains(": Extension =")) {
+        return;
+    }
     for entry in fs::read_dir(folder).expect("the folder can be listed") {
         let path = entry.expect("the folder can be listed").path();
         // The Rust client has a macro of the same name, for gRPC.
