@@ -1,10 +1,7 @@
 //! The open connections of users.
 
-use tonic::Code;
-
 use crate::client::{BoxFuture, Client};
-use crate::error::ClientError;
-use crate::proto::shards::shards_client::ShardsClient;
+use crate::error::{ClientError, if_implemented};
 use crate::proto::shards::{ConnectionsRequest, ConnectionsResponse};
 
 impl Client {
@@ -14,15 +11,6 @@ impl Client {
         user: &str,
     ) -> BoxFuture<'_, Result<Option<ConnectionsResponse>, ClientError>> {
         let request = ConnectionsRequest { user: user.into() };
-        Box::pin(async move {
-            let list = |connection| {
-                let request = request.clone();
-                async move { ShardsClient::new(connection).connections(request).await }
-            };
-            match self.ask(list).await {
-                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(None),
-                answer => answer.map(Some),
-            }
-        })
+        Box::pin(async move { if_implemented(self.admin_connections(request).await) })
     }
 }

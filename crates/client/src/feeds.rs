@@ -2,7 +2,6 @@
 
 use crate::client::{BoxFuture, Client};
 use crate::error::ClientError;
-use crate::proto::shards::shards_client::ShardsClient;
 use crate::proto::shards::{CreateFeedRequest, DeleteFeedRequest, Feed, FeedsRequest};
 
 impl Client {
@@ -11,36 +10,18 @@ impl Client {
         &self,
         request: CreateFeedRequest,
     ) -> BoxFuture<'_, Result<u64, ClientError>> {
-        Box::pin(async move {
-            let create = |connection| {
-                let request = request.clone();
-                async move { ShardsClient::new(connection).create_feed(request).await }
-            };
-            Ok(self.change(create).await?.id)
-        })
+        Box::pin(async move { Ok(self.admin_create_feed(request).await?.id) })
     }
 
     /// Lists the feeds with their lag, or only the feed of one topic.
     pub fn feeds(&self, topic: Option<&str>) -> BoxFuture<'_, Result<Vec<Feed>, ClientError>> {
         let request = FeedsRequest { topic: topic.unwrap_or_default().to_owned() };
-        Box::pin(async move {
-            let list = |connection| {
-                let request = request.clone();
-                async move { ShardsClient::new(connection).feeds(request).await }
-            };
-            Ok(self.ask(list).await?.feeds)
-        })
+        Box::pin(async move { Ok(self.admin_feeds(request).await?.feeds) })
     }
 
     /// Deletes the feed of a topic. The topic stays.
     pub fn delete_feed(&self, topic: &str) -> BoxFuture<'_, Result<(), ClientError>> {
         let request = DeleteFeedRequest { topic: topic.to_owned() };
-        Box::pin(async move {
-            let delete = |connection| {
-                let request = request.clone();
-                async move { ShardsClient::new(connection).delete_feed(request).await }
-            };
-            self.change(delete).await.map(|_| ())
-        })
+        Box::pin(async move { self.admin_delete_feed(request).await.map(|_| ()) })
     }
 }

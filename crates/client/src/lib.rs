@@ -44,11 +44,9 @@ mod quotas;
 mod recipes;
 mod requests;
 mod resilience;
-mod roles;
 mod routed;
 mod shards;
 mod snapshot;
-mod users;
 mod watch;
 
 pub use cache::{CacheOptions, CacheStats, PrefixCache};

@@ -2,15 +2,14 @@
 
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::{Code, GrpcMethod, Request, Response, Status};
+use tonic::{GrpcMethod, Request, Response, Status};
 use tonic_prost::ProstCodec;
 
 use crate::client::{BoxFuture, Client};
 use crate::endpoint::ANSWER_BYTES_MAX;
-use crate::error::ClientError;
+use crate::error::{ClientError, if_implemented};
 use crate::login::Connection;
 use crate::proto::shards::configure_request::Change;
-use crate::proto::shards::shards_client::ShardsClient;
 use crate::proto::shards::{
     AddDataNodeRequest, AdoptBehavioursRequest, BehaviourChange, BehavioursRequest,
     ConfigureRequest, CreateRequest, HealthRequest, KeyspaceHealth, ListRequest, MoveRequest,
@@ -24,37 +23,24 @@ use crate::proto::shards::{
 impl Client {
     /// Lists the shards, as the node that answers knows them. There are none if there is no Redis keyspace.
     pub fn shards(&self) -> BoxFuture<'_, Result<Vec<Shard>, ClientError>> {
-        Box::pin(async move {
-            let list = |connection| async move {
-                ShardsClient::new(connection).list(ListRequest {}).await
-            };
-            Ok(self.ask(list).await?.shards)
-        })
+        Box::pin(async move { Ok(self.admin_list(ListRequest {}).await?.shards) })
     }
 
     /// Lists the shards of etcd's keyspace. There are none if it is not in shards, or the node is of a version without them.
     pub fn ranges(&self) -> BoxFuture<'_, Result<Vec<Range>, ClientError>> {
         Box::pin(async move {
-            let list = |connection| async move {
-                ShardsClient::new(connection).ranges(RangesRequest {}).await
-            };
-            match self.ask(list).await {
-                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
-                answer => Ok(answer?.ranges),
-            }
+            Ok(if_implemented(self.admin_ranges(RangesRequest {}).await)?
+                .unwrap_or_default()
+                .ranges)
         })
     }
 
     /// Lists the partitions of topics, and the coordinators. There are none if no node has been a broker, or the node is too old.
     pub fn partitions(&self) -> BoxFuture<'_, Result<Vec<Partition>, ClientError>> {
         Box::pin(async move {
-            let list = |connection| async move {
-                ShardsClient::new(connection).partitions(PartitionsRequest {}).await
-            };
-            match self.ask(list).await {
-                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
-                answer => Ok(answer?.partitions),
-            }
+            Ok(if_implemented(self.admin_partitions(PartitionsRequest {}).await)?
+                .unwrap_or_default()
+                .partitions)
         })
     }
 
@@ -66,13 +52,7 @@ impl Client {
     ) -> BoxFuture<'_, Result<(), ClientError>> {
         let request =
             SplitRangeRequest { id: id.unwrap_or_default(), key: key.unwrap_or_default().into() };
-        Box::pin(async move {
-            let split = |connection| {
-                let request = request.clone();
-                async move { ShardsClient::new(connection).split_range(request).await }
-            };
-            self.change(split).await.map(|_| ())
-        })
+        Box::pin(async move { self.admin_split_range(request).await.map(|_| ()) })
     }
 
     /// Makes the Redis keyspace, with so many shards. Each has so many replicas, or five if that is 0.
@@ -81,12 +61,9 @@ impl Client {
         shards: u32,
         replicas: u32,
     ) -> BoxFuture<'_, Result<(), ClientError>> {
-        Box::pin(async move {
-            let create = |connection| async move {
-                ShardsClient::new(connection).create(CreateRequest { shards, replicas }).await
-            };
-            self.change(create).await.map(|_| ())
-        })
+        Box::pin(
+            async move { self.admin_create(CreateRequest { shards, replicas }).await.map(|_| ()) },
+        )
     }
 
     /// Moves a replica of a shard from one member to another, and pins the shard.
@@ -97,54 +74,32 @@ impl Client {
         to: u64,
     ) -> BoxFuture<'_, Result<(), ClientError>> {
         let request = MoveRequest { id, from, to };
-        Box::pin(async move {
-            let call =
-                |connection| async move { ShardsClient::new(connection).r#move(request).await };
-            self.change(call).await.map(|_| ())
-        })
+        Box::pin(async move { self.admin_move(request).await.map(|_| ()) })
     }
 
     /// Tells how shards are placed, as far as the node that answers knows.
     pub fn placement(&self) -> BoxFuture<'_, Result<PlacementResponse, ClientError>> {
-        Box::pin(async move {
-            let call = |connection| async move {
-                ShardsClient::new(connection).placement(PlacementRequest {}).await
-            };
-            self.ask(call).await
-        })
+        self.admin_placement(PlacementRequest {})
     }
 
     /// Changes how shards are placed.
     pub fn change_placement(&self, change: Change) -> BoxFuture<'_, Result<(), ClientError>> {
         let request = ConfigureRequest { change: Some(change) };
-        Box::pin(async move {
-            let call =
-                |connection| async move { ShardsClient::new(connection).configure(request).await };
-            self.change(call).await.map(|_| ())
-        })
+        Box::pin(async move { self.admin_configure(request).await.map(|_| ()) })
     }
 
     /// Lists the members with their zones, the keyspaces, and the zones that the cluster cannot afford to lose.
     pub fn topology(&self) -> BoxFuture<'_, Result<TopologyResponse, ClientError>> {
-        Box::pin(async move {
-            let call = |connection| async move {
-                ShardsClient::new(connection).topology(TopologyRequest {}).await
-            };
-            self.ask(call).await
-        })
+        self.admin_topology(TopologyRequest {})
     }
 
     /// Lists the keyspaces with their unavailable and under-replicated shards. There are none if no keyspace has shards, or
     /// the node is of a version without this call.
     pub fn shard_health(&self) -> BoxFuture<'_, Result<Vec<KeyspaceHealth>, ClientError>> {
         Box::pin(async move {
-            let call = |connection| async move {
-                ShardsClient::new(connection).health(HealthRequest {}).await
-            };
-            match self.ask(call).await {
-                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
-                answer => Ok(answer?.keyspaces),
-            }
+            Ok(if_implemented(self.admin_health(HealthRequest {}).await)?
+                .unwrap_or_default()
+                .keyspaces)
         })
     }
 
@@ -153,26 +108,12 @@ impl Client {
         &self,
         request: ServicesRequest,
     ) -> BoxFuture<'_, Result<Option<ServicesResponse>, ClientError>> {
-        Box::pin(async move {
-            let call = |connection| {
-                let request = request.clone();
-                async move { ShardsClient::new(connection).services(request).await }
-            };
-            match self.ask(call).await {
-                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(None),
-                answer => answer.map(Some),
-            }
-        })
+        Box::pin(async move { if_implemented(self.admin_services(request).await) })
     }
 
     /// What the node that answers leaves open, such as a port without TLS. An etcd or an earlier release refuses the call.
     pub fn openings(&self) -> BoxFuture<'_, Result<Vec<Opening>, ClientError>> {
-        Box::pin(async move {
-            let call = |connection| async move {
-                ShardsClient::new(connection).openings(OpeningsRequest {}).await
-            };
-            Ok(self.ask(call).await?.openings)
-        })
+        Box::pin(async move { Ok(self.admin_openings(OpeningsRequest {}).await?.openings) })
     }
 
     /// The version of the node that answers. `None` if that is an etcd, or of a release before 0.4.0.
@@ -185,39 +126,21 @@ impl Client {
         &self,
         request: VersionRequest,
     ) -> BoxFuture<'_, Result<Option<VersionResponse>, ClientError>> {
-        Box::pin(async move {
-            let call = |connection| {
-                let request = request.clone();
-                async move { ShardsClient::new(connection).version(request).await }
-            };
-            match self.ask(call).await {
-                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(None),
-                answer => answer.map(Some),
-            }
-        })
+        Box::pin(async move { if_implemented(self.admin_version(request).await) })
     }
 
     /// Ends the hold of the feature level. The cluster rises to the returned `feature_level_known` once all members know it.
     pub fn finalize_upgrade(&self) -> BoxFuture<'_, Result<VersionResponse, ClientError>> {
-        Box::pin(async move {
-            let call = |connection| async move {
-                ShardsClient::new(connection).finalize_upgrade(VersionRequest::default()).await
-            };
-            self.change(call).await
-        })
+        self.admin_finalize_upgrade(VersionRequest::default())
     }
 
     /// The changes of behaviour that an upgraded cluster leaves to its operator, as the node that answers knows them. An
     /// earlier release knows none.
     pub fn behaviours(&self) -> BoxFuture<'_, Result<Vec<BehaviourChange>, ClientError>> {
         Box::pin(async move {
-            let call = |connection| async move {
-                ShardsClient::new(connection).behaviours(BehavioursRequest {}).await
-            };
-            match self.ask(call).await {
-                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
-                answer => Ok(answer?.changes),
-            }
+            Ok(if_implemented(self.admin_behaviours(BehavioursRequest {}).await)?
+                .unwrap_or_default()
+                .changes)
         })
     }
 
@@ -226,33 +149,19 @@ impl Client {
         &self,
         request: AdoptBehavioursRequest,
     ) -> BoxFuture<'_, Result<Vec<String>, ClientError>> {
-        Box::pin(async move {
-            let call = |connection| {
-                let request = request.clone();
-                async move { ShardsClient::new(connection).adopt_behaviours(request).await }
-            };
-            Ok(self.change(call).await?.names)
-        })
+        Box::pin(async move { Ok(self.admin_adopt_behaviours(request).await?.names) })
     }
 
     /// Replaces the key that signs tokens. All logins end, and this client logs in again with its next call.
     pub fn rotate_token_key(&self) -> BoxFuture<'_, Result<(), ClientError>> {
-        Box::pin(async move {
-            let call = |connection| async move {
-                ShardsClient::new(connection).rotate_token_key(RotateTokenKeyRequest {}).await
-            };
-            self.change(call).await.map(drop)
-        })
+        Box::pin(
+            async move { self.admin_rotate_token_key(RotateTokenKeyRequest {}).await.map(drop) },
+        )
     }
 
     /// Ends the hold of time with which the cluster was restored. Returns whether there was one.
     pub fn release_time(&self) -> BoxFuture<'_, Result<bool, ClientError>> {
-        Box::pin(async move {
-            let call = |connection| async move {
-                ShardsClient::new(connection).release_time(ReleaseTimeRequest {}).await
-            };
-            Ok(self.change(call).await?.was_held)
-        })
+        Box::pin(async move { Ok(self.admin_release_time(ReleaseTimeRequest {}).await?.was_held) })
     }
 
     /// Lets shards that have lost their majority go on from what is left. Without `confirm` it only says how they would.
@@ -284,35 +193,19 @@ impl Client {
         replicas: u32,
     ) -> BoxFuture<'_, Result<(), ClientError>> {
         let request = SetReplicasRequest { keyspace: keyspace.into(), replicas };
-        Box::pin(async move {
-            let call = |connection| {
-                let request = request.clone();
-                async move { ShardsClient::new(connection).set_replicas(request).await }
-            };
-            self.change(call).await.map(|_| ())
-        })
+        Box::pin(async move { self.admin_set_replicas(request).await.map(|_| ()) })
     }
 
     /// Adds a member that holds replicas but has no vote in the cluster. Returns its id.
     pub fn add_data_node(&self, peer_urls: Vec<String>) -> BoxFuture<'_, Result<u64, ClientError>> {
         let request = AddDataNodeRequest { peer_urls };
-        Box::pin(async move {
-            let call = |connection| {
-                let request = request.clone();
-                async move { ShardsClient::new(connection).add_data_node(request).await }
-            };
-            Ok(self.change(call).await?.id)
-        })
+        Box::pin(async move { Ok(self.admin_add_data_node(request).await?.id) })
     }
 
     /// Splits a shard: at a slot, which becomes the first of the new shard, or in the middle.
     pub fn split_shard(&self, id: u32, at: Option<u32>) -> BoxFuture<'_, Result<(), ClientError>> {
         let request = SplitRequest { id, at: at.unwrap_or_default() };
-        Box::pin(async move {
-            let split =
-                |connection| async move { ShardsClient::new(connection).split(request).await };
-            self.change(split).await.map(|_| ())
-        })
+        Box::pin(async move { self.admin_split(request).await.map(|_| ()) })
     }
 }
 

@@ -10,7 +10,6 @@ use super::{RedisClient, ServiceError};
 use crate::client::{BoxFuture, Client, Repeat};
 use crate::error::ClientError;
 use crate::proto::shards::GiveUpMemberRequest;
-use crate::proto::shards::shards_client::ShardsClient;
 
 /// How the keys of a prefix are replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,12 +102,9 @@ impl RedisClient {
 impl Client {
     /// Removes a member, also if it is down and may have the last copy of eventual keys.
     pub fn give_up_member(&self, id: u64) -> BoxFuture<'_, Result<(), ClientError>> {
-        Box::pin(async move {
-            let call = |connection| async move {
-                ShardsClient::new(connection).give_up_member(GiveUpMemberRequest { id }).await
-            };
-            self.change(call).await.map(|_| ())
-        })
+        Box::pin(
+            async move { self.admin_give_up_member(GiveUpMemberRequest { id }).await.map(|_| ()) },
+        )
     }
 }
 
