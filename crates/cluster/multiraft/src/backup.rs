@@ -125,7 +125,7 @@ impl Exported {
         Exported { info, is_only_copy: false, reader: Arc::new(Mutex::new(reader)), digest: None }
     }
 
-    /// Adds the [digest](crate::model::Storage::archive_digest) of the same state.
+    /// Adds the [digest](crate::model::StateMachine::archive_digest) of the same state.
     pub fn with_digest(self, digest: Digest) -> Self {
         Exported { digest: Some(Parcel::new(digest)), ..self }
     }

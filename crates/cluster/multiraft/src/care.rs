@@ -66,7 +66,7 @@ pub enum Answer {
     Scrub(Parcel<Scrub>),
     /// How far the replica is.
     Position(Position),
-    /// The first and the [second](crate::model::Storage::second_digest) digest, for the process to compute.
+    /// The first and the [second](crate::model::StateMachine::second_digest) digest, for the process to compute.
     Digest(Parcel<(Digest, Option<Digest>)>),
     /// The replica has applied later entries.
     Passed,

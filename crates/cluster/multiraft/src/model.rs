@@ -127,6 +127,41 @@ pub trait StateMachine: Storage {
     fn is_transferring(&self) -> bool {
         false
     }
+
+    /// The only copy has found damage, and is about to be flushed: writes again from memory what the next start must read.
+    fn secure_next_start(&mut self) {}
+
+    /// After damage at the start: makes the rest of the state usable, if `is_only_copy` says so of its marker. Returns whether
+    /// it has.
+    fn open_despite_damage(&mut self, _is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
+        false
+    }
+
+    /// What the known damage has cost, in words; empty once that data is deleted. None if the model cannot tell.
+    fn losses(&self) -> Option<Vec<String>> {
+        None
+    }
+
+    /// A hash of the contents that earlier versions leave out of the [digest](Storage::digest). It is compared only among the
+    /// replicas that give one.
+    fn second_digest(&mut self) -> Option<Digest> {
+        None
+    }
+
+    /// The hash that the archive records of a state, and that a drill computes again. Later versions must compute the same.
+    fn archive_digest(&mut self) -> Digest {
+        joined_digest(self.digest(), self.second_digest())
+    }
+
+    /// Whether the model is still removing what is out of reach, in steps of its own. A defragmentation waits for that.
+    fn has_garbage(&self) -> bool {
+        false
+    }
+
+    /// Whether the data on the disk is still needed as it is. Then the replica is neither flushed nor removed.
+    fn is_retained(&self) -> bool {
+        false
+    }
 }
 
 /// Computes a digest. It reads the whole state, so it runs off the event loop.
@@ -172,37 +207,12 @@ pub trait Storage: Any {
         self.poll()
     }
 
-    /// The only copy has found damage, and is about to be flushed: writes again from memory what the next start must read.
-    fn secure_next_start(&mut self) {}
-
-    /// After damage at the start: makes the rest of the state usable, if `is_only_copy` says so of its marker. Returns whether
-    /// it has.
-    fn open_despite_damage(&mut self, _is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
-        false
-    }
-
-    /// What the known damage has cost, in words; empty once that data is deleted. None if the model cannot tell.
-    fn losses(&self) -> Option<Vec<String>> {
-        None
-    }
-
     /// The space that the state occupies: for quotas, placement and the timing of flushes.
     fn size(&self) -> Size;
 
     /// A hash of the contents, which is equal on all replicas that have applied the same entries, in all versions that can
     /// run together. A replica that differs from the majority is replaced.
     fn digest(&mut self) -> Digest;
-
-    /// A hash of the contents that earlier versions leave out of the [digest](Storage::digest). It is compared only among the
-    /// replicas that give one.
-    fn second_digest(&mut self) -> Option<Digest> {
-        None
-    }
-
-    /// The hash that the archive records of a state, and that a drill computes again. Later versions must compute the same.
-    fn archive_digest(&mut self) -> Digest {
-        joined_digest(self.digest(), self.second_digest())
-    }
 
     /// The state as it is now, with its marker: for snapshots and backups. Later entries must not change it.
     fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError>
@@ -262,11 +272,6 @@ pub trait Storage: Any {
     where
         Self: Sized;
 
-    /// Whether the model is still removing what is out of reach, in steps of its own. A defragmentation waits for that.
-    fn has_garbage(&self) -> bool {
-        false
-    }
-
     /// Flushes, and begins to free the space of deleted data. The state is polled while it [merges](Size::is_merging).
     fn reclaim(&mut self, _effort: Effort) -> Reclaim {
         Reclaim::done()
@@ -279,11 +284,6 @@ pub trait Storage: Any {
 
     /// Whether further entries must wait for a later step, to bound the memory and the time of this one.
     fn is_saturated(&self) -> bool {
-        false
-    }
-
-    /// Whether the data on the disk is still needed as it is. Then the replica is neither flushed nor removed.
-    fn is_retained(&self) -> bool {
         false
     }
 }

@@ -33,7 +33,7 @@ pub struct GroupHistory<'a> {
     pub probe: Option<&'a DigestProbe>,
 }
 
-/// Takes the [digest](crate::model::Storage::archive_digest) of the state that a replay has after one entry.
+/// Takes the [digest](crate::model::StateMachine::archive_digest) of the state that a replay has after one entry.
 #[derive(Debug)]
 pub struct DigestProbe {
     /// The index of that entry, or of the base.

@@ -1,12 +1,13 @@
 //! A node's replica of root.
 
 use std::collections::VecDeque;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, Input, NodeId, RequestId, SortedMap};
-use quorate_engine::{AnyEngine, EngineError};
+use quorate_engine::AnyEngine;
 use quorate_kv::store::Store;
 use quorate_kv::watch::{History, Known};
 use quorate_multiraft::archive::{ArchivedGroups, LogPosition, ROOT_KIND};
@@ -14,7 +15,7 @@ use quorate_multiraft::backup::{Description, Exported};
 use quorate_multiraft::host::Signal;
 use quorate_multiraft::host::readiness::Vote;
 use quorate_multiraft::{self as multiraft, Context, Failure, Groups, Replica, RootState, care};
-use quorate_raft::{self as raft, Index, Raft, Refusal};
+use quorate_raft::{self as raft, Raft, Refusal};
 
 use crate::balancing::Balancing;
 use crate::error::Error;
@@ -99,39 +100,9 @@ impl Root {
         self.replica.state.store.into_engine()
     }
 
-    /// See [`Replica::applied`].
-    pub fn applied(&self) -> Index {
-        self.replica.applied()
-    }
-
-    /// See [`Replica::failure`].
-    pub fn failure(&self) -> Option<&EngineError> {
-        self.replica.failure()
-    }
-
-    /// See [`Replica::keeps_damage`].
-    pub fn keeps_damage(&self) -> bool {
-        self.replica.keeps_damage()
-    }
-
-    /// See [`Replica::why_halted`].
-    pub fn why_halted(&self) -> Option<String> {
-        self.replica.why_halted()
-    }
-
     /// See [`Replica::why_unusable`].
     pub fn why_unusable(&self) -> Option<Error> {
         self.replica.why_unusable().map(Error::from)
-    }
-
-    /// See [`Replica::why_unservable`].
-    pub fn why_unservable(&self) -> Option<String> {
-        self.replica.why_unservable()
-    }
-
-    /// See [`Replica::view`].
-    pub fn view(&self) -> String {
-        self.replica.view()
     }
 
     /// See [`Replica::spread_commit`].
@@ -281,6 +252,15 @@ impl Root {
             let history = self.history();
             self.answers.extend(due.into_iter().map(|id| (id, Answer::History(history.clone()))));
         }
+    }
+}
+
+/// The methods that only read are those of any replica.
+impl Deref for Root {
+    type Target = Replica;
+
+    fn deref(&self) -> &Replica {
+        &self.replica
     }
 }
 

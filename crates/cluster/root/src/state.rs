@@ -229,6 +229,16 @@ impl StateMachine for State {
             answer => Ok(Some(answer)),
         }
     }
+
+    fn has_garbage(&self) -> bool {
+        self.store.has_garbage()
+    }
+
+    fn archive_digest(&mut self) -> Digest {
+        // With a ledger, root has at most old copies of the shards' keys, and no restore reads those.
+        let keys = self.store.ledger().is_none().then(|| self.digest());
+        joined_digest(Box::new(self.store.prepare_records_digest()), keys)
+    }
 }
 
 impl EngineState for State {
@@ -258,18 +268,8 @@ impl EngineState for State {
         batch
     }
 
-    fn has_garbage(&self) -> bool {
-        self.store.has_garbage()
-    }
-
     fn digest(&mut self) -> Digest {
         storage::digest(&mut self.store)
-    }
-
-    fn archive_digest(&mut self) -> Digest {
-        // With a ledger, root has at most old copies of the shards' keys, and no restore reads those.
-        let keys = self.store.ledger().is_none().then(|| self.digest());
-        joined_digest(Box::new(self.store.prepare_records_digest()), keys)
     }
 
     fn export(&mut self, chunk_bytes: usize) -> Result<Reader, EngineError> {

@@ -16,12 +16,6 @@ use crate::{KeyMap, RangeShard, Ranges};
 const COMMITS_MAX: usize = 2048;
 
 impl Ranges {
-    /// From now on, this node has no shard compacted beyond a revision; none ends that. Clients are not affected: root decides
-    /// which revisions they can read.
-    pub fn keep_history(&mut self, revision: Option<Revision>) {
-        self.kept_for_backups = revision;
-    }
-
     /// Root has a new revision: has the shards that are led from here apply the commits that they lack.
     pub(crate) fn advance_led(&mut self, root: Option<&Root>, cx: &mut Context<'_>) {
         let led = self.shards.iter().filter(|(_, replica)| replica.raft.is_leader());

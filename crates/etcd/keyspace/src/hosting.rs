@@ -127,8 +127,10 @@ impl KeyspaceHost for Ranges {
         Vec::new()
     }
 
+    /// From now on, this node has no shard compacted beyond the revision; none ends that. Clients are not affected: root decides
+    /// which revisions they can read.
     fn hold_for_backup(&mut self, revision: Option<Revision>) {
-        self.keep_history(revision);
+        self.kept_for_backups = revision;
     }
 
     /// Root's ledger knows of all transactions across shards.

@@ -114,6 +114,10 @@ impl StateMachine for RangeState {
         let (keys, revision) = (self.store.live_keys() as u64, self.store.revision().0);
         Description { keys, revision, ..Description::default() }
     }
+
+    fn has_garbage(&self) -> bool {
+        self.store.has_garbage()
+    }
 }
 
 impl EngineState for RangeState {
@@ -136,10 +140,6 @@ impl EngineState for RangeState {
             Some(marker) => self.store.commit_with(marker),
             None => self.store.commit(),
         }
-    }
-
-    fn has_garbage(&self) -> bool {
-        self.store.has_garbage()
     }
 
     fn digest(&mut self) -> Digest {

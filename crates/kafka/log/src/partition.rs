@@ -6,7 +6,7 @@ use quorate_core::{GroupId, Mutants, RequestId};
 use quorate_engine::EngineError;
 use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
-use quorate_multiraft::model::{Codec, Committed, StateMachine, Stop};
+use quorate_multiraft::model::{Codec, Committed, StateMachine, Stop, Storage};
 use quorate_multiraft::router::Access;
 use quorate_multiraft::{Model, Opened, Shards};
 use quorate_raft::{Raft, Term};
@@ -178,6 +178,14 @@ impl StateMachine for Partition {
             log.end_offset = log.end_offset.max(log.start_offset);
         });
         Ok(())
+    }
+
+    fn open_despite_damage(&mut self, is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
+        self.volume.is_loaded && is_only_copy(self.marker())
+    }
+
+    fn losses(&self) -> Option<Vec<String>> {
+        self.volume.losses()
     }
 }
 

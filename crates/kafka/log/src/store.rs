@@ -60,7 +60,7 @@ pub struct Volume {
     strays: Vec<String>,
     pub(crate) mutants: Mutants,
     /// False until the checkpoint was read, and if it is damaged.
-    is_loaded: bool,
+    pub(crate) is_loaded: bool,
     is_suspected: bool,
     /// Whether the state was dropped to make room for a snapshot.
     has_yielded: bool,
@@ -443,6 +443,13 @@ impl Volume {
         self.cleaner.cancel();
         Ok(true)
     }
+
+    /// What the known damage has cost; none unless the state was loaded.
+    pub(crate) fn losses(&self) -> Option<Vec<String>> {
+        let Log { segments, start_offset, .. } = self.log();
+        let losses = segments.iter().flat_map(|it| it.losses(*start_offset));
+        self.is_loaded.then(|| losses.collect())
+    }
 }
 
 impl Drop for Volume {
@@ -477,16 +484,6 @@ impl Storage for Partition {
 
     fn poll_despite_damage(&mut self, _may_move: bool) -> Result<BatchNumber, EngineError> {
         self.volume.poll(true)
-    }
-
-    fn open_despite_damage(&mut self, is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
-        self.volume.is_loaded && is_only_copy(self.marker())
-    }
-
-    fn losses(&self) -> Option<Vec<String>> {
-        let Log { segments, start_offset, .. } = self.volume.log();
-        let losses = segments.iter().flat_map(|it| it.losses(*start_offset));
-        self.volume.is_loaded.then(|| losses.collect())
     }
 
     fn size(&self) -> Size {

@@ -18,7 +18,7 @@ use quorate_core::{GroupId, Mutants};
 use quorate_engine::EngineError;
 use quorate_kafka_wire::batch::{self, Builder, Compression};
 use quorate_multiraft::Model;
-use quorate_multiraft::model::{Export, Import, Stop, Storage};
+use quorate_multiraft::model::{Export, Import, StateMachine, Stop, Storage};
 use quorate_storage::vfs::{MemoryVfs, Vfs, VfsFile};
 
 use crate::entry::{Append, Clean};

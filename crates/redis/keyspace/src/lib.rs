@@ -39,7 +39,7 @@ use std::time::Duration;
 use quorate_core::{GroupId, RequestId, SortedSet, UnixMillis};
 use quorate_engine::AnyEngine;
 use quorate_multiraft::directory::Directory;
-use quorate_multiraft::model::Storage;
+use quorate_multiraft::model::StateMachine;
 use quorate_multiraft::{
     Config, Context, Event, Failure, Host, Notice, SURVEY_TICKS, TypedShards, Volumes,
 };

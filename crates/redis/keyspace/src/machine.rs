@@ -321,6 +321,32 @@ impl StateMachine for SlotState {
     fn is_transferring(&self) -> bool {
         self.transfer.is_some() || self.attendance.delays_transfer()
     }
+
+    fn secure_next_start(&mut self) {
+        self.store.rewrite_counts();
+    }
+
+    fn open_despite_damage(&mut self, is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
+        self.store.open_despite_damage(is_only_copy)
+    }
+
+    fn losses(&self) -> Option<Vec<String>> {
+        self.store.losses()
+    }
+
+    fn second_digest(&mut self) -> Option<Digest> {
+        self.store.commit();
+        Some(Box::new(self.store.prepare_outbox_digest()))
+    }
+
+    fn has_garbage(&self) -> bool {
+        self.store.next_removal().is_some_and(|due| due <= self.store.now())
+    }
+
+    /// The store must not be durable without the slots that it gave up, before they are durable elsewhere.
+    fn is_retained(&self) -> bool {
+        !self.children.is_empty()
+    }
 }
 
 impl EngineState for SlotState {
@@ -345,30 +371,9 @@ impl EngineState for SlotState {
         }
     }
 
-    fn secure_next_start(&mut self) {
-        self.store.rewrite_counts();
-    }
-
-    fn open_despite_damage(&mut self, is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
-        self.store.open_despite_damage(is_only_copy)
-    }
-
-    fn losses(&self) -> Option<Vec<String>> {
-        self.store.losses()
-    }
-
-    fn has_garbage(&self) -> bool {
-        self.store.next_removal().is_some_and(|due| due <= self.store.now())
-    }
-
     fn digest(&mut self) -> Digest {
         self.store.commit();
         Box::new(self.store.prepare_digest())
-    }
-
-    fn second_digest(&mut self) -> Option<Digest> {
-        self.store.commit();
-        Some(Box::new(self.store.prepare_outbox_digest()))
     }
 
     fn export(&mut self, chunk_bytes: usize) -> Result<Reader, EngineError> {
@@ -392,11 +397,6 @@ impl EngineState for SlotState {
 
     fn is_saturated(&self) -> bool {
         self.store.is_saturated()
-    }
-
-    /// The store must not be durable without the slots that it gave up, before they are durable elsewhere.
-    fn is_retained(&self) -> bool {
-        !self.children.is_empty()
     }
 }
 

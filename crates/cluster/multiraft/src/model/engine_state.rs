@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_engine::snapshot::{Contents, Position, Reader, Writer};
 use quorate_engine::{AnyEngine, BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size};
 
-use super::{Digest, Export, Import, Storage, joined_digest};
+use super::{Digest, Export, Import, Storage};
 
 /// A state whose store has its own records, batches and caches in an engine. A new model implements
 /// [`TableState`](super::TableState) instead. A method without a comment is that of [`Storage`].
@@ -34,32 +34,6 @@ pub trait EngineState: Any {
 
     fn is_saturated(&self) -> bool {
         false
-    }
-
-    fn is_retained(&self) -> bool {
-        false
-    }
-
-    fn has_garbage(&self) -> bool {
-        false
-    }
-
-    fn second_digest(&mut self) -> Option<Digest> {
-        None
-    }
-
-    fn archive_digest(&mut self) -> Digest {
-        joined_digest(EngineState::digest(self), EngineState::second_digest(self))
-    }
-
-    fn secure_next_start(&mut self) {}
-
-    fn open_despite_damage(&mut self, _is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
-        false
-    }
-
-    fn losses(&self) -> Option<Vec<String>> {
-        None
     }
 }
 
@@ -122,34 +96,6 @@ impl<S: EngineState> Storage for S {
 
     fn is_saturated(&self) -> bool {
         EngineState::is_saturated(self)
-    }
-
-    fn is_retained(&self) -> bool {
-        EngineState::is_retained(self)
-    }
-
-    fn has_garbage(&self) -> bool {
-        EngineState::has_garbage(self)
-    }
-
-    fn second_digest(&mut self) -> Option<Digest> {
-        EngineState::second_digest(self)
-    }
-
-    fn archive_digest(&mut self) -> Digest {
-        EngineState::archive_digest(self)
-    }
-
-    fn secure_next_start(&mut self) {
-        EngineState::secure_next_start(self);
-    }
-
-    fn open_despite_damage(&mut self, is_only_copy: &dyn Fn(&[u8]) -> bool) -> bool {
-        EngineState::open_despite_damage(self, is_only_copy)
-    }
-
-    fn losses(&self) -> Option<Vec<String>> {
-        EngineState::losses(self)
     }
 }
 
