@@ -18,20 +18,19 @@ mod node;
 mod root;
 
 pub use quorate_duties::{Call, event_loops, root_calls, service};
-pub use quorate_engine::{Effort, EngineError, NO_OTHER_COPY, Reclaim};
+pub use quorate_engine::{EngineError, NO_OTHER_COPY};
 pub use quorate_hosting::{Config, Durable, KeyspaceList, membership_in};
-pub use quorate_multiraft::host::{drain, handover, readiness};
+pub use quorate_multiraft::host::{drain, handover};
 pub use quorate_multiraft::layout::LEVEL as LAYOUT_LEVEL;
 pub use quorate_multiraft::repair_rate::RepairRate;
-pub use quorate_multiraft::router::{Forward, Outcome, Relay};
+pub use quorate_multiraft::router::Relay;
 pub use quorate_multiraft::{
     Envelope, Failure, Fill, GUEST, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody,
-    ReplicaMemory, Timer, Traced, TracedPart, VolumeFactory, activity, care, clock, directory,
-    health, recovery, wire,
+    ReplicaMemory, Timer, VolumeFactory, clock, directory, recovery, wire,
 };
 pub use quorate_root::{
-    ENDED_PER_TICK as LEASES_ENDED_PER_TICK, KeyOperation, PlacementConfig, Root as Shard, backup,
-    behaviours, error, levels, long_read, members, restore, stats, takes_room, topology,
+    ENDED_PER_TICK as LEASES_ENDED_PER_TICK, KeyOperation, PlacementConfig, backup, behaviours,
+    error, levels, members, restore, stats,
 };
 
 pub use calls::call_table;

@@ -87,7 +87,7 @@ impl Node {
         &self.host
     }
 
-    /// Sets or removes the observer of the node's [activities](crate::activity).
+    /// Sets or removes the observer of the node's [activities](quorate_multiraft::activity).
     pub fn set_observer(&self, observer: Option<Observer>) {
         self.host.set_observer(observer);
     }

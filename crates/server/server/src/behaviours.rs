@@ -4,8 +4,8 @@
 //! behaviours. It is written before the node's first log. So data without that file comes from an earlier version or from a
 //! backup, and its feature level decides.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -26,10 +26,10 @@ use quorate_storage::vfs::DiskVfs;
 use tracing::warn;
 
 use crate::config::{ClusterState, Config};
+use crate::files::replace_file;
 use crate::{ownership, rebuild, wal_dir};
 
 pub(crate) const NAME: &str = "BEHAVIOURS";
-const TEMPORARY_NAME: &str = "BEHAVIOURS.tmp";
 const WORDS: [(&str, Certainty); 3] = [
     ("known", Certainty::Known),
     ("bootstrapping", Certainty::Bootstrapping),
@@ -90,12 +90,7 @@ impl StartBehaviours {
     /// Writes the file as a whole, or leaves it as it was.
     pub(crate) fn write(self, dir: &Path) -> io::Result<()> {
         let word = WORDS.iter().find(|(_, it)| *it == self.certainty).map_or("", |(word, _)| word);
-        let temporary = dir.join(TEMPORARY_NAME);
-        let mut file = File::create(&temporary)?;
-        file.write_all(format!("{word} {}\n", self.kept.0).as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temporary, dir.join(NAME))?;
-        File::open(dir)?.sync_all()
+        replace_file(dir, NAME, &format!("{word} {}\n", self.kept.0))
     }
 }
 

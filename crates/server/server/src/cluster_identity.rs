@@ -3,8 +3,8 @@
 //! The file `CLUSTER` has one line: `blank`, `none`, or the identity in hexadecimal with its complement, which shows damage.
 //! It is written before the node's first log. So data without that file comes from an earlier version or from a backup.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::num::NonZeroU64;
 use std::path::Path;
 use std::sync::Arc;
@@ -23,8 +23,9 @@ use quorate_storage::data_dir::{DataDir, DataDirError};
 use quorate_storage::vfs::DiskVfs;
 use tokio::sync::mpsc::UnboundedReceiver;
 
+use crate::files::replace_file;
+
 pub(crate) const NAME: &str = "CLUSTER";
-const TEMPORARY_NAME: &str = "CLUSTER.tmp";
 const IS_BLANK: u64 = 1;
 const EXPECTS_IDENTITY: u64 = 1 << 1;
 
@@ -117,12 +118,7 @@ pub(crate) fn read(dir: &Path) -> DiskIdentity {
 
 /// Writes the file as a whole, or leaves it as it was.
 pub(crate) fn write(dir: &Path, own: DiskIdentity) -> io::Result<()> {
-    let temporary = dir.join(TEMPORARY_NAME);
-    let mut file = File::create(&temporary)?;
-    file.write_all(encode(own).as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temporary, dir.join(NAME))?;
-    File::open(dir)?.sync_all()
+    replace_file(dir, NAME, &encode(own))
 }
 
 fn encode(own: DiskIdentity) -> String {

@@ -17,8 +17,8 @@
 //! Directories of earlier versions have no such file. They get one at the first start with the flags of the founding. Until
 //! then, the members are read from the log or the store ([`first_in`]).
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -28,9 +28,9 @@ use quorate_raft::{Entry, Membership};
 use quorate_storage::data_dir::{DataDirError, Identity};
 
 use crate::config::{Config, HttpUrl, Member, cluster_id};
+use crate::files::replace_file;
 
 const NAME: &str = "FOUNDERS";
-const TEMPORARY_NAME: &str = "FOUNDERS.tmp";
 const TITLE: &str = "quorate founders";
 
 /// The founding members, if the directory at `dir` has them.
@@ -54,14 +54,8 @@ pub(crate) fn keep(dir: &Path, config: &Config, identity: &Identity) -> Result<(
     write(dir, config).map_err(|source| DataDirError::Io { path, op, source })
 }
 
-/// Writes the file as a whole, or leaves it as it was.
 fn write(dir: &Path, config: &Config) -> io::Result<()> {
-    let temporary = dir.join(TEMPORARY_NAME);
-    let mut file = File::create(&temporary)?;
-    file.write_all(encode(&config.token, &config.members).as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temporary, dir.join(NAME))?;
-    File::open(dir)?.sync_all()
+    replace_file(dir, NAME, &encode(&config.token, &config.members))
 }
 
 fn encode(token: &str, members: &[Member]) -> String {

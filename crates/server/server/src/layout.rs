@@ -36,6 +36,7 @@ use thiserror::Error;
 use tracing::{info, warn};
 
 use crate::event_loops::EventLoopError;
+use crate::files::sync_dir;
 use crate::node::ServerError;
 use crate::rebuild::{self, RebuildError};
 use crate::{Config, wal_dir};
@@ -101,7 +102,7 @@ pub(crate) fn open(
     let were_made = has_loop_dirs(data_dir).map_err(EventLoopError::Io)?;
     let opened = open_loop_dirs(data_dir, wal_dir, 1..loops, were_made)?;
     if !were_made && loops > 1 {
-        sync(data_dir.path()).map_err(EventLoopError::Io)?;
+        sync_dir(data_dir.path()).map_err(EventLoopError::Io)?;
         match layout.numbers() {
             Some(numbers) => data_dir.set_layout(&DiskVfs, &numbers)?,
             None => write_uniform_mark(data_dir.path()).map_err(EventLoopError::Io)?,
@@ -113,7 +114,7 @@ pub(crate) fn open(
 /// Notes durably that the folders of a uniform layout exist. Those must be durable already.
 pub(crate) fn write_uniform_mark(data_dir: &Path) -> io::Result<()> {
     File::create(data_dir.join(UNIFORM_MARK))?.sync_all()?;
-    sync(data_dir)
+    sync_dir(data_dir)
 }
 
 /// Moves the data of a node that does not run yet into the layout that it should have, if that is possible now.
@@ -210,8 +211,4 @@ fn open_loop_dirs(
         opened.push(directory);
     }
     Ok(opened)
-}
-
-fn sync(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }

@@ -35,6 +35,7 @@ mod callers;
 mod cluster_identity;
 mod enrolment;
 mod event_loops;
+mod files;
 mod founders;
 mod hardware;
 mod inquiry;

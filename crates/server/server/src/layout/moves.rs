@@ -11,8 +11,9 @@ use quorate_storage::vfs::DiskVfs;
 use tracing::warn;
 
 use super::inventory::{DiskInventory, names_in};
-use super::{loop_dir, sync};
+use super::loop_dir;
 use crate::event_loops::EventLoopError;
+use crate::files::sync_dir;
 use crate::node::ServerError;
 
 /// The folder within a log's folder that has the new log until the commit.
@@ -52,7 +53,7 @@ pub(super) fn rename_all(data_dir: &Path, moves: &[PlannedMove]) -> Result<(), E
             }
         }
         for folder in folders_of(&run[0]).into_iter().flatten().map(|it| data_dir.join(it)) {
-            sync(&folder).map_err(failed_at(&folder))?;
+            sync_dir(&folder).map_err(failed_at(&folder))?;
         }
     }
     Ok(())
@@ -66,7 +67,7 @@ fn remove_loop(data_dir: &Path, number: u32) -> io::Result<()> {
     // Damaged data is never deleted.
     for name in names_in(&dir)?.iter().filter(|name| name.starts_with("corrupt-")) {
         fs::rename(dir.join(name), data_dir.join(format!("{name}-{}", draw_log_id())))?;
-        sync(data_dir)?;
+        sync_dir(data_dir)?;
     }
     // With `--wal-dir`, the log is elsewhere.
     if let Ok(log) = fs::canonicalize(dir.join(LOG_NAME)) {

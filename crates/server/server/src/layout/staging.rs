@@ -17,7 +17,8 @@ use quorate_storage::vfs::{DiskVfs, Vfs};
 use super::choice::Homes;
 use super::inventory::{DiskInventory, names_in};
 use super::moves::{REPLACED, STAGED};
-use super::{Postponed, loop_dir, sync};
+use super::{Postponed, loop_dir};
+use crate::files::sync_dir;
 
 /// How many bytes a new log gathers for one sync.
 const BATCH_BYTES: usize = 1 << 20;
@@ -55,7 +56,7 @@ pub(super) fn stage(
             for name in names_in(&data_dir.join(from))?.iter().filter(|it| is_log_file(it)) {
                 moves.push(PlannedMove { from: from.join(name), to: to.join(name) });
             }
-            sync(&data_dir.join(from))?;
+            sync_dir(&data_dir.join(from))?;
         }
     }
     Ok(moves)
@@ -93,10 +94,10 @@ fn copy_notes(
             fs::create_dir_all(dir.join(tombstone))?;
         }
         for made in [&*dir.join(DIRECTORY), &*dir.join(PARTITIONS), dir] {
-            sync(made)?;
+            sync_dir(made)?;
         }
     }
-    Ok(sync(sources[0].path())?)
+    Ok(sync_dir(sources[0].path())?)
 }
 
 /// Copies each group's records to the new log of its home, in their order. They get new numbers, which no engine stores.

@@ -12,6 +12,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use crate::files::sync_dir;
+
 /// The folder in a rebuilt directory that has the data from before.
 pub const OLD_DATA: &str = "before-recovery";
 const NEW_DATA: &str = "recovering";
@@ -55,7 +57,7 @@ pub fn is_superseded(data_dir: &Path) -> bool {
 /// Keeps the node from starting on this data again, durably.
 pub(super) fn supersede(data_dir: &Path) -> io::Result<()> {
     File::create(data_dir.join(SUPERSEDED))?;
-    sync(data_dir)
+    sync_dir(data_dir)
 }
 
 /// Notes, durably, how many other directories an attempt uses. A repetition with fewer could lose shards.
@@ -64,7 +66,7 @@ pub(super) fn note_others(data_dir: &Path, count: usize) -> io::Result<()> {
     fs::write(&new, count.to_string())?;
     File::open(&new)?.sync_all()?;
     fs::rename(new, noted)?;
-    sync(data_dir)
+    sync_dir(data_dir)
 }
 
 /// How many other directories an interrupted attempt has used.
@@ -80,7 +82,7 @@ pub(super) fn save_report(data_dir: &Path, report: &str) -> io::Result<()> {
         File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     file.write_all(report.as_bytes())?;
     file.sync_all()?;
-    sync(data_dir)
+    sync_dir(data_dir)
 }
 
 /// The report of a finished rebuild, if it could be saved.
@@ -95,7 +97,7 @@ pub(super) fn new_data(data_dir: &Path) -> PathBuf {
 /// Keeps nodes from starting, durably.
 pub(super) fn begin(data_dir: &Path) -> io::Result<()> {
     fs::create_dir_all(new_data(data_dir))?;
-    sync(data_dir)
+    sync_dir(data_dir)
 }
 
 /// Does the steps from the second on, if the new data is complete. Returns whether it is.
@@ -108,15 +110,15 @@ pub(super) fn finish(data_dir: &Path) -> io::Result<bool> {
     lock.try_lock()?;
     if new.exists() {
         fs::create_dir_all(new.join(OLD_DATA))?;
-        sync(&new)?;
+        sync_dir(&new)?;
         let is_data = |name: &str| DATA.contains(&name) || name.starts_with("loop-");
         move_entries(data_dir, &new.join(OLD_DATA), is_data)?;
         fs::rename(&new, &swapped)?;
-        sync(data_dir)?;
+        sync_dir(data_dir)?;
     }
     move_entries(&swapped, data_dir, |name| name != LOCK)?;
     fs::remove_dir_all(&swapped)?;
-    sync(data_dir).map(|()| true)
+    sync_dir(data_dir).map(|()| true)
 }
 
 fn move_entries(from: &Path, to: &Path, is_moved: impl Fn(&str) -> bool) -> io::Result<()> {
@@ -125,12 +127,8 @@ fn move_entries(from: &Path, to: &Path, is_moved: impl Fn(&str) -> bool) -> io::
             fs::rename(entry.path(), to.join(entry.file_name()))?;
         }
     }
-    sync(to)?;
-    sync(from)
-}
-
-fn sync(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
+    sync_dir(to)?;
+    sync_dir(from)
 }
 
 #[cfg(test)]
