@@ -241,6 +241,41 @@ impl TlsChoice {
     }
 }
 
+/// The TLS flags of a command that copies from another server.
+#[derive(Debug, Args)]
+pub struct SourceTlsArgs {
+    /// Use TLS, and trust the authorities of this machine
+    #[arg(long, help_heading = "The source")]
+    source_tls: bool,
+
+    /// Use TLS, and trust the authorities in this file
+    #[arg(long, value_name = "FILE", help_heading = "The source")]
+    source_cacert: Option<PathBuf>,
+
+    /// Use TLS, and show this certificate
+    #[arg(long, value_name = "FILE", help_heading = "The source")]
+    source_cert: Option<PathBuf>,
+
+    /// The key of --source-cert
+    #[arg(long, value_name = "FILE", help_heading = "The source")]
+    source_key: Option<PathBuf>,
+}
+
+impl SourceTlsArgs {
+    /// The TLS client, if TLS is used.
+    pub fn dialer(self) -> Result<Option<Dialer>, CliError> {
+        let files = TlsChoice {
+            cacert: self.source_cacert,
+            cert: self.source_cert,
+            key: self.source_key,
+            trusts_anyone: false,
+            is_plain: true,
+            flags: "--source-",
+        };
+        files.dialer(self.source_tls, &[])
+    }
+}
+
 /// The value of one of etcdctl's variables; none if it is empty, as in etcdctl.
 pub fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())

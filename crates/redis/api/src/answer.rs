@@ -111,7 +111,7 @@ fn plain(reply: Reply) -> Value {
         Reply::Integer(number) => Value::Integer(number),
         Reply::Value(value) => Value::Bulk(value),
         Reply::Score(score) => Value::Number(score),
-        Reply::Kind(kind) => Value::Simple(type_name(kind)),
+        Reply::Kind(kind) => Value::Simple(kind.name()),
         Reply::List(replies) => Value::Array(replies.into_iter().map(plain).collect()),
         Reply::Keys { keys, .. } => Value::Array(keys.into_iter().map(Value::Bulk).collect()),
         Reply::Counted { keys, .. } => Value::Integer(i64::try_from(keys).unwrap_or(i64::MAX)),
@@ -182,18 +182,6 @@ fn text(reply: Reply) -> Value {
         Reply::Score(score) => Value::bulk(score.to_string()),
         Reply::List(replies) => Value::Array(replies.into_iter().map(text).collect()),
         reply => plain(reply),
-    }
-}
-
-fn type_name(kind: Kind) -> &'static str {
-    match kind {
-        Kind::String => "string",
-        Kind::Hash => "hash",
-        Kind::List => "list",
-        Kind::Set => "set",
-        Kind::SortedSet => "zset",
-        Kind::Stream => "stream",
-        Kind::Tasks => "tasks",
     }
 }
 

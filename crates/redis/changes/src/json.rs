@@ -58,15 +58,7 @@ fn of_write(write: &Write, encoding: Encoding) -> Value {
         "db": write.database.number(),
         "key": bytes(&write.key),
         "slot": Slot::of(&write.key).number(),
-        "type": match write.kind {
-            Kind::String => "string",
-            Kind::Hash => "hash",
-            Kind::List => "list",
-            Kind::Set => "set",
-            Kind::SortedSet => "zset",
-            Kind::Stream => "stream",
-            Kind::Tasks => "tasks",
-        },
+        "type": write.kind.name(),
         "length": write.length,
         "expires_at": write.deadline.map(|it| it.0),
     });

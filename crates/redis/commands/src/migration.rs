@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use quorate_client::Credentials;
 use quorate_command::api_ports::{PORTS_FLAG, PortApi};
-use quorate_command::endpoints::{EndpointArgs, HEADING, TlsChoice, credentials};
+use quorate_command::endpoints::{EndpointArgs, HEADING, SourceTlsArgs, credentials};
 use quorate_command::error::CliError;
 use quorate_command::{print, wait_for};
 use quorate_quoting as quoting;
@@ -76,21 +76,8 @@ struct FollowArgs {
     #[arg(help_heading = "The source")]
     source_password_file: Option<String>,
 
-    /// Use TLS, and trust the authorities of this machine
-    #[arg(long, help_heading = "The source")]
-    source_tls: bool,
-
-    /// Use TLS, and trust the authorities in this file
-    #[arg(long, value_name = "FILE", help_heading = "The source")]
-    source_cacert: Option<PathBuf>,
-
-    /// Use TLS, and show this certificate
-    #[arg(long, value_name = "FILE", help_heading = "The source")]
-    source_cert: Option<PathBuf>,
-
-    /// The key of --source-cert
-    #[arg(long, value_name = "FILE", help_heading = "The source")]
-    source_key: Option<PathBuf>,
+    #[command(flatten)]
+    tls: SourceTlsArgs,
 
     #[command(flatten)]
     choice: Choice,
@@ -173,14 +160,6 @@ fn follow(args: FollowArgs) -> Result<(), CliError> {
     let password = args.source_password_file.or(args.source_password);
     let user = args.source_user.or_else(|| password.is_some().then(|| "default".into()));
     let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
-    let files = TlsChoice {
-        cacert: args.source_cacert,
-        cert: args.source_cert,
-        key: args.source_key,
-        trusts_anyone: false,
-        is_plain: true,
-        flags: "--source-",
-    };
-    let source = Server::new(args.source, user, files.dialer(args.source_tls, &[])?)?;
+    let source = Server::new(args.source, user, args.tls.dialer()?)?;
     Ok(migrate::follow(&source, args.target.connect(Some(&args.choice))?, &args.choice)?)
 }

@@ -346,6 +346,21 @@ pub enum Kind {
     Tasks,
 }
 
+impl Kind {
+    /// The name that `TYPE` answers with.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::String => "string",
+            Kind::Hash => "hash",
+            Kind::List => "list",
+            Kind::Set => "set",
+            Kind::SortedSet => "zset",
+            Kind::Stream => "stream",
+            Kind::Tasks => "tasks",
+        }
+    }
+}
+
 impl Command {
     /// Whether it changes nothing, so that it needs no entry in the log.
     pub fn is_read(&self) -> bool {

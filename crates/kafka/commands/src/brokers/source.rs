@@ -1,9 +1,7 @@
 //! The flags that name another cluster, which may be any Kafka.
 
-use std::path::PathBuf;
-
 use clap::Args;
-use quorate_command::endpoints::{TlsChoice, credentials};
+use quorate_command::endpoints::{SourceTlsArgs, credentials};
 use quorate_command::error::CliError;
 use quorate_kafka_client::{BrokerError, BrokerOptions, host_of};
 use quorate_quoting::printable;
@@ -36,21 +34,8 @@ pub(crate) struct SourceArgs {
     #[arg(default_value = "scram-sha-256", ignore_case = true)]
     source_mechanism: Mechanism,
 
-    /// Use TLS, and trust the authorities of this machine
-    #[arg(long, help_heading = "The source")]
-    source_tls: bool,
-
-    /// Use TLS, and trust the authorities in this file
-    #[arg(long, value_name = "FILE", help_heading = "The source")]
-    source_cacert: Option<PathBuf>,
-
-    /// Use TLS, and show this certificate
-    #[arg(long, value_name = "FILE", help_heading = "The source")]
-    source_cert: Option<PathBuf>,
-
-    /// The key of --source-cert
-    #[arg(long, value_name = "FILE", help_heading = "The source")]
-    source_key: Option<PathBuf>,
+    #[command(flatten)]
+    tls: SourceTlsArgs,
 }
 
 impl SourceArgs {
@@ -66,16 +51,8 @@ impl SourceArgs {
             "give the password with --source-user NAME:PASSWORD or QUORATE_SOURCE_PASSWORD";
         let password = self.source_password_file.or(self.source_password);
         let user = self.source_user.map(|user| credentials(user, || password, advice));
-        let files = TlsChoice {
-            cacert: self.source_cacert,
-            cert: self.source_cert,
-            key: self.source_key,
-            trusts_anyone: false,
-            is_plain: true,
-            flags: "--source-",
-        };
         let login = user.transpose()?.map(|user| self.source_mechanism.login(user));
-        let dialer = files.dialer(self.source_tls, &[])?;
+        let dialer = self.tls.dialer()?;
         let options = BrokerOptions { dialer, login, is_source: true };
         Brokers { seeds: self.source, options, ..Brokers::default() }.discover().await
     }

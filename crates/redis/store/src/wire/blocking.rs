@@ -18,12 +18,4 @@ variants!(Block, "request of a blocked client" {
 
 fields!(Poll { id, ticket, slots, attempt });
 
-impl Field for WaiterId {
-    fn put(&self, into: &mut BytesMut) {
-        self.0.put(into);
-    }
-
-    fn take(reader: &mut Reader) -> Result<Self, WireError> {
-        Field::take(reader).map(WaiterId)
-    }
-}
+fields!(WaiterId { 0 });

@@ -138,7 +138,7 @@ impl<T: Field> Field for Edge<T> {
 
 /// The fields of a struct in their order.
 macro_rules! fields {
-    ($type:ident { $($field:ident),* }) => {
+    ($type:ident { $($field:tt),* }) => {
         impl Field for $type {
             fn put(&self, into: &mut BytesMut) {
                 $(self.$field.put(into);)*

@@ -66,25 +66,9 @@ fields!(Run {
 fields!(SlotRange { first, last });
 fields!(WriteSet { id, decider, at, numbers, author, footprint, writes });
 
-impl Field for TransactionId {
-    fn put(&self, into: &mut BytesMut) {
-        self.0.put(into);
-    }
+fields!(TransactionId { 0 });
 
-    fn take(reader: &mut Reader) -> Result<Self, WireError> {
-        Field::take(reader).map(TransactionId)
-    }
-}
-
-impl Field for UnixMillis {
-    fn put(&self, into: &mut BytesMut) {
-        self.0.put(into);
-    }
-
-    fn take(reader: &mut Reader) -> Result<Self, WireError> {
-        Field::take(reader).map(UnixMillis)
-    }
-}
+fields!(UnixMillis { 0 });
 
 impl Field for SortedSet<Position> {
     fn put(&self, into: &mut BytesMut) {

@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use super::WireError;
-use super::collection::Field;
+use super::collection::{Field, fields};
 use super::token::{Reader, put_number};
 use crate::eviction::{Eviction, Measure, Policy, Settings};
 
@@ -27,18 +27,7 @@ impl Field for Policy {
     }
 }
 
-impl Field for Settings {
-    fn put(&self, into: &mut BytesMut) {
-        self.version.put(into);
-        self.bytes_max.put(into);
-        self.policy.put(into);
-    }
-
-    fn take(reader: &mut Reader) -> Result<Self, WireError> {
-        let (version, bytes_max) = Field::take(reader)?;
-        Ok(Settings { version, bytes_max, policy: Field::take(reader)? })
-    }
-}
+fields!(Settings { version, bytes_max, policy });
 
 impl Field for Eviction {
     fn put(&self, into: &mut BytesMut) {

@@ -97,15 +97,7 @@ impl Field for Slot {
     }
 }
 
-impl Field for Classes {
-    fn put(&self, into: &mut BytesMut) {
-        self.0.put(into);
-    }
-
-    fn take(reader: &mut Reader) -> Result<Self, WireError> {
-        Field::take(reader).map(Classes)
-    }
-}
+fields!(Classes { 0 });
 
 variants!(Message, "kind of command on channels" {
     1 => Count { topic },
