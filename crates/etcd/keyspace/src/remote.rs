@@ -2,7 +2,8 @@
 //! wait there for pages that the node fetches.
 //!
 //! No view is held. Old revisions do not change, so any replica gives the same pages until they are compacted. For a backup,
-//! all nodes [keep them](quorate_hosting::KeyspaceHost::hold_for_backup). A digest that a compaction overtakes fails, and can be begun again.
+//! all nodes [keep them](quorate_hosting::KeyspaceHost::hold_for_backup). A digest that a compaction overtakes fails, and can be
+//! begun again.
 
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
