@@ -165,6 +165,12 @@ pub trait Storage {
         None
     }
 
+    /// Why there is no state, if it has [yielded](Storage::yield_to_snapshot) to a snapshot that is not installed yet. The answer
+    /// must outlast a restart, or the replica would be taken for a damaged one, or for a new one that needs no log.
+    fn why_yielded(&self) -> Option<EngineError> {
+        None
+    }
+
     /// As [`Storage::export`], for a replica that [holds](Storage::held) a part of the state.
     fn export_beyond(
         &mut self,

@@ -169,7 +169,7 @@ impl<S: StateMachine> Replica<S> {
             leader_changes: 0,
         };
         replica.prepare_withdrawals(&applied, cx);
-        match stop {
+        match stop.or_else(|| replica.state.why_yielded().map(Stop::Storage)) {
             Some(Stop::Storage(error)) if is_usable && replica.is_only_copy() => {
                 replica.keep_damage(error);
             }

@@ -62,7 +62,7 @@ pub struct Volume {
     /// False until the checkpoint was read, and if it is damaged.
     is_loaded: bool,
     is_suspected: bool,
-    /// Whether the state was dropped to make room for a snapshot.
+    /// Whether the state was dropped to make room for a snapshot. Only then is a checkpoint without a marker written.
     has_yielded: bool,
     state: Marked,
     /// Whether the state has changed since the newest batch.
@@ -252,6 +252,7 @@ impl Volume {
         self.error = loaded.as_ref().err().cloned();
         (self.state, self.is_loaded) = (loaded?, true);
         if has(checkpoint::NAME) {
+            self.has_yielded = self.state.marker.is_empty();
             self.remove_strays();
         }
         Ok(())
@@ -523,6 +524,11 @@ impl Storage for Partition {
 
     fn yield_to_snapshot(&mut self) -> Option<EngineError> {
         self.volume.yield_to_snapshot().then(|| self.volume.folder.full())
+    }
+
+    fn why_yielded(&self) -> Option<EngineError> {
+        let Volume { has_yielded, state, folder, .. } = &self.volume;
+        (*has_yielded && state.marker.is_empty()).then(|| folder.full())
     }
 
     fn export_beyond(&mut self, held: Bytes, chunk_bytes: usize) -> Result<LogExport, EngineError> {

@@ -1,7 +1,7 @@
 //! Kafka's partitions and coordinators in the whole node.
 //!
 //! [`judge`] adds them to the run of [`database`] with the same seed. [`Focus`] runs them beside root alone, which is cheaper and
-//! gives a bug more chances to show. [`catch_up`] is a scenario for snapshots.
+//! gives a bug more chances to show. [`catch_up`] and [`no_room`] are scenarios for snapshots.
 //!
 //! | part | what it does | what it checks |
 //! |---|---|---|
@@ -19,6 +19,7 @@ mod consumer;
 pub(crate) mod files;
 mod group;
 mod history;
+pub mod no_room;
 mod operator;
 mod owners;
 mod policy;

@@ -244,8 +244,9 @@ impl<M: Model> Shards<M> {
             return Err(error);
         }
         // The log may have some records of a replica that has left. One that came back and has no state yet has promised nothing
-        // that it needs, and is created again.
-        if has_state(&opened) || (log.is_some() && !self.has_tombstone(group)) {
+        // that it needs, and is created again. One that has dropped its state for a snapshot has voted and acknowledged entries.
+        let needs_log = !self.has_tombstone(group) || opened.state.why_yielded().is_some();
+        if has_state(&opened) || (log.is_some() && needs_log) {
             self.start(group, opened, log.unwrap_or_default(), cx);
         } else {
             cx.host.releases.remove(group);

@@ -64,6 +64,11 @@ pub(super) fn set_tight(is_tight: bool) {
     SPACE.set(is_tight.then_some(TIGHT));
 }
 
+/// Says whether the disks of this thread's nodes seem full. They take no snapshot then, but all other writes.
+pub(super) fn set_full(is_full: bool) {
+    SPACE.set(is_full.then_some(DiskSpace { free_bytes: 0, ..TIGHT }));
+}
+
 /// Mostly cuts the power. Otherwise only the process dies, and what it has not synced may be lost at the next crash.
 pub(crate) fn crash(disk: &MemoryVfs, rng: &mut Rng) {
     if rng.below(4) > 0 {

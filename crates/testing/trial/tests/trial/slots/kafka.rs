@@ -6,6 +6,7 @@ use quorate_core::Mutants;
 use quorate_kafka_keyspace::{groups, log};
 use quorate_sim::{Bounds, Plan};
 use quorate_trial::kafka::catch_up::{self, Obstacle};
+use quorate_trial::kafka::no_room::{self, Past};
 use quorate_trial::kafka::{self, Focus};
 use quorate_trial::{Suite, database};
 
@@ -243,6 +244,16 @@ fn a_follower_catches_up_although_no_transfer_brings_the_whole_partition() {
             catch_up::run(obstacle, Mutants::only(RESTARTS)).expect_err("the mutant is caught");
         assert!(caught.what.starts_with("the follower"), "{caught}");
     }
+}
+
+#[test]
+fn a_follower_that_has_dropped_its_state_for_a_snapshot_reports_no_damage_after_a_restart() {
+    no_room::run(Past::Stayed).unwrap_or_else(|it| panic!("{it}"));
+}
+
+#[test]
+fn a_follower_that_has_dropped_its_state_for_a_snapshot_keeps_its_log_beside_a_tombstone() {
+    no_room::run(Past::CameBack).unwrap_or_else(|it| panic!("{it}"));
 }
 
 #[test]
