@@ -217,7 +217,7 @@ impl Replica {
             Sessions::new(encode, &applied, cx.host.kept_replies.clone(), reply_bytes_max)
         });
         self.prepare_withdrawals(&applied, cx);
-        match stop {
+        match stop.or_else(|| self.state.why_yielded().map(Stop::Storage)) {
             Some(Stop::Storage(error)) if is_usable && self.is_only_copy() => {
                 self.keep_damage(error);
             }
