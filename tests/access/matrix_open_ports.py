@@ -34,6 +34,7 @@ LOOKUPS = {
 RECORD_TYPES = {"A": 1, "TXT": 16, "SRV": 33, "AXFR": 252, "ANY": 255}
 ENQUIRY = 4
 DENIED, NO_SUCH_MEMBER = field(2, 16), field(2, 4)
+PEER_CALL_DECLARATION = r"\n    (?:pub\S* )?(\w+) = \d+ \{"
 PEER_CALLS = {
     "ListMembers": (ANYONE, b""),
     "DigestRoot": (ANYONE, field(3, 0)),
@@ -46,7 +47,7 @@ PEER_CALLS = {
     "ReadProgress": (ANYONE, field(80, 1)),
     "GetHeartbeats": (ANYONE, field(83, 1)),
     "Datacenter": (ANYONE, field(200, "dc1")),
-    "AskLevels": (ANYONE, field(230, 1)),
+    "GetLevels": (ANYONE, field(230, 1)),
     "ReadBehaviours": (ANYONE, field(240, 1)),
     "CountChanges": (ANYONE, field(255, 1)),
     "CompareDisks": (ANYONE, field(260, b"")),
@@ -103,7 +104,7 @@ def peer_rows(node: GuardedNode, faults: list[str]) -> Iterator[Row]:
         return Answer(SERVED if answer.startswith(b"HTTP/1.1 200") else FAILED, answer)
 
     yield Row("peer GET /members", ANYONE, get_members)
-    declared = found("crates/*/*/src/**/*.rs", r"\nimpl PeerCall for (\w+)")
+    declared = found("crates/*/*/src/**/*.rs", PEER_CALL_DECLARATION)
     faults += differences("the peer call", declared, PEER_CALLS)
     cluster_id = int(json.loads(http(node.node, "/v3/maintenance/status", b"{}", node.headers("root"))[1])["header"]["cluster_id"])
     for name, (rule, question) in PEER_CALLS.items():

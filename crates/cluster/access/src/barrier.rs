@@ -5,9 +5,9 @@ use std::future::pending;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_duties::service::Member;
-use quorate_duties::{BoxFuture, LocalNode};
+use quorate_duties::table::CallTable;
+use quorate_duties::{BoxFuture, LocalNode, calls};
 use quorate_kv::auth::AuthCommand;
 use quorate_kv::auth::redis::RedisChange;
 use quorate_kv::request::Command;
@@ -26,10 +26,9 @@ pub struct UsersBarrier {
     admits_alone: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
-#[derive(prost::Message)]
-struct RefreshUsers {
-    #[prost(bool, tag = "8")]
-    is_asked: bool,
+calls! {
+    /// Has a member refresh its copy of the users.
+    RefreshUsers = 8 {} -> UsersRefreshed;
 }
 
 #[derive(prost::Message)]
@@ -45,18 +44,13 @@ impl fmt::Debug for UsersBarrier {
     }
 }
 
-impl PeerCall for RefreshUsers {
-    const FIELD: u32 = 8;
-    type Reply = UsersRefreshed;
-}
-
 impl UsersBarrier {
     /// Answers the barriers of other members from now on, and renews the lease of `cache` if `keeps_lease`.
     ///
     /// `admits_alone` says whether the cluster has data that nodes serve without a majority, and thus without a lease.
     pub fn start(
         cache: Arc<AuthCache>,
-        services: &mut PeerServices,
+        services: &mut CallTable,
         keeps_lease: bool,
         admits_alone: Arc<dyn Fn() -> bool + Send + Sync>,
     ) -> Self {
@@ -116,17 +110,10 @@ impl UsersBarrier {
 
     /// Has a member refresh its copy. Returns whether that member has confirmed the refresh.
     async fn refresh(&self, member: &Member) -> bool {
-        let node = &self.cache.node;
-        if member.node == node.me() {
-            return self.cache.refresh().await.is_ok();
-        }
-        for address in node.peer_addresses(member) {
-            let answer = node.call_address(&address, &RefreshUsers { is_asked: true }).await;
-            if answer.is_ok_and(|(refreshed, _)| refreshed.by == Some(member.node.0)) {
-                return true;
-            }
-        }
-        false
+        let is_confirmed = |outcome: &Result<UsersRefreshed, _>| {
+            outcome.as_ref().is_ok_and(|it| it.by == Some(member.node.0))
+        };
+        is_confirmed(&self.cache.node.call_until(member, &RefreshUsers {}, is_confirmed).await)
     }
 }
 

@@ -13,9 +13,10 @@ use quorate_admin::command::{CommandCall, CommandError};
 use quorate_admin::consent::check_change_of_users;
 use quorate_admin::security::PortSecurity;
 use quorate_admin::wire;
-use quorate_duties::LocalNode;
-use quorate_duties::peers::{PeerCall, PeerError, PeerServices};
+use quorate_duties::peers::PeerError;
 use quorate_duties::service::Member;
+use quorate_duties::table::CallTable;
+use quorate_duties::{LocalNode, calls};
 use quorate_kv::auth::acl::{AccessChange, AccessCommand};
 use quorate_kv::auth::certificates::{LEVEL, RevocationChange, RevokedCertificate, TEXT_BYTES_MAX};
 use quorate_kv::auth::{AuthCommand, AuthQuery};
@@ -31,11 +32,13 @@ const CERTIFICATES_MAX: usize = 256;
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const ISSUER_DIGITS: usize = 64;
 
-#[derive(prost::Message)]
-struct CheckCertificates {
-    /// Whether the member first puts all committed revocations in force.
-    #[prost(bool, required, tag = "325")]
-    enforces: bool,
+calls! {
+    /// Asks a member for the certificates that it shows.
+    CheckCertificates = 325 {
+        /// Whether the member first puts all committed revocations in force.
+        #[prost(bool, required, tag = "325")]
+        enforces: bool,
+    } -> CertificatesChecked;
 }
 
 #[derive(prost::Message)]
@@ -55,13 +58,8 @@ enum MemberAnswer {
     Silent,
 }
 
-impl PeerCall for CheckCertificates {
-    const FIELD: u32 = 325;
-    type Reply = CertificatesChecked;
-}
-
 /// Answers the questions of the members that revoke a certificate, from now on.
-pub fn serve(node: &LocalNode, security: PortSecurity, services: &mut PeerServices) {
+pub fn serve(node: &LocalNode, security: PortSecurity, services: &mut CallTable) {
     let node = node.clone();
     services.add(move |CheckCertificates { enforces }| {
         let (node, security) = (node.clone(), security.clone());
@@ -174,12 +172,8 @@ async fn refuse_those_in_use(
 }
 
 async fn ask_all(call: &CommandCall<'_>, members: &[Member], enforces: bool) -> Vec<MemberAnswer> {
-    let (node, security) = (&call.endpoints.node, &call.endpoints.security);
+    let node = &call.endpoints.node;
     let answers = members.iter().map(|member| async move {
-        if member.node == node.me() {
-            let checked = check(node, security, enforces).await;
-            return checked.map_or(MemberAnswer::Silent, MemberAnswer::Shows);
-        }
         match node
             .timeout(ANSWER_WITHIN, node.call_member(member, &CheckCertificates { enforces }))
             .await

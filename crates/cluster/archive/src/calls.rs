@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::GroupId;
-use quorate_duties::peers::PeerCall;
+use quorate_duties::calls;
 use quorate_multiraft::archive::LogPosition;
 use quorate_multiraft::backup::Exported;
 use quorate_raft::Entry;
@@ -51,29 +51,31 @@ pub struct EntrySpan {
     pub last: u64,
 }
 
-/// A request to a member. It can be repeated.
-#[derive(Clone, prost::Message)]
-pub(crate) struct ArchiveCall {
-    #[prost(fixed64, required, tag = "181")]
-    pub(crate) edition: u64,
-    /// The member that is meant. Another member passes the call on, around a cut link.
-    #[prost(fixed64, tag = "182")]
-    pub(crate) to: u64,
-    #[prost(bool, tag = "183")]
-    pub(crate) is_relayed: bool,
-    /// The run of the member that has answered the last poll. Another run takes only polls.
-    #[prost(fixed64, tag = "184")]
-    pub(crate) run: u64,
-    /// The member that has sent the call or passed it on, and its [token](crate::callers).
-    #[prost(fixed64, tag = "192")]
-    pub(crate) from: u64,
-    #[prost(fixed64, tag = "193")]
-    pub(crate) token: u64,
-    /// A random number that a pause shares with its report.
-    #[prost(fixed64, tag = "194")]
-    pub(crate) round: u64,
-    #[prost(oneof = "Operation", tags = "185, 186, 187, 188, 189, 190, 191, 195")]
-    pub(crate) operation: Option<Operation>,
+calls! {
+    /// A request to a member. It can be repeated.
+    #[derive(Clone)]
+    pub(crate) ArchiveCall = 181 {
+        #[prost(fixed64, required, tag = "181")]
+        pub(crate) edition: u64,
+        /// The member that is meant. Another member passes the call on, around a cut link.
+        #[prost(fixed64, tag = "182")]
+        pub(crate) to: u64,
+        #[prost(bool, tag = "183")]
+        pub(crate) is_relayed: bool,
+        /// The run of the member that has answered the last poll. Another run takes only polls.
+        #[prost(fixed64, tag = "184")]
+        pub(crate) run: u64,
+        /// The member that has sent the call or passed it on, and its [token](crate::callers).
+        #[prost(fixed64, tag = "192")]
+        pub(crate) from: u64,
+        #[prost(fixed64, tag = "193")]
+        pub(crate) token: u64,
+        /// A random number that a pause shares with its report.
+        #[prost(fixed64, tag = "194")]
+        pub(crate) round: u64,
+        #[prost(oneof = "Operation", tags = "185, 186, 187, 188, 189, 190, 191, 195")]
+        pub(crate) operation: Option<Operation>,
+    } -> ArchiveReply;
 }
 
 #[derive(Clone, prost::Oneof)]
@@ -214,9 +216,4 @@ pub(crate) struct UploadedGroup {
     /// The hash of a base's view. Since feature level 21.
     #[prost(message, optional, tag = "9")]
     pub(crate) hash: Option<StateHash>,
-}
-
-impl PeerCall for ArchiveCall {
-    const FIELD: u32 = 181;
-    type Reply = ArchiveReply;
 }

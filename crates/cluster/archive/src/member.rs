@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::{AbortHandle, abortable, try_join};
 use quorate_core::{GroupId, SortedMap, lock};
-use quorate_duties::peers::PeerServices;
+use quorate_duties::table::CallTable;
 use quorate_duties::{BoxFuture, LocalNode, until};
 use quorate_multiraft::archive::LogPosition;
 use quorate_multiraft::log_hash::sum_of;
@@ -81,7 +81,7 @@ struct RunningUpload {
 }
 
 /// Starts a node's archiver. It sends nothing until the cluster has an archive.
-pub fn start(node: &LocalNode, opener: Option<Arc<dyn StoreOpener>>, services: &mut PeerServices) {
+pub fn start(node: &LocalNode, opener: Option<Arc<dyn StoreOpener>>, services: &mut CallTable) {
     let member = MemberArchiver::of(node);
     member.state().opener = opener;
     node.spawn("archiver", member.clone().run());

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::{join_all, try_join};
 use quorate_core::{SortedMap, StableSort};
 use quorate_duties::LocalNode;
-use quorate_duties::peers::PeerServices;
+use quorate_duties::table::CallTable;
 use quorate_kv::request::Level;
 use quorate_members::LocalMember;
 use quorate_multiraft::directory::{ArchiveOmissions, Kind};
@@ -92,7 +92,7 @@ impl BackupService {
     pub fn start(
         member: &LocalMember,
         parts: Vec<&'static dyn BackupPart>,
-        services: &mut PeerServices,
+        services: &mut CallTable,
     ) -> Self {
         crate::examination::serve(&member.node, services);
         KeptViews::serve(&member.node, services);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_core::{GroupId, NodeId, SortedMap};
-use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_duties::service::Member;
+use quorate_duties::table::CallTable;
 use quorate_duties::{BoxFuture, LocalNode, calls};
 use quorate_multiraft::ROOT;
 use quorate_multiraft::evidence::Evidence;
@@ -28,17 +28,19 @@ calls! {
     } -> Option<Evidence>;
 }
 
-#[derive(prost::Message)]
-struct EvidenceCall {
-    #[prost(fixed64, required, tag = "210")]
-    ticket: u64,
-    /// The member that has the ticket.
-    #[prost(uint64, tag = "211")]
-    from: u64,
-    #[prost(uint32, tag = "212")]
-    group: u32,
-    #[prost(bool, tag = "213")]
-    with_tail: bool,
+calls! {
+    /// Asks a member for the evidence of one of its replicas.
+    EvidenceCall = 210 {
+        #[prost(fixed64, required, tag = "210")]
+        ticket: u64,
+        /// The member that has the ticket.
+        #[prost(uint64, tag = "211")]
+        from: u64,
+        #[prost(uint32, tag = "212")]
+        group: u32,
+        #[prost(bool, tag = "213")]
+        with_tail: bool,
+    } -> EvidenceReply;
 }
 
 #[derive(prost::Message)]
@@ -46,11 +48,6 @@ struct EvidenceReply {
     /// None from an earlier version.
     #[prost(message, optional, tag = "210")]
     evidence: Option<Evidence>,
-}
-
-impl PeerCall for EvidenceCall {
-    const FIELD: u32 = 210;
-    type Reply = EvidenceReply;
 }
 
 impl Assessment {
@@ -107,7 +104,7 @@ impl BackupService {
 }
 
 /// Answers the members that collect evidence from now on.
-pub(crate) fn serve(node: &LocalNode, services: &mut PeerServices) {
+pub(crate) fn serve(node: &LocalNode, services: &mut CallTable) {
     let node = node.clone();
     services.add(move |call: EvidenceCall| {
         let node = node.clone();
@@ -127,11 +124,7 @@ fn ask(
     within: Duration,
 ) -> BoxFuture<'static, Option<Evidence>> {
     Box::pin(async move {
-        let member = member?;
-        if member.node == node.me() {
-            return node.timeout(within, own_evidence(&node, &call)).await?;
-        }
-        let reply = node.timeout(within, node.call_member(&member, &call)).await?;
+        let reply = node.timeout(within, node.call_member(&member?, &call)).await?;
         reply.ok()?.evidence
     })
 }

@@ -218,6 +218,7 @@ impl SessionMember {
         let (this, request) = (self.clone(), BackupViewRequest { operation, ..self.renewal });
         Box::pin(async move {
             let SessionMember { local, member, .. } = &*this;
+            // A call would copy each chunk of this node's own views to encode it.
             if member.node == local.node.me() {
                 return local.answer(request).await.map_err(text);
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, SortedMap};
-use quorate_duties::peers::{PeerCall, PeerServices};
+use quorate_duties::table::CallTable;
 use quorate_duties::{LocalNode, calls};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Revision;
@@ -49,10 +49,12 @@ struct ViewLease {
     until: Duration,
 }
 
-#[derive(prost::Message)]
-pub(crate) struct ViewCall {
-    #[prost(message, required, tag = "16")]
-    pub(crate) request: BackupViewRequest,
+calls! {
+    /// Asks a member about the views that it keeps for a backup.
+    pub(crate) ViewCall = 16 {
+        #[prost(message, required, tag = "16")]
+        pub(crate) request: BackupViewRequest,
+    } -> ViewReply;
 }
 
 #[derive(prost::Message)]
@@ -124,18 +126,13 @@ pub(crate) struct ViewAnswer {
     pub(crate) keys_left: Option<u64>,
 }
 
-impl PeerCall for ViewCall {
-    const FIELD: u32 = 16;
-    type Reply = ViewReply;
-}
-
 impl KeptViews {
     pub(crate) fn of(node: &LocalNode) -> Self {
         KeptViews { node: node.clone(), backups: node.state() }
     }
 
     /// Answers the members that take backups from now on.
-    pub(crate) fn serve(node: &LocalNode, services: &mut PeerServices) {
+    pub(crate) fn serve(node: &LocalNode, services: &mut CallTable) {
         let served = Self::of(node);
         services.add(move |ViewCall { request }| {
             let views = served.clone();

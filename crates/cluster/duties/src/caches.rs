@@ -7,24 +7,18 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::peers::{PeerCall, PeerServices};
-use crate::{BoxFuture, LocalNode};
+use crate::table::CallTable;
+use crate::{BoxFuture, LocalNode, calls};
 
 const CLEARED_WITHIN: Duration = Duration::from_secs(1);
 
-#[derive(prost::Message)]
-struct ClearCache {
-    #[prost(bool, tag = "214")]
-    is_asked: bool,
-}
-
-impl PeerCall for ClearCache {
-    const FIELD: u32 = 214;
-    type Reply = ();
+calls! {
+    /// Has a member clear its cache.
+    ClearCache = 214 {} -> ();
 }
 
 /// Runs `clear` whenever a peer asks for that. A process has at most one such cache.
-pub fn serve(services: &mut PeerServices, clear: Box<dyn Fn() + Send + Sync>) {
+pub fn serve(services: &mut CallTable, clear: Box<dyn Fn() + Send + Sync>) {
     services.add(move |_: ClearCache| {
         clear();
         ready(Ok(()))
@@ -35,7 +29,7 @@ pub fn serve(services: &mut PeerServices, clear: Box<dyn Fn() + Send + Sync>) {
 pub fn clear_at_peers(node: &LocalNode) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         let Ok(known) = node.members(false).await else { return };
-        let call = ClearCache { is_asked: true };
+        let call = ClearCache {};
         let mut calls = Vec::new();
         for member in &known.members {
             if member.node != node.me() {

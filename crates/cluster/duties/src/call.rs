@@ -1,15 +1,15 @@
 //! A call is a request whose type names its reply. Each keyspace declares its own calls with [`calls!`](crate::calls).
 //!
 //! A call travels to the event loop as a [`CallPayload`], so the channel knows no keyspace. There the
-//! [table](crate::table) finds its handler.
+//! [table](crate::table) finds its handler. A call with a number travels to [another member](crate::peers) as a protocol buffer.
 
 use std::any::{Any, TypeId};
 use std::fmt;
 
 use crate::service::{NodeResponse, RequestBody};
 
-/// A request to an event loop.
-pub trait Call: Into<RequestBody> + Send + 'static {
+/// What each call declares, wherever its handler runs.
+pub trait Signature: Send + 'static {
     /// The node's answer.
     type Reply: Send + 'static;
 
@@ -17,7 +17,10 @@ pub trait Call: Into<RequestBody> + Send + 'static {
     const NAME: &str;
     /// The calls that were declared together with this one. A node handles all of them, or none.
     const SERVICE: &[&str];
+}
 
+/// A call that an event loop takes.
+pub trait Call: Signature + Into<RequestBody> {
     /// The response that carries a reply to this call.
     fn answer(reply: Self::Reply) -> NodeResponse;
 }
@@ -42,6 +45,20 @@ trait Value: Any + fmt::Debug + Send + Sync {
 ///     Reset(Reason) -> (), urgent if |it| it.0 == Reason::Overflow;
 /// }
 /// ```
+///
+/// A service of [peer calls](crate::peers::PeerCall) gives each call its number on the wire.
+///
+/// ```text
+/// calls! {
+///     /// Reads a member's counter. Its handler runs in the process.
+///     pub(crate) ReadCounter = 400 {
+///         #[prost(string, tag = "401")]
+///         name: String,
+///     } -> CounterReply;
+///     /// Is a call to an event loop too, so the process only forwards it.
+///     pub CountCounters = 402 {} -> Count, in_loop;
+/// }
+/// ```
 #[macro_export]
 macro_rules! calls {
     (@struct $(#[$doc:meta])* $name:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)* }) => {
@@ -57,6 +74,15 @@ macro_rules! calls {
     (@is_urgent $call:ident: $name:ident) => { false };
     (@is_urgent $call:ident: $name:ident urgent) => { true };
     (@is_urgent $call:ident: $name:ident urgent $test:expr) => { ($test as fn(&$name) -> bool)(&$call) };
+    (@signature $name:ident -> $reply:ty, $service:expr) => {
+        impl $crate::call::Signature for $name {
+            type Reply = $reply;
+            const NAME: &str = stringify!($name);
+            const SERVICE: &[&str] = $service;
+        }
+    };
+    (@peer $name:ident -> $reply:ty, $service:expr,) => { $crate::calls!(@signature $name -> $reply, $service); };
+    (@peer $name:ident -> $reply:ty, $service:expr, in_loop) => { $crate::calls!(@impl $name -> $reply, $service,); };
     // Without `inline(never)`, each caller's crate would compile `Debug`, `Clone` and `Eq` of both types again.
     (@impl $name:ident -> $reply:ty, $service:expr, $($urgency:tt)*) => {
         impl From<$name> for $crate::service::RequestBody {
@@ -67,11 +93,9 @@ macro_rules! calls {
             }
         }
 
-        impl $crate::Call for $name {
-            type Reply = $reply;
-            const NAME: &str = stringify!($name);
-            const SERVICE: &[&str] = $service;
+        $crate::calls!(@signature $name -> $reply, $service);
 
+        impl $crate::Call for $name {
             #[inline(never)]
             fn answer(reply: $reply) -> $crate::service::NodeResponse {
                 $crate::service::NodeResponse::Reply($crate::call::CallPayload::new(reply))
@@ -80,6 +104,21 @@ macro_rules! calls {
     };
     (impl $name:ident -> $reply:ty) => {
         $crate::calls!(@impl $name -> $reply, &[stringify!($name)],);
+    };
+    ($($(#[$doc:meta])+ $vis:vis $name:ident = $number:literal { $($fields:tt)* } -> $reply:ty $(, $in_loop:ident)?;)+) => {
+        $(
+            $(#[$doc])*
+            #[derive(::prost::Message)]
+            $vis struct $name { $($fields)* }
+
+            impl $crate::peers::PeerCall for $name {
+                const NUMBER: u32 = $number;
+            }
+        )+
+        const _: () = {
+            const NAMES: &[&str] = &[$(stringify!($name)),+];
+            $($crate::calls!(@peer $name -> $reply, NAMES, $($in_loop)?);)+
+        };
     };
     ($(
         $(#[$doc:meta])+ $name:ident $({ $($fields:tt)* })? $(($type:ty))? -> $reply:ty $(, $urgent:ident $(if $test:expr)?)?;

@@ -13,7 +13,6 @@ use quorate_root::Root;
 use quorate_root::error::Error;
 use quorate_root::levels::{ALL_CLUSTERS, KEYSPACES};
 
-use crate::peers::{PeerCall, PeerServices};
 use crate::service::Member;
 use crate::{BoxFuture, LocalNode, calls};
 
@@ -41,10 +40,10 @@ pub struct MemberLevels {
 /// A member with its answer; none if it does not answer in time.
 pub type LevelsAnswer = (Member, Option<MemberLevels>);
 
-#[derive(prost::Message)]
-struct AskLevels {
-    #[prost(bool, tag = "230")]
-    is_asked: bool,
+calls! {
+    /// Asks what a member says about feature levels.
+    #[derive(Clone, PartialEq, Eq)]
+    pub GetLevels = 230 {} -> MemberLevels, in_loop;
 }
 
 /// The level that the flags of all members need, and the uptime at which they said so.
@@ -52,15 +51,8 @@ struct AskLevels {
 struct KnownFlags(Mutex<Option<(Level, Duration)>>);
 
 calls! {
-    /// Asks the first loop what this member says about feature levels.
-    GetLevels -> MemberLevels;
     /// Tells the first loop that one of these members runs an earlier version.
     NoteEarlierMember(Arc<Membership>) -> ();
-}
-
-impl PeerCall for AskLevels {
-    const FIELD: u32 = 230;
-    type Reply = MemberLevels;
 }
 
 impl MemberLevels {
@@ -101,11 +93,7 @@ impl LocalNode {
     }
 
     async fn levels_of(&self, member: &Member) -> Option<MemberLevels> {
-        if member.node == self.me() {
-            return self.call(GetLevels).await.ok();
-        }
-        let call = AskLevels { is_asked: true };
-        self.timeout(ANSWERS_WITHIN, self.call_member(member, &call)).await?.ok()
+        self.timeout(ANSWERS_WITHIN, self.call_member(member, &GetLevels {})).await?.ok()
     }
 
     /// The level that the cluster would reach by the flags of its members alone.
@@ -123,12 +111,6 @@ impl LocalNode {
         *lock(&flags.0) = Some((level, self.uptime()));
         Ok(level)
     }
-}
-
-/// Answers the other members from now on.
-pub fn serve(node: &LocalNode, services: &mut PeerServices) {
-    let node = node.clone();
-    services.add(move |_: AskLevels| node.call(GetLevels));
 }
 
 /// The level that a member's flags need. Root stores the zone, so that flag also counts while the member is down.

@@ -35,6 +35,7 @@ pub mod disk_pressure;
 pub mod event_loops;
 pub mod levels;
 mod local_node;
+mod marks;
 pub mod peers;
 mod process;
 pub mod replicas;

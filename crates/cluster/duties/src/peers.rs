@@ -1,37 +1,40 @@
-//! Typed calls between processes, on the peer port.
+//! Calls between processes, on the peer port. They are declared with [`calls!`](crate::calls), and handled by a [`CallTable`].
 //!
 //! A question and its answer are protocol buffers. Field 1 of both names the cluster, and field 2 of the answer has the error.
 //! All calls share the other field numbers, and a number is never used again. An earlier version ignores the fields that it
 //! does not know, so a reply must tell whether its call was understood.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use prost::Message;
-use prost::encoding::{DecodeContext, decode_key, skip_field};
-use quorate_core::SortedMap;
 use quorate_kv::error::Error as StoreError;
 use quorate_root::error::Error;
 use quorate_root::members::{DATA_NODE_TOO_EARLY, TOO_MANY_DATA_NODES};
 
 use crate::LocalNode;
+use crate::call::Signature;
 use crate::cluster_identity::KnownDisks;
+use crate::levels::GetLevels;
+use crate::marks::{fields, marked};
 use crate::service::Member;
+use crate::table::CallTable;
 
 /// How long an answer may take. A change of the members takes a few seconds at most.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// The fields of a question to another process.
-pub trait PeerCall: Message + Default + 'static {
-    /// The field that marks this call, and that is always encoded. Of several marks in a question, the highest counts.
-    /// The call with 0 takes all questions without a known mark, and they need not name the cluster.
-    const FIELD: u32;
+/// A call that another process takes.
+pub trait PeerCall: Signature<Reply: Message + Default> + Message + Default {
+    /// The field that marks this call in a question. The call with 0 takes all questions without a known mark, and they need
+    /// not name the cluster.
+    const NUMBER: u32;
 
-    /// The fields of the answer.
-    type Reply: Message + Default;
+    /// The call's fields and its mark, without the head of the question.
+    fn to_question(&self) -> Vec<u8> {
+        marked(Self::NUMBER, self.encode_to_vec())
+    }
 }
 
 /// Why a [`PeerCall`] has no reply.
@@ -51,15 +54,12 @@ pub enum PeerError {
     Refused(Error),
 }
 
-type Answering = BoxFuture<'static, Result<Vec<u8>, Error>>;
-type Handler = Box<dyn Fn(Bytes) -> Option<Answering> + Send + Sync>;
+/// Takes the outcome of one attempt, and returns whether it is the last.
+type OnAnswer<'a> = &'a mut (dyn FnMut(Result<Bytes, PeerError>) -> bool + Send);
 
-/// The handlers of the calls that a process answers.
+/// The table of this process. The reference is weak, because the handlers hold the node.
 #[derive(Default)]
-pub struct PeerServices {
-    handlers: SortedMap<u32, Handler>,
-    disks: Arc<KnownDisks>,
-}
+struct OwnTable(OnceLock<Weak<CallTable>>);
 
 #[derive(Message)]
 struct QuestionHead {
@@ -86,21 +86,7 @@ impl PeerError {
     }
 }
 
-impl PeerServices {
-    /// Answers a call with `handler` from now on.
-    pub fn add<C: PeerCall, F>(&mut self, handler: impl Fn(C) -> F + Send + Sync + 'static)
-    where
-        F: Future<Output = Result<C::Reply, Error>> + Send + 'static,
-    {
-        let handler = move |question| {
-            Some(handler(C::decode(question).ok()?).map(|it| Ok(it?.encode_to_vec())).boxed())
-        };
-        assert!(
-            self.handlers.insert(C::FIELD, Box::new(handler)).is_none(),
-            "a field marks one call"
-        );
-    }
-
+impl CallTable {
     /// Answers no question that names another identity than this node has.
     pub fn refuse_other_identities(&mut self, disks: Arc<KnownDisks>) {
         self.disks = disks;
@@ -109,17 +95,13 @@ impl PeerServices {
     /// Begins to answer a question. Returns none if the question is invalid or unknown, or is not for `cluster`.
     pub fn answer(&self, cluster: u64, question: Bytes) -> Option<BoxFuture<'static, Bytes>> {
         let QuestionHead { cluster: named, identity } = QuestionHead::decode(&*question).ok()?;
-        let (mut rest, mut mark) = (&*question, None);
-        while !rest.is_empty() {
-            let (field, wire_type) = decode_key(&mut rest).ok()?;
-            skip_field(wire_type, field, &mut rest, DecodeContext::default()).ok()?;
-            mark = mark.max(self.handlers.contains_key(&field).then_some(field));
-        }
+        let marks = fields(&question).map(|(field, _)| field);
+        let mark = marks.filter(|it| self.in_process.contains_key(it)).max();
         let is_other_cluster = named != cluster && (named != 0 || mark.is_some());
         if is_other_cluster || self.disks.has_other_than(identity) {
             return None;
         }
-        let answering = self.handlers.get(&mark.unwrap_or(0))?(question)?;
+        let answering = (self.in_process.get(&mark.unwrap_or(0))?.run)(question)?;
         Some(Box::pin(async move {
             let outcome = answering.await;
             let error = outcome.as_ref().err().map_or(0, number_of);
@@ -131,23 +113,43 @@ impl PeerServices {
 }
 
 impl LocalNode {
+    /// Checks the table of this process. The node's calls to itself reach it for as long as the caller keeps the result.
+    pub fn take_calls(&self, mut table: CallTable) -> Arc<CallTable> {
+        table.forward::<GetLevels>(self);
+        table.check();
+        let table = Arc::new(table);
+        self.state::<OwnTable>().0.get_or_init(|| Arc::downgrade(&table));
+        table
+    }
+
     /// Calls a member at each of its addresses in turn, until one gives a reply. So the call must be safe to repeat.
+    /// If the member is this node, the handler runs without a network.
     ///
     /// # Errors
     /// The error at the last address.
-    pub async fn call_member<C: PeerCall>(
+    pub fn call_member<C: PeerCall>(
         &self,
         member: &Member,
         call: &C,
+    ) -> impl Future<Output = Result<C::Reply, PeerError>> {
+        self.call_until(member, call, Result::is_ok)
+    }
+
+    /// As [`LocalNode::call_member`], until `is_final` accepts an outcome.
+    ///
+    /// # Errors
+    /// The error of the last attempt.
+    pub async fn call_until<C: PeerCall>(
+        &self,
+        member: &Member,
+        call: &C,
+        is_final: impl Fn(&Result<C::Reply, PeerError>) -> bool + Sync,
     ) -> Result<C::Reply, PeerError> {
-        let mut last = PeerError::Unreachable("the member has no peer URL".into());
-        for address in self.peer_addresses(member) {
-            match self.call_address(&address, call).await {
-                Ok((reply, _)) => return Ok(reply),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+        let mut last = None;
+        let mut on_answer =
+            |answer: Result<Bytes, PeerError>| is_final(last.insert(answer.and_then(decode)));
+        self.ask_member(member, (C::NUMBER, call.to_question()), &mut on_answer).await;
+        last.unwrap_or_else(|| Err(PeerError::Unreachable("the member has no peer URL".into())))
     }
 
     /// Calls the process at an address once. Returns its reply with the time of the round trip.
@@ -159,8 +161,8 @@ impl LocalNode {
         address: &str,
         call: &C,
     ) -> Result<(C::Reply, Duration), PeerError> {
-        let (answer, took) = self.ask_peer(address, self.question_of(call.encode_to_vec())).await?;
-        Ok((self.reply_in::<C>(answer)?, took))
+        let (answer, took) = self.ask_peer(address, self.question_of(call.to_question())).await?;
+        Ok((decode(self.checked(answer)?)?, took))
     }
 
     /// As [`LocalNode::call_address`], by [`Process::probe_peer`](crate::Process::probe_peer).
@@ -173,8 +175,36 @@ impl LocalNode {
         call: &C,
         within: Duration,
     ) -> Result<Option<(C::Reply, Duration)>, PeerError> {
-        let answer = self.probe_peer(lane, self.question_of(call.encode_to_vec()), within).await?;
-        answer.map(|(answer, took)| Ok((self.reply_in::<C>(answer)?, took))).transpose()
+        let answer = self.probe_peer(lane, self.question_of(call.to_question()), within).await?;
+        answer.map(|(answer, took)| Ok((decode(self.checked(answer)?)?, took))).transpose()
+    }
+
+    fn ask_member<'a>(
+        &'a self,
+        member: &'a Member,
+        (number, call): (u32, Vec<u8>),
+        on_answer: OnAnswer<'a>,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if member.node == self.me() {
+                on_answer(self.ask_self(number, call).await);
+                return;
+            }
+            let question = self.question_of(call);
+            for address in self.peer_addresses(member) {
+                let answer = self.ask_peer(&address, question.clone()).await;
+                if on_answer(answer.and_then(|(answer, _)| self.checked(answer))) {
+                    return;
+                }
+            }
+        })
+    }
+
+    async fn ask_self(&self, number: u32, call: Vec<u8>) -> Result<Bytes, PeerError> {
+        let table = self.state::<OwnTable>().0.get().and_then(Weak::upgrade);
+        let answering = table.and_then(|it| (it.in_process.get(&number)?.run)(call.into()));
+        let unknown = || PeerError::Unreachable("this node does not take the call".into());
+        answering.ok_or_else(unknown)?.await.map(Bytes::from).map_err(PeerError::Refused)
     }
 
     fn question_of(&self, mut call: Vec<u8>) -> Vec<u8> {
@@ -183,13 +213,16 @@ impl LocalNode {
         call
     }
 
-    fn reply_in<C: PeerCall>(&self, answer: Bytes) -> Result<C::Reply, PeerError> {
-        check_head(Some(self.cluster_id()), &answer)?;
-        C::Reply::decode(answer).map_err(|_| PeerError::invalid_answer())
+    fn checked(&self, answer: Bytes) -> Result<Bytes, PeerError> {
+        check_head(Some(self.cluster_id()), &answer).map(|_| answer)
     }
 }
 
-/// Makes an encoded call a question to a member of `cluster`.
+fn decode<R: Message + Default>(answer: Bytes) -> Result<R, PeerError> {
+    R::decode(answer).map_err(|_| PeerError::invalid_answer())
+}
+
+/// Makes the result of [`PeerCall::to_question`] a question to a member of `cluster`.
 pub fn with_head(cluster: u64, mut call: Vec<u8>) -> Vec<u8> {
     call.extend(QuestionHead { cluster, identity: 0 }.encode_to_vec());
     call

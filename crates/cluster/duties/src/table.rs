@@ -2,27 +2,53 @@
 //!
 //! A handler belongs to a *receiver*: a keyspace's part of an event loop, or the list of all those parts. It runs within one
 //! [`Step`] of the loop. If it returns no reply, its receiver gives one in a later step.
+//!
+//! The handler of a [peer call](crate::peers) is asynchronous, and runs in the process. Each event loop has a table, and so has
+//! the process. All of them are [checked](CallTable::check) at the start.
 
 use std::any::{Any, TypeId};
 use std::marker::PhantomData;
+use std::sync::Arc;
 
+use bytes::Bytes;
+use futures_util::FutureExt;
+use prost::Message;
 use quorate_core::{GroupId, RequestId, SortedMap, SortedSet};
 use quorate_kv::auth::Principal;
 use quorate_multiraft::{Context, ROOT};
 use quorate_root::error::Error;
 use quorate_root::{Admitted, Answer, Root, Roots};
 
-use crate::Call;
 use crate::call::CallPayload;
+use crate::cluster_identity::KnownDisks;
+use crate::marks::Mark;
+use crate::peers::PeerCall;
 use crate::root_calls::{Execute, GetHistory, GetMembers, StoreReply, Tick};
 use crate::service::NodeResponse;
+use crate::{BoxFuture, Call, LocalNode};
 
 /// The refusal of a call to root, by an event loop that has no replica of it.
 const NO_ROOT: Error = Error::Unsupported("this node has no replica of that shard");
 
 /// The handlers of all calls.
 #[derive(Default)]
-pub struct CallTable(SortedMap<TypeId, Handler>);
+pub struct CallTable {
+    in_loop: SortedMap<TypeId, Handler>,
+    /// By the number of the call.
+    pub(crate) in_process: SortedMap<u32, ProcessHandler>,
+    /// The name of each call, with its service.
+    declared: Vec<(&'static str, &'static [&'static str])>,
+    pub(crate) disks: Arc<KnownDisks>,
+}
+
+/// The entry of one peer call in a [`CallTable`].
+pub(crate) struct ProcessHandler {
+    mark: Mark,
+    /// Returns none if the question is invalid.
+    pub(crate) run: Box<dyn Fn(Bytes) -> Option<Answering> + Send + Sync>,
+}
+
+type Answering = BoxFuture<'static, Result<Vec<u8>, Error>>;
 
 /// Adds the handlers of one receiver to a [`CallTable`].
 pub struct Handlers<'a, R> {
@@ -34,8 +60,6 @@ pub struct Handlers<'a, R> {
 pub struct Handler {
     /// The type of the value that takes the call.
     pub receiver: TypeId,
-    name: &'static str,
-    service: &'static [&'static str],
     run: Run,
 }
 
@@ -77,28 +101,72 @@ impl CallTable {
         Handlers { table: self, receiver: PhantomData }
     }
 
+    /// Gives the peer calls of a type to `handler`, which runs in the process.
+    pub fn add<C: PeerCall, F>(&mut self, handler: impl Fn(C) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = Result<C::Reply, Error>> + Send + 'static,
+    {
+        let run = move |question| {
+            Some(handler(C::decode(question).ok()?).map(|it| Ok(it?.encode_to_vec())).boxed())
+        };
+        self.add_in_process(
+            C::SERVICE,
+            ProcessHandler { mark: Mark::of::<C>(), run: Box::new(run) },
+        );
+    }
+
+    /// Passes the peer calls of a type on to the first event loop, whose table has their handler.
+    pub fn forward<C: PeerCall + Call>(&mut self, node: &LocalNode) {
+        let node = node.clone();
+        self.add(move |call: C| node.call(call));
+    }
+
+    /// Asserts that each service has all of its handlers, and that no peer call can reach the handler of another.
+    pub fn check(&self) {
+        let missing = self.missing();
+        assert!(missing.is_empty(), "each call of a service has a handler, but not {missing:?}");
+        for handler in self.in_process.values() {
+            handler.mark.check(&mut self.in_process.keys().copied());
+        }
+    }
+
     /// The calls that have no handler, though another call of their service has one.
     pub fn missing(&self) -> Vec<&'static str> {
         let handled: SortedSet<_> = self.names().collect();
-        let declared = self.0.values().flat_map(|it| it.service.iter().copied());
+        let declared = self.declared.iter().flat_map(|(_, service)| service.iter().copied());
         let missing: SortedSet<_> = declared.filter(|it| !handled.contains(it)).collect();
         missing.into_iter().collect()
     }
 
     /// The names of the calls that have a handler.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
-        self.0.values().map(|it| it.name)
+        self.declared.iter().map(|(name, _)| *name)
     }
 
     /// The handler of a call.
     #[inline]
     pub fn find(&self, call: &CallPayload) -> Option<&Handler> {
-        self.0.get(&call.value_type())
+        self.in_loop.get(&call.value_type())
     }
 
-    fn add(&mut self, call: TypeId, handler: Handler) {
-        let name = handler.name;
-        assert!(self.0.insert(call, handler).is_none(), "the call {name} has two handlers");
+    fn add_in_loop(
+        &mut self,
+        call: TypeId,
+        name: &'static str,
+        service: &'static [&str],
+        handler: Handler,
+    ) {
+        assert!(self.in_loop.insert(call, handler).is_none(), "the call {name} has two handlers");
+        self.declared.push((name, service));
+    }
+
+    fn add_in_process(&mut self, service: &'static [&str], handler: ProcessHandler) {
+        let Mark { name, number, .. } = handler.mark;
+        assert!(
+            self.in_process.insert(number, handler).is_none(),
+            "the number of {name} has two handlers"
+        );
+        self.declared.push((name, service));
     }
 }
 
@@ -116,8 +184,7 @@ impl<R: Any> Handlers<'_, R> {
             }
         };
         let (receiver, run) = (TypeId::of::<R>(), Box::new(run));
-        let handler = Handler { receiver, name: C::NAME, service: C::SERVICE, run };
-        self.table.add(TypeId::of::<C>(), handler);
+        self.table.add_in_loop(TypeId::of::<C>(), C::NAME, C::SERVICE, Handler { receiver, run });
     }
 }
 

@@ -8,8 +8,9 @@ use std::sync::{Arc, Mutex};
 
 use quorate_core::{SortedSet, lock};
 
-use crate::LocalNode;
-use crate::peers::{PeerCall, PeerError, PeerServices};
+use crate::peers::PeerError;
+use crate::table::CallTable;
+use crate::{LocalNode, calls};
 
 /// A ticket that is open until it is dropped.
 #[derive(Debug)]
@@ -22,21 +23,18 @@ pub struct PeerTicket {
 #[derive(Debug, Default)]
 struct OpenTickets(Mutex<SortedSet<u64>>);
 
-#[derive(prost::Message)]
-struct ConfirmTicket {
-    #[prost(fixed64, required, tag = "6")]
-    number: u64,
+calls! {
+    /// Asks a process whether it has an open ticket with a number.
+    ConfirmTicket = 6 {
+        #[prost(fixed64, required, tag = "6")]
+        number: u64,
+    } -> Confirmation;
 }
 
 #[derive(prost::Message)]
 struct Confirmation {
     #[prost(bool, optional, tag = "6")]
     is_open: Option<bool>,
-}
-
-impl PeerCall for ConfirmTicket {
-    const FIELD: u32 = 6;
-    type Reply = Confirmation;
 }
 
 impl LocalNode {
@@ -74,7 +72,7 @@ impl Drop for PeerTicket {
 }
 
 /// Answers the peers that ask about this node's tickets.
-pub fn serve(node: &LocalNode, services: &mut PeerServices) {
+pub fn serve(node: &LocalNode, services: &mut CallTable) {
     let node = node.clone();
     services.add(move |ConfirmTicket { number }| {
         ready(Ok(Confirmation { is_open: Some(node.has_ticket(number)) }))

@@ -320,7 +320,7 @@ mod tests {
             StoreReaders::default(),
             Arc::default(),
         );
-        let mut services = quorate_duties::peers::PeerServices::default();
+        let mut services = quorate_duties::table::CallTable::default();
         quorate_duties::tickets::serve(&node, &mut services);
         let ask = |number: u64| {
             let mut question = b"\x08\x05\x31".to_vec();

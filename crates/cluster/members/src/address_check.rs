@@ -61,7 +61,7 @@ async fn check_peers(node: LocalNode, watch: Arc<dyn AddressWatch>) {
 
 async fn is_reachable(node: &LocalNode, member: &Member) -> bool {
     for address in node.peer_addresses(member) {
-        let answer = node.call_address(&address, &ReadClock::CALL).await;
+        let answer = node.call_address(&address, &ReadClock {}).await;
         if !matches!(answer, Err(PeerError::Unreachable(_))) {
             return true;
         }

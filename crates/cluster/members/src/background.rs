@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_core::UnixMillis;
 use quorate_duties::busy_loops;
-use quorate_duties::peers::PeerServices;
+use quorate_duties::table::CallTable;
 use quorate_engine::DiskSpace;
 use quorate_multiraft::clock::Reading;
 
@@ -62,13 +62,13 @@ impl LocalMember {
         settings: DutySettings,
         hardware: Arc<dyn Hardware>,
         addresses: Arc<dyn AddressWatch>,
-        services: &mut PeerServices,
+        services: &mut CallTable,
     ) {
         let (node, threads) = (&self.node, hardware.clone());
         busy_loops::start(node, self.election_timeout, Box::new(move || threads.sample_busy()));
         node.spawn("clock", clocks::run(self.clone(), hardware.clone()));
         self.start(settings.corrupt_check_time, services);
-        levels::start(self, services);
+        levels::start(self);
         node.spawn("disk reserve", disk_reserve::keep(self.clone(), hardware));
         quotas::start(self, settings.quotas);
         integrity::start(self, settings.corrupt_check_time);

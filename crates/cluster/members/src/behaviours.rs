@@ -10,9 +10,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use quorate_duties::behaviours::NodeBehaviours;
-use quorate_duties::peers::{PeerCall, PeerServices, check_head, with_head};
+use quorate_duties::peers::{PeerCall, check_head, with_head};
 use quorate_duties::service::Members;
-use quorate_duties::{BoxFuture, LocalNode};
+use quorate_duties::table::CallTable;
+use quorate_duties::{BoxFuture, LocalNode, calls};
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{Level, Query};
 use quorate_root::behaviours::{
@@ -53,17 +54,16 @@ pub enum Answer {
 /// Writes the known behaviours to the node's disk, durably. The error is for the log.
 pub type SaveBehaviours = Arc<dyn Fn(Behaviours) -> Result<(), String> + Send + Sync>;
 
-/// Asks a member for the behaviours that its cluster keeps.
-#[derive(Message)]
-struct ReadBehaviours {
-    #[prost(bool, tag = "240")]
-    mark: bool,
-    /// Whether the caller has found all initial members blank.
-    #[prost(bool, tag = "242")]
-    is_new: bool,
-    /// The caller's name, if it stops for that reason.
-    #[prost(string, optional, tag = "243")]
-    stopping: Option<String>,
+calls! {
+    /// Asks a member for the behaviours that its cluster keeps.
+    ReadBehaviours = 240 {
+        /// Whether the caller has found all initial members blank.
+        #[prost(bool, tag = "242")]
+        is_new: bool,
+        /// The caller's name, if it stops for that reason.
+        #[prost(string, optional, tag = "243")]
+        stopping: Option<String>,
+    } -> BehavioursReply;
 }
 
 /// An earlier version sends none of these fields.
@@ -80,7 +80,7 @@ struct BehavioursReply {
 }
 
 impl ReadBehaviours {
-    const PLAIN: Self = ReadBehaviours { mark: true, is_new: false, stopping: None };
+    const PLAIN: Self = ReadBehaviours { is_new: false, stopping: None };
 
     /// Tells the operator of a blank member why its cluster does not begin.
     fn log_stop(&self) {
@@ -93,30 +93,25 @@ impl ReadBehaviours {
     }
 }
 
-impl PeerCall for ReadBehaviours {
-    const FIELD: u32 = 240;
-    type Reply = BehavioursReply;
-}
-
 /// The question of a node that does not run yet, to a member of `cluster`.
 pub fn question(cluster: u64) -> Vec<u8> {
-    with_head(cluster, ReadBehaviours::PLAIN.encode_to_vec())
+    with_head(cluster, ReadBehaviours::PLAIN.to_question())
 }
 
 /// As [`question`], for a member that has left it unanswered. An earlier version lists the members only while it has a leader.
 /// It takes this question for a [`ReadClock`], and so shows at least that it is an earlier version.
 pub fn question_without_leader(cluster: u64) -> Vec<u8> {
-    [ReadClock::CALL.encode_to_vec(), question(cluster)].concat()
+    [ReadClock {}.to_question(), question(cluster)].concat()
 }
 
 /// Tells an initial member that its cluster is new. `stopping` is the name of the sender, if that stops it.
 pub fn news(cluster: u64, stopping: Option<&String>) -> Vec<u8> {
-    let call = ReadBehaviours { mark: true, is_new: true, stopping: stopping.cloned() };
-    with_head(cluster, call.encode_to_vec())
+    let call = ReadBehaviours { is_new: true, stopping: stopping.cloned() };
+    with_head(cluster, call.to_question())
 }
 
 /// Answers for a blank member that does not run yet, without waiting. `on_news` is called for each of the [`news`].
-pub fn serve_blank(services: &mut PeerServices, on_news: Box<dyn Fn() + Send + Sync>) {
+pub fn serve_blank(services: &mut CallTable, on_news: Box<dyn Fn() + Send + Sync>) {
     services.add(move |call: ReadBehaviours| {
         call.log_stop();
         if call.is_new {
@@ -149,7 +144,7 @@ pub fn start(
     (mut kept, certainty): (Behaviours, Certainty),
     irrelevant: Behaviours,
     save: SaveBehaviours,
-    services: &mut PeerServices,
+    services: &mut CallTable,
 ) -> BoxFuture<'static, ()> {
     let state = node.state::<NodeBehaviours>();
     state.start(kept, certainty == Certainty::Known);
@@ -298,7 +293,7 @@ mod tests {
     use super::*;
     use crate::calls::ListMembers;
 
-    fn guess(services: &PeerServices, cluster: u64) -> Option<Answer> {
+    fn guess(services: &CallTable, cluster: u64) -> Option<Answer> {
         answer_in(cluster, services.answer(7, question(cluster).into())?.now_or_never()?)
     }
 
@@ -306,7 +301,7 @@ mod tests {
     fn a_guess_follows_a_member_that_knows_and_is_careful_beside_an_earlier_version() {
         let few = IGNORES_SETTINGS;
         for (levels, kept) in [([0, 0, 0], EARLIER), ([14, 16, 21], EARLIER), ([0, 20, 21], few)] {
-            let mut earlier = PeerServices::default();
+            let mut earlier = CallTable::default();
             earlier.add(move |_: ListMembers| {
                 let members = levels.map(|level| Member {
                     node: NodeId(1),
@@ -318,7 +313,7 @@ mod tests {
             assert_eq!(guess(&earlier, 7), Some(Answer::Keeps(kept)), "{levels:?}");
         }
         for kept in [None, Some(0), Some(5)] {
-            let mut services = PeerServices::default();
+            let mut services = CallTable::default();
             services.add(move |_: ReadBehaviours| {
                 std::future::ready(Ok(BehavioursReply {
                     is_understood: true,

@@ -3,15 +3,32 @@
 use bytes::Bytes;
 use prost::Message;
 use quorate_core::NodeId;
-use quorate_duties::LocalNode;
-use quorate_duties::peers::{PeerCall, PeerError, check_head};
+use quorate_duties::calls;
+use quorate_duties::peers::{PeerError, check_head};
 use quorate_duties::service::{Alarm, Member, MemberChange, Members};
 use quorate_kv::request::Level;
 use quorate_root::members::MemberInfo;
 
-/// Lists the members linearizably. A node that knows no cluster yet sends an empty question, and uses [`read_member_list`].
-#[derive(Message)]
-pub struct ListMembers {}
+calls! {
+    /// Lists the members linearizably. A node that knows no cluster yet sends an empty question, and uses [`read_member_list`].
+    pub ListMembers = 0 {} -> MemberList;
+    /// Has root's leader change the members.
+    pub(crate) ForwardChange = 2 {
+        #[prost(message, required, tag = "2")]
+        pub(crate) change: WireChange,
+        /// The member that asks.
+        #[prost(uint64, tag = "4")]
+        pub(crate) from: u64,
+        /// The number of that member's ticket; 0 from an earlier version.
+        #[prost(fixed64, tag = "5")]
+        pub(crate) ticket: u64,
+    } -> MemberList;
+}
+
+calls! {
+    /// Reads the clock by which a node's tokens expire. The call needs no event loop.
+    pub ReadClock = 7 {} -> ClockReply;
+}
 
 /// [`Members`] on the peer port.
 #[derive(Message)]
@@ -20,13 +37,6 @@ pub struct MemberList {
     term: u64,
     #[prost(message, repeated, tag = "4")]
     members: Vec<WireMember>,
-}
-
-/// Reads the clock by which a node's tokens expire. The call needs no event loop.
-#[derive(Message)]
-pub struct ReadClock {
-    #[prost(bool, tag = "7")]
-    mark: bool,
 }
 
 /// The reply to [`ReadClock`].
@@ -46,19 +56,6 @@ pub struct RunTime {
     /// The time since the run began.
     #[prost(uint64, tag = "2")]
     pub ms: u64,
-}
-
-/// Has root's leader change the members.
-#[derive(Message)]
-pub(crate) struct ForwardChange {
-    #[prost(message, required, tag = "2")]
-    pub(crate) change: WireChange,
-    /// The member that asks.
-    #[prost(uint64, tag = "4")]
-    pub(crate) from: u64,
-    /// The number of that member's ticket; 0 from an earlier version.
-    #[prost(fixed64, tag = "5")]
-    pub(crate) ticket: u64,
 }
 
 #[derive(Message)]
@@ -95,26 +92,6 @@ pub(crate) struct WireChange {
     zone: String,
     #[prost(fixed64, tag = "10")]
     identity: u64,
-}
-
-impl PeerCall for ListMembers {
-    const FIELD: u32 = 0;
-    type Reply = MemberList;
-}
-
-impl PeerCall for ForwardChange {
-    const FIELD: u32 = 2;
-    type Reply = MemberList;
-}
-
-impl PeerCall for ReadClock {
-    const FIELD: u32 = 7;
-    type Reply = ClockReply;
-}
-
-impl ReadClock {
-    /// The call, which has no arguments.
-    pub const CALL: Self = ReadClock { mark: true };
 }
 
 impl From<Members> for MemberList {
@@ -205,29 +182,13 @@ pub fn read_member_list(answer: Bytes) -> Result<(u64, Members), PeerError> {
     Ok((cluster, MemberList::decode(answer).map_err(|_| PeerError::invalid_answer())?.into()))
 }
 
-/// Calls a member at each of its addresses in turn, until one gives a reply or a final error.
-pub(crate) async fn call_until<C: PeerCall>(
-    node: &LocalNode,
-    member: &Member,
-    call: &C,
-    is_final: fn(&PeerError) -> bool,
-) -> Result<C::Reply, PeerError> {
-    let mut last = PeerError::Unreachable("the member has no peer URL".into());
-    for address in node.peer_addresses(member) {
-        match node.call_address(&address, call).await {
-            Err(error) if !is_final(&error) => last = error,
-            outcome => return outcome.map(|(reply, _)| reply),
-        }
-    }
-    Err(last)
-}
-
 #[cfg(test)]
 mod tests {
     use std::future::ready;
 
     use futures_util::FutureExt;
-    use quorate_duties::peers::PeerServices;
+    use quorate_duties::peers::PeerCall;
+    use quorate_duties::table::CallTable;
     use quorate_kv::error::Error as StoreError;
     use quorate_root::error::Error;
     use quorate_root::members::{DATA_NODE_TOO_EARLY, TOO_MANY_DATA_NODES};
@@ -260,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_question_without_the_cluster_gets_only_the_members() {
-        let mut services = PeerServices::default();
+        let mut services = CallTable::default();
         services.add(|_: ListMembers| ready(Ok(MemberList::default())));
         services.add(|_: ForwardChange| ready(Err(Error::NotLeader)));
         let ask = |question: &'static [u8]| {
@@ -309,7 +270,7 @@ mod tests {
         let change = WireChange::from(&MemberChange::Remove { node });
         let call = ForwardChange { change, from: 2, ticket: 9 };
         assert_eq!(call.encode_to_vec(), b"\x12\x04\x08\x02\x10\x07\x20\x02\x29\x09\0\0\0\0\0\0\0");
-        assert_eq!(ReadClock::CALL.encode_to_vec(), b"\x38\x01");
+        assert_eq!(ReadClock {}.to_question(), b"\x38\x01");
         let reply = ClockReply { clock: Some(RunTime { run: 1, ms: 2 }) };
         assert_eq!(reply.encode_to_vec(), b"\x3a\x0b\x09\x01\0\0\0\0\0\0\0\x10\x02");
     }
@@ -338,7 +299,7 @@ mod tests {
             TOO_MANY_DATA_NODES,
         ];
         let answer_with = |error: Error| {
-            let mut services = PeerServices::default();
+            let mut services = CallTable::default();
             services.add(move |_: ListMembers| ready(Err(error.clone())));
             services.answer(5, Bytes::new()).unwrap().now_or_never().unwrap().to_vec()
         };

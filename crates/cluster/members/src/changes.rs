@@ -9,15 +9,16 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quorate_core::NodeId;
 use quorate_duties::BoxFuture;
-use quorate_duties::peers::{PeerError, PeerServices};
+use quorate_duties::peers::PeerError;
 use quorate_duties::service::{MemberChange, Members};
+use quorate_duties::table::CallTable;
 use quorate_kv::error::Error as StoreError;
 use quorate_root::error::Error;
 use quorate_root::members::MemberInfo;
 use tracing::warn;
 
 use crate::LocalMember;
-use crate::calls::{ForwardChange, ListMembers, MemberList, call_until};
+use crate::calls::{ForwardChange, ListMembers, MemberList};
 
 /// The refusal of a change that would raise the feature level on demand.
 const LEVEL_IS_HELD: Error = Error::Unsupported(
@@ -41,7 +42,7 @@ impl LocalMember {
         Box::pin(self.change_at_leader(MemberChange::Remove { node }, true))
     }
 
-    pub(crate) fn serve_changes(&self, services: &mut PeerServices) {
+    pub(crate) fn serve_changes(&self, services: &mut CallTable) {
         let (node, local) = (self.node.clone(), self.clone());
         services.add(move |_: ListMembers| {
             let node = node.clone();
@@ -102,8 +103,9 @@ impl LocalMember {
         let ticket = node.open_ticket();
         let call =
             ForwardChange { change: change.into(), from: node.me().0, ticket: ticket.number };
-        let reply =
-            call_until(node, leader, &call, |it| !matches!(it, PeerError::Unreachable(_))).await;
+        let reply = node
+            .call_until(leader, &call, |it| !matches!(it, Err(PeerError::Unreachable(_))))
+            .await;
         reply.map(Members::from).map_err(|error| match error {
             // Permissions were checked before, so the leader could not confirm the ticket.
             PeerError::Refused(Error::Store(StoreError::PermissionDenied)) => Error::Unsupported(

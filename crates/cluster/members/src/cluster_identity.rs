@@ -23,9 +23,10 @@ use futures_util::stream::FuturesUnordered;
 use prost::Message;
 use quorate_core::NodeId;
 use quorate_duties::cluster_identity::{Claim, DiskIdentity, GetRuns, KnownDisks, Runs};
-use quorate_duties::peers::{PeerCall, PeerServices, check_head, with_head};
+use quorate_duties::peers::{PeerCall, check_head, with_head};
 use quorate_duties::service::{Member, MemberChange, Status};
-use quorate_duties::{BoxFuture, LocalNode};
+use quorate_duties::table::CallTable;
+use quorate_duties::{BoxFuture, LocalNode, calls};
 use quorate_root::Root;
 use quorate_root::levels::IDENTITY;
 use quorate_root::members::listed;
@@ -55,18 +56,20 @@ pub enum Refusal {
     Superseded(String),
 }
 
-#[derive(Message)]
-struct CompareDisks {
-    #[prost(message, required, tag = "260")]
-    claim: Claim,
-    #[prost(uint64, tag = "261")]
-    from: u64,
-    /// Whether the sender ends, because it has found that its disk does not belong here.
-    #[prost(bool, tag = "262")]
-    is_refused: bool,
-    /// The member that the sender means. Another member may have its address by now, and has runs of its own.
-    #[prost(uint64, tag = "263")]
-    to: u64,
+calls! {
+    /// Asks a member whether the sender's disk belongs to its cluster.
+    CompareDisks = 260 {
+        #[prost(message, required, tag = "260")]
+        claim: Claim,
+        #[prost(uint64, tag = "261")]
+        from: u64,
+        /// Whether the sender ends, because it has found that its disk does not belong here.
+        #[prost(bool, tag = "262")]
+        is_refused: bool,
+        /// The member that the sender means. Another member may have its address by now, and has runs of its own.
+        #[prost(uint64, tag = "263")]
+        to: u64,
+    } -> Comparison;
 }
 
 /// An earlier version sends none of the fields, which refuses nothing.
@@ -85,11 +88,6 @@ struct Comparison {
     /// Whether its disk is [unmarked](DiskIdentity::Unmarked).
     #[prost(bool, tag = "277")]
     is_unmarked: bool,
-}
-
-impl PeerCall for CompareDisks {
-    const FIELD: u32 = 260;
-    type Reply = Comparison;
 }
 
 /// Notes what a recovered node knows, and returns the check that it must pass before it serves or sends a message. `saved` is
@@ -113,7 +111,7 @@ pub fn check_at_start(
 }
 
 /// Answers the checks of other members while this node's event loop does not run yet.
-pub fn serve_at_start(node: &LocalNode, services: &mut PeerServices) {
+pub fn serve_at_start(node: &LocalNode, services: &mut CallTable) {
     serve(node, false, services);
 }
 
@@ -122,7 +120,7 @@ pub fn serve_at_start(node: &LocalNode, services: &mut PeerServices) {
 pub fn start(
     member: &LocalMember,
     (saved, save): (DiskIdentity, SaveIdentity),
-    services: &mut PeerServices,
+    services: &mut CallTable,
 ) -> BoxFuture<'static, Refusal> {
     let disks = member.node.state::<KnownDisks>();
     serve(&member.node, true, services);
@@ -139,11 +137,11 @@ pub fn tell_refusal<'a>(
     claimed: NodeId,
 ) -> BoxFuture<'a, ()> {
     let call = CompareDisks { from: claimed.0, is_refused: true, ..CompareDisks::default() };
-    let asked = node.ask_peer(address, with_head(cluster, call.encode_to_vec()));
+    let asked = node.ask_peer(address, with_head(cluster, call.to_question()));
     Box::pin(async move { drop(node.timeout(ANSWERS_WITHIN, asked).await) })
 }
 
-fn serve(node: &LocalNode, is_running: bool, services: &mut PeerServices) {
+fn serve(node: &LocalNode, is_running: bool, services: &mut CallTable) {
     let node = node.clone();
     services.add(move |call: CompareDisks| {
         let (node, peer) = (node.clone(), NodeId(call.from));
@@ -304,7 +302,7 @@ async fn ask_voters(
 async fn compare(node: &LocalNode, voter: &Member, is_refused: bool) -> Option<Comparison> {
     let claim = node.state::<KnownDisks>().claim_for(voter.node);
     let call = CompareDisks { claim, from: node.me().0, is_refused, to: voter.node.0 };
-    let question = with_head(node.cluster_id(), call.encode_to_vec());
+    let question = with_head(node.cluster_id(), call.to_question());
     for address in node.peer_addresses(voter) {
         if let Ok((answer, _)) = node.ask_peer(&address, question.clone()).await
             && check_head(Some(node.cluster_id()), &answer).is_ok()

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use quorate_duties::event_loops::ClusterView;
 use quorate_duties::levels::{LevelsAnswer, NoteEarlierMember};
-use quorate_duties::peers::PeerServices;
 use quorate_duties::service::MemberChange;
 use quorate_root::error::Error;
 use quorate_root::levels::LEVEL;
@@ -20,8 +19,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// Starts the duty, which ends once the cluster has the level, and answers the questions of other members.
-pub(crate) fn start(member: &LocalMember, services: &mut PeerServices) {
-    quorate_duties::levels::serve(&member.node, services);
+pub(crate) fn start(member: &LocalMember) {
     member.node.spawn("feature level", run(member.clone()));
 }
 

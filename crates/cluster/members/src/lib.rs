@@ -56,8 +56,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_duties::LocalNode;
-use quorate_duties::peers::PeerServices;
 use quorate_duties::service::Member;
+use quorate_duties::table::CallTable;
 
 pub use background::{DutySettings, Hardware};
 pub use compactor::AutoCompaction;
@@ -82,7 +82,7 @@ pub struct LocalMember {
 impl LocalMember {
     /// Starts the survey and the corruption check, and answers the calls of peers. Without `compare_every`, this node compares
     /// replicas only when a peer asks for it.
-    pub fn start(&self, compare_every: Option<Duration>, services: &mut PeerServices) {
+    pub fn start(&self, compare_every: Option<Duration>, services: &mut CallTable) {
         self.serve_changes(services);
         self.start_survey(services);
         self.start_comparisons(compare_every, services);

@@ -23,9 +23,10 @@ use futures_util::future::{BoxFuture, join, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_core::{NodeId, SortedSet, lock};
 use quorate_duties::busy_loops::SetImpaired;
+use quorate_duties::calls;
 use quorate_duties::event_loops::ClusterView;
-use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_duties::service::Member;
+use quorate_duties::table::CallTable;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::health::{NodeReport, can_do_without};
 use quorate_root::error::Error;
@@ -85,16 +86,17 @@ pub enum Ended {
     Hung(Duration),
 }
 
-/// Asks for a peer's [`Report`].
-#[derive(prost::Message)]
-struct AskProgress {
-    /// Has an earlier version answer with its clock, which still measures the link.
-    #[prost(bool, tag = "7")]
-    clock: bool,
-    #[prost(message, required, tag = "265")]
-    caller: Caller,
-    #[prost(bytes = "vec", tag = "266")]
-    padding: Vec<u8>,
+calls! {
+    /// Asks for a peer's [`Report`].
+    AskProgress = 265 {
+        /// Has an earlier version answer with its clock, which still measures the link.
+        #[prost(bool, tag = "7")]
+        clock: bool,
+        #[prost(message, required, tag = "265")]
+        caller: Caller,
+        #[prost(bytes = "vec", tag = "266")]
+        padding: Vec<u8>,
+    } -> ProgressReply;
 }
 
 /// Any process may claim this. So it only explains why a member is silent, and the answer changes nothing.
@@ -118,11 +120,6 @@ struct ProgressReply {
     /// Whether all groups can do without a caller that asks to end.
     #[prost(bool, tag = "266")]
     may_end: bool,
-}
-
-impl PeerCall for AskProgress {
-    const FIELD: u32 = 265;
-    type Reply = ProgressReply;
 }
 
 /// The end of something that the duty has waited for between its samples.
@@ -153,7 +150,7 @@ impl SharedMeasure {
 
 impl LocalMember {
     /// Answers the probes of peers.
-    pub fn serve_progress(&self, services: &mut PeerServices) {
+    pub fn serve_progress(&self, services: &mut CallTable) {
         *self.vitals.progress.lock() =
             Measure::new(self.node.me(), self.election_timeout, self.node.mutants());
         let local = self.clone();

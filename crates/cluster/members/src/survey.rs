@@ -13,9 +13,11 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, ok};
 use quorate_core::{NodeId, SortedMap, SortedSet};
+use quorate_duties::calls;
 use quorate_duties::event_loops::{ClusterView, GetReplicas};
-use quorate_duties::peers::{PeerCall, PeerError, PeerServices};
+use quorate_duties::peers::{PeerCall, PeerError};
 use quorate_duties::service::Member;
+use quorate_duties::table::CallTable;
 use quorate_kv::auth::AuthQuery;
 use quorate_multiraft::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
 use quorate_raft::Membership;
@@ -24,7 +26,6 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
 use crate::LocalMember;
-use crate::calls::call_until;
 use crate::vitals::{ReplicaSurvey, Reports};
 
 const PAUSE: Duration = Duration::from_secs(1);
@@ -48,25 +49,25 @@ struct MemberNews {
     leader: Option<NodeId>,
 }
 
-/// Asks for the state of a peer's replicas.
-#[derive(prost::Message)]
-struct ReportReplicas {
-    /// Has an earlier version answer with its clock. It would otherwise list the members, which needs a leader.
-    #[prost(bool, tag = "7")]
-    clock: bool,
-    #[prost(bool, tag = "9")]
-    mark: bool,
+calls! {
+    /// Asks for the state of a peer's replicas.
+    ReportReplicas = 9 {
+        /// Has an earlier version answer with its clock. It would otherwise list the members, which needs a leader.
+        #[prost(bool, tag = "7")]
+        clock: bool,
+    } -> ReplicasReply;
+    /// Asks for the result of a peer's last survey.
+    FetchSurvey = 10 {
+        /// As in [`ReportReplicas`].
+        #[prost(bool, tag = "7")]
+        clock: bool,
+    } -> SurveyReply;
 }
 
 #[derive(prost::Message)]
 struct ReplicasReply {
     #[prost(message, optional, tag = "9")]
     replicas: Option<WireReplicas>,
-}
-
-impl PeerCall for ReportReplicas {
-    const FIELD: u32 = 9;
-    type Reply = ReplicasReply;
 }
 
 #[derive(prost::Message)]
@@ -86,25 +87,10 @@ struct WireReplicas {
     auth_revision: u64,
 }
 
-/// Asks for the result of a peer's last survey.
-#[derive(prost::Message)]
-struct FetchSurvey {
-    /// As in [`ReportReplicas`].
-    #[prost(bool, tag = "7")]
-    clock: bool,
-    #[prost(bool, tag = "10")]
-    mark: bool,
-}
-
 #[derive(prost::Message)]
 struct SurveyReply {
     #[prost(message, optional, tag = "10")]
     survey: Option<WireSurvey>,
-}
-
-impl PeerCall for FetchSurvey {
-    const FIELD: u32 = 10;
-    type Reply = SurveyReply;
 }
 
 #[derive(prost::Message)]
@@ -118,7 +104,7 @@ struct WireSurvey {
 
 impl LocalMember {
     /// Begins the surveys. They end when the node stops.
-    pub fn start_survey(&self, services: &mut PeerServices) {
+    pub fn start_survey(&self, services: &mut CallTable) {
         let local = self.clone();
         services.add(move |_: FetchSurvey| ok(SurveyReply { survey: Some(local.last_survey()) }));
         let local = self.clone();
@@ -269,7 +255,7 @@ impl LocalMember {
         let leader =
             self.node.status().await.ok()?.leader.filter(|leader| *leader != self.node.me())?;
         let leader = members.iter().find(|member| member.node == leader)?;
-        let asked = self.ask(leader, FetchSurvey { clock: true, mark: true });
+        let asked = self.ask(leader, FetchSurvey { clock: true });
         let answer = self.node.timeout(self.answer_time(), asked).await;
         let WireSurvey { health, without_redis } = answer?.ok()?.survey?;
         let without_redis = without_redis.into_iter().map(NodeId).collect();
@@ -317,10 +303,7 @@ impl LocalMember {
 
     /// The error says why the member has given no replicas.
     async fn ask_member(&self, member: &Member) -> Result<WireReplicas, NodeReport> {
-        if member.node == self.node.me() {
-            return self.own_replicas().await.map_err(|_| NodeReport::Late);
-        }
-        match self.ask(member, ReportReplicas { clock: true, mark: true }).await?.replicas {
+        match self.ask(member, ReportReplicas { clock: true }).await?.replicas {
             Some(answer) if answer.node == member.node.0 => Ok(answer),
             // Another member has its address now.
             Some(_) => Err(NodeReport::Down),
@@ -330,7 +313,8 @@ impl LocalMember {
 
     async fn ask<C: PeerCall>(&self, member: &Member, call: C) -> Result<C::Reply, NodeReport> {
         let is_up = |it: &PeerError| matches!(it, PeerError::Unanswered(_) | PeerError::Refused(_));
-        let reply = call_until(&self.node, member, &call, is_up).await;
+        let reply =
+            self.node.call_until(member, &call, |it| it.as_ref().err().is_none_or(is_up)).await;
         reply.map_err(|error| if is_up(&error) { NodeReport::Late } else { NodeReport::Down })
     }
 
@@ -356,16 +340,15 @@ fn log_change(before: &Health, now: &Health) {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use prost::Message;
 
     use super::*;
     use crate::calls::{ClockReply, ReadClock};
 
     #[test]
     fn the_calls_of_a_survey_keep_their_bytes_and_outrank_the_clock() {
-        assert_eq!(ReportReplicas { clock: true, mark: true }.encode_to_vec(), b"\x38\x01\x48\x01");
-        assert_eq!(FetchSurvey { clock: true, mark: true }.encode_to_vec(), b"\x38\x01\x50\x01");
-        let mut services = PeerServices::default();
+        assert_eq!(ReportReplicas { clock: true }.to_question(), b"\x38\x01\x48\x01");
+        assert_eq!(FetchSurvey { clock: true }.to_question(), b"\x38\x01\x50\x01");
+        let mut services = CallTable::default();
         services.add(|_: ReadClock| ok(ClockReply::default()));
         services.add(|_: FetchSurvey| ok(SurveyReply { survey: Some(WireSurvey::default()) }));
         let ask = |question: &'static [u8]| {

@@ -26,7 +26,7 @@ use quorate_admin::keyspace::KeyspaceAdmin;
 use quorate_admin::security::PortSecurity;
 use quorate_admin::users::GrantLanguage;
 use quorate_duties::BoxFuture;
-use quorate_duties::peers::PeerServices;
+use quorate_duties::table::CallTable;
 use quorate_frontend::access::{RedisGuard, RedisLogin, RedisNeed, RedisPasswords};
 use quorate_frontend::backups::Order;
 use quorate_frontend::node_client::NodeClient;
@@ -136,7 +136,7 @@ pub type AdmitsAlone = Arc<OnceLock<Arc<dyn Fn() -> bool + Send + Sync>>>;
 #[derive(Default)]
 pub struct NodeParts {
     /// The handlers of calls on the peer port.
-    pub peer_services: PeerServices,
+    pub peer_services: CallTable,
     /// Readiness checks. Each returns true while its API has yet to set up its shards.
     pub pending: Vec<Box<dyn Fn() -> bool + Send>>,
     /// The keyspaces' commands, probes and shard metrics.
@@ -197,9 +197,10 @@ impl PluginHost {
     pub fn answer_peers(
         &self,
         calls: UnboundedReceiver<Question<Bytes, Bytes>>,
-        services: PeerServices,
+        services: CallTable,
     ) {
         let (cluster_id, local) = (self.cluster_id, self.client.local());
+        let services = local.take_calls(services);
         answer_each("peer requests", calls, move |question| {
             let answering = match question == GET_MEMBERS {
                 true => Some(quorate_admin::peer_members::response(local.clone())),

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_core::{GroupId, NodeId, SortedMap};
-use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_duties::service::Member;
 use quorate_duties::table::CallTable;
 use quorate_duties::{BoxFuture, LocalNode, calls};
@@ -77,22 +76,16 @@ pub struct MemberProgress {
     pub extents: Vec<ReplicaExtent>,
 }
 
-/// Asks a member for its [`MemberProgress`].
-#[derive(prost::Message)]
-struct ReadProgress {
-    #[prost(bool, tag = "80")]
-    mark: bool,
-    #[prost(uint32, repeated, tag = "81")]
-    groups: Vec<u32>,
-}
-
-impl PeerCall for ReadProgress {
-    const FIELD: u32 = 80;
-    type Reply = MemberProgress;
+calls! {
+    /// Asks a member for its [`MemberProgress`].
+    ReadProgress = 80 {
+        #[prost(uint32, repeated, tag = "81")]
+        groups: Vec<u32>,
+    } -> MemberProgress;
 }
 
 /// Answers the calls of [`of_members`] from now on.
-pub fn serve(node: &LocalNode, services: &mut PeerServices) {
+pub fn serve(node: &LocalNode, services: &mut CallTable) {
     let node = node.clone();
     services.add(move |call: ReadProgress| {
         let node = node.clone();
@@ -163,10 +156,7 @@ async fn of_member(
     member: Member,
     groups: Vec<u32>,
 ) -> Option<(NodeId, MemberProgress)> {
-    let progress = match member.node == node.me() {
-        true => own(node, groups).await.ok()?,
-        false => node.call_member(&member, &ReadProgress { mark: true, groups }).await.ok()?,
-    };
+    let progress = node.call_member(&member, &ReadProgress { groups }).await.ok()?;
     (progress.node == Some(member.node.0)).then_some((member.node, progress))
 }
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_core::{NodeId, SortedMap};
-use quorate_duties::LocalNode;
-use quorate_duties::peers::{PeerCall, PeerServices};
+use quorate_duties::table::CallTable;
+use quorate_duties::{LocalNode, calls};
 
 use crate::{ExportCut, ShardStatus, SlotsClient};
 
@@ -31,10 +31,9 @@ pub struct ChangeCounts {
     pub is_partial: bool,
 }
 
-#[derive(prost::Message)]
-struct CountChanges {
-    #[prost(bool, tag = "255")]
-    is_asked: bool,
+calls! {
+    /// Asks a member for its counters of changes.
+    CountChanges = 255 {} -> MemberCounts;
 }
 
 #[derive(prost::Message)]
@@ -43,11 +42,6 @@ struct MemberCounts {
     groups: Vec<u32>,
     #[prost(uint64, repeated, tag = "256")]
     counts: Vec<u64>,
-}
-
-impl PeerCall for CountChanges {
-    const FIELD: u32 = 255;
-    type Reply = MemberCounts;
 }
 
 impl EventualWrites {
@@ -64,7 +58,7 @@ impl EventualWrites {
 
 impl ChangeCounts {
     /// Tells the other members this node's counters from now on.
-    pub fn serve(node: &LocalNode, services: &mut PeerServices) {
+    pub fn serve(node: &LocalNode, services: &mut CallTable) {
         let node = node.clone();
         services.add(move |_: CountChanges| {
             let node = node.clone();
@@ -80,7 +74,7 @@ impl ChangeCounts {
         all.add(node.me(), &own, &[]);
         if has_eventual_keys || shards.iter().any(|shard| shard.changes.is_none()) {
             let members = node.members(false).await.map(|it| it.members).unwrap_or_default();
-            let (call, mut calls, mut peers) = (CountChanges { is_asked: true }, vec![], vec![]);
+            let (call, mut calls, mut peers) = (CountChanges {}, vec![], vec![]);
             for member in members.iter().filter(|member| member.node != node.me()) {
                 peers.push(member.node);
                 calls.push(node.timeout(ANSWER_WITHIN, node.call_member(member, &call)));

@@ -220,8 +220,7 @@ impl Protocol for Node {
     #[inline(never)]
     fn recover(config: &Config, mut durable: Durable, out: &mut Out<'_, Self>) -> Self {
         let calls = calls::call_table(config.keyspaces);
-        let missing = calls.missing();
-        assert!(missing.is_empty(), "each call of a service has a handler, but not {missing:?}");
+        calls.check();
 
         let synced = out.persisted();
         let mut host =

@@ -71,7 +71,7 @@ fn register_members(calls: &mut Handlers<'_, Hosts>) {
     calls.on(|_, TransferLeadership { to }, step| {
         step.submit(|_| Admitted::Control(raft::Request::Transfer(to)))
     });
-    calls.on(|_, GetLevels, step| Some(MemberLevels::of(step.need_root()?)));
+    calls.on(|_, GetLevels {}, step| Some(MemberLevels::of(step.need_root()?)));
     calls.on(|_, GetRuns(peer), step| Some(Runs::of(step.need_root()?, peer)));
     calls.on(|_, NoteEarlierMember(members), step| {
         step.need_root()?.note_earlier_member(members);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_admin::consent::{self, NodeConsent};
 use quorate_backup::{BackupScope, BackupService, Manifest, parse_omissions};
 use quorate_duties::LocalNode;
-use quorate_duties::peers::PeerServices;
+use quorate_duties::table::CallTable;
 use quorate_frontend::backups::{Backups, Cut, Order};
 use quorate_frontend::denials::log_denial;
 use quorate_members::LocalMember;
@@ -75,7 +75,7 @@ impl BackupAdmission {
 /// Begins to take backups. It ends when all handles are dropped.
 pub(crate) fn start(
     member: &LocalMember,
-    services: &mut PeerServices,
+    services: &mut CallTable,
     redis: Arc<dyn RedisAccess>,
     (node, data_dir): (LocalNode, &Path),
 ) -> Backups {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_duties::cluster_identity::{Claim, DiskIdentity, KnownDisks};
-use quorate_duties::peers::PeerServices;
+use quorate_duties::table::CallTable;
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_loops::engines;
 use quorate_members::cluster_identity::{Refusal, check_at_start, serve_at_start};
@@ -53,7 +53,7 @@ impl StartCheck {
         calls: &mut UnboundedReceiver<Question<Bytes, Bytes>>,
         enquiries: &Handle<Bytes, Bytes>,
     ) -> Result<(), Refusal> {
-        let (mut services, mut early) = (PeerServices::default(), Vec::new());
+        let (mut services, mut early) = (CallTable::default(), Vec::new());
         serve_at_start(&self.node, &mut services);
         loop {
             let call = tokio::select! {

@@ -5,9 +5,9 @@
 
 use prost::Message;
 use quorate_admin_service::topology::draw_id;
-use quorate_duties::peers::{
-    ANSWER_WITHIN, PeerCall, PeerError, PeerServices, check_head, with_head,
-};
+use quorate_duties::calls;
+use quorate_duties::peers::{ANSWER_WITHIN, PeerCall, PeerError, check_head, with_head};
+use quorate_duties::table::CallTable;
 use quorate_kv::error::Error as StoreError;
 use quorate_members::LocalMember;
 use quorate_node::error::Error;
@@ -29,15 +29,16 @@ pub struct Enrolment {
     pub(crate) label: String,
 }
 
-/// Adds the member with a peer URL, unless the cluster has it.
-#[derive(Message)]
-struct Enrol {
-    #[prost(string, tag = "340")]
-    peer_url: String,
-    #[prost(bool, tag = "341")]
-    wants_vote: bool,
-    #[prost(string, tag = "342")]
-    label: String,
+calls! {
+    /// Adds the member with a peer URL, unless the cluster has it.
+    Enrol = 340 {
+        #[prost(string, required, tag = "340")]
+        peer_url: String,
+        #[prost(bool, tag = "341")]
+        wants_vote: bool,
+        #[prost(string, tag = "342")]
+        label: String,
+    } -> EnrolReply;
 }
 
 /// An earlier version sends neither field.
@@ -57,14 +58,9 @@ pub(crate) enum Answer {
     OtherLabel,
 }
 
-impl PeerCall for Enrol {
-    const FIELD: u32 = 340;
-    type Reply = EnrolReply;
-}
-
 impl Enrolment {
     /// Answers the nodes that want to add themselves.
-    pub(crate) fn serve(&self, member: &LocalMember, services: &mut PeerServices) {
+    pub(crate) fn serve(&self, member: &LocalMember, services: &mut CallTable) {
         let (own, member) = (self.clone(), member.clone());
         services.add(move |call: Enrol| own.clone().admit(member.clone(), call));
     }
@@ -82,8 +78,7 @@ impl Enrolment {
             label: self.label.clone(),
         };
         let answer =
-            enquire(address, routes, &with_head(cluster, call.encode_to_vec()), ANSWER_WITHIN)
-                .await;
+            enquire(address, routes, &with_head(cluster, call.to_question()), ANSWER_WITHIN).await;
         let answer = answer.map_err(|it| PeerError::Unanswered(it.to_string()))?;
         match check_head(Some(cluster), &answer) {
             Err(PeerError::Refused(Error::Store(StoreError::PermissionDenied))) => {

@@ -26,7 +26,8 @@ use futures_util::FutureExt;
 use quorate_core::lock;
 use quorate_core::{NodeId, SortedSet};
 use quorate_duties::log_start_wait;
-use quorate_duties::peers::{self, PeerServices};
+use quorate_duties::peers;
+use quorate_duties::table::CallTable;
 use quorate_frontend::ports::{PortError, acceptor, listen_and_note};
 use quorate_members::behaviours::{self, Answer};
 use quorate_members::calls::read_member_list;
@@ -70,7 +71,7 @@ struct Inquirer<'a> {
 /// What the node's peer port answers, and what it hears.
 struct OwnPort {
     cluster: u64,
-    services: PeerServices,
+    services: CallTable,
     /// Where the members listen that have called. They may have replaced the initial members.
     callers: Mutex<SortedSet<String>>,
     is_new: Arc<Notify>,
@@ -121,7 +122,7 @@ impl<'a> Inquirer<'a> {
             Dialer::new(&caller).map_err(|source| PortError::Tls { whom: "peers", source })
         });
         let routes = Routes::new(dialer.transpose().map_err(cannot_wait)?);
-        let (mut services, is_new) = (PeerServices::default(), Arc::new(Notify::new()));
+        let (mut services, is_new) = (CallTable::default(), Arc::new(Notify::new()));
         let told = is_new.clone();
         behaviours::serve_blank(&mut services, Box::new(move || told.notify_one()));
         let port =

@@ -12,7 +12,7 @@ use std::{fs, io, thread};
 
 use nix::sys::socket::{Shutdown, shutdown};
 use quorate_core::{NodeId, SortedSet};
-use quorate_duties::peers::PeerServices;
+use quorate_duties::table::CallTable;
 use quorate_engine::DiskSpace;
 use quorate_members::LocalMember;
 use quorate_members::progress::{Ended, Machine, SAMPLE_EVERY, Sample};
@@ -40,7 +40,7 @@ pub(crate) fn start(
     (metrics, routes): (Arc<Metrics>, Routes),
     dirs: [PathBuf; 2],
     stand_in: StandIn,
-    services: &mut PeerServices,
+    services: &mut CallTable,
 ) -> io::Result<()> {
     member.serve_progress(services);
     let (local, machine) =

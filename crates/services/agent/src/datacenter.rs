@@ -4,27 +4,24 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_duties::peers::{PeerCall, PeerServices};
+use quorate_duties::calls;
+use quorate_duties::table::CallTable;
 use tokio::time::timeout;
 
 use crate::Agent;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
-/// The question and its answer. A member that does not know the call gives no name.
-#[derive(prost::Message)]
-struct Datacenter {
-    #[prost(string, tag = "200")]
-    name: String,
-}
-
-impl PeerCall for Datacenter {
-    const FIELD: u32 = 200;
-    type Reply = Datacenter;
+calls! {
+    /// The question and its answer. A member that does not know the call gives no name.
+    Datacenter = 200 {
+        #[prost(string, required, tag = "200")]
+        name: String,
+    } -> Datacenter;
 }
 
 /// Answers the other members from now on, and asks them once there is a leader.
-pub fn compare_datacenters(agent: Arc<Agent>, services: &mut PeerServices) {
+pub fn compare_datacenters(agent: Arc<Agent>, services: &mut CallTable) {
     let own = agent.datacenter();
     services.add(move |_: Datacenter| ready(Ok(Datacenter { name: own.into() })));
     quorate_frontend::tasks::spawn("comparison of datacenters", compare(agent));

@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_core::lock;
-use quorate_duties::LocalNode;
-use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_duties::service::Member;
+use quorate_duties::table::CallTable;
+use quorate_duties::{LocalNode, calls};
 use quorate_kv::request::Revision;
 use quorate_registry::leases::{Heartbeats, HostLeases, ROUND_EVERY_MS};
 use quorate_registry::view::HostLease;
@@ -25,14 +25,16 @@ const LEADER_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Default)]
 struct Received(Mutex<Heartbeats>);
 
-#[derive(prost::Message)]
-struct GetHeartbeats {
-    /// The member whose heartbeats are wanted.
-    #[prost(uint64, required, tag = "83")]
-    member: u64,
-    /// Whether the receiver is to pass the call on to that member.
-    #[prost(bool, tag = "84")]
-    is_indirect: bool,
+calls! {
+    /// Asks for the heartbeats that a member has received.
+    GetHeartbeats = 83 {
+        /// The member whose heartbeats are wanted.
+        #[prost(uint64, required, tag = "83")]
+        member: u64,
+        /// Whether the receiver is to pass the call on to that member.
+        #[prost(bool, tag = "84")]
+        is_indirect: bool,
+    } -> HeartbeatReport;
 }
 
 /// The report names no host, because any process may call the peer port.
@@ -44,11 +46,6 @@ struct HeartbeatReport {
     leases: Vec<i64>,
     #[prost(uint64, repeated, tag = "85")]
     ages_ms: Vec<u64>,
-}
-
-impl PeerCall for GetHeartbeats {
-    const FIELD: u32 = 83;
-    type Reply = HeartbeatReport;
 }
 
 impl Agent {
@@ -64,7 +61,7 @@ impl Agent {
     }
 
     /// Answers the leader's questions about heartbeats from now on.
-    pub fn report_heartbeats(&self, services: &mut PeerServices) {
+    pub fn report_heartbeats(&self, services: &mut CallTable) {
         let node = LocalNode::clone(self.node());
         services.add(move |call: GetHeartbeats| answer(node.clone(), call));
     }

@@ -16,8 +16,9 @@ use futures_util::future::BoxFuture;
 pub(crate) use quorate_core::lock;
 use quorate_core::{Mutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_duties::LocalNode;
-use quorate_duties::peers::{PeerError, PeerServices};
+use quorate_duties::peers::PeerError;
 use quorate_duties::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_duties::table::CallTable;
 use quorate_etcd_keyspace::client::RangeReader;
 use quorate_node::Node;
 use quorate_node::error::Error;
@@ -31,7 +32,7 @@ use process::{CLUSTER_ID, SimulatedProcess};
 pub(crate) const FIRST_TOKEN: u64 = 1 << 24;
 
 /// Starts the duties of a process, and adds the calls that it answers.
-type Boot = Box<dyn Fn(&LocalNode, &mut PeerServices)>;
+type Boot = Box<dyn Fn(&LocalNode, &mut CallTable)>;
 type PeerAnswer = Result<Bytes, PeerError>;
 
 /// The processes of all machines. A part that contains them passes on its callbacks; unknown tokens and replies are ignored.
@@ -67,7 +68,7 @@ pub(crate) struct Gauges {
 struct Running {
     process: Arc<SimulatedProcess>,
     node: LocalNode,
-    services: PeerServices,
+    services: Arc<CallTable>,
     tasks: SortedMap<u64, (BoxFuture<'static, ()>, Waker)>,
     is_resume_due: bool,
 }
@@ -94,7 +95,7 @@ struct TaskWaker(Weak<SimulatedProcess>, u64);
 impl Duties {
     pub(crate) fn new(
         mutants: Mutants,
-        boot: impl Fn(&LocalNode, &mut PeerServices) + 'static,
+        boot: impl Fn(&LocalNode, &mut CallTable) + 'static,
     ) -> Self {
         let (running, requests, events) = Default::default();
         Duties {
@@ -231,12 +232,12 @@ impl Workload<Node> for Duties {
                 self.gauges.clone(),
                 clients,
             );
-            let (node, mut services) = (LocalNode::new(process.clone()), PeerServices::default());
+            let (node, mut services) = (LocalNode::new(process.clone()), CallTable::default());
             node.set_key_shards(&RangeReader);
             quorate_redis_changes::register(&node);
             quorate_duties::tickets::serve(&node, &mut services);
             (self.boot)(&node, &mut services);
-            let tasks = SortedMap::new();
+            let (services, tasks) = (node.take_calls(services), SortedMap::new());
             self.running
                 .insert(machine, Running { process, node, services, tasks, is_resume_due: false });
             self.run(clients);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_duties::LocalNode;
-use quorate_duties::peers::PeerServices;
+use quorate_duties::table::CallTable;
 use quorate_keyspaces::KEYSPACES;
 use quorate_members::LocalMember;
 use quorate_members::vitals::Vitals;
@@ -49,7 +49,7 @@ impl MemberChecks {
     }
 
     /// The same, with more duties that each process starts.
-    pub(crate) fn with(mutants: Mutants, start_more: fn(&LocalMember, &mut PeerServices)) -> Self {
+    pub(crate) fn with(mutants: Mutants, start_more: fn(&LocalMember, &mut CallTable)) -> Self {
         Self::starting(mutants, move |local, services| {
             local.start(Some(COMPARE_EVERY), services);
             start_more(local, services);
@@ -59,7 +59,7 @@ impl MemberChecks {
     /// The same, with a function that starts all duties of a process.
     pub(crate) fn starting(
         mutants: Mutants,
-        start: impl Fn(&LocalMember, &mut PeerServices) + 'static,
+        start: impl Fn(&LocalMember, &mut CallTable) + 'static,
     ) -> Self {
         let findings = Rc::<RefCell<Vec<Vitals>>>::default();
         let booted = findings.clone();

@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
-use quorate_duties::peers::{PeerError, PeerServices};
+use quorate_duties::peers::PeerError;
 use quorate_duties::replicas::LocalReplica;
 use quorate_duties::service::{Alarm, MemberChange};
+use quorate_duties::table::CallTable;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Revision;
 use quorate_multiraft::ROOT;
@@ -52,7 +53,7 @@ enum Agreement {
 
 impl LocalMember {
     /// Compares the groups that are led here with a pause of `period`, and the shards that a peer suspects.
-    pub(crate) fn start_comparisons(&self, period: Option<Duration>, services: &mut PeerServices) {
+    pub(crate) fn start_comparisons(&self, period: Option<Duration>, services: &mut CallTable) {
         digests::serve(&self.node, services);
         self.node.spawn(NAME, self.clone().compare_suspects());
         if let Some(period) = period {

@@ -9,9 +9,10 @@ use std::time::Duration;
 use futures_util::future::{ok, ready};
 use prost::Message;
 use quorate_core::{GroupId, NodeId, SortedMap, SortedSet, lock};
-use quorate_duties::LocalNode;
-use quorate_duties::peers::{PeerCall, PeerError, PeerServices};
+use quorate_duties::peers::PeerError;
 use quorate_duties::service::Member;
+use quorate_duties::table::CallTable;
+use quorate_duties::{LocalNode, calls};
 use quorate_kv::request::Revision;
 use quorate_kv::store::hash_of_access;
 use quorate_multiraft::care::{Answer, Task};
@@ -19,7 +20,6 @@ use quorate_raft::Index;
 use quorate_root::error::Error;
 use tokio::sync::Notify;
 
-use crate::calls::call_until;
 use crate::known_members;
 
 /// How many digests may be wanted at a time. Each holds a view, and so the files of its moment.
@@ -75,10 +75,20 @@ struct Digests {
     has_suspects: Notify,
 }
 
-#[derive(Message)]
-struct DigestRoot {
-    #[prost(int64, required, tag = "3")]
-    upto: i64,
+calls! {
+    /// Asks for the digest of root up to a revision.
+    DigestRoot = 3 {
+        #[prost(int64, required, tag = "3")]
+        upto: i64,
+    } -> RootDigestReply;
+    /// Asks for the digest of a shard after an entry.
+    DigestShard = 20 {
+        #[prost(uint32, required, tag = "20")]
+        group: u32,
+        /// None asks the peer to compare its replica with the others. Any process can send that, so it is only a hint.
+        #[prost(uint64, optional, tag = "21")]
+        index: Option<u64>,
+    } -> ShardDigestReply;
 }
 
 #[derive(Message)]
@@ -104,15 +114,6 @@ struct WireRootDigest {
 }
 
 #[derive(Message)]
-struct DigestShard {
-    #[prost(uint32, required, tag = "20")]
-    group: u32,
-    /// None asks the peer to compare its replica with the others. Any process can send that, so it is only a hint.
-    #[prost(uint64, optional, tag = "21")]
-    index: Option<u64>,
-}
-
-#[derive(Message)]
 struct ShardDigestReply {
     /// Empty without a usable replica, and from an earlier version.
     #[prost(message, required, tag = "20")]
@@ -132,17 +133,7 @@ struct WireShardDigest {
     second_hash: Option<u64>,
 }
 
-impl PeerCall for DigestRoot {
-    const FIELD: u32 = 3;
-    type Reply = RootDigestReply;
-}
-
-impl PeerCall for DigestShard {
-    const FIELD: u32 = 20;
-    type Reply = ShardDigestReply;
-}
-
-pub(super) fn serve(node: &LocalNode, services: &mut PeerServices) {
+pub(super) fn serve(node: &LocalNode, services: &mut CallTable) {
     let (for_root, for_shards) = (node.clone(), node.clone());
     services.add(move |call: DigestRoot| ready(answer_for_root(&for_root, call)));
     services.add(move |call: DigestShard| ok(answer_for_shard(&for_shards, call)));
@@ -160,8 +151,8 @@ pub(super) async fn ask(
     let member = find(node, member).await.ok_or(PeerError::Refused(Error::MemberNotFound))?;
     let (compacted, is_sharded, hash, second_hash, users_version) = match at {
         DigestPoint::Root(Revision(upto)) => {
-            let is_final = |it: &PeerError| matches!(it, PeerError::Refused(_));
-            match call_until(node, &member, &DigestRoot { upto }, is_final).await?.digest {
+            let is_final = |it: &Result<_, _>| matches!(it, Ok(_) | Err(PeerError::Refused(_)));
+            match node.call_until(&member, &DigestRoot { upto }, is_final).await?.digest {
                 Some(digest) if digest.is_computed => (
                     digest.compacted,
                     digest.is_sharded,
@@ -339,7 +330,7 @@ mod tests {
             DigestShard { group: 0, index: Some(9) }.encode_to_vec(),
             b"\xa0\x01\0\xa8\x01\x09"
         );
-        let mut services = PeerServices::default();
+        let mut services = CallTable::default();
         services.add(|_: DigestRoot| ok(RootDigestReply::default()));
         let is_answered = |question: &'static [u8]| services.answer(5, question.into()).is_some();
         assert!(is_answered(b"\x08\x05\x18\x09"));

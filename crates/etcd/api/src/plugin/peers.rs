@@ -4,9 +4,9 @@ use std::future::ready;
 
 use quorate_core::NodeId;
 use quorate_duties::event_loops::EventLoop;
-use quorate_duties::peers::PeerServices;
 use quorate_duties::root_calls::{ChangeMembers, GiveUpMember};
 use quorate_duties::service::{MemberChange, NodeRequest, NodeResponse};
+use quorate_duties::table::CallTable;
 use quorate_duties::{Call, LocalNode};
 use quorate_frontend::url::HttpUrl;
 use quorate_members::calls::{ClockReply, ReadClock, RunTime};
@@ -25,7 +25,7 @@ pub(crate) fn forward_changes(local: LocalMember) -> Handle<NodeRequest, NodeRes
 }
 
 /// Starts the clock by which this node's tokens expire. Returns it with a handle that reads the clocks of other members.
-pub(crate) fn token_clocks(node: LocalNode, services: &mut PeerServices) -> (RunClock, Clocks) {
+pub(crate) fn token_clocks(node: LocalNode, services: &mut CallTable) -> (RunClock, Clocks) {
     let (clock, (clocks, questions)) = (RunClock::start(), Handle::channel());
     services.add(move |_: ReadClock| {
         let ClockReading { run, ms } = clock.read();
@@ -54,7 +54,7 @@ async fn forward(local: LocalMember, request: NodeRequest) -> Option<NodeRespons
 
 async fn clock_of(node: LocalNode, member: NodeId) -> Option<ClockReading> {
     let member = known_members(&node).await.into_iter().find(|it| it.node == member)?;
-    let RunTime { run, ms } = node.call_member(&member, &ReadClock::CALL).await.ok()?.clock?;
+    let RunTime { run, ms } = node.call_member(&member, &ReadClock {}).await.ok()?.clock?;
     Some(ClockReading { run, ms })
 }
 

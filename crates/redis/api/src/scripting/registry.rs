@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use quorate_core::lock;
 use quorate_duties::LocalNode;
 use quorate_duties::caches;
-use quorate_duties::peers::PeerServices;
+use quorate_duties::table::CallTable;
 use quorate_redis::Reply;
 use quorate_redis::cross_shard::CrossShard;
 use quorate_redis::script::{Script, TIME_MAX};
@@ -52,7 +52,7 @@ impl Registry {
     }
 
     /// Exchanges flushes with the other members from now on.
-    pub(crate) fn share_flushes(&self, node: &LocalNode, services: &mut PeerServices) {
+    pub(crate) fn share_flushes(&self, node: &LocalNode, services: &mut CallTable) {
         self.node.get_or_init(|| node.clone());
         let scripts = self.scripts.clone();
         caches::serve(services, Box::new(move || *lock(&scripts) = Cache::default()));

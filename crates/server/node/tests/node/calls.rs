@@ -1,9 +1,11 @@
 //! Every call has a handler, and a call without one does not stop a node.
 
 use std::fs;
+use std::future::ready;
 use std::path::Path;
 
 use quorate_duties::calls;
+use quorate_duties::peers::PeerCall;
 use quorate_hosting::{CallTable, Hosts};
 use quorate_node::call_table;
 
@@ -14,6 +16,26 @@ calls! {
     Handled -> ();
     /// Has no handler.
     Forgotten -> ();
+}
+
+calls! {
+    /// Has fields on both sides of its number.
+    Wide = 9 {
+        #[prost(bool, tag = "7")]
+        lower: bool,
+        #[prost(uint32, repeated, tag = "12")]
+        higher: Vec<u32>,
+    } -> ();
+}
+
+calls! {
+    /// Has the number of a field of `Wide`.
+    First = 12 {} -> ();
+    /// Does not always encode its mark.
+    Second = 13 {
+        #[prost(uint32, tag = "13")]
+        value: u32,
+    } -> ();
 }
 
 /// Adds the calls that the files below a folder declare. Tests and comments do not count.
@@ -35,7 +57,10 @@ fn declared_in(text: &str) -> Vec<String> {
     let (mut names, mut is_in_block) = (Vec::new(), false);
     for line in text.lines().map(|it| it.trim_start_matches("quorate_duties::")) {
         names.extend(line.strip_prefix("calls!(impl ").map(name));
-        names.extend(line.strip_prefix("    ").filter(|_| is_in_block).map(name));
+        let item = line.strip_prefix("    ").filter(|_| is_in_block);
+        // `tests/access/test_peer_calls.py` finds the handlers that run in the process.
+        let is_in_loop = |it: &&str| !it.contains(" = ") || it.ends_with(", in_loop;");
+        names.extend(item.filter(is_in_loop).map(|it| name(it.trim_start_matches("pub "))));
         is_in_block = line == "calls! {" || (is_in_block && line != "}");
     }
     names.retain(|it| !it.is_empty());
@@ -66,4 +91,41 @@ fn a_call_without_a_handler_is_refused_and_the_node_goes_on() {
     node.ask(2, NodeRequest::new(GROUPS[0], GetStatus.into()));
     assert!(matches!(outcome(&node, 1), Err(Error::Unsupported(_))));
     assert!(node.reply::<GetStatus>(2).is_some());
+}
+
+fn check(adds: &[fn(&mut CallTable)]) {
+    let mut table = CallTable::default();
+    adds.iter().for_each(|add| add(&mut table));
+    table.check();
+}
+
+fn add<C: PeerCall<Reply = ()>>(table: &mut CallTable) {
+    table.add(|_: C| ready(Ok(())));
+}
+
+#[test]
+fn the_mark_is_added_in_the_order_of_the_fields() {
+    check(&[add::<Wide>]);
+    assert_eq!(
+        Wide { lower: true, higher: vec![5] }.to_question(),
+        b"\x38\x01\x48\x01\x62\x01\x05"
+    );
+}
+
+#[test]
+#[should_panic(expected = "field 12 of Wide marks another call")]
+fn a_field_must_not_have_the_number_of_a_higher_call() {
+    check(&[add::<Wide>, add::<First>, add::<Second>]);
+}
+
+#[test]
+#[should_panic(expected = "field 13 of Second is not `required`")]
+fn a_field_with_the_number_of_its_call_is_always_encoded() {
+    check(&[add::<First>, add::<Second>]);
+}
+
+#[test]
+#[should_panic(expected = "but not [\"Second\"]")]
+fn a_service_has_all_of_its_handlers() {
+    check(&[add::<First>]);
 }

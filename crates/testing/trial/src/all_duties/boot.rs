@@ -11,8 +11,8 @@ use quorate_access::{AuthCache, token_key};
 use quorate_core::{NodeId, UnixMillis};
 use quorate_duties::LocalNode;
 use quorate_duties::cluster_identity::{DiskIdentity, KnownDisks};
-use quorate_duties::peers::PeerServices;
 use quorate_duties::service::Member;
+use quorate_duties::table::CallTable;
 use quorate_engine::DiskSpace;
 use quorate_feed::FeedSurvey;
 use quorate_kafka_keyspace::KafkaClient;
@@ -56,7 +56,7 @@ struct SimulatedHardware {
 }
 
 impl AllDuties {
-    pub(super) fn boot(&self, member: &LocalMember, services: &mut PeerServices) {
+    pub(super) fn boot(&self, member: &LocalMember, services: &mut CallTable) {
         let (node, hazards) = (&member.node, self.hazards);
         self.world().members.insert(node.me(), member.clone());
         lock(&self.gauges).full_disks.remove(&node.me());
@@ -91,7 +91,7 @@ impl AllDuties {
     }
 
     /// Starts the duties that decide when a server serves or ends.
-    fn start_lifecycle(&self, member: &LocalMember, services: &mut PeerServices) {
+    fn start_lifecycle(&self, member: &LocalMember, services: &mut CallTable) {
         let (node, me) = (&member.node, member.node.me());
         // No behaviour changes a simulated node, so a wrong guess needs no new start.
         let guess = (Behaviours::NONE, Certainty::Unknown);

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_duties::peers::PeerServices;
 use quorate_duties::root_calls::TransferLeadership;
+use quorate_duties::table::CallTable;
 use quorate_members::LocalMember;
 use quorate_members::progress::{Cause, Ended, Machine, SAMPLE_EVERY, Sample};
 use quorate_members::vitals::Vitals;
@@ -129,7 +129,7 @@ fn start_duties(stage: &mut Stage<'_, '_>) -> bool {
     true
 }
 
-fn judge_progress(member: &LocalMember, services: &mut PeerServices) {
+fn judge_progress(member: &LocalMember, services: &mut CallTable) {
     member.serve_progress(services);
     let (local, machine) = (member.clone(), member.node.state::<SimulatedMachine>());
     member.node.spawn("progress", async move {
