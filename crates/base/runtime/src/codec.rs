@@ -54,6 +54,9 @@ pub trait Codec<P: Protocol> {
 
 /// What its protocol's state tells of a node: whom it talks to, how busy it is, and whether it can go on.
 pub trait Roster<P: Protocol> {
+    /// The [level](Roster::level) from which on the node takes [calls](crate::Routes::call) on its peers' connections.
+    const CALLS_LEVEL: u32 = u32::MAX;
+
     /// Counts up whenever what [`Roster::peers`] says changes; 0 for as long as the protocol knows of no peers. It is asked
     /// after every turn, and so must be cheap.
     fn version(state: &P) -> u64;

@@ -40,6 +40,7 @@ use crate::intake::{BATCH_MAX, Intake};
 use crate::journal::Journal;
 use crate::metrics::Metrics;
 use crate::peer::PeerEvent;
+use crate::peer::answering::Answerer;
 use crate::peer::connections::Connections;
 use crate::peer::incoming::{Acceptor, Caller, PeerListener};
 use crate::peer::port::PeerPort;
@@ -156,15 +157,15 @@ where
         let (mut driver, handle) =
             Self::boot(config, recovered, &port, 0, (events.clone(), peer_events));
         driver.world.connections.name(addresses);
+        let (pool, level) = (port.routes.answers.clone(), driver.level.clone());
         let acceptor = Acceptor {
             port,
             events,
             metrics: driver.world.metrics.clone(),
-            enquiries,
+            answerer: Answerer { enquiries, pool, level, calls_level: C::CALLS_LEVEL },
             callers,
             loop_starts_within: options.loop_starts_within,
             log_throttle: Arc::default(),
-            level: driver.level.clone(),
         };
         for listener in listeners {
             tasks::spawn("peer listener", acceptor.clone().run::<P, C>(listener));

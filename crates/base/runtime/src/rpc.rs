@@ -1,5 +1,5 @@
 //! Requests to a node from a process that is no peer of it, or not yet one: one request and one answer for each connection.
-//! Only [probes](crate::ProbeConnections) use a connection again.
+//! Only [probes](crate::ProbeConnections) use a connection again. A connected peer is rather [called](Routes::call).
 //!
 //! The runtime does not know their content. A node that joins the cluster uses them to ask for its identity, and a follower
 //! uses them to have the leader change the membership.

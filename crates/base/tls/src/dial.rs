@@ -17,7 +17,7 @@ use crate::provider::provider;
 use crate::revoked::RevocationFile;
 use crate::stream::Stream;
 use crate::watched::Watched;
-use crate::{Blocklist, Certificate, CertificateId, verify};
+use crate::{Blocklist, Certificate, CertificateId, Standing, verify};
 
 /// Performs the client's side of handshakes. Cheap to clone.
 #[derive(Clone)]
@@ -86,6 +86,14 @@ impl Dialer {
         let shown = chain.first().map(|it| Certificate(it.clone().into_owned()));
         self.blocklist.check(shown.as_ref()).await.map_err(refused)?;
         Ok(Stream::Tls(Box::new(stream.into())))
+    }
+
+    /// Registers a connection of [`Dialer::connect`] with the [blocklist](Blocklist::standing).
+    pub fn standing(&self, stream: &Stream) -> Standing {
+        let Stream::Tls(stream) = stream else { return Standing::default() };
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        self.blocklist
+            .standing(chain.first().map(|it| Certificate(it.clone().into_owned())).as_ref())
     }
 }
 

@@ -122,8 +122,8 @@ impl LocalNode {
         table
     }
 
-    /// Calls a member at each of its addresses in turn, until one gives a reply. So the call must be safe to repeat.
-    /// If the member is this node, the handler runs without a network.
+    /// Calls a member on the connection that exists, or else at each of its addresses in turn, until one gives a reply. So the
+    /// call must be safe to repeat. If the member is this node, the handler runs without a network.
     ///
     /// # Errors
     /// The error at the last address.
@@ -153,6 +153,8 @@ impl LocalNode {
     }
 
     /// Calls the process at an address once. Returns its reply with the time of the round trip.
+    ///
+    /// The call has a connection of its own, because it is about the process that listens there now, which may be no peer.
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -190,10 +192,22 @@ impl LocalNode {
                 on_answer(self.ask_self(number, call).await);
                 return;
             }
-            let question = self.question_of(call);
+            let (question, began) = (self.question_of(call), self.uptime());
+            let shared = self.ask_connected(member, &question).await;
+            let was_sent = shared.is_some();
+            if let Some(answer) = shared {
+                // A connection also ends when its route changes, and then a new one may work.
+                let has_broken = answer.is_err() && self.uptime() - began < ANSWER_WITHIN;
+                if on_answer(answer.and_then(|it| self.checked(it))) || !has_broken {
+                    return;
+                }
+            }
             for address in self.peer_addresses(member) {
-                let answer = self.ask_peer(&address, question.clone()).await;
-                if on_answer(answer.and_then(|(answer, _)| self.checked(answer))) {
+                let answer = match self.ask_peer(&address, question.clone()).await {
+                    Err(PeerError::Unreachable(why)) if was_sent => Err(PeerError::Unanswered(why)),
+                    answer => answer.and_then(|(answer, _)| self.checked(answer)),
+                };
+                if on_answer(answer) {
                     return;
                 }
             }

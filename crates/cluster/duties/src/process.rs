@@ -46,7 +46,16 @@ pub trait Process: Debug + Send + Sync {
     /// The addresses at which a member's peer port is dialled.
     fn peer_addresses(&self, member: &Member) -> Vec<String>;
 
-    /// Sends a question to a peer port. Returns the answer with the time of the round trip.
+    /// Sends a question to a member on a connection that exists. Returns none, and sends nothing, if there is no such connection.
+    fn ask_connected<'a>(
+        &'a self,
+        _member: &'a Member,
+        _question: &'a [u8],
+    ) -> BoxFuture<'a, Option<Result<Bytes, PeerError>>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Sends a question to a peer port, on a connection of its own. Returns the answer with the time of the round trip.
     fn ask_peer<'a>(
         &'a self,
         address: &'a str,

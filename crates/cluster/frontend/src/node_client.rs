@@ -225,6 +225,17 @@ impl Process for TokioProcess {
         self.peering.as_ref().map(|it| (it.addresses)(member)).unwrap_or_default()
     }
 
+    fn ask_connected<'a>(
+        &'a self,
+        member: &'a Member,
+        question: &'a [u8],
+    ) -> BoxFuture<'a, Option<Result<Bytes, PeerError>>> {
+        Box::pin(async move {
+            let peer = (member.node, &*self.peer_addresses(member));
+            Some(self.routes().ok()?.call(peer, question, ANSWER_WITHIN).await?.map_err(peer_error))
+        })
+    }
+
     fn ask_peer<'a>(
         &'a self,
         address: &'a str,

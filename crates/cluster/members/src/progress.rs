@@ -215,6 +215,8 @@ impl LocalMember {
     }
 
     /// Sends a question to some peers. Returns whether those that let this member end are a majority without it.
+    ///
+    /// The calls go on while an event loop hangs, because those of this thread open their own connections.
     async fn ask_panel(&self, peers: Vec<Member>, question: AskProgress) -> bool {
         let answers = Vec::from_iter(peers.iter().map(|it| self.node.call_member(it, &question)));
         let agreeing = join_all(answers).await.into_iter().flatten().filter(|it| it.may_end);

@@ -77,6 +77,9 @@ pub const ALL_CLUSTERS: Level = Level(21);
 /// The level from which on root's membership may have the cluster's identity.
 pub const IDENTITY: Level = Level(21);
 
+/// The level from which on the calls between members use the connections that exist.
+pub const SHARED_CONNECTIONS: Level = Level(21);
+
 /// The level from which on root records restore points, logs have hashes, and an archive may have further timelines.
 pub const TIMELINES: Level = Level(quorate_multiraft::log_hash::LEVEL);
 

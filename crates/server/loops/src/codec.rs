@@ -66,6 +66,8 @@ impl Codec<Node> for NodeCodec {
 }
 
 impl Roster<Node> for NodeCodec {
+    const CALLS_LEVEL: u32 = levels::SHARED_CONNECTIONS.0;
+
     fn why_halted(state: &Node) -> Option<String> {
         state.why_halted()
     }

@@ -17,6 +17,7 @@ const ME: NodeId = NodeId(1);
 const HELLO: u8 = 1;
 const REJECT: u8 = 2;
 const MESSAGE: u8 = 3;
+const CALL: u8 = 8;
 
 /// If no answer has come after this time, none will.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
@@ -62,6 +63,8 @@ impl Codec<Listens> for AsItIs {
 }
 
 impl Roster<Listens> for AsItIs {
+    const CALLS_LEVEL: u32 = 0;
+
     fn version(_: &Listens) -> u64 {
         0
     }
@@ -163,10 +166,17 @@ pub(crate) fn greeting(bytes: &[u8]) {
 }
 
 pub(crate) fn calls() -> Vec<Vec<u8>> {
+    // The loop's number and the badge precede the wish to make calls.
+    let caller = framed(HELLO, &[&hello(CLUSTER, "")[..], &[0; 20], &[1]].concat());
+    let call = framed(CALL, b"\x01\0\0\0\0\0\0\0who leads?");
     let hello = framed(HELLO, &hello(CLUSTER, "127.0.0.1:2380"));
     let message = framed(MESSAGE, b"a message");
     let peer_request = framed(4, b"who leads?");
-    vec![[&hello[..], &message[..], &message[..]].concat(), peer_request]
+    vec![
+        [&hello[..], &message[..], &message[..]].concat(),
+        peer_request,
+        [&caller[..], &call, &message, &call].concat(),
+    ]
 }
 
 /// All that a peer says on a connection.

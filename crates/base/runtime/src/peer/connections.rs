@@ -201,6 +201,7 @@ impl<M: Send + 'static> Connections<M> {
             level: self.identity.level,
             event_loop: self.event_loop,
             badge: Default::default(),
+            makes_calls: false,
         };
         let is_former = Arc::<AtomicBool>::default();
         let (routes, former) = (self.routes.clone(), is_former.clone());

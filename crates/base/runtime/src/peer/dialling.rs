@@ -4,17 +4,17 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::BytesMut;
 use quorate_core::NodeId;
-use quorate_tls::{Link, LogThrottle};
+use quorate_tls::{Link, LogThrottle, Standing};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep, timeout};
 use tracing::{info, warn};
 
+use super::asking::Dialled;
 use super::connections::ConnectionNumber;
-use super::frame::{self, Kind};
+use super::frame::Kind;
 use super::hello::Hello;
 use super::routes::{Route, Routes, STABLE_AFTER};
 use super::{Links, PeerEvent};
@@ -186,7 +186,8 @@ impl Dialling {
         let (peer, is_first_loop) = (self.hello.to, self.hello.event_loop == 0);
         let (address, relay) = (route.address.clone(), route.detour.as_ref().map(|it| it.relay));
         // The first loop speaks for all.
-        let _in_use = is_first_loop.then(|| self.routes.note_in_use(peer, route));
+        let _in_use = is_first_loop
+            .then(|| self.routes.note_in_use(peer, route.with_calls(links.urgent.clone())));
         let is_counted = is_first_loop && relay.is_some();
         let is_told = is_counted && self.log_throttle.is_news("detour");
         if let Some(relay) = relay.filter(|_| is_told) {
@@ -269,19 +270,28 @@ impl Dialling {
 
     async fn connect(&self, route: &Route) -> io::Result<Links> {
         let both = async {
-            Ok(Links { urgent: self.greet(route).await?, bulk: self.greet(route).await? })
+            let (urgent, standing) = self.greet(route, self.hello.event_loop == 0).await?;
+            Ok(Links { urgent, standing, bulk: self.greet(route, false).await?.0 })
         };
         let late = || io::Error::new(ErrorKind::TimedOut, "no answer in time");
         timeout(DIAL_TIMEOUT, both).await.unwrap_or_else(|_| Err(late()))
     }
 
-    async fn greet(&self, route: &Route) -> io::Result<Arc<Link>> {
+    async fn greet(
+        &self,
+        route: &Route,
+        makes_calls: bool,
+    ) -> io::Result<(Arc<Dialled>, Standing)> {
         let mut stream = self.routes.open(route).await?;
         let badge = self.routes.screen().map(|it| it.badge_for(self.hello.to)).unwrap_or_default();
-        stream.write_all(&Hello { badge, ..self.hello.clone() }.encode_as(Kind::Hello)).await?;
+        stream
+            .write_all(&Hello { badge, makes_calls, ..self.hello.clone() }.encode_as(Kind::Hello))
+            .await?;
         stream.flush().await?;
-        let link = Link::of(stream).map(Arc::new);
-        link.ok_or_else(|| io::Error::other("it was accepted, not dialled"))
+        let standing = self.routes.standing(&stream);
+        let link =
+            Link::of(stream).ok_or_else(|| io::Error::other("it was accepted, not dialled"))?;
+        Ok((Dialled::new(link, &self.routes.answers), standing))
     }
 }
 
@@ -367,30 +377,9 @@ async fn moved(addresses: &mut watch::Receiver<Vec<String>>, address: &String) {
 /// Waits until the other side ends one of the two connections. Returns its reason, if it gives one.
 async fn listen_to_both(links: &Links) -> Option<String> {
     tokio::select! {
-        objection = listen(&links.urgent) => objection,
-        objection = listen(&links.bulk) => objection,
-    }
-}
-
-/// Waits until the other side hangs up. Returns its reason, if it gives one.
-async fn listen(stream: &Link) -> Option<String> {
-    let mut buffer = BytesMut::new();
-    loop {
-        stream.readable().await.ok()?;
-        match stream.try_read(&mut buffer) {
-            Ok(0) => return None,
-            Ok(_) => match frame::take(&mut buffer, frame::HELLO_BYTES_MAX) {
-                Ok(Some((Kind::Reject, reason))) => {
-                    return Some(String::from_utf8_lossy(&reason).into_owned());
-                }
-                Ok(Some(_)) | Err(_) => return Some("the reply is invalid".into()),
-                Ok(None) => {}
-            },
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-            // Of a handshake in TLS 1.3 the one who dials learns only now that it failed.
-            Err(error) if error.kind() == ErrorKind::InvalidData => return Some(error.to_string()),
-            Err(_) => return None,
-        }
+        objection = links.urgent.listen() => objection,
+        objection = links.bulk.listen() => objection,
+        () = links.standing.revoked() => Some("its certificate is revoked".into()),
     }
 }
 

@@ -38,6 +38,12 @@ pub(crate) enum Kind {
     Answer,
     /// The first frame of a connection to a [relay](super::routes). Its body is that of a hello to the target.
     Detour,
+    /// The receiver of a hello [takes calls](super::answering) on this connection from now on.
+    Offer,
+    /// A question between the messages.
+    Call,
+    /// A part of the answer to a call.
+    Part,
 }
 
 /// Why bytes are no frame.
@@ -70,6 +76,9 @@ pub(crate) fn put(buffer: &mut BytesMut, kind: Kind, write: impl FnOnce(&mut Byt
         Kind::Enquiry => 4,
         Kind::Answer => 5,
         Kind::Detour => 6,
+        Kind::Offer => 7,
+        Kind::Call => 8,
+        Kind::Part => 9,
     };
     header[5] = VERSION;
     header[8..12].copy_from_slice(&crc.to_le_bytes());
@@ -95,6 +104,9 @@ pub(crate) fn take(
         4 => Kind::Enquiry,
         5 => Kind::Answer,
         6 => Kind::Detour,
+        7 => Kind::Offer,
+        8 => Kind::Call,
+        9 => Kind::Part,
         other => return Err(FrameError::Kind(other)),
     };
     if version != VERSION {

@@ -26,6 +26,8 @@ pub(crate) struct Hello {
     pub(crate) event_loop: u32,
     /// What it shows the receiver's [`Screen`](crate::Screen).
     pub(crate) badge: Badge,
+    /// Whether it wants to [make calls](super::asking) on this connection. Otherwise it says nothing.
+    pub(crate) makes_calls: bool,
 }
 
 impl Hello {
@@ -41,6 +43,7 @@ impl Hello {
             buffer.put_u32_le(self.level);
             buffer.put_u32_le(self.event_loop);
             self.badge.iter().for_each(|word| buffer.put_u64_le(*word));
+            buffer.extend(self.makes_calls.then_some(1_u8));
         });
         buffer
     }
@@ -62,7 +65,8 @@ impl Hello {
         let level = body.try_get_u32_le().unwrap_or(0);
         let event_loop = body.try_get_u32_le().unwrap_or(0);
         let badge = Badge::default().map(|none| body.try_get_u64_le().unwrap_or(none));
-        Some(Hello { cluster, from, to, address, level, event_loop, badge })
+        let makes_calls = body.first() == Some(&1);
+        Some(Hello { cluster, from, to, address, level, event_loop, badge, makes_calls })
     }
 
     /// Why the node `me`, of `cluster`, at the feature level `needed`, refuses the sender of this hello. Whether the other
@@ -107,6 +111,7 @@ mod tests {
             level: 2,
             event_loop: 1,
             badge: [5, 6],
+            makes_calls: true,
         }
     }
 
@@ -123,8 +128,9 @@ mod tests {
         let body = body(&hello());
         assert_eq!(Hello::decode(body.clone()), Some(hello()));
         // Earlier versions end with the address.
-        let without_level = body.len() - 24;
-        let earlier = Hello { level: 0, event_loop: 0, badge: [0, 0], ..hello() };
+        let without_level = body.len() - 25;
+        let earlier =
+            Hello { level: 0, event_loop: 0, badge: [0, 0], makes_calls: false, ..hello() };
         assert_eq!(Hello::decode(body.slice(..without_level)), Some(earlier));
         for cut in 0..without_level {
             assert_eq!(Hello::decode(body.slice(..cut)), None, "{cut} bytes");

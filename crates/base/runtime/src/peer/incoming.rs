@@ -1,13 +1,15 @@
 //! Connections from peers, on which messages arrive.
 
+use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
 use quorate_core::{NodeId, Protocol};
 use quorate_tls::{Accepted, Certificate, LogThrottle, Refusal, Standing, Stream, looks_like_tls};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::Sender;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -15,6 +17,7 @@ use tokio::time::{Duration, timeout};
 use tracing::{debug, info, warn};
 
 use super::PeerEvent;
+use super::answering::{Answerer, CallQueue};
 use super::frame::{self, Kind};
 use super::hello::Hello;
 use super::port::{Inbox, PeerPort};
@@ -29,7 +32,7 @@ use crate::metrics::Metrics;
 /// How long a connection may take to say who it is.
 pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the answer to an enquiry may take; the caller has given up by then.
-const ENQUIRY_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const ENQUIRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most connections from peers for each event loop. There must be a limit, because any process that knows the cluster's id
 /// may connect. It is far above the number of members that a cluster can have.
 pub(crate) const CALLS_MAX: usize = 256;
@@ -53,14 +56,12 @@ pub(crate) struct Acceptor<M> {
     /// Of the loop that is served.
     pub(crate) events: Sender<PeerEvent<M>>,
     pub(crate) metrics: Arc<Metrics>,
-    /// Who answers enquiries.
-    pub(crate) enquiries: Handle<Bytes, Bytes>,
+    /// Answers enquiries and calls, and has the [level](crate::Roster::level) that peers must know.
+    pub(crate) answerer: Answerer,
     /// Who says whether a certificate is that of the peer that shows it.
     pub(crate) callers: Handle<Caller, Result<(), String>>,
     pub(crate) loop_starts_within: Duration,
     pub(crate) log_throttle: Arc<LogThrottle>,
-    /// What peers must know: see [`crate::Roster::level`].
-    pub(crate) level: Arc<AtomicU32>,
 }
 
 impl<M> Clone for Acceptor<M> {
@@ -69,11 +70,10 @@ impl<M> Clone for Acceptor<M> {
             port: self.port.clone(),
             events: self.events.clone(),
             metrics: self.metrics.clone(),
-            enquiries: self.enquiries.clone(),
+            answerer: self.answerer.clone(),
             callers: self.callers.clone(),
             loop_starts_within: self.loop_starts_within,
             log_throttle: self.log_throttle.clone(),
-            level: self.level.clone(),
         }
     }
 }
@@ -151,7 +151,7 @@ pub(super) async fn greet(
         Kind::Hello => Hello::decode(body).map(FirstFrame::Hello),
         Kind::Enquiry => Some(FirstFrame::Enquiry(body)),
         Kind::Detour => Hello::decode(body).map(FirstFrame::Detour),
-        Kind::Reject | Kind::Message | Kind::Answer => None,
+        Kind::Reject | Kind::Message | Kind::Answer | Kind::Offer | Kind::Call | Kind::Part => None,
     };
     greeting.ok_or_else(|| "the first frame is not a peer's greeting".into())
 }
@@ -326,7 +326,7 @@ impl<M: Send + 'static> Acceptor<M> {
         certificate: Option<Certificate>,
     ) -> Result<OwnedSemaphorePermit, String> {
         let Identity { cluster, me, .. } = &*self.port.identity;
-        let needed = self.level.load(Ordering::Relaxed);
+        let needed = self.answerer.level.load(Ordering::Relaxed);
         if let Some(objection) = hello.objection(*cluster, *me, needed) {
             return Err(objection);
         }
@@ -362,16 +362,21 @@ impl<M: Send + 'static> Acceptor<M> {
         P: Protocol<Message = M> + 'static,
         C: Codec<P> + 'static,
     {
-        let Hello { from: peer, address: calls_from, badge, .. } = hello;
+        let Hello { from: peer, address: calls_from, badge, makes_calls, .. } = hello;
         if self.log_throttle.is_news(&format!("{peer} connected")) {
             info!(%peer, %address, "peer connected");
         }
         // If the loop is gone, so will be this connection.
         let _ = self.events.send(PeerEvent::Called { peer, address: calls_from }).await;
+        let ((mut reader, mut writer), (queue, calls)) =
+            (tokio::io::split(stream), CallQueue::new());
+        let queue = makes_calls.then_some(&queue);
         let outcome = tokio::select! {
             biased;
             () = standing.revoked() => Err("its certificate is revoked".to_owned()),
-            outcome = self.read::<P, C>(peer, badge, stream, buffer) => outcome,
+            outcome = self.read::<P, C>((peer, badge), queue, &mut reader, buffer) => outcome,
+            // If an answer cannot be written, the connection has broken. The reader takes what is left, and then ends.
+            () = self.answerer.run(calls, &mut writer).then(|_| pending()), if makes_calls => Ok(()),
         };
         if let Err(error) = outcome
             && self.log_throttle.is_news(&format!("{peer} {error}"))
@@ -403,7 +408,7 @@ impl<M: Send + 'static> Acceptor<M> {
     /// Returns whether the answer was sent.
     async fn answer(&self, question: Bytes, stream: &mut Stream, address: SocketAddr) -> bool {
         let is_http = question == GET_MEMBERS;
-        let answer = timeout(ENQUIRY_TIMEOUT, self.enquiries.ask(question)).await;
+        let answer = timeout(ENQUIRY_TIMEOUT, self.answerer.enquiries.ask(question)).await;
         // Closing the connection is enough: the caller then asks another node.
         let Ok(Ok(answer)) = answer else { return false };
         let mut reply = BytesMut::new();
@@ -426,9 +431,9 @@ impl<M: Send + 'static> Acceptor<M> {
 
     async fn read<P, C>(
         &self,
-        peer: NodeId,
-        badge: Badge,
-        stream: &mut Stream,
+        (peer, badge): (NodeId, Badge),
+        calls: Option<&CallQueue>,
+        stream: &mut ReadHalf<&mut Stream>,
         buffer: &mut BytesMut,
     ) -> Result<(), String>
     where
@@ -443,6 +448,10 @@ impl<M: Send + 'static> Acceptor<M> {
             while let Some((kind, body)) =
                 frame::take(buffer, frame::MESSAGE_BYTES_MAX).map_err(|error| error.to_string())?
             {
+                if let (Kind::Call, Some(calls)) = (kind, calls) {
+                    calls.push(body)?;
+                    continue;
+                }
                 if kind != Kind::Message {
                     return Err("a greeting in the middle of a conversation".into());
                 }

@@ -6,6 +6,9 @@
 //! breaks. A message to a peer that is not connected is dropped: protocols tolerate loss, and a queue for a dead peer would
 //! only grow. Messages wait only for the first attempt to connect.
 //!
+//! The urgent connection of the first event loop also carries calls ([`asking`], [`answering`]). Their answers are the only
+//! traffic in the other direction.
+//!
 //! The first message on a connection is a [`hello`]. If it is anything else, the caller is no peer: the
 //! connection is counted and closed.
 //!
@@ -21,6 +24,8 @@
 //! A peer that is reached at `https://host:port` is reached over TLS ([`secure`]). If only one end uses TLS, each sends the
 //! other an explanation that it can read: a frame without encryption.
 
+pub(crate) mod answering;
+pub(crate) mod asking;
 pub(crate) mod connections;
 pub(crate) mod dialling;
 pub(crate) mod frame;
@@ -39,10 +44,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_tls::{Dialer, Link, Stream};
+use quorate_tls::{Dialer, Standing, Stream};
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
+use asking::Dialled;
 use connections::ConnectionNumber;
 
 /// How long a peer's machine may leave what it was sent, or was asked, without any answer.
@@ -101,9 +107,11 @@ pub(crate) enum PeerEvent<M> {
 #[derive(Clone, Debug)]
 pub(crate) struct Links {
     /// For messages that may take long.
-    pub(crate) bulk: Arc<Link>,
+    pub(crate) bulk: Arc<Dialled>,
     /// For all others.
-    pub(crate) urgent: Arc<Link>,
+    pub(crate) urgent: Arc<Dialled>,
+    /// Tells when the certificate is revoked that the peer has shown on the urgent one.
+    pub(crate) standing: Standing,
 }
 
 /// What an address begins with whose owner is spoken to in TLS.

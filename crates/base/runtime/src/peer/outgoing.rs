@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
 use quorate_core::NodeId;
-use quorate_tls::Link;
 use tokio::sync::mpsc::Sender;
 use tracing::debug;
 
 use super::PeerEvent;
+use super::asking::Dialled;
 use super::frame::{self, Kind};
 use crate::memory::{BUFFER_BYTES_KEPT, MemoryPool, Reservation};
 use crate::metrics::{Metrics, PeerBytes};
@@ -25,7 +25,7 @@ const UNRESERVED_BYTES: usize = 2 << 20;
 pub(crate) struct Outgoing {
     /// Whether it is for messages that may take long.
     is_bulk: bool,
-    stream: Option<Arc<Link>>,
+    stream: Option<Arc<Dialled>>,
     /// The older parts of the queue. A large buffer takes no further message, so it is not copied, and is freed when sent.
     sealed: VecDeque<BytesMut>,
     queue: BytesMut,
@@ -51,7 +51,7 @@ impl Outgoing {
         }
     }
 
-    pub(crate) fn connect(&mut self, stream: Arc<Link>) {
+    pub(crate) fn connect(&mut self, stream: Arc<Dialled>) {
         if !self.is_opening {
             self.disconnect();
         }

@@ -20,21 +20,22 @@
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use quorate_core::{NodeId, SortedMap, SortedSet, lock};
-use quorate_tls::{Dialer, Stream};
+use quorate_tls::{Dialer, Standing, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy_buf};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{Duration, Instant, timeout};
 
+use super::asking::Dialled;
 use super::dialling::DIAL_TIMEOUT;
 use super::frame::{self, Kind};
 use super::hello::Hello;
 use super::screen::Screen;
 use super::{connect_tcp, secure};
 use crate::memory::{MemoryPool, NodeMemory};
-use crate::rpc::converse;
+use crate::rpc::{RpcError, converse};
 
 /// A connection that ends sooner may never have reached the peer: a proxy accepts it before it connects to its own target.
 pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(1);
@@ -60,6 +61,8 @@ pub struct Routes {
     relayed: Arc<Semaphore>,
     /// The memory for the queues of all connections.
     pub(crate) queues: Arc<MemoryPool>,
+    /// The memory for the answers to calls.
+    pub(crate) answers: Arc<MemoryPool>,
     screen: Arc<OnceLock<Arc<dyn Screen>>>,
 }
 
@@ -78,6 +81,8 @@ pub(crate) struct Route {
     /// None for a direct connection.
     pub(crate) detour: Option<Detour>,
     chosen_at: Instant,
+    /// The connection for calls, while the first event loop uses the route.
+    calls: Option<Arc<Dialled>>,
 }
 
 #[derive(Clone, Debug)]
@@ -105,14 +110,14 @@ impl Routes {
     /// Without a dialer, no node that listens with TLS can be reached.
     pub fn new(dialer: Option<Dialer>) -> Self {
         let relayed = Arc::new(Semaphore::new(RELAYED_MAX));
-        let queues = NodeMemory::default().peer_queues;
+        let NodeMemory { peer_queues: queues, replies: answers, .. } = NodeMemory::default();
         let (in_use, members, doubts, screen) = Default::default();
-        Routes { dialer, in_use, members, doubts, relayed, queues, screen }
+        Routes { dialer, in_use, members, doubts, relayed, queues, answers, screen }
     }
 
     /// The same routes, for a node with this memory budget.
     pub fn with_memory(self, memory: &NodeMemory) -> Self {
-        Routes { queues: memory.peer_queues.clone(), ..self }
+        Routes { queues: memory.peer_queues.clone(), answers: memory.replies.clone(), ..self }
     }
 
     /// Has all connections between peers pass a screen, in both directions. Only the first call counts.
@@ -127,6 +132,24 @@ impl Routes {
     /// Names the members that should not relay, and the peers whose links lose large packets.
     pub fn set_doubts(&self, impaired: SortedSet<NodeId>, lossy_links: SortedSet<NodeId>) {
         *lock(&self.doubts) = Doubts { impaired, lossy_links };
+    }
+
+    /// Asks a peer on the connection that the first event loop has to it, if that leads to one of `addresses`. Returns none if
+    /// nothing was sent, because no connection can take the call now. The caller then makes an [enquiry](crate::enquire).
+    pub async fn call(
+        &self,
+        (peer, addresses): (NodeId, &[String]),
+        question: &[u8],
+        within: Duration,
+    ) -> Option<Result<Bytes, RpcError>> {
+        // A node also dials the address that a caller has announced, and any process may announce one.
+        let route =
+            lock(&self.in_use).get(&peer).filter(|it| addresses.contains(&it.address)).cloned()?;
+        route.calls.as_ref()?.call(question, within).await
+    }
+
+    pub(super) fn standing(&self, stream: &Stream) -> Standing {
+        self.dialer.as_ref().map(|it| it.standing(stream)).unwrap_or_default()
     }
 
     pub(crate) fn is_link_lossy(&self, peer: NodeId) -> bool {
@@ -192,7 +215,7 @@ impl Routes {
         let (relay, route) = *relays.get(turn % relays.len().max(1))?;
         let detour =
             Detour { relay: *relay, relay_address: route.address.clone(), request: hello.clone() };
-        Some(Route { address: address.into(), detour: Some(detour), chosen_at: Instant::now() })
+        Some(Route { detour: Some(detour), ..Route::direct(address) })
     }
 
     pub(crate) fn note_in_use(&self, peer: NodeId, route: Route) -> InUse {
@@ -254,7 +277,11 @@ impl Routes {
 
 impl Route {
     pub(crate) fn direct(address: &str) -> Self {
-        Route { address: address.into(), detour: None, chosen_at: Instant::now() }
+        Route { address: address.into(), detour: None, chosen_at: Instant::now(), calls: None }
+    }
+
+    pub(super) fn with_calls(self, connection: Arc<Dialled>) -> Self {
+        Route { calls: Some(connection), ..self }
     }
 
     /// Whether a route that is in use shows that its peer is reached directly.
@@ -265,6 +292,7 @@ impl Route {
 
 impl Drop for InUse {
     fn drop(&mut self) {
+        self.route.calls.iter().for_each(|it| it.close());
         let mut in_use = lock(&self.routes.in_use);
         // A newer connection to the peer may have replaced it.
         if in_use.get(&self.peer).is_some_and(|it| Arc::ptr_eq(it, &self.route)) {
