@@ -22,6 +22,7 @@ use crate::router::{Access, Origin, Replies};
 use crate::{Config, Context, Failure, Fill, Host, Model, Opened, Replica, Shards, first_marker};
 
 type Answer<M> = Result<<M as StateMachine>::Reply, Failure>;
+type Bootstrap<V> = fn(V, &[u8]) -> Result<V, EngineError>;
 
 /// Something that a model must handle.
 pub enum Event<M: Model> {
@@ -120,7 +121,7 @@ impl<M: Model> TypedShards<M> {
     /// a linearizable read, whose query `to_query` makes.
     pub fn run(
         &mut self,
-        bootstrap: fn(M::Volume, &[u8]) -> Result<M::Volume, EngineError>,
+        bootstrap: Bootstrap<M::Volume>,
         to_query: fn(M::Command) -> M::Query,
         cx: &mut Context<'_>,
     ) -> Option<(M::Caller, Answer<M>)> {

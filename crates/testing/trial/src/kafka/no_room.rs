@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_duties::root_calls::{MoveReplica};
 use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
+use quorate_duties::root_calls::MoveReplica;
 use quorate_kafka_catalog::TopicDirectory;
 use quorate_kafka_keyspace::AskPartitions;
 use quorate_kafka_keyspace::log::{Command, Request};
@@ -14,7 +14,7 @@ use quorate_kafka_wire::batch::{Builder, Compression};
 use quorate_multiraft::model::Storage;
 use quorate_node::Node;
 use quorate_node::levels::LEVEL;
-use quorate_node::service::{NodeResponse};
+use quorate_node::service::NodeResponse;
 use quorate_raft::Index;
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
 
@@ -22,9 +22,9 @@ use super::Setting;
 use super::files::{self, Harm};
 use super::operator::ask;
 use super::policy::Policy;
-use crate::replicas::Replicas;
 use crate::ensemble::{Ensemble, Part};
 use crate::members;
+use crate::replicas::Replicas;
 use crate::testbed::Testbed;
 
 /// The follower stores so many records before it crashes. They fill several segments.
@@ -117,7 +117,7 @@ impl NoRoom {
             Stage::Leaving | Stage::ComingBack => {
                 let is_leaving = self.stage == Stage::Leaving;
                 let (from, to) = if is_leaving { (follower, spare) } else { (spare, follower) };
-                ask(leader, MoveReplica { group, from, to }.into(), clients);
+                ask(leader, MoveReplica { group, from, to }, clients);
             }
             Stage::Storing if end < STORED => append(leader, group, clients),
             Stage::Storing => {
