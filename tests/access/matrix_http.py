@@ -132,6 +132,10 @@ def console_rows(node: GuardedNode, faults: list[str]) -> Iterator[Row]:
     for name, (rule, body) in CONSOLE.items():
         yield Row(f"console {name}", rule, partial(send, "client", name.split()[0], body))
         yield Row(f"metrics port: console {name}", NOT_HERE, partial(send, "metrics", name.split()[0], body))
+    # The console's router also takes the calls of keyspaces. They have the guard of `Shards.Create`.
+    path = "/keyspaces/counters/read"
+    yield Row(f"POST {path}", REDIS_OWNER, lambda caller: post(node.ports["client"], path, {}, node.headers(caller)))
+    yield Row(f"metrics port: {path}", NOT_HERE, lambda caller: post(node.ports["metrics"], path, None, node.headers(caller)))
 
 
 def endpoint_rows(node: GuardedNode, faults: list[str]) -> Iterator[Row]:
