@@ -66,6 +66,8 @@ pub(crate) struct EventualClients {
     machines: Vec<NodeId>,
     /// The keys that have their final read.
     checked: SortedSet<Bytes>,
+    /// The keys whose final read a stand-in may have answered, each with the home that repeats the read.
+    reread_at: SortedMap<Bytes, NodeId>,
     /// What the run waits for.
     unsettled: Option<String>,
     violation: Option<String>,
@@ -173,6 +175,25 @@ fn elements(node: NodeId, cluster: &Cluster<'_, Node>) -> Option<Vec<Element>> {
     export(machine.engine(), None).map(Result::ok).collect()
 }
 
+/// A home of the key, if stand-ins alone may have answered a final read through `node`.
+///
+/// A coordinator that does not hear the homes in time takes the answers of stand-ins, which have no hints left. So an empty
+/// answer shows a loss only if the coordinator is a home, because a home always reads its own engine.
+fn home_to_reread(
+    node: NodeId,
+    key: &[u8],
+    found: &Found,
+    cluster: &Cluster<'_, Node>,
+) -> Option<NodeId> {
+    let is_empty = match found {
+        Found::Values(all) => all.is_empty(),
+        Found::Number(number) => *number == 0,
+    };
+    let homes = cluster.state(node)?.eventual()?.homes(key);
+    let is_home = homes.contains(&cluster.layout().machine_of(node));
+    homes.first().copied().filter(|_| is_empty && !is_home)
+}
+
 impl EventualClients {
     pub(crate) fn new(plan: &Plan, losses: Losses, has_wrong_clock: bool) -> Self {
         let requests = plan.bounds.operations;
@@ -188,6 +209,7 @@ impl EventualClients {
             losses,
             machines: Vec::new(),
             checked: SortedSet::new(),
+            reread_at: SortedMap::new(),
             unsettled: Some("no prefix is declared".into()),
             violation: None,
             tallies: Tallies::new(),
@@ -304,7 +326,8 @@ impl EventualClients {
         if self.unsettled.is_none() {
             let keys = self.history.keys.keys().filter(|key| !self.checked.contains(*key));
             for key in Vec::from_iter(keys.cloned()) {
-                let node = guest_of(clients.layout(), *clients.rng().pick(&self.machines));
+                let any = *clients.rng().pick(&self.machines);
+                let node = guest_of(clients.layout(), self.reread_at.remove(&key).unwrap_or(any));
                 let id = ask(node, key.clone(), read_of(&key), 0, clients);
                 self.open.extend(id.map(|id| ((node, id), (key, Purpose::FinalRead))));
                 self.unsettled = Some("a key cannot be read".into());
@@ -378,6 +401,7 @@ impl EventualClients {
 
     fn take(
         &mut self,
+        node: NodeId,
         key: Bytes,
         purpose: Purpose,
         response: Response,
@@ -408,8 +432,12 @@ impl EventualClients {
             (Purpose::Read, Ok(reply)) => self.history.check_read(&key, &found_in(&key, reply)?)?,
             (Purpose::FinalRead, Ok(reply)) => {
                 let found = found_in(&key, reply)?;
-                let [kept, gone] =
-                    self.history.check_end(&key, &found, w_of(&key), self.losses.of(&key))?;
+                let end = self.history.check_end(&key, &found, w_of(&key), self.losses.of(&key));
+                if let (Err(_), Some(home)) = (&end, home_to_reread(node, &key, &found, cluster)) {
+                    self.reread_at.insert(key, home);
+                    return Ok(());
+                }
+                let [kept, gone] = end?;
                 self.count("eventual writes that had to be there", kept);
                 self.count("eventual writes that had to be gone", gone);
                 self.checked.insert(key);
@@ -479,7 +507,7 @@ impl Workload<Node> for EventualClients {
         let Some((key, purpose)) = self.open.remove(&(node, id)) else { return };
         let response =
             response_in(response).ok_or_else(|| "a request has a reply of another kind".to_owned());
-        let taken = response.and_then(|it| self.take(key, purpose, it, &clients.cluster()));
+        let taken = response.and_then(|it| self.take(node, key, purpose, it, &clients.cluster()));
         self.violation = self.violation.take().or(taken.err());
     }
 
