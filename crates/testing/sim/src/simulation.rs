@@ -14,7 +14,7 @@ use crate::network::Network;
 use crate::node::{Ambush, Event, Letter, NodeWorld, Process, Shared, Waiting};
 use crate::plan::{Plan, purpose};
 use crate::queue::Queue;
-use crate::rng::Rng;
+use crate::rng::{Ppm, Rng};
 use crate::seeds::panicked_at;
 use crate::time::Time;
 use crate::trace::{Describe, Digest, Explain, Trace};
@@ -23,6 +23,9 @@ use crate::workload::{Clients, Cluster, Workload};
 
 /// The most events of one instant. More are taken for a cluster that will never let time pass.
 const EVENTS_PER_INSTANT_MAX: u64 = 1_000_000;
+/// Lingering limits the turns in a second, so it can overload a node. That is a fault, and no run owes progress under a fault.
+/// So after healing, all lingering ends once a node is more than this many turns behind.
+const BACKLOG_TURNS_MAX: usize = 1000;
 
 /// How many steps of a traced run are explained. An explanation copies the node's state, which may grow with each step, and
 /// nobody reads on for so long.
@@ -362,7 +365,13 @@ where
         if process.is_blocked || process.paused_until > self.shared.now {
             return Ok(());
         }
-        let inputs = process.inbox.len().min(self.shared.mix.batch_max);
+        let batch_max = self.shared.mix.batch_max;
+        if self.shared.is_healed
+            && process.inbox.len() > batch_max.saturating_mul(BACKLOG_TURNS_MAX)
+        {
+            self.shared.mix.linger = Ppm::NEVER;
+        }
+        let inputs = process.inbox.len().min(batch_max);
         if inputs > 1 {
             self.shared.counters.batches += 1;
         }

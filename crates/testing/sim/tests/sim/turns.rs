@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_core::{Input, NodeId, Out, Protocol, RequestId};
 use quorate_sim::{
-    Bounds, Clients, Cluster, Describe, Fault, Outcome, Plan, RecordDisk, Rule, Simulation,
+    Bounds, Clients, Cluster, Describe, Fault, Outcome, Plan, Ppm, RecordDisk, Rule, Simulation,
     Workload,
 };
 use quorate_trace::log::What;
@@ -307,4 +307,53 @@ fn a_clock_that_jumps_ahead_fires_at_once_what_it_has_passed_and_one_that_jumps_
     assert_eq!(ahead(5_000), pairs(&[("0.000", "Sooner"), ("0.000", "Later")]));
     let back = fired(&asks, &jump(false, 500));
     assert_eq!(back, pairs(&[gather, ("1.500", "Sooner"), ("2.500", "Later")]));
+}
+
+/// Sends many requests when the faults heal, and measures how long the node takes for them.
+#[derive(Default)]
+struct Flood {
+    waiting: usize,
+    healed_at: Option<Duration>,
+    took: Duration,
+}
+
+impl Workload<Servant> for Flood {
+    fn start(&mut self, _: &mut Clients<'_, Servant>) {}
+    fn wake(&mut self, _: u64, _: &mut Clients<'_, Servant>) {}
+    fn reply(&mut self, _: NodeId, _: RequestId, (): (), _: &mut Clients<'_, Servant>) {}
+    fn crashed(&mut self, _: NodeId, _: &BTreeSet<RequestId>, _: &mut Clients<'_, Servant>) {}
+    fn healed(&mut self, clients: &mut Clients<'_, Servant>) {
+        self.healed_at = Some(clients.now().since_start());
+        for _ in 0..self.waiting {
+            clients.ask(NodeId(1), Request::WaitNoMore);
+        }
+    }
+    fn stepped(&mut self, _: NodeId, clients: &mut Clients<'_, Servant>) {
+        if let Some(healed_at) = self.healed_at {
+            self.waiting -= 1;
+            self.took = clients.now().since_start().saturating_sub(healed_at);
+        }
+    }
+    fn is_done(&self) -> bool {
+        self.waiting == 0
+    }
+    fn verdict(&mut self, _: &Cluster<'_, Servant>) -> Result<(), String> {
+        if self.is_done() { Ok(()) } else { Err("requests still wait".into()) }
+    }
+}
+
+#[test]
+fn lingering_ends_after_healing_only_if_it_overloads_a_node() {
+    let linger_max = Duration::from_millis(2);
+    let time_for = |waiting| {
+        let mut plan = Plan::calm(1, &Bounds { nodes: 1, ..Bounds::default() });
+        (plan.mix.linger, plan.mix.linger_max) = (Ppm::percent(100), linger_max);
+        plan.mix.batch_max = 1;
+        let flood = Flood { waiting, ..Flood::default() };
+        let outcome = Simulation::new(plan, vec![()], |_| RecordDisk::new(), flood).run();
+        outcome.result.expect("the node takes all requests");
+        outcome.workload.took
+    };
+    assert!(time_for(500) > linger_max * 100);
+    assert!(time_for(2000) <= linger_max);
 }
