@@ -38,6 +38,8 @@ struct Link {
 
 /// What a shard has delivered.
 pub(super) struct News {
+    /// The first slot of the shard.
+    slot: Slot,
     /// What may have been missed before the events.
     pub(super) gap: Option<Gap>,
     /// Whether this is the link's first delivery, as after a split.
@@ -45,6 +47,20 @@ pub(super) struct News {
     /// Whether the link had listened before this registration, here or at the shard that was split.
     pub(super) is_resumed: bool,
     pub(super) events: Vec<Event>,
+}
+
+impl News {
+    /// Whether this is a link's first delivery, from a leader that has got the shard by a snapshot. Such a leader cannot know
+    /// that its shard had no message since the split.
+    pub(super) fn is_first_after_snapshot(&self, cluster: &Cluster<'_, Node>) -> bool {
+        let mut replicas = cluster.live().flat_map(|(_, node)| node.slot_shards());
+        self.is_first
+            && replicas.any(|(_, it)| {
+                it.raft().is_leader()
+                    && it.raft().log().base().index > quorate_multiraft::FIRST_INDEX
+                    && it.state.store.slots().iter().any(|own| own.contains(self.slot))
+            })
+    }
 }
 
 impl Links {
@@ -121,7 +137,7 @@ impl Links {
         };
         let complete_upto = link.request.complete_upto.map(|_| Listen::FIRST_ENTRY);
         let is_resumed = link.request.registration.is_none() && complete_upto.is_some();
-        let gap = link.request.advance(&delivery);
+        let (slot, gap) = (link.slots.first, link.request.advance(&delivery));
         let is_first = !std::mem::replace(&mut link.was_registered, true);
         let confirmed = std::mem::replace(&mut link.confirmed, version);
         if let Some(rest) =
@@ -130,7 +146,7 @@ impl Links {
             link.slots.last = delivery.last;
             self.add(rest, complete_upto, confirmed);
         }
-        Some(News { gap, is_first, is_resumed, events: delivery.events })
+        Some(News { slot, gap, is_first, is_resumed, events: delivery.events })
     }
 
     fn add(&mut self, slots: SlotRange, complete_upto: Option<u64>, confirmed: u64) {

@@ -250,14 +250,21 @@ impl PubSub {
         }
     }
 
-    fn on_news(&mut self, node: NodeId, news: News) -> Result<(), String> {
+    fn on_news(
+        &mut self,
+        node: NodeId,
+        news: News,
+        cluster: &Cluster<'_, Node>,
+    ) -> Result<(), String> {
         let Some(listener) = self.listeners.get_mut(&node) else { return Ok(()) };
         let disconnects = news.gap.map_or(0, |gap| listener.on_gap(gap))
             + news.events.iter().map(|event| listener.on_loss(event)).sum::<u64>();
         self.disconnects += disconnects;
         self.seamless_registrations += u64::from(news.is_resumed && disconnects == 0);
         let must_stay = self.keeps_subscribers && !listener.is_stopping;
-        if disconnects > 0 && must_stay && !(news.is_first && self.may_lack_backlogs) {
+        let lacks_backlog =
+            || (news.is_first && self.may_lack_backlogs) || news.is_first_after_snapshot(cluster);
+        if disconnects > 0 && must_stay && !lacks_backlog() {
             return Err(format!("{node} disconnects a subscriber without need: {:?}", news.gap));
         }
         for event in &news.events {
@@ -375,7 +382,7 @@ impl Workload<Node> for PubSub {
                 listener.on_read(tag, outcome.ok());
             } else if let Some(news) = listener.links.on_reply(id, outcome.ok()) {
                 listener.links.poll(clients);
-                checked = self.on_news(node, news);
+                checked = self.on_news(node, news, &clients.cluster());
             }
         }
         self.violation = self.violation.take().or(checked.err());
