@@ -115,17 +115,11 @@ async fn run(
     lone.ask().await?;
     let (local, loop_failed) =
         (started.client.local(), threads.run(started.client.clone(), &mut data_dir));
-    let NodeTasks {
-        mut listeners,
-        last_save,
-        stop,
-        maintenance,
-        wrong_guess,
-        refused,
-        manager,
-        calls,
-    } = wiring::start(&config, keyspaces, &node_identity, started, &mut ports)
-        .map_err(EventLoopError::Io)?;
+    // The handlers of peer calls end with the last such handle. A node without a peer port needs them too, for its own calls.
+    let _own_calls = started.enquiries.clone();
+    let NodeTasks { mut listeners, last_save, stop, maintenance, wrong_guess, refused, manager } =
+        wiring::start(&config, keyspaces, &node_identity, started, &mut ports)
+            .map_err(EventLoopError::Io)?;
     let removed = maintenance.run();
 
     let mut end = End::Asked;
@@ -159,7 +153,6 @@ async fn run(
         }
     }));
     let node = run.await?;
-    drop(calls);
     while listeners.join_next().await.is_some() {}
     let loops_stopped = threads.stop();
     engines::close(node);

@@ -6,7 +6,6 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::Bytes;
 use quorate_access::logins::NodeLogins;
 use quorate_access::quotas::NodeQuotas;
 use quorate_access::{AuthCache, UsersBarrier, token_key};
@@ -25,7 +24,7 @@ use quorate_members::vitals::Vitals;
 use quorate_members::{DutySettings, LocalMember, behaviours, readiness};
 use quorate_node::behaviours::{Behaviours, IGNORES_SETTINGS};
 use quorate_plugin::{AdmitsAlone, NodeParts, PluginHost};
-use quorate_runtime::{Handle, Metrics, tasks};
+use quorate_runtime::{Metrics, tasks};
 use quorate_storage::data_dir::Origin;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -55,8 +54,6 @@ pub(super) struct NodeTasks {
     /// The duty that ends if the node has the disk of another cluster. It has yet to run.
     pub(super) refused: BoxFuture<'static, Refusal>,
     pub(super) manager: Option<Arc<ServiceManager>>,
-    /// The handlers of peer calls end with the last such handle. A node without a peer port needs them too, for its own calls.
-    pub(super) calls: Handle<Bytes, Bytes>,
 }
 
 pub(super) fn start(
@@ -111,7 +108,6 @@ pub(super) fn start(
     );
     tasks::spawn("open ports", security.log(member.clone()));
     let manager = ServiceManager::start(member, keyspaces.redis.is_loading());
-    let calls = started.enquiries;
     node.answer_peers(started.peer_calls, peer_services);
     for port in ports.sockets.http.drain(..) {
         listeners.spawn(router.serve(node.tls.listener(port), node.stopping()));
@@ -121,7 +117,7 @@ pub(super) fn start(
     }
     let maintenance = maintenance(config, node.member, node.metrics);
     let last_save = keyspaces.redis.take_last_save();
-    Ok(NodeTasks { listeners, last_save, stop, maintenance, wrong_guess, refused, manager, calls })
+    Ok(NodeTasks { listeners, last_save, stop, maintenance, wrong_guess, refused, manager })
 }
 
 fn start_duties(
