@@ -113,8 +113,10 @@ pub(crate) fn take(
         return Err(FrameError::Version(version));
     }
     if buffer.len() < HEADER_BYTES + length {
-        // Whatever listens at an address can send an answer, so its buffer grows only with the bytes that arrive.
-        let trusted = if kind == Kind::Answer { READ_BYTES } else { usize::MAX };
+        // Whatever listens at an address can send an answer, so its buffer grows only with the bytes that arrive. The length
+        // of another frame is believed once a part of its body has come, because the checksum does not cover the length.
+        let is_doubted = kind == Kind::Answer || buffer.len() < READ_BYTES;
+        let trusted = if is_doubted { READ_BYTES } else { usize::MAX };
         buffer.reserve((HEADER_BYTES + length - buffer.len()).min(trusted));
         return Ok(None);
     }
