@@ -141,6 +141,7 @@ pub(crate) fn run(args: ServeArgs) -> Result<ExitCode, CliError> {
         config.memory_bytes,
         quorate_frontend::process_stats::resident_bytes,
     );
+    quorate_frontend::process_stats::return_freed_memory_by(quorate_allocator::purge);
     let runtime = event_loop(yield_to_event_loop)?;
     let (force_new_cluster, exit_with_stdin) = (args.force_new_cluster, args.exit_with_stdin);
     let outcome = run_as_task(&runtime, async move {

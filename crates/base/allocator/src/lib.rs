@@ -36,17 +36,26 @@ pub fn return_freed_memory(budget_bytes: usize, resident_bytes: fn() -> Option<i
         mimalloc::option_set(sys::mi_option_arena_purge_immediate_size, LARGE_BLOCK_KIB);
         mimalloc::option_set(sys::mi_option_purge_delay, PURGE_DELAY_MS);
     }
-    let collect = move || loop {
+    let run = move || loop {
         thread::sleep(COLLECT_EVERY);
         if is_small {
             let is_tight = resident_bytes().is_some_and(|bytes| bytes as usize > budget_bytes / 2);
             let block_kib = if is_tight { TIGHT_BLOCK_KIB } else { LARGE_BLOCK_KIB };
             mimalloc::option_set(sys::mi_option_arena_purge_immediate_size, block_kib);
         }
-        // mimalloc ignores the call on a thread that has never allocated.
-        drop(std::hint::black_box(Box::new(0_u8)));
-        mimalloc::collect(false);
+        collect(false);
     };
     // Without the thread, memory only goes back later.
-    drop(thread::Builder::new().name("allocator".into()).spawn::<_, ()>(collect));
+    drop(thread::Builder::new().name("allocator".into()).spawn::<_, ()>(run));
+}
+
+/// Returns freed memory to the system immediately.
+pub fn purge() {
+    collect(true);
+}
+
+fn collect(is_forced: bool) {
+    // mimalloc ignores the call on a thread that has never allocated.
+    drop(std::hint::black_box(Box::new(0_u8)));
+    mimalloc::collect(is_forced);
 }

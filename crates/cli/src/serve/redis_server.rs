@@ -122,6 +122,7 @@ fn start(name: &str, words: &[OsString], parent: Option<Parent>) -> Result<ExitC
         node.config.memory_bytes,
         quorate_frontend::process_stats::resident_bytes,
     );
+    quorate_frontend::process_stats::return_freed_memory_by(quorate_allocator::purge);
     let outcome = lock_dir().and_then(|_lock| serve(node, args.force_new_cluster, parent));
     outcome.inspect_err(|error| tracing::error!("{error}")).map(|()| ExitCode::SUCCESS)
 }

@@ -1,7 +1,7 @@
 //! How much memory this process may use: that of the machine, or less in a container or a unit of systemd.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_runtime::memory::DEFAULT_BYTES;
 
@@ -9,6 +9,7 @@ use crate::flags::{BadValue, bad};
 
 /// The least memory budget of a node.
 pub const BUDGET_BYTES_MIN: usize = 128 << 20;
+const MEMINFO: &str = "/proc/meminfo";
 
 /// The budget for a value of `--memory`. Without a value it is three quarters of the [limit](bytes).
 pub fn budget(flag: Option<&str>) -> Result<usize, BadValue> {
@@ -31,15 +32,39 @@ pub fn parse(text: &str) -> Option<usize> {
 
 /// The limit in bytes. Returns none if the system does not report it as Linux does.
 pub fn bytes() -> Option<u64> {
-    bytes_by(|path| fs::read_to_string(path).ok())
+    bytes_by(&|path| fs::read_to_string(path).ok())
 }
 
-fn bytes_by(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let machine = read(Path::new("/proc/meminfo")).and_then(|text| {
-        let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-        total.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
+/// How much more all processes may take before less than an eighth of the machine, or of a control group, is left. It is negative
+/// if that is so already. Cached files count as free.
+pub fn spare_bytes() -> Option<i64> {
+    spare_bytes_by(&|path| fs::read_to_string(path).ok())
+}
+
+/// Reads a file of the system.
+type Read<'a> = &'a dyn Fn(&Path) -> Option<String>;
+
+fn bytes_by(read: Read<'_>) -> Option<u64> {
+    let machine = read(Path::new(MEMINFO)).and_then(|text| field(&text, "MemTotal:"));
+    limited_groups(read).into_iter().map(|(_, limit)| limit).chain(machine).min()
+}
+
+fn spare_bytes_by(read: Read<'_>) -> Option<i64> {
+    let spare = |limit: u64, used: u64| (limit - limit / 8).checked_signed_diff(used);
+    let machine = read(Path::new(MEMINFO)).and_then(|text| {
+        let total = field(&text, "MemTotal:")?;
+        spare(total, total.saturating_sub(field(&text, "MemAvailable:")?))
     });
-    let mut limits = Vec::from_iter(machine);
+    let groups = limited_groups(read).into_iter().filter_map(|(group, limit)| {
+        let text = read(&group.join("memory.stat"))?;
+        spare(limit, field(&text, "anon").or_else(|| field(&text, "total_rss"))?)
+    });
+    groups.chain(machine).min()
+}
+
+/// The folders of the control groups that limit this process, each with its limit.
+fn limited_groups(read: Read<'_>) -> Vec<(PathBuf, u64)> {
+    let mut limits = Vec::new();
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
         let (root, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
             [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
@@ -47,11 +72,22 @@ fn bytes_by(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             _ => continue,
         };
         // The limit of each group above counts too. One without a limit says "max".
-        let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        let texts = groups.filter_map(|group| read(&Path::new(root).join(group).join(file)));
-        limits.extend(texts.filter_map(|text| text.trim().parse::<u64>().ok()));
+        for group in Path::new(group.trim_start_matches('/')).ancestors() {
+            let group = Path::new(root).join(group);
+            let limit = read(&group.join(file)).and_then(|text| text.trim().parse().ok());
+            limits.extend(limit.map(|limit| (group, limit)));
+        }
     }
-    limits.into_iter().min()
+    limits
+}
+
+/// The bytes in the line of a text that begins with a name.
+fn field(text: &str, name: &str) -> Option<u64> {
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?.trim();
+    match value.strip_suffix(" kB") {
+        Some(kib) => kib.parse::<u64>().ok()?.checked_mul(1024),
+        None => value.parse().ok(),
+    }
 }
 
 #[cfg(test)]
@@ -61,10 +97,23 @@ mod tests {
     const MACHINE: (&str, &str) = ("/proc/meminfo", "MemTotal:        8 kB\nMemFree: 1 kB\n");
 
     fn with(files: &[(&str, &str)]) -> Option<u64> {
-        bytes_by(|path| {
-            let found = files.iter().find(|(name, _)| Path::new(name) == path);
-            found.map(|(_, text)| (*text).to_owned())
-        })
+        bytes_by(&|path| read(files, path))
+    }
+
+    fn read(files: &[(&str, &str)], path: &Path) -> Option<String> {
+        files.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| (*text).to_owned())
+    }
+
+    #[test]
+    fn the_spare_memory_is_the_least_that_the_machine_and_the_control_groups_leave() {
+        let files = [
+            (MEMINFO, "MemTotal:  80 kB\nMemAvailable:  30 kB\n"),
+            ("/proc/self/cgroup", "0::/\n"),
+            ("/sys/fs/cgroup/memory.max", "8000\n"),
+            ("/sys/fs/cgroup/memory.stat", "anon_thp 0\nanon 7500\nfile 400\n"),
+        ];
+        let spare = |count: usize| spare_bytes_by(&|path| read(&files[..count], path));
+        assert_eq!([spare(0), spare(1), spare(4)], [None, Some(20 << 10), Some(-500)]);
     }
 
     #[test]

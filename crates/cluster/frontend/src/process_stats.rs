@@ -1,6 +1,10 @@
 //! Memory, files and processor time of this process, as the system reports them.
 
 use std::fs;
+use std::sync::OnceLock;
+
+/// Only the program knows its allocator.
+static RETURN_FREED_MEMORY: OnceLock<fn()> = OnceLock::new();
 
 /// The state of this process at one moment. A value is missing if the system doesn't report it.
 #[derive(Clone, Debug, PartialEq)]
@@ -56,6 +60,18 @@ pub fn resident_bytes() -> Option<i64> {
     let pages: i64 =
         fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()?;
     pages.checked_mul(rustix::param::page_size() as i64)
+}
+
+/// Sets what [`return_freed_memory`] calls. Only the first call counts.
+pub fn return_freed_memory_by(function: fn()) {
+    RETURN_FREED_MEMORY.get_or_init(|| function);
+}
+
+/// Returns all freed memory to the system, so that [`resident_bytes`] is only what is in use. It may take many milliseconds.
+pub fn return_freed_memory() {
+    if let Some(function) = RETURN_FREED_MEMORY.get() {
+        function();
+    }
 }
 
 /// For how many seconds processors have worked for the process. This call is cheaper than [`ProcessStats::read`].

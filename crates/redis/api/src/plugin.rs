@@ -81,9 +81,9 @@ impl RedisPlugin {
         self.last_save.take().unwrap_or_else(|| Box::pin(async {}))
     }
 
-    /// Chooses the size of the engines' cache for keys, and logs it.
-    pub fn choose_cache_bytes(&self, memory: &NodeMemory) -> u64 {
-        cache_size::choose(&self.config, memory)
+    /// The size of the engines' cache for keys, if the operator has set one. It is logged.
+    pub fn cache_bytes(&self, memory: &NodeMemory) -> Option<u64> {
+        cache_size::fixed(&self.config, memory)
     }
 
     fn limits(&self, node: &PluginHost) -> Config {

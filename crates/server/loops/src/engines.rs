@@ -18,13 +18,14 @@ use quorate_engine::{
 };
 use quorate_kafka_keyspace::log::{Folders, Volume};
 use quorate_node::directory::{Kind, RANGE_GROUPS};
-use quorate_node::{DEFAULT_GROUP, Fill, Node, VolumeFactory};
+use quorate_node::{DEFAULT_GROUP, ETCD_ROWLESS_FAMILIES, Fill, Node, VolumeFactory};
 use quorate_runtime::Metrics;
 use quorate_runtime::memory::NodeMemory;
 use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;
 use tracing::{error, warn};
 
+use crate::memory::key_caches::CacheBytes;
 use crate::memory::{LongRequests, ROOT_QUARTERS, SHARD_QUARTERS, engine_limits};
 
 /// The name under which operators find and filter these lines of the log.
@@ -75,41 +76,46 @@ pub enum EnginesError {
 pub struct EngineResources {
     /// Etcd's keyspace has threads, a cache and a budget of its own, so that busy shards do not slow it down.
     root: EngineOptions,
-    /// For the shards of etcd's keyspace.
+    /// For eventual keys, which have no rows.
+    guest: EngineOptions,
+    /// For the shards of etcd's keyspace: as `guest`, but they share root's cache of rows.
     ranges: EngineOptions,
-    /// For those of the Redis keyspace: as `ranges`, but they cache rows and defer merges.
+    /// For those of the Redis keyspace: as `guest`, but they have a cache of rows and defer merges.
     slots: EngineOptions,
     /// Held by the event loop that reads its log; none if all loops may read at the same time.
     replay: Option<Arc<Mutex<()>>>,
 }
 
 impl EngineResources {
-    /// `rows_bytes` is the size of the cache for keys of the Redis keyspace.
-    pub fn new(metrics: &Arc<Metrics>, memory: &NodeMemory, rows_bytes: u64) -> Self {
+    /// `rows` has the sizes of the caches of keys. A size of 0 means that there is no such cache.
+    pub fn new(metrics: &Arc<Metrics>, memory: &NodeMemory, rows: CacheBytes) -> Self {
         let metrics = metrics.clone();
         let observer = FlushObserver::new(move |took| metrics.flushes.add(took));
         let (limits, ranges) = engine_limits(memory, ROOT_QUARTERS);
-        let resources = Resources::new(limits).with_ranges(ranges);
-        let root = EngineOptions { observer, resources, ..EngineOptions::default() };
+        let resources = Resources::new(limits).with_ranges(ranges).with_rows(rows.etcd);
+        let rowless = ETCD_ROWLESS_FAMILIES;
+        let root = EngineOptions { observer, resources, rowless, ..EngineOptions::default() };
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let threads = NonZero::<usize>::MIN.saturating_add((cores / 4).clamp(1, 7));
         let (limits, ranges) = engine_limits(memory, SHARD_QUARTERS);
         let resources = root.resources.beside(Limits { threads, ..limits }).with_ranges(ranges);
         let resources = resources.with_long_writes(Box::new(LongRequests(memory.clone())));
-        let ranges =
+        let guest =
             EngineOptions { memtable_bytes: SHARD_MEMTABLE_BYTES, resources, ..root.clone() };
-        let resources = ranges.resources.clone().with_rows(rows_bytes);
-        let slots = EngineOptions { resources, defers_merges: true, ..ranges.clone() };
+        let resources = guest.resources.clone().with_rows_of(&root.resources);
+        let ranges = EngineOptions { resources, ..guest.clone() };
+        let resources = guest.resources.clone().with_rows(rows.redis);
+        let slots = EngineOptions { resources, defers_merges: true, rowless: &[], ..guest.clone() };
         let replay = (memory.bytes() < PARALLEL_REPLAY_BYTES).then(Arc::default);
-        EngineResources { root, ranges, slots, replay }
+        EngineResources { root, guest, ranges, slots, replay }
     }
 
-    /// The resources of root's engine. All other engines share [`EngineResources::of_slots`].
+    /// The resources of root's engine, with the cache of etcd's keys.
     pub fn of_root(&self) -> Resources {
         self.root.resources.clone()
     }
 
-    /// The resources that have the cache of keys.
+    /// The resources of all other engines, with the cache of Redis' keys.
     pub fn of_slots(&self) -> Resources {
         self.slots.resources.clone()
     }
@@ -123,9 +129,8 @@ impl EngineResources {
         match group {
             DEFAULT_GROUP => self.root.clone(),
             // Engines are opened before the directory is known. The options only tune them.
-            _ if RANGE_GROUPS.contains(&group.0) || group == quorate_node::GUEST => {
-                self.ranges.clone()
-            }
+            quorate_node::GUEST => self.guest.clone(),
+            _ if RANGE_GROUPS.contains(&group.0) => self.ranges.clone(),
             _ => self.slots.clone(),
         }
     }

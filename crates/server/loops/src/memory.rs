@@ -3,6 +3,7 @@
 //! Each limit holds for all event loops together. Root has parts of its own, so it never waits for a shard. etcd's keys are
 //! either in root or in etcd's shards, so those two have limits of the same size, which count once.
 
+pub mod key_caches;
 pub mod pressure;
 
 use quorate_engine::{Limits, LongWrites, RangeLimits};
@@ -68,7 +69,7 @@ pub fn budget(bytes: usize) -> NodeMemory {
 
 /// The limits of the engines that get so many quarters. A large budget does not raise the engine's defaults.
 pub(crate) fn engine_limits(memory: &NodeMemory, quarters: usize) -> (Limits, RangeLimits) {
-    // The other halves are for log entries, and for the cache of keys.
+    // The other halves are for log entries, and for the caches of keys.
     let half_of = |share| (memory.share(share) / 8 * quarters) as u64;
     let (buffers, caches) = (half_of(MemoryShare::WriteBuffers), half_of(MemoryShare::Caches));
     let (usual, ranges) = (Limits::default(), RangeLimits::default());

@@ -130,7 +130,7 @@ pub fn examine(path: &Path) -> Result<NodeSalvage, NodeSalvageError> {
         }
         data_dirs.push(DataDir::open(&DiskVfs, &path, &identity, draw_log_id())?);
     }
-    let resources = EngineResources::new(&Arc::default(), &Default::default(), 0);
+    let resources = EngineResources::new(&Arc::default(), &Default::default(), Default::default());
     let (me, mut report, mut damaged) =
         (NodeId(identity.node_id), SalvageReport::default(), Vec::new());
     for (number, data_dir) in (0..).zip(&mut data_dirs) {

@@ -236,11 +236,11 @@ impl Background {
         &self.shared.tree.tree_dir
     }
 
-    /// Hands over a memtable to be made durable, which was filled in this time.
-    pub(super) fn flush(&self, sealed: Sealed, filled_in: Duration) {
-        self.shared.tree.orders.note_filled(sealed.memtable.bytes(), filled_in);
+    /// Hands over memtables, newest first, which were filled in this time. They become durable together, with the batch `upto`.
+    pub(super) fn flush(&self, sealed: Vec<Arc<Memtable>>, upto: BatchNumber, filled_in: Duration) {
+        self.shared.tree.orders.note_filled(sealed.iter().map(|it| it.bytes()).sum(), filled_in);
         let mut state = lock(&self.shared.state);
-        state.sealed.push_back(sealed);
+        state.sealed.extend(sealed.into_iter().rev().map(|memtable| Sealed { memtable, upto }));
         self.shared.schedule(&mut state);
     }
 

@@ -3,6 +3,8 @@
 //! A tombstone does not say how long its value was, so counting tombstones misses a few long values among many short ones.
 //! Instead, blocks are sampled at even distances through all files, and each block's key is looked up in the newer runs.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::index::DataBlock;
@@ -95,13 +97,15 @@ impl Garbage {
         }
     }
 
-    /// Whether a flush of this memtable would make a rewrite worth its work.
-    pub(super) fn is_worth_flushing(&self, memtable: &Memtable) -> bool {
+    /// Whether a flush of these memtables, newest first, would make a rewrite worth its work.
+    pub(super) fn is_worth_flushing(&self, memtables: &[Arc<Memtable>]) -> bool {
         let is_freed = |block: &&DataBlock| {
-            memtable.get(&block.last_key).is_some_and(|newer| frees(block, newer.as_ref()))
+            let newer = memtables.iter().find_map(|memtable| memtable.get(&block.last_key));
+            newer.is_some_and(|newer| frees(block, newer.as_ref()))
         };
         let more = self.live.iter().filter(is_freed).count() as u64;
-        self.bytes_of(more) >= FREED_BYTES_MIN && self.is_much(more, memtable.bytes())
+        let bytes = memtables.iter().map(|memtable| memtable.bytes()).sum();
+        self.bytes_of(more) >= FREED_BYTES_MIN && self.is_much(more, bytes)
     }
 
     /// The free space that a rewrite needs: the old files stay until the new ones are complete.

@@ -7,10 +7,11 @@
 //! A node is one piece of memory. A large tree is mostly outside the processor's caches, and a search waits for each pointer
 //! that it follows.
 
+mod bulk;
 mod keys;
 pub(super) mod prefetch;
 
-use std::ops::Bound;
+use std::ops::{Add, Bound};
 use std::sync::Arc;
 
 use arrayvec::ArrayVec;
@@ -38,8 +39,14 @@ const IN_PLACE_BYTES_MAX: usize = 1 << 10;
 #[derive(Clone)]
 pub(super) struct Memtable {
     root: Node,
+    usage: Usage,
+}
+
+/// The size of some changes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Usage {
     /// Keys and values.
-    bytes: u64,
+    pub(super) bytes: u64,
     /// Values that were deleted. Their memory may be shared with what is still here.
     deleted_bytes: u64,
     entries: u64,
@@ -76,26 +83,51 @@ enum Inserted {
 
 impl Default for Memtable {
     fn default() -> Self {
-        Memtable { root: Node::Leaf(Arc::default()), bytes: 0, deleted_bytes: 0, entries: 0 }
+        Memtable { root: Node::Leaf(Arc::default()), usage: Usage::default() }
+    }
+}
+
+impl Usage {
+    /// Counts a new entry, whose key and value have so many bytes.
+    pub(super) fn add_entry(&mut self, bytes: usize) {
+        self.bytes += bytes as u64;
+        self.entries += 1;
+    }
+
+    /// Counts a value, or a deletion, in place of a value of so many bytes.
+    pub(super) fn replace(&mut self, before: usize, after: Option<usize>) {
+        self.bytes = self.bytes + after.unwrap_or(0) as u64 - before as u64;
+        self.deleted_bytes += if after.is_none() { before as u64 } else { 0 };
+    }
+
+    /// About what the changes take of memory.
+    pub(super) fn footprint(self) -> u64 {
+        self.bytes + self.deleted_bytes + self.entries * ENTRY_BYTES
+    }
+}
+
+impl Add for Usage {
+    type Output = Usage;
+
+    fn add(self, other: Usage) -> Usage {
+        Usage {
+            bytes: self.bytes + other.bytes,
+            deleted_bytes: self.deleted_bytes + other.deleted_bytes,
+            entries: self.entries + other.entries,
+        }
     }
 }
 
 impl Memtable {
     pub(super) fn insert(&mut self, key: Bytes, value: Option<Bytes>) {
-        let is_deletion = value.is_none();
-        let value_bytes = value.as_ref().map_or(0, Bytes::len);
-        let bytes = (key.len() + value_bytes) as u64;
+        let value_bytes = value.as_ref().map(Bytes::len);
+        let bytes = key.len() + value_bytes.unwrap_or(0);
         match self.root.insert(key, value, Fences::default()) {
-            Inserted::Replaced(before) => {
-                self.bytes = self.bytes + value_bytes as u64 - before as u64;
-                self.deleted_bytes += if is_deletion { before as u64 } else { 0 };
-                return;
-            }
+            Inserted::Replaced(before) => return self.usage.replace(before, value_bytes),
             Inserted::New => {}
             Inserted::Split(first, right) => self.grow(first, right),
         }
-        self.bytes += bytes;
-        self.entries += 1;
+        self.usage.add_entry(bytes);
     }
 
     /// Puts a new root above the two halves of the old one.
@@ -109,17 +141,16 @@ impl Memtable {
 
     /// The bytes of its keys and values.
     pub(super) fn bytes(&self) -> u64 {
-        self.bytes
+        self.usage.bytes
     }
 
     /// How many keys it changes.
     pub(super) fn entries(&self) -> u64 {
-        self.entries
+        self.usage.entries
     }
 
-    /// About what it takes of memory.
-    pub(super) fn footprint(&self) -> u64 {
-        self.bytes + self.deleted_bytes + self.entries * ENTRY_BYTES
+    pub(super) fn usage(&self) -> Usage {
+        self.usage
     }
 
     /// Frees it, and calls `pause` after every few thousand entries.
@@ -258,7 +289,7 @@ impl Inner {
 
 /// A value in the memory of the one that it replaces, if that is as long, short, and has no other reader. Freeing the old memory
 /// would leave holes all over the heap, which slow down every allocation of that size.
-fn in_place_of(before: Option<Bytes>, value: Bytes) -> Bytes {
+pub(super) fn in_place_of(before: Option<Bytes>, value: Bytes) -> Bytes {
     let fits = |before: &Bytes| before.len() == value.len() && value.len() <= IN_PLACE_BYTES_MAX;
     match before.filter(fits).map(Bytes::try_into_mut) {
         Some(Ok(mut memory)) => {

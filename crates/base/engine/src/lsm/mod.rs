@@ -4,6 +4,9 @@
 //! a table: a file of sorted changes. Another thread merges tables into larger ones, and drops overwritten and deleted
 //! values. `benches/ENGINES.md` compares this design with others.
 //!
+//! *Memory first.* An engine may keep its keys in a hash table too (`rows`). While they fit, no read of a single key reaches a
+//! memtable or a file. Its writes are then sorted into memtables only in bulk, or when a scan needs them (`memtables`).
+//!
 //! *Batches are atomic.* A memtable is sealed only between batches, and becomes part of the tree by renaming one file. So a
 //! crash leaves all batches up to some point, each of them complete.
 //!
@@ -13,8 +16,8 @@
 //!
 //! *In short steps.* Both threads write at a bounded rate, so that a node's log and its clients hardly notice them (`steps`).
 //!
-//! *Many engines* share threads, the block cache, open files and a memory budget ([`Resources`]). They may also share a cache of
-//! single keys (`rows`). An idle engine has no thread.
+//! *Many engines* share threads, the block cache, open files and a memory budget ([`Resources`]). They may also share the memory
+//! for their rows. An idle engine has no thread.
 //!
 //! *Space.* Tables are levelled, so overwritten values cost about a tenth of a large tree, and no more than the whole of a
 //! small one. Deleted values take space until their tombstones reach the last level. If they are a quarter of all bytes
@@ -45,6 +48,7 @@ mod import;
 mod index;
 mod long_merges;
 mod memtable;
+mod memtables;
 mod merge_plan;
 mod ranges;
 mod resources;
@@ -70,13 +74,14 @@ use lsm_tree::config::{CompressionPolicy, PartitioningPolicy};
 use lsm_tree::{CompressionType, Config, SequenceNumberCounter};
 
 use crate::{Batch, BatchNumber, Effort, Engine, Reclaim, Result, Size, View};
-use background::{Background, OpenTree, Retired, Sealed};
+use background::{Background, OpenTree, Retired};
 use budget::Account;
 use cut::Cut;
-use memtable::Memtable;
+use memtable::Usage;
 use memtable::prefetch::GROUP;
+use memtables::Memtables;
 use ranges::{Ranges, Share};
-use rows::Rows;
+use rows::{RowReader, Rows};
 use scan::Snapshot;
 use steps::{MergeInSteps, Orders};
 use tree_dir::TreeDir;
@@ -126,6 +131,8 @@ pub struct EngineOptions {
     /// Whether a tree with large entries writes less, and has more runs and garbage instead. Filters hide the further runs from
     /// reads of single keys, but not from scans.
     pub defers_merges: bool,
+    /// Keys that begin with one of these bytes get no rows. That suits keys that are only scanned.
+    pub rowless: &'static [u8],
     /// Is told how long each flush took.
     pub observer: FlushObserver,
 }
@@ -160,6 +167,7 @@ impl Default for EngineOptions {
             resources: Resources::default(),
             compression: Compression::default(),
             defers_merges: false,
+            rowless: &[],
             observer: FlushObserver::default(),
         }
     }
@@ -173,13 +181,13 @@ pub struct LsmEngine {
     account: Account,
     /// Of the memory for cached ranges.
     share: Arc<Share>,
-    /// The map as it is now. The first memtable is the one written to.
+    /// The map as it is now.
     now: Snapshot,
-    /// Some of its keys once more, to be found faster.
+    /// Its keys once more, to be found faster. If the map changes in any other way than by a batch, they are opened again.
     rows: Option<Rows>,
     /// The last batch of each sealed memtable, in the order of the snapshot.
     sealed_upto: Vec<BatchNumber>,
-    /// Since when the first memtable is written to.
+    /// When the memtables were last sealed.
     filled_since: Instant,
     garbage_checked_at: Instant,
     written: BatchNumber,
@@ -206,12 +214,12 @@ impl LsmEngine {
         let (background, tables) = Background::start(tree, BatchNumber(0));
         let share = options.resources.ranges.share();
         let (ranges, steps) = (share.open(), options.resources.steps.clone());
-        let now = Snapshot { memtables: vec![Arc::default()], tables, ranges, steps };
+        let now = Snapshot { memtables: Memtables::default(), tables, ranges, steps };
         Ok(LsmEngine {
             dir,
             account: options.resources.budget.account(),
             share,
-            rows: options.resources.open_rows(),
+            rows: open_rows(&options, &now),
             options,
             now,
             sealed_upto: Vec::new(),
@@ -236,6 +244,11 @@ impl LsmEngine {
         Ok(())
     }
 
+    /// Whether each key has a row, so that no read of a short value or of a missing key reaches a file.
+    pub fn has_all_rows(&self) -> bool {
+        self.rows.as_ref().is_some_and(Rows::are_complete)
+    }
+
     /// Picks up what was done behind.
     fn pick_up(&mut self) -> Result<()> {
         let progress = self.background.progress();
@@ -247,7 +260,7 @@ impl LsmEngine {
         let kept = self.sealed_upto.len() - flushed.count();
         self.sealed_upto.truncate(kept);
         if !Arc::ptr_eq(&self.now.tables, &progress.tables) {
-            let memtables = self.now.memtables.split_off(kept + 1);
+            let memtables = self.now.memtables.keep_sealed(kept);
             let tables = std::mem::replace(&mut self.now.tables, progress.tables);
             self.background.retire(Retired {
                 memtables,
@@ -273,8 +286,8 @@ impl LsmEngine {
 
     /// Tells the budget what the memtables take.
     fn report(&mut self) {
-        let sealed = self.now.memtables[1..].iter().map(|memtable| memtable.footprint()).sum();
-        self.account.report(self.active().footprint(), sealed);
+        let (active, sealed) = self.now.memtables.usage();
+        self.account.report(active.footprint(), sealed.footprint());
     }
 
     /// Passes some keys of a range in which a view has met many dead entries, so that the range is cached.
@@ -289,15 +302,16 @@ impl LsmEngine {
 
     /// Whether the memtable deletes so much of the tables that it should not wait until it is full.
     fn frees_much(&mut self) -> bool {
-        if self.active().bytes() == 0 || self.garbage_checked_at.elapsed() < CHECK_GARBAGE_EVERY {
+        if self.active().bytes == 0 || self.garbage_checked_at.elapsed() < CHECK_GARBAGE_EVERY {
             return false;
         }
         self.garbage_checked_at = Instant::now();
-        self.background.garbage().is_worth_flushing(self.active())
+        self.background.garbage().is_worth_flushing(self.now.memtables.active())
     }
 
-    fn active(&self) -> &Memtable {
-        &self.now.memtables[0]
+    /// The size of the changes that are not sealed.
+    fn active(&self) -> Usage {
+        self.now.memtables.usage().0
     }
 }
 
@@ -309,11 +323,10 @@ impl fmt::Debug for LsmEngine {
 
 impl View for LsmEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        let Some(rows) = &self.rows else { return self.now.get(key) };
-        if let Some(value) = rows.get(key) {
-            return Ok(Some(value));
+        match &self.rows {
+            Some(rows) => rows.get(key, &self.now),
+            None => self.now.get(key),
         }
-        Ok(self.now.get(key)?.inspect(|value| rows.set(key, Some(value))))
     }
 
     fn scan(
@@ -336,13 +349,12 @@ impl Engine for LsmEngine {
     type Import = LsmImport;
 
     fn prefetch(&self, mut keys: impl Iterator<Item = Bytes>, will_write: bool) {
-        // Most reads end in the cache of rows, if there is one.
-        let needs_memtables = will_write || self.rows.is_none();
         loop {
             let group: ArrayVec<Bytes, GROUP> = keys.by_ref().take(GROUP).collect();
-            self.rows.iter().for_each(|rows| rows.prefetch(&group));
-            if needs_memtables {
-                self.now.memtables.iter().for_each(|memtable| memtable.prefetch(&group));
+            let group: ArrayVec<&[u8], GROUP> = group.iter().map(|key| &key[..]).collect();
+            // Most reads end in the rows, if there are any. A write is more often that of a new key.
+            if self.rows.as_ref().is_none_or(|rows| !rows.prefetch(&group) && will_write) {
+                self.now.memtables.all().iter().for_each(|memtable| memtable.prefetch(&group));
             }
             if !group.is_full() {
                 return;
@@ -353,15 +365,14 @@ impl Engine for LsmEngine {
     fn write(&mut self, batch: &mut Batch) -> BatchNumber {
         self.now.steps.add(batch.changes().len() as u64);
         Ranges::write(&mut self.now.ranges, batch.changes());
-        let active = Arc::make_mut(&mut self.now.memtables[0]);
-        let bytes_before = active.bytes();
-        for (key, value) in batch.drain() {
-            if let Some(rows) = &self.rows {
-                rows.set(&key, value.as_deref());
-            }
-            active.insert(key, value);
+        let values = batch.changes().iter().flat_map(|(_, value)| value);
+        let is_long = values.map(|value| value.len() as u64).sum::<u64>() >= LONG_BATCH_BYTES;
+        match &self.rows {
+            Some(rows) => rows.write(batch, &mut self.now.memtables),
+            None => self.now.memtables.insert(batch.drain()),
         }
-        if active.bytes() >= bytes_before + LONG_BATCH_BYTES {
+        self.now.memtables.sort_if_full();
+        if is_long {
             self.report();
         }
         self.written.0 += 1;
@@ -369,7 +380,7 @@ impl Engine for LsmEngine {
     }
 
     fn view(&self) -> LsmView {
-        LsmView { snapshot: Arc::new(self.now.clone()) }
+        LsmView { snapshot: Arc::new(self.now.clone()), rows: self.rows.as_ref().map(Rows::reader) }
     }
 
     fn flush(&mut self) {
@@ -379,10 +390,9 @@ impl Engine for LsmEngine {
         }
         let upto = self.written;
         let filled_in = std::mem::replace(&mut self.filled_since, Instant::now()).elapsed();
-        let sealed = Sealed { memtable: self.now.memtables[0].clone(), upto };
-        self.background.flush(sealed, filled_in);
-        self.sealed_upto.insert(0, upto);
-        self.now.memtables.insert(0, Arc::default());
+        let sealed = self.now.memtables.seal();
+        sealed.iter().for_each(|_| self.sealed_upto.insert(0, upto));
+        self.background.flush(sealed, upto, filled_in);
         self.report();
     }
 
@@ -416,11 +426,12 @@ impl Engine for LsmEngine {
     }
 
     fn size(&self) -> Size {
+        let (active, sealed) = self.now.memtables.usage();
         Size {
             disk_bytes: self.now.tables.disk_bytes(),
-            unflushed_bytes: self.now.memtables.iter().map(|memtable| memtable.bytes()).sum(),
-            fresh_bytes: self.active().footprint(),
-            memory_bytes: self.now.memtables.iter().map(|memtable| memtable.footprint()).sum(),
+            unflushed_bytes: (active + sealed).bytes,
+            fresh_bytes: active.footprint(),
+            memory_bytes: (active + sealed).footprint(),
             merge_bytes: self.merge_bytes,
             is_merging: self.is_merging,
         }
@@ -461,12 +472,14 @@ impl Engine for LsmEngine {
         }
         let old = std::mem::replace(&mut self.background, background);
         let (ranges, steps) = (self.share.open(), self.now.steps.clone());
-        let new = Snapshot { memtables: vec![Arc::default()], tables, ranges, steps };
+        let new = Snapshot { memtables: Memtables::default(), tables, ranges, steps };
         let now = std::mem::replace(&mut self.now, new);
-        self.rows = self.options.resources.open_rows();
+        // The old rows make room before the warm-up of the new ones begins.
+        self.rows = None;
+        self.rows = open_rows(&self.options, &self.now);
         old.tree_dir().give_up(true);
         old.retire(Retired {
-            memtables: now.memtables,
+            memtables: now.memtables.into_all(),
             tables: vec![now.tables],
             ranges: vec![now.ranges],
             ..Retired::default()
@@ -485,6 +498,7 @@ impl Engine for LsmEngine {
 #[derive(Clone)]
 pub struct LsmView {
     snapshot: Arc<Snapshot>,
+    rows: Option<RowReader>,
 }
 
 impl fmt::Debug for LsmView {
@@ -506,7 +520,8 @@ impl LsmView {
 
 impl View for LsmView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        self.snapshot.get(key)
+        let known = self.rows.as_ref().and_then(|rows| rows.get(key, &self.snapshot));
+        known.map_or_else(|| self.snapshot.get(key), Ok)
     }
 
     fn scan(
@@ -522,6 +537,11 @@ impl View for LsmView {
     ) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> {
         self.snapshot.pass((range.start_bound().cloned(), range.end_bound().cloned()))
     }
+}
+
+/// The rows of a map, if the engine has memory for rows. They begin to warm up.
+fn open_rows(options: &EngineOptions, now: &Snapshot) -> Option<Rows> {
+    options.resources.rows.as_ref().map(|cache| Rows::open(cache, options.rowless, now))
 }
 
 /// Opens the tree in a directory, or makes it.

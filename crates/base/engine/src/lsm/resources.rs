@@ -10,7 +10,7 @@ use lsm_tree::{Cache, DescriptorTable};
 use super::budget::Budget;
 use super::long_merges::{LongMerges, LongWrites};
 use super::ranges::{Pool, RangeLimits};
-use super::rows::{RowCache, Rows};
+use super::rows::RowCache;
 use super::workers::Workers;
 
 /// How many tables are kept open to be read.
@@ -48,7 +48,7 @@ pub struct Resources {
     // The keys of both caches have the id of the tree, which the library gives out once in a process.
     pub(super) blocks: Arc<Cache>,
     pub(super) files: Arc<DescriptorTable>,
-    rows: Option<Arc<RowCache>>,
+    pub(super) rows: Option<Arc<RowCache>>,
     pub(super) ranges: Arc<Pool>,
     pub(super) steps: StepCounter,
     pub(super) budget: Arc<Budget>,
@@ -58,15 +58,25 @@ pub struct Resources {
     pub(super) limits: Limits,
 }
 
-/// What [`Resources::steps`] returns. A clone is a handle on the same number.
+/// What [`Resources::steps`] and [`Resources::table_reads`] return. A clone is a handle on the same numbers.
 #[derive(Clone, Default)]
-pub(super) struct StepCounter(Arc<AtomicU64>);
+pub(super) struct StepCounter(Arc<Counts>);
+
+#[derive(Default)]
+struct Counts {
+    steps: AtomicU64,
+    table_reads: AtomicU64,
+}
 
 impl StepCounter {
     pub(super) fn add(&self, steps: u64) {
         if steps > 0 {
-            self.0.fetch_add(steps, Ordering::Relaxed);
+            self.0.steps.fetch_add(steps, Ordering::Relaxed);
         }
+    }
+
+    pub(super) fn add_table_read(&self) {
+        self.0.table_reads.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -81,10 +91,14 @@ impl Resources {
         Resources::with_files(limits, self.files.clone())
     }
 
-    /// The same, with a cache of so many bytes for single keys and their values, as they were last written or read. By default,
-    /// and with 0, there is none.
+    /// The same, with a cache of so many bytes for single keys and their values. By default, and with 0, there is none.
     pub fn with_rows(self, bytes: u64) -> Self {
-        Resources { rows: RowCache::new(bytes), ..self }
+        Resources { rows: (bytes > 0).then(|| RowCache::new(bytes)), ..self }
+    }
+
+    /// The same, with the cache of rows that other resources have.
+    pub fn with_rows_of(self, other: &Resources) -> Self {
+        Resources { rows: other.rows.clone(), ..self }
     }
 
     /// The same, with other settings for the cache of ranges.
@@ -112,9 +126,10 @@ impl Resources {
         }
     }
 
-    /// How many threads flush or merge now.
+    /// How many threads flush, merge or work on rows now.
     pub fn threads(&self) -> usize {
-        self.flushers.threads() + self.mergers.threads()
+        let on_rows = self.rows.as_ref().map_or(0, |rows| rows.threads());
+        self.flushers.threads() + self.mergers.threads() + on_rows
     }
 
     /// What the memtables took of memory when their engines were last polled, in bytes.
@@ -132,9 +147,14 @@ impl Resources {
         self.rows.as_ref().map_or(0, |rows| rows.used_bytes())
     }
 
-    /// Sets the cache of rows to its full size divided by `divisor`, and evicts the rows that no longer fit.
-    pub fn resize_rows(&self, divisor: u64) {
-        self.rows.iter().for_each(|rows| rows.resize(divisor));
+    /// Sets the size of the cache of rows, if there is one. Rows that no longer fit stay until they are trimmed.
+    pub fn resize_rows(&self, bytes: u64) {
+        self.rows.iter().for_each(|rows| rows.resize(bytes));
+    }
+
+    /// Evicts rows until the others fit, or so many bytes are freed. That takes too long for a thread that serves requests.
+    pub fn trim_rows(&self, bytes: u64) {
+        self.rows.iter().for_each(|rows| rows.trim(bytes));
     }
 
     /// About what the cached ranges take of memory, in bytes. Writes count once their engine is polled.
@@ -145,12 +165,12 @@ impl Resources {
     /// How many entries the engines have written, scanned, cached, flushed and merged, dead ones included. It measures their
     /// work without a clock. A scan counts when it is dropped. Reads of single keys do not count.
     pub fn steps(&self) -> u64 {
-        self.steps.0.load(Ordering::Relaxed)
+        self.steps.0.steps.load(Ordering::Relaxed)
     }
 
-    /// Room for the rows of another map, if rows are cached.
-    pub(super) fn open_rows(&self) -> Option<Rows> {
-        self.rows.as_ref().map(RowCache::open)
+    /// How many reads of single keys have gone to the tables, because neither a row nor a memtable had the answer.
+    pub fn table_reads(&self) -> u64 {
+        self.steps.0.table_reads.load(Ordering::Relaxed)
     }
 }
 

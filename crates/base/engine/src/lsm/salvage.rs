@@ -29,6 +29,7 @@ impl Snapshot {
         let doubt = Doubt::default();
         let in_memory = self
             .memtables
+            .all()
             .iter()
             .map(|memtable| -> Source<'_> { Box::new(memtable.ascending(&range).map(Ok)) });
         let in_files = self.tables.runs().map(|run| -> Source<'_> {

@@ -7,7 +7,8 @@ use bytes::Bytes;
 
 use super::cursor::Cursor;
 use super::cut::Cut;
-use super::memtable::{Change, Memtable};
+use super::memtable::Change;
+use super::memtables::Memtables;
 use super::ranges::Ranges;
 use super::resources::StepCounter;
 use super::tables::Tables;
@@ -16,8 +17,7 @@ use crate::Result;
 /// Everything that a read looks at.
 #[derive(Clone)]
 pub(super) struct Snapshot {
-    /// Newest first. The first may still be written to.
-    pub(super) memtables: Vec<Arc<Memtable>>,
+    pub(super) memtables: Memtables,
     pub(super) tables: Arc<Tables>,
     /// Some ranges of the above once more, without their dead entries.
     pub(super) ranges: Arc<Ranges>,
@@ -28,10 +28,19 @@ pub(super) type Source<'a> = Box<dyn Iterator<Item = Result<Change>> + 'a>;
 
 impl Snapshot {
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        match self.memtables.iter().find_map(|memtable| memtable.get(key)) {
+        match self.memtables.all().iter().find_map(|memtable| memtable.get(key)) {
             Some(value) => Ok(value.clone()),
-            None => Ok(self.tables.get(key)?.flatten()),
+            None => {
+                self.steps.add_table_read();
+                Ok(self.tables.get(key)?.flatten())
+            }
         }
+    }
+
+    /// Whether it has no change at all, in memory or in a file.
+    pub(super) fn is_empty(&self) -> bool {
+        self.memtables.all().iter().all(|memtable| memtable.entries() == 0)
+            && self.tables.ids().next().is_none()
     }
 
     /// The pairs of a range.
@@ -55,14 +64,23 @@ impl Snapshot {
 
     /// The newest change to each key of a range, from memtables and tables.
     pub(super) fn merge(&self, range: &(Bound<Bytes>, Bound<Bytes>), is_rising: bool) -> Merge<'_> {
-        let in_memory = self.memtables.iter().map(|memtable| -> Source<'_> {
+        Merge::new(self.sources(range, is_rising), is_rising)
+    }
+
+    /// The changes of a range in each memtable and run, newest first.
+    pub(super) fn sources<'a>(
+        &'a self,
+        range: &(Bound<Bytes>, Bound<Bytes>),
+        is_rising: bool,
+    ) -> impl Iterator<Item = Source<'a>> {
+        let in_memory = self.memtables.all().iter().map(move |memtable| -> Source<'a> {
             if is_rising {
                 Box::new(memtable.ascending(range).map(Ok))
             } else {
                 Box::new(memtable.descending(range).map(Ok))
             }
         });
-        Merge::new(in_memory.chain(self.tables.sources(range, is_rising)), is_rising)
+        in_memory.chain(self.tables.sources(range, is_rising))
     }
 }
 

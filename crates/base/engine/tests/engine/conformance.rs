@@ -18,6 +18,9 @@ trait Disk {
     type Engine: Engine;
 
     fn open(&self) -> Self::Engine;
+
+    /// Does something to the engine's rows, if it has any.
+    fn change_rows(&self, _: &mut Self::Engine, _: RowStep) {}
 }
 
 impl Disk for MemoryDisk {
@@ -28,12 +31,13 @@ impl Disk for MemoryDisk {
     }
 }
 
-/// With the size of its cache of rows, and the settings of its cache of ranges.
-struct RealDisk(tempfile::TempDir, u64, RangeLimits);
+struct RealDisk(tempfile::TempDir, Resources);
 
 impl RealDisk {
     fn new(rows_bytes: u64, ranges: RangeLimits) -> Self {
-        RealDisk(tempfile::tempdir().expect("a directory"), rows_bytes, ranges)
+        let resources = Resources::new(Limits { cache_bytes: 64 << 10, ..Limits::default() });
+        let resources = resources.with_rows(rows_bytes).with_ranges(ranges);
+        RealDisk(tempfile::tempdir().expect("a directory"), resources)
     }
 }
 
@@ -44,13 +48,53 @@ impl Disk for RealDisk {
         // Small, so that memtables fill by themselves and there is much to merge.
         let options = EngineOptions {
             memtable_bytes: 4 << 10,
-            resources: Resources::new(Limits { cache_bytes: 64 << 10, ..Limits::default() })
-                .with_rows(self.1)
-                .with_ranges(self.2),
+            resources: self.1.clone(),
+            rowless: b"2",
             ..EngineOptions::default()
         };
         LsmEngine::open(self.0.path(), options).expect("the engine opens")
     }
+
+    fn change_rows(&self, engine: &mut LsmEngine, step: RowStep) {
+        let resources = &self.1;
+        // Missing keys, which lead to a warm-up if there is room.
+        let miss = || (0..1_000).for_each(|_| assert_eq!(engine.get(b"none"), Ok(None)));
+        let await_threads = || {
+            while resources.threads() > 0 {
+                std::thread::yield_now();
+            }
+        };
+        match step {
+            RowStep::Resize(bytes) => {
+                let must_evict = resources.rows_bytes() > bytes;
+                resources.resize_rows(bytes);
+                resources.trim_rows(u64::MAX);
+                assert!(!must_evict || !engine.has_all_rows());
+            }
+            RowStep::Miss => miss(),
+            RowStep::WarmUp => {
+                await_threads();
+                resources.resize_rows(ALL_ROWS_BYTES);
+                miss();
+                await_threads();
+                let before = resources.table_reads();
+                miss();
+                assert!(engine.has_all_rows() && resources.table_reads() == before);
+            }
+        }
+    }
+}
+
+/// Room for all keys, with their long values.
+const ALL_ROWS_BYTES: u64 = 8 << 20;
+
+#[derive(Clone, Copy, Debug)]
+enum RowStep {
+    Resize(u64),
+    /// It may begin a warm-up, which then runs beside the next steps.
+    Miss,
+    /// It ends with a complete table.
+    WarmUp,
 }
 
 #[derive(Clone, Debug)]
@@ -65,6 +109,7 @@ enum Step {
     Adopt(Map),
     BeginImportOnly(Map),
     Read(Read),
+    Rows(RowStep),
 }
 
 /// A scan that may end early, of the engine and of each view.
@@ -77,10 +122,16 @@ struct Read {
     is_interrupted: bool,
 }
 
+/// Few keys, so that they meet.
+const KEYS: u8 = 40;
+
+/// Some keys are prefixes of others.
+fn key_of(number: u8) -> Bytes {
+    format!("{number:0width$}", width = usize::from(number % 3) + 1).into()
+}
+
 fn key() -> impl Strategy<Value = Bytes> {
-    // Few keys, so that they meet; some of them prefixes of others.
-    (0_u8..40)
-        .prop_map(|key| Bytes::from(format!("{:0width$}", key, width = usize::from(key % 3) + 1)))
+    (0..KEYS).prop_map(key_of)
 }
 
 fn value() -> impl Strategy<Value = Bytes> {
@@ -126,6 +177,21 @@ fn step_of_queue() -> impl Strategy<Value = Step> {
     ]
 }
 
+/// From no row at all to room for all of them.
+fn rows_bytes() -> impl Strategy<Value = u64> {
+    prop::sample::select(vec![1, 300, 2_000, 1 << 20, ALL_ROWS_BYTES])
+}
+
+fn step_with_rows() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        16 => step(),
+        2 => read().prop_map(Step::Read),
+        2 => rows_bytes().prop_map(|bytes| Step::Rows(RowStep::Resize(bytes))),
+        2 => Just(Step::Rows(RowStep::Miss)),
+        1 => Just(Step::Rows(RowStep::WarmUp)),
+    ]
+}
+
 fn step() -> impl Strategy<Value = Step> {
     let change = (key(), prop::option::weighted(0.7, value()));
     prop_oneof![
@@ -153,8 +219,15 @@ fn pairs(map: &Map) -> Vec<(Bytes, Bytes)> {
     map.iter().map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
+fn check_keys(view: &impl View, map: &Map) {
+    for key in (0..KEYS).map(key_of) {
+        assert_eq!(view.get(&key), Ok(map.get(&key).cloned()), "{key:?}");
+    }
+}
+
 /// Reads in every way, and compares.
 fn check(view: &impl View, map: &Map) {
+    check_keys(view, map);
     let all = pairs(map);
     assert_eq!(everything(view), all);
     let passed: Vec<_> = view.pass(..).map(|passed| passed.expect("sound")).collect();
@@ -164,7 +237,7 @@ fn check(view: &impl View, map: &Map) {
     let mut falling: Vec<_> = view.scan(..).rev().map(|pair| pair.expect("sound")).collect();
     falling.reverse();
     assert_eq!(falling, all);
-    for key in 0_u8..40 {
+    for key in 0..KEYS {
         let key = Bytes::from(format!("{key:02}"));
         assert_eq!(view.get(&key), Ok(map.get(&key).cloned()));
     }
@@ -303,6 +376,7 @@ fn live<D: Disk>(disk: &D, steps: Vec<Step>, checked_every: usize) {
                 views.iter().for_each(|(view, map)| check_read(view, map, &read));
                 check_read(&engine, &now, &read);
             }
+            Step::Rows(step) => disk.change_rows(&mut engine, step),
         }
         if !number.is_multiple_of(checked_every) {
             continue;
@@ -310,6 +384,7 @@ fn live<D: Disk>(disk: &D, steps: Vec<Step>, checked_every: usize) {
         check(&engine, history.last().expect("there is a first"));
         for (view, map) in &views {
             assert_eq!(everything(view), pairs(map));
+            check_keys(view, map);
         }
     }
     check_on_other_threads(views);
@@ -335,13 +410,14 @@ proptest! {
         live(&RealDisk::new(0, RangeLimits::default()), steps, 1);
     }
 
-    /// Some caches hold all keys, and others few.
+    /// A check sorts all changes and leaves rows, so some runs have few checks.
     #[test]
-    fn it_does_so_with_a_cache_of_rows(
-        steps in prop::collection::vec(step(), 1..60),
-        rows_bytes in prop::sample::select(vec![300, 2_000, 1 << 20]),
+    fn it_does_so_while_rows_are_evicted_and_warmed_up(
+        steps in prop::collection::vec(step_with_rows(), 1..80),
+        rows_bytes in rows_bytes(),
+        checked_every in prop::sample::select(vec![1, 3, 10]),
     ) {
-        live(&RealDisk::new(rows_bytes, RangeLimits::default()), steps, 1);
+        live(&RealDisk::new(rows_bytes, RangeLimits::default()), steps, checked_every);
     }
 
     #[test]

@@ -14,6 +14,9 @@ pub(super) const HISTORY: u8 = b'h';
 const META: u8 = b'm';
 pub(super) const INDEX: u8 = b'r';
 
+/// The families that an engine need not keep in its hash table. They grow with each write, and are mostly read by scans.
+pub const ROWLESS_FAMILIES: &[u8] = &[HISTORY, INDEX];
+
 /// The one record of its family.
 pub(super) const META_KEY: &[u8] = &[META];
 

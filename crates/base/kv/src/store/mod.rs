@@ -139,6 +139,7 @@ pub use judgement::{
     answer_of_guarded, answer_of_narrowed,
 };
 use layout::META_KEY;
+pub use layout::ROWLESS_FAMILIES;
 use leases::Leases;
 pub use leases::{Ending, LeaseGrants, SLACK_MS, TICK_MS_MAX};
 pub use ledger::{FOOTPRINT_SPANS, Ledger};

@@ -94,7 +94,11 @@ impl Store {
         let map = self.map();
         if range.end == RangeEnd::Single {
             let kept_at = prefix_compaction.of_key(&range.start, *at);
-            let found = map.live_at(&range.start, Place::last(kept_at))?;
+            // A read of the present does not search the history for a missing key.
+            let found = match kept_at < self.meta.revision {
+                true => map.live_at(&range.start, Place::last(kept_at))?,
+                false => map.live(&range.start)?,
+            };
             let found = found.filter(|version| version.place.revision <= *at);
             let count = usize::from(found.is_some());
             let kvs = found.map(|version| version.into_key_value(range.start.clone(), *keys_only));

@@ -1,30 +1,24 @@
 //! How much memory caches the keys of the Redis API.
 
-use quorate_runtime::memory::{MemoryShare, NodeMemory};
+use quorate_runtime::memory::NodeMemory;
 use tracing::{info, warn};
 
 use super::RedisKeyspaceConfig;
 
-/// By default the cache takes half of the memory for caches, up to this size.
-const USUAL_BYTES_MAX: u64 = 512 << 20;
 /// A smaller size was probably meant in other units.
 const PLAUSIBLE_BYTES_MIN: u64 = 1 << 20;
 
-/// The size in bytes. The log says it, and what is doubtful about it.
-pub(crate) fn choose(config: &RedisKeyspaceConfig, memory: &NodeMemory) -> u64 {
-    let bytes = config.cache_bytes.unwrap_or_else(|| usual(memory));
+/// The size in bytes, unless the cache follows the free memory. The log says it, and what is doubtful about it.
+pub(crate) fn fixed(config: &RedisKeyspaceConfig, memory: &NodeMemory) -> Option<u64> {
+    let bytes = config.cache_bytes?;
     let has_redis = config.api.is_some();
     if has_redis {
         info!(bytes, "the cache for keys of the Redis API has this size");
     }
-    if let Some(doubt) = config.cache_bytes.and_then(|bytes| doubt(bytes, memory, has_redis)) {
+    if let Some(doubt) = doubt(bytes, memory, has_redis) {
         warn!("--redis-cache-bytes {bytes} {doubt}");
     }
-    bytes
-}
-
-fn usual(memory: &NodeMemory) -> u64 {
-    (memory.share(MemoryShare::Caches) as u64 / 2).min(USUAL_BYTES_MAX)
+    Some(bytes)
 }
 
 fn doubt(bytes: u64, memory: &NodeMemory, has_redis: bool) -> Option<&'static str> {
@@ -42,12 +36,6 @@ fn doubt(bytes: u64, memory: &NodeMemory, has_redis: bool) -> Option<&'static st
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_default_follows_the_memory_up_to_its_limit() {
-        let sizes = [1 << 30, 64 << 30].map(|bytes| usual(&NodeMemory::new(bytes)));
-        assert_eq!(sizes, [64 << 20, 512 << 20]);
-    }
 
     #[test]
     fn a_size_that_was_hardly_meant_is_doubted() {

@@ -1,10 +1,12 @@
 //! Makes room for memory that no share counts, such as the blocks of a merge of long values.
 //!
+//! The [caches of keys](super::key_caches) give way first, so the table leaves out what they hold beyond their assured size.
+//!
 //! | resident memory | effect |
 //! |---|---|
 //! | above 3/4 of the budget in the last minute | Large requests and replies get half of their pools, and no cache grows back. |
 //! | above 3/4 now | They get a quarter. The largest ones wait, for a few seconds at a time. |
-//! | above 7/8 now | The cache of keys shrinks. |
+//! | above 7/8 now | The caches of keys shrink below their assured or fixed size. |
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -14,6 +16,8 @@ use quorate_frontend::process_stats;
 use quorate_runtime::beat;
 use quorate_runtime::memory::NodeMemory;
 
+use super::key_caches::KeyCaches;
+
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 const CHECK_TIGHT_EVERY: Duration = Duration::from_millis(50);
@@ -21,7 +25,7 @@ const CHECK_TIGHT_EVERY: Duration = Duration::from_millis(50);
 const TIGHT_CHECKS: u32 = 1200;
 /// After so many checks the largest claims get a turn, because the process may stay at its size.
 const WITHHELD_CHECKS_MAX: u32 = 100;
-/// The cache of keys is halved at most so often.
+/// The caches of keys are halved at most so often.
 const CACHE_HALVINGS_MAX: u32 = 6;
 
 #[derive(Clone, Copy, Default)]
@@ -65,14 +69,15 @@ pub async fn measure(engines: [Resources; 2], memory: NodeMemory) {
 }
 
 /// Runs until the process ends.
-pub async fn relieve(resources: Resources, memory: NodeMemory) {
+pub async fn relieve(mut caches: KeyCaches, memory: NodeMemory) {
     let mut withheld = [&memory.requests, &memory.replies].map(|pool| pool.reservation());
     let mut pressure = Pressure::default();
     loop {
         beat::next_round(if pressure.is_tight() { CHECK_TIGHT_EVERY } else { CHECK_EVERY }).await;
-        let resident = process_stats::resident_bytes().unwrap_or(0) as usize;
-        let halvings_before = pressure.cache_halvings;
-        pressure = pressure.next(resident / memory.bytes().div_ceil(8));
+        caches.release().await;
+        let resident = process_stats::resident_bytes().map(|bytes| bytes as u64);
+        let needed = resident.unwrap_or(0).saturating_sub(caches.surplus_bytes()) as usize;
+        pressure = pressure.next(needed / memory.bytes().div_ceil(8));
         for part in &mut withheld {
             part.pool().set_halved(pressure.is_tight());
             // An overdrawn pool would refuse small claims too.
@@ -80,10 +85,10 @@ pub async fn relieve(resources: Resources, memory: NodeMemory) {
             let quarter = (size / 4).min((size + size / 6).saturating_sub(others));
             part.force(if pressure.withheld_checks > 0 { quarter } else { 0 });
         }
-        if pressure.cache_halvings != halvings_before {
-            let (resources, divisor) = (resources.clone(), 1 << pressure.cache_halvings);
-            // Evicting takes too long for an event loop. The call fails only if the process is ending.
-            let _ = tokio::task::spawn_blocking(move || resources.resize_rows(divisor)).await;
+        // If the system does not tell the resident size, the caches keep their first sizes.
+        if let Some(resident) = resident {
+            caches.resize(resident, !pressure.is_tight(), pressure.cache_halvings);
+            caches.release().await;
         }
     }
 }

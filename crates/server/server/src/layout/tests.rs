@@ -67,7 +67,7 @@ fn stage(path: &Path) -> Outcome<Vec<PlannedMove>> {
     let dirs = [&lock(path)?, &lock(&loop_dir(path, 1))?, &lock(&loop_dir(path, 2))?];
     let inventory = DiskInventory::read(path)?;
     let homes = inventory.volumes.iter().map(|it| (it.group, u32::from(it.group != DEFAULT_GROUP)));
-    let resources = EngineResources::new(&Arc::default(), &Default::default(), 0);
+    let resources = EngineResources::new(&Arc::default(), &Default::default(), Default::default());
     Ok(staging::stage(&dirs, &dirs[..2], &inventory, &homes.collect(), &resources)?)
 }
 

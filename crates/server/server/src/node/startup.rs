@@ -107,12 +107,11 @@ pub(super) fn start(
     let budget = memory::budget(config.memory_bytes);
     keyspaces.all().iter().for_each(|it| it.configure(&mut node_config.settings, &budget));
     memory::limit_replicas(&mut node_config, &budget);
-    let resources =
-        EngineResources::new(&metrics, &budget, keyspaces.redis.choose_cache_bytes(&budget));
-    tasks::spawn(
-        "memory pressure",
-        memory::pressure::relieve(resources.of_slots(), budget.clone()),
-    );
+    let sizer = memory::key_caches::CacheSizer::new(&budget, keyspaces.redis.cache_bytes(&budget));
+    let resources = EngineResources::new(&metrics, &budget, sizer.first_sizes());
+    let caches =
+        memory::key_caches::KeyCaches::new(resources.of_root(), resources.of_slots(), sizer);
+    tasks::spawn("memory pressure", memory::pressure::relieve(caches, budget.clone()));
     let engines = [resources.of_root(), resources.of_slots()];
     tasks::spawn("memory of engines", memory::pressure::measure(engines, budget.clone()));
     layout::migrate(data_dir, config, &node_config, &resources)?;

@@ -115,7 +115,8 @@ impl Replayed {
             layout,
             ..node::Config::new(KEYSPACES, vec![DEFAULT_GROUP], raft)
         };
-        let resources = EngineResources::new(&Arc::default(), &Default::default(), 0);
+        let resources =
+            EngineResources::new(&Arc::default(), &Default::default(), Default::default());
         let mut first = Loop::open(&mut data_dir, config.clone(), &resources, entries)?;
         first.catch_up()?;
         let root = first.ask(GetRoot);

@@ -42,6 +42,11 @@ impl<const N: usize> Keys<N> {
     /// How many numbers a block has: see [`Keys::count_below`].
     const BLOCK: usize = N.isqrt();
 
+    /// No keys yet, for a node between these fences.
+    pub(super) fn between(fences: Fences<'_>) -> Self {
+        Keys { shared: fences.shared_bytes(), ..Keys::default() }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.keys.len()
     }

@@ -20,8 +20,8 @@ const CACHE_LINE_BYTES: usize = 64;
 const LINES_MAX: usize = 6;
 
 impl Memtable {
-    /// See the module. It changes nothing.
-    pub(in crate::lsm) fn prefetch(&self, keys: &ArrayVec<Bytes, GROUP>) {
+    /// See the module. It takes up to [`GROUP`] keys, and changes nothing.
+    pub(in crate::lsm) fn prefetch(&self, keys: &[&[u8]]) {
         let mut nodes: ArrayVec<&Node, GROUP> = keys.iter().map(|_| &self.root).collect();
         // All leaves are equally deep.
         while let Some(Node::Inner(_)) = nodes.first() {

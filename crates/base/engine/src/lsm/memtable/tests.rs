@@ -45,13 +45,14 @@ fn assert_same(memtable: &Memtable, model: &Model, range: &(Bound<Bytes>, Bound<
         Bound::Unbounded => Bytes::new(),
     });
     let spread = model.keys().step_by(model.len() / prefetch::GROUP + 1).cloned();
-    memtable.prefetch(&ends.into_iter().chain(spread).take(prefetch::GROUP).collect());
+    let keys: Vec<Bytes> = ends.into_iter().chain(spread).take(prefetch::GROUP).collect();
+    memtable.prefetch(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
     for (key, value) in model {
         assert_eq!(memtable.get(key), Some(value));
     }
     let bytes = model.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len));
     assert_eq!(memtable.bytes(), bytes.sum::<usize>() as u64);
-    assert_eq!(memtable.entries, model.len() as u64);
+    assert_eq!(memtable.entries(), model.len() as u64);
     for range in [range, &(Bound::Unbounded, Bound::Unbounded)] {
         if !crate::may_hold_a_key(range) {
             continue;
@@ -82,6 +83,21 @@ proptest! {
         assert_same(&memtable, &model, &range);
         assert_same(&seen, &expected, &range);
     }
+
+    #[test]
+    fn one_that_is_built_in_one_go_is_the_same_and_takes_further_changes(
+        before in vec(any_change(), 1..300),
+        after in vec(any_change(), 0..100),
+        shared_bytes in prop::sample::select(vec![0, 10, 300]),
+        range in (any_bound(), any_bound()),
+    ) {
+        let prefixed = |(key, value): Change| ([&vec![0; shared_bytes], &key[..]].concat().into(), value);
+        let before: Vec<Change> = before.into_iter().map(prefixed).collect();
+        let mut model: Model = before.iter().cloned().collect();
+        let mut memtable = Memtable::of_unsorted(before);
+        write(&mut memtable, &mut model, &after);
+        assert_same(&memtable, &model, &range);
+    }
 }
 
 #[test]
@@ -98,6 +114,7 @@ fn keys_that_rise_fall_or_are_scattered_make_a_tree_of_several_levels() {
         let Node::Inner(root) = &memtable.root else { panic!("the root is a leaf") };
         assert!(matches!(&root.children[0], Node::Inner(_)), "the tree has two levels");
         assert_same(&memtable, &model, &everything);
+        assert_same(&Memtable::of_unsorted(changes), &model, &everything);
     }
 }
 
@@ -105,12 +122,12 @@ fn keys_that_rise_fall_or_are_scattered_make_a_tree_of_several_levels() {
 fn a_value_that_is_deleted_still_counts_as_memory_since_it_may_be_part_of_a_larger_piece() {
     let mut memtable = Memtable::default();
     memtable.insert(Bytes::from("key"), Some(Bytes::from(vec![7; 1000])));
-    let footprint = memtable.footprint();
+    let footprint = memtable.usage().footprint();
     memtable.insert(Bytes::from("key"), None);
     assert_eq!(memtable.bytes(), 3);
-    assert_eq!(memtable.footprint(), footprint);
+    assert_eq!(memtable.usage().footprint(), footprint);
     memtable.insert(Bytes::from("key"), Some(Bytes::from("new")));
-    assert_eq!(memtable.footprint(), footprint + 3);
+    assert_eq!(memtable.usage().footprint(), footprint + 3);
 }
 
 #[test]

@@ -145,7 +145,7 @@ impl<S: Subject> Pattern<S> {
     /// it, and after a restart.
     fn costs(&self, ranges: RangeLimits, setting: Setting) -> (f64, f64) {
         let dir = tempfile::tempdir().expect("a directory");
-        let resources = Resources::default().with_ranges(ranges);
+        let resources = Resources::default().with_ranges(ranges).with_rows(64 << 20);
         let mut subject = S::open(open(dir.path(), &resources));
         let records_min = subject.prepare(setting);
         (0..setting.live).for_each(|number| (self.add)(&mut subject, number));
