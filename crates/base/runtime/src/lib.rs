@@ -14,6 +14,7 @@ pub mod batching;
 pub mod beat;
 pub mod codec;
 pub mod driver;
+pub mod fair;
 pub mod handle;
 pub mod intake;
 pub mod log_output;

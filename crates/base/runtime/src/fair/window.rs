@@ -1,0 +1,247 @@
+//! Finds the cost in flight that keeps a loop busy, and its queues short.
+//!
+//! By Little's law, the time of a request is the cost in flight divided by the rate. So the window is the cost that has lately
+//! finished within the *target* time. Below the loop's capacity, requests take less than the target, and the window grows. At
+//! its capacity the rate stays the same, and so requests take the target time.
+//!
+//! The target is twice the *base*, which is the time of a request without a queue, plus [`SLACK`]. So a slow disk or a distant
+//! peer widens the window. A flood hides the base, and therefore the window *probes* as TCP's BBR does: it narrows to an eighth,
+//! lets the queues drain, and measures the next requests. All nodes probe at the same times of the system's
+//! clock. Otherwise each would take the others' queue at the leader for its base. Clocks that differ only make the queues longer.
+
+use std::time::Duration;
+
+/// The queue that the target allows for beside twice the base.
+const SLACK: Duration = Duration::from_millis(10);
+/// A longer base is that of an election or a stall.
+const BASE_MAX: Duration = Duration::from_millis(250);
+/// The rate is measured for at least so long, because requests end in batches.
+const ROUND_MIN: Duration = Duration::from_millis(40);
+/// A probe lets the queues drain for at least so long. It comes once in so many of these times.
+const DRAIN_MS_MIN: u64 = 32;
+const PROBE_EVERY_DRAINS: u64 = 64;
+/// A probe that was not needed for so long after it was due leaves the base unknown.
+const FORGET_AFTER: Duration = Duration::from_secs(2);
+/// The window has at least this width, unless the loop is known to be overloaded.
+const USUAL_COST: usize = 256 << 10;
+/// Each round adds so much, as in FAST TCP. So the windows of the nodes that share a leader approach each other.
+const COST_MIN: usize = 16 << 10;
+const COST_MAX: usize = 64 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    cost: usize,
+    is_adaptive: bool,
+    /// None unless a recent probe has measured it.
+    base: Option<Duration>,
+    round: Round,
+    /// In how many rounds in a row the window was full, or requests took longer than the target.
+    strained_rounds: u32,
+    probe: Probe,
+}
+
+/// Marks a request that the probe with this number measures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub(super) struct Sample(u32);
+
+#[derive(Debug, Default)]
+struct Round {
+    began: Duration,
+    finished_cost: usize,
+    times: Mean,
+    was_full: bool,
+}
+
+#[derive(Debug, Default)]
+struct Probe {
+    number: Sample,
+    /// The window is narrow until then at most, because a sample may be stuck.
+    narrow_until: Duration,
+    /// From then on, requests become samples until they have cost so much.
+    samples_from: Duration,
+    wanted_cost: usize,
+    in_flight: usize,
+    times: Mean,
+    next_at: Duration,
+}
+
+#[derive(Debug, Default)]
+struct Mean {
+    sum: Duration,
+    count: u32,
+}
+
+impl Window {
+    pub(super) fn adaptive() -> Self {
+        Window { cost: USUAL_COST, is_adaptive: true, ..Window::default() }
+    }
+
+    pub(super) fn fixed(cost: usize) -> Self {
+        Window { cost, ..Window::default() }
+    }
+
+    /// How long a request should take when the loop is overloaded.
+    pub(super) fn target(&self) -> Duration {
+        2 * self.base.unwrap_or_default() + SLACK
+    }
+
+    /// Whether another request may join those in flight.
+    pub(super) fn admits(&mut self, in_flight: usize, now: Duration) -> bool {
+        let width = if now < self.probe.narrow_until { self.cost / 8 } else { self.cost };
+        self.round.was_full |= in_flight >= width;
+        in_flight < width
+    }
+
+    /// The mark for a request that is admitted now, if a probe wants it.
+    pub(super) fn sample(&mut self, cost: usize, now: Duration) -> Option<Sample> {
+        let probe = &mut self.probe;
+        (probe.wanted_cost > 0 && (probe.samples_from..probe.narrow_until).contains(&now)).then(
+            || {
+                probe.wanted_cost = probe.wanted_cost.saturating_sub(cost);
+                probe.in_flight += 1;
+                probe.number
+            },
+        )
+    }
+
+    /// Notes the end of a request. A failed one has no time.
+    pub(super) fn end_request(
+        &mut self,
+        cost: usize,
+        sample: Option<Sample>,
+        took: Option<Duration>,
+        now: Duration,
+    ) {
+        if sample == Some(self.probe.number) {
+            return self.end_sample(took, now);
+        }
+        let Some(took) = took.filter(|_| self.is_adaptive) else { return };
+        if now < self.probe.narrow_until {
+            return self.begin_round(now);
+        }
+        self.round.finished_cost += cost;
+        self.round.times.add(took);
+        if now >= self.round.began + self.target().max(ROUND_MIN) {
+            self.end_round(now);
+        }
+        // A wide window is probed too, because it may stem from a base that is too long.
+        if now >= self.probe.next_at && (self.strained_rounds >= 2 || self.cost > USUAL_COST) {
+            self.begin_probe(now);
+        }
+    }
+
+    fn begin_round(&mut self, now: Duration) {
+        self.round = Round { began: now, ..Round::default() };
+    }
+
+    fn end_round(&mut self, now: Duration) {
+        let (Round { began, finished_cost, times, was_full }, target) =
+            (&self.round, self.target());
+        let is_strained = *was_full || times.get() > Some(target);
+        self.strained_rounds = if is_strained { self.strained_rounds.saturating_add(1) } else { 0 };
+        let within_target = *finished_cost as f64 * target.div_duration_f64(now - *began);
+        let least = if is_strained && self.base.is_some() { COST_MIN } else { USUAL_COST };
+        let goal = (within_target as usize + COST_MIN).clamp(least, COST_MAX);
+        // One round may have met a stall, so the window narrows only half of the way.
+        self.cost = goal.max(self.cost.midpoint(goal));
+        if self.cost <= USUAL_COST && now >= self.probe.next_at + FORGET_AFTER {
+            self.base = None;
+        }
+        self.begin_round(now);
+    }
+
+    fn begin_probe(&mut self, now: Duration) {
+        // With powers of two, nodes whose targets differ a little still have the same times.
+        let drain_ms = (self.target().as_millis() as u64).max(DRAIN_MS_MIN).next_power_of_two();
+        let drain = Duration::from_millis(drain_ms);
+        let began = if now < self.probe.next_at + drain { self.probe.next_at } else { now };
+        let next_ms = (now.as_millis() as u64 + 1).next_multiple_of(PROBE_EVERY_DRAINS * drain_ms);
+        self.probe = Probe {
+            number: Sample(self.probe.number.0.wrapping_add(1)),
+            narrow_until: began + drain + BASE_MAX,
+            samples_from: began + drain,
+            wanted_cost: self.cost / 8,
+            next_at: Duration::from_millis(next_ms),
+            ..Probe::default()
+        };
+    }
+
+    fn end_sample(&mut self, took: Option<Duration>, now: Duration) {
+        let probe = &mut self.probe;
+        probe.in_flight -= 1;
+        took.into_iter().for_each(|took| probe.times.add(took));
+        if probe.in_flight == 0 {
+            self.base = probe.times.get().map(|base| base.min(BASE_MAX)).or(self.base);
+            probe.narrow_until = Duration::ZERO;
+            self.begin_round(now);
+        }
+    }
+}
+
+impl Mean {
+    fn add(&mut self, time: Duration) {
+        self.sum += time;
+        self.count += 1;
+    }
+
+    fn get(&self) -> Option<Duration> {
+        self.sum.checked_div(self.count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::super::REQUEST_COST;
+    use super::super::room::Room;
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// Floods one leader through several gates for 20 s. The leader executes `rate` requests each millisecond, and each takes a
+    /// further `delay`. Returns the percentage of its capacity that was used in the second half, and the mean time of a request.
+    fn flood(gates: usize, rate: usize, delay: Duration) -> (usize, Duration) {
+        let mut rooms = Vec::from_iter((0..gates).map(|_| Room::new(Window::adaptive())));
+        let (mut queued, mut delayed) = (VecDeque::new(), VecDeque::new());
+        let mut times = Mean::default();
+        for now in (0..20_000).map(|step| MS * step) {
+            while let Some((_, (gate, seat, since))) = delayed.pop_front_if(|(at, _)| *at <= now) {
+                Room::release(&mut rooms[gate], seat, true, now);
+                if now >= MS * 10_000 {
+                    times.add(now - since);
+                }
+            }
+            for (gate, room) in rooms.iter_mut().enumerate() {
+                room.age(now);
+                while room.is_open(now) {
+                    queued.push_back((gate, room.take(REQUEST_COST, now), now));
+                }
+            }
+            delayed.extend(queued.drain(..rate.min(queued.len())).map(|it| (now + delay, it)));
+        }
+        (times.count as usize / rate / 100, times.get().unwrap())
+    }
+
+    #[test]
+    fn a_flood_keeps_its_rate_and_the_queue_stays_short_on_any_cluster() {
+        for (gates, rate, delay_ms) in [(1, 40, 1), (3, 40, 2), (5, 100, 5), (1, 2, 1), (3, 20, 60)]
+        {
+            let (percent, time) = flood(gates, rate, MS * delay_ms);
+            let is_short = time <= MS * (2 * delay_ms + 30);
+            assert!(
+                percent >= 92 && is_short,
+                "{gates}, {rate}, {delay_ms}: {percent} %, {time:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_load_below_the_capacity_never_meets_a_narrow_window() {
+        let mut window = Window::adaptive();
+        for now in (0..10_000).map(|step| MS * step) {
+            assert!(window.admits(USUAL_COST - 1, now));
+            window.end_request(REQUEST_COST, None, Some(2 * MS), now);
+        }
+    }
+}
