@@ -4,6 +4,7 @@ use quorate_core::{GroupId, StableSort, UnixMillis};
 use quorate_duties::event_loops::EventLoop;
 use quorate_duties::service::NodeResponse;
 use quorate_duties::{LocalNode, calls};
+use quorate_multiraft::Certainty;
 use quorate_multiraft::care::Parcel;
 use quorate_redis::script::Cancellation;
 use quorate_redis::store::Fork;
@@ -31,6 +32,13 @@ calls! {
         request: SlotCommand,
         /// Cancelled when the client has left.
         departure: Cancellation,
+    } -> Result<Reply, Error>;
+    /// Executes steps in shards whose only replicas are in the event loop: see [`quorate_redis_keyspace::Slots::ask_series`].
+    SlotSeries {
+        /// Each step with the slots of its shard.
+        steps: Vec<(SlotRange, Command)>,
+        /// This node's steady time.
+        at: UnixMillis,
     } -> Result<Reply, Error>;
     /// Forks the event loop's own replica of a slot, if it has one. The replica may be behind its leader.
     CopyReplica {
@@ -108,6 +116,34 @@ impl SlotsClient<'_> {
             // The first loop knows of the others before they run.
             node.find_loops().await?;
         }
+    }
+
+    /// Sends a [`SlotSeries`] to the loop of its first step. Returns the replies to the first so many steps.
+    ///
+    /// # Errors
+    /// If it is not known which steps have happened.
+    pub async fn series(self, steps: Vec<(SlotRange, Command)>) -> Result<Vec<Reply>, Error> {
+        let is_refused = |step: &Command| self.0.is_disk_full() && step.takes_room();
+        let Some((slots, _)) = steps.first().filter(|(_, step)| !is_refused(step)) else {
+            return Ok(Vec::new());
+        };
+        let event_loop = self.loop_of(slots.first);
+        let series = SlotSeries { steps, at: self.0.steady_time() };
+        let response = self.0.send_to(event_loop, series.into()).await;
+        match response.and_then(|it| it.into_reply::<SlotCommand>()?) {
+            Ok(Reply::List(replies)) => Ok(replies),
+            Ok(_) => Err(Error::TimedOut),
+            Err(error) if error.certainty() == Certainty::DidNotHappen => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether this node has the only replica of each of these shards, and all in one event loop.
+    pub fn has_alone(self, shards: &[ShardStatus]) -> bool {
+        let first_loop = self.loop_of(Slot::FIRST);
+        shards
+            .iter()
+            .all(|it| it.nodes == [self.0.me()] && self.loop_of(it.slots.first) == first_loop)
     }
 
     /// The shards in the order of their slots, as the node knows them.

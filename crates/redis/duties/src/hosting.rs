@@ -28,7 +28,7 @@ use crate::key_counts::{AwaitQuestions, ReportCounts};
 use crate::orphans::GetOrphans;
 use crate::{
     ClientCommand, CopyReplica, CreateSlots, ForkWhole, ListQueues, ListSlotShards, RedisBackup,
-    SlotCommand, SlotsRemovalCheck, SplitSlots,
+    SlotCommand, SlotSeries, SlotsRemovalCheck, SplitSlots,
 };
 
 /// The Redis keyspace, for a node's list.
@@ -101,6 +101,12 @@ impl KeyspaceSpec for SlotSpec {
                 true => it.ask(call.request, Some(call.departure), step).map(Err),
                 false => give_back(call.into(), step),
             }
+        });
+        calls.on(|it, SlotSeries { steps, at }, step| {
+            step.cx.host.note_time(at);
+            it.slots.advance_time(step.cx.host);
+            let answer = it.slots.ask_series(step.id, steps, &mut step.cx)?;
+            Some(answer.map_err(Into::into))
         });
         calls.on(|it, CopyReplica { slot, at }, step| {
             Some(it.slots.copy_replica(slot, at, step.cx.host).map(Parcel::new))

@@ -20,7 +20,7 @@ pub mod waiting;
 pub use changes::{ChangeCounts, EventualWrites};
 pub use client::{
     ClientCommand, CopyReplica, CreateSlots, ForkWhole, ListQueues, ListSlotShards, SlotCommand,
-    SlotsClient, SplitSlots,
+    SlotSeries, SlotsClient, SplitSlots,
 };
 pub use export_cut::{CutShard, ExportCut, ScratchEngines};
 pub use freeze::RedisBackup;

@@ -26,6 +26,7 @@ mod receivers;
 mod removals;
 mod requests;
 mod scripts;
+mod series;
 mod size;
 mod split;
 mod status;
@@ -50,6 +51,7 @@ use census::Censuses;
 pub use jobs::Spawn;
 pub use machine::{SlotShard, SlotState};
 use scripts::Pace;
+pub use series::SERIES_MUTANTS;
 pub use status::{QueueStatus, ShardStatus};
 
 /// The names of the deliberate bugs that concern only the Redis keyspace.
@@ -184,6 +186,7 @@ pub struct Slots {
     census: Censuses,
     removals: removals::Removals,
     presence: audience::Presence,
+    series: series::OpenSeries,
     /// How many of the requests in flight are polls of blocked clients or of change feeds.
     polls: usize,
     /// Whether the last tick has found queues of tasks to sweep. Then the next one looks again.
@@ -208,6 +211,7 @@ impl Slots {
             census: Censuses::default(),
             removals: removals::Removals::default(),
             presence: audience::Presence::default(),
+            series: series::OpenSeries::default(),
             polls: 0,
             is_sweeping: false,
         }
@@ -230,6 +234,9 @@ impl Slots {
     /// Handles events until a client is to be answered. The node repeats this at the end of each step until there is none.
     pub fn run(&mut self, cx: &mut Context<'_>) -> Option<(RequestId, Result<Reply, Failure>)> {
         loop {
+            if let Some(finished) = self.series.finished.pop() {
+                return Some(finished);
+            }
             match self.shards.next_event(cx)? {
                 Event::Wanted { group, initial_members } => self.create(group, initial_members, cx),
                 Event::Request { group, origin, command } => self.serve(group, origin, command, cx),
@@ -251,6 +258,7 @@ impl Slots {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.create_children(cx);
         self.tick_census(cx);
+        self.tick_series();
         let is_survey = self.shards.ticks().is_multiple_of(SURVEY_TICKS);
         if is_survey || self.has_listeners() {
             self.queue_removals();

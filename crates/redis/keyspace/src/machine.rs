@@ -170,6 +170,16 @@ pub(crate) fn time_and_record(mut entry: Bytes) -> Option<(UnixMillis, Option<Re
 }
 
 impl SlotState {
+    /// Counts the commands of a read that has its reply.
+    pub(crate) fn count_reads(&mut self, command: &Command, reply: &Reply) {
+        self.commands += match command {
+            Command::Batch(reads) => {
+                executed(reply).saturating_sub((reads.first() == Some(&Command::KEEP_SHORT)).into())
+            }
+            _ => u64::from(!is_for_audience(command)),
+        };
+    }
+
     /// Applies a command, and notes what it means for blocked clients. `id` is the request that gets the reply, if that is here.
     fn apply_command(
         &mut self,
@@ -262,11 +272,8 @@ impl StateMachine for SlotState {
         if self.postpone(read) {
             return Ok(Reply::Missing);
         }
-        let (reply, command) = (self.read(read, raft)?.unwrap_or(Reply::Missing), &read.command);
-        self.commands += match command {
-            Command::Batch(_) => executed(&reply).saturating_sub(command.is_short_batch().into()),
-            _ => u64::from(!is_for_audience(command)),
-        };
+        let reply = self.read(read, raft)?.unwrap_or(Reply::Missing);
+        self.count_reads(&read.command, &reply);
         Ok(reply)
     }
 

@@ -56,6 +56,8 @@ pub enum Purpose {
     Split,
     /// For what a round of scripts has written.
     Scripts,
+    /// For a step of the series that this call has asked for.
+    Series(RequestId),
     /// To remove expired keys and other garbage.
     Removal,
     /// To remove decisions, to sweep, to evict, to move the shard's time, or to raise the store's level.
@@ -302,6 +304,9 @@ impl Slots {
         for (id, answer) in answers {
             match self.shards.finish(id, answer, cx) {
                 Some((Purpose::Scripts, answer)) => self.end_round(group, answer, cx),
+                Some((Purpose::Series(call), answer)) => {
+                    self.end_series_step(group, (call, id), answer)
+                }
                 Some((Purpose::Split, _)) => self.shards.route_waiting(cx),
                 Some((Purpose::Removal | Purpose::Background, _)) | None => {}
             }

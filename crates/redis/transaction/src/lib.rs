@@ -11,7 +11,8 @@
 //!
 //! What lives here: the coordinator, and the recovery of the transactions that a coordinator has left. Both are `async` functions
 //! that need no particular executor, so the server and the simulator run the same code.
-//! `relay.rs` keeps the order of a pipeline across shards without a transaction. `patience.rs` ends a client's wait for a lock.
+//! `relay.rs` and `series.rs` keep the order of a pipeline across shards without a transaction. `patience.rs` ends a client's
+//! wait for a lock.
 //!
 //! What must never live here: the participant (`quorate-redis-keyspace`), and a clock, a socket, a thread or randomness.
 //!
@@ -28,6 +29,7 @@ mod patience;
 mod predictor;
 mod relay;
 mod scripts;
+mod series;
 mod unavailable;
 mod undeclared;
 mod values;
@@ -44,6 +46,7 @@ pub use coordinator::{Executed, ScriptSite, execute, execute_unless};
 pub use patience::{Holder, Patience, SHARED_GRACE, Wait, WaitLimits};
 pub use predictor::Predictor;
 pub use relay::{Leg, RELAY_MUTANTS, Relay};
+pub use series::Series;
 pub use unavailable::{ABANDONED, DAMAGED, DISK_FULL, OVER_QUOTA, REDUCED, Unavailable};
 pub use undeclared::{ExpectedKeys, FoundKeys};
 

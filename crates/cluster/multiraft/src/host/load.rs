@@ -48,4 +48,9 @@ impl Host {
     pub fn read_rounds(&self) -> u64 {
         self.read_rounds
     }
+
+    /// Counts a read that has needed no round as if it had one.
+    pub fn note_read(&mut self) {
+        self.read_rounds += 1;
+    }
 }

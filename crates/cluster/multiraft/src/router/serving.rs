@@ -3,15 +3,15 @@
 use std::any::Any;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, NodeId, RequestId};
-use quorate_raft::Index;
+use quorate_core::{GroupId, Input, NodeId, RequestId};
+use quorate_raft::{Index, Timer};
 
 use super::relay::Arrival;
 use super::sessions::{Header, Recorded};
 use super::{Access, Forward, Inquiry, Origin, Outcome, Relay, Sender};
 use crate::activity::Activity;
 use crate::erased::{AnyEvent, Opaque};
-use crate::{Context, Failure, Host, Shards};
+use crate::{Context, Failure, Host, Replica, Shards};
 
 /// The longest reply that is sent to another node. A longer message would break the connection, for all shards.
 const REPLY_BYTES_MAX: usize = 240 << 20;
@@ -58,6 +58,35 @@ impl Shards {
                 && host.directory().shard(group).is_some_and(|it| it.nodes().all(|node| node != me))
         };
         self.can_serve(group, access) && !(access == Access::Write && is_leaving())
+    }
+
+    /// Whether a shard's only replica is here, can execute a command now, and has applied all that is committed.
+    pub fn is_alone_here(&self, group: GroupId, access: Access, host: &Host) -> bool {
+        let is_current = |it: &Replica| {
+            it.raft.membership().members.len() == 1
+                && it.raft.committed_membership().members.len() == 1
+                && it.has_caught_up()
+                && it.applied() == it.raft.commit()
+                && it.storage_trouble().is_none()
+                && !it.keeps_damage()
+        };
+        self.can_serve(group, access)
+            && self.get(group).is_some_and(is_current)
+            && host.directory().shard(group).is_some_and(|it| !it.is_moving())
+    }
+
+    /// Gives a leader's proposals to the loop's log now, and not at the end of the batch. Returns whether the last entry is
+    /// that of this request.
+    pub fn append_now(&mut self, group: GroupId, id: RequestId, cx: &mut Context<'_>) -> bool {
+        let me = self.config.raft.me;
+        let append = |replica: &mut Replica, cx: &mut Context<'_>| {
+            let before = replica.raft.log().last_index();
+            replica.step(Input::Fire(Timer::Batch), cx);
+            let log = replica.raft.log();
+            let origin = log.get(log.last_index()).and_then(|entry| entry.origin);
+            log.last_index() > before && origin.is_some_and(|it| (it.node, it.request) == (me, id))
+        };
+        self.with(group, cx, append) == Some(true)
     }
 
     pub(crate) fn accept(&mut self, group: GroupId, origin: Origin<Opaque>) -> RequestId {

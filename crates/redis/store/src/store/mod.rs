@@ -476,7 +476,7 @@ impl Store {
 
     /// Tells the engine which records the commands of a batch will use first.
     fn prefetch(&self, command: &Command, will_write: bool) {
-        if let Command::Batch(commands) = command {
+        if let Command::Batch(commands) | Command::Transaction(commands) = command {
             self.prefetch_each(commands, will_write);
         }
     }
@@ -564,6 +564,11 @@ impl Store {
         Ok(reply)
     }
 
+    /// Whether a request names an eventual key, which the store refuses.
+    pub fn has_eventual_key(&self, request: &Command) -> bool {
+        self.meta.reserved.prefixes.are_named_by(request)
+    }
+
     /// The reply to a command that is not to be carried out here.
     fn refuse(&self, command: &Command) -> Option<Reply> {
         let mut moved = None;
@@ -578,7 +583,7 @@ impl Store {
         command.for_each_key(&mut |key| {
             too_long = too_long.or(names::check_key(self.rules(), key).err())
         });
-        let is_eventual = self.meta.reserved.prefixes.are_named_by(command);
+        let is_eventual = self.has_eventual_key(command);
         moved
             .map(Reply::Moved)
             .or(too_long.map(Reply::Refused))

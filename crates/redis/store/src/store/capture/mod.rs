@@ -107,6 +107,11 @@ impl Store {
         !self.meta.captures.outboxes.is_empty() && !self.capturing.is_off
     }
 
+    /// Whether a change feed or a replica may take the store's changes.
+    pub fn has_outboxes(&self) -> bool {
+        !self.meta.captures.outboxes.is_empty() || !self.meta.captures.leases.is_empty()
+    }
+
     /// The bytes of the changes in all outboxes.
     pub fn backlog_bytes(&self) -> u64 {
         self.meta.captures.outboxes.iter().map(|it| it.bytes).fold(0, u64::saturating_add)

@@ -31,6 +31,7 @@ pub(super) enum Call {
     Ask(Slot, Command),
     /// The same for a client that may leave.
     AskUnless(Slot, Command, Cancellation),
+    Series(Vec<(SlotRange, Command)>),
     /// The client of this number leaves after some time.
     Leave(u64, Duration, Cancellation),
     Sleep(Duration),
@@ -203,6 +204,17 @@ impl Client {
         };
         let limits = WaitLimits { waits: Vec::from_iter(wait), ..WaitLimits::default() };
         execute_unless(self, command, site, limits).await
+    }
+
+    /// The replies to the first steps of a series.
+    pub(super) async fn send_series(
+        &self,
+        steps: Vec<(SlotRange, Command)>,
+    ) -> Result<Vec<Reply>, Unavailable> {
+        match self.mailbox.call(Call::Series(steps)).await? {
+            Reply::List(replies) => Ok(replies),
+            other => panic!("a series is answered with {other:?}"),
+        }
     }
 
     /// Sends a request to one shard, once.

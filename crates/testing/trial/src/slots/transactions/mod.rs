@@ -92,6 +92,17 @@ pub fn judge_pipelines(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     run(mutants, plan, Profile::of(plan).without_requests(), pipelines::Pipelines::beside)
 }
 
+/// The frame of a plan with a single node.
+pub fn series_bounds(seed: u64, command: &str) -> Bounds {
+    Bounds { nodes: event_loops(seed), ..bounds(seed, command) }
+}
+
+/// As [`judge_pipelines`], on a single node, where a pipeline begins as a series.
+pub fn judge_series(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    let plan = &with_fewer_faults_at_times(plan);
+    run(mutants, plan, Profile::of(plan).without_requests(), pipelines::Pipelines::in_series)
+}
+
 /// A transaction needs several leaders at one time. Half of the runs have fewer faults, so that many more commit.
 pub(super) fn with_fewer_faults_at_times(plan: &Plan) -> Plan {
     let mut plan = plan.clone();
@@ -123,9 +134,11 @@ pub(super) fn run<P: Part + 'static>(
     if profile.has_large_requests {
         testbed.segment_bytes = 4 << 20;
     }
+    // Only a peer can replace the state that an outage damages.
+    let has_peers = testbed.machines.count > 1;
     let parts = Ensemble::of(SlotTrial::new(plan.bounds.operations / 8, 3, None, testbed.machines))
         .with(part(Transactions::new(profile, mutants)))
-        .with_if(profile.has_mishaps && outages::are_drawn(seed), testbed.outages());
+        .with_if(profile.has_mishaps && has_peers && outages::are_drawn(seed), testbed.outages());
     testbed.run(parts, &|config| {
         // Seed 0 has the timeouts of production.
         configure(if profile.has_hot_key { 0 } else { seed }, mutants, config);

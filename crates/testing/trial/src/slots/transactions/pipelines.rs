@@ -1,7 +1,7 @@
 //! Pipelines across shards take effect in their order, once, and without holes.
 //!
-//! Each pipeline increments new keys, one after the other. Other pipelines read those keys backwards, at the same time and after
-//! healing. So a reader that has found one key must find all further ones.
+//! Each pipeline increments or sets new keys, one after the other. Other pipelines read those keys backwards, at the same time
+//! and after healing. So a reader that has found one key must find all further ones.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -12,9 +12,10 @@ use bytes::Bytes;
 use quorate_core::{NodeId, RequestId};
 use quorate_node::Node;
 use quorate_node::service::NodeResponse;
+use quorate_redis::command::{Expiry, Set, SetCondition};
 use quorate_redis::{Command, Reply};
 use quorate_redis_transaction::{
-    Cluster as _, Executed, Leg, Relay, ScriptSite, Transport, Unavailable, execute,
+    Cluster as _, Executed, Leg, Relay, ScriptSite, Series, Transport, Unavailable, execute,
 };
 use quorate_sim::{Clients, Cluster, Rng, Workload};
 
@@ -27,6 +28,8 @@ const PIPELINES_MAX: usize = 80;
 const START_EVERY: Duration = Duration::from_millis(200);
 /// How often a pipeline's keys are read while it runs.
 const READS: usize = 3;
+/// With keys of this length, the entries of a series lie in different sectors, so that a crash can keep only some.
+const SERIES_KEY_BYTES: usize = 400;
 
 /// The pipelines of one run. They are tasks beside the transactions, and die with their node.
 pub(super) struct Pipelines {
@@ -34,6 +37,7 @@ pub(super) struct Pipelines {
     ledgers: Vec<Rc<Ledger>>,
     next_start: Duration,
     is_over: bool,
+    has_series: bool,
 }
 
 /// What is known of one pipeline.
@@ -45,12 +49,16 @@ struct Ledger {
     /// How many of the last commands did not happen, as the client was told.
     refused: Cell<usize>,
     is_read_after_healing: Cell<bool>,
+    /// How many of its commands, and of those of its readers, were executed in series.
+    in_series: Cell<usize>,
     violation: RefCell<Option<String>>,
 }
 
 /// How a pipeline is sent.
 #[derive(Clone, Copy)]
 struct Route {
+    /// Whether it begins as a series, and has `SET`s for that.
+    is_series: bool,
     /// After so many legs, the rest is a transaction.
     legs_max: u64,
     /// The leg that the node refuses, as it does under overload.
@@ -58,14 +66,40 @@ struct Route {
 }
 
 impl Route {
-    const RELAY: Route = Route { legs_max: u64::MAX, refused_leg: u64::MAX };
+    const RELAY: Route = Route { is_series: false, legs_max: u64::MAX, refused_leg: u64::MAX };
 
-    fn draw(rng: &mut Rng) -> Self {
-        Route { legs_max: rng.below(2 * LENGTH as u64), refused_leg: rng.below(3 * LENGTH as u64) }
+    fn draw(rng: &mut Rng, has_series: bool) -> Self {
+        // The other pipelines lock keys that a series meets.
+        let is_series = has_series && rng.below(4) > 0;
+        Route {
+            is_series,
+            legs_max: rng.below(2 * LENGTH as u64),
+            refused_leg: rng.below(3 * LENGTH as u64),
+        }
     }
 
     /// The replies to the first commands, and how many further commands may have happened.
-    async fn send(self, client: &Client, commands: Vec<Command>) -> (Vec<Reply>, usize) {
+    async fn send(
+        self,
+        client: &Client,
+        ledger: &Ledger,
+        mut commands: Vec<Command>,
+    ) -> (Vec<Reply>, usize) {
+        let mut replies = Vec::new();
+        if self.is_series {
+            let mut series = Series::new(client.shards(), commands[0].is_read());
+            series.add(commands.clone());
+            match client.send_series(series.send()).await {
+                Ok(of_steps) => replies = series.receive(of_steps).concat(),
+                Err(_) => return (replies, commands.len()),
+            }
+            ledger.in_series.update(|count| count + replies.len());
+        }
+        let (more, unknown) = self.relay(client, commands.split_off(replies.len())).await;
+        ([replies, more].concat(), unknown)
+    }
+
+    async fn relay(self, client: &Client, commands: Vec<Command>) -> (Vec<Reply>, usize) {
         let shards = client.shards();
         let legs =
             Leg::divide(commands.iter(), |slot| shards.iter().position(|it| it.contains(slot)));
@@ -108,10 +142,18 @@ impl Route {
 
 impl Ledger {
     async fn write(self: Rc<Self>, client: Client, route: Route) {
-        let writes = self.keys.iter().map(|key| Command::Increment { key: key.clone(), by: 1 });
-        let (replies, unknown) = route.send(&client, writes.collect()).await;
+        // Both have another reply if they are repeated.
+        let write = |key: Bytes| match route.is_series {
+            true => {
+                let (value, expiry, condition) = ("1".into(), Expiry::Never, SetCondition::Missing);
+                Command::Set(Set { key, value, expiry, condition, gives_old: false })
+            }
+            false => Command::Increment { key, by: 1 },
+        };
+        let writes = self.keys.iter().cloned().map(write).collect();
+        let (replies, unknown) = route.send(&client, &self, writes).await;
         self.demand(
-            replies.iter().all(|it| *it == Reply::Integer(1)),
+            replies.iter().all(|it| matches!(it, Reply::Done | Reply::Integer(1))),
             "has a wrong reply",
             &replies,
         );
@@ -123,7 +165,7 @@ impl Ledger {
     async fn read(&self, client: &Client, route: Route) -> bool {
         let certain = self.certain.get();
         let reads = self.keys.iter().rev().map(|key| Command::Get { key: key.clone() });
-        let (mut found, _) = route.send(client, reads.collect()).await;
+        let (mut found, _) = route.send(client, self, reads.collect()).await;
         if found.len() < LENGTH {
             return false;
         }
@@ -152,15 +194,22 @@ impl Ledger {
 
 impl Pipelines {
     pub(super) fn beside(transactions: Transactions) -> Self {
-        Pipelines { transactions, ledgers: Vec::new(), next_start: Duration::ZERO, is_over: false }
+        let (ledgers, next_start) = Default::default();
+        Pipelines { transactions, ledgers, next_start, is_over: false, has_series: false }
+    }
+
+    pub(super) fn in_series(transactions: Transactions) -> Self {
+        Pipelines { has_series: true, ..Pipelines::beside(transactions) }
     }
 
     /// Starts a pipeline and its reader, each at some node.
     fn start_pipeline(&mut self, clients: &mut Clients<'_, Node>) {
         let number = self.ledgers.len();
-        let keys = (0..LENGTH).map(|place| Bytes::from(format!("{place}:pipeline:{number}")));
+        let padding = "_".repeat(if self.has_series { SERIES_KEY_BYTES } else { 0 });
+        let keys = (0..LENGTH).map(|it| Bytes::from(format!("{it}:pipeline:{number}{padding}")));
         let ledger = Rc::new(Ledger { keys: keys.collect(), ..Ledger::default() });
-        let (writes, reads) = (Route::draw(clients.rng()), Route::draw(clients.rng()));
+        let (writes, reads): (Route, Route) =
+            [(); 2].map(|()| Route::draw(clients.rng(), self.has_series)).into();
         if self.transactions.start_client(clients, |client| ledger.clone().write(client, writes)) {
             self.ledgers.push(ledger.clone());
             self.transactions.start_client(clients, move |client| async move {
@@ -189,7 +238,9 @@ impl Pipelines {
 impl Part for Pipelines {
     fn tally(&self) -> Vec<(&'static str, u64)> {
         let lengths = self.ledgers.iter().map(|it| it.certain.get());
+        let in_series = self.ledgers.iter().map(|it| it.in_series.get() as u64).sum();
         vec![
+            ("commands in series", in_series),
             ("whole pipelines", lengths.clone().filter(|it| *it == LENGTH).count() as u64),
             ("pipelines cut short", lengths.filter(|it| (1..LENGTH).contains(it)).count() as u64),
         ]

@@ -14,7 +14,7 @@ use quorate_redis::cross_shard::Orphan;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_duties::orphans::GetOrphans;
-use quorate_redis_duties::{ClientCommand, SlotCommand};
+use quorate_redis_duties::{ClientCommand, SlotCommand, SlotSeries};
 use quorate_redis_transaction::{Unavailable, recover};
 use quorate_sim::{Clients, Cluster, Fault, Workload};
 
@@ -231,7 +231,7 @@ impl Transactions {
 
     fn execute(&mut self, node: NodeId, id: CallId, call: Call, clients: &mut Clients<'_, Node>) {
         let host = self.hosts.entry(node).or_default();
-        if !matches!(call, Call::Ask(..) | Call::AskUnless(..) | Call::Sleep(_)) {
+        if !matches!(call, Call::Ask(..) | Call::AskUnless(..) | Call::Series(_) | Call::Sleep(_)) {
             host.tasks.answer(id, Ok(Reply::Done));
         }
         match call {
@@ -252,6 +252,17 @@ impl Transactions {
                 match clients.ask(node, NodeRequest::new(DEFAULT_GROUP, body)) {
                     Some(request) => host.asked.extend([(request, id)]),
                     None => host.tasks.answer(id, Err(Error::NoLeader)),
+                }
+            }
+            Call::Series(steps) => {
+                let writes = steps.iter().any(|(_, step)| !step.is_read());
+                let body = SlotSeries { steps, at: UnixMillis(clients.now().0 / 1_000_000) }.into();
+                match clients.ask(node, NodeRequest::new(DEFAULT_GROUP, body)) {
+                    Some(request) => host.asked.extend([(request, id)]),
+                    None => host.tasks.answer(id, Err(Error::NoLeader)),
+                }
+                if writes && self.strikes(4, clients) {
+                    clients.inflict(Fault::Crash { node, down: TICK, mid_write: true });
                 }
             }
             Call::Leave(client, after, departure) => {

@@ -9,6 +9,7 @@
 //! | [`WORKERS`] | `WORKERS_REPLAY` | `WORKERS_SEEDS` |
 //! | [`TRANSACTIONS`] | `TRANSACTIONS_REPLAY` | `TRANSACTIONS_SEEDS` |
 //! | [`PIPELINES`] | `PIPELINES_REPLAY` | `PIPELINES_SEEDS` |
+//! | [`SERIES`] | `SERIES_REPLAY` | `SERIES_SEEDS` |
 //! | [`HOT_KEY`] | `HOT_KEY_REPLAY` | `HOT_KEY_SEEDS` |
 //! | [`CLOCKS`] | `CLOCKS_REPLAY` | `CLOCKS_SEEDS` |
 //! | [`STOPS`] | `STOPS_REPLAY` | `STOPS_SEEDS` |
@@ -143,6 +144,13 @@ const PIPELINES: Trial = Trial {
     seeds: 32,
     bounds: transactions::bounds,
     judge: transactions::judge_pipelines,
+};
+const SERIES: Trial = Trial {
+    prefix: "SERIES",
+    arguments: "--test trial redis_series",
+    seeds: 16,
+    bounds: transactions::series_bounds,
+    judge: transactions::judge_series,
 };
 const HOT_KEY: Trial = Trial {
     prefix: "HOT_KEY",
@@ -394,6 +402,18 @@ fn redis_pipelines_take_effect_in_order_and_without_holes() {
 #[test]
 fn a_hole_in_a_redis_pipeline_is_caught() {
     PIPELINES.catch(quorate_redis_transaction::RELAY_MUTANTS, PIPELINES.seeds);
+}
+
+#[test]
+fn redis_series_take_effect_in_order_and_without_holes() {
+    let Some(tallies) = SERIES.stand() else { return };
+    let seen = ["commands in series", "whole pipelines", "pipelines cut short"];
+    assert!(seen.iter().all(|it| tallies[it] > 0), "{tallies:?}");
+}
+
+#[test]
+fn a_hole_in_a_redis_series_is_caught() {
+    SERIES.catch(quorate_redis_keyspace::SERIES_MUTANTS, 4 * SERIES.seeds);
 }
 
 #[test]
