@@ -280,3 +280,13 @@ fn where_a_part_of_a_removal_ends_does_not_depend_on_expired_keys() {
     assert!(keeps_replicas_equal(50 | ONLY_LIVE));
     assert!(!keeps_replicas_equal(50), "that is how earlier versions did it");
 }
+
+#[test]
+fn a_stored_string_does_not_keep_the_buffer_that_it_came_in() {
+    let (buffer, mut store) = (Bytes::from(vec![b'x'; 1 << 20]), Store::in_memory());
+    let (key, value) = (buffer.slice(..8), buffer.slice(8..16));
+    let (expiry, condition) = (Expiry::In(1_000), SetCondition::Always);
+    let set = Command::Set(Set { key, value, expiry, condition, gives_old: false });
+    store.apply(UnixMillis(1), Command::Batch(vec![set])).unwrap();
+    assert!(store.keys() == 1 && buffer.is_unique());
+}

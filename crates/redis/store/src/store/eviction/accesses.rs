@@ -53,7 +53,7 @@ struct Segment {
 }
 
 /// A key's segment, and its hash there, which is not 0. Both differ from one database to another.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct KeyHash {
     segment: u8,
     hash: u32,
@@ -186,6 +186,18 @@ impl Accesses {
     /// About how many keys of a store it can have before it forgets one.
     pub(super) fn entries_max(&self, store: &Store) -> usize {
         self.buckets_max(store) * SEGMENTS * LOAD_KEYS
+    }
+
+    /// Notes accesses in their order. Each bucket is probably not in the processor's caches, so all are fetched together first.
+    pub(super) fn note_all(&mut self, now: UnixMillis, keys: &[KeyHash], store: &Store) {
+        let fetch = |key: &KeyHash| {
+            let segment = &self.segments[usize::from(key.segment)];
+            let Bucket { hashes, stamps } = &segment.buckets[segment.home_of(key.hash)];
+            let ends = hashes[0] ^ hashes[BUCKET_KEYS - 1];
+            u64::from(ends) ^ stamps[0] ^ stamps[BUCKET_KEYS / 2]
+        };
+        std::hint::black_box(keys.iter().map(fetch).fold(0, u64::wrapping_add));
+        keys.iter().for_each(|key| self.note(now, *key, store));
     }
 
     /// Notes an access to a key of a store.

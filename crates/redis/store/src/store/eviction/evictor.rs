@@ -13,7 +13,7 @@
 use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
 
-use super::accesses::Accesses;
+use super::accesses::{Accesses, KeyHash};
 use super::account::{Account, Urgency};
 use super::census::{Census, Pressure, Report, SLACK_DIVISOR};
 use super::growth::{RECORD_BYTES, cut, fitting, growth, parts, refuse, refuse_all};
@@ -26,6 +26,8 @@ use crate::reply::{Refusal, Reply};
 use crate::slot::SlotRange;
 use crate::store::Store;
 
+/// For how many keys of a request the buckets of their accesses are fetched together.
+const NOTED_TOGETHER: usize = 16;
 /// The most keys that one entry evicts.
 const VICTIMS_MAX: usize = 1024;
 /// After how many bytes an entry evicts no further key. No request brings more.
@@ -310,12 +312,19 @@ impl Evictor {
         if command.has_call() {
             return;
         }
-        for_each_use(store, command, &mut |it| match it {
-            Use::Access(key) => self.accesses.note(now, key, store),
-            Use::Question(key, measure, known) => {
-                *known = Some(self.accesses.measure(now, key, measure));
+        let (mut keys, mut count) = ([KeyHash::default(); NOTED_TOGETHER], 0);
+        for_each_use(store, command, &mut |it| {
+            if count == keys.len() || matches!(it, Use::Question(..)) {
+                self.accesses.note_all(now, &keys[..std::mem::take(&mut count)], store);
+            }
+            match it {
+                Use::Access(key) => (keys[count], count) = (key, count + 1),
+                Use::Question(key, measure, known) => {
+                    *known = Some(self.accesses.measure(now, key, measure));
+                }
             }
         });
+        self.accesses.note_all(now, &keys[..count], store);
     }
 
     /// As [`Evictor::observe`], for a command that is being evaluated. Its keys are only added to `used`.
