@@ -57,6 +57,12 @@ impl EventLoops {
         running.get(turn.checked_rem(threads)?).map(|running| &running.thread)
     }
 
+    /// The number of the loop whose thread [`EventLoops::next_thread`] has given. Before the loops run, that is the second loop.
+    pub fn number_of(&self, thread: &runtime::Handle) -> u32 {
+        let place = self.running().iter().position(|it| std::ptr::eq(&it.thread, thread));
+        place.unwrap_or(0) as u32 + 1
+    }
+
     /// The loops that run, beginning with the second.
     pub fn running(&self) -> &[RunningLoop] {
         self.0.running.get().map_or(&[], |(_, running)| running.as_slice())

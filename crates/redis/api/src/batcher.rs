@@ -3,7 +3,8 @@
 //! Most clients send one command and wait for its reply. Alone, each command would be a request to the node, an entry of the
 //! log or a read of Raft, and perhaps a message to the leader. Commands that arrive together share all of that, as those of a
 //! pipeline do. A short pipeline for one shard joins a batch in the same way, in one piece and in its order.
-//! A pipeline across shards joins one batch after the other (`relays.rs`).
+//! A long one has a batch of its own. A pipeline across shards joins one batch after the other (`relays.rs`), unless this node
+//! has all shards to itself (`series.rs`).
 //!
 //! A batch is not a transaction: each command has its own reply. A command joins before its batch is sent, so it takes effect
 //! between its arrival and its reply. But the commands of a batch wait together and fail together, so only those join that are
@@ -18,6 +19,7 @@
 //! While several writes wait, the connections first read the requests that have arrived: see [`gather`].
 
 mod relays;
+mod series;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -37,15 +39,18 @@ use tokio::sync::oneshot;
 
 use crate::keyspace::{Keyspace, Unavailable};
 use relays::{Pace, Relayed};
+use series::NextSeries;
 
 /// The longest command that joins a batch, in bytes of its key and value.
-const COMMAND_BYTES_MAX: usize = 4 << 10;
+pub(crate) const COMMAND_BYTES_MAX: usize = 4 << 10;
 /// The most commands of a batch.
 const COMMANDS_MAX: usize = 256;
 /// The most bytes that a batch writes. One step of eviction frees as much, however small the values are.
 const WRITTEN_BYTES_MAX: usize = 15 << 10;
 /// What the memory limit counts for a write beside its key and value.
 const WRITE_OVERHEAD_BYTES: usize = 16;
+
+const STOPPED: &str = "the node has stopped";
 
 /// With so many clients that wait for replies, a batch is likely to leave for each shard anyway.
 const BUSY_CLIENTS: usize = 8;
@@ -59,6 +64,15 @@ const SHARED_BATCHES_MAX: usize = 8;
 ///
 /// [`ABANDONED`] means that the commands have waited, and did not happen. They are sent again unless their own client has left.
 type Outcome = Option<Result<Reply, Unavailable>>;
+
+/// What became of a connection's commands in shared batches. Those without a reply or a failure did not happen.
+#[derive(Default)]
+pub(crate) struct Shared {
+    /// The replies to the first commands. There may be [`Reply::Moved`] among them.
+    pub(crate) replies: Vec<Reply>,
+    /// How many commands after those have failed, and why.
+    pub(crate) failure: Option<(usize, Unavailable)>,
+}
 
 /// One batcher for each thread that serves connections.
 #[derive(Default)]
@@ -76,6 +90,7 @@ pub(crate) struct Batcher {
     departure: Mutex<Cancellation>,
     /// The pace of writes, and that of reads.
     paces: Mutex<[Pace; 2]>,
+    series: Mutex<NextSeries>,
 }
 
 /// Ends the waits of one connection's commands for locks and leaders.
@@ -111,6 +126,22 @@ struct Batch {
     written_bytes: usize,
 }
 
+impl Shared {
+    fn failed(count: usize, error: Unavailable) -> Self {
+        Shared { replies: Vec::new(), failure: (count > 0).then_some((count, error)) }
+    }
+
+    /// The outcome of so many commands whose batch has ended without one.
+    pub(crate) fn stopped(count: usize) -> Self {
+        Shared::failed(count, Unavailable::Unknown(STOPPED.into()))
+    }
+
+    /// Whether no command has happened or failed.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.replies.is_empty() && self.failure.is_none()
+    }
+}
+
 impl Departure {
     /// The client has left, or was killed. It must add no further commands to a batch.
     pub(crate) fn announce(&self) {
@@ -143,6 +174,7 @@ impl Batcher {
             present: Arc::default(),
             departure: Mutex::default(),
             paces: Mutex::default(),
+            series: Mutex::default(),
         })
     }
 
@@ -156,7 +188,7 @@ impl Batcher {
     }
 
     /// Up to how many batches in a row are better than a transaction, however long their round trips take.
-    pub(crate) fn batches_max(&self) -> usize {
+    fn batches_max(&self) -> usize {
         if self.clients() >= BUSY_CLIENTS { SHARED_BATCHES_MAX } else { BATCHES_MAX }
     }
 
@@ -171,22 +203,31 @@ impl Batcher {
         is_simple && command.bytes() <= COMMAND_BYTES_MAX
     }
 
-    /// The same for the commands of a pipeline, which must be alike. A long one gains nothing by sharing.
-    pub(crate) fn takes_all<'a>(
-        commands: impl ExactSizeIterator<Item = &'a Command> + Clone,
-    ) -> bool {
+    /// The same for the commands of a leg, which must be alike. A long one gains nothing by sharing.
+    fn takes_all<'a>(commands: impl ExactSizeIterator<Item = &'a Command> + Clone) -> bool {
         (2..=COMMANDS_MAX / 2).contains(&commands.len())
             && commands.clone().all(Batcher::takes)
             && (commands.clone().all(Command::is_read) || !commands.clone().any(Command::is_read))
             && commands.map(written_bytes).sum::<usize>() <= WRITTEN_BYTES_MAX / 2
     }
 
-    /// Adds a command that it [takes](Batcher::takes), or a [`Command::Batch`] of [several](Batcher::takes_all), to
-    /// the next batch of its shard.
-    pub(crate) fn ask(self: &Arc<Self>, command: Command) -> impl Future<Output = Outcome> + use<> {
+    /// Adds commands that it [takes](Batcher::takes) to the next batch of their shard. They must all read, or all write.
+    pub(crate) async fn share(self: &Arc<Self>, mut commands: Vec<Command>) -> Shared {
+        let count = commands.len();
+        let request = if count == 1 { commands.remove(0) } else { Command::Batch(commands) };
+        match self.ask(request).await {
+            Some(Ok(Reply::List(replies))) if count > 1 => Shared { replies, failure: None },
+            Some(Ok(reply)) => Shared { replies: vec![reply], failure: None },
+            Some(Err(error)) => Shared::failed(count, error),
+            None => Shared::default(),
+        }
+    }
+
+    /// The same for one command, or for a [`Command::Batch`].
+    fn ask(self: &Arc<Self>, command: Command) -> impl Future<Output = Outcome> + use<> {
         let (sender, outcome) = oneshot::channel();
         self.enqueue(Waiting::Request(command, sender));
-        let stopped = |_| Some(Err(Unavailable::Unknown("the node has stopped".into())));
+        let stopped = |_| Some(Err(Unavailable::Unknown(STOPPED.into())));
         async move { outcome.await.unwrap_or_else(stopped) }
     }
 
@@ -243,9 +284,9 @@ impl Batcher {
             let batch = open.entry((shard, is_read)).or_insert_with(new);
             let (count, bytes) =
                 (next.commands().len(), next.commands().iter().map(written_bytes).sum::<usize>());
-            if batch.commands.len() + count > COMMANDS_MAX
-                || batch.written_bytes + bytes > WRITTEN_BYTES_MAX
-            {
+            let is_full = batch.commands.len() + count > COMMANDS_MAX
+                || batch.written_bytes + bytes > WRITTEN_BYTES_MAX;
+            if is_full && !batch.commands.is_empty() {
                 batches.push(std::mem::replace(batch, new()));
             }
             batch.written_bytes += bytes;

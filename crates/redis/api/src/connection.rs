@@ -1,9 +1,9 @@
 //! One connection from its first request to its last.
 //!
-//! Requests that have arrived together are carried out together (see [`router`](crate::router)). Replies wait in memory for a
-//! client that sends many requests before it reads: most clients send a whole pipeline first. Once
-//! [`Config::unread_bytes_max`](crate::Config) wait, no more requests are read. If the client then reads nothing for
-//! [`Config::unread_timeout`](crate::Config), the connection is closed.
+//! Requests that have arrived together wait for [their turn](crate::fairness), and are carried out together (see
+//! [`run`](crate::run) and [`router`](crate::router)). Replies wait in memory for a client that sends many requests before it
+//! reads: most clients send a whole pipeline first. Once [`Config::unread_bytes_max`](crate::Config) wait, no more requests are
+//! read. If the client then reads nothing for [`Config::unread_timeout`](crate::Config), the connection is closed.
 //!
 //! While commands run, the socket is watched. Once its input has ended, none of them waits for a lock or a leader any more.
 //!
@@ -22,6 +22,7 @@ use quorate_access::logins::sleep_until;
 use quorate_access::quotas::QuotaMeter;
 use quorate_frontend::memory::{MEMORY_WITHIN, MemoryRefusal, Reservation};
 use quorate_frontend::spans::{self, Attribute, OpenSpan, Operation};
+use quorate_runtime::fair::FairGate;
 use quorate_tls::Stream;
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
@@ -30,13 +31,14 @@ use tokio::time::{timeout, timeout_at};
 
 use crate::batcher::Departure;
 use crate::clients::Gauge;
-use crate::commands::table;
+use crate::fairness::FairShare;
 use crate::monitoring::pause::Pause;
 use crate::output::Output;
 use crate::quota::{self, ConnectionQuota};
 use crate::replicas::link;
 use crate::resp::request::{Limits, ProtocolError, RequestReader};
 use crate::resp::value::Value;
+use crate::run::{Arrived, Run};
 use crate::service::Service;
 use crate::session::state::Session;
 use crate::socket::Socket;
@@ -81,6 +83,7 @@ pub(crate) struct Connection {
     /// Requests that wait while the session is blocked, paused or over its quota.
     postponed: Vec<Vec<Bytes>>,
     quota: ConnectionQuota,
+    share: FairShare,
     /// The span of the sampled command that the session is blocked by.
     blocked_span: Option<OpenSpan>,
     /// Why nothing more can be read, once everything before is answered.
@@ -123,6 +126,7 @@ impl Connection {
         service: &Arc<Service>,
         session: Session,
         stream: Stream,
+        gate: Arc<FairGate>,
         mut stopped: watch::Receiver<bool>,
     ) -> Self {
         // Either way the port is closed.
@@ -135,6 +139,7 @@ impl Connection {
         Connection {
             users_changed: FuturesUnordered::from_iter([session.access.next_change().boxed()]),
             quota: ConnectionQuota::new(&session),
+            share: FairShare::new(gate),
             lookout: Lookout { socket: socket.clone(), departure },
             session,
             reader: socket.clone(),
@@ -183,32 +188,8 @@ impl Connection {
                 continue;
             }
             if !self.session.is_over && !self.output.is_full() {
-                let requests = match std::mem::take(&mut self.postponed) {
-                    none if none.is_empty() => self.take_requests(),
-                    postponed => postponed,
-                };
-                if !requests.is_empty() {
-                    let batch = self.quota.begin(&self.session, &requests);
-                    if let Some(batch) = batch.as_ref().filter(|it| it.meter.delay().is_some()) {
-                        self.postponed = requests;
-                        Box::pin(self.await_quota(&batch.meter)).await?;
-                        continue;
-                    }
-                    let began = Instant::now();
-                    let spans = self.session.service.spans.as_ref();
-                    let span = spans.and_then(|spans| spans.sample(None, || operation(&requests)));
-                    self.postponed = match span {
-                        None => {
-                            let serving = pin!(self.session.serve(requests, &mut self.output));
-                            self.lookout.during(serving).await?
-                        }
-                        Some(span) => Box::pin(self.serve_sampled(requests, span)).await?,
-                    };
-                    self.session.service.stats.durations.add(began.elapsed());
-                    if let Some(batch) = batch {
-                        batch.end(&self.session, &self.postponed);
-                    }
-                    self.follow_change()?;
+                if let Some(arrived) = self.take_arrived() {
+                    self.serve_arrived(arrived).await?;
                     continue;
                 }
                 if let Some(error) = self.broken.take() {
@@ -231,6 +212,44 @@ impl Connection {
                 self.read().await?;
             }
         }
+    }
+
+    /// Executes requests that have arrived together, once it is their turn, unless their user is over its quota.
+    async fn serve_arrived(&mut self, arrived: Arrived) -> io::Result<()> {
+        let batch = self.quota.begin(&self.session, Some(&arrived));
+        if let Some(batch) = batch.as_ref().filter(|it| it.meter.delay().is_some()) {
+            self.postponed = arrived.into_requests();
+            return Box::pin(self.await_quota(&batch.meter)).await;
+        }
+        let began = Instant::now();
+        let operation = || Operation { system: "redis", service: "redis", method: arrived.name() };
+        let span = self.session.service.spans.as_ref().and_then(|it| it.sample(None, operation));
+        let permit = match self.share.enter(&self.session, &arrived) {
+            Some(entering) => Some(self.lookout.during(pin!(entering)).await),
+            None => None,
+        };
+        let earlier_bytes = quota::reply_bytes(&self.session);
+        self.output.take_error();
+        let Connection { session, output, lookout, .. } = self;
+        self.postponed = match (span, arrived) {
+            (None, Arrived::Run(run)) => {
+                lookout.during(pin!(session.serve_run(run, output))).await?
+            }
+            (None, Arrived::Requests(all)) => {
+                lookout.during(pin!(session.serve(all, output))).await?
+            }
+            // A shared batch belongs to no trace.
+            (Some(span), all) => Box::pin(self.serve_sampled(all.into_requests(), span)).await?,
+        };
+        if let Some(permit) = permit {
+            let bytes = quota::reply_bytes(&self.session).saturating_sub(earlier_bytes);
+            self.share.finish(permit, bytes as usize, self.output.take_error());
+        }
+        self.session.service.stats.durations.add(began.elapsed());
+        if let Some(batch) = batch {
+            batch.end(&self.session, &self.postponed);
+        }
+        self.follow_change()
     }
 
     /// Ends the connection. If a killed client's next request met a closed socket, the reset could destroy its last reply.
@@ -310,7 +329,6 @@ impl Connection {
         span: OpenSpan,
     ) -> io::Result<Vec<Vec<Bytes>>> {
         let span = span.with("quorate.batch", Attribute::Number(requests.len() as u64));
-        self.output.take_error();
         let postponed = {
             let serving = pin!(self.session.serve(requests, &mut self.output));
             spans::within(Some(span.context()), self.lookout.during(serving)).await?
@@ -367,7 +385,7 @@ impl Connection {
                 drop(chance);
                 let Some(due) = self.session.unless_paused(due) else { return Ok(()) };
                 self.session.track_again();
-                let batch = self.quota.begin(&self.session, &[]);
+                let batch = self.quota.begin(&self.session, None);
                 self.lookout.during(pin!(self.session.try_again(due, &mut self.output))).await?;
                 if let Some(batch) = batch {
                     batch.end(&self.session, &[]);
@@ -383,18 +401,29 @@ impl Connection {
     }
 
     /// The requests that are there, up to the limits of what is carried out together.
-    fn take_requests(&mut self) -> Vec<Vec<Bytes>> {
+    fn take_arrived(&mut self) -> Option<Arrived> {
+        if !self.postponed.is_empty() {
+            return Some(Arrived::Requests(std::mem::take(&mut self.postponed)));
+        }
+        // A meter notes its user's debt when it first sees a quota, so an idle connection must not look yet.
+        if self.input.is_empty() || self.broken.is_some() {
+            return None;
+        }
         let usual = Limits {
             strings_max: WORDS_MAX,
             string_bytes_max: self.session.service.value_bytes_max(),
             request_bytes_max: self.session.service.request_bytes_max(),
             skipped_bytes_max: SKIPPED_BYTES_MAX,
         };
-        let mut found = Vec::with_capacity(if self.input.is_empty() { 0 } else { USUAL_COMMANDS });
-        let mut bytes = 0;
-        // A meter notes its user's debt when it first sees a quota, so an idle connection must not look yet.
-        let batch_max =
-            if self.input.is_empty() { None } else { self.quota.batch_max(&self.session) };
+        let (batch_max, session) = (self.quota.batch_max(&self.session), &self.session);
+        if self.requests.is_between_requests() && session.takes_runs() && session.may_ask() {
+            let count_max = batch_max.map_or(TOGETHER_COMMANDS, |max| max.min(TOGETHER_COMMANDS));
+            let run = Run::take(&mut self.input, &usual, count_max, || session.takes_mixed_runs());
+            if let Some(run) = run {
+                return Some(Arrived::Run(run));
+            }
+        }
+        let (mut found, mut bytes) = (Vec::with_capacity(USUAL_COMMANDS), 0);
         while found.len() < TOGETHER_COMMANDS && bytes < TOGETHER_BYTES && self.broken.is_none() {
             let may_ask = self.session.may_ask();
             let limits = if may_ask { &usual } else { &STRANGER_LIMITS };
@@ -414,7 +443,7 @@ impl Connection {
                 break;
             }
         }
-        found
+        (!found.is_empty()).then_some(Arrived::Requests(found))
     }
 
     /// Answers bytes that are no request.
@@ -526,13 +555,4 @@ impl Connection {
         }
         Ok(reserved)
     }
-}
-
-/// Names requests for their span. The name is from the table of commands, never from the client.
-fn operation(requests: &[Vec<Bytes>]) -> Operation {
-    let method = match requests {
-        [request] => table::find(&request[0]).map_or("unknown", |spec| spec.name),
-        _ => "pipeline",
-    };
-    Operation { system: "redis", service: "redis", method }
 }

@@ -47,6 +47,12 @@ pub trait Keyspace: Send + Sync + 'static {
         self.ask(slot, command)
     }
 
+    /// Executes the steps of a [series](quorate_redis_transaction::Series), if the node [is alone](Topology::is_alone). Returns
+    /// the replies to the first so many steps. The others did not happen.
+    fn ask_series(&self, _steps: Vec<(SlotRange, Command)>) -> Asking<'_, Vec<Reply>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// Executes a request atomically, in whichever shards its keys are. A [`Service`](crate::Service) adds this to its keyspace.
     fn transact(&self, _request: Command, _site: ScriptSite) -> Asking<'_, Reply> {
         Box::pin(async { Err(Unavailable::NotDone(BEFORE_UPGRADE.into())) })
@@ -159,6 +165,7 @@ pub struct Topology {
     ranges: Vec<(SlotRange, usize)>,
     health: ShardHealth,
     lately_led: Vec<SlotRange>,
+    is_alone: bool,
 }
 
 impl Topology {
@@ -176,6 +183,7 @@ impl Topology {
             ranges,
             health: ShardHealth::default(),
             lately_led: Vec::new(),
+            is_alone: false,
         }
     }
 
@@ -187,6 +195,28 @@ impl Topology {
     /// The same, with the slots of the shards that this member has led lately.
     pub fn with_lately_led(self, lately_led: Vec<SlotRange>) -> Self {
         Topology { lately_led, ..self }
+    }
+
+    /// The same, for a member that [is alone](Topology::is_alone) or not.
+    pub fn with_alone(self, is_alone: bool) -> Self {
+        Topology { is_alone, ..self }
+    }
+
+    /// Whether this member has the only replica of each shard, and all in one event loop.
+    pub fn is_alone(&self) -> bool {
+        self.is_alone
+    }
+
+    /// Whether a cluster client is right to ask this member for a key.
+    pub(crate) fn leads_here(&self, key: &[u8]) -> bool {
+        self.shard_of(Slot::of(key)).is_some_and(|it| it.leader == Some(self.me))
+            && self.member(self.me).is_some()
+    }
+
+    /// Whether commands of one key each are all for the same shard.
+    pub(crate) fn has_one_shard_for(&self, commands: &[Command]) -> bool {
+        let mut places = commands.iter().map(|it| self.place_of(it.slot()?));
+        self.shards.len() < 2 || places.next().is_some_and(|first| places.all(|it| it == first))
     }
 
     /// The slots that this member leads or has led lately, in order. Shards never merge, so each is within a range or outside it.

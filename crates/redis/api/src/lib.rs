@@ -11,6 +11,7 @@
 //! | `admin/` | has the commands, metrics, probe and console view of the keyspace |
 //! | `browse.rs` | runs the reads of the console in a session |
 //! | `serve.rs`, `connection.rs` | accept clients, and read their requests |
+//! | `fairness.rs`, `quota.rs` | decide when a connection's next requests are executed |
 //! | `session/` | executes one connection's commands |
 //! | `service.rs` | holds what all connections share |
 //! | `settings/`, `sentinel.rs` | read and rewrite `redis.conf`; choose the primary for Sentinel clients |
@@ -18,6 +19,7 @@
 //! | `eventual/` | executes commands on eventual keys, and declares their prefixes |
 //! | `coordination/` | runs transactions across shards |
 //! | `scripting/`, `messages/` | run Lua; bring messages and invalidations to this node's clients |
+//! | `run.rs` | keeps plain commands in their receive buffer |
 //! | `router.rs`, `walk.rs`, `batcher.rs`, `loads.rs` | ask the shards: for some keys, all keys, or many clients together |
 //! | `port.rs`, `access.rs` | decide which keys a command may combine, and whether a connection may use data |
 //! | `monitoring/` | counts and logs commands, for `INFO`, `SLOWLOG` and `MONITOR` |
@@ -53,6 +55,7 @@ mod coordination;
 mod error_code;
 mod eventual;
 mod export;
+mod fairness;
 mod inbox;
 mod info_text;
 pub mod keyspace;
@@ -73,6 +76,7 @@ mod rdb_file;
 mod replicas;
 mod resp;
 mod router;
+mod run;
 mod scripting;
 mod sentinel;
 mod serve;

@@ -125,6 +125,12 @@ impl Output {
         self.client.iter().for_each(|client| client.set(Gauge::Output, self.unread.remaining()));
     }
 
+    /// The same for replies of which none is an error.
+    pub(crate) fn add_successes(&mut self, values: impl Iterator<Item = Value>, resp: Resp) {
+        values.for_each(|value| self.unread.add(&value, resp));
+        self.client.iter().for_each(|client| client.set(Gauge::Output, self.unread.remaining()));
+    }
+
     /// Waits for the client while there are too many replies.
     pub(crate) async fn await_room(&mut self) -> io::Result<()> {
         while self.is_full() {

@@ -112,6 +112,7 @@ impl RedisPlugin {
         let service = Service::new(keyspace.clone(), None, self.limits(node))
             .with_acl(acl.clone())
             .with_event_loops(node.client.event_loops().clone())
+            .with_gates(node.client.state())
             .with_spans(node.client.spans().cloned())
             .with_eventual(eventual)
             .with_behaviours(node.client.state())

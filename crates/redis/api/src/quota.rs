@@ -9,6 +9,7 @@ use quorate_access::quotas::{NodeQuotas, QuotaClient, QuotaMeter};
 
 use crate::acl::DEFAULT;
 use crate::clients::Gauge;
+use crate::run::Arrived;
 use crate::session::state::Session;
 
 /// The commands that may change the connection's user.
@@ -48,19 +49,17 @@ impl ConnectionQuota {
         Some(per_second.unwrap_or(usize::MAX).div_ceil(BATCHES_PER_SECOND).max(1))
     }
 
-    /// Begins to count a batch, unless it is free. Without `requests`, it counts the reply of a blocked command.
+    /// Begins to count a batch, unless it is free. Without requests, it counts the reply of a blocked command.
     pub(crate) fn begin(
         &mut self,
         session: &Session,
-        requests: &[Vec<Bytes>],
+        arrived: Option<&Arrived>,
     ) -> Option<MeteredBatch> {
         let meter = self.meter(session)?;
-        let is_free =
-            |request: &Vec<Bytes>| is_one_of(LOGINS, request) || is_one_of(RENEWALS, request);
-        (requests.is_empty() || !requests.iter().all(is_free)).then(|| MeteredBatch {
+        (!arrived.is_some_and(is_free)).then(|| MeteredBatch {
             meter: meter.clone(),
-            commands: requests.len(),
-            request_bytes: bytes_of(requests),
+            commands: arrived.map_or(0, Arrived::count),
+            request_bytes: arrived.map_or(0, Arrived::bytes),
             earlier_reply_bytes: reply_bytes(session),
         })
     }
@@ -92,6 +91,12 @@ pub(crate) fn is_batch_full(batch: &[Vec<Bytes>], batch_max: usize) -> bool {
     batch.len() >= batch_max || batch.last().is_some_and(|request| is_one_of(LOGINS, request))
 }
 
+/// Whether the requests only log in, or keep leases.
+pub(crate) fn is_free(arrived: &Arrived) -> bool {
+    let is_free = |request: &Vec<Bytes>| is_one_of(LOGINS, request) || is_one_of(RENEWALS, request);
+    matches!(arrived, Arrived::Requests(requests) if requests.iter().all(is_free))
+}
+
 fn is_one_of(names: &[&str], request: &[Bytes]) -> bool {
     request
         .first()
@@ -103,6 +108,6 @@ fn bytes_of(requests: &[Vec<Bytes>]) -> usize {
 }
 
 /// The bytes of all replies so far, whether they are sent or not.
-fn reply_bytes(session: &Session) -> u64 {
+pub(crate) fn reply_bytes(session: &Session) -> u64 {
     session.client.gauge(Gauge::WrittenBytes) + session.client.gauge(Gauge::Output)
 }

@@ -1,8 +1,8 @@
 //! Has the shards execute the commands of a pipeline.
 //!
 //! On the first port a client's commands take effect in their order. Those in a row for one shard are one batch. A pipeline that
-//! changes its shard often shares those batches with other clients, or else runs as one transaction. A command with keys in
-//! several shards is always a transaction.
+//! changes its shard often runs as one transaction, and so does a command with keys in several shards. A [run](crate::run) comes
+//! here only with what the shared batches have left of it.
 //!
 //! Where the order between shards does not matter, each shard gets its part at the same time (`parallel.rs`).
 //!
@@ -24,11 +24,11 @@ use quorate_frontend::memory::Reservation;
 use quorate_redis::dump::Dump;
 use quorate_redis::extended::Extended;
 use quorate_redis::{Command, Refusal, Reply, Slot};
-use quorate_redis_transaction::{Relay, ScriptSite};
+use quorate_redis_transaction::ScriptSite;
 use tokio::time::{Instant, sleep};
 
 use crate::answer::{self, Form};
-use crate::batcher::{BATCHES_MAX, Batcher, Presence};
+use crate::batcher::{BATCHES_MAX, Shared};
 use crate::keyspace::{Keyspace, Topology, Unavailable};
 use crate::operation::Keyed;
 use crate::port::Port;
@@ -93,7 +93,8 @@ pub(crate) struct Pipeline {
     has_transactions: bool,
     /// Since when a slot has been moving.
     moved_at: Option<Instant>,
-    presence: Option<Presence>,
+    /// What shared batches have made of the first commands, until it is taken in.
+    shared: Option<Box<Shared>>,
     /// None for the node's own requests.
     memory: Option<Reservation>,
     long_keys: Option<Arc<LongKeys>>,
@@ -125,7 +126,7 @@ impl Pipeline {
             has_failed_write: false,
             has_transactions: true,
             moved_at: None,
-            presence: None,
+            shared: None,
             memory: None,
             long_keys: None,
             has_prediction: false,
@@ -153,63 +154,14 @@ impl Pipeline {
         }
     }
 
-    /// Whether the next command has not happened yet, and has not arrived alone.
-    pub(crate) fn has_next_to_send(&self) -> bool {
-        self.is_next_open() && self.told + self.commands.len() > 1
+    /// The same pipeline, after its first commands have been in shared batches.
+    pub(crate) fn after(self, shared: Option<Shared>) -> Self {
+        Pipeline { shared: shared.filter(|it| !it.is_empty()).map(Box::new), ..self }
     }
 
-    /// Has the next commands share batches with those of other clients, if they may. Those that did not happen are left.
-    /// `may_go_on` is asked between two batches.
-    pub(crate) async fn ask_with_others(
-        &mut self,
-        batcher: &Arc<Batcher>,
-        keyspace: &dyn Keyspace,
-        may_go_on: impl Fn() -> bool + Send + 'static,
-    ) {
-        self.presence.get_or_insert_with(|| batcher.presence());
-        let topology = keyspace.topology();
-        if let Some(relay) = self.plan_relay(&topology) {
-            let ended = batcher.relay(relay, Box::new(may_go_on));
-            let mut relay = ended.await.ok();
-            if let Some(relay) = &mut relay {
-                relay.failure.take_if(|(_, error)| keyspace.can_repeat(error));
-            }
-            self.take_relay(relay);
-        } else {
-            let Some(count) = self.shareable(&topology, batcher.batches_max()) else { return };
-            let Some(reply) = batcher.ask(batch(&self.parts[..count])).await else { return };
-            if reply.as_ref().is_err_and(|error| keyspace.can_repeat(error)) {
-                return;
-            }
-            self.take_first(count, reply);
-        }
-        if self.waiting.needs_check() {
-            Box::pin(self.check_wait(keyspace)).await;
-        }
-        if self.has_failed_write && self.is_ordered {
-            keyspace.break_pipeline();
-        }
-    }
-
-    /// The relay of all parts, unless an earlier attempt has shown that they need other treatment.
-    fn plan_relay(&self, topology: &Topology) -> Option<Relay> {
-        let first = self.parts.first()?;
-        let is_plain = first.site.is_none() && first.reply_bytes.is_none();
-        if !is_plain || !self.is_ordered || self.batch_max < self.parts.len() {
-            return None;
-        }
-        Batcher::plan_relay(self.parts.iter().map(|part| &part.command), topology)
-    }
-
-    /// Takes the outcome of that relay in. There is none if the node has stopped.
-    fn take_relay(&mut self, relay: Option<Relay>) {
-        let (mut replies, failure) = match relay {
-            Some(relay) => (relay.replies, relay.failure),
-            None => {
-                let stopped = Unavailable::Unknown("the node has stopped".into());
-                (Vec::new(), Some((self.parts.len(), stopped)))
-            }
-        };
+    /// Takes the outcome of those batches in. The commands that did not happen are left.
+    async fn take_shared(&mut self, shared: Shared, keyspace: &dyn Keyspace) {
+        let Shared { mut replies, failure } = shared;
         let count = replies.len();
         let reply = if count > 1 { Some(Reply::List(replies)) } else { replies.pop() };
         if let Some(reply) = reply {
@@ -218,25 +170,12 @@ impl Pipeline {
         if let Some((count, error)) = failure {
             self.take_first(count, Err(error));
         }
-    }
-
-    /// How many of the next parts may go to the batcher.
-    fn shareable(&self, topology: &Topology, batches_max: usize) -> Option<usize> {
-        let first = self.parts.first()?;
-        if first.site.is_some() || first.reply_bytes.is_some() || !Batcher::takes(&first.command) {
-            return None;
+        if self.waiting.needs_check() {
+            self.check_wait(keyspace).await;
         }
-        let shard_of = |part: &Part| topology.place_of(part.command.slot()?);
-        let (shard, mut next) = (shard_of(first), self.parts.iter().take(BATCH_COMMANDS));
-        let count = if topology.shards().len() < 2 || next.all(|part| shard_of(part) == shard) {
-            self.parts.len()
-        } else if let Route::Shard(_, count) = self.route(topology, batches_max) {
-            count
-        } else {
-            return None;
-        };
-        let commands = self.parts[..count].iter().map(|part| &part.command);
-        (count <= self.batch_max && (count == 1 || Batcher::takes_all(commands))).then_some(count)
+        if self.has_failed_write && self.is_ordered {
+            keyspace.break_pipeline();
+        }
     }
 
     /// What the client is told of the next command.
@@ -299,6 +238,9 @@ fn empty(keyed: &Keyed) -> Option<Outcome> {
 impl Pipeline {
     /// Has the shards execute some of the parts, and takes the replies in.
     async fn advance(&mut self, keyspace: &dyn Keyspace) {
+        if let Some(shared) = self.shared.take() {
+            return Box::pin(self.take_shared(*shared, keyspace)).await;
+        }
         let permit = match self.window() {
             None => None,
             Some(window) => match window.try_enter() {
@@ -359,7 +301,7 @@ impl Pipeline {
         topology: &Topology,
         is_reserved: bool,
     ) -> Option<Slot> {
-        match self.route(topology, BATCHES_MAX) {
+        match self.route(topology) {
             Route::Shard(slot, count) => {
                 let is_short =
                     !is_reserved && can_keep_short(&self.parts[..count]) && self.must_keep_short(1);
@@ -377,7 +319,7 @@ impl Pipeline {
         }
     }
 
-    fn route(&self, topology: &Topology, batches_max: usize) -> Route {
+    fn route(&self, topology: &Topology) -> Route {
         let slot_of = |part: &Part| part.command.slot().unwrap_or(Slot::FIRST);
         let needs_transaction =
             |part: &Part| part.site.is_some() || topology.spans_shards(&part.command);
@@ -399,7 +341,7 @@ impl Pipeline {
         let in_a_row = shards.clone().take_while(|it| *it == Some(shard)).count();
         let mut rest: Vec<Option<usize>> = shards.skip(in_a_row).collect();
         rest.dedup();
-        if rest.len() < batches_max && !rest.contains(&None) {
+        if rest.len() < BATCHES_MAX && !rest.contains(&None) {
             Route::Shard(slot, in_a_row)
         } else {
             Route::Transaction(next.len())

@@ -93,7 +93,9 @@ async fn accept_all(
                 continue;
             }
         };
-        let thread = service.loops.next_thread().cloned();
+        let thread = service.loops.next_thread();
+        let gate = service.gates.of(thread.map_or(0, |it| service.loops.number_of(it)));
+        let thread = thread.cloned();
         let is_elsewhere = thread.is_some();
         let (service, stopped) = (service.clone(), stopped.clone());
         let served = async move {
@@ -123,7 +125,7 @@ async fn accept_all(
             let served = tokio::select! {
                 biased;
                 () = cut_off(caller.standing.revoked(), &client) => Ok(()),
-                served = Connection::new(&service, session, stream, stopped).serve() => served,
+                served = Connection::new(&service, session, stream, gate, stopped).serve() => served,
             };
             if let Err(error) = served {
                 tracing::debug!(address = %caller.address, %error, "a connection of the Redis API broke");

@@ -14,6 +14,7 @@ use quorate_frontend::spans::Spans;
 use quorate_redis::large::LARGE_VALUE_BYTES_MAX;
 use quorate_redis_duties::waiting::Waiting;
 use quorate_redis_eventual::EventualClient;
+use quorate_runtime::fair::LoopGates;
 use quorate_tls::LogThrottle;
 use tokio::sync::{Notify, Semaphore};
 
@@ -92,6 +93,7 @@ pub struct Service {
     pub(crate) scripts: Registry,
     pub(crate) hub: Arc<Hub>,
     pub(crate) loops: EventLoops,
+    pub(crate) gates: Arc<LoopGates>,
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) exports: Semaphore,
     pub(crate) export_source: Option<ExportSource>,
@@ -145,6 +147,7 @@ impl Service {
             monitoring,
             loads: Loads::default(),
             loops: EventLoops::default(),
+            gates: Arc::default(),
             permits: Arc::new(Semaphore::new(config.connections_max)),
             exports: Semaphore::new(EXPORTS_MAX),
             export_source: None,
@@ -177,6 +180,11 @@ impl Service {
     /// The same, with its connections spread over the threads of these event loops.
     pub fn with_event_loops(self, loops: EventLoops) -> Self {
         Service { loops, ..self }
+    }
+
+    /// The same, with the gates that the node's other APIs use too.
+    pub fn with_gates(self, gates: Arc<LoopGates>) -> Self {
+        Service { gates, ..self }
     }
 
     /// The same, for a node that was started with these settings.

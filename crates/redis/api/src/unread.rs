@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_frontend::memory::{MemoryPool, SMALL_BYTES};
 
-use crate::resp::value::{Resp, Value};
+use crate::resp::value::{Resp, Value, bulk};
 
 /// The least room that the buffer begins with, so that it need not grow for a usual reply.
 const FIRST_BYTES: usize = 1 << 10;
@@ -38,6 +38,16 @@ impl UnreadReplies {
         let UnreadReplies { pool, chunks, chunk_bytes, buffer, last_bytes } = self;
         if buffer.is_empty() {
             buffer.reserve((*last_bytes).clamp(FIRST_BYTES, SMALL_BYTES));
+        }
+        // Most replies are these, and stay in the buffer.
+        match value {
+            Value::Simple("OK") if buffer.len() < SMALL_BYTES => {
+                return buffer.extend_from_slice(b"+OK\r\n");
+            }
+            Value::Bulk(string) if buffer.len() + string.len() < SMALL_BYTES => {
+                return bulk(buffer, string);
+            }
+            _ => {}
         }
         let mut push = |chunk: Bytes| {
             *chunk_bytes += chunk.len();

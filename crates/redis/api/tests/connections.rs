@@ -3,7 +3,7 @@
 #[path = "doubles/memory.rs"]
 mod memory;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use quorate_redis::{Command, Reply, Slot, SlotRange, StoreLevel};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
 use crate::memory::MemoryKeyspace;
@@ -510,6 +511,72 @@ async fn a_flush_that_has_failed_after_its_first_step_may_have_happened() {
         let replies = exchange(keyspace, &format!("SET b 1\n{flush}\nEXISTS b\n")).await;
         let error = "-ERR there is no leader; the command may have happened";
         assert_eq!(Vec::from_iter(replies.lines()), ["+OK", error, ":0", "+OK"]);
+    }
+}
+
+/// A shard that counts the writes that reach it, and answers none until it is opened.
+struct Congested {
+    shard: MemoryKeyspace,
+    writes: AtomicUsize,
+    opened: SetOnce<()>,
+}
+
+impl Keyspace for Congested {
+    fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
+        Box::pin(async move {
+            if command.takes_room() {
+                self.writes.fetch_add(command.parts().len(), Ordering::Relaxed);
+                self.opened.wait().await;
+            }
+            self.shard.ask(slot, command).await
+        })
+    }
+
+    fn topology(&self) -> Arc<Topology> {
+        self.shard.topology()
+    }
+}
+
+#[tokio::test]
+async fn a_quiet_client_overtakes_a_flood_which_waits_before_the_shards_and_keeps_its_order() {
+    const CONNECTIONS: usize = 200;
+    const DEPTH: usize = 150;
+    let shard = MemoryKeyspace::new(1, vec![member(1)]);
+    let keyspace = Arc::new(Congested { shard, writes: 0.into(), opened: SetOnce::new() });
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let service = Arc::new(Service::new(keyspace.clone(), None, Config::default()));
+    tokio::spawn(serve(listener, Port::Any, service, std::future::pending()));
+    let expect = async |client: &mut TcpStream, replies: &str| {
+        let mut heard = vec![0; replies.len()];
+        timeout(WITHIN, client.read_exact(&mut heard)).await.unwrap().unwrap();
+        assert_eq!(String::from_utf8_lossy(&heard), replies);
+    };
+    let mut clients = Vec::new();
+    for _ in 0..=CONNECTIONS {
+        let mut client = TcpStream::connect(address).await.unwrap();
+        client.write_all(b"PING\r\n").await.unwrap();
+        expect(&mut client, "+PONG\r\n").await;
+        clients.push(client);
+    }
+    // The server shares this thread, so it finds all requests at one time.
+    let mut quiet = clients.pop().unwrap();
+    for (number, client) in clients.iter().enumerate() {
+        let flood = format!("*2\r\n$4\r\nINCR\r\n$3\r\n{number:03}\r\n").repeat(DEPTH);
+        assert_eq!(client.try_write(flood.as_bytes()).unwrap(), flood.len());
+    }
+    while keyspace.writes.load(Ordering::Relaxed) == 0 {
+        tokio::task::yield_now().await;
+    }
+    quiet.write_all(b"*2\r\n$3\r\nGET\r\n$1\r\nq\r\n").await.unwrap();
+    expect(&mut quiet, "$-1\r\n").await;
+    let ahead = keyspace.writes.load(Ordering::Relaxed);
+    assert!(ahead < CONNECTIONS * DEPTH / 2, "{ahead} writes were ahead of the quiet client");
+
+    keyspace.opened.set(()).unwrap();
+    let sums: String = (1..=DEPTH).map(|sum| format!(":{sum}\r\n")).collect();
+    for client in &mut clients {
+        expect(client, &sums).await;
     }
 }
 

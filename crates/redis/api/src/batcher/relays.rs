@@ -40,24 +40,17 @@ pub(super) struct Pace {
 }
 
 impl Batcher {
-    /// The relay for a pipeline, if it has several shards and all its legs can share batches.
-    pub(crate) fn plan_relay<'a>(
-        commands: impl ExactSizeIterator<Item = &'a Command> + Clone,
-        topology: &Topology,
-    ) -> Option<Relay> {
-        if topology.shards().len() < 2
-            || commands.len() > COMMANDS_MAX / 2
-            || !commands.clone().all(Batcher::takes)
-        {
+    /// The relay for commands that the batcher [takes](Batcher::takes), if it has several shards and all its legs can share batches.
+    pub(crate) fn plan_relay(commands: Vec<Command>, topology: &Topology) -> Option<Relay> {
+        if commands.len() > COMMANDS_MAX / 2 {
             return None;
         }
-        let legs = Leg::divide(commands.clone(), |slot| topology.place_of(slot))?;
+        let legs = Leg::divide(commands.iter(), |slot| topology.place_of(slot))?;
         // A batch that is not shared can mix reads and writes, and so may need far fewer round trips.
         let unshared = legs.chunk_by(|one, other| one.shard == other.shard).count();
         if unshared < 2 || legs.len() > LEGS_MAX.min(unshared * 3 / 2) {
             return None;
         }
-        let commands: Vec<Command> = commands.cloned().collect();
         let mut end = 0;
         let all_fit = legs.iter().all(|leg| {
             end += leg.length;

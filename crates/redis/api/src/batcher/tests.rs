@@ -9,9 +9,6 @@ use quorate_redis_transaction::Relay;
 use super::*;
 use crate::keyspace::{Asking, Member, MemberId, Topology};
 use crate::memory::MemoryKeyspace;
-use crate::operation::Keyed;
-use crate::port::Port;
-use crate::router::Pipeline;
 
 /// Turns the true reply to a request into the one that is given.
 type Distortion = fn(Reply) -> Result<Reply, Unavailable>;
@@ -186,26 +183,23 @@ async fn pipelines_share_a_batch_whole_and_each_gets_the_replies_that_there_are(
 }
 
 #[tokio::test]
+async fn a_long_pipeline_has_a_batch_of_its_own() {
+    let keyspace = keyspace(1, Ok);
+    let long = || Command::Batch((0..1_000).map(increment).collect());
+    together(&keyspace, [long(), increment(1), increment(2), long()]).await;
+    assert_eq!(sizes(&keyspace), [1_000, 2, 1_000]);
+}
+
+#[tokio::test]
 async fn on_a_busy_node_short_pipelines_across_shards_share_a_batch_for_each_run() {
     let keyspace = keyspace(2, Ok);
     let batcher = Batcher::new(keyspace.clone(), pool());
-    let pipeline = || {
-        let increment = |key: &'static str| Command::Increment { key: key.into(), by: 1 };
-        let keys = ["a", "b", "a", "b", "a", "b"];
-        Pipeline::of_client(Port::Any, keys.map(increment).map(Keyed::plain).into())
-    };
     // A lone client has fewer rounds in a transaction.
-    pipeline().ask_with_others(&batcher, &*keyspace, || true).await;
+    relay(&batcher, 6, true).await;
     assert!(sizes(&keyspace).is_empty());
 
     let _others: Vec<Presence> = (0..BUSY_CLIENTS).map(|_| batcher.presence()).collect();
-    let run = async |mut pipeline: Pipeline| {
-        while pipeline.has_next_to_send() {
-            pipeline.ask_with_others(&batcher, &*keyspace, || true).await;
-            pipeline.next(&*keyspace).await;
-        }
-    };
-    join_all((0..10).map(|_| run(pipeline()))).await;
+    join_all((0..10).map(|_| relay(&batcher, 6, true))).await;
     assert_eq!(sizes(&keyspace), [10; 6]);
 }
 
@@ -213,7 +207,7 @@ async fn on_a_busy_node_short_pipelines_across_shards_share_a_batch_for_each_run
 async fn relay(batcher: &Arc<Batcher>, legs: usize, may_go_on: bool) -> Relay {
     let keys = ["a", "b"].into_iter().cycle().take(legs);
     let commands = Vec::from_iter(keys.map(|key| Command::Increment { key: key.into(), by: 1 }));
-    let relay = Batcher::plan_relay(commands.iter(), &batcher.keyspace.topology()).unwrap();
+    let relay = Batcher::plan_relay(commands, &batcher.keyspace.topology()).unwrap();
     let _presence = batcher.presence();
     batcher.relay(relay, Box::new(move || may_go_on)).await.unwrap()
 }

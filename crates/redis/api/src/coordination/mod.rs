@@ -19,7 +19,7 @@ mod shapes;
 use std::sync::{Arc, LazyLock};
 
 use quorate_redis::script::Cancellation;
-use quorate_redis::{Command, Reply, Slot};
+use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_transaction::{ScriptSite, Wait, WaitLimits};
 
 use crate::keyspace::{Asking, Keyspace, STARTED, Topology};
@@ -64,6 +64,10 @@ impl Keyspace for Coordinated {
         departure: Cancellation,
     ) -> Asking<'_, Reply> {
         self.shards.ask_unless(slot, command, departure)
+    }
+
+    fn ask_series(&self, steps: Vec<(SlotRange, Command)>) -> Asking<'_, Vec<Reply>> {
+        self.shards.ask_series(steps)
     }
 
     fn transact_within(

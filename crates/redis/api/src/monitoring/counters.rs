@@ -148,12 +148,12 @@ impl ThreadCounters {
         true
     }
 
-    /// Counts a call that was executed.
-    pub(crate) fn count_call(&self, command: &Known, took: Duration) {
+    /// Counts calls that were executed. Each `took` so long.
+    pub(crate) fn count_calls(&self, command: &Known, count: u64, took: Duration) {
         let (counters, nanos) = (self.of(command), took.as_nanos() as u64);
-        counters.durations.add(nanos.div_ceil(1000));
-        counters.nanos.fetch_add(nanos, Relaxed);
-        self.add(Total::Commands, 1);
+        counters.durations.add(nanos.div_ceil(1000), count);
+        counters.nanos.fetch_add(nanos * count, Relaxed);
+        self.add(Total::Commands, count);
     }
 
     /// Counts an error by its first word. Once there are too many such words, a new one is only in the total.

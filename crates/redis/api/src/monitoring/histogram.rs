@@ -18,8 +18,8 @@ impl Buckets {
         Buckets([const { AtomicU64::new(0) }; BUCKETS])
     }
 
-    pub(super) fn add(&self, micros: u64) {
-        self.0[bucket(micros)].fetch_add(1, Relaxed);
+    pub(super) fn add(&self, micros: u64, count: u64) {
+        self.0[bucket(micros)].fetch_add(count, Relaxed);
     }
 
     pub(super) fn reset(&self) {
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn percentiles_and_powers_follow_the_durations() {
         let (buckets, mut histogram) = (Buckets::new(), Histogram::default());
-        [3; 98].into_iter().chain([1000, 1024]).for_each(|micros| buckets.add(micros));
+        [3; 98].into_iter().chain([1000, 1024]).for_each(|micros| buckets.add(micros, 1));
         histogram.add(&buckets);
         assert_eq!([500, 980, 990].map(|it| histogram.percentile(it)), [3, 3, 1024]);
         assert_eq!(histogram.by_powers_of_two(), [(4, 98), (1024, 100)]);

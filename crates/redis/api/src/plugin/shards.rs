@@ -16,7 +16,7 @@ use quorate_plugin::PluginHost;
 use quorate_redis::command::UnixMillis;
 use quorate_redis::script::Cancellation;
 use quorate_redis::store::Fork;
-use quorate_redis::{Command, Reply, Slot};
+use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_duties::ShardStatus;
 use quorate_redis_duties::SlotsClient;
 use quorate_redis_eventual::EventualClient;
@@ -191,7 +191,9 @@ impl NodeKeyspace {
             unavailable: numbers(troubled.unavailable()),
             under_replicated: numbers(troubled.under_replicated()),
         };
-        let topology = Topology::new(id(me), members, shown).with_health(health);
+        let is_alone = SlotsClient(&self.client).has_alone(&shards);
+        let topology =
+            Topology::new(id(me), members, shown).with_health(health).with_alone(is_alone);
         let lately_led =
             leaderships.update(topology.led_by(id(me)), &shards, self.eventual.active_count() > 0);
         let topology = Arc::new(topology.with_lately_led(lately_led));
@@ -238,6 +240,10 @@ impl Keyspace for NodeKeyspace {
         departure: Cancellation,
     ) -> Asking<'_, Reply> {
         self.send(slot, command, Some(departure))
+    }
+
+    fn ask_series(&self, steps: Vec<(SlotRange, Command)>) -> Asking<'_, Vec<Reply>> {
+        Box::pin(async move { Ok(SlotsClient(&self.client).series(steps).await?) })
     }
 
     fn check_shard(&self, slot: Slot) -> Asking<'_, ()> {

@@ -69,7 +69,38 @@ pub(crate) struct RequestReader {
     is_skipping: bool,
 }
 
+/// A well-formed request of a few short strings, found in one pass. Most requests are such.
+pub(crate) struct ShortRequest {
+    spans: [(u32, u32); SHORT_STRINGS_MAX],
+    count: usize,
+    /// Where the next request begins.
+    pub(crate) end: usize,
+}
+
+/// Why no [`ShortRequest`] is there.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum NotShort {
+    /// Further bytes may make it one.
+    Unfinished,
+    Other,
+}
+
+impl Limits {
+    /// For bytes that were checked before.
+    pub(crate) const NONE: Limits = Limits {
+        strings_max: usize::MAX,
+        string_bytes_max: usize::MAX,
+        request_bytes_max: usize::MAX,
+        skipped_bytes_max: usize::MAX,
+    };
+}
+
 impl RequestReader {
+    /// Whether it has taken nothing of the next request.
+    pub(crate) fn is_between_requests(&self) -> bool {
+        self.left == 0 && self.searched == 0
+    }
+
     /// The memory that the unfinished request takes beside the input.
     pub(crate) fn memory(&self) -> usize {
         self.bytes + self.strings.capacity() * size_of::<Bytes>()
@@ -86,11 +117,15 @@ impl RequestReader {
         input: &mut BytesMut,
         limits: &Limits,
     ) -> Result<Option<Vec<Bytes>>, ProtocolError> {
-        if self.left == 0
-            && self.searched == 0
-            && let Some(request) = take_short(input, limits)
-        {
-            return Ok(Some(request));
+        if self.is_between_requests() {
+            match ShortRequest::find(input, 0, limits) {
+                Ok(request) => {
+                    return Ok(Some(request.words(&input.split_to(request.end).freeze())));
+                }
+                // It stays whole, so that it can begin a run. To read its few headers again costs little.
+                Err(NotShort::Unfinished) => return Ok(None),
+                Err(NotShort::Other) => {}
+            }
         }
         loop {
             if self.left == 0 {
@@ -201,49 +236,65 @@ impl RequestReader {
     }
 }
 
-/// Takes a well-formed request of a few short strings in one pass, if it is all there. Most requests are such.
-fn take_short(input: &mut BytesMut, limits: &Limits) -> Option<Vec<Bytes>> {
-    let (count, mut at) = short_header(input, 0, b'*')?;
-    let mut spans = [(0_usize, 0_usize); SHORT_STRINGS_MAX];
-    let spans = spans.get_mut(..count).filter(|_| (1..=limits.strings_max).contains(&count))?;
-    for span in spans.iter_mut() {
-        let (length, start) = short_header(input, at, b'$')?;
-        at = start + length + 2;
-        if length > limits.string_bytes_max || !matches!(input.get(at - 2..at)?, b"\r\n") {
-            return None;
+impl ShortRequest {
+    /// The request that begins at a place of the input.
+    #[inline]
+    pub(crate) fn find(input: &[u8], start: usize, limits: &Limits) -> Result<Self, NotShort> {
+        let (count, mut at) = short_header(input, start, b'*')?;
+        if !(1..=SHORT_STRINGS_MAX.min(limits.strings_max)).contains(&count) {
+            return Err(NotShort::Other);
         }
-        *span = (start, at - 2);
+        let mut spans = [(0, 0); SHORT_STRINGS_MAX];
+        for span in &mut spans[..count] {
+            let (length, first) = short_header(input, at, b'$')?;
+            at = first + length + 2;
+            match input.get(at - 2..at) {
+                _ if length > limits.string_bytes_max => return Err(NotShort::Other),
+                Some(b"\r\n") => *span = (first as u32, (at - 2) as u32),
+                Some(_) => return Err(NotShort::Other),
+                None => return Err(NotShort::Unfinished),
+            }
+        }
+        let fits = at - start <= limits.request_bytes_max && u32::try_from(at).is_ok();
+        if fits { Ok(ShortRequest { spans, count, end: at }) } else { Err(NotShort::Other) }
     }
-    if at > limits.request_bytes_max {
-        return None;
+
+    /// Where each word begins and ends in the input.
+    pub(crate) fn spans(&self) -> &[(u32, u32)] {
+        &self.spans[..self.count]
     }
-    let (&(last_start, last_end), others) = spans.split_last()?;
-    let (mut whole, mut strings) = (input.split_to(at).freeze(), Vec::with_capacity(count));
-    for &(start, end) in others {
-        // A static string has no count of references to update.
-        strings.push(match &whole[start..end] {
-            b"GET" => Bytes::from_static(b"GET"),
-            b"SET" => Bytes::from_static(b"SET"),
-            _ => whole.slice(start..end),
-        });
+
+    /// Its words, as slices of the input that it was found in.
+    pub(crate) fn words(&self, input: &Bytes) -> Vec<Bytes> {
+        self.spans()
+            .iter()
+            .map(|(start, end)| input.slice(*start as usize..*end as usize))
+            .collect()
     }
-    whole.truncate(last_end);
-    whole.advance(last_start);
-    strings.push(whole);
-    Some(strings)
 }
 
 /// The number in a line such as `$16`, if it has at most four digits, and where the next line begins.
-fn short_header(input: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
-    let (first, rest) = input.get(at..)?.split_first()?;
-    let (mut number, mut digits) = (0_usize, 0_usize);
-    while digits < 4 && rest.get(digits)?.is_ascii_digit() {
-        number = 10 * number + usize::from(rest[digits] - b'0');
-        digits += 1;
+#[inline]
+fn short_header(input: &[u8], at: usize, kind: u8) -> Result<(usize, usize), NotShort> {
+    let digit = |byte: u8| usize::from(byte - b'0');
+    let line = &input[at..];
+    if line.first().ok_or(NotShort::Unfinished)? != &kind {
+        return Err(NotShort::Other);
     }
-    let is_canonical = digits == 1 || (digits > 1 && rest[0] != b'0');
-    let is_ended = matches!(rest[digits..], [b'\r', b'\n', ..]);
-    (*first == kind && is_canonical && is_ended).then_some((number, at + digits + 3))
+    if let [_, only @ b'0'..=b'9', b'\r', b'\n', ..] = *line {
+        return Ok((digit(only), at + 4));
+    }
+    let (mut number, mut end) = (0, 1);
+    while end < 5
+        && let Some(next @ b'0'..=b'9') = line.get(end)
+    {
+        (number, end) = (10 * number + digit(*next), end + 1);
+    }
+    match line[end..] {
+        [b'\r', b'\n', ..] if end > 1 && line[1] != b'0' => Ok((number, at + end + 2)),
+        [] | [b'\r'] => Err(NotShort::Unfinished),
+        _ => Err(NotShort::Other),
+    }
 }
 
 /// The number of strings. Clients may send 0 or -1, which means nothing.

@@ -197,10 +197,17 @@ fn number_line(into: &mut BytesMut, kind: u8, number: impl itoa::Integer) {
 }
 
 pub(crate) fn bulk(into: &mut BytesMut, bytes: &[u8]) {
-    number_line(into, b'$', bytes.len());
-    into.reserve(bytes.len() + 2);
-    into.put_slice(bytes);
-    into.put_slice(b"\r\n");
+    // The line of the length is built from its end, and added in one piece.
+    let mut head = *b"$00000000000000000000\r\n";
+    let (mut start, mut rest) = (head.len() - 3, bytes.len());
+    while rest > 9 {
+        head[start] = b'0' + (rest % 10) as u8;
+        (start, rest) = (start - 1, rest / 10);
+    }
+    (head[start - 1], head[start]) = (b'$', b'0' + rest as u8);
+    into.extend_from_slice(&head[start - 1..]);
+    into.extend_from_slice(bytes);
+    into.extend_from_slice(b"\r\n");
 }
 
 /// Whether a long reply in RESP3 has the same bytes in RESP2, so that it need not be copied.

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_frontend::denials::log_denial;
-use quorate_frontend::spans;
 use quorate_redis_transaction::SHARED_GRACE;
 use tokio::task::JoinHandle;
 
@@ -14,23 +13,21 @@ use super::state::{Replies, Session};
 use crate::access::NO_AUTH;
 use crate::answer;
 use crate::audit::Pending;
-use crate::batcher::Batcher;
+use crate::batcher::Shared;
 use crate::commands::spec::{Flag, Spec};
 use crate::commands::table;
-use crate::keyspace::Keyspace;
 use crate::monitoring::call::{Call, Known};
 use crate::operation::{Blocking, Keyed, Local, Operation, Wait};
 use crate::output::Output;
 use crate::parse::limits::limit_length;
 use crate::parse::words::{Parsed, Request, wrong_arity};
-use crate::port::Port;
 use crate::resp::value::{ErrorText, Value};
 use crate::router::Pipeline;
 use crate::scripting::calls;
 use crate::settings::dialect;
 
 /// A reply that is known, or that is still awaited.
-struct Awaited {
+pub(super) struct Awaited {
     value: Option<Value>,
     /// A write to an eventual key that is in flight.
     write: Option<JoinHandle<Value>>,
@@ -38,6 +35,13 @@ struct Awaited {
     audit: Pending,
     /// Its request, until that is reported.
     call: Option<Call>,
+}
+
+impl Awaited {
+    /// The reply to a command that is sent to the shards.
+    pub(super) fn of(call: Call, audit: Pending) -> Self {
+        Awaited { value: None, write: None, is_silent: false, audit, call: Some(call) }
+    }
 }
 
 impl Session {
@@ -49,8 +53,7 @@ impl Session {
         output: &mut Output,
     ) -> io::Result<Vec<Vec<Bytes>>> {
         let is_alone = requests.len() == 1;
-        // A command that is alone mostly goes to the batcher, and needs neither.
-        let room = if is_alone { 0 } else { requests.len() };
+        let room = requests.len();
         let (mut awaited, mut pipeline) = (Vec::with_capacity(room), Vec::with_capacity(room));
         self.begin_requests(output);
         self.count_earlier_changes();
@@ -99,12 +102,6 @@ impl Session {
                 }
                 Operation::Reply(value) if pipeline.is_empty() => Some(value),
                 Operation::Keyed(keyed) => {
-                    if is_alone && let Some(value) = self.ask_with_others(&keyed).await {
-                        audit.finish(&value);
-                        self.log_if_script_denied(&value);
-                        self.tell_alone(&keyed, &call, &value, output).await?;
-                        return Ok(Vec::new());
-                    }
                     if keyed.waits_for(&pipeline) {
                         self.tell(&mut awaited, &mut pipeline, output).await?;
                     }
@@ -156,56 +153,20 @@ impl Session {
         Ok(call)
     }
 
-    /// Has a command share a batch with those of other clients. None if it did not happen, and is to be sent by itself.
-    async fn ask_with_others(&self, keyed: &Keyed) -> Option<Value> {
-        if !Batcher::takes(&keyed.command) || !self.may_share_batches() {
-            return None;
-        }
-        let _presence = self.batcher.presence();
-        Some(match self.batcher.ask(keyed.command.clone()).await? {
-            Ok(reply) => answer::value(reply, keyed.form),
-            Err(error) if self.access.can_repeat(&error) => return None,
-            Err(error) => {
-                if self.port == Port::Any && !keyed.command.is_read() {
-                    self.access.break_pipeline();
-                }
-                answer::unavailable(&error)
-            }
-        })
-    }
-
-    /// Adds the reply to a command that has arrived alone to the output.
-    async fn tell_alone(
-        &mut self,
-        keyed: &Keyed,
-        call: &Call,
-        value: &Value,
-        output: &mut Output,
-    ) -> io::Result<()> {
-        self.service.stats.commands.fetch_add(1, Ordering::Relaxed);
-        let took = self.observer.take_time(output);
-        self.report(call, value, took);
-        if self.tracks() && !keyed.command.is_blind_set() {
-            Box::pin(self.invalidate_before_reply(Vec::new(), output)).await?;
-        }
-        // The connection waits for room before it takes the next request.
-        if self.replies == Replies::All {
-            output.add(value, self.resp);
-        }
-        Ok(())
-    }
-
-    fn may_share_batches(&self) -> bool {
-        // A batch belongs to no trace.
-        let is_traced = self.service.spans.is_some() && spans::current().is_some();
-        let is_alone =
-            self.signs() || self.access.is_no_touch() || self.access.departure().is_cancelled();
-        !is_alone && self.access.is_confirmed() && !is_traced
-    }
-
     /// Carries out a pipeline, and adds all awaited replies to the output.
-    async fn tell(
+    fn tell<'a>(
+        &'a mut self,
+        awaited: &'a mut Vec<Awaited>,
+        pipeline: &'a mut Vec<Keyed>,
+        output: &'a mut Output,
+    ) -> impl Future<Output = io::Result<()>> {
+        self.tell_after(None, awaited, pipeline, output)
+    }
+
+    /// The same for a pipeline whose first commands may have been in shared batches.
+    pub(super) async fn tell_after(
         &mut self,
+        shared: Option<Shared>,
         awaited: &mut Vec<Awaited>,
         pipeline: &mut Vec<Keyed>,
         output: &mut Output,
@@ -214,8 +175,8 @@ impl Session {
         self.eventual.in_flight.clear();
         self.stamp_pipeline(pipeline);
         let shows_writes = self.tracks() && !pipeline.iter().all(|it| it.command.is_blind_set());
-        let mut pipeline =
-            Pipeline::of_client(self.port, std::mem::take(pipeline)).within(&self.service);
+        let pipeline = Pipeline::of_client(self.port, std::mem::take(pipeline));
+        let mut pipeline = pipeline.within(&self.service).after(shared);
         pipeline.wait_since(self.observer.counted_upto);
         self.service.stats.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
         let mut rest = awaited.iter_mut();
@@ -260,15 +221,7 @@ impl Session {
 
     /// Has the shards execute a pipeline at least up to its next reply.
     async fn ask_next(&self, pipeline: &mut Pipeline, output: &mut Output) -> Value {
-        if pipeline.has_next_to_send() && self.may_share_batches() {
-            // A client that tracks keys gets its invalidations between two batches.
-            let (access, tracks) = (self.access.clone(), self.tracks());
-            let may_go_on =
-                move || !tracks && access.is_confirmed() && !access.departure().is_cancelled();
-            pipeline.ask_with_others(&self.batcher, self.keyspace(), may_go_on).await;
-        }
         match output.is_evictable() {
-            _ if !pipeline.is_next_open() => pipeline.take_next(),
             true => output.write_during(Box::pin(pipeline.next(self.keyspace()))).await,
             false => pipeline.next(self.keyspace()).await,
         }

@@ -62,6 +62,18 @@ impl Session {
         })
     }
 
+    /// The active prefixes; none on a node that cannot have any.
+    #[inline]
+    pub(super) fn eventual_prefixes(&mut self) -> Option<&Prefixes> {
+        let client = self.service.eventual.as_ref()?;
+        if client.version() != self.eventual.version {
+            self.eventual.version = client.version();
+            self.eventual.expiring = client.expiring_prefixes();
+            self.eventual.prefixes = client.prefixes();
+        }
+        Some(&self.eventual.prefixes)
+    }
+
     /// The plan of a request, if it names an eventual key.
     #[inline]
     pub(super) fn plan_eventual(
@@ -70,13 +82,7 @@ impl Session {
         request: &[Bytes],
         operation: &Operation,
     ) -> Parsed<Option<Box<Plan>>> {
-        let Some(client) = &self.service.eventual else { return Ok(None) };
-        if client.version() != self.eventual.version {
-            self.eventual.version = client.version();
-            self.eventual.expiring = client.expiring_prefixes();
-            self.eventual.prefixes = client.prefixes();
-        }
-        let prefixes = &self.eventual.prefixes;
+        let Some(prefixes) = self.eventual_prefixes() else { return Ok(None) };
         match operation {
             Operation::Keyed(keyed) | Operation::Blocking(Blocking { attempt: keyed, .. })
                 if prefixes.are_named_by(&keyed.command) =>

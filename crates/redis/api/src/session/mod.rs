@@ -2,6 +2,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `runs.rs` | executes plain commands as one piece |
 //! | `dispatch.rs` | checks, parses and executes requests in their order |
 //! | `transactions.rs`, `blocked.rs` | execute transactions, and commands that wait |
 //! | `local.rs` | chooses the handler of a command on the connection or the node |
@@ -32,6 +33,7 @@ mod observer;
 mod queue;
 mod replication;
 mod rights;
+mod runs;
 mod save;
 mod scripts;
 mod sentinel;

@@ -82,13 +82,31 @@ impl Session {
         self.client.about().last_seen = self.observer.counted_upto;
     }
 
-    /// Notes the command that the connection turns to. Returns whether a pause holds it back.
-    pub(super) fn is_held_back(&mut self, command: &Known) -> bool {
+    /// Notes the command that the connection turns to.
+    pub(super) fn note_command(&mut self, command: &Known) {
         let name = command.spec.name;
         if std::mem::replace(&mut self.observer.last_command, name) != name {
             self.client.about().last_command = name;
         }
-        self.meets_pause(command.may_write || (self.observer.has_queued_write && name == "exec"))
+    }
+
+    /// The same, and returns whether a pause holds the command back.
+    pub(super) fn is_held_back(&mut self, command: &Known) -> bool {
+        self.note_command(command);
+        let is_exec = self.observer.has_queued_write && command.spec.name == "exec";
+        self.meets_pause(command.may_write || is_exec)
+    }
+
+    /// Whether the node has any pause. If not, writes count as in flight until [`Session::end_writes`].
+    pub(super) fn may_meet_pause(&self, may_write: bool) -> bool {
+        if may_write {
+            self.client.set_writing(true);
+        }
+        let has_pause = self.service.monitoring.pauses.current().is_some();
+        if has_pause {
+            self.end_writes();
+        }
+        has_pause
     }
 
     /// Whether a pause holds a command back. If not, a write counts as in flight until [`Session::end_writes`].
@@ -200,28 +218,44 @@ impl Session {
         self.service.monitoring.monitors.show(&self.client, call, &self.service.hub.limits);
     }
 
-    /// Counts commands that took a time together. If only all of them are slow, the log has one that may be the cause.
+    /// Counts calls that were executed, and took a time together.
     pub(super) fn report_times<'a>(
         &self,
         calls: impl Iterator<Item = &'a Call> + Clone,
         took: Duration,
     ) {
-        let (count, monitoring) = (calls.clone().count(), &self.service.monitoring);
+        let known = calls.filter_map(|call| Some((call.command?, &call.words)));
+        let words = |place| known.clone().nth(place).map(|it| it.1.clone()).unwrap_or_default();
+        self.report_shares(known.clone().map(|it| it.0), &words, took);
+    }
+
+    /// The same for commands whose `words` are found by their place. If only all of them are slow, the log has one that may be
+    /// the cause.
+    pub(super) fn report_shares(
+        &self,
+        commands: impl Iterator<Item = &'static Known> + Clone,
+        words: &dyn Fn(usize) -> Vec<Bytes>,
+        took: Duration,
+    ) {
+        let (count, monitoring) = (commands.clone().count(), &self.service.monitoring);
         let Some(share) = took.checked_div(count as u32) else { return };
         self.client.raise(Gauge::Commands, count);
-        for command in calls.clone().filter_map(|call| call.command) {
-            self.client.counters.count_call(command, share);
+        let mut rest = commands.clone().peekable();
+        while let Some(command) = rest.next() {
+            let same = std::iter::from_fn(|| rest.next_if(|next| std::ptr::eq(*next, command)));
+            self.client.counters.count_calls(command, 1 + same.count() as u64, share);
         }
-        monitoring.latency.add(took, || calls.clone().all(|call| call.is(Flag::Fast)));
-        let (logs, logged) =
-            (&monitoring.command_logs, calls.filter(|it| !it.is(Flag::SkipSlowlog)));
+        monitoring.latency.add(took, || commands.clone().all(|it| it.spec.is(Flag::Fast)));
+        let logs = &monitoring.command_logs;
+        let logged = commands.enumerate().filter(|(_, it)| !it.spec.is(Flag::SkipSlowlog));
         let [share, took] = [share, took].map(|time| time.as_micros() as u64);
         if logs.of(LogKind::Slow).takes(share) {
-            logged.for_each(|call| logs.add(LogKind::Slow, &self.client, &call.words, share, 0));
+            logged.for_each(|(at, _)| logs.add(LogKind::Slow, &self.client, &words(at), share, 0));
         } else if logs.of(LogKind::Slow).takes(took)
-            && let Some(call) = logged.min_by_key(|it| (it.is(Flag::Fast), is_on_one_string(it)))
+            && let Some((at, _)) =
+                logged.min_by_key(|(_, it)| (it.spec.is(Flag::Fast), is_on_one_string(it)))
         {
-            logs.add(LogKind::Slow, &self.client, &call.words, took, count - 1);
+            logs.add(LogKind::Slow, &self.client, &words(at), took, count - 1);
         }
     }
 
@@ -276,6 +310,6 @@ impl Session {
 }
 
 /// `SET` lacks the flag of fast commands, and is still seldom the slow one of a pipeline.
-fn is_on_one_string(call: &Call) -> bool {
-    call.command.is_some_and(|it| matches!(it.spec.name, "set" | "setex" | "psetex"))
+fn is_on_one_string(command: &Known) -> bool {
+    matches!(command.spec.name, "set" | "setex" | "psetex")
 }

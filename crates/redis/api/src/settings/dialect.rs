@@ -68,6 +68,10 @@ pub(crate) fn database(number: i64) -> Option<Database> {
     Database::new(number).filter(|it| usize::from(it.number()) < database_count())
 }
 
+pub(crate) fn has_renames() -> bool {
+    RENAMES.get().is_some()
+}
+
 /// Whether a name of the command table no longer calls its command.
 pub(crate) fn is_hidden(name: &str) -> bool {
     RENAMES.get().is_some_and(|renames| renames.command(name.as_bytes()) != Some(name))

@@ -1,0 +1,50 @@
+//! Passes a connection's requests through the [gate](quorate_runtime::fair) of its thread's event loop.
+//!
+//! The requests that have arrived together enter as one. A connection reads nothing while they wait or run, so the rest of a
+//! flood stays in its sockets. The permit ends when they are answered or one of them blocks, so a blocked client takes no room.
+
+use std::sync::Arc;
+
+use quorate_runtime::fair::{Entering, FairClient, FairConnection, FairGate, FairPermit};
+
+use crate::error_code::UNCERTAIN;
+use crate::quota;
+use crate::run::Arrived;
+use crate::session::state::Session;
+
+/// What each command costs beside its bytes. Those of a pipeline share most of the work of a request.
+const COMMAND_COST: usize = 512;
+/// The codes of the errors that end a wait for a leader or a lock.
+const WAITED_IN_VAIN: [&str; 4] = ["BUSY", "CLUSTERDOWN", "TRYAGAIN", UNCERTAIN];
+
+/// One connection at its gate.
+pub(crate) struct FairShare {
+    gate: Arc<FairGate>,
+    connection: Arc<FairConnection>,
+}
+
+impl FairShare {
+    pub(crate) fn new(gate: Arc<FairGate>) -> Self {
+        FairShare { gate, connection: FairConnection::new() }
+    }
+
+    /// Takes a place for requests. Logins and renewals of leases need none.
+    pub(crate) fn enter(&self, session: &Session, arrived: &Arrived) -> Option<Entering> {
+        if quota::is_free(arrived) {
+            return None;
+        }
+        let login = session.access.login();
+        let user = login.as_ref().map_or("", |login| &login.user);
+        let client = FairClient { api: "redis", user, connection: &self.connection };
+        Some(self.gate.enter(client, arrived.bytes() + COMMAND_COST * arrived.count()))
+    }
+
+    /// Ends requests whose replies have so many bytes. `error` is the code of the last error among those.
+    pub(crate) fn finish(&self, permit: FairPermit, reply_bytes: usize, error: Option<&str>) {
+        self.connection.note_reply(reply_bytes);
+        // The time of a request that has waited in vain says nothing about the node's speed.
+        if !error.is_some_and(|code| WAITED_IN_VAIN.contains(&code)) {
+            permit.finish();
+        }
+    }
+}
