@@ -363,7 +363,25 @@ impl Kind {
 
 impl Command {
     /// Whether it changes nothing, so that it needs no entry in the log.
+    #[inline]
     pub fn is_read(&self) -> bool {
+        match self {
+            Command::Get { .. } => true,
+            Command::Set(_) => false,
+            _ => self.is_any_read(),
+        }
+    }
+
+    /// The key of a `GET` or a `SET`. Most commands are such, so the questions that each is asked on its way begin with this.
+    #[inline]
+    pub(crate) fn plain_key(&self) -> Option<&Bytes> {
+        match self {
+            Command::Get { key } | Command::Set(Set { key, .. }) => Some(key),
+            _ => None,
+        }
+    }
+
+    fn is_any_read(&self) -> bool {
         match self {
             Command::Get { .. }
             | Command::GetMany { .. }

@@ -222,7 +222,8 @@ fn watch_by_version(command: &mut Command) {
 }
 
 fn highest(own: StoreLevel, commands: &[Command]) -> StoreLevel {
-    commands.iter().map(Command::level).fold(own, StoreLevel::max)
+    let others = commands.iter().filter(|command| command.plain_key().is_none());
+    others.map(Command::level).fold(own, StoreLevel::max)
 }
 
 fn kind(kind: Kind) -> StoreLevel {

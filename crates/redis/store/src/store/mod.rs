@@ -482,8 +482,14 @@ impl Store {
     }
 
     fn prefetch_each(&self, commands: &[Command], will_write: bool) {
+        let mut buffer = [0; 128];
         let first_record = |command: &Command| {
             let (id, mut first) = (self.id_of(command.unwrapped().0), None);
+            if let Some(key) = command.plain_key()
+                && let Some(raw) = layout::value_key_in(&mut buffer, id, key)
+            {
+                return Some(Bytes::copy_from_slice(raw));
+            }
             command.for_each_key(&mut |key| {
                 first.get_or_insert_with(|| layout::value_key(id, key));
             });
@@ -571,6 +577,13 @@ impl Store {
 
     /// The reply to a command that is not to be carried out here.
     fn refuse(&self, command: &Command) -> Option<Reply> {
+        if let Some(key) = command.plain_key()
+            && (self.meta.slots == [SlotRange::ALL] || self.meta.owns(Slot::of(key)))
+            && names::check_key(self.rules(), key).is_ok()
+            && !self.has_eventual_key(command)
+        {
+            return None;
+        }
         let mut moved = None;
         if self.meta.slots != [SlotRange::ALL] {
             command.for_each_slot(&mut |slot| {

@@ -68,6 +68,9 @@ impl UsedKeys {
 /// Visits the uses of a request without a script, in their order.
 pub(super) fn for_each_use(store: &Store, command: &mut Command, visit: &mut dyn FnMut(Use<'_>)) {
     let id = store.id_of(command.unwrapped().0);
+    if let Some(key) = command.plain_key() {
+        return visit(Use::Access(KeyHash::of(id, key)));
+    }
     match command.unwrapped_mut() {
         Command::Batch(commands)
         | Command::Transaction(commands)
