@@ -45,6 +45,8 @@ use series::NextSeries;
 pub(crate) const COMMAND_BYTES_MAX: usize = 4 << 10;
 /// The most commands of a batch.
 const COMMANDS_MAX: usize = 256;
+/// Gathering ends with so many commands. Their batches share a sync.
+const GATHERED_MAX: usize = 4 * COMMANDS_MAX;
 /// The most bytes that a batch writes. One step of eviction frees as much, however small the values are.
 const WRITTEN_BYTES_MAX: usize = 15 << 10;
 /// What the memory limit counts for a write beside its key and value.
@@ -252,7 +254,7 @@ impl Batcher {
 
     async fn send_waiting(self: Arc<Self>, departure: Cancellation) {
         let writes = self.waiting().iter().filter(|it| !it.is_read()).count();
-        gather(writes, COMMANDS_MAX, || self.commands()).await;
+        gather(writes, GATHERED_MAX, || self.commands()).await;
         join_all(self.take_batches().into_iter().map(|batch| batch.send(&self, &departure))).await;
     }
 
