@@ -52,6 +52,7 @@ WARMUP_S, DRAIN_S = 1.5, 0.5
 IN_FLIGHT, PIPELINED_CONNECTIONS = 20_000, 24
 LISTERS, LISTED_KEYS, LISTED_VALUE_BYTES = 60, 5_000, 1_000
 HTTP_CONNECTIONS = 1_500
+SPREAD = 4_000
 RECORD_BYTES, BATCH_RECORDS, BATCHES_IN_FLIGHT = 100_000, 9, 128
 
 
@@ -160,9 +161,9 @@ def put_json(key: bytes, value_bytes: int) -> dict[str, str]:
     return {"key": b64(key), "value": b64(random.randbytes(value_bytes))}
 
 
-def pipelined_flood(api: str, target: Target) -> Outcome:
+def pipelined_flood(api: str, target: Target, connections: int = PIPELINED_CONNECTIONS) -> Outcome:
     endpoints = [f"127.0.0.1:{port}" for port in (target.ports if api == "etcd" else target.redis_ports)]
-    load = ("--api", api, "--clients", IN_FLIGHT, "--conns", PIPELINED_CONNECTIONS, "--warmup", WARMUP_S, "--seconds", target.seconds)
+    load = ("--api", api, "--clients", IN_FLIGHT, "--conns", connections, "--warmup", WARMUP_S, "--seconds", target.seconds)
     figures = bench(target.binary, endpoints, "put", *load)["figures"]
     return Outcome(figures["ops_per_s"], figures["errors"])
 
@@ -228,6 +229,7 @@ FLOODS: dict[str, tuple[str, Callable[[Target], Outcome]]] = {
     "lists": (f"{LISTERS} clients list 5 MB of etcd keys", partial(flood_of_connections, LISTERS, GrpcLister)),
     "records": ("one Kafka producer, records of 100 kB", flood_of_records),
     "sets": (f"{IN_FLIGHT:,} `SET`s in flight", partial(pipelined_flood, "redis")),
+    "spread-sets": (f"{IN_FLIGHT:,} `SET`s on {SPREAD:,} connections", partial(pipelined_flood, "redis", connections=SPREAD)),
     "json-puts": (f"{HTTP_CONNECTIONS:,} connections put in JSON", partial(flood_of_connections, HTTP_CONNECTIONS, json_writer)),
     "json-lists": (f"{LISTERS} clients list 5 MB in JSON", partial(flood_of_connections, LISTERS, json_lister)),
     "consul-puts": (f"{HTTP_CONNECTIONS:,} connections put in Consul", partial(flood_of_connections, HTTP_CONNECTIONS, consul_writer)),

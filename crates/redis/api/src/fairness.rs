@@ -5,15 +5,15 @@
 
 use std::sync::Arc;
 
-use quorate_runtime::fair::{Entering, FairClient, FairConnection, FairGate, FairPermit};
+use quorate_runtime::fair::{
+    Entering, FairClient, FairConnection, FairGate, FairPermit, REQUEST_COST,
+};
 
 use crate::error_code::UNCERTAIN;
 use crate::quota;
 use crate::run::Arrived;
 use crate::session::state::Session;
 
-/// What each command costs beside its bytes. Those of a pipeline share most of the work of a request.
-const COMMAND_COST: usize = 512;
 /// The codes of the errors that end a wait for a leader or a lock.
 const WAITED_IN_VAIN: [&str; 4] = ["BUSY", "CLUSTERDOWN", "TRYAGAIN", UNCERTAIN];
 
@@ -36,7 +36,8 @@ impl FairShare {
         let login = session.access.login();
         let user = login.as_ref().map_or("", |login| &login.user);
         let client = FairClient { api: "redis", user, connection: &self.connection };
-        Some(self.gate.enter(client, arrived.bytes() + COMMAND_COST * arrived.count()))
+        // Each command counts as a request. If pipelines were cheaper, a client with single commands would seem heavy.
+        Some(self.gate.enter(client, arrived.bytes() + REQUEST_COST * (arrived.count() - 1)))
     }
 
     /// Ends requests whose replies have so many bytes. `error` is the code of the last error among those.

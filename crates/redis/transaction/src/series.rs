@@ -1,8 +1,8 @@
 //! Merges pipelines across shards into one *series*: steps that an event loop executes in their order, each in one shard.
 //!
 //! The steps visit the shards in turn, round after round. A write joins the first step of its shard that is not before the step
-//! of its pipeline's previous write. So each prefix of the series holds a prefix of each pipeline, and the number of steps depends
-//! on the longest pipeline and not on the number of pipelines. All reads of a series see one moment, so they need one round.
+//! of its pipeline's previous write. So each prefix of the series holds a prefix of each pipeline. The number of steps depends on
+//! the longest pipeline, and hardly on the number of pipelines. All reads of a series see one moment, so they need one round.
 
 use std::vec;
 

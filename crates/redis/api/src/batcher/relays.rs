@@ -40,7 +40,7 @@ pub(super) struct Pace {
 }
 
 impl Batcher {
-    /// The relay for commands that the batcher [takes](Batcher::takes), if it has several shards and all its legs can share batches.
+    /// The relay for commands that the batcher [takes](Batcher::takes), if they need several shards and each leg can share.
     pub(crate) fn plan_relay(commands: Vec<Command>, topology: &Topology) -> Option<Relay> {
         if commands.len() > COMMANDS_MAX / 2 {
             return None;
