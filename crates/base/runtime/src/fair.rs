@@ -40,6 +40,8 @@ use window::Window;
 pub const REQUEST_COST: usize = 1 << 10;
 /// A connection whose waiting requests cost so much has enough for its next turns.
 const BACKLOG_COST: usize = 256 << 10;
+/// A longer reply is built on another thread, and costs the loop no more.
+const REPLY_BYTES_MAX: usize = 256 << 10;
 
 /// See the module.
 #[derive(Debug)]
@@ -223,7 +225,8 @@ impl FairConnection {
 
     /// Notes the size of a reply. The connection's next requests are expected to have similar ones.
     pub fn note_reply(&self, bytes: usize) {
-        self.reply_bytes.store(self.reply_bytes.load(Relaxed).midpoint(bytes), Relaxed);
+        let average = self.reply_bytes.load(Relaxed).midpoint(bytes.min(REPLY_BYTES_MAX));
+        self.reply_bytes.store(average, Relaxed);
     }
 }
 

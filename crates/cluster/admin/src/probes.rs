@@ -1,6 +1,7 @@
 //! The health probes: `/health`, `/livez` and `/readyz`, with etcd's checks and texts.
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use http::{Response, StatusCode};
 use quorate_duties::START_GRACE;
 use quorate_duties::service::Alarm;
@@ -159,17 +160,10 @@ pub(crate) async fn probe(
 ) -> Response<Bytes> {
     let mut report = String::new();
     let (mut passed, is_starting) = (true, is_starting(endpoints));
-    for check in checks {
+    let checks = Vec::from_iter(checks.filter(|check| !has(query, "exclude", check.name())));
+    for (check, failure) in checks.iter().zip(failures(endpoints, &checks, query).await) {
         let name = check.name();
-        if has(query, "exclude", name) {
-            continue;
-        }
-        match check
-            .failure(endpoints, query)
-            .await
-            .map_err(endpoints.error_text)
-            .unwrap_or_else(Some)
-        {
+        match failure.map_err(endpoints.error_text).unwrap_or_else(Some) {
             None => report.push_str(&format!("[+]{name} ok\n")),
             Some(error) => {
                 passed = false;
@@ -187,6 +181,15 @@ pub(crate) async fn probe(
     let is_verbose = query.split('&').any(|pair| pair == "verbose" || pair.starts_with("verbose="));
     let report = if is_verbose { report + "ok\n" } else { "ok\n".to_owned() };
     text(StatusCode::OK, TEXT, report)
+}
+
+/// Runs checks at the same time, so that they share the turns of a busy event loop.
+async fn failures(
+    endpoints: &Endpoints,
+    checks: &[Check],
+    query: &str,
+) -> Vec<Result<Option<String>, Error>> {
+    join_all(Vec::from_iter(checks.iter().map(|check| check.failure(endpoints, query)))).await
 }
 
 /// The first alarm that concerns this node and is of a kind, as far as the node knows. Alarms of other members
@@ -217,14 +220,15 @@ fn name_of(alarm: Alarm) -> &'static str {
 /// Reads from root, and from no shard: a probe that failed with a shard would have all nodes restarted, or taken out of service.
 pub(crate) async fn read(endpoints: &Endpoints, serializable: bool) -> Result<(), Error> {
     let read = async {
-        let cluster = endpoints.node.cluster(false).await;
+        let node = endpoints.node.urgent();
+        let cluster = node.cluster(false).await;
         let query = if cluster.is_ok_and(|it| !it.directory.ranges().is_empty()) {
             Query::Auth(AuthQuery::TokenKey)
         } else {
             let key = KeyRange::only(&Bytes::from_static(b"health"));
             Query::Range(RangeRequest { serializable, keys_only: true, ..RangeRequest::of(key) })
         };
-        endpoints.node.query(query, serializable).await
+        node.query(query, serializable).await
     };
     match tokio::time::timeout(endpoints.health_timeout, read).await {
         // A node that refuses a request without a user is healthy.

@@ -37,6 +37,7 @@ pub struct LocalNode {
     shared: Arc<Shared>,
     user: Option<Principal>,
     subject: Option<Arc<str>>,
+    is_urgent: bool,
 }
 
 #[derive(Debug, Default)]
@@ -52,7 +53,7 @@ struct Shared {
 impl LocalNode {
     /// The node of a process, without a user.
     pub fn new(process: Arc<dyn Process>) -> Self {
-        LocalNode { process, shared: Arc::default(), user: None, subject: None }
+        LocalNode { process, shared: Arc::default(), user: None, subject: None, is_urgent: false }
     }
 
     /// The same node, with other settings of its process.
@@ -67,7 +68,13 @@ impl LocalNode {
             shared: self.shared.clone(),
             user: Some(user),
             subject: None,
+            is_urgent: false,
         }
+    }
+
+    /// The same node, whose calls all [go first under overload](RequestBody::is_urgent): for a renewal or a probe.
+    pub fn urgent(&self) -> Self {
+        LocalNode { is_urgent: true, ..self.clone() }
     }
 
     /// The same node, for a user that has logged in by a certificate with this subject.
@@ -134,8 +141,9 @@ impl LocalNode {
     pub fn send_to(
         &self,
         event_loop: EventLoop,
-        body: RequestBody,
+        mut body: RequestBody,
     ) -> impl Future<Output = Result<NodeResponse, Error>> + use<> {
+        body.is_urgent |= self.is_urgent;
         let answer = self.post_to(event_loop, self.user.clone(), body);
         async { answer.ok_or(Error::NoLeader)?.await.map_err(|_| Error::Stopped) }
     }

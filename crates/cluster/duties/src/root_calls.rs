@@ -38,11 +38,11 @@ calls! {
         /// The newest revision to look at; that of the store, if none is given.
         upto: Option<Revision>,
     } -> LongDigest;
-    /// Gives the changes in the store, as this replica has it.
+    /// Gives the changes in the store, as this replica has it. A renewal of a Consul session waits for them.
     GetHistory {
         /// Wait until there is more than this; if none is given, answer immediately.
         beyond: Option<Known>,
-    } -> History;
+    } -> History, urgent;
     /// Reports the state of this node's replica, without asking other nodes.
     GetStatus -> Status, urgent;
     /// Counts the time that this node has led since the last tick, ends the leases that are over, and raises the feature level if

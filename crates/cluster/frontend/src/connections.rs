@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use quorate_core::lock;
+use quorate_runtime::fair::FairConnection;
 
 use crate::origin::{ClientOrigin, CredentialLabel};
 
@@ -44,6 +45,10 @@ pub struct ClientConnection {
     pub address: SocketAddr,
     /// The client's certificate, if it has shown one that may log a user in.
     pub certificate: CredentialLabel,
+    /// The connection at the gate of root's event loop.
+    pub requests: Arc<FairConnection>,
+    /// The connection at the gate of the threads that read the store. Waiting there must not keep the socket from being read.
+    pub long_answers: Arc<FairConnection>,
     /// The oldest first.
     logins: Mutex<Vec<RequestLogin>>,
 }
@@ -58,7 +63,14 @@ struct RequestLogin {
 
 impl ClientConnection {
     pub(crate) fn new(address: SocketAddr, certificate: CredentialLabel) -> Arc<Self> {
-        Arc::new(ClientConnection { address, certificate, logins: Mutex::default() })
+        let (requests, long_answers) = (FairConnection::new(), FairConnection::new());
+        Arc::new(ClientConnection {
+            address,
+            certificate,
+            requests,
+            long_answers,
+            logins: Mutex::default(),
+        })
     }
 
     /// Notes the user of a request, and returns its label. `label` is only called for a new user, or a new `token`.

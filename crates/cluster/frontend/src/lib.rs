@@ -11,6 +11,7 @@
 //! | [`certificate_names`] | maps the subject of a client certificate to a name |
 //! | [`head_timeout`] | closes a connection whose client is too slow with the head of a request |
 //! | [`memory`] | has the pools that requests and replies are reserved from |
+//! | [`fair`] | shares an event loop among APIs, users and connections |
 //! | [`access`] | checks that a user may send a request that names no keys |
 //! | [`denials`] | logs each denied request, within bounds |
 //! | [`origin`], [`connections`] | name the address and the credential of a client, and list the connections of a user |
@@ -65,4 +66,4 @@ pub mod watch_server;
 
 pub use quorate_duties::boxed;
 pub use quorate_members::{version, vitals};
-pub use quorate_runtime::{memory, tasks};
+pub use quorate_runtime::{fair, memory, tasks};

@@ -2,11 +2,16 @@
 //!
 //! A *permit to read* is held for as long as a piece of an answer is read. A *long answer* is under way from its first piece
 //! until its client has the last. A client that does not read its answer holds no thread, so the answers of others go on.
+//!
+//! The system shares the cores equally among threads. So with a thread for each of many long answers, an event loop would get
+//! as little time as one of them. Long answers therefore [take turns](ReaderTurns), and only a few threads work at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_duties::LocalNode;
 use quorate_root::error::Error;
+use quorate_runtime::fair::{FairClient, FairConnection, FairGate, FairPermit};
 use quorate_runtime::memory::MemoryPool;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -17,6 +22,11 @@ pub const LONG_ANSWERS_MAX: usize = 1024;
 
 /// How long a new request waits for a permit to read.
 const PERMIT_WITHIN: Duration = Duration::from_secs(2);
+
+/// So many turns run for each core. More than one, because a thread may wait for the disk, or for its next turn.
+const TURNS_PER_CORE: usize = 2;
+/// The cost of a turn at the gate. No turn is light enough to pass without waiting.
+const TURN_BYTES: usize = 64 << 10;
 
 /// One whole answer is built at a time for so many bytes of the pool for replies.
 const POOL_BYTES_PER_WHOLE_ANSWER: usize = 24 << 20;
@@ -35,6 +45,58 @@ pub(crate) struct WholeAnswers {
 pub struct StoreReaders {
     readers: Arc<Semaphore>,
     long_answers: Arc<Semaphore>,
+}
+
+/// Lets one client's long answers take turns with those of the others, among APIs, then users, then connections.
+#[derive(Debug)]
+pub struct ReaderTurns {
+    gate: Arc<FairGate>,
+    api: &'static str,
+    user: String,
+    connection: Arc<FairConnection>,
+}
+
+/// The gate that all APIs of a node share.
+struct ReaderGate(Arc<FairGate>);
+
+/// A turn of a long answer. It ends when it is dropped.
+#[derive(Debug)]
+pub struct ReaderTurn(Option<FairPermit>);
+
+impl ReaderTurns {
+    /// The turns of a user's connection to an API.
+    pub fn new(
+        node: &LocalNode,
+        api: &'static str,
+        user: &str,
+        connection: Arc<FairConnection>,
+    ) -> Self {
+        ReaderTurns {
+            gate: node.state::<ReaderGate>().0.clone(),
+            api,
+            user: user.into(),
+            connection,
+        }
+    }
+
+    /// Waits for the next turn. A turn must not wait for its client.
+    pub async fn next(&self) -> ReaderTurn {
+        let client = FairClient { api: self.api, user: &self.user, connection: &self.connection };
+        ReaderTurn(Some(self.gate.enter(client, TURN_BYTES).await))
+    }
+}
+
+impl Default for ReaderGate {
+    fn default() -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        ReaderGate(FairGate::fixed(TURNS_PER_CORE * cores * TURN_BYTES))
+    }
+}
+
+impl Drop for ReaderTurn {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(FairPermit::finish);
+    }
 }
 
 impl Default for StoreReaders {

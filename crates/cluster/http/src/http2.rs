@@ -29,6 +29,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use http::Response;
+use quorate_frontend::fair::FairConnection;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::memory::{MemoryPool, StallTimer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -45,7 +46,7 @@ pub use hpack::ResponseDecoder;
 const INPUT_BYTES: std::ops::Range<usize> = 4 << 10..32 << 10;
 /// How many bytes a turn reads before other tasks get the thread.
 const TURN_BYTES: usize = 64 << 10;
-/// The same for a connection with many calls, while the event loop has a backlog. Its further requests wait unread.
+/// The same for a connection with many calls, while calls that pass no gate have left the event loop with a backlog.
 const THROTTLED_TURN_BYTES: usize = 1 << 10;
 const MANY_CALLS: usize = 16;
 /// How long a client may take to hang up after the last reply.
@@ -93,12 +94,13 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     socket: S,
     limits: Http2Limits,
     replies: Arc<MemoryPool>,
-    service: Http2Service,
+    (service, at_gate): (Http2Service, Arc<FairConnection>),
     stop: impl Future<Output = ()>,
 ) -> Result<(), Broken> {
     let mut task = Task {
         socket,
         connection: Http2Connection::new(limits.streams_max, service),
+        at_gate,
         input: Vec::with_capacity(INPUT_BYTES.start),
         pinger: limits.keep_alive.map(Pinger::new),
         replies,
@@ -133,6 +135,8 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
 struct Task<S> {
     socket: S,
     connection: Http2Connection,
+    /// Only this task's calls wait at the gate as this connection. So the task runs whenever the backlog shrinks.
+    at_gate: Arc<FairConnection>,
     /// Between two reads, the beginning of a frame.
     input: Vec<u8>,
     pinger: Option<Pinger>,
@@ -169,10 +173,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         if is_written && self.connection.is_over() {
             return Poll::Ready(Ok(Next::Close));
         }
-        if !(has_more_input && self.connection.takes_input()) {
+        if !(has_more_input && self.takes_input()) {
             ready!(self.connection.poll_work(context));
         }
         Poll::Ready(Ok(Next::Again))
+    }
+
+    /// Whether more may be read. A flood stays in its socket while enough of its calls wait at the gate.
+    fn takes_input(&self) -> bool {
+        self.connection.takes_input() && !self.at_gate.is_backlogged()
     }
 
     /// Resets the streams whose windows stay closed while memory is short. The other calls of the connection go on.
@@ -204,7 +213,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         let is_throttled =
             self.connection.calls() >= MANY_CALLS && quorate_runtime::intake::is_backlogged();
         let bytes_max = if is_throttled { THROTTLED_TURN_BYTES } else { TURN_BYTES };
-        while total < bytes_max && self.connection.takes_input() {
+        while total < bytes_max && self.takes_input() {
             let mut room = bytes::BufMut::limit(&mut self.input, bytes_max);
             let read = ready!(pin!(self.socket.read_buf(&mut room)).poll(context))?;
             if read == 0 {

@@ -172,10 +172,11 @@ impl Client {
             () = &mut closing => return Ok(()),
         };
         if is_http2 {
+            let at_gate = self.caller.connection.requests.clone();
             let service = Box::new(move |head: &RequestHead<'_>, body| {
                 self.reply(head, HttpBody::Http2(body))
             });
-            return Ok(http2::serve(stream, limits, replies, service, closing).await?);
+            return Ok(http2::serve(stream, limits, replies, (service, at_gate), closing).await?);
         }
         let service = service_fn(move |mut request: Request<Incoming>| {
             let (client, under_way) = (self.clone(), requests.begin());

@@ -12,6 +12,7 @@ use quorate_admin::metrics::grpc::GrpcMetrics;
 use quorate_core::{NodeId, SortedMap, lock};
 use quorate_frontend::access::{RedisGuard, RedisPasswords};
 use quorate_frontend::backups::Backups;
+use quorate_frontend::fair::{FairGate, LoopGates};
 use quorate_frontend::memory::ReplyWindow;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::store_readers::{LONG_ANSWERS_MAX, READERS_MAX, StoreReaders};
@@ -157,6 +158,8 @@ pub struct EtcdService {
     pub(crate) passwords: Arc<Passwords>,
     pub(crate) logins: Arc<NodeLogins>,
     pub(crate) quotas: Arc<NodeQuotas>,
+    /// The gate of root's event loop.
+    pub(crate) gate: Arc<FairGate>,
     /// Limits the writes in flight that return previous values.
     pub(crate) reply_window: Arc<ReplyWindow>,
     /// Asks the node for the user that has sent the call, if it names one.
@@ -207,6 +210,7 @@ impl EtcdService {
             passwords: Arc::new(Passwords::new(config.bcrypt_cost)),
             logins: node.state(),
             quotas: node.state(),
+            gate: node.state::<LoopGates>().of(0),
             config: Arc::new(config),
             node,
             leading_node,
@@ -225,6 +229,11 @@ impl EtcdService {
     /// The same, but tokens expire by the clock of the node that issued them: `own`, or one of the `others`.
     pub fn with_clocks(self, own: RunClock, others: Clocks) -> Self {
         EtcdService { tokens: tokens(&self.config, own, &self.node), clocks: Some(others), ..self }
+    }
+
+    /// The same, but calls pass another gate than the one that the node's APIs share.
+    pub fn with_gate(self, gate: Arc<FairGate>) -> Self {
+        EtcdService { gate, ..self }
     }
 
     /// The same, but backups can have all keyspaces.

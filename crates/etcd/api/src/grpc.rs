@@ -31,6 +31,7 @@ use crate::compression::{self, Encoding};
 use crate::denials;
 use crate::error::Error;
 use crate::face::{EtcdService, MESSAGE_OVERHEAD_BYTES};
+use crate::fairness;
 use crate::inbound::Inbound;
 use crate::metadata::Metadata;
 use crate::method::{Method, Shape};
@@ -88,6 +89,7 @@ where
         Ok(Payload::Whole { data, .. }) => {
             call.count_sent(data.len().saturating_sub(PREFIX_BYTES));
             call.end(Code::Ok);
+            fairness::note_answer(&metadata, data.len());
             *data = face.admin.port.replies.count(std::mem::take(data));
         }
         // The call ends when its last message is sent.
@@ -246,16 +248,26 @@ async fn carry_out(
     if method.open_to() != OpenTo::All {
         boxed(|| admit(face, method)).await?;
     }
-    let framed = match method {
-        Method::Range => {
-            return face.range(wire::RangeRequest::decode(message)?, metadata.is_json).await;
-        }
-        Method::Put => unary(message, |request| face.put(request)).await,
-        Method::DeleteRange => unary(message, |request| face.delete_range(request)).await,
-        Method::Txn => boxed(|| unary(message, |request| face.txn(request))).await,
-        _ => return boxed(|| carry_out_rare(face, method, message)).await,
+    let permit = match face.enter(method, metadata, message.len()) {
+        Some(entering) => Some(entering.await),
+        None => None,
     };
-    Ok(Payload::unary(framed?))
+    let answer = match method {
+        Method::Range | Method::RangeStream => {
+            let request = wire::RangeRequest::decode(message)?;
+            return face.range(request, method == Method::RangeStream, metadata, permit).await;
+        }
+        Method::Put => unary(message, |request| face.put(request)).await.map(Payload::unary),
+        Method::DeleteRange => {
+            unary(message, |request| face.delete_range(request)).await.map(Payload::unary)
+        }
+        Method::Txn => {
+            boxed(|| unary(message, |request| face.txn(request))).await.map(Payload::unary)
+        }
+        _ => boxed(|| carry_out_rare(face, method, message)).await,
+    };
+    fairness::finish(permit, answer.as_ref().err());
+    answer
 }
 
 /// Carries out a call that may need a Redis password.
@@ -290,9 +302,6 @@ async fn carry_out_rare(
             let messages = face.observe(v3electionpb::LeaderRequest::decode(message)?);
             return Ok(Payload::stream(messages));
         }
-        Method::RangeStream => {
-            return face.range_stream(wire::RangeRequest::decode(message)?).await;
-        }
         Method::HealthWatch => {
             let messages = face.health_watch(health::HealthCheckRequest::decode(message)?);
             return Ok(Payload::stream(messages));
@@ -303,7 +312,7 @@ async fn carry_out_rare(
         Method::LeaseRevoke => unary(message, |request| face.lease_revoke(request)).await,
         Method::LeaseTimeToLive => unary(message, |request| face.lease_time_to_live(request)).await,
         Method::LeaseLeases => unary(message, |request| face.lease_leases(request)).await,
-        Method::Range | Method::Put | Method::DeleteRange | Method::Txn => {
+        Method::Range | Method::RangeStream | Method::Put | Method::DeleteRange | Method::Txn => {
             unreachable!("{method:?} is called often")
         }
         Method::Watch | Method::LeaseKeepAlive => {

@@ -3,50 +3,54 @@
 use std::time::Duration;
 
 use quorate_duties::store_requests::StoreRequest;
+use quorate_frontend::fair::FairPermit;
 use quorate_frontend::node_client::Ranged;
 use quorate_frontend::{boxed, load_samples};
 use quorate_kv::request::{
     Command, DeleteRangeRequest, Operation, Query, RangeRequest, Response, TxnRequest, TxnResponse,
 };
 use quorate_kv::reserved::catalog::needed_to_read;
+use quorate_kv::store::Allowance;
 
 use crate::catalog;
 use crate::convert;
 use crate::error::Error;
 use crate::face::EtcdService;
+use crate::fairness;
 use crate::grpc::{self, Payload};
-use crate::long_read::Form;
+use crate::metadata::Metadata;
 use crate::previous_values;
 use crate::proto::etcdserverpb as wire;
 use crate::reserved::Reserved;
 
 impl EtcdService {
-    /// The payload of the answer: whole if it is short, and else in pieces as they are read.
+    /// The payload of the answer: whole if it is short, and else in pieces as they are read. For `RangeStream`, each piece is a
+    /// message. The permit ends before the pieces, which take turns of their own.
     pub(crate) async fn range(
         &self,
         request: wire::RangeRequest,
-        is_json: bool,
+        is_stream: bool,
+        metadata: &Metadata,
+        permit: Option<FairPermit>,
     ) -> Result<Payload, Error> {
-        match self.read_range(convert::range_request(request)?).await? {
+        let ranged = self.read_range(convert::range_request(request)?).await;
+        fairness::finish(permit, ranged.as_ref().err());
+        match ranged? {
             Ranged::Answer { term, range } => {
                 let header = self.header(range.revision, term);
                 let answer = wire::RangeResponse { header, ..convert::range_response(range) };
-                Ok(Payload::unary(grpc::frame(&answer)?))
+                Ok(Payload::unary(match is_stream {
+                    true => {
+                        grpc::frame(&wire::RangeStreamResponse { range_response: Some(answer) })?
+                    }
+                    false => grpc::frame(&answer)?,
+                }))
             }
-            Ranged::Long(read) => boxed(|| self.stream(read, Form::Whole { is_json })).await,
-        }
-    }
-
-    /// As [`EtcdService::range`], but a long answer is split into several messages.
-    pub(crate) async fn range_stream(&self, request: wire::RangeRequest) -> Result<Payload, Error> {
-        match self.read_range(convert::range_request(request)?).await? {
-            Ranged::Answer { term, range } => {
-                let header = self.header(range.revision, term);
-                let answer = wire::RangeResponse { header, ..convert::range_response(range) };
-                let only = wire::RangeStreamResponse { range_response: Some(answer) };
-                Ok(Payload::unary(grpc::frame(&only)?))
+            Ranged::Long(read) => {
+                // The loop has read so much before it gave up.
+                fairness::note_answer(metadata, Allowance::SHORT.bytes);
+                boxed(|| self.stream(read, is_stream, metadata)).await
             }
-            Ranged::Long(read) => self.stream(read, Form::Parts { last: Default::default() }).await,
         }
     }
 

@@ -33,6 +33,7 @@ mod denials;
 mod election;
 mod error;
 mod face;
+mod fairness;
 mod gateway;
 mod grants;
 mod grpc;

@@ -6,8 +6,8 @@
 //!
 //! For `RangeStream`, each piece is a message of its own.
 //!
-//! The store is read on a thread for blocking work. The answer to a client that does not read holds no thread, so other
-//! long reads go on.
+//! The store is read on a thread for blocking work, in turns with other answers. The answer to a client that does not read
+//! holds no thread and no turn, so other long reads go on.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -28,6 +28,8 @@ use crate::error::Error;
 use crate::face::EtcdService;
 use crate::gateway::listed_bytes;
 use crate::grpc::{self, Payload};
+use crate::metadata::Metadata;
+use crate::outbound::Outbound;
 use crate::proto::etcdserverpb as wire;
 
 /// How many pieces may wait for the connection.
@@ -46,8 +48,17 @@ const PART_TAG: u32 = 1;
 impl EtcdService {
     /// Carries a read out, and gives the answer's payload once its length is known. What cannot be answered is refused
     /// before anything is sent.
-    pub(crate) async fn stream(&self, read: LongRead, form: Form) -> Result<Payload, Error> {
-        let readers = self.node.readers().clone();
+    pub(crate) async fn stream(
+        &self,
+        read: LongRead,
+        is_stream: bool,
+        metadata: &Metadata,
+    ) -> Result<Payload, Error> {
+        let form = match is_stream {
+            true => Form::Parts { last: Default::default() },
+            false => Form::Whole { is_json: metadata.is_json },
+        };
+        let (readers, turns) = (self.node.readers().clone(), Arc::new(self.reader_turns(metadata)));
         let under_way = readers.begin_long_answer()?;
         let header = self.header(Revision(0), read.term()).unwrap_or_default();
         let (pieces, taken) = channel(QUEUED_MAX);
@@ -56,15 +67,17 @@ impl EtcdService {
         let mut memory = replies.reservation();
         memory.wait_for(UNMEASURED_BYTES.min(replies.bytes() / 2), MEMORY_WITHIN).await?;
         let mut writing = Writing { reader, buffer, pieces, form, has_more: true };
-        let place = readers.begin_to_read().await?;
+        let place = (turns.next().await, readers.begin_to_read().await?);
         let begin =
             move || writing.begin(header, &mut memory).map(|()| (writing, Arc::new(memory)));
         let (mut writing, memory) = readers.run(place, begin).await??;
+        let mut answer = Outbound::from(taken);
+        answer.turns = Some(turns.clone());
         let verdict = writing.pieces.clone();
         tasks::spawn_unsupervised(async move {
             let _under_way = under_way;
             loop {
-                let place = readers.await_permit().await;
+                let place = (turns.next().await, readers.await_permit().await);
                 let memory = memory.clone();
                 let write = move || (writing.write(&memory), writing);
                 let written = match readers.run(place, write).await {
@@ -93,12 +106,12 @@ impl EtcdService {
                 }
             }
         });
-        Ok(Payload::stream(taken))
+        Ok(Payload::stream(answer))
     }
 }
 
 /// How an answer is divided into messages.
-pub(crate) enum Form {
+enum Form {
     /// One message.
     Whole {
         /// Whether it is for the gateway. Its prefix then has the length of its keys in JSON.

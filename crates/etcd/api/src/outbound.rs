@@ -11,6 +11,7 @@ use quorate_access::quotas::QuotaMeter;
 use quorate_admin::metrics::grpc::OpenCall;
 use quorate_core::UnixMillis;
 use quorate_duties::BoxFuture;
+use quorate_frontend::store_readers::ReaderTurns;
 use quorate_http::MessageStream;
 use quorate_kv::error::Error as StoreError;
 use quorate_root::error::Error as NodeError;
@@ -36,6 +37,8 @@ pub(crate) struct Outbound {
     login_end: Option<BoxFuture<'static, ()>>,
     /// Counts the messages for their user's quota.
     pub(crate) meter: Option<Arc<QuotaMeter>>,
+    /// The turns of a long answer, for further work on its pieces.
+    pub(crate) turns: Option<Arc<ReaderTurns>>,
 }
 
 impl fmt::Debug for Outbound {
@@ -54,6 +57,7 @@ impl From<Receiver<Result<Bytes, Error>>> for Outbound {
             expiry: None,
             login_end: None,
             meter: None,
+            turns: None,
         }
     }
 }

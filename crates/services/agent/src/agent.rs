@@ -169,6 +169,8 @@ impl Agent {
         self.loaded().await?;
         let is_anonymous = matches!(authority, Authority::Anonymous);
         let node = if is_anonymous { &self.anonymous } else { &self.root };
+        let urgent = write.is_renewal().then(|| node.urgent());
+        let node = urgent.as_ref().unwrap_or(node);
         let random = node.random();
         let mut writer = match authority {
             Authority::Client(rights) => Writer::new(write, random, true).with_rights(rights),

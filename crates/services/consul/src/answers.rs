@@ -9,8 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_agent::Agent;
 use quorate_core::lock;
+use quorate_frontend::fair::FairConnection;
 use quorate_frontend::memory::{MEMORY_WITHIN, MemoryPool, SMALL_BYTES, guarded};
 use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::store_readers::ReaderTurns;
 use quorate_kv::request::Revision;
 use quorate_registry::topic::Topic;
 use quorate_registry::view::View;
@@ -18,6 +20,7 @@ use quorate_registry::view::View;
 use crate::call::Query;
 use crate::caller::Caller;
 use crate::failure::ConsulError;
+use crate::fairness::API;
 use crate::json::StoredNode;
 use crate::select::{Selection, select};
 
@@ -39,6 +42,8 @@ pub(crate) struct Answers {
     /// Each with the number of its requests.
     queries: Mutex<HashMap<Question, (Arc<Cache>, usize)>>,
     replies: Arc<MemoryPool>,
+    /// An answer is shared among clients, so all take their turns as one.
+    turns: ReaderTurns,
     /// How many answers were encoded.
     pub(crate) encoded: AtomicU64,
 }
@@ -71,6 +76,7 @@ impl Answers {
     pub(crate) fn new(agent: Arc<Agent>, client: NodeClient, node: StoredNode) -> Self {
         Answers {
             replies: client.memory().replies.for_api(),
+            turns: ReaderTurns::new(&client, API, "", FairConnection::new()),
             client,
             agent,
             node: Arc::new(node),
@@ -107,7 +113,7 @@ impl Answers {
             return Ok(work());
         }
         let readers = self.client.readers();
-        Ok(readers.run(readers.begin_to_read().await?, work).await?)
+        Ok(readers.run((self.turns.next().await, readers.begin_to_read().await?), work).await?)
     }
 }
 

@@ -31,6 +31,7 @@ mod caller;
 pub mod decode;
 mod dns;
 mod failure;
+mod fairness;
 mod filter;
 mod grants;
 mod heartbeat;

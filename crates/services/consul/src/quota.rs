@@ -6,7 +6,6 @@ use http::StatusCode;
 use quorate_access::quotas::QuotaMeter;
 use quorate_frontend::load_samples;
 use quorate_kv::auth::Principal;
-use quorate_registry::write::Write;
 
 use crate::call::Call;
 use crate::caller::Caller;
@@ -15,7 +14,7 @@ use crate::service::Service;
 
 /// The traffic of one request.
 pub(crate) struct QuotaUsage {
-    request_bytes: usize,
+    pub(crate) request_bytes: usize,
     /// None unless the request is counted.
     meter: Option<Arc<QuotaMeter>>,
 }
@@ -35,12 +34,8 @@ impl QuotaUsage {
         if load_samples::is_due() {
             load_samples::record("consul", &caller.name(), &[], 0);
         }
-        let is_free = matches!(
-            call,
-            Call::Cluster(_)
-                | Call::Heartbeat(_)
-                | Call::Write(Write::RenewSession(_) | Write::UpdateCheck { .. })
-        );
+        let is_free = matches!(call, Call::Cluster(_) | Call::Heartbeat(_))
+            || matches!(call, Call::Write(write) if write.is_renewal());
         if is_free || !service.quotas.is_active() {
             return Ok(());
         }

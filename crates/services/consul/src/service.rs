@@ -13,6 +13,7 @@ use quorate_access::logins::{Identity, sleep_until};
 use quorate_access::quotas::NodeQuotas;
 use quorate_access::users::UserSource;
 use quorate_agent::{Agent, Authority, Networks};
+use quorate_frontend::fair::{FairClient, FairGate, LoopGates};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::plain_http::{HttpApi, HttpRequest, Responding, TEXT, text};
 use quorate_frontend::spans::{self, OpenSpan};
@@ -31,6 +32,7 @@ use crate::call::{Call, ClusterQuery, Consistency, Lookup, Query, ReadOptions, S
 use crate::caller::Caller;
 use crate::decode::{self, NODE_HEADER, PREFIX, Request};
 use crate::failure::ConsulError;
+use crate::fairness::{self, API, GatedRequest};
 use crate::lookup::HEALTH_HEADER;
 use crate::metrics::Stats;
 use crate::quota::QuotaUsage;
@@ -64,6 +66,7 @@ pub struct Config {
 pub struct Service {
     pub(crate) agent: Arc<Agent>,
     client: NodeClient,
+    gate: Arc<FairGate>,
     pub(crate) answers: Answers,
     pub(crate) stats: Stats,
     pub(crate) config: Config,
@@ -94,6 +97,7 @@ impl Service {
             logins: Logins::new(users, random().unwrap_or_default()),
             member,
             quotas: agent.node().state(),
+            gate: client.state::<LoopGates>().of(0),
             agent,
             client,
             stopped,
@@ -109,6 +113,7 @@ impl Service {
             address if address.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
             address => address,
         };
+        let at_gate = connection.requests.clone();
         let credentials = Credentials {
             token: access::token(&head),
             certificate: certified_user.map(Identity::Certificate),
@@ -159,7 +164,9 @@ impl Service {
                 .await
             }
         };
-        usage.charge_reply(response.as_ref().map_or(0, |it| it.body().len()));
+        let reply_bytes = response.as_ref().map_or(0, |it| it.body().len());
+        usage.charge_reply(reply_bytes);
+        at_gate.note_reply(reply_bytes);
         if !is_blocking {
             self.stats.durations.add(began.elapsed());
         }
@@ -201,24 +208,36 @@ impl Service {
         let response: Result<Response<Bytes>, ConsulError> = async {
             let (caller, is_synced) = login?;
             usage.admit(self, &call, &caller).await?;
+            let client =
+                FairClient { api: API, user: &user, connection: &credentials.connection.requests };
+            let gated = GatedRequest { gate: &self.gate, client, bytes: usage.request_bytes };
             match call {
                 Call::Cluster(query) => {
                     self.describe(query, Some(caller.rights(&self.agent)?)).await
                 }
-                Call::Read(query, options) => self.read(&query, options, &caller).await,
+                Call::Read(query, options) => self.read(&query, options, &caller, gated).await,
                 Call::Lookup(lookup, options) => {
+                    if !matches!(lookup, Lookup::AgentHealth { .. }) {
+                        gated.await_read().await;
+                    }
                     Box::pin(self.look_up(&lookup, options, &caller)).await
                 }
                 Call::Write(write) => {
                     let reply = Reply::to(&write);
-                    let outcome = self.write(write, &caller, is_synced).await?;
+                    let permit = if write.is_renewal() { None } else { Some(gated.enter().await) };
+                    let outcome = self.write(write, &caller, is_synced).await;
+                    fairness::finish(permit, outcome.as_ref().err());
+                    let outcome = outcome?;
                     has_succeeded = !matches!(outcome, Outcome::Failed(_));
                     Ok(reply.with(outcome))
                 }
                 Call::Heartbeat(heartbeat) => {
                     Box::pin(self.heartbeat(&heartbeat, &caller, &origin)).await
                 }
-                Call::Dns(query) => self.resolve(&query, &caller, is_synced),
+                Call::Dns(query) => {
+                    gated.await_read().await;
+                    self.resolve(&query, &caller, is_synced)
+                }
                 Call::AclRead(query, options) => {
                     let secret = secret.as_deref().unwrap_or_default();
                     Box::pin(self.read_acl(query, options, &caller, secret)).await
@@ -301,6 +320,7 @@ impl Service {
         query: &Query,
         options: ReadOptions,
         caller: &Caller,
+        gated: GatedRequest<'_>,
     ) -> Result<Response<Bytes>, ConsulError> {
         // Returns whether the answer must be filtered.
         let authorize = || -> Result<bool, ConsulError> {
@@ -317,6 +337,7 @@ impl Service {
                 () = end => {}
             }
         }
+        gated.await_read().await;
         let mut answer = share.answer().await?;
         // The users are at least as new as the answer, so it has nothing that was written after a revocation.
         if authorize()? && !is_filtered {

@@ -286,6 +286,11 @@ pub struct Writer {
 }
 
 impl Write {
+    /// Whether a session or a check may end if this write is late.
+    pub fn is_renewal(&self) -> bool {
+        matches!(self, Write::RenewSession(_) | Write::UpdateCheck { .. })
+    }
+
     /// The feature for which this write needs feature level 19, if it does.
     pub fn new_feature(&self) -> Option<&'static str> {
         const PROBES: &str = "a check with GRPC, TCPUseTLS, TLSServerName or FailuresBeforeWarning";

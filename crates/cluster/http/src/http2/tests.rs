@@ -5,7 +5,9 @@ use bytes::Bytes;
 use http::{HeaderValue, Request};
 use hyper::body::Body;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use quorate_frontend::fair::{FairClient, FairGate};
 use quorate_frontend::memory::NodeMemory;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
 use super::frame::*;
@@ -407,7 +409,7 @@ async fn another_implementation_gets_its_headers_and_bodies_back() {
             far,
             limits,
             NodeMemory::default().replies,
-            service(Arc::default()),
+            (service(Arc::default()), FairConnection::new()),
             std::future::pending(),
         )
         .await
@@ -449,7 +451,7 @@ async fn a_client_may_still_send_while_it_reads_the_last_reply() {
         far,
         limits,
         NodeMemory::default().replies,
-        service(Arc::default()),
+        (service(Arc::default()), FairConnection::new()),
         std::future::pending(),
     ));
     let mut heard = Vec::new();
@@ -474,7 +476,7 @@ async fn a_silent_client_is_pinged_and_given_up_only_if_it_stays_silent() {
             far,
             limits,
             NodeMemory::default().replies,
-            service(Arc::default()),
+            (service(Arc::default()), FairConnection::new()),
             std::future::pending(),
         ));
         near.write_all(&frame(SETTINGS, 0, 0, &[])).await.unwrap();
@@ -492,4 +494,35 @@ async fn a_silent_client_is_pinged_and_given_up_only_if_it_stays_silent() {
             assert!(matches!(served.await.unwrap(), Err(Broken::Silent)));
         }
     }
+}
+
+#[tokio::test]
+async fn a_connection_is_not_read_while_its_backlog_waits_at_the_gate() {
+    let (mut near, far) = tokio::io::duplex(5000);
+    let (closed_gate, at_gate) = (FairGate::fixed(0), FairConnection::new());
+    let (give_up, (begin, mut begun)) = (Arc::new(Notify::new()), mpsc::unbounded_channel());
+    let (connection, given_up) = (at_gate.clone(), give_up.clone());
+    let service: Http2Service = Box::new(move |_, _| {
+        let client = FairClient { api: "etcd", user: "", connection: &connection };
+        let (entering, given_up) = (closed_gate.enter(client, 1 << 20), given_up.clone());
+        begin.send(()).unwrap();
+        Box::pin(async move {
+            given_up.notified().await;
+            drop(entering);
+            Http2Reply::Call(ResponseBody::default())
+        })
+    });
+    let limits = Http2Limits { streams_max: STREAMS_MAX, keep_alive: None };
+    let replies = NodeMemory::default().replies;
+    tokio::spawn(serve(far, limits, replies, (service, at_gate), std::future::pending()));
+    near.write_all(&[frame(SETTINGS, 0, 0, &[]), request(1, WHOLE, "/")].concat()).await.unwrap();
+    begun.recv().await.unwrap();
+
+    near.write_all(&request(3, WHOLE, "/")).await.unwrap();
+    for _ in 0..10 {
+        tokio::task::yield_now().await;
+    }
+    assert!(begun.is_empty());
+    give_up.notify_one();
+    begun.recv().await.unwrap();
 }

@@ -1,15 +1,19 @@
 //! Converts the answer to a long read into JSON, piece by piece and only as fast as the client takes it.
 //!
 //! Each [piece](crate::long_read) is a message with whole keys, and the first also has all other fields. The list of keys is the
-//! only array in their JSON, and base64 has no brackets. So the lists are joined at their brackets.
+//! only array in their JSON, and base64 has no brackets. So the lists are joined at their brackets. The conversion
+//! takes longer than reading, so it runs on the readers' threads too, in the answer's turns.
 //!
 //! The response announces its length. After a later error its body is too short, so the client sees a failed transfer, and an
 //! HTTP/1.1 connection is closed.
 
 use bytes::{Buf, Bytes};
+use futures_util::future::OptionFuture;
 use http::{HeaderValue, Response, header};
 use quorate_frontend::memory::guarded;
+use quorate_frontend::store_readers::ReaderTurns;
 use tokio::sync::mpsc::{Sender, channel};
+use tokio::task::spawn_blocking;
 
 use super::schema::Schema;
 use super::unprefixed;
@@ -75,7 +79,13 @@ async fn send(
             room.send(Ok(end));
             return Some(());
         };
-        let mut json = Vec::from(schema.answer(piece.clone()).ok()?);
+        let turn = OptionFuture::from(pieces.turns.as_deref().map(ReaderTurns::next)).await;
+        let (schema, message) = (schema.clone(), piece.clone());
+        let convert = move || {
+            let _turn = turn;
+            schema.answer(message)
+        };
+        let mut json = Vec::from(spawn_blocking(convert).await.ok()?.ok()?);
         if let Some(keys) = list_in(&json) {
             json[keys.start] = b',';
             // The piece carries the reservation.

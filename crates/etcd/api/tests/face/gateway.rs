@@ -13,7 +13,7 @@ use crate::endpoints::ask;
 use crate::fake_node::FakeNode;
 
 /// Sends JSON to a path below `/v3/`; returns the status and the body.
-async fn post(served: &Served, path: &str, json: &str) -> (u16, String) {
+pub(crate) async fn post(served: &Served, path: &str, json: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(served.address).await.expect("the face is there");
     let bytes = json.len();
     let request = format!(

@@ -4,6 +4,7 @@
 mod clients;
 mod disconnects;
 mod endpoints;
+mod fairness;
 mod fake_node;
 mod gateway;
 mod generated_client;
@@ -18,7 +19,7 @@ use quorate_api_etcd::proto::etcdserverpb::kv_client::KvClient;
 use quorate_api_etcd::{EtcdConfig, router_without_server};
 use quorate_core::NodeId;
 use quorate_frontend::memory::{MemoryPool, NodeMemory};
-use quorate_http::HttpConfig;
+use quorate_http::{HttpConfig, HttpRouter};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -53,9 +54,12 @@ impl Served {
     }
 
     async fn listen(config: EtcdConfig, http: HttpConfig, node: Node) -> Served {
+        Served::serve(router_without_server(config, http, node)).await
+    }
+
+    async fn serve(router: HttpRouter) -> Served {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
         let address = listener.local_addr().expect("the listener is bound");
-        let router = router_without_server(config, http, node);
         let (stop, stopped) = oneshot::channel();
         let ended = tokio::spawn(router.serve(listener, async {
             // A test that ends without stopping the face stops it by dropping the sender.
