@@ -60,6 +60,8 @@ pub struct Handlers<'a, R> {
 pub struct Handler {
     /// The type of the value that takes the call.
     pub receiver: TypeId,
+    /// See [`Handlers::mark_as_routed`].
+    pub is_routed: bool,
     run: Run,
 }
 
@@ -184,7 +186,15 @@ impl<R: Any> Handlers<'_, R> {
             }
         };
         let (receiver, run) = (TypeId::of::<R>(), Box::new(run));
-        self.table.add_in_loop(TypeId::of::<C>(), C::NAME, C::SERVICE, Handler { receiver, run });
+        let handler = Handler { receiver, is_routed: false, run };
+        self.table.add_in_loop(TypeId::of::<C>(), C::NAME, C::SERVICE, handler);
+    }
+
+    /// Says that the handler of a call only gives a command to the router. Followers then need not apply their
+    /// [deferred](quorate_multiraft::deferral) entries before it, as they do for all other calls.
+    pub fn mark_as_routed<C: Call>(&mut self) {
+        let handler = self.table.in_loop.get_mut(&TypeId::of::<C>());
+        handler.expect("a call is marked after its handler was added").is_routed = true;
     }
 }
 

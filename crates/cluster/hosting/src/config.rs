@@ -8,6 +8,7 @@ use quorate_core::GroupId;
 use quorate_kv::behaviours::Behaviours;
 use quorate_kv::request::{Level, TXN_OPERATIONS_MAX};
 use quorate_kv::store::DELETED_AT_ONCE;
+use quorate_multiraft::deferral::DeferralLimits;
 use quorate_multiraft::repair_rate::RepairRate;
 use quorate_multiraft::{self as multiraft, EventLoop, LoopLayout, ReplicaMemory};
 use quorate_raft as raft;
@@ -38,6 +39,8 @@ pub struct Config {
     pub raft: raft::Config,
     /// What [`raft::Config::sleeps_after`] is for shards.
     pub shards_sleep_after: Option<u32>,
+    /// When followers defer their entries; none if they never do.
+    pub deferral: Option<DeferralLimits>,
     /// How often stores are looked after. Above [`quorate_kv::store::TICK_MS_MAX`], leases end late or never.
     pub upkeep_interval: Duration,
     /// How much earlier the process may fire that timer, to make up for one that was late.
@@ -113,6 +116,7 @@ impl Config {
             event_loops: 1,
             has_data_clients: false,
             shards_sleep_after: raft.sleeps_after,
+            deferral: None,
             is_offline: false,
             raft,
             upkeep_interval: Duration::from_millis(100),
@@ -162,6 +166,7 @@ impl Config {
             flush_bytes: self.flush_bytes,
             memory: self.root_memory.clone(),
             log_bytes_max: self.log_bytes_max,
+            deferral: self.deferral,
             quota_bytes: self.quota_bytes,
         }
     }

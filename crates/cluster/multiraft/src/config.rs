@@ -6,6 +6,7 @@ use quorate_core::Mutants;
 use quorate_raft as raft;
 
 use crate::ReplicaMemory;
+use crate::deferral::DeferralLimits;
 use crate::directory::SLOTS;
 
 /// The most event loops of a node beside root's.
@@ -44,6 +45,8 @@ pub struct Config {
     pub log_bytes_max: u64,
     /// Above this size a replica [is full](crate::Replica::is_full).
     pub quota_bytes: Option<u64>,
+    /// When followers defer their entries; none if they never do.
+    pub deferral: Option<DeferralLimits>,
 }
 
 impl Config {

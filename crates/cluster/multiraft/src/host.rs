@@ -34,6 +34,7 @@ use quorate_raft::{self as raft, Membership};
 
 use crate::activity::{Activity, Observer};
 use crate::archive::LoopArchive;
+use crate::deferral::Deferrals;
 use crate::directory::{Directory, Kind};
 use crate::disk_pressure::DiskPressure;
 use crate::repair_rate::{RepairRate, RepairTurn};
@@ -81,6 +82,8 @@ pub enum Timer {
     Transfers,
     /// All replicas that have gathered requests send them. It may fire late: see [`raft::thrift`].
     Batch,
+    /// All replicas apply the entries that they have [deferred](crate::deferral).
+    Apply,
 }
 
 /// A durable write of one replica.
@@ -153,6 +156,7 @@ pub struct Host {
     unsynced: SortedMap<GroupId, u64>,
     /// The timers of [`Context::arm_once`] that are running.
     armed: SortedSet<Timer>,
+    pub(crate) deferrals: Deferrals,
     pub(crate) outbox: Outbox,
     pub(crate) leaders: Leaders,
     pub(crate) kept_replies: KeptBytes,
@@ -232,6 +236,7 @@ impl Host {
             transfers: SortedSet::new(),
             unsynced: SortedMap::new(),
             armed: SortedSet::new(),
+            deferrals: Deferrals::default(),
             outbox: Outbox::default(),
             leaders: Leaders::default(),
             kept_replies: KeptBytes::default(),

@@ -7,6 +7,7 @@
 //! | [`Shards`] | the replicas of one model: creates, moves and removes them as the [`directory`] says |
 //! | [`TypedShards`] | the same, as that model sees them: with its own states, commands and replies |
 //! | [`router`] | carries a request to its shard, and finds out what became of it |
+//! | [`deferral`] | lets a follower without a reader apply its entries in large batches |
 //! | [`health`] | says which shards are unavailable or under-replicated |
 //! | [`care`] | lets the process look after the disk space and the integrity of all replicas |
 //! | [`backup`] | takes views of replicas, and makes them the first states of a new cluster |
@@ -28,6 +29,7 @@ pub mod backup;
 pub mod care;
 pub mod clock;
 mod config;
+pub mod deferral;
 pub mod directory;
 pub mod disk_pressure;
 mod envelope;

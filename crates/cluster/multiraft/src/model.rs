@@ -90,6 +90,12 @@ pub trait StateMachine: Storage {
         true
     }
 
+    /// Whether a follower without a reader may [defer](crate::deferral) an entry. That is right for an entry whose effect shows
+    /// only to calls, timers and routed requests, and that no other group waits for.
+    fn may_defer(&self, _payload: &[u8]) -> bool {
+        false
+    }
+
     /// Passes over an entry that has no command to apply.
     fn skip(&mut self, _index: Index) {}
 

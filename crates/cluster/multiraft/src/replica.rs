@@ -21,6 +21,7 @@ use quorate_engine::EngineError;
 use quorate_raft::{self as raft, Index, Raft, Snapshot};
 
 use crate::activity::Activity;
+use crate::deferral::is_routine;
 use crate::erased::{AnyAnswers, AnyState, EncodeReply, Opaque};
 use crate::log_hash::LogHash;
 use crate::memory::MemoryAccount;
@@ -28,6 +29,7 @@ use crate::model::{StateMachine, Stop};
 use crate::router::sessions::Sessions;
 use crate::wire::{SnapshotEncoder, decode_snapshot};
 use crate::{Answers, Config, Context, Failure, ROOT};
+use apply::Deferred;
 use integrity::{Integrity, Unconfirmed};
 use maintenance::Maintenance;
 use transfers::Transfers;
@@ -72,6 +74,7 @@ pub struct Replica<S: ?Sized = dyn AnyState> {
     pub(crate) group: GroupId,
     pub(crate) config: Arc<Config>,
     applied: Index,
+    deferred: Option<Deferred>,
     /// The hash of the log up to `applied`. Once begun, it goes on, so that an archive can be resumed.
     pub(crate) hash: Option<LogHash>,
     marker: SnapshotEncoder,
@@ -135,6 +138,7 @@ impl<S: StateMachine> Replica<S> {
             memory: config.memory.account(),
             config,
             applied: start.applied.index,
+            deferred: None,
             marker: SnapshotEncoder::default(),
             committed: VecDeque::new(),
             overdue: None,
@@ -339,6 +343,12 @@ impl Replica {
 
     /// Gives Raft an input, and applies what it has committed since.
     pub fn step(&mut self, input: Input<Raft>, cx: &mut Context<'_>) {
+        self.step_or_defer(input, true, cx);
+    }
+
+    /// The same, but may [defer](crate::deferral) the entries unless the owner has a reader that waits for them.
+    pub fn step_or_defer(&mut self, input: Input<Raft>, has_reader: bool, cx: &mut Context<'_>) {
+        let may_defer = !has_reader && is_routine(&input);
         if matches!(input, Input::Fire(raft::Timer::Heartbeat)) {
             self.transfers.on_heartbeat();
         }
@@ -359,22 +369,31 @@ impl Replica {
         self.with_raft(cx, |raft, config, out| raft.step(config, input, out));
         cx.host.read_rounds += u64::from(self.raft.read_round() != round);
         self.raft.limit_early_bytes(self.memory.grant_early(self.raft.early_bytes()));
-        self.after_step(cx);
+        self.after_step(may_defer, cx);
     }
 
     /// Commits and applies what a [pause](crate::archive::LoopArchive::pause) has held back.
     pub fn resume_commits(&mut self, cx: &mut Context<'_>) {
         self.with_raft(cx, |raft, config, out| raft.resume_commits(config, out));
-        self.after_step(cx);
+        self.after_step(false, cx);
     }
 
-    fn after_step(&mut self, cx: &mut Context<'_>) {
+    /// Applies the entries that it has [deferred](crate::deferral).
+    pub fn apply_deferred(&mut self, cx: &mut Context<'_>) {
+        if self.deferred.is_some() {
+            self.after_step(false, cx);
+        }
+    }
+
+    fn after_step(&mut self, may_defer: bool, cx: &mut Context<'_>) {
         let leader = self.leader();
         if leader.is_some() && leader != self.last_leader {
             self.leader_changes += u64::from(self.last_leader.is_some());
             self.last_leader = leader;
         }
-        self.apply_committed(cx);
+        if !(may_defer && self.defer_committed(cx)) {
+            self.apply_committed(cx);
+        }
         self.release_confirmed(cx);
         self.answer_queries(cx);
         self.transfer(cx);

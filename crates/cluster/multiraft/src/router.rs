@@ -87,6 +87,8 @@ pub(crate) struct Router {
     /// The requests that replicas here have accepted.
     accepted: SortedMap<RequestId, (GroupId, Origin<Opaque>)>,
     last_accepted: u64,
+    /// How many of them each group has, if it has any.
+    accepted_counts: SortedMap<GroupId, usize>,
     /// The requests of peers that have no answer yet, by node, run and id.
     executing: SortedSet<(NodeId, u64, u64)>,
     taken: Taken,
@@ -102,6 +104,7 @@ impl Router {
             preferred: SortedMap::new(),
             accepted: SortedMap::new(),
             last_accepted: 0,
+            accepted_counts: SortedMap::new(),
             executing: SortedSet::new(),
             taken: Taken::default(),
             led: SortedMap::new(),
@@ -116,6 +119,11 @@ impl Router {
             terms.pop_first();
         }
         is_new
+    }
+
+    /// Whether a replica here has accepted a request, and has not answered it.
+    pub(crate) fn has_accepted(&self, group: GroupId) -> bool {
+        self.accepted_counts.contains_key(&group)
     }
 
     fn has_led(&self, group: GroupId, term: u64) -> bool {

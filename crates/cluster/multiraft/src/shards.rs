@@ -172,6 +172,10 @@ impl Shards {
                 {
                     self.answer(group, sender, Err(Failure::Unavailable), cx);
                 }
+                event @ AnyEvent::Request { group, .. } if cx.host.deferrals.has(group) => {
+                    self.apply_deferred(group, cx);
+                    return Some(event);
+                }
                 AnyEvent::Transfer(group, to) => {
                     let to = self.get(group).map_or(to, |it| cx.host.transferee(&it.raft, to));
                     return Some(AnyEvent::Transfer(group, to));
@@ -289,8 +293,13 @@ impl Groups for Shards {
         if is_stopped && self.get(group).is_some_and(|it| it.brings_data(&input)) {
             self.with(group, cx, Replica::keep_to_leader);
         } else if !(self.replaced.contains(&group) && matches!(input, Input::Deliver { .. })) {
-            self.with(group, cx, |replica, cx| replica.step(input, cx));
+            let has_reader = self.router.has_accepted(group);
+            self.with(group, cx, |replica, cx| replica.step_or_defer(input, has_reader, cx));
         }
+    }
+
+    fn apply_deferred(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        self.with(group, cx, Replica::apply_deferred);
     }
 
     fn give_up_overdue(&mut self, group: GroupId, cx: &mut Context<'_>) {

@@ -18,6 +18,11 @@ impl LongPolls {
         self.waiting.insert((known.revision, id));
     }
 
+    /// Whether a request waits for a change of keys. The others wait only for a change of users.
+    pub(crate) fn awaits_keys(&self) -> bool {
+        self.waiting.first().is_some_and(|(known, _)| *known < Revision::LAST)
+    }
+
     /// Takes the requests for which `now` is newer than what they know.
     pub(crate) fn take(&mut self, now: Known) -> Vec<RequestId> {
         let is_changed = std::mem::replace(&mut self.auth, now.auth) < now.auth;

@@ -313,7 +313,15 @@ impl Groups for Roots {
     }
 
     fn step(&mut self, group: GroupId, input: Input<Raft>, cx: &mut Context<'_>) {
-        self.with(group, cx, |root, cx| root.replica.step(input, cx));
+        self.with(group, cx, |root, cx| {
+            let is_watched = root.long_polls.awaits_keys()
+                && !root.config.mutants().has("defers_beside_a_watch");
+            root.replica.step_or_defer(input, is_watched, cx);
+        });
+    }
+
+    fn apply_deferred(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        self.with(group, cx, |root, cx| root.replica.apply_deferred(cx));
     }
 
     fn give_up_overdue(&mut self, group: GroupId, cx: &mut Context<'_>) {

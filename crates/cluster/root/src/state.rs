@@ -230,6 +230,11 @@ impl StateMachine for State {
         }
     }
 
+    /// With a ledger, the shards wait for root's entries.
+    fn may_defer(&self, payload: &[u8]) -> bool {
+        self.store.ledger().is_none() && wire::is_plain_write(payload)
+    }
+
     fn has_garbage(&self) -> bool {
         self.store.has_garbage()
     }

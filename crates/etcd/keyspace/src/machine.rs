@@ -106,6 +106,11 @@ impl StateMachine for RangeState {
         !matches!(Entry::read(payload.clone()), Ok(Entry::Advance(_)))
     }
 
+    /// A read that waits for a revision is an open request of its replica.
+    fn may_defer(&self, _: &[u8]) -> bool {
+        true
+    }
+
     fn query(&mut self, (): &(), _: &Raft) -> Result<Reply, EngineError> {
         Ok(Reply::default())
     }

@@ -108,6 +108,8 @@ impl KeyspaceSpec for SlotSpec {
             let answer = it.slots.ask_series(step.id, steps, &mut step.cx)?;
             Some(answer.map_err(Into::into))
         });
+        calls.mark_as_routed::<SlotCommand>();
+        calls.mark_as_routed::<ClientCommand>();
         calls.on(|it, CopyReplica { slot, at }, step| {
             Some(it.slots.copy_replica(slot, at, step.cx.host).map(Parcel::new))
         });

@@ -281,6 +281,12 @@ impl StateMachine for SlotState {
         self.store.feed_mut().begin_entry(index.0);
     }
 
+    /// The shard that a split creates waits for its replicas.
+    fn may_defer(&self, payload: &[u8]) -> bool {
+        let kind_at = if payload.first() == Some(&LOCKED) { 1 + size_of::<u64>() } else { 0 };
+        matches!(payload.get(kind_at), Some(&(COMMAND | ROUND | RECORD | RECEIVERS)))
+    }
+
     fn requires_term(&self) -> bool {
         self.store.rules() >= StoreLevel::CrossShard
             && !self.mutants.has("binds_no_entry_to_its_term")

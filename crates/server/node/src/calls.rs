@@ -40,7 +40,14 @@ pub(crate) fn handle(
     call: CallPayload,
     step: &mut Step<'_>,
 ) {
-    match table.find(&call) {
+    let handler = table.find(&call);
+    if step.cx.has_deferred()
+        && !handler.is_some_and(|it| it.is_routed)
+        && !step.root().is_some_and(|it| it.config().mutants().has("defers_beyond_a_call"))
+    {
+        step.cx.apply_deferred(&mut keyspaces.owners(step.roots));
+    }
+    match handler {
         Some(it) if it.receiver == TypeId::of::<RootWatch>() => it.run(root_watch, call, step),
         Some(it) if let Some(receiver) = keyspaces.receiver(it.receiver) => {
             it.run(receiver, call, step);

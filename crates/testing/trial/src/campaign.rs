@@ -115,6 +115,7 @@ fn simulation(suspect: Suspect, plan: &Plan) -> Simulation<Node, NodeDisk, Trial
         nodes.clone().map(|me| config(&setting, me, lease, suspect)).collect();
     configs.iter_mut().for_each(|it| it.raft.is_thrifty = is_thrifty(seed, it.raft.me));
     configs.iter_mut().for_each(|it| crate::reads::configure(&plan, &mut it.raft));
+    configs.iter_mut().for_each(|it| it.deferral = crate::reads::deferral(seed, &it.raft));
     configs.iter_mut().for_each(|it| it.ends_leases_on_time = it.raft.is_thrifty);
     let next_configs =
         configs.iter().map(|config| node::Config { level: NEXT, ..config.clone() }).collect();

@@ -1,5 +1,6 @@
-//! Which seeds confirm reads in which way, and which spare the disk.
+//! Which seeds confirm reads in which way, which spare the disk, and which defer entries.
 
+use quorate_node::DeferralLimits;
 use quorate_raft::{Config, Lease};
 use quorate_sim::{Fault, Plan, Rng};
 
@@ -16,6 +17,13 @@ pub fn has_leases(seed: u64) -> bool {
 /// Whether logs begin with short segments, and thrifty leaders spare followers for single entries too.
 pub fn is_sparing(seed: u64) -> bool {
     seed >= THRIFTY_READS_FROM && Rng::for_purpose(seed, PURPOSE + 1).below(3) == 0
+}
+
+/// When the followers of a node defer their entries. Simulated clients write little, so any number of entries will do.
+pub(crate) fn deferral(seed: u64, raft: &Config) -> Option<DeferralLimits> {
+    let bytes_max = 1 << (9 + Rng::for_purpose(seed, PURPOSE + 2).below(9));
+    let limits = DeferralLimits { bytes_max, entries_per_tick_min: 0, ..DeferralLimits::USUAL };
+    (raft.is_thrifty_with_reads && seed % 13 < 9).then_some(limits)
 }
 
 /// Removes the faults that a lease assumes not to happen. Clocks still drift, and processes still pause.

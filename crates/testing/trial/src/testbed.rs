@@ -149,6 +149,7 @@ impl Testbed {
         raft.is_thrifty = crate::campaign::is_thrifty(self.plan.replay.seed, me);
         crate::reads::configure(&self.plan, &mut raft);
         let mut config = Config::new(KEYSPACES, vec![DEFAULT_GROUP], raft);
+        config.deferral = crate::reads::deferral(self.plan.replay.seed, &config.raft);
         config.ends_leases_on_time = config.raft.is_thrifty;
         (config.event_loop, config.event_loops) = (event_loop, self.machines.loops as u32);
         config.layout = Some(layout_of(self.machines, me));

@@ -58,6 +58,7 @@ fn timer(timer: &Timer) -> Label {
         Timer::Heartbeat => Label::new("heartbeat").routine(),
         Timer::Flush => Label::new("flush").routine(),
         Timer::Batch => Label::new("batch").routine(),
+        Timer::Apply => Label::new("apply").routine(),
         Timer::Overdue => Label::new("overdue"),
         Timer::Requests => Label::new("requests").routine(),
         Timer::Model(_) | Timer::Transfers => Label::new("resume").routine(),

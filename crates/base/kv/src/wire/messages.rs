@@ -15,6 +15,8 @@ use crate::request::{DirectoryRecord, RecordPointsRequest};
 
 /// The first byte of a [`Command`] with [`Request::Auth`]: the tag, and the wire type of a message.
 pub(super) const AUTH_KEY: u8 = (9 << 3) | 2;
+/// The same for [`Request::Put`], [`Request::DeleteRange`], [`Request::Txn`] and [`Request::LeaseRenew`], which is a number.
+pub(super) const PLAIN_WRITE_KEYS: [u8; 4] = [(1 << 3) | 2, (2 << 3) | 2, (3 << 3) | 2, 7 << 3];
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Command {

@@ -77,6 +77,11 @@ pub fn encode_into(command: &Command, buffer: &mut BytesMut) {
     message.encode_raw(buffer);
 }
 
+/// Whether an entry only writes keys or renews a lease. It is not decoded.
+pub fn is_plain_write(entry: &[u8]) -> bool {
+    entry.first().is_some_and(|key| messages::PLAIN_WRITE_KEYS.contains(key))
+}
+
 /// An entry with a stand-in for the key that signs tokens; none if the entry has no such key.
 pub fn without_secrets(entry: &Bytes, withhold: Withhold<'_>) -> Option<Bytes> {
     // Decoding a large transaction would take long, and an entry begins with the tag of its kind.

@@ -21,6 +21,9 @@ pub trait Groups {
     /// See [`Replica::step`](crate::Replica::step).
     fn step(&mut self, group: GroupId, input: Input<Raft>, cx: &mut Context<'_>);
 
+    /// See [`Replica::apply_deferred`](crate::Replica::apply_deferred).
+    fn apply_deferred(&mut self, group: GroupId, cx: &mut Context<'_>);
+
     /// See [`Replica::give_up_overdue`](crate::Replica::give_up_overdue).
     fn give_up_overdue(&mut self, group: GroupId, cx: &mut Context<'_>);
 
@@ -122,6 +125,9 @@ impl Context<'_> {
                 self.step(owners, group, Input::Deliver { from, message });
             }
         }
+        if !notices.is_empty() || relays.iter().any(|it| matches!(it, Relay::Inquiry(_))) {
+            self.apply_deferred(owners);
+        }
         for relay in relays {
             if matches!(&relay, Relay::Forward(it) if self.host.peers.on_run(from, it.run)) {
                 self.host.leaders.forget_led_by(from);
@@ -138,6 +144,9 @@ impl Context<'_> {
     /// Handles a timer. It must also be given those that the node handles.
     pub fn on_timer(&mut self, owners: &mut Owners<'_>, timer: Timer) {
         self.host.armed.remove(&timer);
+        if timer.may_read() {
+            self.apply_deferred(owners);
+        }
         match timer {
             Timer::Heartbeat => {
                 for (group, beats) in std::mem::take(&mut self.host.heartbeats) {
@@ -180,6 +189,7 @@ impl Context<'_> {
                     self.host.leaders.forget_led_by(stopped);
                 }
                 self.host.expire_excuses();
+                self.host.deferrals.on_tick();
                 if self.host.config.event_loop == crate::EventLoop::FIRST {
                     self.host.repair_rate.grant(self.host.config.tick_interval);
                 }
@@ -191,7 +201,7 @@ impl Context<'_> {
             Timer::Requests => self.signal(owners, &Signal::Requests),
             Timer::Peers => self.tick_sleepers(owners),
             Timer::Group(group, timer) => self.step(owners, group, Input::Fire(timer)),
-            Timer::Collect | Timer::Model(_) => {}
+            Timer::Apply | Timer::Collect | Timer::Model(_) => {}
         }
     }
 
@@ -204,6 +214,7 @@ impl Context<'_> {
 
     /// The connection with a peer has broken.
     pub fn on_lost(&mut self, owners: &mut Owners<'_>, peer: NodeId) {
+        self.apply_deferred(owners);
         self.host.peers.on_lost(peer);
         self.host.busy.behind_siblings.remove(&peer);
         self.host.leaders.forget_led_by(peer);
@@ -230,6 +241,7 @@ impl Context<'_> {
     }
 
     pub(super) fn signal(&mut self, owners: &mut Owners<'_>, signal: &Signal) {
+        self.apply_deferred(owners);
         owners.iter_mut().for_each(|owner| owner.signal(signal.clone(), self));
     }
 

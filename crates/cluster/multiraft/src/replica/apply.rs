@@ -10,9 +10,60 @@ use crate::model::{Committed, Stop};
 use crate::router::sessions::Header;
 use crate::{Context, Failure};
 
+/// The committed entries that a follower has [deferred](crate::deferral).
+#[derive(Clone, Copy)]
+pub(super) struct Deferred {
+    upto: Index,
+    bytes: usize,
+}
+
 impl Replica {
+    /// Defers the entries that were committed since the last step, if it may. Otherwise all committed entries must be applied.
+    pub(super) fn defer_committed(&mut self, cx: &mut Context<'_>) -> bool {
+        let is_awaited = !self.committed.is_empty() || !self.readable.is_empty();
+        let is_sound = !self.is_throttled && !self.is_blocked() && !self.raft.needs_snapshot();
+        let is_follower = self.raft.followed().is_some();
+        let Some(limits) = self.config.deferral.filter(|_| is_follower && is_sound && !is_awaited)
+        else {
+            return false;
+        };
+        let before = self.deferred.unwrap_or(Deferred { upto: self.applied, bytes: 0 });
+        let upto = self.raft.commit();
+        if upto <= before.upto {
+            return self.deferred.is_some();
+        }
+        let mut bytes = 0;
+        for index in before.upto.0 + 1..=upto.0 {
+            match self.raft.log().get(Index(index)) {
+                Some(entry) if bytes <= limits.bytes_max && self.may_defer(entry) => {
+                    bytes += entry.memory_bytes();
+                }
+                _ => return false,
+            }
+        }
+        let is_deferred = cx.defer(self.group, (upto.0 - before.upto.0, bytes), limits);
+        if is_deferred {
+            self.deferred = Some(Deferred { upto, bytes: before.bytes + bytes });
+        }
+        is_deferred
+    }
+
+    /// The entries that open a term or change the members are never deferred.
+    fn may_defer(&self, entry: &Entry) -> bool {
+        let payload = match self.sessions {
+            Some(_) => Header::payload_of(&entry.payload),
+            None => Some(&entry.payload[..]),
+        };
+        entry.origin.is_some()
+            && entry.membership.is_none()
+            && payload.is_some_and(|it| self.state.may_defer(it))
+    }
+
     /// Applies all committed entries. It stops at an entry that fails, and while the storage is saturated or memory is short.
     pub(super) fn apply_committed(&mut self, cx: &mut Context<'_>) {
+        if let Some(deferred) = self.deferred.take() {
+            cx.host.deferrals.release(deferred.bytes);
+        }
         self.is_throttled = false;
         if !self.raft.needs_snapshot() {
             let (config, base) = (&self.config.raft, self.raft.log().base().index);

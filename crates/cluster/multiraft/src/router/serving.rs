@@ -93,12 +93,13 @@ impl Shards {
         self.router.last_accepted += 1;
         let id = RequestId(self.router.last_accepted);
         self.router.accepted.insert(id, (group, origin));
+        *self.router.accepted_counts.entry(group).or_default() += 1;
         id
     }
 
     /// Gives a new id to an accepted request that has waited while later ones were proposed.
     pub fn accept_again(&mut self, id: RequestId) -> Option<RequestId> {
-        let (group, origin) = self.router.accepted.remove(&id)?;
+        let (group, origin) = self.take_accepted(id)?;
         Some(self.accept(group, origin))
     }
 
@@ -182,7 +183,12 @@ impl Shards {
     }
 
     pub(crate) fn take_accepted(&mut self, id: RequestId) -> Option<(GroupId, Origin<Opaque>)> {
-        self.router.accepted.remove(&id)
+        let (group, origin) = self.router.accepted.remove(&id)?;
+        match self.router.accepted_counts.get_mut(&group) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = self.router.accepted_counts.remove(&group),
+        }
+        Some((group, origin))
     }
 
     pub(crate) fn answer(
@@ -230,6 +236,7 @@ impl Shards {
 
     /// A replica is gone, and answers none of the requests that it had accepted.
     pub(crate) fn give_up_accepted(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        self.router.accepted_counts.remove(&group);
         let accepted = self.router.accepted.extract_if(.., |_, (of, _)| *of == group);
         for (_, (_, origin)) in accepted.collect::<Vec<_>>() {
             if let Origin::Router(sender) = origin {

@@ -159,6 +159,14 @@ impl Header {
         Header::decode_length_delimited(entry).map_err(|error| Stop::Unknown(error.to_string()))
     }
 
+    /// The payload of an entry, without decoding its header; none if the entry is invalid.
+    pub(crate) fn payload_of(entry: &[u8]) -> Option<&[u8]> {
+        let [HEADER, rest @ ..] = entry else { return Some(entry) };
+        let mut rest = rest;
+        let length = prost::decode_length_delimiter(&mut rest).ok()?;
+        rest.get(length..)
+    }
+
     /// Whether the entry has no effect in a term. `requires_term` is that of the [state](crate::model::StateMachine).
     pub(crate) fn has_expired(&self, term: Term, requires_term: bool) -> bool {
         let is_bound = self.only_in.is_some() || !self.writes.is_empty();
@@ -291,6 +299,7 @@ mod tests {
         for payload in [&b""[..], b"plain", &[HEADER], &[HEADER, 0, 1]] {
             for sender in [None, Some(sender(1, 1, 1))] {
                 let mut entry = Header::of(sender, false).before(payload.into());
+                assert_eq!(Header::payload_of(&entry), Some(payload));
                 let header = Header::take(&mut entry).expect("it was written here");
                 assert_eq!((&entry[..], header.is_for(Term(4))), (payload, sender.is_none()));
             }

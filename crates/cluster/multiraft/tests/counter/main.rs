@@ -42,6 +42,7 @@ fn configs(plan: &Plan, mutants: Mutants, outage: &Outage) -> Vec<(Config, Disk,
             memory: Default::default(),
             log_bytes_max: 8 << 10,
             quota_bytes: None,
+            deferral: None,
         };
         (config, Disk::default(), outage.clone())
     };

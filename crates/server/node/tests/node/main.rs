@@ -1,6 +1,7 @@
 //! A node with several shards, driven by hand: what they share, and what each refuses.
 
 mod calls;
+mod deferral;
 mod edges;
 mod leases;
 mod levels;

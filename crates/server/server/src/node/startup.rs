@@ -211,6 +211,7 @@ fn node_config(
     raft.mutants = config.mutants;
     let mut node = node::Config::new(KEYSPACES, vec![DEFAULT_GROUP], raft);
     node.shards_sleep_after = Some(SLEEPS_AFTER);
+    node.deferral = Some(node::DeferralLimits::USUAL);
     node.has_clock_readings = true;
     (node.tick_catch_up, node.ends_leases_on_time) = (quorate_loops::TICK_CATCH_UP, true);
     node.flush_entries = config.snapshot_count;

@@ -107,7 +107,14 @@ impl Notes {
 impl Stage<'_, '_> {
     /// Sends a request, at most ten times a second and while no other is unanswered.
     pub(super) fn ask(&mut self, node: NodeId, body: RequestBody) {
-        if self.is_tick && self.notes.asked.is_none() {
+        if self.is_tick {
+            self.ask_now(node, body);
+        }
+    }
+
+    /// Sends a request, unless another is unanswered.
+    pub(super) fn ask_now(&mut self, node: NodeId, body: RequestBody) {
+        if self.notes.asked.is_none() {
             self.notes.asked = self.clients.ask(node, NodeRequest::new(DEFAULT_GROUP, body));
         }
     }
