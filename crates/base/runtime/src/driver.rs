@@ -261,7 +261,7 @@ where
         let mut log_is_back = pin!(on_done.notified());
         let (mut alarm, mut alarm_at) = (pin!(sleep_until(None)), None);
         let Metrics { pulses, watched_pulses, .. } = &*self.world.metrics;
-        let has_turned = [pulses.register(), watched_pulses.register()];
+        let pulses = [pulses.register(), watched_pulses.register()];
         let mut has_work = self.settle()?;
         loop {
             let paced_at = self.world.paced.as_ref().map(|_| self.pacer.due_at());
@@ -273,6 +273,7 @@ where
             if std::mem::replace(&mut alarm_at, wake_at) != wake_at {
                 alarm.set(sleep_until(wake_at));
             }
+            pulses.iter().for_each(|it| it.end_turn());
             tokio::select! {
                 biased;
                 _ = shutdown.next() => break,
@@ -290,7 +291,7 @@ where
                 }
             }
             Metrics::count(&self.world.metrics.turns);
-            has_turned.iter().for_each(|it| it.store(true, Ordering::Relaxed));
+            pulses.iter().for_each(|it| it.begin_turn());
             if is_writing && intake.is_empty() {
                 let inbox = &mut self.questions;
                 gather(questions.len(), BATCH_MAX, || take_waiting(inbox, &mut questions)).await;
@@ -543,8 +544,8 @@ where
             return;
         }
         if let Some(catch_up) = C::catch_up(&timer) {
-            let at = self.timers.arm_periodic(timer, Instant::now(), after.start, catch_up);
-            return beat::follow_tick(at);
+            let (now, last) = (Instant::now(), self.journal.last());
+            return self.timers.arm_periodic(timer, now, after.start, catch_up, last);
         }
         if C::is_heartbeat(&timer) {
             return self.timers.arm(timer, beat::end_of_period(Instant::now(), after.start));

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
@@ -16,6 +16,10 @@ use quorate_core::lock;
 /// A loop that has neither ended a turn nor computed for so long has stalled. An idle loop has turns for its ticks.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
+/// An idle loop has a turn at each tick, and samples fall on the same beats. So a loop that has waited for its inputs for a
+/// shorter time than this is only about to tick, if its thread is runnable.
+const TICKS_WITHIN: Duration = Duration::from_millis(150);
+
 /// A thread that uses so many ticks of CPU time makes progress, although each sample may find it waiting for the disk.
 const PROGRESS_TICKS: u64 = 3;
 
@@ -23,9 +27,16 @@ const PROGRESS_TICKS: u64 = 3;
 #[derive(Debug, Default)]
 pub struct LoopPulses(Mutex<Vec<LoopPulse>>);
 
+/// What a loop tells one observer.
+#[derive(Debug, Default)]
+pub(crate) struct Turns {
+    has_turned: AtomicBool,
+    is_between: AtomicBool,
+}
+
 #[derive(Debug)]
 struct LoopPulse {
-    has_turned: Arc<AtomicBool>,
+    turns: Arc<Turns>,
     thread: ThreadId,
     stat_file: PathBuf,
     /// The last sample that found a new turn.
@@ -38,13 +49,25 @@ struct LoopPulse {
     blocked: Option<(Duration, u64)>,
 }
 
+impl Turns {
+    pub(crate) fn begin_turn(&self) {
+        self.has_turned.store(true, Relaxed);
+        self.is_between.store(false, Release);
+    }
+
+    pub(crate) fn end_turn(&self) {
+        self.is_between.store(true, Relaxed);
+    }
+}
+
 impl LoopPulses {
-    /// Adds the loop of the calling thread. The loop must set the returned flag in each turn.
-    pub(crate) fn register(&self) -> Arc<AtomicBool> {
-        let (has_turned, now) = (Arc::new(AtomicBool::new(true)), Instant::now());
+    /// Adds the loop of the calling thread. The loop must report each turn.
+    pub(crate) fn register(&self) -> Arc<Turns> {
+        let (turns, now) = (Arc::<Turns>::default(), Instant::now());
+        turns.begin_turn();
         if let Ok(task) = fs::read_link("/proc/thread-self") {
             lock(&self.0).push(LoopPulse {
-                has_turned: has_turned.clone(),
+                turns: turns.clone(),
                 thread: thread::current().id(),
                 stat_file: Path::new("/proc").join(task).join("stat"),
                 turned_at: now,
@@ -53,7 +76,7 @@ impl LoopPulses {
                 blocked: None,
             });
         }
-        has_turned
+        turns
     }
 
     /// Whether another thread's loop computes, and has had no turn since the last call. The answer is no while any loop has
@@ -61,7 +84,7 @@ impl LoopPulses {
     pub fn sample_busy(&self, turn_max: Duration) -> bool {
         let (now, me) = (Instant::now(), thread::current().id());
         let mut pulses = lock(&self.0);
-        pulses.retain(|it| it.thread != me && Arc::strong_count(&it.has_turned) > 1);
+        pulses.retain(|it| it.thread != me && Arc::strong_count(&it.turns) > 1);
         let mut is_busy = false;
         pulses.iter_mut().for_each(|it| is_busy |= it.sample_busy(now));
         is_busy
@@ -74,7 +97,7 @@ impl LoopPulses {
     /// process does not count. Neither does the wait for a core.
     pub fn sample_blocked(&self, step: Duration) -> Duration {
         let mut pulses = lock(&self.0);
-        pulses.retain(|it| Arc::strong_count(&it.has_turned) > 1);
+        pulses.retain(|it| Arc::strong_count(&it.turns) > 1);
         pulses.iter_mut().filter_map(|it| it.sample_blocked(step)).max().unwrap_or_default()
     }
 }
@@ -82,7 +105,7 @@ impl LoopPulses {
 impl LoopPulse {
     fn sample_blocked(&mut self, step: Duration) -> Option<Duration> {
         let before = self.blocked.take();
-        if self.has_turned.swap(false, Relaxed) {
+        if self.turns.has_turned.swap(false, Relaxed) {
             return None;
         }
         let (is_runnable, ticks) = parse_stat(&fs::read_to_string(&self.stat_file).ok()?)?;
@@ -94,8 +117,13 @@ impl LoopPulse {
     }
 
     fn sample_busy(&mut self, now: Instant) -> bool {
-        if self.has_turned.swap(false, Relaxed) {
+        // In this order, a turn that begins between the two reads does not pass for a long one.
+        let is_between = self.turns.is_between.load(Acquire);
+        if self.turns.has_turned.swap(false, Relaxed) {
             (self.turned_at, self.worked_at, self.cpu_ticks) = (now, now, None);
+            return false;
+        }
+        if is_between && now < self.turned_at + TICKS_WITHIN {
             return false;
         }
         let stat = fs::read_to_string(&self.stat_file).unwrap_or_default();
@@ -126,7 +154,7 @@ mod tests {
         let (end, long) = (std::sync::Barrier::new(2), Duration::from_secs(3600));
         let is_excused_beyond_the_bound = thread::scope(|scope| {
             scope.spawn(|| {
-                let _has_turned = pulses.register();
+                let _turns = pulses.register();
                 while computes.load(Relaxed) {
                     std::hint::spin_loop();
                 }
@@ -143,6 +171,18 @@ mod tests {
     }
 
     #[test]
+    fn a_runnable_loop_that_is_about_to_tick_is_not_busy() {
+        let pulses = LoopPulses::default();
+        let (turns, began) = (pulses.register(), Instant::now());
+        let pulse = &mut lock(&pulses.0)[0];
+        turns.end_turn();
+        let times = [Duration::ZERO, Duration::from_millis(100), TICKS_WITHIN];
+        assert_eq!(times.map(|it| pulse.sample_busy(began + it)), [false, false, true]);
+        turns.begin_turn();
+        assert_eq!([times[0], times[1]].map(|it| pulse.sample_busy(began + it)), [false, true]);
+    }
+
+    #[test]
     fn a_loop_is_blocked_from_its_last_turn_on_until_it_ends() {
         let (pulses, step) = (LoopPulses::default(), Duration::from_secs(1));
         let (flags, flag) = std::sync::mpsc::channel();
@@ -152,9 +192,9 @@ mod tests {
                 flags.send(pulses.register()).unwrap();
                 end.wait();
             });
-            let has_turned = flag.recv().unwrap();
+            let turns = flag.recv().unwrap();
             while pulses.sample_blocked(step) < 5 * step {}
-            has_turned.store(true, Relaxed);
+            turns.begin_turn();
             let after_a_turn = pulses.sample_blocked(step);
             end.wait();
             after_a_turn

@@ -10,10 +10,15 @@ use std::time::{Duration, Instant};
 
 use quorate_core::SortedMap;
 
+use crate::beat;
+
 /// A loop that is later than this for a deadline was *absent*: busy, blocked or paused.
 const ABSENT_AFTER: Duration = Duration::from_millis(50);
 /// The most time that a timer gets after an absence.
 const GRACE_MAX: Duration = Duration::from_millis(500);
+
+/// After so many periods without a record, the periodic timer returns to its beat.
+const IDLE_PERIODS: u32 = 30;
 
 /// The timers of one node that are set.
 #[derive(Debug)]
@@ -25,6 +30,8 @@ pub(crate) struct Timers<T> {
     now: Vec<T>,
     /// The last deadline of the periodic timer.
     period_ended_at: Option<Instant>,
+    /// The loop's last record, and for how many periods it has been the last.
+    last_record: (u64, u32),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +47,7 @@ impl<T: Clone + Ord> Timers<T> {
             queue: BinaryHeap::new(),
             now: Vec::new(),
             period_ended_at: None,
+            last_record: (0, 0),
         }
     }
 
@@ -70,20 +78,30 @@ impl<T: Clone + Ord> Timers<T> {
     }
 
     /// Sets the periodic timer to one period after its last deadline, but at most `catch_up` earlier than one period from now.
-    /// Returns the new deadline.
+    ///
+    /// The timer begins on a [`beat`], and leaves it if it is too late to catch up. Leases count its periods, so it must never
+    /// hurry back, and should not wait either. A loop with leases writes records all the time, so the timer waits for its beat only
+    /// after [`IDLE_PERIODS`] with the same `last_record`.
     pub(crate) fn arm_periodic(
         &mut self,
         timer: T,
         now: Instant,
         period: Duration,
         catch_up: Duration,
-    ) -> Instant {
+        last_record: u64,
+    ) {
         let late =
             self.period_ended_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
         let at = now + period.saturating_sub(late.min(catch_up));
+        let idle_for = if self.last_record.0 == last_record { self.last_record.1 + 1 } else { 0 };
+        self.last_record = (last_record, idle_for % IDLE_PERIODS);
+        let at = match self.period_ended_at {
+            None => beat::meeting_from(now, period),
+            Some(_) if idle_for == IDLE_PERIODS => beat::meeting_from(at, period),
+            Some(_) => at,
+        };
         self.period_ended_at = Some(at);
         self.arm(timer, at);
-        at
     }
 
     /// Postpones the chosen timers by the time for which the loop was absent, so that it first reads the waiting messages.
@@ -166,11 +184,29 @@ mod tests {
 
     #[test]
     fn a_periodic_timer_makes_up_for_being_late_but_not_for_a_pause() {
-        let (start, ms) = (Instant::now(), Duration::from_millis);
-        let mut timers = Timers::new();
-        for (now, next) in [(0, 100), (103, 200), (225, 300), (5000, 5075), (5076, 5175)] {
-            timers.arm_periodic(1, start + ms(now), ms(100), ms(25));
+        let ms = Duration::from_millis;
+        let (start, mut timers) = (beat::meeting_from(Instant::now(), ms(100)), Timers::new());
+        for (now, next) in [(7, 100), (103, 200), (225, 300), (5000, 5075), (5076, 5175)] {
+            timers.arm_periodic(1, start + ms(now), ms(100), ms(25), 0);
             assert_eq!(timers.next_at(), Some(start + ms(next)), "at {now} ms");
+        }
+    }
+
+    #[test]
+    fn a_periodic_timer_returns_to_its_beat_only_without_records_and_never_hurries() {
+        let ms = Duration::from_millis;
+        for (records_per_period, ends_on_beat) in [(0, true), (1, false)] {
+            let mut now = beat::meeting_from(Instant::now(), ms(100));
+            let mut timers = Timers::new();
+            timers.arm_periodic(1, now, ms(100), ms(0), 0);
+            now += ms(40);
+            for period in 0..3 * u64::from(IDLE_PERIODS) {
+                timers.arm_periodic(1, now, ms(100), ms(0), period * records_per_period);
+                let next = timers.next_at().unwrap();
+                assert!(next >= now + ms(100));
+                now = next;
+            }
+            assert_eq!(beat::meeting_from(now, ms(100)) == now, ends_on_beat);
         }
     }
 

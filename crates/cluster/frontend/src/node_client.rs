@@ -280,7 +280,7 @@ impl Process for TokioProcess {
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(tokio::time::sleep(duration))
+        beat::sleep(duration)
     }
 
     fn next_round(&self, period: Duration) -> BoxFuture<'static, ()> {

@@ -17,7 +17,7 @@ use quorate_engine::DiskSpace;
 use quorate_members::LocalMember;
 use quorate_members::progress::{Ended, Machine, SAMPLE_EVERY, Sample};
 use quorate_members::vitals::{DiskRoom, Vitals};
-use quorate_runtime::{Metrics, Routes, log_output, tasks};
+use quorate_runtime::{Metrics, Routes, log_output, run_as_task, tasks};
 use tracing::error;
 
 use crate::stand_in::StandIn;
@@ -45,7 +45,10 @@ pub(crate) fn start(
     member.serve_progress(services);
     let (local, machine) =
         (member.clone(), ThisMachine { metrics, routes, vitals: member.vitals.clone(), stand_in });
-    let runtime = move || tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = move || {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_all().build_local(tokio::runtime::LocalOptions::default())
+    };
     let (built, is_built) = std::sync::mpsc::channel();
     thread::Builder::new().name("progress".into()).spawn(move || {
         let runtime = match runtime() {
@@ -53,8 +56,8 @@ pub(crate) fn start(
             Err(error) => return drop(built.send(error)),
         };
         drop(built);
-        let ended =
-            tasks::supervise("progress", || runtime.block_on(local.judge_progress(&machine)));
+        let duty = async move { local.judge_progress(&machine).await };
+        let ended = tasks::supervise("progress", || run_as_task(&runtime, duty));
         if let Ended::Hung(time) = ended {
             end_process(time);
         }

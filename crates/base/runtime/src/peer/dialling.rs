@@ -18,6 +18,7 @@ use super::frame::Kind;
 use super::hello::Hello;
 use super::routes::{Route, Routes, STABLE_AFTER};
 use super::{Links, PeerEvent};
+use crate::beat;
 use crate::metrics::{Metrics, PeerBytes};
 
 /// How long it may take to connect to an address, in TLS if that is spoken there.
@@ -248,7 +249,7 @@ impl Dialling {
         let (direct, mut before) = (Route::direct(address), count());
         let (mut is_in_doubt, mut turn) = (true, 0);
         loop {
-            sleep(WATCH_EVERY).await;
+            beat::next_round(WATCH_EVERY).await;
             let now = count();
             let [has_sent, has_received, has_called] = [0, 1, 2].map(|it| now[it] > before[it]);
             is_in_doubt |= (has_sent && !has_received) || has_called;

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use quorate_core::lock;
 use quorate_redis_duties::ChangeCounts;
+use quorate_runtime::beat;
 use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 
 use super::{ExportSink, RdbCut};
 use crate::access::Access;
@@ -101,7 +101,7 @@ impl Service {
     /// Saves whenever a rule of `save` asks for it. It never ends.
     pub(crate) async fn follow_save_rules(self: Arc<Self>) {
         loop {
-            sleep(CHECK_EVERY).await;
+            beat::next_round(CHECK_EVERY).await;
             if let Some(place) = &self.settings.startup.rdb_file
                 && self.is_save_due().await
                 && let Some(turn) = self.try_save_turn()
