@@ -200,7 +200,8 @@ pub struct Config {
     pub awaits_founders: bool,
     /// Whether a busy group saves messages and syncs ([`thrift`]). Members may differ in this.
     pub is_thrifty: bool,
-    /// Whether a thrifty leader asks only a majority to confirm several reads, and lets no read by lease wait.
+    /// Whether a thrifty leader asks only a majority to confirm several reads, lets no read by lease wait, and sleeps between
+    /// rare reads.
     pub is_thrifty_with_reads: bool,
     /// After so many batches between two heartbeats, a thrifty leader has spare followers for single entries too.
     pub stream_batches: Option<u32>,
@@ -508,7 +509,10 @@ impl Raft {
     }
 
     fn ask(&mut self, config: &Config, id: RequestId, request: Request, out: &mut Out<'_, Self>) {
-        self.stir();
+        match request {
+            Request::Read => self.stir_for_read(config),
+            _ => self.stir(),
+        }
         match request {
             Request::Read if self.proposals.len() + self.reads.len() >= config.requests_max => {
                 out.reply(id, Response::Refused(Refusal::Overloaded));

@@ -160,7 +160,7 @@ impl Raft {
         out: &mut Out<'_, Self>,
     ) {
         // A member that doesn't lead says nothing: the asker asks again once it knows who does.
-        self.stir();
+        self.stir_for_read(config);
         if let Role::Leader(leader) = &mut self.role {
             leader.reads.waiting.push((from, ticket));
             self.arm_for_read(config, out);

@@ -11,6 +11,10 @@
 //! takes longer. A leader that wakes sends heartbeats, which wake all others. A follower that is woken by any other member says
 //! hello to its leader, which wakes that.
 //!
+//! *Rare reads.* With [`Config::is_thrifty_with_reads`], a few reads in an election timeout do not count as requests. Such a
+//! read wakes the group and is confirmed by a majority as always, and the next heartbeat asks the members to sleep again. So
+//! blocked clients and health checks, which read once in a while, keep no group awake.
+//!
 //! *No group may sleep without a leader.* Heartbeats would show its loss, and there are none. So:
 //!
 //! - Nodes exchange heartbeats instead. A node that hosts a member that [sleeps](Raft::sleeps_under) fires its timer
@@ -37,11 +41,16 @@ use super::{Config, Raft, Role, Timer};
 /// A leader without other members wakes without a message, so it stays awake for at most so many election timeouts.
 const LONE_LOOKS_MAX: u32 = 2;
 
+/// So many reads between two looks for a majority are rare. For more, waking and sleeping would take more messages than heartbeats.
+const RARE_READS_MAX: u32 = 4;
+
 /// What a leader knows of its group's rest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rest {
     /// The looks for a majority since anything was asked of the group.
     quiet_looks: u32,
+    /// The rare reads since the last look or sleep.
+    reads: u32,
     /// The members that have said that they sleep.
     asleep: SortedSet<NodeId>,
     /// Whether heartbeats leave at the end of this batch.
@@ -50,9 +59,9 @@ pub(super) struct Rest {
 
 impl Hash for Rest {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Rest { quiet_looks, asleep, has_heartbeat } = self;
+        let Rest { quiet_looks, reads, asleep, has_heartbeat } = self;
         NodeId::hash_each(asleep, state);
-        (quiet_looks, has_heartbeat).hash(state);
+        (quiet_looks, reads, has_heartbeat).hash(state);
     }
 }
 
@@ -70,12 +79,26 @@ impl Raft {
         }
     }
 
+    /// A read is asked of the group. A group that reads by lease stays awake, because its lease would run out.
+    pub(super) fn stir_for_read(&mut self, config: &Config) {
+        let may_be_rare =
+            config.is_thrifty_with_reads && config.sleeps_after.is_some() && config.lease.is_none();
+        match &mut self.role {
+            Role::Leader(leader) if may_be_rare && leader.rest.reads < RARE_READS_MAX => {
+                leader.rest.reads += 1;
+                leader.rest.asleep.clear();
+            }
+            _ => self.stir(),
+        }
+    }
+
     /// Leader: another look for a majority is over.
     pub(super) fn note_quiet(&mut self, config: &Config) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(looks) = config.sleeps_after
         {
             leader.rest.quiet_looks = (leader.rest.quiet_looks + 1).min(looks);
+            leader.rest.reads = 0;
         }
     }
 
@@ -251,14 +274,14 @@ impl Raft {
         if self.is_asleep || self.is_flush_armed || !self.is_idle(config) {
             return;
         }
-        let Role::Leader(leader) = &self.role else { return };
+        let Role::Leader(leader) = &mut self.role else { return };
         let sleeps = |(node, progress): (&NodeId, &Progress)| {
             leader.rest.asleep.contains(node)
                 || is_gone(config, progress)
                 || config.mutants.has("sleeps_while_others_wait")
         };
         if leader.progress.iter().all(sleeps) {
-            self.is_asleep = true;
+            (self.is_asleep, leader.rest.reads) = (true, 0);
             out.disarm(Timer::Heartbeat);
             out.arm(Timer::Quorum, config.nap..config.nap * 5 / 4);
         }

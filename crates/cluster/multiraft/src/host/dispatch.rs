@@ -190,6 +190,12 @@ impl Context<'_> {
                 }
                 self.host.expire_excuses();
                 self.host.deferrals.on_tick();
+                // Each turn asks these groups for their load.
+                self.host.batched.retain(|group| {
+                    owners
+                        .iter()
+                        .any(|it| it.raft(*group).is_some_and(|it| it.requests_in_flight() > 0))
+                });
                 if self.host.config.event_loop == crate::EventLoop::FIRST {
                     self.host.repair_rate.grant(self.host.config.tick_interval);
                 }

@@ -81,6 +81,11 @@ impl<'a> Context<'a> {
         self.host.outbox.send(self.out);
     }
 
+    /// The number of the last record that the loop has written, durable or not.
+    pub fn last_record(&self) -> u64 {
+        self.out.persisted()
+    }
+
     /// Sets a timer, unless it is running.
     pub fn arm_once(&mut self, timer: Timer, after: Duration) {
         if self.host.armed.insert(timer) {

@@ -5,6 +5,10 @@
 //! election where the peer leads, and that for a leader's look at its members where this node does. Anything that a peer
 //! sends shows that it is there.
 //!
+//! A loop that has neither written nor confirmed a read for an election timeout is *idle*. It sends only every second
+//! heartbeat, which then shares the wake-up of its tick, and counts it twice. So a silent peer is missed no later, and at most one
+//! heartbeat interval sooner. A loop with work keeps the full rate, because its own delays need that margin.
+//!
 //! A leader may fall asleep while a member is silent. It is woken when that member's node is heard again. Otherwise it would
 //! take the member for absent until its next nap, and would not transfer leadership to it. That is done once, since the node may
 //! have no replica that could answer.
@@ -17,12 +21,20 @@ use quorate_raft::{self as raft, Membership, Raft};
 use super::{Context, Owners, Timer};
 use crate::Envelope;
 
+/// An idle loop skips heartbeats only if an election timeout has at least so many.
+const HEARTBEATS_TO_SKIP_MIN: u32 = 10;
+
 /// The groups that sleep on a node.
 #[derive(Debug, Default)]
 pub(crate) struct Sleepers {
     groups: SortedMap<GroupId, Sleeper>,
     /// Who takes part in them, or did.
     peers: SortedMap<NodeId, Peer>,
+    /// The loop's last record and its rounds of reads, and for how many heartbeat intervals these have not changed.
+    work: (u64, u64),
+    idle_for: u32,
+    /// Whether [`Timer::Peers`] is set for two heartbeat intervals.
+    is_skipping: bool,
 }
 
 #[derive(Debug)]
@@ -97,19 +109,18 @@ impl Sleepers {
 
     /// Another heartbeat is sent. Returns the timers that are to fire, because peers have gone silent or have come back.
     fn missed(&mut self, config: &raft::Config) -> SortedSet<(GroupId, raft::Timer)> {
-        let interval = config.heartbeat_interval.as_nanos().max(1);
-        let heartbeats_max = config.election_timeout.as_nanos().div_ceil(interval) as u32;
+        let (heartbeats_max, passed) = (heartbeats_per_timeout(config), self.intervals());
         let mut missed = SortedSet::new();
         for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.groups > 0) {
             if peer.is_back {
                 missed.extend(peer.absent_from.iter().map(|group| (*group, raft::Timer::Quorum)));
                 peer.woken.append(&mut peer.absent_from);
             }
-            peer.unanswered = peer.unanswered.saturating_add(1);
+            let is_new = peer.unanswered < heartbeats_max;
+            peer.unanswered = peer.unanswered.saturating_add(passed);
             if peer.unanswered < heartbeats_max {
                 continue;
             }
-            let is_new = peer.unanswered == heartbeats_max;
             peer.woken.clear();
             if !is_new && peer.led == 0 {
                 continue;
@@ -125,6 +136,22 @@ impl Sleepers {
         }
         missed
     }
+
+    /// The heartbeat intervals between two timers.
+    fn intervals(&self) -> u32 {
+        1 + u32::from(self.is_skipping)
+    }
+
+    /// Decides whether the next heartbeat is skipped. It is not if a peer would be missed at that one.
+    fn pace(&mut self, config: &raft::Config, work: (u64, u64)) {
+        let is_idle = std::mem::replace(&mut self.work, work) == work;
+        self.idle_for = if is_idle { self.idle_for.saturating_add(self.intervals()) } else { 0 };
+        let heartbeats_max = heartbeats_per_timeout(config);
+        let is_nearly_missed = |it: &Peer| it.groups > 0 && it.unanswered == heartbeats_max - 1;
+        self.is_skipping = heartbeats_max >= HEARTBEATS_TO_SKIP_MIN
+            && self.idle_for >= heartbeats_max
+            && !self.peers.values().any(is_nearly_missed);
+    }
 }
 
 impl Context<'_> {
@@ -136,7 +163,8 @@ impl Context<'_> {
 
     fn arm_peers(&mut self) {
         if !self.host.sleepers.groups.is_empty() {
-            self.arm_once(Timer::Peers, self.host.config.raft.heartbeat_interval);
+            let interval = self.host.config.raft.heartbeat_interval;
+            self.arm_once(Timer::Peers, interval * self.host.sleepers.intervals());
         }
     }
 
@@ -151,6 +179,15 @@ impl Context<'_> {
                 self.step(owners, group, Input::Fire(timer));
             }
         }
+        let work = (self.last_record(), self.host.read_rounds);
+        self.host.sleepers.pace(&self.host.config.raft, work);
+        // The steps above may have set the timer for the former pace.
+        self.host.armed.remove(&Timer::Peers);
         self.arm_peers();
     }
+}
+
+fn heartbeats_per_timeout(config: &raft::Config) -> u32 {
+    let interval = config.heartbeat_interval.as_nanos().max(1);
+    config.election_timeout.as_nanos().div_ceil(interval) as u32
 }

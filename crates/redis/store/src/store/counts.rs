@@ -60,6 +60,8 @@ pub(super) struct Expiring {
 #[derive(Clone, Debug, Default)]
 struct Tally {
     keys: SortedMap<Slot, u64>,
+    /// Their sum. It is wide enough for whatever a damaged state says.
+    all_keys: u128,
     /// The bytes of the slots that are owned, while there is a memory limit, and their sum.
     bytes: SortedMap<Slot, u64>,
     all_bytes: u64,
@@ -111,6 +113,24 @@ impl Tally {
         }
     }
 
+    fn set_keys(&mut self, slot: Slot, keys: u64) {
+        let before = if keys > 0 { self.keys.insert(slot, keys) } else { self.keys.remove(&slot) };
+        self.all_keys = self.all_keys - u128::from(before.unwrap_or(0)) + u128::from(keys);
+    }
+
+    /// The number of keys in some slots. It visits no slot if the range has all keys, as a shard's own range does unless a split
+    /// has left some behind.
+    fn keys_in(&self, SlotRange { first, last }: SlotRange) -> u64 {
+        let mut slots = self.keys.keys();
+        let has_all = slots.next().is_none_or(|it| (first..=last).contains(it))
+            && slots.next_back().is_none_or(|it| *it <= last);
+        let sum = match has_all {
+            true => self.all_keys,
+            false => self.keys.range(first..=last).map(|(_, keys)| u128::from(*keys)).sum(),
+        };
+        u64::try_from(sum).unwrap_or(u64::MAX)
+    }
+
     fn set_bytes(&mut self, slot: Slot, bytes: u64) {
         let before =
             if bytes > 0 { self.bytes.insert(slot, bytes) } else { self.bytes.remove(&slot) };
@@ -145,7 +165,9 @@ impl Counts {
         let implicit = ([DatabaseId::IMPLICIT.0, number(0), number(9)], HEAD_BYTES);
         for ([id, keys, bytes], end) in others.chain([implicit]) {
             self.change(DatabaseId(id), |tally| {
-                tally.keys.extend((keys > 0).then_some((slot, keys)));
+                if keys > 0 {
+                    tally.set_keys(slot, keys);
+                }
                 tally.set_bytes(slot, bytes);
                 if expiring_bytes > 0 {
                     tally.add_expiring(slot, Expiring::from_numbers(numbers(end)));
@@ -221,7 +243,9 @@ impl Counts {
         self.change(id, |tally| {
             let count = tally.keys.entry(slot).or_default();
             is_new = *count == 0;
+            tally.all_keys -= u128::from(*count);
             *count = count.saturating_add_signed(by);
+            tally.all_keys += u128::from(*count);
             if *count == 0 {
                 tally.keys.remove(&slot);
             }
@@ -273,7 +297,7 @@ impl Counts {
     /// Forgets a slot of which nothing is left.
     pub(super) fn forget(&mut self, slot: Slot) {
         self.change_all(|tally| {
-            tally.keys.remove(&slot);
+            tally.set_keys(slot, 0);
             tally.expiring.remove(&slot);
         });
         self.slots.remove(&slot);
@@ -282,10 +306,8 @@ impl Counts {
     }
 
     /// The number of a database's keys in a range of slots.
-    pub(super) fn of(&self, id: DatabaseId, SlotRange { first, last }: SlotRange) -> u64 {
-        let Some(tally) = self.databases.get(&id) else { return 0 };
-        // A damaged state may say anything.
-        tally.keys.range(first..=last).fold(0, |sum, (_, count)| sum.saturating_add(*count))
+    pub(super) fn of(&self, id: DatabaseId, slots: SlotRange) -> u64 {
+        self.databases.get(&id).map_or(0, |tally| tally.keys_in(slots))
     }
 
     /// The keys of a database in a range of slots that expire, as far as they are counted (`expirations.rs`).
