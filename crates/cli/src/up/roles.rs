@@ -12,6 +12,8 @@ use crate::up::layout::Layout;
 
 /// How often the nodes are asked.
 const ASK_EVERY: Duration = Duration::from_millis(250);
+/// While all nodes follow one leader, only that leader is asked for so many rounds in a row. An election ends its term.
+const LEADER_ROUNDS: u32 = 3;
 /// How long a node may take to answer before it counts as silent.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
@@ -62,9 +64,23 @@ impl Roles {
         let options = Options { connect_timeout: ANSWER_WITHIN, timeout: ANSWER_WITHIN };
         let client = Client::new(endpoints, options)?;
         let (answers, seen) = mpsc::channel(1);
+        let clients = endpoints.iter().map(|it| Client::new(std::slice::from_ref(it), options));
+        let clients = clients.collect::<Result<Vec<_>, _>>()?;
         tokio::spawn(async move {
-            while answers.send(client.statuses().await).await.is_ok() {
+            loop {
+                let seen = client.statuses().await;
+                let leader = steady_leader(&seen);
+                if answers.send(seen).await.is_err() {
+                    return;
+                }
                 tokio::time::sleep(ASK_EVERY).await;
+                let Some((at, term)) = leader else { continue };
+                for _ in 0..LEADER_ROUNDS {
+                    if steady_leader(&clients[at].statuses().await) != Some((0, term)) {
+                        break;
+                    }
+                    tokio::time::sleep(ASK_EVERY).await;
+                }
             }
         });
         let names: Vec<String> = layout.members.iter().map(|member| member.name.clone()).collect();
@@ -104,6 +120,14 @@ impl Roles {
         });
         leaders.max().map(|(_, at)| at)
     }
+}
+
+/// The place and the term of the leader, if all of these nodes have answered, and name it as their leader.
+fn steady_leader(seen: &Seen) -> Option<(usize, u64)> {
+    let statuses = seen.iter().map(|(_, it)| it.as_ref().ok()).collect::<Option<Vec<_>>>()?;
+    let at = statuses.iter().position(|it| Role::of(it) == Role::Leader)?;
+    let view = |it: &StatusResponse| (it.leader, it.raft_term);
+    statuses.iter().all(|it| view(it) == view(statuses[at])).then_some((at, statuses[at].raft_term))
 }
 
 #[cfg(test)]
