@@ -22,10 +22,10 @@ use quorate_admin::console::DataView;
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::private_names;
 use quorate_core::lock;
+use quorate_duties::rest::Changing;
 use quorate_root::error::Error;
 use quorate_runtime::{beat, tasks};
 use serde_json::Value;
-use tokio::time::{MissedTickBehavior, interval};
 
 pub use calls::ConsoleLogin;
 use events::{Look, Observer};
@@ -82,19 +82,17 @@ impl Console {
     }
 
     async fn record_history(&self) {
-        let mut ticks = interval(history::STEP);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The first tick comes immediately.
-        ticks.tick().await;
         loop {
-            ticks.tick().await;
+            beat::next_round(history::STEP).await;
             lock(&self.history).add(Instant::now(), history::read(&self.endpoints));
         }
     }
 
     async fn record_events(&self) {
         loop {
-            match Look::at(&self.endpoints).await {
+            let is_changing = self.endpoints.node.is_changing(Changing::STORAGE);
+            let unchanged = lock(&self.observer).last_look().filter(|_| !is_changing).cloned();
+            match Look::at(&self.endpoints, unchanged).await {
                 Ok(look) => lock(&self.observer).observe(look, Instant::now()),
                 Err(Error::Stopped) => return,
                 // The node cannot read its state. The next look finds what has changed meanwhile.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::{AbortHandle, abortable, try_join};
 use quorate_core::{GroupId, SortedMap, lock};
+use quorate_duties::rest::Changing;
 use quorate_duties::table::CallTable;
 use quorate_duties::{BoxFuture, LocalNode, until};
 use quorate_multiraft::archive::LogPosition;
@@ -187,7 +188,8 @@ impl MemberArchiver {
 
     async fn run(self) {
         loop {
-            self.node.next_round(CHECK_EVERY).await;
+            let has_no_archive = self.state().settings.is_none();
+            self.node.rest_if(has_no_archive, CHECK_EVERY, Changing::CLUSTER).await;
             let Some(led) = self.leadership().await else { continue };
             let changed = async {
                 while self.leadership().await.as_ref() == Some(&led) {

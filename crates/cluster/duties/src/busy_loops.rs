@@ -1,13 +1,18 @@
 //! Speaks for the event loops that are [busy](quorate_multiraft::host::busy), and tells all loops which members are.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, lock};
 pub use quorate_multiraft::host::busy::EXCUSED_MAX;
 use quorate_multiraft::host::busy::NOTICES_PER_TIMEOUT;
 
 use crate::event_loops::EventLoop;
 use crate::{LocalNode, calls};
+
+/// When each loop has last answered a task on its own thread. A probe from root's thread would wake both threads.
+#[derive(Default)]
+pub struct LoopAnswers(Mutex<SortedMap<EventLoop, Duration>>);
 
 calls! {
     /// Has the first loop tell all members that another loop is busy.
@@ -20,6 +25,17 @@ calls! {
     ExcuseMembers(Vec<NodeId>) -> (), urgent;
     /// Tells a loop which members are impaired, and should not lead.
     SetImpaired(Vec<NodeId>) -> (), urgent;
+}
+
+impl LoopAnswers {
+    /// A loop has answered at this uptime.
+    pub fn note(&self, event_loop: EventLoop, now: Duration) {
+        lock(&self.0).insert(event_loop, now);
+    }
+
+    fn silence(&self, event_loop: EventLoop, now: Duration) -> Option<Duration> {
+        lock(&self.0).get(&event_loop).map(|at| now.saturating_sub(*at))
+    }
 }
 
 /// Starts the duties on root's thread. `sample_busy` says whether a loop has computed in one turn since its last call.
@@ -47,11 +63,18 @@ pub fn start(
 
 /// Announces a stall after 2, 4, 8 and more election timeouts. A pause of the whole process counts as only one.
 async fn detect_stalls(node: LocalNode, other: EventLoop, election_timeout: Duration) {
+    let answers = node.state::<LoopAnswers>();
     loop {
         node.next_round(election_timeout).await;
+        // A loop that stalls after its answer is found one round later, and that round then counts as its first timeout.
+        let first = match answers.silence(other, node.uptime()) {
+            Some(silence) if silence < election_timeout / 2 => continue,
+            Some(silence) if silence >= election_timeout => 2,
+            Some(_) | None => 1,
+        };
         // This call changes nothing, and goes first under overload.
         let mut probe = Box::pin(node.call_loop(other, ExcuseMembers(Vec::new())));
-        for timeouts in 1..u64::MAX {
+        for timeouts in first..u64::MAX {
             match node.timeout(election_timeout, &mut probe).await {
                 Some(Ok(())) => break,
                 Some(Err(_)) => return,

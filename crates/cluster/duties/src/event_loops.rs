@@ -27,12 +27,13 @@ pub use quorate_multiraft::{EVENT_LOOPS_MAX, EventLoop, LoopLayout, RootState};
 use quorate_raft::Membership;
 use tokio::sync::watch;
 
-use crate::{LocalNode, calls};
+use crate::rest::Changing;
+use crate::{LocalNode, calls, until};
 
 /// How often root is told what the other loops have changed.
 pub const TELL_EVERY: Duration = Duration::from_millis(100);
-/// Once in so many of those rounds, a loop counts its unusable messages.
-const COUNT_EVERY: u32 = 10;
+/// How often a loop counts its unusable messages.
+const COUNT_EVERY: Duration = Duration::from_secs(1);
 
 /// What an event loop knows about the cluster. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -153,19 +154,26 @@ async fn keep_informed(node: &LocalNode, told: watch::Sender<(u64, u32)>) {
 
 /// Tells root what a loop has changed, until that loop stops.
 async fn report(node: LocalNode, other: EventLoop) {
+    let directories = async {
+        loop {
+            if let Ok(Some(directory)) = node.call_loop(other, GetDueDirectory).await {
+                // If the directory is refused or lost, the loop gives it again.
+                node.call(Propose(directory)).await.ok();
+            }
+            node.rest(TELL_EVERY, Changing::SHARDS).await;
+        }
+    };
+    until(directories, count_unusable(&node, other)).await;
+}
+
+async fn count_unusable(node: &LocalNode, other: EventLoop) {
     let mut counted = [0; 2];
     while let Ok(counts) = node.call_loop(other, CountUnusable).await {
         for ((sum, before), now) in node.loop_state().unusable.iter().zip(counted).zip(counts) {
             sum.fetch_add(now.saturating_sub(before), Relaxed);
         }
         counted = counts;
-        for _ in 0..COUNT_EVERY {
-            if let Ok(Some(directory)) = node.call_loop(other, GetDueDirectory).await {
-                // If the directory is refused or lost, the loop gives it again.
-                node.call(Propose(directory)).await.ok();
-            }
-            node.next_round(TELL_EVERY).await;
-        }
+        node.next_round(COUNT_EVERY).await;
     }
 }
 

@@ -13,6 +13,7 @@
 //! | [`store_requests`] | which response of root's store belongs to which request |
 //! | [`event_loops`] | the calls that every event loop takes, and the duty that tells the loops about root |
 //! | [`busy_loops`] | the duty that speaks for a loop during a long turn |
+//! | [`rest`] | how a duty sleeps while nothing that it reads is changing |
 //! | [`disk_pressure`] | what a node with a full disk still writes |
 //! | [`peers`] | typed calls to the processes of other members |
 //! | [`tickets`] | the proof that such a call comes from a member |
@@ -39,6 +40,7 @@ mod marks;
 pub mod peers;
 mod process;
 pub mod replicas;
+pub mod rest;
 pub mod root_calls;
 pub mod service;
 mod start_log;

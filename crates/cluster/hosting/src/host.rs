@@ -74,6 +74,11 @@ pub trait KeyspaceHost: Any {
         Box::new(std::iter::empty())
     }
 
+    /// The latest of the [`KeyspaceHost::shard_times`], if that may be ahead of cluster time.
+    fn latest_shard_time(&mut self) -> Option<UnixMillis> {
+        self.shard_times().max()
+    }
+
     /// The times of the replicas' last writes. They count only until the node has agreed with its peers.
     fn write_times(&self) -> Times<'_> {
         Box::new(std::iter::empty())

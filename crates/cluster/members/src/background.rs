@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::UnixMillis;
-use quorate_duties::busy_loops;
 use quorate_duties::table::CallTable;
+use quorate_duties::{busy_loops, rest};
 use quorate_engine::DiskSpace;
 use quorate_multiraft::clock::Reading;
 
@@ -66,6 +66,7 @@ impl LocalMember {
     ) {
         let (node, threads) = (&self.node, hardware.clone());
         busy_loops::start(node, self.election_timeout, Box::new(move || threads.sample_busy()));
+        rest::start(node);
         node.spawn("clock", clocks::run(self.clone(), hardware.clone()));
         self.start(settings.corrupt_check_time, services);
         levels::start(self);

@@ -1,12 +1,14 @@
 //! Gives the event loops their [clock readings](quorate_multiraft::clock), and logs wrong clocks.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_core::{NodeId, SortedSet, UnixMillis};
-use quorate_duties::START_GRACE;
-use quorate_duties::event_loops::SetClocks;
+use quorate_core::{NodeId, SortedMap, SortedSet, UnixMillis, lock};
+use quorate_duties::busy_loops::LoopAnswers;
+use quorate_duties::event_loops::{EventLoop, SetClocks};
+use quorate_duties::{LocalNode, START_GRACE};
 use quorate_multiraft::clock::{ClockStatus, SHARD_AHEAD_MS_MAX};
+use quorate_root::error::Error;
 use tracing::{info, warn};
 
 use crate::{Hardware, LocalMember};
@@ -14,6 +16,10 @@ use crate::{Hardware, LocalMember};
 const READ_EVERY: Duration = Duration::from_millis(100);
 /// A shorter time without agreement is normal while nodes restart.
 const WARN_AFTER: Duration = Duration::from_secs(10);
+
+/// The last [`ClockStatus::shard_ahead_ms`] of each loop beside the first.
+#[derive(Default)]
+struct ShardsAhead(Mutex<SortedMap<EventLoop, u64>>);
 
 /// Logs changes in the state of the clocks.
 struct ClockLog {
@@ -35,26 +41,45 @@ pub(crate) async fn run(
         has_agreed: false,
         is_shard_ahead: false,
     };
+    node.spawn("clock", start_in_other_loops(node.clone(), hardware.clone()));
+    let ahead = node.state::<ShardsAhead>();
     while let Ok(mut status) = node.call(SetClocks(hardware.read_clocks())).await {
         log_hold(node.held_time(), status.held_time);
         hardware.hold_time(status.held_time);
-        for other in node.loops().skip(1) {
-            let call = node.call_loop(other, SetClocks(hardware.read_clocks()));
-            // A busy loop must not keep the readings from the others, unless the correction needs its reply.
-            let reply = match status.is_agreed {
-                true => node.timeout(READ_EVERY, call).await,
-                false => Some(call.await),
-            };
-            let Some(Ok(reply)) = reply else { continue };
-            status.shard_ahead_ms = status.shard_ahead_ms.max(reply.shard_ahead_ms);
-            if !status.is_agreed {
-                // Only a loop with shards can rule out a clock that is behind the data.
+        // Without agreement, only a loop with shards can rule out a clock that is behind the data.
+        for other in node.loops().skip(1).filter(|_| !status.is_agreed) {
+            if let Ok(reply) = node.call_loop(other, SetClocks(hardware.read_clocks())).await {
                 status.correction_ms = status.correction_ms.max(reply.correction_ms);
             }
         }
+        status.shard_ahead_ms =
+            lock(&ahead.0).values().copied().fold(status.shard_ahead_ms, u64::max);
         hardware.correct_clock(status.correction_ms);
         log.update(&status, node.uptime());
         vitals.clocks.send_replace(status);
+        node.next_round(READ_EVERY).await;
+    }
+}
+
+/// Each loop gets its readings on its own thread. So they wake no second thread, and a busy loop holds up no other.
+async fn start_in_other_loops(node: LocalNode, hardware: Arc<dyn Hardware>) {
+    node.loops_started().await;
+    for other in node.loops().skip(1) {
+        node.spawn_on(other, "clock", Box::pin(read_for(node.clone(), other, hardware.clone())));
+    }
+}
+
+async fn read_for(node: LocalNode, event_loop: EventLoop, hardware: Arc<dyn Hardware>) {
+    let (ahead, answers) = (node.state::<ShardsAhead>(), node.state::<LoopAnswers>());
+    loop {
+        match node.call_loop(event_loop, SetClocks(hardware.read_clocks())).await {
+            Ok(status) => {
+                lock(&ahead.0).insert(event_loop, status.shard_ahead_ms);
+                answers.note(event_loop, node.uptime());
+            }
+            Err(Error::Stopped) => return,
+            Err(_) => {}
+        }
         node.next_round(READ_EVERY).await;
     }
 }

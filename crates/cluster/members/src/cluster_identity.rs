@@ -24,6 +24,7 @@ use prost::Message;
 use quorate_core::NodeId;
 use quorate_duties::cluster_identity::{Claim, DiskIdentity, GetRuns, KnownDisks, Runs};
 use quorate_duties::peers::{PeerCall, check_head, with_head};
+use quorate_duties::rest::Changing;
 use quorate_duties::service::{Member, MemberChange, Status};
 use quorate_duties::table::CallTable;
 use quorate_duties::{BoxFuture, LocalNode, calls};
@@ -197,7 +198,8 @@ impl Duty {
             let is_settled =
                 status.leader.is_some() && members.iter().all(|it| it.info.holds_identity);
             let is_eager = !is_settled && node.uptime() - began < EAGER_FOR;
-            node.next_round(if is_eager { EAGER_EVERY } else { CHECK_EVERY }).await;
+            let period = if is_eager { EAGER_EVERY } else { CHECK_EVERY };
+            node.rest_if(is_settled, period, Changing::STORAGE).await;
         }
     }
 

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_duties::disk_pressure::DiskPressure;
+use quorate_duties::rest::Changing;
+use quorate_duties::until;
 use quorate_engine::DiskSpace;
 use quorate_multiraft::care::DiskUsage;
 use quorate_multiraft::directory::Kind;
@@ -21,6 +23,8 @@ use crate::{Hardware, LocalMember};
 const CHECK_DISK_EVERY: Duration = Duration::from_millis(200);
 /// The interval while the disk fills up near its reserve. The writes of one interval still get in.
 const CHECK_FILLING_DISK_EVERY: Duration = Duration::from_millis(40);
+/// The interval while the node writes nothing, and the disk has room. Only other programs can fill it then.
+const CHECK_IDLE_DISK_EVERY: Duration = Duration::from_secs(1);
 /// How long a check waits for a busy event loop, until it uses the last sizes.
 const SIZES_WITHIN: Duration = Duration::from_millis(500);
 
@@ -57,7 +61,9 @@ pub(crate) async fn keep(local: LocalMember, hardware: Arc<dyn Hardware>) -> Res
     let (mut space, mut reserve) = (ReplicaSpace::default(), Reserve::default());
     let (mut was_full, mut told) = (false, None);
     loop {
-        if let Some(usage) = local.node.timeout(SIZES_WITHIN, local.node.disk_usage()).await {
+        if (was_full || local.node.is_changing(Changing::STORAGE))
+            && let Some(usage) = local.node.timeout(SIZES_WITHIN, local.node.disk_usage()).await
+        {
             space = ReplicaSpace::of(&usage?);
         }
         let measured = hardware.clone();
@@ -90,7 +96,9 @@ pub(crate) async fn keep(local: LocalMember, hardware: Arc<dyn Hardware>) -> Res
             is_full: local.node.is_disk_full(),
         });
         let pause = if reserve.is_filling { CHECK_FILLING_DISK_EVERY } else { CHECK_DISK_EVERY };
-        local.node.next_round(pause).await;
+        let has_room = !reserve.is_filling && !is_full && !local.node.is_disk_full();
+        let rest = local.node.rest_if(has_room, pause, Changing::STORAGE);
+        until(local.node.next_round(CHECK_IDLE_DISK_EVERY), rest).await;
     }
 }
 

@@ -17,7 +17,9 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, SortedMap};
 use quorate_duties::LocalNode;
+use quorate_duties::rest::Changing;
 use quorate_duties::service::Alarm;
+use quorate_duties::until;
 use quorate_multiraft::care::Damage;
 use quorate_root::error::Error;
 use tracing::{error, info};
@@ -64,7 +66,8 @@ async fn report(node: LocalNode, vitals: Vitals) -> Result<(), Error> {
             let unusable = known.iter().filter(|(_, it)| !it.is_repaired && it.losses.is_empty());
             integrity.unusable = unusable.map(|(group, _)| *group).collect();
         });
-        node.next_round(CHECK_EVERY).await;
+        let is_sound = vitals.integrity.borrow().damaged() == 0;
+        node.rest_if(is_sound, CHECK_EVERY, Changing::STORAGE).await;
     }
 }
 
@@ -124,6 +127,12 @@ async fn keep_alarm(local: LocalMember) {
         {
             local.set_alarm(Alarm::Damaged, false).await;
         }
-        node.next_round(CHECK_EVERY).await;
+        // A comparison of replicas finds damage while nothing changes.
+        let mut results = vitals.integrity.subscribe();
+        let damage = async {
+            node.next_round(CHECK_EVERY).await;
+            results.wait_for(|it| it.damage_found > reported || it.damaged() > 0).await.is_ok()
+        };
+        until(damage, node.rest_if(is_raised == Some(false), CHECK_EVERY, Changing::CLUSTER)).await;
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_duties::behaviours::NodeBehaviours;
+use quorate_duties::rest::Changing;
 use quorate_duties::service::{Alarm, Member, MemberChange, Members, Status};
 use quorate_duties::{BoxFuture, until};
 use quorate_kv::auth::{Principal, ROOT};
@@ -70,7 +71,7 @@ impl MemberMaintenance {
     /// Has leases end in time. The node measures the time itself, and counts it only while it leads.
     async fn send_ticks(&self) {
         while self.local.node.tick().await.is_ok() {
-            self.local.node.next_round(TICK_EVERY).await;
+            self.local.node.rest(TICK_EVERY, Changing::LEADER_TIME | Changing::SHARDS).await;
         }
     }
 
@@ -151,9 +152,27 @@ impl MemberMaintenance {
                 let may_compact = leads && node.held_time().is_none();
                 self.compact(compactor, node.uptime() - began, &status, may_compact).await;
             }
-            let has_started = is_introduced || node.uptime() - began >= STARTS_WITHIN;
-            node.next_round(if has_started { CHECK_EVERY } else { CHECK_AT_FIRST_EVERY }).await;
+            if is_introduced && !was_over_quota && trouble.said.is_none() {
+                self.rest(&status).await;
+            } else {
+                let is_first = !is_introduced && node.uptime() - began < STARTS_WITHIN;
+                node.next_round(if is_first { CHECK_AT_FIRST_EVERY } else { CHECK_EVERY }).await;
+            }
         }
+    }
+
+    /// Waits between two rounds of a node without trouble. Other programs may fill the disk while nothing changes in the node.
+    async fn rest(&self, status: &Status) {
+        let LocalMember { node, vitals, .. } = &self.local;
+        if status.announcement.is_some() || self.is_disk_full(status) {
+            return node.next_round(CHECK_EVERY).await;
+        }
+        let mut disk = vitals.disk.subscribe();
+        let is_full = async {
+            node.next_round(CHECK_EVERY).await;
+            disk.wait_for(|it| it.is_full).await.is_ok()
+        };
+        until(is_full, node.rest(CHECK_EVERY, Changing::LEADER_TIME | Changing::STORAGE)).await;
     }
 
     /// Ends once this node was removed: it has learnt that from its leader, or from other members while it has no leader.
@@ -174,7 +193,7 @@ impl MemberMaintenance {
                 }
                 without_leader_since = node.uptime();
             }
-            node.next_round(CHECK_EVERY).await;
+            node.rest(CHECK_EVERY, Changing::CLUSTER).await;
         }
     }
 

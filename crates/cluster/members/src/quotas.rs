@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use quorate_duties::replicas;
+use quorate_duties::rest::Changing;
 use quorate_duties::service::Alarm;
 use quorate_engine::Effort;
 use quorate_multiraft::directory::Kind;
@@ -78,9 +79,8 @@ impl LocalMember {
                     false => info!(keyspace, used_bytes, "a keyspace is within its quota again"),
                 }
             }
-            self.node
-                .next_round(if quota_bytes.is_some() { CHECK_QUOTA_EVERY } else { REST })
-                .await;
+            let period = if quota_bytes.is_some() { CHECK_QUOTA_EVERY } else { REST };
+            self.node.rest_if(is_raised == Some(is_exceeded), period, Changing::STORAGE).await;
         }
     }
 
@@ -93,15 +93,16 @@ impl LocalMember {
             if self.node.status().await?.is_over_quota {
                 kinds.extend([None, Some(Kind::RANGES)]);
             }
-            let mut replicas =
-                if is_full || !kinds.is_empty() { self.node.replicas().await? } else { Vec::new() };
+            let has_pressure = is_full || !kinds.is_empty();
+            let mut replicas = if has_pressure { self.node.replicas().await? } else { Vec::new() };
             replicas.retain(|replica| is_full || kinds.contains(&replica.info.kind));
             if let Some(error) = replicas::reclaim(replicas, Effort::IfWorthwhile).await
                 && is_news(&self.node, "not reclaimed")
             {
                 warn!(%error, "cannot free the space of deleted data yet");
             }
-            self.node.next_round(REST.max((self.node.uptime() - began) * PAUSE_PER_RECLAIM)).await;
+            let pause = REST.max((self.node.uptime() - began) * PAUSE_PER_RECLAIM);
+            self.node.rest_if(!has_pressure, pause, Changing::STORAGE).await;
         }
     }
 }

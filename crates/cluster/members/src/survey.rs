@@ -31,6 +31,8 @@ use crate::vitals::{ReplicaSurvey, Reports};
 const PAUSE: Duration = Duration::from_secs(1);
 /// The pause while a shard is unavailable. Some requests skip such a shard, so its return must be noticed soon.
 const PAUSE_IN_OUTAGE: Duration = Duration::from_millis(250);
+/// The surveys of all nodes begin on the same beat. A node fetches the result so much later, or it would get the one before.
+const FETCH_DELAY: Duration = Duration::from_millis(100);
 /// The pause is at least this for each shard, and the second value in a calm cluster.
 const PAUSE_PER_SHARD: Duration = Duration::from_micros(50);
 const CALM_PAUSE_PER_SHARD: Duration = Duration::from_micros(500);
@@ -216,6 +218,9 @@ impl LocalMember {
             let shards = directory.shard_count() as u32;
             let calm_until = self.node.uptime() + CALM_PAUSE_PER_SHARD * shards;
             self.node.next_round(pause.max(PAUSE_PER_SHARD * shards)).await;
+            if pause == PAUSE && assessor.is_none() && shards > 0 {
+                self.node.next_round(FETCH_DELAY).await;
+            }
             while self.node.uptime() < calm_until {
                 let newest = self.member_news().await?;
                 if newest != news {

@@ -217,6 +217,7 @@ impl Shards {
         }
         let answer = self.with(group, cx, |replica, cx| replica.care(task, cx))?;
         self.wake(group);
+        self.note_news();
         Some(answer)
     }
 }

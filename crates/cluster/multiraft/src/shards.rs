@@ -70,6 +70,8 @@ pub struct Shards {
     measured: usage::Measurements,
     /// Whether a replica is yet to be recovered, created or removed.
     has_pending: bool,
+    /// See [`Shards::take_news`].
+    has_news: bool,
     unread: Option<EngineError>,
     halted: Option<String>,
     space: space::Space,
@@ -106,6 +108,7 @@ impl Shards {
             survey: survey::ShardSurvey::default(),
             measured: usage::Measurements::default(),
             has_pending: false,
+            has_news: false,
             unread: None,
             halted: None,
             space: space::Space::default(),
@@ -160,6 +163,17 @@ impl Shards {
     /// Has the next tick visit a replica.
     pub fn wake(&mut self, group: GroupId) {
         self.busy.insert(group);
+    }
+
+    /// Whether a replica has changed its data since the last call, was in trouble or without a leader, or has come or gone.
+    /// A replica that is busy only for its model, such as for blocked clients, is no news.
+    pub fn take_news(&mut self) -> bool {
+        std::mem::take(&mut self.has_news)
+    }
+
+    /// Reports news that only the model knows, and that a duty must see.
+    pub fn note_news(&mut self) {
+        self.has_news = true;
     }
 
     /// The next thing for the model to handle.
@@ -226,9 +240,11 @@ impl Shards {
             || replica.has_entries_to_release()
         {
             self.busy.insert(group);
+            self.has_news = true;
         }
         if replica.failure().is_some() || replica.keeps_damage() {
             self.measured.stale.insert(group);
+            self.has_news = true;
         }
         if self.halted.is_none() {
             self.halted = replica.why_halted();
@@ -243,6 +259,7 @@ impl Shards {
 
     fn tick(&mut self, cx: &mut Context<'_>) {
         self.ticks += 1;
+        self.has_news |= self.has_pending;
         if self.has_pending {
             self.follow_directory(cx);
         }
@@ -255,6 +272,7 @@ impl Shards {
             let is_electing = self.campaign_if_new(group, cx);
             if self.change_members(group, cx) || is_electing || !is_at_rest {
                 self.wake(group);
+                self.has_news = true;
             } else if let Some(replica) = self.find_mut(group) {
                 replica.shrink();
                 // The replica may have been busy only between two surveys.

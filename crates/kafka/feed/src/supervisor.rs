@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::SortedMap;
+use quorate_duties::rest::Changing;
 use quorate_duties::{LocalNode, until};
 use quorate_kafka_catalog::FeedDirectory;
 use quorate_kafka_keyspace::KafkaClient;
@@ -39,7 +40,7 @@ async fn run(node: KafkaClient, redis_check: RedisCheck, runs_here: Chooser) {
         // A hold is there from the cluster's start, so no task has begun.
         let is_held = catalog.directory().catalog().held_time().is_some();
         if catalog.directory().feeds_version() == 0 || is_held {
-            node.next_round(CHECK_WITHOUT_FEEDS_EVERY).await;
+            node.rest(CHECK_WITHOUT_FEEDS_EVERY, Changing::CLUSTER).await;
             continue;
         }
         let mut started = Vec::new();
@@ -65,7 +66,7 @@ async fn run(node: KafkaClient, redis_check: RedisCheck, runs_here: Chooser) {
             of_leader =
                 Some(spawn(&node, "feed duties", async move { duties::run(&client).await }));
         }
-        node.next_round(CHECK_EVERY).await;
+        node.rest(CHECK_EVERY, Changing::SHARDS).await;
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_core::lock;
 use quorate_duties::LocalNode;
+use quorate_duties::rest::Changing;
 use quorate_kafka_catalog::FeedDirectory;
 use quorate_kafka_keyspace::KafkaClient;
 
@@ -35,8 +36,9 @@ impl FeedSurvey {
             let catalog = node.cached_catalog();
             let feeds =
                 commands::inspect(&node, catalog.directory().feeds().collect(), false).await;
+            let has_none = feeds.is_empty();
             *lock(&self.0) = feeds;
-            node.next_round(SURVEY_EVERY).await;
+            node.rest_if(has_none, SURVEY_EVERY, Changing::CLUSTER).await;
         }
     }
 }

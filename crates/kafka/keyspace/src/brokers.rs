@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_duties::behaviours::NodeBehaviours;
+use quorate_duties::rest::Changing;
 use quorate_duties::service::Role;
 use quorate_duties::{BoxFuture, LocalNode, log_start_wait};
 use quorate_kafka_catalog::{BrokerIds, BrokerListener, SettingValues};
@@ -174,15 +175,19 @@ async fn attempt(
 
 async fn keep_catalog(client: KafkaClient) {
     while client.catalog(false).await.is_ok() {
-        client.next_round(READ_EVERY).await;
+        client.rest(READ_EVERY, Changing::CLUSTER).await;
     }
 }
 
 /// Publishes the settings again when the feature level rises, or when the members that must agree change.
 /// A node without settings only has to withdraw those of its last run.
 async fn keep_published(client: &KafkaClient, own: &SettingValues) {
-    while client.publish_settings(Some(own)).await.is_err() || !own.is_empty() {
-        client.next_round(PUBLISH_EVERY).await;
+    loop {
+        let is_published = client.publish_settings(Some(own)).await.is_ok();
+        if is_published && own.is_empty() {
+            return;
+        }
+        client.rest_if(is_published, PUBLISH_EVERY, Changing::CLUSTER).await;
     }
 }
 
@@ -194,7 +199,8 @@ async fn keep_closed(client: KafkaClient, me: NodeId) {
                 "this node runs without --kafka; it is no broker any more, and keeps its replicas as a follower"
             );
         }
-        client.publish_settings(None).await.ok();
-        client.next_round(CHECK_CLOSED_EVERY).await;
+        let is_done =
+            client.publish_settings(None).await.is_ok() && catalog.broker_of(me).is_none();
+        client.rest_if(is_done, CHECK_CLOSED_EVERY, Changing::CLUSTER).await;
     }
 }

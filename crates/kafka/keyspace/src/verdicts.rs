@@ -9,6 +9,8 @@ use std::time::Duration;
 use futures_util::{FutureExt, StreamExt, stream};
 use quorate_core::{GroupId, SortedMap, SortedSet, lock};
 use quorate_duties::event_loops::ClusterView;
+use quorate_duties::rest::Changing;
+use quorate_duties::until;
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_kafka_catalog::TopicDirectory;
 use quorate_multiraft::EventLoop;
@@ -62,7 +64,7 @@ pub fn start(node: &LocalNode) {
 
 async fn run(client: KafkaClient) -> Result<(), Error> {
     while client.catalog(false).await?.coordinators.is_empty() {
-        client.next_round(CHECK_FOR_COORDINATORS_EVERY).await;
+        client.rest(CHECK_FOR_COORDINATORS_EVERY, Changing::CLUSTER).await;
     }
     let (counts, mut doubt_at) = (client.state::<TransactionCounts>(), Duration::ZERO);
     let (mut in_flight, (done, mut ended)) = (SortedSet::new(), mpsc::unbounded_channel());
@@ -89,7 +91,11 @@ async fn run(client: KafkaClient) -> Result<(), Error> {
         for (coordinator, doubts) in by_coordinator {
             begin(Job::Resolve(coordinator), resolve(client.clone(), doubts).boxed());
         }
-        client.next_round(ASK_EVERY).await;
+        let is_done =
+            in_flight.is_empty() && unfinished.counts.ongoing + unfinished.counts.ending == 0;
+        // Doubts arise from time alone.
+        let doubts_are_due = client.sleep(doubt_at.saturating_sub(client.uptime()).max(ASK_EVERY));
+        until(doubts_are_due, client.rest_if(is_done, ASK_EVERY, Changing::SHARDS)).await;
         while let Ok(job) = ended.try_recv() {
             in_flight.remove(&job);
         }

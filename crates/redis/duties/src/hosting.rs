@@ -232,6 +232,10 @@ impl KeyspaceHost for SlotHost {
         Box::new(self.slots.shard_times())
     }
 
+    fn latest_shard_time(&mut self) -> Option<UnixMillis> {
+        Some(self.slots.latest_time())
+    }
+
     fn tend(&mut self, group: GroupId, task: Task, step: &mut Step<'_>) -> Option<Poll<Answer>> {
         let answer = self.slots.shards.care(group, task, &mut step.cx)?;
         let own =

@@ -5,6 +5,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use quorate_core::{SortedMap, SortedSet};
+use quorate_duties::rest::Changing;
 use quorate_duties::{LocalNode, calls};
 use quorate_redis::cross_shard::Orphan;
 use quorate_redis_transaction::recover;
@@ -43,7 +44,7 @@ async fn run(node: LocalNode) {
                 finish.send(orphan)
             });
         }
-        node.next_round(ASK_EVERY).await;
+        node.rest_if(in_flight.is_empty(), ASK_EVERY, Changing::SHARDS).await;
         for orphan in finished.try_iter() {
             in_flight.remove(&orphan);
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{Fuse, FusedFuture, join_all, select};
 use quorate_core::SortedMap;
+use quorate_duties::rest::Changing;
 use quorate_duties::{LocalNode, replicas};
 use quorate_engine::Effort;
 use quorate_multiraft::directory::Kind;
@@ -33,7 +34,7 @@ async fn run(node: LocalNode, quota_bytes: Option<u64>) -> Result<(), Error> {
     // The distance at which the shards were last listed.
     let mut listed_at = None;
     loop {
-        select(node.next_round(period), &mut reclaiming).await;
+        select(node.rest_if(peak_bytes == 0, period, Changing::STORAGE), &mut reclaiming).await;
         let distance = distance_from_limit(&node, quota_bytes).await?;
         let Some(distance) = distance else { continue };
         // Listing the shards costs more than measuring them, and a backlog that counts changes the size.

@@ -176,6 +176,8 @@ pub struct Slots {
     has_time: bool,
     /// The latest cluster time. Small corrections do not move it back.
     now: UnixMillis,
+    /// No replica at rest has a later time than this.
+    resting_time_max: UnixMillis,
     pace: Pace,
     /// The replicas that wait for a job.
     working: SortedSet<GroupId>,
@@ -204,6 +206,7 @@ impl Slots {
             options,
             has_time: !options.has_clock_readings,
             now: UnixMillis(0),
+            resting_time_max: UnixMillis(0),
             pace: Pace::default(),
             working: SortedSet::new(),
             parents: SortedSet::new(),
@@ -259,6 +262,9 @@ impl Slots {
         self.create_children(cx);
         self.tick_census(cx);
         self.tick_series();
+        if !self.orphans().is_empty() {
+            self.shards.note_news();
+        }
         let is_survey = self.shards.ticks().is_multiple_of(SURVEY_TICKS);
         if is_survey || self.has_listeners() {
             self.queue_removals();
@@ -327,6 +333,10 @@ impl Slots {
     }
 
     fn tick_replica(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        if let Some(SlotShard { state, .. }) = self.shards.get_mut(group) {
+            self.resting_time_max = self.resting_time_max.max(state.store.now());
+            state.growth.note_change();
+        }
         let is_splitting = !self.parents.contains(&group) && self.propose_split(group, cx);
         let has_waits = self.age_waits(group)
             | self.age_outbox_polls(group)

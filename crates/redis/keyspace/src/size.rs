@@ -20,6 +20,8 @@ pub(crate) struct Growth {
     too_large_for: Duration,
     measured: Option<RangeInclusive<u16>>,
     size: LiveSize,
+    /// The size that counts for a split, while the replica has been at rest since it was measured.
+    resting_bytes: Option<u64>,
 }
 
 /// Estimates what a replica would occupy if its engine had given back the space of the slots that were split off.
@@ -28,6 +30,13 @@ struct LiveSize {
     /// The last slot, the keys and the bytes at the last tick.
     last: Option<(Slot, u64, u64)>,
     left_behind_bytes: u64,
+}
+
+impl Growth {
+    /// The replica has been busy, so the next survey measures it.
+    pub(crate) fn note_change(&mut self) {
+        self.resting_bytes = None;
+    }
 }
 
 impl LiveSize {
@@ -58,11 +67,14 @@ impl Slots {
             let Some(last_slot) = replica.state.store.slots().last().map(|it| it.last) else {
                 continue;
             };
-            let (keys, bytes) = (replica.state.store.keys(), replica.occupied_bytes());
-            let bytes = replica.state.growth.size.estimate(last_slot, keys, bytes);
+            let bytes = replica.state.growth.resting_bytes.unwrap_or_else(|| {
+                let (keys, bytes) = (replica.state.store.keys(), replica.occupied_bytes());
+                let bytes = replica.state.growth.size.estimate(last_slot, keys, bytes);
+                // No split divides the backlog of a feed. With the keys of its records it takes up to twice its bytes.
+                bytes.saturating_sub(replica.state.store.backlog_bytes().saturating_mul(2))
+            });
+            replica.state.growth.resting_bytes = Some(bytes);
             let store = &replica.state.store;
-            // No split divides the backlog of a feed. With the keys of its records it takes up to twice its bytes.
-            let bytes = bytes.saturating_sub(store.backlog_bytes().saturating_mul(2));
             // Keys that a split has left behind take space until they are removed.
             let is_too_large = replica.raft().is_leader()
                 && placement.split_bytes > 0

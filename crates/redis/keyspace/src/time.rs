@@ -38,6 +38,16 @@ impl Slots {
         self.shards.iter().map(|(_, replica)| replica.state.store.now()).filter(|time| time.0 > 0)
     }
 
+    /// The latest time of a local shard. It reads the shards at rest only while one of them may be far ahead. Otherwise the
+    /// result may be the time of a shard that has left or was rewound.
+    pub fn latest_time(&mut self) -> UnixMillis {
+        if self.resting_time_max > self.now.after(TOLERANCE_MS) {
+            self.resting_time_max = self.shard_times().max().unwrap_or_default();
+        }
+        let busy = self.shards.busy().map(|(_, replica)| replica.state.store.now());
+        busy.fold(self.resting_time_max, UnixMillis::max)
+    }
+
     /// Follows a correction of the clock. `was_agreed` says whether a majority had agreed before that correction.
     pub fn on_clock_adjusted(&mut self, was_agreed: bool, cx: &mut Context<'_>) {
         let was_checked = self.has_time && was_agreed;
@@ -75,6 +85,7 @@ impl Slots {
             || cx.host.clock().uptime_ms() < REWIND_AFTER_MS
             || cx.host.root().level < CLOCKS_LEVEL
             || self.config.mutants().has("never_rewinds")
+            || self.latest_time() <= self.now.after(SHARD_AHEAD_MS_MAX)
         {
             return;
         }

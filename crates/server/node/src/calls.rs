@@ -12,6 +12,7 @@ use quorate_hosting::{CallTable, Hosts, KeyspaceHost, KeyspaceList, Step};
 use quorate_multiraft::{GUEST, ROOT};
 use quorate_root::error::Error;
 
+use crate::changing::{self, ChangeWatch};
 use crate::event_loops::{
     ClusterView, Drain, GetCluster, GetLeaders, GetReplicas, GetVotes, SetClocks,
 };
@@ -23,6 +24,7 @@ pub fn call_table(keyspaces: KeyspaceList) -> CallTable {
     let mut table = CallTable::default();
     keyspaces.0.iter().for_each(|it| it.register(&mut table));
     loops::register(&mut table);
+    changing::register(&mut table);
     let calls = &mut table.of::<Hosts>();
     root::register(calls);
     maintenance::register(calls);
@@ -36,7 +38,7 @@ pub fn call_table(keyspaces: KeyspaceList) -> CallTable {
 /// Gives a call to its handler.
 pub(crate) fn handle(
     table: &CallTable,
-    (keyspaces, root_watch): (&mut Hosts, &mut RootWatch),
+    (keyspaces, root_watch, change_watch): (&mut Hosts, &mut RootWatch, &mut ChangeWatch),
     call: CallPayload,
     step: &mut Step<'_>,
 ) {
@@ -49,6 +51,7 @@ pub(crate) fn handle(
     }
     match handler {
         Some(it) if it.receiver == TypeId::of::<RootWatch>() => it.run(root_watch, call, step),
+        Some(it) if it.receiver == TypeId::of::<ChangeWatch>() => it.run(change_watch, call, step),
         Some(it) if let Some(receiver) = keyspaces.receiver(it.receiver) => {
             it.run(receiver, call, step);
         }
@@ -75,7 +78,7 @@ fn register_health(calls: &mut Handlers<'_, Hosts>) {
         inputs::adjust_clock(keyspaces, cx);
         cx.host.probe_clocks(reading.steady);
         keyspaces.iter_mut().for_each(|it| it.on_clock_reading(reading.steady, cx));
-        let newest = keyspaces.iter().flat_map(KeyspaceHost::shard_times).max();
+        let newest = keyspaces.iter_mut().filter_map(KeyspaceHost::latest_shard_time).max();
         let mut status = cx.host.clock().status(newest.unwrap_or_default());
         status.held_time = cx.host.held_time();
         Some(status)

@@ -11,6 +11,7 @@
 mod archive;
 mod backups;
 mod calls;
+mod changing;
 mod inputs;
 mod loops;
 mod maintenance;

@@ -17,6 +17,7 @@ use quorate_multiraft::{Context, Envelope, Groups, Host, ROOT, Record, Timer, me
 use quorate_raft::Raft;
 use quorate_root::{Root, Roots};
 
+use crate::changing::ChangeWatch;
 use crate::loops::RootWatch;
 use crate::service::{NodeRequest, NodeResponse};
 use crate::{Config, Durable, calls, inputs, loops};
@@ -45,6 +46,7 @@ pub struct Node {
     keyspaces: Hosts,
     calls: CallTable,
     root_watch: RootWatch,
+    change_watch: ChangeWatch,
     answers: Responses,
 }
 
@@ -165,7 +167,8 @@ impl Node {
 
     /// Takes one input, if there is one, and lets all that it has begun go on as far as it can.
     fn take(&mut self, input: Option<Input<Self>>, out: &mut Out<'_, Self>) {
-        let Node { host, roots, keyspaces, calls, root_watch, answers } = self;
+        let Node { host, roots, keyspaces, calls, root_watch, change_watch, answers } = self;
+        let is_tick = matches!(input, Some(Input::Fire(Timer::Tick)));
         let mut step = Step {
             id: RequestId(0),
             shard: ROOT,
@@ -183,7 +186,8 @@ impl Node {
             Some(Input::Fire(timer)) => inputs::fire(keyspaces, timer, &mut step),
             Some(Input::Ask { id, request }) => {
                 (step.id, step.shard, step.user) = (id, request.shard, request.user);
-                calls::handle(calls, (keyspaces, root_watch), request.body.call, &mut step);
+                let receivers = (&mut *keyspaces, &mut *root_watch, &mut *change_watch);
+                calls::handle(calls, receivers, request.body.call, &mut step);
             }
             Some(Input::Synced { upto }) => {
                 step.cx.on_synced(&mut keyspaces.owners(step.roots), upto);
@@ -195,6 +199,10 @@ impl Node {
             }
         }
         inputs::advance(keyspaces, &mut step);
+        if is_tick {
+            change_watch.on_tick(keyspaces, &mut step);
+        }
+        change_watch.end_step(&mut step);
         step.cx.end_step();
         loops::answer_polls(root_watch, host, out);
         answers.early.drain(..).for_each(|(id, answer)| out.reply_early(id, answer));
@@ -242,7 +250,8 @@ impl Protocol for Node {
         let keyspaces = Hosts(open.collect());
 
         let (root_watch, answers) = Default::default();
-        let mut node = Node { host, roots, keyspaces, calls, root_watch, answers };
+        let change_watch = ChangeWatch::new(config.upkeep_interval);
+        let mut node = Node { host, roots, keyspaces, calls, root_watch, change_watch, answers };
         node.take(None, out);
         node
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use quorate_core::{NodeId, SortedSet};
+use quorate_duties::rest::Changing;
 use quorate_duties::{Ranged, until};
 use quorate_kv::request::{Command, RangeRequest, Revision};
 use quorate_registry::duties::{Duties, TOMBSTONES_MAX};
@@ -78,7 +79,9 @@ async fn follow_leadership(agent: Arc<Agent>, mut has_view: bool) {
                 Err(_) => {}
             }
         }
-        agent.node().next_round(LEADERSHIP_EVERY).await;
+        // A leader without a view waits for the registry's first key.
+        let subjects = if has_view { Changing::CLUSTER } else { Changing::STORAGE };
+        agent.node().rest(LEADERSHIP_EVERY, subjects).await;
     }
 }
 
@@ -118,7 +121,7 @@ async fn compact_history(agent: &Agent) {
                 }
             }
         }
-        node.sleep(SAMPLE_EVERY).await;
+        node.next_round(SAMPLE_EVERY).await;
     }
 }
 
@@ -139,12 +142,13 @@ async fn run_duties(agent: &Arc<Agent>, leads: bool, is_time_held: bool) {
         let mut due = agent.read(|view| duties.due(view, now_ms()));
         let searched = node.uptime().saturating_sub(search_began);
         let pause = (searched * DUTIES_PAUSE_FACTOR).clamp(pause_min, DUTIES_EVERY_MAX);
+        let is_done = due.is_empty() && !duties.has_timers();
         if !leads {
             let earlier = std::mem::replace(&mut due_before, due.iter().cloned().collect());
             due.retain(|duty| earlier.contains(duty));
         }
         execute(agent, due).await;
-        node.sleep(pause).await;
+        node.rest_if(is_done, pause, Changing::STORAGE).await;
     }
 }
 

@@ -68,6 +68,11 @@ impl Duties {
         due
     }
 
+    /// Whether time alone can make a duty due.
+    pub fn has_timers(&self) -> bool {
+        !self.delays.0.is_empty() || !self.fatal_checks.0.is_empty()
+    }
+
     /// Prunes down to half of the limit, because each pruning moves some indexes.
     fn prune(&self, view: &View, due: &mut Vec<Duty>) {
         let tombstones = |section| {

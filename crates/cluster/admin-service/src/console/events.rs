@@ -98,10 +98,13 @@ type Affected<'a> = SortedMap<&'a str, Vec<u32>>;
 type Missing<'a> = SortedMap<u32, &'a [u64]>;
 
 impl Look {
-    pub(super) async fn at(endpoints: &Endpoints) -> Result<Self, Error> {
-        let Endpoints { node, vitals, runtime, .. } = endpoints;
-        let (status, members) = (node.status().await?, node.members(false).await?.members);
-        let directory = node.cluster(false).await?.directory;
+    /// `unchanged` is the last look, if root has not changed since.
+    pub(super) async fn at(endpoints: &Endpoints, unchanged: Option<Look>) -> Result<Self, Error> {
+        let Endpoints { vitals, runtime, .. } = endpoints;
+        let of_root = match unchanged {
+            Some(look) => look,
+            None => Look::at_root(endpoints).await?,
+        };
         let received = runtime
             .peers()
             .into_iter()
@@ -109,14 +112,22 @@ impl Look {
         let disconnected = runtime.peers().into_iter().filter(|(_, it)| it.calls_from().is_none());
         let health = vitals.survey.borrow().troubled.clone();
         Ok(Look {
+            health,
+            received: received.collect(),
+            disconnected: disconnected.map(|(peer, _)| peer).collect(),
+            ..of_root
+        })
+    }
+
+    async fn at_root(Endpoints { node, .. }: &Endpoints) -> Result<Self, Error> {
+        let (status, members) = (node.status().await?, node.members(false).await?.members);
+        Ok(Look {
             leader: status.leader.map(|leader| (leader, status.term)),
             commit_index: status.commit_index,
             applied_index: status.applied_index,
             members,
-            health,
-            directory,
-            received: received.collect(),
-            disconnected: disconnected.map(|(peer, _)| peer).collect(),
+            directory: node.cluster(false).await?.directory,
+            ..Look::default()
         })
     }
 
@@ -140,6 +151,11 @@ impl Observer {
             silent: SortedSet::new(),
             log: Log { events: SortedMap::new(), last_number: 0, now },
         }
+    }
+
+    /// The last look, if that has found a leader.
+    pub(super) fn last_look(&self) -> Option<&Look> {
+        Some(&self.previous).filter(|it| it.leader.is_some())
     }
 
     pub(super) fn observe(&mut self, look: Look, now: Instant) {

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use crate::LocalNode;
 use crate::event_loops::ClusterView;
+use crate::rest::LoopChanges;
 
 /// How long a request waits for its event loop to start.
 const LOOPS_START_WITHIN: Duration = Duration::from_secs(5);
@@ -29,6 +30,7 @@ pub(crate) struct LoopState {
     pub(crate) told: OnceLock<watch::Receiver<(u64, u32)>>,
     /// The unread and the invalid messages of the loops beside the first.
     pub(crate) unusable: [AtomicU64; 2],
+    pub(crate) changes: LoopChanges,
     /// The loop of each slot. It never changes in a run.
     of_slots: OnceLock<Box<[u8]>>,
     of_guest: OnceLock<EventLoop>,

@@ -8,6 +8,7 @@
 use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 use quorate_raft::Index;
 
+use super::Host;
 use crate::directory::Directory;
 
 /// The leader of a group in one term.
@@ -27,6 +28,14 @@ pub(crate) struct Leaders {
     unchecked: SortedSet<GroupId>,
     /// How often the leaderships of a peer were forgotten.
     pub(crate) losses: u64,
+    has_news: bool,
+}
+
+impl Host {
+    /// Whether a leader that other nodes have named has come or gone since the last call.
+    pub fn take_news_of_leaders(&mut self) -> bool {
+        std::mem::take(&mut self.leaders.has_news)
+    }
 }
 
 impl Leaders {
@@ -48,6 +57,7 @@ impl Leaders {
             };
             if known.map(|it| it.node) != node {
                 self.unchecked.insert(group);
+                self.has_news = true;
             }
         }
     }
@@ -61,7 +71,7 @@ impl Leaders {
     }
 
     pub(crate) fn forget(&mut self, group: GroupId) {
-        self.told.remove(&group);
+        self.has_news |= self.told.remove(&group).is_some();
     }
 
     /// Forgets a leader that is silent or says that it does not lead, unless there is newer knowledge.
@@ -75,6 +85,7 @@ impl Leaders {
         let before = self.told.len();
         self.told.retain(|_, leader| leader.node != peer);
         self.losses += u64::from(self.told.len() < before);
+        self.has_news |= self.told.len() < before;
     }
 
     /// Forgets the leaders that have left their shards. They may have left the cluster too, and would never say so.

@@ -100,7 +100,11 @@ impl Host {
 
     /// Corrects the clock after a reading or a reply. `times` are those of the local shards that keep a time of their own.
     pub fn adjust_clock(&mut self, times: &mut dyn Iterator<Item = UnixMillis>) {
-        let data_time = median(times).max(self.time.data_time);
+        // The data counts only until the clocks have first agreed.
+        let data_time = match self.time.clock.was_agreed() {
+            true => self.time.data_time,
+            false => median(times).max(self.time.data_time),
+        };
         self.time.clock.adjust(&self.root.members, data_time, self.config.mutants());
     }
 

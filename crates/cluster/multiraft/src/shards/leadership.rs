@@ -95,6 +95,7 @@ impl Shards {
             };
             if self.leader_of(group, host).is_none() {
                 self.survey.due.insert(group);
+                self.has_news = true;
             }
             let Some(replica) = self.get(group) else {
                 self.find_leader(group, host);

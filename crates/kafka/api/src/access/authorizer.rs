@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_duties::rest::Changing;
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_kv::auth::acl::{AccessChange, AccessCommand};
 use quorate_kv::auth::authorizer::{Authorizer, AuthorizerChange, LEVEL};
@@ -13,8 +14,11 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs until the node stops, because the feature level may rise later, and members may be removed.
 pub(crate) async fn keep_published(node: LocalNode, own: Option<Authorizer>) {
-    while publish(&node, own.as_ref()).await != Err(Error::Stopped) {
-        node.next_round(CHECK_EVERY).await;
+    loop {
+        match publish(&node, own.as_ref()).await {
+            Err(Error::Stopped) => return,
+            published => node.rest_if(published.is_ok(), CHECK_EVERY, Changing::STORAGE).await,
+        }
     }
 }
 

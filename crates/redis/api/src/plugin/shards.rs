@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, SortedSet, lock};
+use quorate_duties::rest::Changing;
 use quorate_duties::service::Alarm;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
@@ -65,8 +66,9 @@ pub(super) async fn maintain(
             tokio::time::sleep(REFRESH_AFTER_REDIRECT).await;
             service.redirected().await;
         };
+        let has_shards = keyspace.topology().shard_of(Slot::FIRST).is_some();
         tokio::select! {
-            () = keyspace.client.next_round(REFRESH_EVERY) => {}
+            () = keyspace.client.rest_if(has_shards, REFRESH_EVERY, Changing::SHARDS) => {}
             () = keyspace.is_old.notified() => {}
             _ = surveys.changed() => {}
             () = redirected => {}

@@ -4,6 +4,7 @@
 //! Messages take a millisecond, disks nothing, and time is virtual.
 
 mod busy;
+mod changing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use quorate_core::{GroupId, Host, Input, Mutants, NodeId, RequestId, Visible, World};
 use quorate_duties::event_loops::Drain;
 use quorate_keyspaces::KEYSPACES;
-use quorate_node::root_calls::TransferLeadership;
+use quorate_node::root_calls::{GetMembers, TransferLeadership};
 use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{Config, Durable, Envelope, Node, Record, Timer};
 use quorate_raft as raft;
@@ -111,6 +112,7 @@ impl Cluster {
         for me in (1..=NODES).map(NodeId) {
             let mut raft = raft::Config::new(me, (1..=NODES).map(NodeId).collect());
             raft.sleeps_after = Some(4);
+            raft.is_thrifty_with_reads = true;
             raft.mutants = mutants;
             let config = Config::new(KEYSPACES, groups.clone(), raft);
             let mut process = Process { dice: me.0, ..Process::default() };
@@ -203,7 +205,7 @@ fn only_the_nodes_exchange_heartbeats_while_all_groups_sleep() {
     let Sent { envelopes, messages } = cluster.sent_in(10 * SECOND);
     assert_eq!(messages, 0, "a group speaks in its sleep");
     let pairs = NODES * (NODES - 1);
-    assert!(envelopes <= pairs * 10 * 20 + pairs, "{envelopes} heartbeats");
+    assert!(envelopes <= pairs * 10 * 10 + pairs, "{envelopes} heartbeats");
     assert_eq!(cluster.leaders().len(), GROUPS as usize);
 }
 
@@ -213,7 +215,47 @@ fn the_followers_of_a_sleeping_group_send_each_other_nothing() {
     cluster.run(AWAKE);
     let Sent { envelopes, .. } = cluster.sent_in(10 * SECOND);
     let pairs = 2 * (NODES - 1);
-    assert!(envelopes <= pairs * 10 * 20 + pairs, "{envelopes} heartbeats");
+    assert!(envelopes <= pairs * 10 * 10 + pairs, "{envelopes} heartbeats");
+}
+
+#[test]
+fn idle_nodes_miss_a_peer_within_an_election_timeout_and_not_much_sooner() {
+    for phase_ms in (0..100).step_by(9) {
+        let mut cluster = Cluster::start(1, Mutants::NONE);
+        cluster.run(AWAKE + Duration::from_millis(phase_ms));
+        let leader = cluster.leaders()[&GroupId(1)];
+        let raft = cluster.nodes.remove(&leader).expect("it runs").config.raft;
+        let sleepers = |cluster: &Cluster| {
+            let sleeps = |it: &&Running| {
+                it.host.state().rafts().all(|raft| raft.sleeps_under(&it.config.raft).is_some())
+            };
+            cluster.nodes.values().filter(sleeps).count() as u64
+        };
+        let margin = 4 * raft.heartbeat_interval;
+        cluster.run(raft.election_timeout - margin - MESSAGE_TAKES);
+        assert_eq!(sleepers(&cluster), NODES - 1, "at {phase_ms} ms");
+        cluster.run(margin + 2 * MESSAGE_TAKES);
+        let follows =
+            |it: &Running| it.host.state().shards().any(|it| it.1.leader() == Some(leader));
+        assert!(!cluster.nodes.values().any(follows), "at {phase_ms} ms");
+    }
+}
+
+#[test]
+fn a_group_sleeps_between_rare_reads_and_stays_awake_for_frequent_ones() {
+    for (reads_per_second, sleeps) in [(1, true), (200, false)] {
+        let mut cluster = Cluster::start(1, Mutants::NONE);
+        cluster.run(2 * SECOND);
+        let leader = cluster.leaders()[&GroupId(1)];
+        for id in (1..=10 * reads_per_second).map(RequestId) {
+            let request = NodeRequest::new(GroupId(1), GetMembers { is_linearizable: true }.into());
+            cluster.step(leader, Input::Ask { id, request });
+            cluster.run(SECOND / reads_per_second as u32);
+            assert!(cluster.nodes[&leader].process.answers.contains_key(&id));
+        }
+        cluster.run(SECOND / 5);
+        assert_eq!(cluster.sent_in(SECOND / 2).messages == 0, sleeps);
+    }
 }
 
 #[test]
