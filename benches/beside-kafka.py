@@ -3,7 +3,7 @@
 
 Each system has three nodes, and each topic three replicas. One client, franz-go, produces to both: idempotent, with acks=all,
 without compression or lingering. Quorate syncs each batch on a majority before it answers. Kafka runs with its defaults, which
-sync nothing, and with flush.messages=1, which syncs each batch. Its JVM is warmed up first.
+sync nothing, and with flush.messages=1, which syncs each batch. Its JVMs are warmed up until their CPU time stops falling.
 
 The cases are: throughput (a producer at full speed), latency (a paced producer and a consumer), transactions (producers that
 commit one after the other), partitions (one record a second for each of many partitions) and failover (kill -9 of a leader).
@@ -15,6 +15,7 @@ Needs Linux, Go, Java 17, Maven, and about 20 GB of disk.
 """
 
 import argparse
+import contextlib
 import json
 import os
 import platform
@@ -26,7 +27,7 @@ import subprocess
 import sys
 import time
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -50,6 +51,15 @@ PACED_RATE = 2_000
 TRANSACTING = {"1 producer": 1, "16 producers": 16}
 # The part of the warm-up that has full batches. More would only fill the disk.
 LARGE_WARM_UP_S = 8
+# The warm-up goes on in steps. It compares the mean of the last steps with that of as many steps before them.
+WARM_UP_STEP_S, STEPS_COMPARED = 10, 2
+# A fall of the CPU time by less than this share is noise.
+FALL_MIN = 0.03
+# A fall may also hide in the noise. So the JVMs' compilers must take less than this share of the CPU time too.
+COMPILING_MAX = 0.05
+# The JVM compiles what is called often. Short batches make many calls, and spare the disk.
+WARM_UP_BATCH_BYTES = 4096
+WARM_UP = "warm-up"
 # Kafka notices a dead broker after 9 s. A longer gap is measured too, because the generator waits for all its records.
 FAILOVER_S, KILL_AFTER_S = 4, 2
 CASES = ["throughput", "latency", "transactions", "partitions", "failover"]
@@ -156,6 +166,8 @@ def figures_of(generator: "subprocess.Popen[bytes]") -> Figures:
 
 def throughput(topic: Topic, args: argparse.Namespace) -> Iterator[Figure]:
     for case, (record_bytes, batch_bytes) in FLOODS.items():
+        if case not in args.floods:
+            continue
         before = disk_bytes()
         found = topic.run("flood", record_bytes=record_bytes, batch_bytes=batch_bytes, duration=f"{args.seconds}s")
         megabytes = found["records"] * record_bytes / 1e6
@@ -210,6 +222,47 @@ def failover(topic: Topic) -> Figure:
     return "kill -9 of a leader", "longest gap at the consumer, s", figures_of(generator)["gap"]
 
 
+def compiling_s(pids: Iterable[int]) -> float:
+    """The CPU time of the JVMs' compilers. Their threads are named "C1 CompilerThread0" and so on."""
+    ticks = 0
+    for file in (file for pid in pids for file in Path(f"/proc/{pid}/task").glob("*/stat")):
+        # Another thread may just have ended.
+        with contextlib.suppress(OSError):
+            name, _, fields = file.read_text().rpartition(")")
+            ticks += sum(map(int, fields.split()[11:13])) if "CompilerThre" in name else 0
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def is_warm(costs: Sequence[float], compiling_share: float) -> bool:
+    """Whether the CPU time for an operation, which `costs` has for each step of the warm-up, has stopped falling."""
+    if len(costs) < 2 * STEPS_COMPARED or compiling_share > COMPILING_MAX:
+        return False
+    return sum(costs[-STEPS_COMPARED:]) > (1 - FALL_MIN) * sum(costs[-2 * STEPS_COMPARED : -STEPS_COMPARED])
+
+
+def warm_up(topics: list[Topic], args: argparse.Namespace) -> Iterator[Figure]:
+    """Runs the loads of the chosen cases on Kafka until it is warm, or for `args.warm_up` seconds."""
+    loads: list[tuple[Topic, str, dict[str, int]]] = []
+    if {"latency", "partitions"} & set(args.cases):
+        loads.append((topics[-1], "pace", {"rate": PACED_RATE}))
+    if "transactions" in args.cases:
+        loads.append((topics[-1], "transact", {"producers": max(TRANSACTING.values())}))
+    if "throughput" in args.cases or not loads:
+        loads += [(topic, "flood", {"record_bytes": 1024, "batch_bytes": WARM_UP_BATCH_BYTES}) for topic in topics]
+    duration, pids = f"{min(WARM_UP_STEP_S, args.warm_up) / len(loads):.3f}s", topics[0].brokers.values()
+    began, has_ended = time.monotonic(), False
+    costs: list[float] = []
+    while not has_ended and time.monotonic() - began < args.warm_up:
+        before = compiling_s(pids)
+        runs = [topic.run(verb, duration=duration, **flags) for topic, verb, flags in loads]
+        share = (compiling_s(pids) - before) / sum(run["cpu_s"] for run in runs)
+        costs.append(statistics.geometric_mean(run["cpu_s"] / (run.get("records") or run["transactions"]) for run in runs))
+        print(f"Kafka's warm-up: {number(1e6 * costs[-1])} µs of CPU for an operation, {share:.0%} of it to compile", file=sys.stderr)
+        has_ended = is_warm(costs, share)
+    yield WARM_UP, "time, s", time.monotonic() - began
+    yield WARM_UP, "CPU time had stopped falling, 1 or 0", int(has_ended)
+
+
 def measure(cluster: Kafka | Quorate, columns: list[str], args: argparse.Namespace) -> Iterator[tuple[str, Figure]]:
     """Runs all cases on one cluster. Yields each figure with its column."""
     topics = [Topic(f"load-{index}", PARTITIONS, column, cluster.brokers()) for index, column in enumerate(columns)]
@@ -219,17 +272,13 @@ def measure(cluster: Kafka | Quorate, columns: list[str], args: argparse.Namespa
         mib = topic.run("create")["mib"]
         yield topic.column, ("a new cluster", "start to the first record, s", start_s)
         yield topic.column, ("a new cluster", "memory of a node, MiB", mib)
-    # The JVM compiles what is called often. Quorate only has to fill its write-ahead log once, whose files it then reuses.
-    is_only_transactions = args.cases == ["transactions"]
-    if "transactions" in args.cases:
-        warm_up_s = args.warm_up if isinstance(cluster, Kafka) else 1
-        topics[-1].run("transact", producers=max(TRANSACTING.values()), duration=f"{warm_up_s}s")
-    if isinstance(cluster, Kafka) and not is_only_transactions:
-        small_s = max(1, args.warm_up - LARGE_WARM_UP_S) / 2
-        topics[0].run("pace", rate=PACED_RATE, duration=f"{small_s}s")
-        topics[-1].run("flood", batch_bytes=1024, duration=f"{small_s}s")
-    if not is_only_transactions:
+    # Quorate only has to fill its write-ahead log once, whose files it then reuses.
+    if args.cases != ["transactions"]:
         topics[-1].run("flood", record_bytes=1024, duration=f"{min(args.warm_up, LARGE_WARM_UP_S)}s")
+    if isinstance(cluster, Kafka):
+        yield from ((topics[-1].column, figure) for figure in warm_up(topics, args))
+    elif "transactions" in args.cases:
+        topics[-1].run("transact", producers=max(TRANSACTING.values()), duration="1s")
     for case in (latency, transactions, throughput):
         for topic in topics * args.rounds if case.__name__ in args.cases else []:
             yield from ((topic.column, figure) for figure in case(topic, args))
@@ -264,7 +313,7 @@ def setting(args: argparse.Namespace) -> str:
         systems.append(subprocess.run([args.binary, "--version"], capture_output=True, text=True, check=True).stdout.strip())
     if "kafka" in args.systems:
         version = next(jars().glob("kafka-clients-*.jar")).stem.removeprefix("kafka-clients-")
-        systems.append(f"Kafka {version} (heap {args.heap}, warmed up for {args.warm_up} s)")
+        systems.append(f"Kafka {version} (heap {args.heap})")
     return (f"{' beside '.join(systems)}, {time.strftime('%Y-%m-%d')}, {platform.system()} {platform.release()}, "
             f"{os.cpu_count()} cores, which the generator shares; load before the start {os.getloadavg()[0]:.2f}. "
             f"Rounds: {args.rounds} of {args.seconds} s. CPU is that of all nodes together. Memory is the resident peak.\n")
@@ -280,7 +329,8 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=1, help="of the first three cases; the table has medians [default: 1]")
     parser.add_argument("--partitions", type=int, default=1000, help="those of the case `partitions` [default: 1000]")
     parser.add_argument("--heap", default="1g", help="that of each JVM [default: 1g, as in Kafka's start script]")
-    parser.add_argument("--warm-up", type=int, default=60, help="seconds of load before Kafka is measured [default: 60]")
+    parser.add_argument("--warm-up", type=int, default=600, help="the longest warm-up of Kafka, in seconds [default: 600]")
+    parser.set_defaults(floods=FLOODS)
     args = parser.parse_args()
     if min(args.seconds, args.rounds, args.partitions, args.warm_up) < 1:
         parser.error("--seconds, --rounds, --partitions and --warm-up must be at least 1")

@@ -2,9 +2,9 @@
 """Measures Quorate's Redis API beside Valkey with `appendfsync always`, on this machine: benches/beside-valkey.py [BINARY]
 
 redis-benchmark sends SET and GET for random keys, from 50 clients, without a pipeline and in pipelines of 16. All keys are
-written first, so every GET finds a value. All values are the same 256 bytes, so Quorate's files compress well.
+written first, so every GET finds a value. redis-benchmark writes the same 256 bytes each time, so Quorate's files compress well.
 
---commands names other commands to measure, or `all`. --memory measures instead what a small hash and a small sorted set take.
+--commands names other commands to measure, or `all`. --memory measures instead what a further small hash or sorted set takes.
 
 Quorate runs as one node and as five; all clients talk to the first node. Valkey is one server in both cases, because it does not
 wait for its replicas. Each case runs in rounds that alternate between the two databases, and the table has the medians.
@@ -25,7 +25,8 @@ import resource
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+import time
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -37,6 +38,7 @@ from local_cluster import TARGET, ClusterError, stop_when_terminated
 from measuring import (
     REDIS_PORT_OFFSET,
     Valkey,
+    await_rest,
     cell,
     cpu_s,
     machine,
@@ -74,6 +76,8 @@ CLIENTS = 50
 VALUE_BYTES = 256
 # A round with pipelines has so many times the requests, so that it is not over in a moment.
 PIPELINED_TIMES = 4
+# A quiet replica flushes its write buffer after five seconds.
+FLUSHED_AFTER_S = 6
 
 HEADER = """\
 | | operations/s | of Valkey's | p50, ms | p99, ms | servers' CPU, µs | generator's CPU, µs |
@@ -97,17 +101,25 @@ class Round(NamedTuple):
     generator_cpu_us: float
 
 
-def fill(server: Server, keys: int) -> None:
-    """Writes every key that redis-benchmark may choose."""
+def send_all(server: Server, commands: Iterable[bytes]) -> None:
+    """Sends encoded commands in one pipeline."""
     wait_until_it_writes(server.port)
-    value = random.Random(0).randbytes(VALUE_BYTES)
     command = ["redis-cli", "-p", str(server.port), "--pipe"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as pipe:
         assert pipe.stdin is not None
-        for key in range(keys):
-            pipe.stdin.write(b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n$%d\r\n%s\r\n" % (key, VALUE_BYTES, value))
+        pipe.stdin.writelines(commands)
     if pipe.returncode != 0:
         raise ClusterError(f"port {server.port} did not take all keys")
+
+
+def set_random_values(server: Server, keys: Iterable[bytes]) -> None:
+    command = b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n"
+    send_all(server, (command % (len(key), key, VALUE_BYTES, random.randbytes(VALUE_BYTES)) for key in keys))
+
+
+def fill(server: Server, keys: int) -> None:
+    """Writes every key that redis-benchmark may choose."""
+    set_random_values(server, (b"key:%012d" % key for key in range(keys)))
 
 
 def generator_cpu_s() -> float:
@@ -173,36 +185,37 @@ def beside(nodes: int, loops: int, args: argparse.Namespace) -> Iterator[str]:
         yield row("… Valkey", [their for _, their in pairs], "")
 
 
-def fill_small(server: Server, name: str, keys: range) -> None:
-    """Writes small hashes or sorted sets: names of 7 bytes, with numbers."""
+def small_values(name: str, keys: range) -> Iterator[bytes]:
+    """The commands that write small hashes or sorted sets: names of 7 bytes, with numbers."""
     chance = random.Random(keys.start)
-    lines = []
-    for key in keys:
-        pairs = ((f"name:{place:02}", str(chance.randrange(10**8))) for place in range(SMALL))
-        words = (word for pair in pairs for word in (pair if name == "HSET" else reversed(pair)))
-        lines.append(f"{name} key:{key:012} {' '.join(words)}\r\n")
-    command = ["redis-cli", "-p", str(server.port), "--pipe"]
-    if subprocess.run(command, input="".join(lines), stdout=subprocess.DEVNULL, text=True, check=False).returncode != 0:
-        raise ClusterError(f"port {server.port} did not take all keys")
+    pairs = " ".join(f"name:{place:02} %d" if name == "HSET" else f"%d name:{place:02}" for place in range(SMALL))
+    command = f"{name} key:%012d {pairs}\r\n".encode()
+    return (command % (key, *chance.choices(range(10**8), k=SMALL)) for key in keys)
 
 
-def bytes_per_value(name: str, args: argparse.Namespace) -> list[float]:
-    """How much the memory of Quorate, and of Valkey, grows for each small value that the command `name` writes."""
-    grown = []
+def bytes_per_value(name: str, first_keys: int, args: argparse.Namespace) -> list[float]:
+    """How much the memory of Quorate, and of Valkey, grows for each further small value that the command `name` writes.
+
+    The first keys make the buffers as large as they get. Each reading waits until the write buffers are flushed.
+    """
     with servers(1, args) as both:
-        for server in both:
-            wait_until_it_writes(server.port)
-            before = resident_bytes(server.pids)
-            fill_small(server, name, range(args.keys))
-            grown.append((resident_bytes(server.pids) - before) / args.keys)
-    return grown
+
+        def resident_after(keys: range) -> list[int]:
+            for server in both:
+                send_all(server, small_values(name, keys))
+            time.sleep(FLUSHED_AFTER_S)
+            await_rest([pid for server in both for pid in server.pids], FLUSHED_AFTER_S)
+            return [resident_bytes(server.pids) for server in both]
+
+        before, after = resident_after(range(first_keys)), resident_after(range(first_keys, first_keys + args.keys))
+    return [(late - early) / args.keys for early, late in zip(before, after)]
 
 
 def memory(args: argparse.Namespace) -> Iterator[str]:
     """Yields a table of how much the memory of one node grows for each small value."""
-    yield f"| bytes for each of {args.keys:,} values | Quorate | Valkey |\n|---|--:|--:|"
+    yield f"| bytes for each of {args.keys:,} further values | Quorate | Valkey |\n|---|--:|--:|"
     for name, what in [("HSET", f"hash of {SMALL} fields"), ("ZADD", f"sorted set of {SMALL} members")]:
-        yield f"| {what} | {' | '.join(map(number, bytes_per_value(name, args)))} |"
+        yield f"| {what} | {' | '.join(map(number, bytes_per_value(name, args.keys // 2, args)))} |"
 
 
 def setting(args: argparse.Namespace) -> str:

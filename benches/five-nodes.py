@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the latency of five nodes at 10,000 operations a second, beside etcd and Valkey: benches/five-nodes.py [BINARY]
+"""Measures the latency of five nodes at 10,000 operations a second, beside etcd, Valkey and the floor: benches/five-nodes.py [BINARY]
 
 Each row is a new cluster of five processes on this machine, with default settings and real fsync. Only one cluster runs at a time.
 `quorate bench` begins operations at even intervals, and counts latency from when each was due. A run that falls two seconds
@@ -7,16 +7,17 @@ behind is cut short, and has no percentiles. Then a few short steps search for t
 
 | system | clients talk to | a write is acknowledged when it is | reads |
 |---|---|---|---|
-| quorate-etcd, quorate-redis, etcd | all nodes in turn | on three disks | linearizable |
+| quorate-etcd, quorate-redis, etcd, floor | all nodes in turn | on three disks | linearizable |
 | valkey | the primary | on three disks: `WAITAOF 1 2 0` follows each `SET` | may see writes that no replica has |
 | valkey-async | the primary | on the primary's disk, so a failover may lose it | the same |
 
-Valkey has four replicas, all with `appendfsync always`. The table is also written to target/five-nodes.md.
+Valkey has four replicas, all with `appendfsync always`. The floor is floor/floor.c, which does only what this job needs.
+The table is also written to target/five-nodes.md.
 
 Below the table are the counts of each Quorate node for 100 operations: turns, syncs, messages, wake-ups and, with perf, system
 calls. They come from a further short run, because counting system calls slows them down. BINARY may be an earlier release.
 
-Needs Linux and redis-cli; Go for etcd; valkey-server or micromamba for Valkey.
+Needs Linux and redis-cli; Go for etcd; valkey-server or micromamba for Valkey; a C compiler for the floor.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ from measuring import (
     REDIS_PORT_OFFSET,
     DiskProbe,
     Etcd,
+    Floor,
     Sleeper,
     Valkey,
     bench,
@@ -64,6 +66,7 @@ SYSTEMS = {
     "quorate-redis": "Quorate, Redis API",
     "valkey": "Valkey, `WAITAOF`",
     "valkey-async": "Valkey, primary only",
+    "floor": "the floor",
 }
 DEFAULT_SYSTEMS = [system for system in SYSTEMS if system != "valkey-async"]
 P99_AIM_MS = 10
@@ -101,9 +104,11 @@ def running(system: str, shards: int, args: argparse.Namespace) -> Iterator[Targ
     has_redis = system == "quorate-redis"
     os.environ.update(QUORATE_REDIS=str(has_redis).lower(), QUORATE_REDIS_PORT_OFFSET=str(REDIS_PORT_OFFSET))
     os.environ.update(QUORATE_REDIS_SHARDS=str(shards), **({"QUORATE_LEASE_READS": "true"} if args.lease_reads else {}))
-    cluster: Etcd | Valkey | QuorateCluster
+    cluster: Etcd | Floor | Valkey | QuorateCluster
     if system.startswith("quorate"):
         cluster = QuorateCluster(args.binary, directory, NODES)
+    elif system == "floor":
+        cluster = Floor(directory, NODES)
     else:
         cluster = Etcd(directory, NODES) if system == "etcd" else Valkey(valkey_program(), directory, NODES)
     with cluster:
@@ -112,6 +117,8 @@ def running(system: str, shards: int, args: argparse.Namespace) -> Iterator[Targ
         ours = cluster if isinstance(cluster, QuorateCluster) else None
         if isinstance(cluster, Valkey):
             yield Target(cluster.endpoints()[:1], [*redis, *(["--wait-aof", NODES // 2] if system == "valkey" else [])], ours)
+        elif isinstance(cluster, Floor):
+            yield Target(cluster.endpoints()[: 1 if args.target_leader else NODES], redis, ours)
         elif has_redis:
             yield Target([f"127.0.0.1:{port}" for port in redis_ports(cluster, args.target_leader)], redis, ours)
         else:

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""Measures the headline figures with one release build, and writes them into the docs: benches/headline.py BINARY
+"""Measures the headline figures with the binary that is shipped, and writes them into the docs: benches/headline.py BINARY
 
+BINARY is target/dist/quorate, as tools/release.py builds it. Another build changes no page, unless --profile names it.
 Each part is saved when it ends, so a part that fails loses no other. Without BINARY, the pages are written from the saved results.
 No other program should run meanwhile. benches/README.md has examples, and lists the programs that are needed.
 """
@@ -21,10 +22,12 @@ from typing import Any
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
-from headline_pages import Results, report, write_pages
+from headline_pages import SHIPPED, Results, report, write_pages
 from headline_parts import DIRECTORY, PARTS, install
 from local_cluster import ROOT, STOP_WITHIN_S, TARGET, stop_when_terminated
 from measuring import stolen_s
+
+UNTRAINED, UNKNOWN = "dist, untrained", "unknown"
 
 
 def setting(args: argparse.Namespace) -> dict[str, Any]:
@@ -39,6 +42,28 @@ def setting(args: argparse.Namespace) -> dict[str, Any]:
         "cores": len(os.sched_getaffinity(0)),
         "brief": args.brief,
     }
+
+
+def profile_of(binary: Path, digest: str) -> str:
+    """How a binary was built. tools/release.py leaves the checksum of a trained binary beside it."""
+    trained = binary.with_name("trained.sha256")
+    if trained.exists() and digest in trained.read_text():
+        return SHIPPED
+    return {"dist": UNTRAINED, "release": "release"}.get(binary.parent.name, UNKNOWN)
+
+
+def commit_of(version: str) -> str | None:
+    found = re.search(r"commit ([0-9a-f]{7,})\b", version)
+    return found[1] if found else None
+
+
+def check_cargo_up(args: argparse.Namespace) -> None:
+    """Exits unless the binary of `cargo up` is there, and is of the same commit."""
+    if not shutil.which(args.cargo_up):
+        sys.exit(f"{args.cargo_up} cannot be run; `cargo up --help` builds it")
+    ours, its = (commit_of(subprocess.check_output([it, "--version"], text=True)) for it in (args.binary, args.cargo_up))
+    if ours != its:
+        sys.exit(f"{args.cargo_up} is of the commit {its}, not {ours}; `cargo up --help` builds it again")
 
 
 def load(path: Path) -> Results:
@@ -66,9 +91,7 @@ def results_to_extend(args: argparse.Namespace) -> Results:
             return saved
         if args.parts:
             sys.exit(f"{args.results} differs from this run in: {', '.join(differing)}. Measure all parts, or name other --results.")
-    commit = re.search(r"commit ([0-9a-f]{7,})\b", now["version"])
-    profile = "dist" if Path(args.binary).parent.name == "dist" else "release"
-    return {"setting": now, "commit": commit and commit[1], "profile": profile, "parts": {}}
+    return {"setting": now, "commit": commit_of(now["version"]), "profile": profile_of(Path(args.binary), now["binary"]), "parts": {}}
 
 
 def measure_part(name: str, peers: dict[str, str], args: argparse.Namespace) -> None:
@@ -78,7 +101,7 @@ def measure_part(name: str, peers: dict[str, str], args: argparse.Namespace) -> 
     os.sync()
     stolen = stolen_s()
     figures: dict[str, dict[str, list[float | None]]] = {}
-    for system, figure, value in part.measure(argparse.Namespace(binary=args.binary, **sizes)):
+    for system, figure, value in part.measure(argparse.Namespace(binary=args.binary, cargo_up=args.cargo_up, **sizes)):
         figures.setdefault(figure, {}).setdefault(system, []).append(value and round(value, 4))
     results = load(args.results)
     host = {"date": time.strftime("%Y-%m-%d"), "stolen_s": round(stolen_s() - stolen, 2)}
@@ -129,19 +152,21 @@ def measure(names: list[str], args: argparse.Namespace) -> list[str]:
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binary", nargs="?", type=os.path.abspath, help="a release build [default: measure nothing]")
+    parser.add_argument("binary", nargs="?", type=os.path.abspath, help="target/dist/quorate [default: measure nothing]")
+    parser.add_argument("--cargo-up", type=os.path.abspath, default=str(TARGET / "release" / "quorate"), metavar="BINARY",
+                        help="the binary of `cargo up`, for the part cargo-up [default: target/release/quorate]")
     parser.add_argument("--parts", nargs="+", choices=PARTS, metavar="PART", help=f"measure only these of: {' '.join(PARTS)}")
     parser.add_argument("--no-docs", action="store_true", help="print the tables, and change no page")
     parser.add_argument("--brief", action="store_true", help="try the parts with tiny sizes, and change no page")
     parser.add_argument("--install", action="store_true", help="only install the peers")
     parser.add_argument("--results", type=Path, help="[default: target/headline.json, or target/headline-brief.json]")
-    parser.add_argument("--minutes", type=float, default=9, help="the time limit after the installation; a part gets half [default: 9]")
+    parser.add_argument("--minutes", type=float, default=35, help="the time limit after the installation; a part gets half [default: 35]")
     parser.add_argument("--commit", help="the binary's commit [default: the one in its version]")
-    parser.add_argument("--profile", choices=["release", "dist"], help="the binary's profile [default: dist if that is its folder]")
+    parser.add_argument("--profile", choices=[SHIPPED, UNTRAINED, "release"], help="how the binary was built [default: as its folder shows]")
     args = parser.parse_args()
     args.results = args.results or TARGET / ("headline-brief.json" if args.brief else "headline.json")
     if args.binary and not shutil.which(args.binary):
-        parser.error(f"{args.binary} cannot be run; `cargo build --release` makes it")
+        parser.error(f"{args.binary} cannot be run; `python3 tools/release.py --binary-only` makes it")
     if args.parts and not (args.binary or args.install):
         parser.error("--parts needs a binary")
     return args
@@ -160,6 +185,11 @@ def main() -> None:
     writes_docs = not (args.no_docs or results["setting"]["brief"])
     if writes_docs and not results["commit"]:
         sys.exit("the binary's version has no commit; name it with --commit, or use --no-docs")
+    if writes_docs and args.binary and results["profile"] != SHIPPED and not args.profile:
+        sys.exit(f"the pages are for the binary of `python3 tools/release.py --binary-only`, and this build is: {results['profile']}. "
+                 "Use --no-docs, or name its profile for the pages with --profile.")
+    if args.binary and "cargo-up" in names:
+        check_cargo_up(args)
     save(results, args.results)
     failed = measure(names, args) if args.binary else []
     results = load(args.results)

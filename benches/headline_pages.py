@@ -1,5 +1,6 @@
 """Writes the results of headline.py into the pages, between the lines `<!-- headline: NAME -->` and `<!-- end -->`."""
 
+import contextlib
 import math
 import re
 import statistics
@@ -13,6 +14,8 @@ MAIN, KAFKA, SERVICES = (f"docs/{folder}/performance.md" for folder in ("referen
 PAGES = ["README.md", MAIN, KAFKA, SERVICES]
 BLOCK = re.compile(r"(<!-- headline: (\S+) -->\n).*?(<!-- end -->)", re.DOTALL)
 NOT_MEASURED = "These figures have not been measured for this build."
+# The profile of the binary that tools/release.py has trained.
+SHIPPED = "dist"
 # Runs differ by about this factor, so a smaller difference is a tie.
 TIE = 1.1
 
@@ -32,7 +35,10 @@ class Row(NamedTuple):
 
 
 class Table(NamedTuple):
-    """The ratio is that of the first two systems. The caption may name the part's sizes and peers. `chart` is a chart's title."""
+    """The ratio is that of the first two systems. `chart` is a chart's title.
+
+    The caption may name the part's sizes and peers. A line of it is left out if the saved results lack a size that it names.
+    """
 
     part: str
     link: str
@@ -61,11 +67,13 @@ def flood_rows(batch: str) -> list[Row]:
 
 
 ETCD, VALKEY = ["Quorate", "etcd"], ["Quorate", "Valkey"]
-PACED = "{rate:,} operations a second for {seconds} s, on {keys:,} keys."
+FLOOR = ["Quorate", "the floor"]
+PACED = "{rate:,} operations a second for {seconds} s, on {keys:,} keys.\nQuorate's figures are medians of {rounds} rounds."
 TABLES = {
     "etcd": Table(
         "etcd", f"{MAIN}#puts-and-reads-beside-etcd", ETCD,
-        "Beside etcd {etcd}, with {clients:,} clients and {keys:,} keys. The figures are medians of three rounds of {seconds} s.",
+        "Beside etcd {etcd}, with {clients:,} clients and {keys:,} keys. A round takes {seconds} s.\n"
+        "The figures for many clients are medians of {rounds} rounds.",
         [
             Row("puts a second", "put: ops_per_s", "puts a second, many clients, three nodes", "puts"),
             Row("CPU for a put, µs", "put: server_cpu_us_per_op"),
@@ -87,7 +95,9 @@ TABLES = {
     ),
     "redis": Table(
         "redis", f"{MAIN}#the-redis-api-beside-valkey", VALKEY,
-        "Operations a second beside Valkey {Valkey}, on {keys:,} keys. These are medians of {rounds} rounds of {requests:,} or more requests.",
+        "Operations a second beside Valkey {Valkey}, on {keys:,} keys.\n"
+        "The rows for four shards have {sharded_keys:,} keys. The generator is `quorate bench`, and the values are random.\n"
+        "A round takes {seconds} s, and the figures with pipelines are medians of {rounds} rounds.",
         [
             Row("one shard: `SET`", "1, SET, no pipeline: ops_per_s", "`SET`s a second, one node", "SET"),
             Row("one shard: `GET`", "1, GET, no pipeline: ops_per_s", bar="GET"),
@@ -100,16 +110,40 @@ TABLES = {
         ],
         "One node with one shard: operations a second",
     ),
+    "redis-keys": Table(
+        "redis", f"{MAIN}#the-redis-api-beside-valkey", ["Quorate", "a tenth of the keys"],
+        "The same node with {keys:,} keys, and before that with a tenth of them.",
+        [Row("CPU for a pipelined `GET`, µs", "1, GET, pipelines of 16: server_cpu_us_per_op")],
+    ),
     "five-redis": Table(
         "five-nodes", f"{MAIN}#five-nodes-at-a-fixed-rate", VALKEY, "The Redis API beside Valkey {Valkey}: " + PACED, paced_rows("Redis")
     ),
+    "floor": Table(
+        "five-nodes", f"{MAIN}#the-floor", FLOOR, "The same rounds of Quorate, and the floor's rounds between them.",
+        [Row(f"{api} API, {row.label}", row.figure) for api in ("Redis", "etcd") for row in paced_rows(api)],
+    ),
+    "idle": Table(
+        "idle", f"{MAIN}#idle-nodes", ["Quorate"], "The five nodes of `quorate up` serve all APIs, and get no request for {seconds} s.",
+        [Row("CPU of all nodes, in cores", "cores")],
+    ),
+    "cargo-up": Table(
+        "cargo-up", f"{MAIN}#the-build", ["`cargo up`", "`dist`"], "Five nodes take writes at full speed, in rounds of {seconds} s.",
+        [
+            Row("etcd API: puts a second", "etcd: ops_per_s"),
+            Row("etcd API: CPU for a put, µs", "etcd: server_cpu_us_per_op"),
+            Row("Redis API: `SET`s a second", "Redis: ops_per_s"),
+            Row("Redis API: CPU for a `SET`, µs", "Redis: server_cpu_us_per_op"),
+        ],
+    ),
     "memory-redis": Table(
-        "memory", f"{MAIN}#memory", VALKEY, "One node beside Valkey {Valkey}, while it gets {keys:,} hashes of ten fields.",
+        "memory", f"{MAIN}#memory", VALKEY,
+        "One node beside Valkey {Valkey}, while it gets {keys:,} hashes of ten fields.\n"
+        "Both have got {first_keys:,} hashes before, so their buffers do not count.",
         [Row("growth for a hash, bytes", "hash_bytes", "memory for a small hash")],
     ),
     "bullmq": Table(
         "bullmq", f"{MAIN}#bullmq", ["four shards", "one shard"],
-        "BullMQ {BullMQ} adds {jobs:,} jobs and works them off, {clients} at a time. The figures are medians of {rounds} rounds.",
+        "BullMQ {BullMQ} adds {jobs:,} jobs and works them off, {clients} at a time.\nIt repeats that for {seconds} s.",
         [Row("CPU for a job, µs", "job_us")],
     ),
     "cache": Table(
@@ -118,7 +152,7 @@ TABLES = {
     ),
     "kafka": Table(
         "kafka", KAFKA, ["Quorate", "Kafka", "Kafka, flushing"],
-        "Beside Kafka {Kafka}, after a warm-up of {warm_up} s. Each case has one round of {seconds} s, with records of 1 KiB.",
+        "Beside Kafka {Kafka}. Each case has one round of {seconds} s, with records of 1 KiB.",
         [
             *flood_rows("16 KiB"),
             *flood_rows("1 MB"),
@@ -172,8 +206,24 @@ def markdown(header: Sequence[str], alignment: str, rows: Iterable[Sequence[str]
     return "\n".join([first, alignment, *others])
 
 
+def caption(table: Table, part: dict[str, Any]) -> str:
+    lines = []
+    for line in table.caption.splitlines():
+        with contextlib.suppress(KeyError):
+            lines.append(line.format(**part["sizes"], **part["peers"]))
+    return "\n".join([*lines, *([warm_up(part)] if table.part == "kafka" else [])])
+
+
+def warm_up(part: dict[str, Any]) -> str:
+    """Says whether Kafka was warm. Results without these figures had a warm-up of a fixed length."""
+    [seconds] = part["figures"].get("warm-up: time, s", {}).get("Kafka", [part["sizes"]["warm_up"]])
+    if part["figures"].get("warm-up: CPU time had stopped falling, 1 or 0") == {"Kafka": [1]}:
+        return f"Kafka was warmed up for {seconds:.0f} s, until its CPU time had stopped falling."
+    return f"**Kafka may still have been compiling** after its warm-up of {seconds:.0f} s, which favours Quorate."
+
+
 def figures(results: Results, name: str) -> str:
-    """A table with its caption, the operations that failed, and its chart."""
+    """A table with its caption, the operations that failed, and its chart. A row needs results of the systems that it compares."""
     table = TABLES[name]
     if not (part := results["parts"].get(table.part)):
         return NOT_MEASURED
@@ -181,10 +231,14 @@ def figures(results: Results, name: str) -> str:
     rows, failures = [], {}
     for row in table.rows:
         values = medians(results, table, row.figure)
+        if any(system not in values for system in table.systems[:2]):
+            continue
         cells = [shown(values[system]) if system in values else "–" for system in table.systems]
         rows.append([row.label, *cells, *([ratio(table, values)] if len(cells) > 1 else [])])
         failures[row.label.partition(":")[0]] = failed_operations(results, table, row)
-    text = [table.caption.format(**part["sizes"], **part["peers"]), markdown(header, "|---|" + "--:|" * (len(header) - 1), rows)]
+    if not rows:
+        return NOT_MEASURED
+    text = [caption(table, part), markdown(header, "|---|" + "--:|" * (len(header) - 1), rows)]
     for case, counts in failures.items():
         text += [f"With {case}, {count:,.0f} operations of {it} failed or were never sent." for it, count in counts.items()]
     if table.chart:
@@ -213,6 +267,23 @@ def wins_and_losses(results: Results) -> str:
     return markdown(["beside", "figure", "Quorate ÷ peer", "result"], "|---|---|--:|---|", rows)
 
 
+def slowdown(results: Results) -> str:
+    """The README's sentence about the binary of `cargo up`."""
+    table = TABLES["cargo-up"]
+    if table.part not in results["parts"]:
+        return "The binary of `cargo up` is slower than the one that is shipped."
+    etcd, redis = (ratio(table, medians(results, table, f"{api}: server_cpu_us_per_op")) for api in ("etcd", "Redis"))
+    return (f"The binary of `cargo up` [is slower]({table.link}) than the one that is shipped. "
+            f"It takes {etcd} times the CPU time for an etcd put,\nand {redis} times for a Redis `SET`.")
+
+
+def other_build(results: Results) -> str:
+    """A warning to add to the figures, unless they are those of the binary that is shipped."""
+    if results["profile"] == SHIPPED:
+        return ""
+    return f"\n\n**These figures are not those of the binary that is shipped.** The measured build is `{results['profile']}`."
+
+
 def build(results: Results) -> str:
     setting, date = results["setting"], max((part["date"] for part in results["parts"].values()), default="no day")
     return (f"Measured on {date} with Quorate {setting['version'].split()[1]}, commit `{results['commit'] or 'unknown'}`, "
@@ -220,7 +291,12 @@ def build(results: Results) -> str:
 
 
 def blocks(results: Results) -> dict[str, str]:
-    return {"build": build(results), **{name: figures(results, name) for name in TABLES}, "wins": wins_and_losses(results)}
+    return {
+        "build": build(results) + other_build(results),
+        **{name: figures(results, name) for name in TABLES},
+        "wins": wins_and_losses(results) + other_build(results),
+        "slowdown": slowdown(results),
+    }
 
 
 def report(results: Results) -> str:

@@ -5,8 +5,9 @@ import resource
 import shutil
 import signal
 import subprocess
+import time
 from argparse import Namespace
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from importlib import import_module
 from typing import Any, NamedTuple
 
@@ -14,22 +15,30 @@ from measuring import (
     REDIS_PORT_OFFSET,
     TARGET,
     ClusterError,
+    await_rest,
     bench,
+    commas,
     etcd_program,
+    floor_program,
     resident_bytes,
     valkey_program,
     version,
 )
 
 DIRECTORY = TARGET / "headline"
-QUORATE = "Quorate"
+QUORATE, FLOOR, CARGO_UP, DIST = "Quorate", "the floor", "`cargo up`", "`dist`"
+# A round at full speed begins on warm servers, so it only has to open its connections first.
+WARMUP_S = 0.25
+REST_WITHIN_S = 15
+# So many rounds has `quorate bench --against`.
+ROUNDS_AGAINST = 3
 
 # The system, the figure's name, and its value in one round. None is the latency of an overloaded run.
 Sample = tuple[str, str, float | None]
 
 
 class Part(NamedTuple):
-    """`measure` gets the binary and the sizes. `brief` has the sizes that differ with --brief."""
+    """`measure` gets the binaries and the sizes. `brief` has the sizes that differ with --brief."""
 
     measure: Callable[[Namespace], Iterator[Sample]]
     peers: list[str]
@@ -39,6 +48,9 @@ class Part(NamedTuple):
 
 def install(peer: str) -> str:
     """Installs a peer and its load generator, and returns the peer's version."""
+    if peer == FLOOR:
+        floor_program()
+        return ""
     if peer == "Kafka":
         script = import_module("beside-kafka")
         script.go_clients()
@@ -69,38 +81,70 @@ def serve_redis(shards: int) -> None:
     os.environ.update(QUORATE_REDIS="true", QUORATE_REDIS_PORT_OFFSET=str(REDIS_PORT_OFFSET), QUORATE_REDIS_SHARDS=str(shards))
 
 
+def closed_loop(sizes: Namespace, endpoints: Sequence[str], pids: Sequence[int], *words: object) -> dict[str, Any]:
+    """What `quorate bench` prints for rounds at full speed."""
+    return bench(sizes.binary, endpoints, *words, "--pids", commas(pids), "--dir", DIRECTORY, "--seconds", sizes.seconds, "--warmup", WARMUP_S)
+
+
+def whole_samples(system: str, case: str, figures: Mapping[str, Any]) -> Iterator[Sample]:
+    """The samples of a round at full speed. Failed operations and reads of missing keys would make its rate meaningless."""
+    if figures["errors"] or figures["read_misses"]:
+        raise ClusterError(f"{system}, {case}: {figures['read_misses']} reads found no key; errors: {figures['errors_by_kind']}")
+    return samples(system, case, of_bench(figures))
+
+
 def five_nodes(sizes: Namespace) -> Iterator[Sample]:
     script = import_module("five-nodes")
     args = Namespace(**vars(sizes), dir=DIRECTORY, generator=None, lease_reads=False, target_leader=False)
     flags = ["--rate", args.rate, "--seconds", args.seconds, "--warmup", script.WARMUP_S, "--max-lag", script.LAG_MAX_S]
-    systems = {"quorate-etcd": (QUORATE, "etcd"), "etcd": ("etcd", "etcd"), "quorate-redis": (QUORATE, "Redis"), "valkey": ("Valkey", "Redis")}
-    for writes in 10, 100:
-        for name, (system, api) in systems.items():
-            with script.running(name, 1, args) as target:
-                yield from samples(system, f"{api}, {writes}", of_bench(script.paced(target, writes, args, *flags)))
+    # The floor has one API, and stands beside both of Quorate's.
+    repeated = {"quorate-etcd": (QUORATE, ["etcd"]), "floor": (FLOOR, ["etcd", "Redis"]), "quorate-redis": (QUORATE, ["Redis"])}
+    once = {"valkey": ("Valkey", ["Redis"]), "etcd": ("etcd", ["etcd"])}
+    for name, (system, apis) in [*repeated.items()] * sizes.rounds + [*once.items()]:
+        with script.running(name, 1, args) as target:
+            # etcd may be overloaded by the second case, so that one comes last.
+            for writes in 10, 100:
+                figures = of_bench(script.paced(target, writes, args, *flags))
+                for api in apis:
+                    yield from samples(system, f"{api}, {writes}", figures)
+
+
+def idle(sizes: Namespace) -> Iterator[Sample]:
+    script = import_module("idle")
+    yield QUORATE, "cores", script.idle_cost(sizes.binary, seconds=sizes.seconds)[script.CPU] / 100
+
+
+def cargo_up(sizes: Namespace) -> Iterator[Sample]:
+    script = import_module("five-nodes")
+    for _ in range(sizes.rounds):
+        for api, name in ("etcd", "quorate-etcd"), ("Redis", "quorate-redis"):
+            for system, binary in (CARGO_UP, sizes.cargo_up), (DIST, sizes.binary):
+                args = Namespace(binary=binary, dir=DIRECTORY, lease_reads=False, target_leader=False)
+                with script.running(name, 1, args) as target:
+                    # Both builds get their load from the same generator.
+                    found = bench(sizes.binary, target.endpoints, "put", *target.flags, "--seconds", sizes.seconds)
+                    yield from whole_samples(system, api, found["figures"])
 
 
 def etcd(sizes: Namespace) -> Iterator[Sample]:
     script = import_module("beside-etcd")
-    args = Namespace(**vars(sizes), generator=None, without_etcd=False)
+
+    def case(name: str, rounds: int, *words: object) -> Iterator[Sample]:
+        for system, cluster in [(QUORATE, ours), ("etcd", theirs)] * rounds:
+            found = closed_loop(sizes, cluster.endpoints(), cluster.pids(), *words, "--keys", sizes.keys)
+            yield from whole_samples(system, name, found["figures"])
+
+    args = Namespace(binary=sizes.binary, without_etcd=False)
     with script.clusters(args, DIRECTORY) as (ours, theirs):
-
-        def case(name: str, *words: object) -> Iterator[Sample]:
-            for system, rounds in zip((QUORATE, "etcd"), script.measure(ours, theirs, [*words, "--keys", args.keys], args)):
-                for figures in rounds:
-                    if figures["errors"]:
-                        raise ClusterError(f"{system}, {name}: {figures['errors_by_kind']}")
-                    yield from samples(system, name, of_bench(figures))
-
-        yield from case("one client", "put", "--clients", 1, "--target-leader")
-        yield from case("put", "put", "--clients", args.clients)
-        yield from case("read", "get", "--clients", args.clients)
+        yield from case("one client", 1, "put", "--clients", 1, "--target-leader")
+        yield from case("put", sizes.rounds, "put", "--clients", sizes.clients)
+        yield from case("read", sizes.rounds, "get", "--clients", sizes.clients)
     with script.clusters(args, DIRECTORY) as (ours, theirs):
         # The keys are there first, so that the shards share them evenly.
         for cluster in ours, theirs:
-            bench(args.binary, cluster.endpoints(), "fill", "--keys", args.keys)
+            bench(sizes.binary, cluster.endpoints(), "fill", "--keys", sizes.keys)
         ours.switch(4)
-        yield from case("shards", "txn", "--clients", 1)
+        yield from case("shards", 1, "txn", "--clients", 1)
 
 
 def failover(sizes: Namespace) -> Iterator[Sample]:
@@ -114,23 +158,58 @@ def failover(sizes: Namespace) -> Iterator[Sample]:
 
 def redis(sizes: Namespace) -> Iterator[Sample]:
     script = import_module("beside-valkey")
-    args = Namespace(**vars(sizes), valkey=valkey_program(), commands=["SET", "GET"])
     os.environ["QUORATE_EVENT_LOOPS"] = "1"
-    for shards in 1, 4:
+    for shards, keys in (1, sizes.keys), (4, sizes.sharded_keys):
         serve_redis(shards)
-        for case, pairs in script.cases(1, args):
-            for pair in pairs:
-                for system, figures in zip((QUORATE, "Valkey"), pair):
-                    yield from samples(system, f"{shards}, {case}", figures._asdict())
+        with script.servers(1, Namespace(binary=sizes.binary, valkey=valkey_program())) as (ours, theirs):
+            servers = {QUORATE: ours, "Valkey": theirs}
+            # These are the keys of `quorate bench`, whose own fill waits for each short pipeline.
+            names = [b"_%07d" % key for key in range(keys)]
+            few = keys // 10 if shards == 1 else 0
+            if few:
+                script.set_random_values(ours, names[:few])
+                yield from redis_case(sizes, {"a tenth of the keys": ours}, "GET", 16, shards, few, 1)
+            script.set_random_values(ours, names[few:])
+            script.set_random_values(theirs, names)
+            for pipeline, rounds in (1, 1), (16, sizes.rounds):
+                for command in "SET", "GET":
+                    yield from redis_case(sizes, servers, command, pipeline, shards, keys, rounds)
+
+
+def redis_case(
+    sizes: Namespace, servers: Mapping[str, Any], command: str, pipeline: int, shards: int, keys: int, rounds: int
+) -> Iterator[Sample]:
+    """Rounds that alternate between these servers of beside-valkey.py."""
+    script = import_module("beside-valkey")
+    case = f"{shards}, {script.case_of(command, pipeline)}"
+    words = ["put" if command == "SET" else "get", "--api", "redis", "--keys", keys]
+    words += ["--conns", script.CLIENTS, "--clients", pipeline * script.CLIENTS]
+
+    def run(server: Any, *more: object) -> dict[str, Any]:
+        await_rest([pid for each in servers.values() for pid in each.pids], REST_WITHIN_S)
+        return closed_loop(sizes, [f"127.0.0.1:{server.port}"], server.pids, *words, *more)
+
+    if command == "GET" and rounds == ROUNDS_AGAINST:
+        # The generator checks each key before it reads, which takes seconds. With --against it does so once for all rounds.
+        ours, theirs = servers.values()
+        found = run(ours, "--against", f"127.0.0.1:{theirs.port}", "--against-pids", commas(theirs.pids))
+        measured = [(system, figures) for system, side in zip(servers, ("here", "against")) for figures in found[side]["rounds"]]
+    else:
+        measured = [(system, run(server)["figures"]) for system, server in [*servers.items()] * rounds]
+    for system, figures in measured:
+        yield from whole_samples(system, case, figures)
 
 
 def bullmq(sizes: Namespace) -> Iterator[Sample]:
     script = import_module("beside-bullmq")
     serve_redis(1)
     with script.quorate(sizes.binary, "one", 1) as one, script.quorate(sizes.binary, "four", 4) as four:
-        for index in range(sizes.rounds):
-            for system, server in ("one shard", one), ("four shards", four):
-                yield system, "job_us", script.job_us(server, f"queue-{index}", sizes.jobs, sizes.clients)
+        for system, server in ("one shard", one), ("four shards", four):
+            costs: list[float] = []
+            deadline = time.monotonic() + sizes.seconds
+            while time.monotonic() < deadline:
+                costs.append(script.job_us(server, f"queue-{len(costs)}", sizes.jobs, sizes.clients))
+            yield system, "job_us", sum(costs) / len(costs)
     shutil.rmtree(script.DIRECTORY)
 
 
@@ -142,7 +221,7 @@ def memory(sizes: Namespace) -> Iterator[Sample]:
             bench(sizes.binary, cluster.endpoints(), "fill", "--keys", sizes.etcd_keys)
             yield system, "filled_mib", resident_bytes(cluster.pids()) / cluster.nodes / 2**20
     serve_redis(1)
-    grown = import_module("beside-valkey").bytes_per_value("HSET", Namespace(**vars(sizes), valkey=valkey_program()))
+    grown = import_module("beside-valkey").bytes_per_value("HSET", sizes.first_keys, Namespace(**vars(sizes), valkey=valkey_program()))
     for system, value in zip((QUORATE, "Valkey"), grown):
         yield system, "hash_bytes", value
 
@@ -169,7 +248,7 @@ def cache(sizes: Namespace) -> Iterator[Sample]:
 
 def kafka(sizes: Namespace) -> Iterator[Sample]:
     script = import_module("beside-kafka")
-    args = Namespace(**vars(sizes), cases=["throughput", "failover"], rounds=1)
+    args = Namespace(**vars(sizes), cases=["throughput", "failover"], rounds=1, floods=[it for it in script.FLOODS if it.startswith("1 KiB")])
     for cluster, columns in [
         (script.Quorate(DIRECTORY, args.binary), [script.QUORATE]),
         (script.Kafka(DIRECTORY, "1g"), [script.FLUSHING, script.KAFKA]),
@@ -181,13 +260,26 @@ def kafka(sizes: Namespace) -> Iterator[Sample]:
 
 # The parts that write most come last, because a virtual disk may stall for a while afterwards.
 PARTS = {
-    "five-nodes": Part(five_nodes, ["etcd", "Valkey"], {"rate": 10_000, "seconds": 6, "keys": 10_000}, {"rate": 100, "seconds": 0.3, "keys": 100}),
-    "etcd": Part(etcd, ["etcd"], {"seconds": 1.5, "clients": 1000, "keys": 10_000}, {"seconds": 0.3, "clients": 4, "keys": 100}),
+    "idle": Part(idle, [], {"seconds": 10}, {"seconds": 1}),
+    "five-nodes": Part(
+        five_nodes, ["etcd", "Valkey", FLOOR],
+        {"rate": 10_000, "seconds": 10, "keys": 10_000, "rounds": 3}, {"rate": 100, "seconds": 0.3, "keys": 100, "rounds": 1},
+    ),
+    "etcd": Part(
+        etcd, ["etcd"], {"seconds": 10, "clients": 1000, "keys": 10_000, "rounds": 3}, {"seconds": 0.3, "clients": 4, "keys": 100, "rounds": 1}
+    ),
     "failover": Part(failover, ["etcd"], {"rounds": 3}, {"rounds": 1}),
-    "redis": Part(redis, ["Valkey"], {"keys": 100_000, "requests": 30_000, "rounds": 3}, {"keys": 100, "requests": 400, "rounds": 1}),
-    "bullmq": Part(bullmq, ["BullMQ"], {"jobs": 1000, "clients": 50, "rounds": 3}, {"jobs": 50, "rounds": 1}),
-    "consul": Part(consul, ["Consul"], {"instances": 1000, "agents": 20, "seconds": 5}, {"instances": 50, "agents": 1, "seconds": 1}),
-    "memory": Part(memory, ["etcd", "Valkey"], {"etcd_keys": 250_000, "keys": 100_000}, {"etcd_keys": 1000, "keys": 1000}),
+    "cargo-up": Part(cargo_up, [], {"seconds": 10, "rounds": 1}, {"seconds": 0.3}),
+    "bullmq": Part(bullmq, ["BullMQ"], {"jobs": 2000, "clients": 50, "seconds": 10}, {"jobs": 50, "seconds": 0.3}),
+    "consul": Part(consul, ["Consul"], {"instances": 1000, "agents": 20, "seconds": 10}, {"instances": 50, "agents": 1, "seconds": 1}),
+    "memory": Part(
+        memory, ["etcd", "Valkey"],
+        {"etcd_keys": 250_000, "first_keys": 250_000, "keys": 500_000}, {"etcd_keys": 1000, "first_keys": 500, "keys": 1000},
+    ),
     "cache": Part(cache, [], {"cache_mib": 128}, {"cache_mib": 2}),
-    "kafka": Part(kafka, ["Kafka"], {"seconds": 3, "warm_up": 45}, {"seconds": 1, "warm_up": 1}),
+    "redis": Part(
+        redis, ["Valkey"],
+        {"keys": 3_000_000, "sharded_keys": 100_000, "seconds": 10, "rounds": 3}, {"keys": 1000, "sharded_keys": 100, "seconds": 0.1},
+    ),
+    "kafka": Part(kafka, ["Kafka"], {"seconds": 10, "warm_up": 420}, {"seconds": 1, "warm_up": 1}),
 }

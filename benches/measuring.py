@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import platform
@@ -25,6 +26,7 @@ from compared_clusters import QuorateCluster
 from local_cluster import (
     PORTS_PER_NODE,
     READY_WITHIN_S,
+    ROOT,
     TARGET,
     Cluster,
     ClusterError,
@@ -46,6 +48,10 @@ COUNTERS = {
 SYSTEM_CALLS = "system calls"
 NO_SYSTEM_CALLS = "system calls need perf and the right to trace"
 COUNTED_S_MAX = 3
+# With this time between its batches, the floor costs least at 10,000 operations a second.
+FLOOR_INTERVAL_US = 2000
+# Servers are at rest when they use less than this part of a core.
+REST_CORES, REST_STEP_S = 0.1, 0.25
 
 
 def valkey_program() -> str:
@@ -89,6 +95,31 @@ class Valkey(Cluster):
             said = redis_cli(self.base_port, "SET ready 1", f"WAITAOF 1 {replicas} {1000 * READY_WITHIN_S}")
             if said != ["OK", "1", replicas]:
                 raise ClusterError(f"Valkey's replicas did not sync within {READY_WITHIN_S} s; see {self.directory}")
+
+    def pids(self) -> list[int]:
+        return [process.pid for process, _ in self.processes]
+
+
+@functools.cache
+def floor_program() -> Path:
+    """Compiles benches/floor. It needs Linux 5.11 and glibc 2.35."""
+    program = TARGET / "floor"
+    TARGET.mkdir(exist_ok=True)
+    subprocess.run(["cc", "-O2", "-Wall", "-Wextra", "-o", program, ROOT / "benches" / "floor" / "floor.c"], check=True)
+    return program
+
+
+class Floor(Cluster):
+    """Nodes that do only what a replicated, durable and linearizable `SET` and `GET` need."""
+
+    def start(self) -> None:
+        for node in range(self.nodes):
+            words = [floor_program(), node, self.nodes, self.base_port, PORTS_PER_NODE, FLOOR_INTERVAL_US, self.directory / f"n{node + 1}"]
+            self.launch(list(map(str, words)), f"n{node + 1}.log")
+
+    def wait_until_healthy(self) -> None:
+        for node in range(self.nodes):
+            wait_until_it_writes(self.base_port + PORTS_PER_NODE * node)
 
     def pids(self) -> list[int]:
         return [process.pid for process, _ in self.processes]
@@ -188,6 +219,18 @@ def cpu_s(pids: list[int]) -> float:
     """The CPU time of processes, with that of their children that have ended: Valkey rewrites its file in a child."""
     fields = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15] for pid in pids)
     return sum(int(ticks) for each in fields for ticks in each) / os.sysconf("SC_CLK_TCK")
+
+
+def await_rest(pids: list[int], within_s: float) -> None:
+    """Waits until servers have ended what a load left behind, such as merges, so that it does not slow the next round."""
+    deadline = time.monotonic() + within_s
+    while time.monotonic() < deadline:
+        before = cpu_s(pids)
+        time.sleep(REST_STEP_S)
+        # Valkey rewrites its file in a child, whose CPU time counts only when it has ended.
+        has_child = any(file.read_text() for pid in pids if (file := Path(f"/proc/{pid}/task/{pid}/children")).exists())
+        if cpu_s(pids) - before < REST_CORES * REST_STEP_S and not has_child:
+            return
 
 
 def resident_bytes(pids: list[int]) -> int:

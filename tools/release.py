@@ -1,5 +1,9 @@
 #!/usr/bin/env python3
-"""Builds a release for this machine's architecture: an archive, a .deb, and their checksums."""
+"""Builds a release for this machine's architecture: target/dist/quorate, an archive, a .deb, and their checksums.
+
+The binary is compiled twice. The first build counts which code benches/training.py runs, and these counts guide the second build.
+That needs Go and llvm-profdata. If one is missing, the binary is compiled once, and is slower.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,9 @@ import tempfile
 import tomllib
 from pathlib import Path
 
+import guided
 from licences import ROOT, output, standard_library_licences, third_party_licences
+from local_cluster import TARGET
 
 # The contents of files, by their paths in a package.
 Files = dict[str, bytes]
@@ -31,10 +37,19 @@ COMPLETIONS = {
     "zsh": "share/zsh/site-functions/_quorate",
     "fish": "share/fish/vendor_completions.d/quorate.fish",
 }
+TRAINING = ROOT / "benches" / "training.py"
+APIS = [f"quorate_api_{name}" for name in ("etcd", "redis", "kafka", "consul")]
+PROGRAM = guided.Program("quorate", TARGET.absolute() / "guided", [*APIS, "quorate_raft", "quorate_engine", "quorate_storage"])
+BINARY = TARGET.absolute() / "dist" / "quorate"
+# The checksum of the last binary that was trained. `cargo build --profile dist` puts an untrained one into the same place.
+TRAINED = BINARY.with_name("trained.sha256")
 
 
 def main() -> None:
     arguments = parse_arguments()
+    if arguments.binary_only:
+        print(build(arguments))
+        return
     version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
     platform = output("rustc", "--print=host-tuple").strip()
     # The same binary and commit give the same bytes.
@@ -43,7 +58,7 @@ def main() -> None:
         os.environ["SOURCE_DATE_EPOCH"] = output("git", "log", "-1", "--format=%ct").strip()
 
     # The documents come first, so that a missing licence shows before the long build.
-    files = documents(platform) | program_files((arguments.binary or build()).absolute(), version)
+    files = documents(platform) | program_files((arguments.binary or build(arguments)).absolute(), version)
     folder = arguments.output.absolute()
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as staging:
@@ -56,21 +71,62 @@ def main() -> None:
 
 
 def parse_arguments() -> argparse.Namespace:
-    target = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target")
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--binary", type=Path, help="package this build of the checkout (default: build the profile dist)")
-    parser.add_argument("--output", type=Path, default=target / "artifacts", help="a folder (default: target/artifacts)")
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("--binary", type=Path, help="package this build of the checkout (default: build the profile dist)")
+    source.add_argument("--no-training", action="store_true", help="compile once, as `cargo build --profile dist` does")
+    source.add_argument("--counts", type=Path, help="skip the training, and use a copy of an earlier target/guided/counts.profdata")
+    parser.add_argument("--binary-only", action="store_true", help="build no packages")
+    parser.add_argument("--output", type=Path, default=TARGET / "artifacts", help="a folder (default: target/artifacts)")
     parser.add_argument("--maintainer", default="Quorate maintainers", help="the .deb's contact, as 'NAME <ADDRESS>'")
     parser.add_argument("--no-deb", action="store_true", help="build only the archive, which needs no Debian tools")
     arguments = parser.parse_args()
     if arguments.binary and not (arguments.binary.is_file() and os.access(arguments.binary, os.X_OK)):
         parser.error(f"--binary {arguments.binary} is not a program")
-    if not arguments.no_deb and not shutil.which("dpkg-shlibdeps"):
+    if arguments.binary and arguments.binary_only:
+        parser.error("--binary with --binary-only leaves nothing to do")
+    if arguments.counts and not arguments.counts.is_file():
+        parser.error(f"--counts {arguments.counts} is not a file")
+    if not (arguments.no_deb or arguments.binary_only) and not shutil.which("dpkg-shlibdeps"):
         parser.error("dpkg-shlibdeps is missing; install dpkg-dev, or pass --no-deb")
     return arguments
 
 
-def build() -> Path:
+def build(arguments: argparse.Namespace) -> Path:
+    """Builds the binary with training, unless that is switched off or lacks a tool."""
+    if arguments.no_training:
+        return build_untrained()
+    profdata = guided.find_profdata()
+    if arguments.counts:
+        if not profdata:
+            raise guided.GuidanceError(guided.how_to_get_profdata())
+        return build_trained(profdata, arguments.counts.absolute())
+    if profdata and shutil.which("go"):
+        return build_trained(profdata, guided.count(PROGRAM, profdata, train, [TRAINING]))
+    reason = "Go is missing, which builds the clients of the training" if profdata else guided.how_to_get_profdata()
+    warning = f"warning: the binary is built without training, and is slower: {reason}"
+    # The compiler's output hides the first warning, and the second comes too late to save the time.
+    print(warning, file=sys.stderr)
+    binary = build_untrained()
+    print(warning, file=sys.stderr)
+    return binary
+
+
+def train(counter: Path) -> None:
+    subprocess.run([sys.executable, TRAINING, counter], stdin=subprocess.DEVNULL, stdout=sys.stderr, check=True)
+
+
+def build_trained(profdata: str, counts: Path) -> Path:
+    built = guided.build(PROGRAM, profdata, counts)
+    BINARY.parent.mkdir(parents=True, exist_ok=True)
+    # Cargo's own binary is a hard link into its cache, which must not be overwritten.
+    BINARY.unlink(missing_ok=True)
+    shutil.copy(built, BINARY)
+    TRAINED.write_text(f"{hashlib.sha256(BINARY.read_bytes()).hexdigest()}  {BINARY.name}\n")
+    return BINARY
+
+
+def build_untrained() -> Path:
     command = ["cargo", "build", "--locked", "--profile=dist", "--package=quorate", "--bin=quorate"]
     messages = map(json.loads, output(*command, "--message-format=json-render-diagnostics").splitlines())
     return next(Path(message["executable"]) for message in messages if message.get("executable"))
@@ -165,5 +221,5 @@ def write(files: Files, tree: Path) -> None:
 if __name__ == "__main__":
     try:
         main()
-    except (OSError, subprocess.CalledProcessError) as error:
+    except (guided.GuidanceError, OSError, subprocess.CalledProcessError) as error:
         sys.exit(f"error: {error}")

@@ -64,9 +64,9 @@ def test_flags_that_do_not_go_together_are_refused(cluster: Cluster) -> None:
 @pytest.mark.full
 def test_the_benchmark_of_five_nodes_has_a_row_for_each_system(binary: str, tmp_path) -> None:
     command = [sys.executable, ROOT / "benches" / "five-nodes.py", binary, "--dir", tmp_path, "--writes", "50", "--keys", "100"]
-    command += ["--systems", "quorate-etcd", "quorate-redis", "valkey", "--rate", "100", "--seconds", "1", "--steps", "1"]
+    command += ["--systems", "quorate-etcd", "quorate-redis", "valkey", "floor", "--rate", "100", "--seconds", "1", "--steps", "1"]
     rows = [line for line in subprocess.check_output(command, text=True).splitlines() if line.startswith("|")]
-    assert len(rows) == 2 + 3
+    assert len(rows) == 2 + 4
     assert len({row.count("|") for row in rows}) == 1
 
 

@@ -1,15 +1,22 @@
 """benches/headline.py keeps the results of one build, and writes the pages from them."""
 
+import hashlib
 import json
 import math
 import shutil
 import subprocess
 import sys
+from contextlib import ExitStack, closing
+from importlib import import_module
 from pathlib import Path
+
+from wire import Connection, Error, Status
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "benches"))
-from headline_pages import BLOCK, MAIN, PAGES, blocks, verdict, wins_and_losses, write_pages
+from headline import profile_of
+from headline_pages import BLOCK, MAIN, NOT_MEASURED, PAGES, blocks, verdict, wins_and_losses, write_pages
+from measuring import Floor
 
 FAILOVER = {"SIGSTOP": {"Quorate": [100, 3000, 4000], "etcd": [1500]}}
 RESULTS = {
@@ -50,6 +57,58 @@ def test_the_pages_keep_no_figure_of_another_build(tmp_path):
     assert all(text in (tmp_path / MAIN).read_text() for text in ("0123abc", "Some CPU", "| 3,000 | 1,500 |"))
     write_pages(RESULTS | {"parts": {}}, tmp_path)
     assert "| 3,000 | 1,500 |" not in (tmp_path / MAIN).read_text()
+
+
+def test_the_pages_show_the_saved_results():
+    texts = blocks(json.loads((ROOT / "benches" / "headline.json").read_text()))
+    for page in PAGES:
+        for found in BLOCK.finditer((ROOT / page).read_text()):
+            assert found[0] == f"{found[1]}\n{texts[found[2]]}\n\n{found[3]}", "run benches/headline.py --results benches/headline.json"
+
+
+def test_a_row_without_results_is_left_out():
+    assert "SIGSTOP" in blocks(RESULTS)["failover"] and "kill -9" not in blocks(RESULTS)["failover"]
+    alone = {"date": "2027-01-01", "peers": {"etcd": "3.7.4"}, "sizes": {}, "figures": {"etcd, 10: p99_ms": {"Quorate": [1]}}}
+    assert blocks(RESULTS | {"parts": {"five-nodes": alone}})["floor"] == NOT_MEASURED
+
+
+def test_only_the_trained_binary_counts_as_the_one_that_is_shipped(tmp_path):
+    binary = tmp_path / "dist" / "quorate"
+    binary.parent.mkdir()
+    trained, other = (hashlib.sha256(content).hexdigest() for content in (b"trained", b"other"))
+    binary.with_name("trained.sha256").write_text(f"{trained}  quorate\n")
+    assert [profile_of(binary, digest) for digest in (trained, other)] == ["dist", "dist, untrained"]
+    for block in "build", "wins":
+        assert "not those of the binary that is shipped" in blocks(RESULTS)[block]
+        assert "shipped" not in blocks(RESULTS | {"profile": "dist"})[block]
+
+
+def test_another_build_is_not_measured_for_the_pages(tmp_path):
+    saved = tmp_path / "results.json"
+    command = [sys.executable, ROOT / "benches" / "headline.py", sys.executable, "--parts", "cargo-up", "--cargo-up", tmp_path / "none"]
+    done = subprocess.run([*command, "--commit", "0123abc", "--results", saved], capture_output=True, text=True, check=False)
+    assert done.returncode == 1 and "this build is: unknown" in done.stderr and not saved.exists()
+
+
+def test_kafka_is_warm_when_its_cost_has_stopped_falling_and_it_hardly_compiles():
+    is_warm = import_module("beside-kafka").is_warm
+    assert is_warm([90, 50, 41, 40, 41, 40], 0.01)
+    assert not is_warm([90, 50, 41, 40, 41, 40], 0.2)
+    assert not is_warm([90, 50, 45, 40, 41, 36], 0.01)
+    assert not is_warm([40, 40, 40], 0.01)
+
+
+def test_each_node_of_the_floor_reads_the_last_write_and_keeps_a_connections_order(tmp_path):
+    with Floor(tmp_path / "floor") as floor, ExitStack() as stack:
+        nodes = [stack.enter_context(closing(Connection(int(it.partition(":")[2]), 180))) for it in floor.endpoints()]
+        last = None
+        for number, writer in enumerate(nodes):
+            value = b"value of node %d" % number
+            replies = writer.pipeline([["GET", "key"], ["SET", "key", value], ["PING"], ["GET", "key"], ["EXISTS", "other"]])
+            assert replies == [last, Status("OK"), Error("ERR unknown command"), value, 0]
+            assert sum(value in (floor.directory / f"n{node}").open("rb").read(4096) for node in range(1, 6)) >= 3
+            assert [reader.ask("GET", "key") for reader in nodes] == [value] * 5
+            last = value
 
 
 def test_a_part_is_not_added_to_the_results_of_another_binary(tmp_path):
