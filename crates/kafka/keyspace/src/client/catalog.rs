@@ -100,7 +100,7 @@ pub struct TopicTraffic {
 pub struct KafkaShard {
     /// Its Raft group. It changes when the shard is recovered.
     pub group: GroupId,
-    /// The event loop that takes its requests.
+    /// The event loop that takes its requests on this node. Another node may have chosen another loop.
     pub event_loop: EventLoop,
     /// The nodes that have a replica, are getting one, or are giving one up.
     pub replicas: Vec<NodeId>,

@@ -368,9 +368,15 @@ impl Workload<Node> for ArchiveTrial {
             return Ok(());
         }
         let head = &self.points.newest.head;
+        let acknowledged = &lock(&self.ledger).acknowledged;
         let why = format!(
-            "no new restore point has all shards and some transactions; point {} began at {} ms",
-            head.number, head.start_ms
+            "no new restore point has all shards and some transactions; point {} began at {} ms and lacks {:?}; \
+             {} Redis and {} Kafka transactions were acknowledged",
+            head.number,
+            head.start_ms,
+            head.lacking,
+            acknowledged.increments,
+            acknowledged.producers.len()
         );
         Err(members::stalled(&why, cluster))
     }

@@ -98,6 +98,9 @@ async fn append(
 ) -> Option<i64> {
     let leader = client.leaders([shard]).await.get(&shard.group)?.node;
     let leader = KafkaClient::new(lock(ledger).nodes.get(&leader)?);
+    // Each node has its own layout of event loops, so only the leader's catalog names the right loop.
+    let catalog = leader.catalog(false).await.ok()?;
+    let shard = catalog.topic(TOPIC)?.partitions.iter().find(|it| it.group == shard.group)?;
     let mut builder = Builder::default();
     builder.producer(ticket.producer.id, ticket.producer.epoch as i16, 0).transactional();
     builder.record(0, None, Some(b"record"));
