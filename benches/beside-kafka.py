@@ -115,6 +115,8 @@ class Kafka(Cluster):
     def __init__(self, directory: Path, heap: str) -> None:
         super().__init__(directory, NODES)
         self.options = [*JVM, f"-Xms{heap}", f"-Xmx{heap}", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
+        # The warm-up reads the CPU time of the compilers' threads, so none of them may end.
+        self.options.append("-XX:-UseDynamicNumberOfCompilerThreads")
         self.ports = [self.base_port + PORTS_PER_NODE * index for index in range(NODES)]
 
     def start(self) -> None:

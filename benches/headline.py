@@ -2,7 +2,7 @@
 """Measures the headline figures with the binary that is shipped, and writes them into the docs: benches/headline.py BINARY
 
 BINARY is target/dist/quorate, as tools/release.py builds it. Another build changes no page, unless --profile names it.
-Each part is saved when it ends, so a part that fails loses no other. Without BINARY, the pages are written from the saved results.
+Each part is saved when it ends, and a part that fails keeps its finished rounds. Without BINARY, the pages are written from the saved results.
 No other program should run meanwhile. benches/README.md has examples, and lists the programs that are needed.
 """
 
@@ -101,12 +101,18 @@ def measure_part(name: str, peers: dict[str, str], args: argparse.Namespace) -> 
     os.sync()
     stolen = stolen_s()
     figures: dict[str, dict[str, list[float | None]]] = {}
-    for system, figure, value in part.measure(argparse.Namespace(binary=args.binary, cargo_up=args.cargo_up, **sizes)):
-        figures.setdefault(figure, {}).setdefault(system, []).append(value and round(value, 4))
-    results = load(args.results)
-    host = {"date": time.strftime("%Y-%m-%d"), "stolen_s": round(stolen_s() - stolen, 2)}
-    results["parts"][name] = {**host, "peers": peers, "sizes": sizes, "figures": figures}
-    save(results, args.results)
+    is_complete = False
+    try:
+        for system, figure, value in part.measure(argparse.Namespace(binary=args.binary, cargo_up=args.cargo_up, **sizes)):
+            figures.setdefault(figure, {}).setdefault(system, []).append(value and round(value, 4))
+        is_complete = True
+    finally:
+        results = load(args.results)
+        # The rounds of a part that has failed never replace earlier results.
+        if is_complete or (figures and name not in results["parts"]):
+            host = {"date": time.strftime("%Y-%m-%d"), "stolen_s": round(stolen_s() - stolen, 2)}
+            results["parts"][name] = {**host, "is_complete": is_complete, "peers": peers, "sizes": sizes, "figures": figures}
+            save(results, args.results)
     shutil.rmtree(DIRECTORY, ignore_errors=True)
 
 
@@ -160,7 +166,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--brief", action="store_true", help="try the parts with tiny sizes, and change no page")
     parser.add_argument("--install", action="store_true", help="only install the peers")
     parser.add_argument("--results", type=Path, help="[default: target/headline.json, or target/headline-brief.json]")
-    parser.add_argument("--minutes", type=float, default=35, help="the time limit after the installation; a part gets half [default: 35]")
+    parser.add_argument("--minutes", type=float, default=30, help="the time limit after the installation; a part gets half [default: 30]")
     parser.add_argument("--commit", help="the binary's commit [default: the one in its version]")
     parser.add_argument("--profile", choices=[SHIPPED, UNTRAINED, "release"], help="how the binary was built [default: as its folder shows]")
     args = parser.parse_args()
@@ -198,7 +204,7 @@ def main() -> None:
         write_pages(results, ROOT)
         save(results, ROOT / "benches" / "headline.json")
     if failed:
-        sys.exit(f"some parts were not measured; repeat them with --parts {' '.join(failed)}")
+        sys.exit(f"some parts did not end; repeat them with --parts {' '.join(failed)}")
 
 
 if __name__ == "__main__":

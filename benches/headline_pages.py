@@ -13,6 +13,7 @@ from headline_charts import bar_chart, shown
 MAIN, KAFKA, SERVICES = (f"docs/{folder}/performance.md" for folder in ("reference", "kafka", "services"))
 PAGES = ["README.md", MAIN, KAFKA, SERVICES]
 BLOCK = re.compile(r"(<!-- headline: (\S+) -->\n).*?(<!-- end -->)", re.DOTALL)
+INCOMPLETE = "**This measurement failed before its end**, so rounds or rows are missing."
 NOT_MEASURED = "These figures have not been measured for this build."
 # The profile of the binary that tools/release.py has trained.
 SHIPPED = "dist"
@@ -68,12 +69,11 @@ def flood_rows(batch: str) -> list[Row]:
 
 ETCD, VALKEY = ["Quorate", "etcd"], ["Quorate", "Valkey"]
 FLOOR = ["Quorate", "the floor"]
-PACED = "{rate:,} operations a second for {seconds} s, on {keys:,} keys.\nQuorate's figures are medians of {rounds} rounds."
+PACED = "{rate:,} operations a second for {seconds} s, on {keys:,} keys.\nQuorate's figures for only writes are medians of {rounds} rounds."
 TABLES = {
     "etcd": Table(
         "etcd", f"{MAIN}#puts-and-reads-beside-etcd", ETCD,
-        "Beside etcd {etcd}, with {clients:,} clients and {keys:,} keys. A round takes {seconds} s.\n"
-        "The figures for many clients are medians of {rounds} rounds.",
+        "Beside etcd {etcd}, with {clients:,} clients and {keys:,} keys. A round takes {seconds} s.",
         [
             Row("puts a second", "put: ops_per_s", "puts a second, many clients, three nodes", "puts"),
             Row("CPU for a put, µs", "put: server_cpu_us_per_op"),
@@ -97,14 +97,12 @@ TABLES = {
         "redis", f"{MAIN}#the-redis-api-beside-valkey", VALKEY,
         "Operations a second beside Valkey {Valkey}, on {keys:,} keys.\n"
         "The rows for four shards have {sharded_keys:,} keys. The generator is `quorate bench`, and the values are random.\n"
-        "A round takes {seconds} s, and the figures with pipelines are medians of {rounds} rounds.",
+        "Each case has one round of {seconds} s.",
         [
             Row("one shard: `SET`", "1, SET, no pipeline: ops_per_s", "`SET`s a second, one node", "SET"),
             Row("one shard: `GET`", "1, GET, no pipeline: ops_per_s", bar="GET"),
             Row("one shard: pipelined `SET`", "1, SET, pipelines of 16: ops_per_s", bar="pipelined SET"),
             Row("one shard: pipelined `GET`", "1, GET, pipelines of 16: ops_per_s", "pipelined `GET`s a second", "pipelined GET"),
-            Row("four shards: `SET`", "4, SET, no pipeline: ops_per_s"),
-            Row("four shards: `GET`", "4, GET, no pipeline: ops_per_s"),
             Row("four shards: pipelined `SET`", "4, SET, pipelines of 16: ops_per_s", "pipelined `SET`s a second, four shards"),
             Row("four shards: pipelined `GET`", "4, GET, pipelines of 16: ops_per_s"),
         ],
@@ -211,7 +209,9 @@ def caption(table: Table, part: dict[str, Any]) -> str:
     for line in table.caption.splitlines():
         with contextlib.suppress(KeyError):
             lines.append(line.format(**part["sizes"], **part["peers"]))
-    return "\n".join([*lines, *([warm_up(part)] if table.part == "kafka" else [])])
+    if table.part == "kafka":
+        lines.append(warm_up(part))
+    return "\n".join(lines if part.get("is_complete", True) else [*lines, INCOMPLETE])
 
 
 def warm_up(part: dict[str, Any]) -> str:
@@ -228,19 +228,22 @@ def figures(results: Results, name: str) -> str:
     if not (part := results["parts"].get(table.part)):
         return NOT_MEASURED
     header = ["figure", *table.systems, *(f"ratio to {peer}" for peer in table.systems[1:2])]
-    rows, failures = [], {}
+    rows = []
+    # The rows of one case have the same failures.
+    failures: dict[str, list[str]] = {}
     for row in table.rows:
         values = medians(results, table, row.figure)
         if any(system not in values for system in table.systems[:2]):
             continue
         cells = [shown(values[system]) if system in values else "–" for system in table.systems]
         rows.append([row.label, *cells, *([ratio(table, values)] if len(cells) > 1 else [])])
-        failures[row.label.partition(":")[0]] = failed_operations(results, table, row)
+        case, counts = row.label.partition(":")[0], failed_operations(results, table, row)
+        notes = [f"With {case}, {count:,.0f} operations of {it} failed or were never sent." for it, count in counts.items()]
+        failures.setdefault(row.figure.partition(":")[0], notes)
     if not rows:
         return NOT_MEASURED
     text = [caption(table, part), markdown(header, "|---|" + "--:|" * (len(header) - 1), rows)]
-    for case, counts in failures.items():
-        text += [f"With {case}, {count:,.0f} operations of {it} failed or were never sent." for it, count in counts.items()]
+    text += [note for notes in failures.values() for note in notes]
     if table.chart:
         text.append(f"![{table.chart}](../images/speed-{name}.svg)")
     return "\n\n".join(text)
@@ -260,7 +263,8 @@ def wins_and_losses(results: Results) -> str:
     rows = []
     for table in (table for table in TABLES.values() if table.part in results["parts"]):
         for row in table.rows:
-            if row.headline and (values := medians(results, table, row.figure)):
+            values = medians(results, table, row.figure)
+            if row.headline and all(system in values for system in table.systems[:2]):
                 peer = table.systems[1]
                 beside = f"[{peer} {results['parts'][table.part]['peers'][peer]}]({table.link})"
                 rows.append([beside, row.headline, ratio(table, values), outcome(results, table, row)])
@@ -270,11 +274,11 @@ def wins_and_losses(results: Results) -> str:
 def slowdown(results: Results) -> str:
     """The README's sentence about the binary of `cargo up`."""
     table = TABLES["cargo-up"]
-    if table.part not in results["parts"]:
+    if not results["parts"].get(table.part, {}).get("is_complete"):
         return "The binary of `cargo up` is slower than the one that is shipped."
     etcd, redis = (ratio(table, medians(results, table, f"{api}: server_cpu_us_per_op")) for api in ("etcd", "Redis"))
-    return (f"The binary of `cargo up` [is slower]({table.link}) than the one that is shipped. "
-            f"It takes {etcd} times the CPU time for an etcd put,\nand {redis} times for a Redis `SET`.")
+    return (f"For an etcd put, the binary of `cargo up` takes [{etcd} times the CPU time]({table.link}) of the one that is shipped.\n"
+            f"For a Redis `SET`, it takes {redis} times as much.")
 
 
 def other_build(results: Results) -> str:

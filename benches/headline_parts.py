@@ -30,8 +30,6 @@ QUORATE, FLOOR, CARGO_UP, DIST = "Quorate", "the floor", "`cargo up`", "`dist`"
 # A round at full speed begins on warm servers, so it only has to open its connections first.
 WARMUP_S = 0.25
 REST_WITHIN_S = 15
-# So many rounds has `quorate bench --against`.
-ROUNDS_AGAINST = 3
 
 # The system, the figure's name, and its value in one round. None is the latency of an overloaded run.
 Sample = tuple[str, str, float | None]
@@ -86,10 +84,10 @@ def closed_loop(sizes: Namespace, endpoints: Sequence[str], pids: Sequence[int],
     return bench(sizes.binary, endpoints, *words, "--pids", commas(pids), "--dir", DIRECTORY, "--seconds", sizes.seconds, "--warmup", WARMUP_S)
 
 
-def whole_samples(system: str, case: str, figures: Mapping[str, Any]) -> Iterator[Sample]:
-    """The samples of a round at full speed. Failed operations and reads of missing keys would make its rate meaningless."""
-    if figures["errors"] or figures["read_misses"]:
-        raise ClusterError(f"{system}, {case}: {figures['read_misses']} reads found no key; errors: {figures['errors_by_kind']}")
+def round_samples(system: str, case: str, figures: Mapping[str, Any]) -> Iterator[Sample]:
+    """The samples of a round at full speed. The pages show failed operations. Reads of missing keys would make its rate meaningless."""
+    if figures["read_misses"]:
+        raise ClusterError(f"{system}, {case}: {figures['read_misses']} reads found no key")
     return samples(system, case, of_bench(figures))
 
 
@@ -100,10 +98,11 @@ def five_nodes(sizes: Namespace) -> Iterator[Sample]:
     # The floor has one API, and stands beside both of Quorate's.
     repeated = {"quorate-etcd": (QUORATE, ["etcd"]), "floor": (FLOOR, ["etcd", "Redis"]), "quorate-redis": (QUORATE, ["Redis"])}
     once = {"valkey": ("Valkey", ["Redis"]), "etcd": ("etcd", ["etcd"])}
-    for name, (system, apis) in [*repeated.items()] * sizes.rounds + [*once.items()]:
+    # etcd may be overloaded by writes alone, so that case comes last.
+    rounds = [(repeated | once, [10, 100])] + [(repeated, [100])] * (sizes.rounds - 1)
+    for name, (system, apis), shares in [(*it, shares) for systems, shares in rounds for it in systems.items()]:
         with script.running(name, 1, args) as target:
-            # etcd may be overloaded by the second case, so that one comes last.
-            for writes in 10, 100:
+            for writes in shares:
                 figures = of_bench(script.paced(target, writes, args, *flags))
                 for api in apis:
                     yield from samples(system, f"{api}, {writes}", figures)
@@ -123,28 +122,28 @@ def cargo_up(sizes: Namespace) -> Iterator[Sample]:
                 with script.running(name, 1, args) as target:
                     # Both builds get their load from the same generator.
                     found = bench(sizes.binary, target.endpoints, "put", *target.flags, "--seconds", sizes.seconds)
-                    yield from whole_samples(system, api, found["figures"])
+                    yield from round_samples(system, api, found["figures"])
 
 
 def etcd(sizes: Namespace) -> Iterator[Sample]:
     script = import_module("beside-etcd")
 
-    def case(name: str, rounds: int, *words: object) -> Iterator[Sample]:
-        for system, cluster in [(QUORATE, ours), ("etcd", theirs)] * rounds:
+    def case(name: str, *words: object) -> Iterator[Sample]:
+        for system, cluster in (QUORATE, ours), ("etcd", theirs):
             found = closed_loop(sizes, cluster.endpoints(), cluster.pids(), *words, "--keys", sizes.keys)
-            yield from whole_samples(system, name, found["figures"])
+            yield from round_samples(system, name, found["figures"])
 
     args = Namespace(binary=sizes.binary, without_etcd=False)
     with script.clusters(args, DIRECTORY) as (ours, theirs):
-        yield from case("one client", 1, "put", "--clients", 1, "--target-leader")
-        yield from case("put", sizes.rounds, "put", "--clients", sizes.clients)
-        yield from case("read", sizes.rounds, "get", "--clients", sizes.clients)
+        yield from case("one client", "put", "--clients", 1, "--target-leader")
+        yield from case("put", "put", "--clients", sizes.clients)
+        yield from case("read", "get", "--clients", sizes.clients)
     with script.clusters(args, DIRECTORY) as (ours, theirs):
         # The keys are there first, so that the shards share them evenly.
         for cluster in ours, theirs:
             bench(sizes.binary, cluster.endpoints(), "fill", "--keys", sizes.keys)
         ours.switch(4)
-        yield from case("shards", 1, "txn", "--clients", 1)
+        yield from case("shards", "txn", "--clients", 1)
 
 
 def failover(sizes: Namespace) -> Iterator[Sample]:
@@ -168,36 +167,24 @@ def redis(sizes: Namespace) -> Iterator[Sample]:
             few = keys // 10 if shards == 1 else 0
             if few:
                 script.set_random_values(ours, names[:few])
-                yield from redis_case(sizes, {"a tenth of the keys": ours}, "GET", 16, shards, few, 1)
+                yield from redis_case(sizes, {"a tenth of the keys": ours}, "GET", 16, shards, few)
             script.set_random_values(ours, names[few:])
             script.set_random_values(theirs, names)
-            for pipeline, rounds in (1, 1), (16, sizes.rounds):
-                for command in "SET", "GET":
-                    yield from redis_case(sizes, servers, command, pipeline, shards, keys, rounds)
+            # Without pipelines, the generator hides what further shards cost.
+            for pipeline in (16, 1) if shards == 1 else (16,):
+                for command in "GET", "SET":
+                    yield from redis_case(sizes, servers, command, pipeline, shards, keys)
 
 
-def redis_case(
-    sizes: Namespace, servers: Mapping[str, Any], command: str, pipeline: int, shards: int, keys: int, rounds: int
-) -> Iterator[Sample]:
-    """Rounds that alternate between these servers of beside-valkey.py."""
+def redis_case(sizes: Namespace, servers: Mapping[str, Any], command: str, pipeline: int, shards: int, keys: int) -> Iterator[Sample]:
+    """One round at each of these servers of beside-valkey.py."""
     script = import_module("beside-valkey")
-    case = f"{shards}, {script.case_of(command, pipeline)}"
     words = ["put" if command == "SET" else "get", "--api", "redis", "--keys", keys]
     words += ["--conns", script.CLIENTS, "--clients", pipeline * script.CLIENTS]
-
-    def run(server: Any, *more: object) -> dict[str, Any]:
+    for system, server in servers.items():
         await_rest([pid for each in servers.values() for pid in each.pids], REST_WITHIN_S)
-        return closed_loop(sizes, [f"127.0.0.1:{server.port}"], server.pids, *words, *more)
-
-    if command == "GET" and rounds == ROUNDS_AGAINST:
-        # The generator checks each key before it reads, which takes seconds. With --against it does so once for all rounds.
-        ours, theirs = servers.values()
-        found = run(ours, "--against", f"127.0.0.1:{theirs.port}", "--against-pids", commas(theirs.pids))
-        measured = [(system, figures) for system, side in zip(servers, ("here", "against")) for figures in found[side]["rounds"]]
-    else:
-        measured = [(system, run(server)["figures"]) for system, server in [*servers.items()] * rounds]
-    for system, figures in measured:
-        yield from whole_samples(system, case, figures)
+        found = closed_loop(sizes, [f"127.0.0.1:{server.port}"], server.pids, *words)
+        yield from round_samples(system, f"{shards}, {script.case_of(command, pipeline)}", found["figures"])
 
 
 def bullmq(sizes: Namespace) -> Iterator[Sample]:
@@ -265,9 +252,7 @@ PARTS = {
         five_nodes, ["etcd", "Valkey", FLOOR],
         {"rate": 10_000, "seconds": 10, "keys": 10_000, "rounds": 3}, {"rate": 100, "seconds": 0.3, "keys": 100, "rounds": 1},
     ),
-    "etcd": Part(
-        etcd, ["etcd"], {"seconds": 10, "clients": 1000, "keys": 10_000, "rounds": 3}, {"seconds": 0.3, "clients": 4, "keys": 100, "rounds": 1}
-    ),
+    "etcd": Part(etcd, ["etcd"], {"seconds": 10, "clients": 1000, "keys": 10_000}, {"seconds": 0.3, "clients": 4, "keys": 100}),
     "failover": Part(failover, ["etcd"], {"rounds": 3}, {"rounds": 1}),
     "cargo-up": Part(cargo_up, [], {"seconds": 10, "rounds": 1}, {"seconds": 0.3}),
     "bullmq": Part(bullmq, ["BullMQ"], {"jobs": 2000, "clients": 50, "seconds": 10}, {"jobs": 50, "seconds": 0.3}),
@@ -279,7 +264,7 @@ PARTS = {
     "cache": Part(cache, [], {"cache_mib": 128}, {"cache_mib": 2}),
     "redis": Part(
         redis, ["Valkey"],
-        {"keys": 3_000_000, "sharded_keys": 100_000, "seconds": 10, "rounds": 3}, {"keys": 1000, "sharded_keys": 100, "seconds": 0.1},
+        {"keys": 3_000_000, "sharded_keys": 100_000, "seconds": 10}, {"keys": 1000, "sharded_keys": 100, "seconds": 0.1},
     ),
     "kafka": Part(kafka, ["Kafka"], {"seconds": 10, "warm_up": 420}, {"seconds": 1, "warm_up": 1}),
 }

@@ -4,7 +4,7 @@
 tools/release.py builds that binary, and compiles the release with its counts. The compiler makes code small instead of fast if
 it did not run here. So a new busy path needs a load here. Loads of equal length get about equal weight.
 
-Needs Linux and Go. Nothing is measured, so other programs may run meanwhile.
+Needs Linux and Go. Nothing is measured, so other programs may run meanwhile. If a cluster fails, the others still run.
 """
 
 import argparse
@@ -25,6 +25,7 @@ FOLDERS = ("tools", "tests/services", "tests/harness", "tests/kafka", "tests/red
 sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in FOLDERS]
 from clusters import Cluster, node_ports, temporary_cluster
 from measuring import TARGET, ClusterError, bench, commas
+from nodes import WITHIN_S
 from registries import Agent, await_registry
 from wire import Error
 
@@ -75,7 +76,7 @@ class Loads:
 
     def many_strings(self) -> None:
         """With these keys, the engine flushes and merges files. A small memory budget does not hold them."""
-        self.strings(int(100_000 * self.seconds))
+        self.strings(int(200_000 * self.seconds))
 
     def commands(self) -> None:
         lines = [*(line.replace("__rand_int__", "#") for line in VALKEY.COMMANDS.values() if line), *MORE_COMMANDS]
@@ -102,7 +103,7 @@ class Loads:
         for words in [f"-rate={KAFKA.PACED_RATE}", "pace"], ["-producers=16", "transact"], *floods:
             subprocess.run([*generator, *words], stdout=subprocess.DEVNULL, check=True)
         # These records are read from the segments, while the paced consumer got the latest ones.
-        self.command("topic", "consume", "load", "--count", str(int(50_000 * self.seconds)))
+        self.command("topic", "consume", "load", "--count", str(int(20_000 * self.seconds)))
 
     def consul(self) -> None:
         agents = [Agent(node.port, process=node.process) for node in self.cluster.nodes]
@@ -114,7 +115,7 @@ class Loads:
 
     def command(self, *words: str) -> None:
         line = [self.cluster.binary, *words, "--endpoints", f"127.0.0.1:{self.cluster.nodes[0].port}"]
-        subprocess.run(line, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, check=True)
+        subprocess.run(line, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, timeout=WITHIN_S, check=True)
 
 
 ALL_APIS = ["--redis", "--consul", "--event-loops", "1"]
@@ -143,9 +144,11 @@ def train(name: str, cluster: Cluster, seconds: float) -> None:
         began = time.monotonic()
         load(Loads(cluster, seconds))
         print(f"{name}: {load.__name__} took {time.monotonic() - began:.1f} s", flush=True)
-    # A node writes its counts only if it exits by itself, and the cluster would kill it.
+    # A node writes its counts only if it exits by itself.
     for node in cluster.nodes:
-        if status := node.stop():
+        node.process.terminate()
+    for node in cluster.nodes:
+        if status := node.process.wait(WITHIN_S):
             raise ClusterError(f"{node.name} ended with status {status}, so its counts may be lost")
 
 
@@ -167,7 +170,7 @@ def main() -> None:
     names = [*CLUSTERS, "secure"]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=os.path.abspath)
-    parser.add_argument("--seconds", type=float, default=2, help="about how long each load runs [default: 2]")
+    parser.add_argument("--seconds", type=float, default=1, help="about how long each load runs [default: 1]")
     parser.add_argument("--clusters", nargs="+", default=names, choices=names, help="[default: all]")
     args = parser.parse_args()
     if args.seconds < 0.1:
@@ -181,17 +184,20 @@ def main() -> None:
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     TARGET.mkdir(exist_ok=True)
+    failures = []
     for name in args.clusters:
-        # Under target/, because the folder for temporary files may be in memory, where a sync takes no time.
-        with temporary_cluster(args.binary, TARGET) as cluster:
-            if name in CLUSTERS:
-                train(name, cluster, args.seconds)
-            else:
-                train_secure(cluster, args.seconds)
+        try:
+            # Under target/, because the folder for temporary files may be in memory, where a sync takes no time.
+            with temporary_cluster(args.binary, TARGET) as cluster:
+                if name in CLUSTERS:
+                    train(name, cluster, args.seconds)
+                else:
+                    train_secure(cluster, args.seconds)
+        except (ClusterError, OSError, subprocess.SubprocessError) as error:
+            failures.append(f"training.py: {name}: {error}")
+    if failures:
+        sys.exit("\n".join(failures))
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except ClusterError as error:
-        sys.exit(f"training.py: {error}")
+    main()

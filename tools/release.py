@@ -39,7 +39,9 @@ COMPLETIONS = {
 }
 TRAINING = ROOT / "benches" / "training.py"
 APIS = [f"quorate_api_{name}" for name in ("etcd", "redis", "kafka", "consul")]
-PROGRAM = guided.Program("quorate", TARGET.absolute() / "guided", [*APIS, "quorate_raft", "quorate_engine", "quorate_storage"])
+BUSY_CRATES = [*APIS, "quorate_raft", "quorate_engine", "quorate_storage"]
+# The training needs neither the lab nor S3. They change no busy crate, which a test of quorate-style checks.
+PROGRAM = guided.Program("quorate", TARGET.absolute() / "guided", BUSY_CRATES, counted_features=["--no-default-features"])
 BINARY = TARGET.absolute() / "dist" / "quorate"
 # The checksum of the last binary that was trained. `cargo build --profile dist` puts an untrained one into the same place.
 TRAINED = BINARY.with_name("trained.sha256")
@@ -75,7 +77,7 @@ def parse_arguments() -> argparse.Namespace:
     source = parser.add_mutually_exclusive_group()
     source.add_argument("--binary", type=Path, help="package this build of the checkout (default: build the profile dist)")
     source.add_argument("--no-training", action="store_true", help="compile once, as `cargo build --profile dist` does")
-    source.add_argument("--counts", type=Path, help="skip the training, and use a copy of an earlier target/guided/counts.profdata")
+    source.add_argument("--counts", type=Path, help="skip the training, and use a .profdata file that it has left in target/guided")
     parser.add_argument("--binary-only", action="store_true", help="build no packages")
     parser.add_argument("--output", type=Path, default=TARGET / "artifacts", help="a folder (default: target/artifacts)")
     parser.add_argument("--maintainer", default="Quorate maintainers", help="the .deb's contact, as 'NAME <ADDRESS>'")

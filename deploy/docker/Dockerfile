@@ -1,16 +1,9 @@
 # docker build -f deploy/docker/Dockerfile --build-arg QUORATE_COMMIT="$(git rev-parse HEAD)" -t quorate .
 FROM rust:1.95-slim-bookworm AS build
-# The binary is trained on the benchmarks, which need Python and Go. --build-arg NO_TRAINING=1 builds a slower one sooner.
-COPY --from=golang:1.26-bookworm /usr/local/go /usr/local/go
-ENV PATH=/usr/local/go/bin:$PATH
-# hadolint ignore=DL3008
-RUN apt-get update && apt-get install -y --no-install-recommends python3 && rm -rf /var/lib/apt/lists/* && \
-    rustup component add llvm-tools
 WORKDIR /src
 COPY . .
 ARG QUORATE_COMMIT=unknown
-ARG NO_TRAINING=
-RUN python3 tools/release.py --binary-only ${NO_TRAINING:+--no-training} && deploy/docker/rootfs.sh target/dist/quorate /rootfs
+RUN cargo build --profile dist --locked --bin quorate && deploy/docker/rootfs.sh target/dist/quorate /rootfs
 
 # With --target redis: an image for the compose files of Redis and Valkey, whose health checks run redis-cli.
 FROM debian:bookworm-slim AS redis

@@ -1,5 +1,6 @@
 """benches/headline.py keeps the results of one build, and writes the pages from them."""
 
+import argparse
 import hashlib
 import json
 import math
@@ -10,13 +11,15 @@ from contextlib import ExitStack, closing
 from importlib import import_module
 from pathlib import Path
 
+import pytest
 from wire import Connection, Error, Status
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "benches"))
-from headline import profile_of
-from headline_pages import BLOCK, MAIN, NOT_MEASURED, PAGES, blocks, verdict, wins_and_losses, write_pages
-from measuring import Floor
+from headline import measure_part, profile_of
+from headline_pages import BLOCK, INCOMPLETE, MAIN, NOT_MEASURED, PAGES, blocks, verdict, wins_and_losses, write_pages
+from headline_parts import PARTS
+from measuring import ClusterError, Floor
 
 FAILOVER = {"SIGSTOP": {"Quorate": [100, 3000, 4000], "etcd": [1500]}}
 RESULTS = {
@@ -72,6 +75,35 @@ def test_a_row_without_results_is_left_out():
     assert blocks(RESULTS | {"parts": {"five-nodes": alone}})["floor"] == NOT_MEASURED
 
 
+def test_a_part_that_fails_keeps_its_rounds_but_replaces_no_results(tmp_path, monkeypatch):
+    def fails_late(_):
+        yield "Quorate", "SIGKILL", 20
+        yield "etcd", "SIGKILL", 900
+        yield "Quorate", "SIGSTOP", 700
+        raise ClusterError("etcd is gone")
+
+    def after_failure(before):
+        args = argparse.Namespace(binary="", cargo_up="", brief=False, results=tmp_path / "results.json")
+        args.results.write_text(json.dumps(before))
+        with pytest.raises(ClusterError):
+            measure_part("failover", {"etcd": "3.7.4"}, args)
+        return json.loads(args.results.read_text())
+
+    monkeypatch.setitem(PARTS, "failover", PARTS["failover"]._replace(measure=fails_late))
+    monkeypatch.setattr("os.sync", lambda: None)
+    assert after_failure(RESULTS) == RESULTS
+    texts = blocks(after_failure(RESULTS | {"parts": {}}))
+    assert "| 20 | 900 |" in texts["failover"] and INCOMPLETE in texts["failover"] and "etcd" not in texts["wins"]
+
+
+def test_a_later_row_hides_no_failed_operations():
+    cases = {"1, SET, no pipeline": [7], "1, GET, no pipeline": [0]}
+    figures = {f"{case}: ops_per_s": {"Quorate": [1], "Valkey": [2]} for case in cases}
+    figures |= {f"{case}: errors": {"Quorate": errors} for case, errors in cases.items()}
+    part = {"date": "2027-01-01", "peers": {"Valkey": "9.1.0"}, "sizes": {}, "figures": figures}
+    assert "7 operations of Quorate failed" in blocks(RESULTS | {"parts": {"redis": part}})["redis"]
+
+
 def test_only_the_trained_binary_counts_as_the_one_that_is_shipped(tmp_path):
     binary = tmp_path / "dist" / "quorate"
     binary.parent.mkdir()
@@ -98,6 +130,7 @@ def test_kafka_is_warm_when_its_cost_has_stopped_falling_and_it_hardly_compiles(
     assert not is_warm([40, 40, 40], 0.01)
 
 
+@pytest.mark.full
 def test_each_node_of_the_floor_reads_the_last_write_and_keeps_a_connections_order(tmp_path):
     with Floor(tmp_path / "floor") as floor, ExitStack() as stack:
         nodes = [stack.enter_context(closing(Connection(int(it.partition(":")[2]), 180))) for it in floor.endpoints()]
