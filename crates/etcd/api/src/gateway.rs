@@ -175,12 +175,12 @@ where
     }
     let request = Payload::stream(sent);
     if is_stream {
-        let answer = grpc::call(face, method, metadata, request).await?;
+        let answer = grpc::call(face, method, &metadata, request).await?;
         let sending = send_all(values, requests, schema.clone());
         return Ok(stream(schema, sending, messages_of(answer)?));
     }
     drop(requests);
-    let answer = grpc::call(face, method, metadata, request).await?;
+    let answer = grpc::call(face, method, &metadata, request).await?;
     if method.shape() == Shape::ServerStream {
         return Ok(stream(schema, std::future::ready(Ok(())), messages_of(answer)?));
     }

@@ -17,6 +17,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::{HeaderValue, Response, header};
 use hyper::body::Body;
 use prost::Message;
+use quorate_access::quotas::QuotaMeter;
 use quorate_admin::command::CommandCall;
 use quorate_admin_service::command::execute;
 use quorate_frontend::memory::{Reservation, SMALL_BYTES};
@@ -51,6 +52,19 @@ const COMPRESSED: u8 = 1;
 /// The body of a response, with a stream that the gateway and the metrics can still read.
 pub(crate) type Payload = ResponseBodyOf<Outbound>;
 
+/// A call whose one request has arrived.
+struct UnaryCall<'a> {
+    caller: Arc<EtcdService>,
+    method: Method,
+    metadata: &'a Metadata,
+    request: Bytes,
+    /// Whether its token was [not looked at](EtcdService::needs_no_look).
+    is_unseen: bool,
+    meter: Option<Arc<QuotaMeter>>,
+    /// What the audit log says of it.
+    subject: Option<String>,
+}
+
 /// The method at a path. A call of an unknown one is counted.
 pub(crate) fn method_at(face: &EtcdService, path: &str) -> Result<Method, Error> {
     Method::at(path).ok_or_else(|| {
@@ -63,7 +77,7 @@ pub(crate) fn method_at(face: &EtcdService, path: &str) -> Result<Method, Error>
 pub(crate) async fn call<B>(
     face: &Arc<EtcdService>,
     method: Method,
-    metadata: Metadata,
+    metadata: &Metadata,
     body: B,
 ) -> Result<Payload, Error>
 where
@@ -78,18 +92,18 @@ where
     let call = face.grpc_metrics.open_call(method.index(), span);
     let is_endless = matches!(method, Method::Watch | Method::LeaseKeepAlive | Method::Observe);
     // The watch begins before the user is looked up, so that it misses no change.
-    let name_watch = is_endless.then(|| face.name_watch_of(&metadata)).flatten().map(Box::new);
+    let name_watch = is_endless.then(|| face.name_watch_of(metadata)).flatten().map(Box::new);
     let mut answer = if context.is_none() && !metadata.requires_leader {
-        attend_to(face, method, &metadata, body).await
+        attend_to(face, method, metadata, body).await
     } else {
-        boxed(|| spans::within(context, begin(face, method, &metadata, body))).await
+        boxed(|| spans::within(context, begin(face, method, metadata, body))).await
     };
     match &mut answer {
         Err(error) => call.end(error.code()),
         Ok(Payload::Whole { data, .. }) => {
             call.count_sent(data.len().saturating_sub(PREFIX_BYTES));
             call.end(Code::Ok);
-            fairness::note_answer(&metadata, data.len());
+            fairness::note_answer(metadata, data.len());
             *data = face.admin.port.replies.count(std::mem::take(data));
         }
         // The call ends when its last message is sent.
@@ -103,7 +117,7 @@ where
             if is_endless || method == Method::HealthWatch {
                 // It would never end by itself. With this error clients go on at another node; one that is cut off gives up.
                 messages.end_when(face.admin.port.stopping(), NodeError::Stopped);
-                if let Some(expiry) = face.expiry_of(&metadata) {
+                if let Some(expiry) = face.expiry_of(metadata) {
                     messages.expire_at(expiry);
                 }
             }
@@ -201,34 +215,55 @@ where
         }
         false => None,
     };
-    let subject = face.config.audit.then(|| audit::subject(method, &message));
-    let request = message.clone();
-    let mut answer = if method.endangers_redis_data() {
-        boxed(|| carry_out_guarded(&caller, method, metadata, message)).await
-    } else {
-        carry_out(&caller, method, metadata, message).await
-    };
-    if is_unseen && answer.as_ref().is_err_and(Error::asks_for_user) {
-        caller = face.on_behalf_of(method, metadata).await?;
-        caller.node.user().iter().for_each(|it| metadata.note_user(&it.user));
-        answer = match method.endangers_redis_data() {
-            true => boxed(|| carry_out_guarded(&caller, method, metadata, request.clone())).await,
-            false => carry_out(&caller, method, metadata, request.clone()).await,
+    let subject = face.config.audit.then(|| audit::subject(method, &message)).flatten();
+    let call = UnaryCall { caller, method, metadata, request: message, is_unseen, meter, subject };
+    // The block keeps the answer out of the future's state.
+    let concluding = {
+        let (caller, message) = (&call.caller, call.request.clone());
+        let answer = match method.endangers_redis_data() {
+            true => boxed(|| carry_out_guarded(caller, method, metadata, message)).await,
+            false => carry_out(caller, method, metadata, message).await,
         };
+        if answer.is_ok() && call.meter.is_none() && call.subject.is_none() {
+            return answer;
+        }
+        boxed(|| call.conclude(face, answer))
+    };
+    concluding.await
+}
+
+impl UnaryCall<'_> {
+    /// Repeats the call if it lacked its user. Then logs a denial, charges the quota, and writes the audit log.
+    async fn conclude(
+        self,
+        face: &Arc<EtcdService>,
+        mut answer: Result<Payload, Error>,
+    ) -> Result<Payload, Error> {
+        let UnaryCall { mut caller, method, metadata, request, is_unseen, meter, subject } = self;
+        if is_unseen && answer.as_ref().is_err_and(Error::asks_for_user) {
+            caller = face.on_behalf_of(method, metadata).await?;
+            caller.node.user().iter().for_each(|it| metadata.note_user(&it.user));
+            answer = match method.endangers_redis_data() {
+                true => {
+                    boxed(|| carry_out_guarded(&caller, method, metadata, request.clone())).await
+                }
+                false => carry_out(&caller, method, metadata, request.clone()).await,
+            };
+        }
+        if let Err(error) = &answer {
+            denials::log_call(&caller, method, metadata, Some(&request), error).await;
+        }
+        if let (Some(meter), Ok(answer)) = (meter, &mut answer) {
+            quota::charge(meter, answer);
+        }
+        if let Some(subject) = subject {
+            let outcome = answer.as_ref().map(|it| {
+                (audit::outcome(method, it), metadata.origin_of(method, &request, Some(it)))
+            });
+            boxed(|| audit::log(&caller, method, (metadata, &request), subject, outcome)).await;
+        }
+        answer
     }
-    if let Err(error) = &answer {
-        denials::log_call(&caller, method, metadata, Some(&request), error).await;
-    }
-    if let (Some(meter), Ok(answer)) = (meter, &mut answer) {
-        quota::charge(meter, answer);
-    }
-    if let Some(subject) = subject.flatten() {
-        let outcome = answer
-            .as_ref()
-            .map(|it| (audit::outcome(method, it), metadata.origin_of(method, &request, Some(it))));
-        boxed(|| audit::log(&caller, method, (metadata, &request), subject, outcome)).await;
-    }
-    answer
 }
 
 /// The memory that a request holds until it is answered. A large one is copied into an entry of the log.
@@ -254,12 +289,11 @@ async fn carry_out(
     };
     let answer = match method {
         Method::Range | Method::RangeStream => {
-            let request = wire::RangeRequest::decode(message)?;
-            return face.range(request, method == Method::RangeStream, metadata, permit).await;
+            return face.range(message, method == Method::RangeStream, metadata, permit).await;
         }
         Method::Put => unary(message, |request| face.put(request)).await.map(Payload::unary),
         Method::DeleteRange => {
-            unary(message, |request| face.delete_range(request)).await.map(Payload::unary)
+            boxed(|| unary(message, |request| face.delete_range(request))).await.map(Payload::unary)
         }
         Method::Txn => {
             boxed(|| unary(message, |request| face.txn(request))).await.map(Payload::unary)
@@ -398,7 +432,8 @@ where
     A: Message,
     F: Future<Output = Result<A, Error>>,
 {
-    frame(&answer(Q::decode(message)?).await?)
+    let answering = answer(Q::decode(message)?);
+    frame(&answering.await?)
 }
 
 /// A message with what stands before it.

@@ -1,16 +1,25 @@
 //! The KV service: reads go to the node as queries, everything else as commands.
+//!
+//! A put and a read are sent by plain functions, before their futures exist. An `async fn` would keep the request in its
+//! future, once for each function that it passes.
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::Either;
+use prost::Message;
 use quorate_duties::store_requests::StoreRequest;
 use quorate_frontend::fair::FairPermit;
 use quorate_frontend::node_client::Ranged;
 use quorate_frontend::{boxed, load_samples};
 use quorate_kv::request::{
-    Command, DeleteRangeRequest, Operation, Query, RangeRequest, Response, TxnRequest, TxnResponse,
+    Command, DeleteRangeRequest, Operation, PutRequest, Query, RangeResponse, Response, TxnRequest,
+    TxnResponse,
 };
 use quorate_kv::reserved::catalog::needed_to_read;
 use quorate_kv::store::Allowance;
+use quorate_root::error::Error as NodeError;
 
 use crate::catalog;
 use crate::convert;
@@ -28,30 +37,37 @@ impl EtcdService {
     /// message. The permit ends before the pieces, which take turns of their own.
     pub(crate) async fn range(
         &self,
-        request: wire::RangeRequest,
+        message: Bytes,
         is_stream: bool,
         metadata: &Metadata,
         permit: Option<FairPermit>,
     ) -> Result<Payload, Error> {
-        let ranged = self.read_range(convert::range_request(request)?).await;
-        fairness::finish(permit, ranged.as_ref().err());
-        match ranged? {
-            Ranged::Answer { term, range } => {
-                let header = self.header(range.revision, term);
-                let answer = wire::RangeResponse { header, ..convert::range_response(range) };
-                Ok(Payload::unary(match is_stream {
-                    true => {
-                        grpc::frame(&wire::RangeStreamResponse { range_response: Some(answer) })?
-                    }
-                    false => grpc::frame(&answer)?,
-                }))
+        let reading = self.read_range(message)?;
+        let long = {
+            let ranged = self.verdict(reading.await);
+            fairness::finish(permit, ranged.as_ref().err());
+            match ranged? {
+                Ranged::Answer { term, range } => return self.whole_range(term, range, is_stream),
+                Ranged::Long(read) => boxed(|| self.stream(read, is_stream, metadata)),
             }
-            Ranged::Long(read) => {
-                // The loop has read so much before it gave up.
-                fairness::note_answer(metadata, Allowance::SHORT.bytes);
-                boxed(|| self.stream(read, is_stream, metadata)).await
-            }
-        }
+        };
+        // The loop has read so much before it gave up.
+        fairness::note_answer(metadata, Allowance::SHORT.bytes);
+        long.await
+    }
+
+    fn whole_range(
+        &self,
+        term: u64,
+        range: RangeResponse,
+        is_stream: bool,
+    ) -> Result<Payload, Error> {
+        let header = self.header(range.revision, term);
+        let answer = wire::RangeResponse { header, ..convert::range_response(range) };
+        Ok(Payload::unary(match is_stream {
+            true => grpc::frame(&wire::RangeStreamResponse { range_response: Some(answer) })?,
+            false => grpc::frame(&answer)?,
+        }))
     }
 
     #[inline]
@@ -61,19 +77,28 @@ impl EtcdService {
         }
     }
 
-    async fn read_range(&self, request: RangeRequest) -> Result<Ranged, Error> {
+    fn read_range(
+        &self,
+        message: Bytes,
+    ) -> Result<impl Future<Output = Result<Ranged, NodeError>>, Error> {
+        let request = convert::range_request(wire::RangeRequest::decode(message)?)?;
         self.sample_load(&request.range.start);
-        self.verdict(match self.node.user().filter(|_| needed_to_read(&request.range).is_some()) {
-            Some(user) => boxed(|| catalog::read(&self.node, user, request)).await,
-            None => self.node.read(request).await,
+        Ok(match self.node.user().filter(|_| needed_to_read(&request.range).is_some()) {
+            Some(user) => Either::Left(boxed(|| catalog::read(&self.node, user, request))),
+            None => Either::Right(self.node.read(request)),
         })
     }
 
-    pub(crate) async fn put(&self, request: wire::PutRequest) -> Result<wire::PutResponse, Error> {
+    pub(crate) fn put(
+        &self,
+        request: wire::PutRequest,
+    ) -> impl Future<Output = Result<wire::PutResponse, Error>> {
         self.sample_load(&request.key);
-        let (term, put) = self.command(convert::put_request(request)).await?;
-        let header = self.header(put.revision, term);
-        Ok(wire::PutResponse { header, ..convert::put_response(put) })
+        self.check_and_propose(Command::Put(convert::put_request(request))).map(move |answer| {
+            let (term, put) = PutRequest::typed(answer?)?;
+            let header = self.header(put.revision, term);
+            Ok(wire::PutResponse { header, ..convert::put_response(put) })
+        })
     }
 
     pub(crate) async fn delete_range(
@@ -172,26 +197,43 @@ impl EtcdService {
         Ok(R::typed(self.check_and_propose(request.untyped()).await?)?)
     }
 
-    async fn check_and_propose(&self, command: Command) -> Result<(u64, Response), Error> {
+    fn check_and_propose(
+        &self,
+        command: Command,
+    ) -> impl Future<Output = Result<(u64, Response), Error>> {
+        let needs_rights = self.node.user().is_some() && !command.catalog_needs().is_empty();
+        match needs_rights || previous_values::are_wanted(&command) {
+            true => Either::Left(boxed(|| self.propose_after_waiting(command))),
+            false => Either::Right(self.propose(command)),
+        }
+    }
+
+    /// Proposes a command once its rights in the catalog are checked, and there is room for its previous values.
+    async fn propose_after_waiting(&self, command: Command) -> Result<(u64, Response), Error> {
         if let Some(user) = self.node.user()
             && let needs = command.catalog_needs()
             && !needs.is_empty()
         {
             self.verdict(boxed(|| catalog::authorize(&self.node, user, needs)).await)?;
         }
-        if previous_values::are_wanted(&command) {
-            return boxed(|| self.propose_with_room(command)).await;
+        match previous_values::are_wanted(&command) {
+            true => self.propose_with_room(command).await,
+            false => self.propose(command).await,
         }
-        self.propose(command).await
     }
 
-    pub(crate) async fn propose(&self, command: Command) -> Result<(u64, Response), Error> {
+    /// Sends a command now.
+    pub(crate) fn propose(
+        &self,
+        command: Command,
+    ) -> impl Future<Output = Result<(u64, Response), Error>> {
         let proposal = self.admin.counters.proposal();
-        let answer = self.node.command(command).await;
-        if let Err(error) = &answer {
-            proposal.count_failure(error);
-        }
-        self.verdict(answer)
+        self.node.command(command).map(move |answer| {
+            if let Err(error) = &answer {
+                proposal.count_failure(error);
+            }
+            self.verdict(answer)
+        })
     }
 }
 

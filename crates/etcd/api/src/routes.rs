@@ -37,7 +37,7 @@ impl GrpcService for EtcdService {
             ..Metadata::of_fields(head.headers(), caller.certified_user())
         };
         Box::pin(async move {
-            match grpc::call(&self, method, metadata, body).await {
+            match grpc::call(&self, method, &metadata, body).await {
                 Ok(payload) => Http2Reply::Call(payload.erase()),
                 Err(error) => refusal(error),
             }
@@ -60,7 +60,7 @@ impl HttpRoute for EtcdService {
                 let metadata =
                     Metadata { connection, ..Metadata::of(&head.headers, certified_user) };
                 let call = async {
-                    grpc::call(&self, grpc::method_at(&self, path)?, metadata, body).await
+                    grpc::call(&self, grpc::method_at(&self, path)?, &metadata, body).await
                 };
                 call.await.map_or_else(grpc::refusal, grpc::answered)
             } else if let Some((upgrade, in_flight)) = upgrade {

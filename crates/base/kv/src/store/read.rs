@@ -82,7 +82,7 @@ impl<'a> Reading<'a> {
         &self,
         allowance: &mut Allowance,
     ) -> Result<Option<RangeResponse>, EngineError> {
-        let mut kvs = Vec::new();
+        let mut kvs = Vec::with_capacity(usize::from(self.is_one_key_now()));
         let Some(pass) = self.pass(allowance, |kv| kvs.push(kv))? else { return Ok(None) };
         for key in pass.chosen.iter().flatten() {
             let kv = self.fetch(key)?;
@@ -110,7 +110,11 @@ impl<'a> Reading<'a> {
             return Ok(Some(Pass { count, more: false, chosen: None }));
         }
         match self.sort() {
-            None => self.pass_in_order(allowance, emit),
+            // The iterator for a range is large, and making it takes longer than finding one key.
+            None if self.is_one_key_now() => {
+                self.pass_in_order(&mut self.newest()?.into_iter(), allowance, emit)
+            }
+            None => self.pass_in_order(&mut self.passed()?, allowance, emit),
             Some((target, order)) => self.choose(target, order, allowance),
         }
     }
@@ -152,6 +156,16 @@ impl<'a> Reading<'a> {
         if at < self.now { Some(Place::last(at)) } else { self.upto }
     }
 
+    fn is_one_key_now(&self) -> bool {
+        self.request.range.end == RangeEnd::Single && self.past().is_none()
+    }
+
+    /// The first key of the range with its newest version, if that key is there.
+    fn newest(&self) -> Result<Option<Passed>, EngineError> {
+        let key = &self.request.range.start;
+        Ok(self.map.newest(key)?.map(|record| Ok(Some((key.clone(), record)))))
+    }
+
     /// The keys of the range, in order.
     fn passed(self) -> Result<impl Iterator<Item = Passed> + 'a, EngineError> {
         let (mut one, mut now, mut before) = (None, None, None);
@@ -161,8 +175,7 @@ impl<'a> Reading<'a> {
                 move |passed| self.map.kept_key(self.prefix_compaction, upto.revision, passed);
             before = Some(self.map.pass_at(range, upto)?.map(kept));
         } else if range.end == RangeEnd::Single {
-            let record = self.map.newest(&range.start)?;
-            one = record.map(|record| Ok(Some((range.start.clone(), record))));
+            one = self.newest()?;
         } else {
             now = Some(self.map.pass_now(range));
         }
@@ -190,6 +203,7 @@ impl<'a> Reading<'a> {
 
     fn pass_in_order(
         &self,
+        keys: &mut dyn Iterator<Item = Passed>,
         allowance: &mut Allowance,
         mut emit: impl FnMut(KeyValue),
     ) -> Result<Option<Pass>, EngineError> {
@@ -197,7 +211,7 @@ impl<'a> Reading<'a> {
         let known_count = self.known_count();
         let mut count = 0;
         let mut matching = 0;
-        for found in self.passed()? {
+        for found in keys {
             let Some((key, record)) = found? else {
                 if allowance.spend(1, 0) {
                     continue;

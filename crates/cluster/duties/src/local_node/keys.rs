@@ -56,20 +56,25 @@ impl LocalNode {
         self.shared.key_shards.get_or_init(|| shards);
     }
 
-    /// Executes a command, and returns the replica's term with the answer.
+    /// Sends a command now, so that the future need not hold it. The result is the replica's term with the answer.
     ///
     /// # Errors
     /// Also [`Error::NoSpace`] if the command grows data and the disk is full. The event loop does not see the log's disk.
-    pub async fn command(&self, command: Command) -> Result<(u64, Response), Error> {
-        if quorate_root::takes_room(&command) && self.is_disk_full_for_root() {
-            // The rest of the log's disk is for requests in flight, and for commands that make room.
-            return Err(Error::NoSpace);
+    pub fn command(
+        &self,
+        command: Command,
+    ) -> impl Future<Output = Result<(u64, Response), Error>> {
+        // The rest of the log's disk is for requests in flight, and for commands that make room.
+        let is_refused = quorate_root::takes_room(&command) && self.is_disk_full_for_root();
+        let reply = (!is_refused).then(|| self.call(Execute(command)));
+        async move {
+            let reply = reply.ok_or(Error::NoSpace)?;
+            let long = match reply.await? {
+                StoreReply::Done { term, response } => return Ok((term, response)),
+                answer => boxed(|| self.finish_long_command(answer)),
+            };
+            long.await
         }
-        let long = match self.call(Execute(command)).await? {
-            StoreReply::Done { term, response } => return Ok((term, response)),
-            answer => boxed(|| self.finish_long_command(answer)),
-        };
-        long.await
     }
 
     /// As [`LocalNode::command`], with the response that the request's type names.
@@ -110,25 +115,25 @@ impl LocalNode {
         self.done(reply.inspect_err(on_error)?).await.inspect_err(on_error)
     }
 
-    /// Answers a read of a range, unless that takes long.
-    pub async fn read(&self, request: RangeRequest) -> Result<Ranged, Error> {
+    /// Sends a read of a range now. The result is its answer, unless that takes long.
+    pub fn read(&self, request: RangeRequest) -> impl Future<Output = Result<Ranged, Error>> {
         let serializable = request.serializable;
-        let query = Query::Range(request);
-        let reply = self.call(ReadStore { query, serializable }).await;
-        let rest = match reply.inspect_err(|error| self.on_failed_read(serializable, error))? {
-            StoreReply::Done { term, response: Response::Range(range) } => {
-                return Ok(Ranged::Answer { term, range });
-            }
-            StoreReply::LongRead(read) => return Ok(Ranged::Long(read)),
-            StoreReply::LongReadOfShards(read) => {
-                return self.read_of_shards(read).map(Ranged::Long);
-            }
-            reply => boxed(|| self.done(reply)),
-        };
-        let (term, range) = RangeRequest::typed(
-            rest.await.inspect_err(|error| self.on_failed_read(serializable, error))?,
-        )?;
-        Ok(Ranged::Answer { term, range })
+        let reply = self.call(ReadStore { query: Query::Range(request), serializable });
+        async move {
+            let on_error = |error: &Error| self.on_failed_read(serializable, error);
+            let rest = match reply.await.inspect_err(on_error)? {
+                StoreReply::Done { term, response: Response::Range(range) } => {
+                    return Ok(Ranged::Answer { term, range });
+                }
+                StoreReply::LongRead(read) => return Ok(Ranged::Long(read)),
+                StoreReply::LongReadOfShards(read) => {
+                    return self.read_of_shards(read).map(Ranged::Long);
+                }
+                reply => boxed(|| self.done(reply)),
+            };
+            let (term, range) = RangeRequest::typed(rest.await.inspect_err(on_error)?)?;
+            Ok(Ranged::Answer { term, range })
+        }
     }
 
     /// The store as the node has it now.

@@ -46,6 +46,16 @@ fn framed(message: &[u8]) -> Bytes {
     framed.freeze()
 }
 
+/// A thousand calls in flight are to stay in the processor's cache.
+#[test]
+fn the_future_of_a_call_is_small() {
+    fn bytes_of<A, B, C, D, F>(_: impl FnOnce(A, B, C, D) -> F) -> usize {
+        size_of::<F>()
+    }
+    let bytes = bytes_of(call::<quorate_http::HttpBody>);
+    assert!(bytes <= 1_536, "it has {bytes} bytes; put what a plain call does not need into a box");
+}
+
 #[test]
 fn a_message_in_one_piece_is_a_slice_of_it() {
     let piece = framed(b"hello");
