@@ -60,9 +60,20 @@ pub struct Handlers<'a, R> {
 pub struct Handler {
     /// The type of the value that takes the call.
     pub receiver: TypeId,
-    /// See [`Handlers::mark_as_routed`].
-    pub is_routed: bool,
+    /// What the handler may touch.
+    pub reach: Reach,
     run: Run,
+}
+
+/// What the handler of a call may touch. The node skips the work that a frequent call does not need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// Any state of the event loop. This is the default.
+    All,
+    /// It only gives a command to the router. So followers go on [deferring](quorate_multiraft::deferral) their entries.
+    Router,
+    /// It only gives a request to root. So the keyspaces advance only if root has applied or answered something.
+    Root,
 }
 
 type Run = Box<dyn Fn(&mut dyn Any, CallPayload, &mut Step<'_>) + Send + Sync>;
@@ -186,15 +197,14 @@ impl<R: Any> Handlers<'_, R> {
             }
         };
         let (receiver, run) = (TypeId::of::<R>(), Box::new(run));
-        let handler = Handler { receiver, is_routed: false, run };
+        let handler = Handler { receiver, reach: Reach::All, run };
         self.table.add_in_loop(TypeId::of::<C>(), C::NAME, C::SERVICE, handler);
     }
 
-    /// Says that the handler of a call only gives a command to the router. Followers then need not apply their
-    /// [deferred](quorate_multiraft::deferral) entries before it, as they do for all other calls.
-    pub fn mark_as_routed<C: Call>(&mut self) {
+    /// Says what the handler of a call may touch.
+    pub fn limit<C: Call>(&mut self, reach: Reach) {
         let handler = self.table.in_loop.get_mut(&TypeId::of::<C>());
-        handler.expect("a call is marked after its handler was added").is_routed = true;
+        handler.expect("a call is limited after its handler was added").reach = reach;
     }
 }
 

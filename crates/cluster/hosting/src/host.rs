@@ -31,7 +31,8 @@ pub trait KeyspaceHost: Any {
     /// The same, to be changed.
     fn shards_mut(&mut self) -> Option<&mut Shards>;
 
-    /// Handles the events of the shards, and gives the replies that are due. The node calls this at the end of each step.
+    /// Handles the events of the shards, and gives the replies that are due. The node calls this at the end of each step, unless
+    /// that step has only passed a request to root.
     fn advance(&mut self, step: &mut Step<'_>);
 
     /// Gives the volumes back, after the node has stopped.

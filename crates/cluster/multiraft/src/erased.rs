@@ -36,8 +36,8 @@ pub(crate) type AnyAnswer = (RequestId, Result<Opaque, Failure>);
 
 /// Any [`StateMachine`]. Each method stands for the one whose name lacks `_any`.
 pub trait AnyState: StateMachine {
-    /// See [`StateMachine::apply`].
-    fn apply_any(&mut self, entry: Committed<'_>) -> Result<Opaque, Stop>;
+    /// See [`StateMachine::apply`]. A reply that is not wanted becomes `()`, which needs no allocation.
+    fn apply_any(&mut self, entry: Committed<'_>, wants_reply: bool) -> Result<Opaque, Stop>;
 
     /// See [`StateMachine::query`].
     fn query_any(&mut self, query: &Opaque, raft: &Raft) -> Result<Opaque, EngineError>;

@@ -140,7 +140,7 @@ pub(crate) fn replay_entry(
     let entry = Committed { index, term, payload, id: None, raft };
     match state.is_split(&entry.payload) {
         true => Ok(state.replay_split(entry, shard)?),
-        false => state.apply_any(entry).map(|_| true),
+        false => state.apply_any(entry, false).map(|_| true),
     }
 }
 

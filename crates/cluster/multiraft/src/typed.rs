@@ -101,8 +101,9 @@ impl<R: Any> AnyAnswers for Answers<R> {
 }
 
 impl<S: StateMachine> AnyState for S {
-    fn apply_any(&mut self, entry: Committed<'_>) -> Result<Opaque, Stop> {
-        self.apply(entry).map(Opaque::new)
+    fn apply_any(&mut self, entry: Committed<'_>, wants_reply: bool) -> Result<Opaque, Stop> {
+        self.apply(entry)
+            .map(|reply| if wants_reply { Opaque::new(reply) } else { Opaque::new(()) })
     }
 
     fn query_any(&mut self, query: &Opaque, raft: &Raft) -> Result<Opaque, EngineError> {

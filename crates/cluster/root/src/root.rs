@@ -148,6 +148,11 @@ impl Root {
         })
     }
 
+    /// Whether [`Root::take_answer`] has an answer.
+    pub fn has_answers(&self) -> bool {
+        !self.answers.is_empty()
+    }
+
     /// The next answer to a request of [`Root::submit`].
     pub fn take_answer(&mut self) -> Option<(RequestId, Answer)> {
         self.answers.pop_front()

@@ -9,6 +9,7 @@ use quorate_backup::BackupPart;
 use quorate_core::{GroupId, NodeId, RequestId, SortedSet, UnixMillis};
 use quorate_duties::event_loops::Care;
 use quorate_duties::service::{NodeResponse, RequestBody};
+use quorate_duties::table::Reach;
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_hosting::{
     CallTable, Config, Durable, Found, KeyspaceHost, KeyspaceSpec, OfflineModel, Shards, Step,
@@ -108,8 +109,8 @@ impl KeyspaceSpec for SlotSpec {
             let answer = it.slots.ask_series(step.id, steps, &mut step.cx)?;
             Some(answer.map_err(Into::into))
         });
-        calls.mark_as_routed::<SlotCommand>();
-        calls.mark_as_routed::<ClientCommand>();
+        calls.limit::<SlotCommand>(Reach::Router);
+        calls.limit::<ClientCommand>(Reach::Router);
         calls.on(|it, CopyReplica { slot, at }, step| {
             Some(it.slots.copy_replica(slot, at, step.cx.host).map(Parcel::new))
         });

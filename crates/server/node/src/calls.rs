@@ -7,9 +7,10 @@ use quorate_duties::busy_loops::{
 };
 use quorate_duties::call::CallPayload;
 use quorate_duties::disk_pressure::SetDiskPressure;
-use quorate_duties::table::Handlers;
+use quorate_duties::table::{Handlers, Reach};
 use quorate_hosting::{CallTable, Hosts, KeyspaceHost, KeyspaceList, Step};
 use quorate_multiraft::{GUEST, ROOT};
+use quorate_raft::Index;
 use quorate_root::error::Error;
 
 use crate::changing::{self, ChangeWatch};
@@ -35,20 +36,22 @@ pub fn call_table(keyspaces: KeyspaceList) -> CallTable {
     table
 }
 
-/// Gives a call to its handler.
+/// Gives a call to its handler. Returns whether root and the keyspaces may have to [advance](inputs::advance).
 pub(crate) fn handle(
     table: &CallTable,
     (keyspaces, root_watch, change_watch): (&mut Hosts, &mut RootWatch, &mut ChangeWatch),
     call: CallPayload,
     step: &mut Step<'_>,
-) {
+) -> bool {
     let handler = table.find(&call);
-    if step.cx.has_deferred()
-        && !handler.is_some_and(|it| it.is_routed)
-        && !step.root().is_some_and(|it| it.config().mutants().has("defers_beyond_a_call"))
-    {
+    let reach = handler.map_or(Reach::All, |it| it.reach);
+    let applies_first = step.cx.has_deferred()
+        && reach != Reach::Router
+        && !step.root().is_some_and(|it| it.config().mutants().has("defers_beyond_a_call"));
+    if applies_first {
         step.cx.apply_deferred(&mut keyspaces.owners(step.roots));
     }
+    let before = (reach == Reach::Root && !applies_first).then(|| quiet_position(step)).flatten();
     match handler {
         Some(it) if it.receiver == TypeId::of::<RootWatch>() => it.run(root_watch, call, step),
         Some(it) if it.receiver == TypeId::of::<ChangeWatch>() => it.run(change_watch, call, step),
@@ -59,6 +62,13 @@ pub(crate) fn handle(
             .answers
             .fail(step.id, Error::Unsupported("a call of a keyspace that this node does not host")),
     }
+    before.is_none() || before != quiet_position(step)
+}
+
+/// The commit index and the applied index of the root that a call is for; none if it has answers to pass on.
+fn quiet_position(step: &Step<'_>) -> Option<(Index, Index)> {
+    let root = step.roots.0.get(&step.shard).filter(|it| !it.has_answers())?;
+    Some((root.raft().commit(), root.applied()))
 }
 
 fn register_health(calls: &mut Handlers<'_, Hosts>) {

@@ -177,6 +177,7 @@ impl Node {
             roots,
             answers,
         };
+        let mut may_advance = true;
         match input {
             None => {}
             Some(Input::Deliver { from, mut message }) => {
@@ -187,7 +188,7 @@ impl Node {
             Some(Input::Ask { id, request }) => {
                 (step.id, step.shard, step.user) = (id, request.shard, request.user);
                 let receivers = (&mut *keyspaces, &mut *root_watch, &mut *change_watch);
-                calls::handle(calls, receivers, request.body.call, &mut step);
+                may_advance = calls::handle(calls, receivers, request.body.call, &mut step);
             }
             Some(Input::Synced { upto }) => {
                 step.cx.on_synced(&mut keyspaces.owners(step.roots), upto);
@@ -198,7 +199,9 @@ impl Node {
                 inputs::lose(keyspaces, peer, &mut step);
             }
         }
-        inputs::advance(keyspaces, &mut step);
+        if may_advance {
+            inputs::advance(keyspaces, &mut step);
+        }
         if is_tick {
             change_watch.on_tick(keyspaces, &mut step);
         }

@@ -7,7 +7,7 @@ use quorate_duties::root_calls::{
     GetMembers, GetStatus, GiveUpMember, MoveReplica, ReadStore, SetReplicas, Tick,
     TransferLeadership,
 };
-use quorate_duties::table::Handlers;
+use quorate_duties::table::{Handlers, Reach};
 use quorate_hosting::Hosts;
 use quorate_kv::request::Command;
 use quorate_multiraft::ROOT;
@@ -36,6 +36,8 @@ fn register_store(calls: &mut Handlers<'_, Hosts>) {
         let user = step.user.take();
         step.ask_root(|root, _| root.query(user, query, serializable))
     });
+    calls.limit::<Execute>(Reach::Root);
+    calls.limit::<ReadStore>(Reach::Root);
     calls.on(|_, GetHistory { beyond }, step| {
         step.ask_root(|root, id| root.history_beyond(id, beyond))
     });

@@ -143,8 +143,8 @@ impl Replica {
             self.state.skip(index);
             return Ok(None);
         }
-        let reply =
-            self.state.apply_any(Committed { index, term, payload, id, raft: &self.raft })?;
+        let entry = Committed { index, term, payload, id, raft: &self.raft };
+        let reply = self.state.apply_any(entry, id.is_some() || self.sessions.is_some())?;
         if let Some(sessions) = &mut self.sessions {
             sessions.record(header, index, &*reply.0);
         }
