@@ -15,10 +15,10 @@
 //! | Does a reader wait? | without an own proposal, a read, an open request or a watch | the replica and its owner |
 //!
 //! A reader that comes later is an input of the event loop. Before the loop handles a call, a timer, a notice, an inquiry, a
-//! new directory or a broken connection, it [applies all deferred entries](Context::apply_deferred). A routed request does that for
-//! its own replica. So a new kind of reader needs no code here. The exceptions are the timers that only step Raft, and the calls
-//! that only give a command to the router. Those calls are why a node can forward writes and still defer: the leader sends the
-//! replies.
+//! new directory or a broken connection, it [applies all deferred entries](Context::apply_deferred). A routed request does that
+//! for its own replica. So a new kind of reader needs no code here. The exceptions are the timers that only step Raft, and the
+//! calls that only give a command to the router. Those calls are why a node can forward writes and still defer: the leader sends
+//! the replies.
 //!
 //! [`may_defer`]: crate::model::StateMachine::may_defer
 

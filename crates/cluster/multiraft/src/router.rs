@@ -121,11 +121,6 @@ impl Router {
         is_new
     }
 
-    /// Whether a replica here has accepted a request, and has not answered it.
-    pub(crate) fn has_accepted(&self, group: GroupId) -> bool {
-        self.accepted_counts.contains_key(&group)
-    }
-
     fn has_led(&self, group: GroupId, term: u64) -> bool {
         self.led.get(&group).is_some_and(|terms| terms.contains(&term))
     }

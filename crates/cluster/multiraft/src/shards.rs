@@ -311,7 +311,8 @@ impl Groups for Shards {
         if is_stopped && self.get(group).is_some_and(|it| it.brings_data(&input)) {
             self.with(group, cx, Replica::keep_to_leader);
         } else if !(self.replaced.contains(&group) && matches!(input, Input::Deliver { .. })) {
-            let has_reader = self.router.has_accepted(group);
+            let has_reader = self.has_open_request(group)
+                && !self.config.mutants().has("defers_beside_a_request");
             self.with(group, cx, |replica, cx| replica.step_or_defer(input, has_reader, cx));
         }
     }

@@ -46,7 +46,7 @@ pub struct Scenario {
 }
 
 /// All scenarios but [those of the archiver](ARCHIVE_SCENARIOS) and [of foreign disks](FOREIGN_DISK_SCENARIOS).
-pub const SCENARIOS: [Scenario; 14] = [
+pub const SCENARIOS: [Scenario; 15] = [
     Scenario::of("leads_with_a_full_disk", 3, |_| {}, FULL_DISK),
     Scenario::of(
         "is_ready_without_its_keys",
@@ -60,6 +60,7 @@ pub const SCENARIOS: [Scenario; 14] = [
     Scenario::of("repairs_no_shard_with_a_planned_split", 4, give_up_soon, DEATH_IN_A_SPLIT),
     Scenario::of("defers_beyond_a_call", 3, deferral::defer, deferral::STALE_READ),
     Scenario::of("defers_beside_a_watch", 3, deferral::defer, deferral::WATCH),
+    Scenario::of("defers_beside_a_request", 3, deferral::defer, deferral::WAITING_READ),
     Scenario::of("trusts_the_reads_before_a_removal", 5, |_| {}, checks::NEEDED_MEMBER),
     Scenario::of("trusts_its_own_digest", 3, |it| it.flush_entries = 1, checks::CHANGED_REPLICA),
     Scenario::of("leads_while_impaired", 3, slow_members::be_patient, slow_members::FAR_LEADER),

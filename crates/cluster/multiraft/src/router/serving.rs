@@ -97,6 +97,11 @@ impl Shards {
         id
     }
 
+    /// Whether a replica here has accepted a request, and has not answered it.
+    pub fn has_open_request(&self, group: GroupId) -> bool {
+        self.router.accepted_counts.contains_key(&group)
+    }
+
     /// Gives a new id to an accepted request that has waited while later ones were proposed.
     pub fn accept_again(&mut self, id: RequestId) -> Option<RequestId> {
         let (group, origin) = self.take_accepted(id)?;

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{GroupId, NodeId};
 use quorate_duties::root_calls::{Execute, GetHistory, ReadStore, StoreReply};
+use quorate_etcd_keyspace::Ranges;
+use quorate_etcd_keyspace::client::BeginRanges;
 use quorate_kv::request::{
     Command, KeyRange, PutRequest, Query, RangeEnd, RangeRequest, Response, Revision,
 };
@@ -44,9 +46,7 @@ pub(super) const STALE_READ: &[Step] = &[
         let (deferred, follower) = (put(it), it.notes.victim);
         if deferred > 0 && it.notes.count == 0 {
             it.notes.count = revision(it).0.unsigned_abs() + deferred;
-            let keys = KeyRange { start: KEY.into(), end: RangeEnd::Single };
-            let query = Query::Range(RangeRequest::of(keys));
-            it.ask_now(follower, ReadStore { query, serializable: true }.into());
+            it.ask_now(follower, stale_read());
         }
         false
     }),
@@ -68,12 +68,51 @@ pub(super) const WATCH: &[Step] = &[
     }),
 ];
 
+pub(super) const WAITING_READ: &[Step] = &[
+    ("etcd's keys are in a shard with a leader", |it| {
+        it.ask_leader(BeginRanges { shards: 1, replicas: 3 }.into());
+        follower_of_keys(it).is_some()
+    }),
+    ("a follower of that shard defers entries", |it| {
+        put(it);
+        follower_of_keys(it).and_then(|place| backlog(place, it)).is_some_and(|(it, _)| it > 0)
+    }),
+    ("it defers nothing in a hundred moments at which a read waits there", |it| {
+        put(it);
+        let Some(place) = follower_of_keys(it) else { return false };
+        it.ask_now(place.0, stale_read());
+        if let Some((deferred, true)) = backlog(place, it) {
+            it.notes.count = if deferred == 0 { it.notes.count + 1 } else { 0 };
+        }
+        it.notes.count == 100
+    }),
+];
+
 pub(super) fn defer(config: &mut Config) {
     config.deferral = Some(DeferralLimits::USUAL);
 }
 
 fn other_than(node: NodeId) -> NodeId {
     NodeId(node.0 % 3 + 1)
+}
+
+fn stale_read() -> RequestBody {
+    let keys = KeyRange { start: KEY.into(), end: RangeEnd::Single };
+    ReadStore { query: Query::Range(RangeRequest::of(keys)), serializable: true }.into()
+}
+
+/// A follower of the shard with etcd's keys, and that shard.
+fn follower_of_keys(stage: &mut Stage<'_, '_>) -> Option<(NodeId, GroupId)> {
+    let group = stage.directory().ranges().first()?.group();
+    Some((other_than(leader_of(group, stage)?), group))
+}
+
+/// How many entries a replica of etcd's keys has deferred, and whether a request waits there.
+fn backlog((node, group): (NodeId, GroupId), stage: &Stage<'_, '_>) -> Option<(u64, bool)> {
+    let cluster = stage.clients.cluster();
+    let shards = &cluster.state(node)?.keyspace::<Ranges>()?.shards;
+    let replica = shards.get(group)?;
+    Some((replica.raft().commit().0 - replica.applied().0, shards.has_open_request(group)))
 }
 
 /// Sends a request whose answer does not matter.
