@@ -13,13 +13,14 @@
 //! subtracts that cost. The gate refuses no request.
 //!
 //! An API [enters](FairGate::enter) once it has the whole request and knows the user, and ends the permit when the node has
-//! answered. A permit must not wait for its client. A connection that [is backlogged](FairConnection::is_backlogged) should read
-//! no further requests. Renewals, probes and calls that wait without a limit do not pass the gate.
+//! answered. A permit must not wait for its client. A connection that [is backlogged](FairConnection::is_backlogged) should pause
+//! its reading. Renewals, probes and calls that wait without a limit do not pass the gate.
 
 mod queue;
 mod room;
 mod window;
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -54,7 +55,7 @@ pub struct FairGate {
 
 /// The gates of a node's event loops. All APIs must use the same value of this type.
 #[derive(Debug, Default)]
-pub struct LoopGates(Mutex<Vec<Arc<FairGate>>>);
+pub struct LoopGates(Mutex<BTreeMap<u32, Arc<FairGate>>>);
 
 /// The sender of a request.
 #[derive(Clone, Copy, Debug)]
@@ -73,6 +74,8 @@ pub struct FairConnection {
     id: u64,
     /// The cost of the requests that have had to wait, and have not gone on yet.
     waiting: AtomicUsize,
+    /// The number of those requests.
+    waiting_requests: AtomicUsize,
     /// The moving average of its replies.
     reply_bytes: AtomicUsize,
 }
@@ -143,6 +146,7 @@ impl FairGate {
         }
         let (sender, seat) = oneshot::channel();
         connection.waiting.fetch_add(cost, Relaxed);
+        connection.waiting_requests.fetch_add(1, Relaxed);
         state.queue.push(&path, (cost, sender));
         state.advance(now);
         let needs_timer = !std::mem::replace(&mut state.has_timer, true);
@@ -201,12 +205,9 @@ impl GateState {
 }
 
 impl LoopGates {
-    /// The gate of the event loop with this number. Root's loop has the number 0.
+    /// The gate of the event loop with this number. Root's loop has the number 0. The loop need not run.
     pub fn of(&self, event_loop: u32) -> Arc<FairGate> {
-        let (mut gates, place) = (lock(&self.0), event_loop as usize);
-        let count = gates.len().max(place + 1);
-        gates.resize_with(count, FairGate::adaptive);
-        gates[place].clone()
+        lock(&self.0).entry(event_loop).or_insert_with(FairGate::adaptive).clone()
     }
 }
 
@@ -215,12 +216,18 @@ impl FairConnection {
     pub fn new() -> Arc<Self> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let id = NEXT_ID.fetch_add(1, Relaxed);
-        Arc::new(FairConnection { id, waiting: 0.into(), reply_bytes: 0.into() })
+        let (waiting, waiting_requests, reply_bytes) = Default::default();
+        Arc::new(FairConnection { id, waiting, waiting_requests, reply_bytes })
     }
 
     /// Whether further requests should stay in the socket. That ends only when a waiting request is polled or dropped.
     pub fn is_backlogged(&self) -> bool {
         self.waiting.load(Relaxed) >= BACKLOG_COST
+    }
+
+    /// How many of its requests wait at a gate.
+    pub fn waiting_requests(&self) -> usize {
+        self.waiting_requests.load(Relaxed)
     }
 
     /// Notes the size of a reply. The connection's next requests are expected to have similar ones.
@@ -273,6 +280,7 @@ impl Waiting {
 impl Drop for Waiting {
     fn drop(&mut self) {
         self.connection.waiting.fetch_sub(self.cost, Relaxed);
+        self.connection.waiting_requests.fetch_sub(1, Relaxed);
         self.seat.close();
         if let Ok(seat) = self.seat.try_recv() {
             drop(self.gate.permit(seat));
@@ -336,7 +344,15 @@ mod tests {
         drop(first);
         drop(admitted);
         assert!(last.now_or_never().is_some());
-        assert_eq!(connection.waiting.load(Relaxed), 0);
+        assert_eq!((connection.waiting.load(Relaxed), connection.waiting_requests()), (0, 0));
+    }
+
+    /// A node without a layout has all partitions in a loop with the highest number.
+    #[test]
+    fn each_loop_has_one_gate_whatever_its_number() {
+        let gates = LoopGates::default();
+        assert!(Arc::ptr_eq(&gates.of(u32::MAX), &gates.of(u32::MAX)));
+        assert!(!Arc::ptr_eq(&gates.of(0), &gates.of(1)));
     }
 
     #[tokio::test]

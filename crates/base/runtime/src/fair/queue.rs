@@ -2,9 +2,9 @@
 //!
 //! Source: Goyal, Vin and Cheng, "Start-time fair queueing", 1996.
 //!
-//! A *flow* is an API, a user of an API, or a connection of a user. Each flow has a *tag*, which grows by the cost of each request
-//! that it is served. Among the flows with waiting requests, the one with the lowest tag is next, and that tag becomes the
-//! *clock* of their level. So flows that always wait are served equal costs.
+//! A *flow* is an API, a user of an API, or a connection of a user. Each flow has a *tag*, which grows by the cost of each
+//! request that it is served. Among the flows with waiting requests, the one with the lowest tag is next, and that tag becomes
+//! the *clock* of their level. So flows that always wait are served equal costs.
 //!
 //! Departures:
 //!
@@ -12,6 +12,8 @@
 //!   connections would stop the clock, and starve the others.
 //! - The tag of a flow that sends less than its share falls behind the clock. Such a flow is *light*, and may spend the
 //!   difference on requests that do not wait.
+//! - Among very many flows, an unusually large request is charged less than its cost. Otherwise its flow would wait for minutes,
+//!   until each of the others has been served as much.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
@@ -20,6 +22,10 @@ use super::REQUEST_COST;
 
 /// How far a tag can be behind the clock. A new flow is that far behind.
 const CREDIT_MAX: u64 = 32 * REQUEST_COST as u64;
+/// After one request of a flow, the others are served at most so much together, or one usual request each.
+const PAUSE_COST_MAX: usize = 8 << 20;
+/// The usual cost is the moving average of about so many requests.
+const AVERAGED_REQUESTS: usize = 16;
 
 /// A flow with the flows below it. The whole queue is the flow above all APIs.
 #[derive(Debug)]
@@ -27,6 +33,8 @@ pub(super) struct FairQueue<T> {
     /// This flow's tag, on the clock of the level above.
     tag: u64,
     clock: u64,
+    /// The usual cost of a request of the flows below.
+    usual_cost: usize,
     flows: HashMap<u64, FairQueue<T>>,
     /// The tags and keys of the flows with waiting requests.
     turns: BinaryHeap<Reverse<(u64, u64)>>,
@@ -37,7 +45,7 @@ pub(super) struct FairQueue<T> {
 impl<T> FairQueue<T> {
     pub(super) fn new() -> Self {
         let (flows, turns, requests) = Default::default();
-        FairQueue { tag: 0, clock: CREDIT_MAX, flows, turns, requests }
+        FairQueue { tag: 0, clock: CREDIT_MAX, usual_cost: REQUEST_COST, flows, turns, requests }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -71,7 +79,9 @@ impl<T> FairQueue<T> {
         self.clock = tag;
         let flow = self.flows.get_mut(&key).expect("a flow with a turn is kept");
         let cost = flow.pop(serve);
-        flow.tag += cost as u64;
+        let charge_max = self.usual_cost.max(PAUSE_COST_MAX / self.turns.len().max(1));
+        flow.tag += cost.min(charge_max) as u64;
+        self.usual_cost = (self.usual_cost * (AVERAGED_REQUESTS - 1) + cost) / AVERAGED_REQUESTS;
         if !flow.is_empty() {
             self.turns.push(Reverse((flow.tag, key)));
         }
@@ -146,6 +156,14 @@ mod tests {
         fill(&mut queue, [0, 0, 0], 'L', 4 * REQUEST_COST);
         fill(&mut queue, [0, 0, 1], 's', REQUEST_COST);
         assert_eq!(serve(&mut queue, 10), "LssssLssss");
+    }
+
+    #[test]
+    fn large_requests_do_not_starve_among_many_connections_with_small_ones() {
+        let mut queue = Queue::new();
+        fill(&mut queue, [0, 0, 0], 'L', 1 << 20);
+        (1..=500).for_each(|it| fill(&mut queue, [0, 0, it], 's', REQUEST_COST));
+        assert_eq!(serve(&mut queue, 20_000).matches('L').count(), 3);
     }
 
     #[test]

@@ -8,13 +8,17 @@
 //! peer widens the window. A flood hides the base, and therefore the window *probes* as TCP's BBR does: it narrows to an eighth,
 //! lets the queues drain, and measures the next requests. All nodes probe at the same times of the system's
 //! clock. Otherwise each would take the others' queue at the leader for its base. Clocks that differ only make the queues longer.
+//!
+//! A probe may meet a stall. So a base that has more than doubled counts only if a second probe finds it too.
 
 use std::time::Duration;
 
 /// The queue that the target allows for beside twice the base.
 const SLACK: Duration = Duration::from_millis(10);
-/// A longer base is that of an election or a stall.
+/// No longer base is measured. A loop that is so slow has a window of at least [`SLOW_COST`] instead.
 const BASE_MAX: Duration = Duration::from_millis(250);
+/// A very slow disk is best used with large batches, and a short queue would not make its requests quick.
+const SLOW_COST: usize = 4 << 20;
 /// The rate is measured for at least so long, because requests end in batches.
 const ROUND_MIN: Duration = Duration::from_millis(40);
 /// A probe lets the queues drain for at least so long. It comes once in so many of these times.
@@ -38,6 +42,8 @@ pub(super) struct Window {
     /// In how many rounds in a row the window was full, or requests took longer than the target.
     strained_rounds: u32,
     probe: Probe,
+    /// Whether the last probe has found a much longer base, which the next one must confirm.
+    is_in_doubt: bool,
 }
 
 /// Marks a request that the probe with this number measures.
@@ -140,7 +146,11 @@ impl Window {
         let is_strained = *was_full || times.get() > Some(target);
         self.strained_rounds = if is_strained { self.strained_rounds.saturating_add(1) } else { 0 };
         let within_target = *finished_cost as f64 * target.div_duration_f64(now - *began);
-        let least = if is_strained && self.base.is_some() { COST_MIN } else { USUAL_COST };
+        let least = match self.base {
+            Some(BASE_MAX) => SLOW_COST,
+            Some(_) if is_strained => COST_MIN,
+            _ => USUAL_COST,
+        };
         let goal = (within_target as usize + COST_MIN).clamp(least, COST_MAX);
         // One round may have met a stall, so the window narrows only half of the way.
         self.cost = goal.max(self.cost.midpoint(goal));
@@ -150,18 +160,25 @@ impl Window {
         self.begin_round(now);
     }
 
+    /// With powers of two, nodes whose targets differ a little still probe at the same times.
+    fn drain_ms(&self) -> u64 {
+        (self.target().as_millis() as u64).max(DRAIN_MS_MIN).next_power_of_two()
+    }
+
+    fn next_probe_at(&self, now: Duration) -> Duration {
+        let every_ms = PROBE_EVERY_DRAINS * self.drain_ms();
+        Duration::from_millis((now.as_millis() as u64 + 1).next_multiple_of(every_ms))
+    }
+
     fn begin_probe(&mut self, now: Duration) {
-        // With powers of two, nodes whose targets differ a little still have the same times.
-        let drain_ms = (self.target().as_millis() as u64).max(DRAIN_MS_MIN).next_power_of_two();
-        let drain = Duration::from_millis(drain_ms);
+        let drain = Duration::from_millis(self.drain_ms());
         let began = if now < self.probe.next_at + drain { self.probe.next_at } else { now };
-        let next_ms = (now.as_millis() as u64 + 1).next_multiple_of(PROBE_EVERY_DRAINS * drain_ms);
         self.probe = Probe {
             number: Sample(self.probe.number.0.wrapping_add(1)),
             narrow_until: began + drain + BASE_MAX,
             samples_from: began + drain,
             wanted_cost: self.cost / 8,
-            next_at: Duration::from_millis(next_ms),
+            next_at: self.next_probe_at(now),
             ..Probe::default()
         };
     }
@@ -171,9 +188,21 @@ impl Window {
         probe.in_flight -= 1;
         took.into_iter().for_each(|took| probe.times.add(took));
         if probe.in_flight == 0 {
-            self.base = probe.times.get().map(|base| base.min(BASE_MAX)).or(self.base);
-            probe.narrow_until = Duration::ZERO;
-            self.begin_round(now);
+            self.end_probe(now);
+        }
+    }
+
+    fn end_probe(&mut self, now: Duration) {
+        self.probe.narrow_until = Duration::ZERO;
+        self.begin_round(now);
+        let Some(base) = self.probe.times.get().map(|base| base.min(BASE_MAX)) else { return };
+        self.is_in_doubt = !self.is_in_doubt && base > self.target();
+        if self.is_in_doubt {
+            self.probe.next_at = now;
+        } else {
+            self.base = Some(base);
+            // The time of the next probe stems from the earlier base.
+            self.probe.next_at = self.probe.next_at.min(self.next_probe_at(now));
         }
     }
 }
@@ -192,6 +221,7 @@ impl Mean {
 #[cfg(test)]
 mod tests {
     use std::collections::VecDeque;
+    use std::ops::Range;
 
     use super::super::REQUEST_COST;
     use super::super::room::Room;
@@ -199,16 +229,22 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Floods one leader through several gates for 20 s. The leader executes `rate` requests each millisecond, and each takes a
-    /// further `delay`. Returns the percentage of its capacity that was used in the second half, and the mean time of a request.
-    fn flood(gates: usize, rate: usize, delay: Duration) -> (usize, Duration) {
+    /// Floods one leader through several gates, and measures the given milliseconds. The leader executes `rate` requests each
+    /// millisecond, and each takes a further `delay`, which depends on the time. Returns the requests that were finished in a
+    /// second, and their mean time.
+    fn flood(
+        (gates, rate): (usize, usize),
+        measured: Range<u32>,
+        delay: impl Fn(u32) -> u32,
+    ) -> (usize, Duration) {
         let mut rooms = Vec::from_iter((0..gates).map(|_| Room::new(Window::adaptive())));
         let (mut queued, mut delayed) = (VecDeque::new(), VecDeque::new());
         let mut times = Mean::default();
-        for now in (0..20_000).map(|step| MS * step) {
-            while let Some((_, (gate, seat, since))) = delayed.pop_front_if(|(at, _)| *at <= now) {
+        for step in 0..measured.end {
+            let now = MS * step;
+            while let Some((_, (gate, seat, since))) = delayed.pop_front_if(|(at, _)| *at <= step) {
                 Room::release(&mut rooms[gate], seat, true, now);
-                if now >= MS * 10_000 {
+                if measured.contains(&step) {
                     times.add(now - since);
                 }
             }
@@ -218,21 +254,35 @@ mod tests {
                     queued.push_back((gate, room.take(REQUEST_COST, now), now));
                 }
             }
-            delayed.extend(queued.drain(..rate.min(queued.len())).map(|it| (now + delay, it)));
+            let executed = queued.drain(..rate.min(queued.len()));
+            delayed.extend(executed.map(|it| (step + delay(step), it)));
         }
-        (times.count as usize / rate / 100, times.get().unwrap())
+        (times.count as usize * 1_000 / measured.len(), times.get().unwrap())
     }
 
     #[test]
     fn a_flood_keeps_its_rate_and_the_queue_stays_short_on_any_cluster() {
-        for (gates, rate, delay_ms) in [(1, 40, 1), (3, 40, 2), (5, 100, 5), (1, 2, 1), (3, 20, 60)]
-        {
-            let (percent, time) = flood(gates, rate, MS * delay_ms);
-            let is_short = time <= MS * (2 * delay_ms + 30);
-            assert!(
-                percent >= 92 && is_short,
-                "{gates}, {rate}, {delay_ms}: {percent} %, {time:?}"
-            );
+        for (gates, rate, delay) in [(1, 40, 1), (3, 40, 2), (5, 100, 5), (1, 2, 1), (3, 20, 60)] {
+            let (finished, time) = flood((gates, rate), 10_000..20_000, |_| delay);
+            let is_short = time <= MS * (2 * delay + 30);
+            assert!(finished >= 920 * rate && is_short, "{gates}, {rate}: {finished}, {time:?}");
+        }
+    }
+
+    #[test]
+    fn a_very_slow_disk_still_gets_large_batches() {
+        for delay in [300, 600, 1_500] {
+            let (finished, _) = flood((1, 40), 10_000..40_000, |_| delay);
+            assert!(finished * delay as usize / 1_000 >= 3_000, "{delay} ms: {finished} a second");
+        }
+    }
+
+    #[test]
+    fn the_queue_is_soon_short_again_after_a_stall_at_any_moment() {
+        for begins in (4_000..6_100).step_by(20) {
+            let delay = |now| if (begins..begins + 400).contains(&now) { 400 } else { 2 };
+            let (finished, time) = flood((1, 10), 10_000..14_000, delay);
+            assert!(finished >= 9_200 && time <= MS * 34, "at {begins}: {finished}, {time:?}");
         }
     }
 
