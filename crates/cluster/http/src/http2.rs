@@ -12,6 +12,7 @@
 //!
 //! *Omitted.* Priorities, which RFC 9113 deprecates; server push; the method `CONNECT`.
 
+mod backlog;
 mod body;
 mod connection;
 mod frame;
@@ -36,6 +37,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, Sleep};
 
 use crate::ResponseBody;
+use backlog::GateBacklog;
 pub(crate) use body::{Closed, StreamBody};
 use connection::Http2Connection;
 use frame::Violation;
@@ -100,7 +102,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     let mut task = Task {
         socket,
         connection: Http2Connection::new(limits.streams_max, service),
-        at_gate,
+        backlog: GateBacklog::new(at_gate),
         input: Vec::with_capacity(INPUT_BYTES.start),
         pinger: limits.keep_alive.map(Pinger::new),
         replies,
@@ -135,8 +137,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
 struct Task<S> {
     socket: S,
     connection: Http2Connection,
-    /// Only this task's calls wait at the gate as this connection. So the task runs whenever the backlog shrinks.
-    at_gate: Arc<FairConnection>,
+    backlog: GateBacklog,
     /// Between two reads, the beginning of a frame.
     input: Vec<u8>,
     pinger: Option<Pinger>,
@@ -173,15 +174,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
         if is_written && self.connection.is_over() {
             return Poll::Ready(Ok(Next::Close));
         }
-        if !(has_more_input && self.takes_input()) {
+        if !(has_more_input && self.takes_input(context)) {
             ready!(self.connection.poll_work(context));
         }
         Poll::Ready(Ok(Next::Again))
     }
 
     /// Whether more may be read. A flood stays in its socket while enough of its calls wait at the gate.
-    fn takes_input(&self) -> bool {
-        self.connection.takes_input() && !self.at_gate.is_backlogged()
+    fn takes_input(&mut self, context: &mut Context<'_>) -> bool {
+        self.connection.takes_input() && self.backlog.poll_pause(context).is_ready()
     }
 
     /// Resets the streams whose windows stay closed while memory is short. The other calls of the connection go on.
@@ -209,11 +210,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
 
     /// Reads and takes frames. It is pending if the socket has no more.
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<Next, Broken>> {
+        if self.backlog.poll_pause(context).is_pending() {
+            // The answer to a ping may lie unread in the socket.
+            self.pinger.iter_mut().for_each(Pinger::hear);
+            return Poll::Ready(Ok(Next::Again));
+        }
+        self.backlog.end_pause();
         let mut total = 0;
         let is_throttled =
             self.connection.calls() >= MANY_CALLS && quorate_runtime::intake::is_backlogged();
         let bytes_max = if is_throttled { THROTTLED_TURN_BYTES } else { TURN_BYTES };
-        while total < bytes_max && self.takes_input() {
+        while total < bytes_max && self.connection.takes_input() {
             let mut room = bytes::BufMut::limit(&mut self.input, bytes_max);
             let read = ready!(pin!(self.socket.read_buf(&mut room)).poll(context))?;
             if read == 0 {

@@ -7,6 +7,7 @@ use hyper::body::Body;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use quorate_frontend::fair::{FairClient, FairGate};
 use quorate_frontend::memory::NodeMemory;
+use tokio::io::DuplexStream;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
@@ -496,33 +497,57 @@ async fn a_silent_client_is_pinged_and_given_up_only_if_it_stays_silent() {
     }
 }
 
-#[tokio::test]
-async fn a_connection_is_not_read_while_its_backlog_waits_at_the_gate() {
-    let (mut near, far) = tokio::io::duplex(5000);
-    let (closed_gate, at_gate) = (FairGate::fixed(0), FairConnection::new());
-    let (give_up, (begin, mut begun)) = (Arc::new(Notify::new()), mpsc::unbounded_channel());
-    let (connection, given_up) = (at_gate.clone(), give_up.clone());
-    let service: Http2Service = Box::new(move |_, _| {
-        let client = FairClient { api: "etcd", user: "", connection: &connection };
-        let (entering, given_up) = (closed_gate.enter(client, 1 << 20), given_up.clone());
-        begin.send(()).unwrap();
-        Box::pin(async move {
-            given_up.notified().await;
-            drop(entering);
-            Http2Reply::Call(ResponseBody::default())
-        })
-    });
-    let limits = Http2Limits { streams_max: STREAMS_MAX, keep_alive: None };
-    let replies = NodeMemory::default().replies;
-    tokio::spawn(serve(far, limits, replies, (service, at_gate), std::future::pending()));
-    near.write_all(&[frame(SETTINGS, 0, 0, &[]), request(1, WHOLE, "/")].concat()).await.unwrap();
-    begun.recv().await.unwrap();
+/// A connection whose first call leaves a backlog at a closed gate.
+struct Backlogged {
+    client: DuplexStream,
+    /// Has the time at which each further call began.
+    begun: mpsc::UnboundedReceiver<Instant>,
+    give_up: Arc<Notify>,
+}
 
-    near.write_all(&request(3, WHOLE, "/")).await.unwrap();
-    for _ in 0..10 {
-        tokio::task::yield_now().await;
+impl Backlogged {
+    async fn new(waiting_calls: usize, keep_alive: Option<KeepAlive>) -> Self {
+        let (mut client, far) = tokio::io::duplex(5000);
+        let (closed_gate, at_gate) = (FairGate::fixed(0), FairConnection::new());
+        let (give_up, (begin, mut begun)) = (Arc::new(Notify::new()), mpsc::unbounded_channel());
+        let (connection, given_up) = (at_gate.clone(), give_up.clone());
+        let service: Http2Service = Box::new(move |_, _| {
+            let client = FairClient { api: "etcd", user: "", connection: &connection };
+            let waiting =
+                Vec::from_iter((0..waiting_calls).map(|_| closed_gate.enter(client, 1 << 20)));
+            let given_up = given_up.clone();
+            begin.send(Instant::now()).unwrap();
+            Box::pin(async move {
+                given_up.notified().await;
+                drop(waiting);
+                Http2Reply::Call(ResponseBody::default())
+            })
+        });
+        let limits = Http2Limits { streams_max: STREAMS_MAX, keep_alive };
+        let replies = NodeMemory::default().replies;
+        tokio::spawn(serve(far, limits, replies, (service, at_gate), std::future::pending()));
+        let first = [frame(SETTINGS, 0, 0, &[]), request(1, WHOLE, "/")].concat();
+        client.write_all(&first).await.unwrap();
+        begun.recv().await.unwrap();
+        Backlogged { client, begun, give_up }
     }
-    assert!(begun.is_empty());
-    give_up.notify_one();
-    begun.recv().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_backlog_at_the_gate_pauses_the_reading_only_briefly() {
+    let before = Instant::now();
+    let mut connection = Backlogged::new(1, None).await;
+    connection.client.write_all(&request(3, WHOLE, "/")).await.unwrap();
+    assert!(connection.begun.recv().await.unwrap() >= before + backlog::PAUSE_MAX);
+}
+
+#[tokio::test]
+async fn a_connection_with_too_many_waiting_calls_is_neither_read_nor_taken_for_silent() {
+    let keep_alive = KeepAlive { interval: Duration::from_millis(1), timeout: backlog::PAUSE_MAX };
+    let mut connection = Backlogged::new(backlog::WAITING_CALLS_MAX, Some(keep_alive)).await;
+    connection.client.write_all(&request(3, WHOLE, "/")).await.unwrap();
+    let begun = tokio::time::timeout(2 * backlog::PAUSE_MAX, connection.begun.recv()).await;
+    assert!(begun.is_err(), "the connection was read or closed: {begun:?}");
+    connection.give_up.notify_one();
+    connection.begun.recv().await.unwrap();
 }
