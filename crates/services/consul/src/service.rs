@@ -166,8 +166,9 @@ impl Service {
         };
         let reply_bytes = response.as_ref().map_or(0, |it| it.body().len());
         usage.charge_reply(reply_bytes);
-        at_gate.note_reply(reply_bytes);
         if !is_blocking {
+            // Blocking queries share one encoded answer. If each paid for its size, a change would reach thousands slowly.
+            at_gate.note_reply(reply_bytes);
             self.stats.durations.add(began.elapsed());
         }
         response
