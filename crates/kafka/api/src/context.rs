@@ -14,6 +14,7 @@ use quorate_access::users::{AccessDenial, AccessGrant, UserSource, VerifiedLogin
 use quorate_core::{ignore_poison, lock};
 use quorate_frontend::access::RedisLogin;
 use quorate_frontend::denials::log_denial;
+use quorate_frontend::fair::FairConnection;
 use quorate_frontend::load_samples;
 use quorate_frontend::memory::{MemoryRefusal, Reservation};
 use quorate_frontend::origin::CredentialLabel;
@@ -56,6 +57,8 @@ pub(crate) struct Session {
     /// The name of a client that is none of those users: a JAAS user, or a certificate. It never becomes a `Principal`.
     pub(crate) own_name: OnceLock<String>,
     pub(crate) throttle: ConnectionThrottle,
+    /// The connection at the gates of the event loops.
+    pub(crate) at_gate: Arc<FairConnection>,
     pub(crate) failed_batches: FailedBatches,
     /// Whether ApiVersions has named Kafka's own Java client.
     pub(crate) is_java: AtomicBool,
@@ -115,6 +118,7 @@ impl Session {
             users,
             own_name: OnceLock::new(),
             throttle: ConnectionThrottle::default(),
+            at_gate: FairConnection::new(),
             failed_batches: FailedBatches::default(),
             is_java: AtomicBool::new(false),
             zero_ids: AtomicU64::new(0),

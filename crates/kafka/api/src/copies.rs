@@ -86,10 +86,9 @@ async fn send(
         .map_err(|why| Refused::new(ErrorCode::NOT_ENOUGH_REPLICAS, why.to_string()))?;
     *bytes += size;
     let command = Command::Copy(Stretch { start_offset, base_offset, batches: batches.into() });
-    let copy = || {
-        let (node, shard) = (cx.node().clone(), shard.clone());
-        let copying = node.command_partition(&shard, command);
-        async move { replicated(&node, &shard, awaited, copying.await?).await }
-    };
-    Ok(cx.session.service.backpressure.admit(shard.group, size, copy).await)
+    let permit = cx.session.await_append(shard, size).await;
+    let (node, shard) = (cx.node().clone(), shard.clone());
+    let sent = node.command_partition(&shard, command);
+    Ok(permit
+        .follow(sent, move |reply| async move { replicated(&node, &shard, awaited, reply).await }))
 }

@@ -1,5 +1,6 @@
 //! Produce and InitProducerId. A batch is replicated and synced whatever `acks` says.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -218,20 +219,17 @@ async fn send(
         _ => None,
     };
     let again = again.map(|(batch, ticket)| SecondAttempt { batch, ticket, awaited });
-    let append = || cx.node().command_partition(shard, command);
-    let backpressure = &cx.session.service.backpressure;
+    let permit = cx.session.await_append(shard, header.size_bytes).await;
+    let sent = cx.node().command_partition(shard, command);
     if awaited.is_none() && growth.is_none() {
-        return Ok((backpressure.admit(shard.group, header.size_bytes, append).await, again));
+        return Ok((permit.follow(sent, |reply| ready(Ok(reply))), again));
     }
-    let append_and_wait = || {
-        let (appending, node, shard) = (append(), cx.node().clone(), shard.clone());
-        async move {
-            let reply = appending.await?;
-            drop(growth);
-            replicated(&node, &shard, awaited, reply).await
-        }
+    let (node, shard) = (cx.node().clone(), shard.clone());
+    let await_replicas = move |reply| async move {
+        drop(growth);
+        replicated(&node, &shard, awaited, reply).await
     };
-    Ok((backpressure.admit(shard.group, header.size_bytes, append_and_wait).await, again))
+    Ok((permit.follow(sent, await_replicas), again))
 }
 
 impl Append {

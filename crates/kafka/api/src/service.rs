@@ -7,6 +7,7 @@ use quorate_access::quotas::NodeQuotas;
 use quorate_access::users::UserSource;
 use quorate_access::{NodeUsers, scram};
 use quorate_core::NodeId;
+use quorate_frontend::fair::LoopGates;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::memory::MemoryPool;
 use quorate_frontend::node_client::NodeClient;
@@ -74,6 +75,7 @@ pub struct Service {
     pub(crate) config: Config,
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) decompressions: Arc<Semaphore>,
+    pub(crate) gates: Arc<LoopGates>,
     pub(crate) backpressure: Backpressure,
     pub(crate) request_memory: Arc<MemoryPool>,
     pub(crate) reply_memory: Arc<MemoryPool>,
@@ -96,6 +98,7 @@ impl Service {
         Service {
             topics: KafkaClient::new(&node),
             quotas: node.state(),
+            gates: node.state(),
             node,
             users: Arc::new(ListenerUsers {
                 users: users.clone(),
