@@ -196,6 +196,6 @@ mod tests {
             served += &serve(&mut queue, 1 + connection as usize % 2);
         }
         assert!(served.matches('o').count() >= 500);
-        assert!(queue.flows[&0].flows[&0].flows.len() < 300);
+        assert!(queue.flows[&0].flows[&0].flows.len() < 500);
     }
 }

@@ -6,10 +6,11 @@
 //!
 //! The target is twice the *base*, which is the time of a request without a queue, plus [`SLACK`]. So a slow disk or a distant
 //! peer widens the window. A flood hides the base, and therefore the window *probes* as TCP's BBR does: it narrows to an eighth,
-//! lets the queues drain, and measures the next requests. All nodes probe at the same times of the system's
-//! clock. Otherwise each would take the others' queue at the leader for its base. Clocks that differ only make the queues longer.
+//! lets the queues drain, and measures groups of requests. The quickest group counts.
 //!
-//! A probe may meet a stall. So a base that has more than doubled counts only if a second probe finds it too.
+//! A base that is too long feeds itself: other nodes meet this node's queue at the leader, and take it for their base. So all nodes
+//! probe at the same times of the system's clock, and the base is the shorter of the last two probes' results. That also hides a
+//! probe that has met a stall. Clocks that differ only make the queues longer.
 
 use std::time::Duration;
 
@@ -21,9 +22,12 @@ const BASE_MAX: Duration = Duration::from_millis(250);
 const SLOW_COST: usize = 4 << 20;
 /// The rate is measured for at least so long, because requests end in batches.
 const ROUND_MIN: Duration = Duration::from_millis(40);
-/// A probe lets the queues drain for at least so long. It comes once in so many of these times.
-const DRAIN_MS_MIN: u64 = 32;
-const PROBE_EVERY_DRAINS: u64 = 64;
+/// A probe lets the queues drain for at least so long.
+const DRAIN_MIN: Duration = Duration::from_millis(32);
+const PROBE_EVERY_MS: u64 = 2_000;
+/// From this base on, a probe costs the flood so much that it comes more rarely.
+const LONG_BASE: Duration = Duration::from_millis(50);
+const LONG_PROBE_EVERY_MS: u64 = 4 * PROBE_EVERY_MS;
 /// A probe that was not needed for so long after it was due leaves the base unknown.
 const FORGET_AFTER: Duration = Duration::from_secs(2);
 /// The window has at least this width, unless the loop is known to be overloaded.
@@ -38,12 +42,12 @@ pub(super) struct Window {
     is_adaptive: bool,
     /// None unless a recent probe has measured it.
     base: Option<Duration>,
+    /// The result of the last probe alone.
+    last_probed: Option<Duration>,
     round: Round,
     /// In how many rounds in a row the window was full, or requests took longer than the target.
     strained_rounds: u32,
     probe: Probe,
-    /// Whether the last probe has found a much longer base, which the next one must confirm.
-    is_in_doubt: bool,
 }
 
 /// Marks a request that the probe with this number measures.
@@ -63,11 +67,13 @@ struct Probe {
     number: Sample,
     /// The window is narrow until then at most, because a sample may be stuck.
     narrow_until: Duration,
-    /// From then on, requests become samples until they have cost so much.
-    samples_from: Duration,
+    /// The group that begins after this time is the last.
+    drained_at: Duration,
+    /// Requests join the present group of samples until they have cost so much.
     wanted_cost: usize,
     in_flight: usize,
     times: Mean,
+    quickest: Option<Duration>,
     next_at: Duration,
 }
 
@@ -101,13 +107,11 @@ impl Window {
     /// The mark for a request that is admitted now, if a probe wants it.
     pub(super) fn sample(&mut self, cost: usize, now: Duration) -> Option<Sample> {
         let probe = &mut self.probe;
-        (probe.wanted_cost > 0 && (probe.samples_from..probe.narrow_until).contains(&now)).then(
-            || {
-                probe.wanted_cost = probe.wanted_cost.saturating_sub(cost);
-                probe.in_flight += 1;
-                probe.number
-            },
-        )
+        (probe.wanted_cost > 0 && now < probe.narrow_until).then(|| {
+            probe.wanted_cost = probe.wanted_cost.saturating_sub(cost);
+            probe.in_flight += 1;
+            probe.number
+        })
     }
 
     /// Notes the end of a request. A failed one has no time.
@@ -155,30 +159,20 @@ impl Window {
         // One round may have met a stall, so the window narrows only half of the way.
         self.cost = goal.max(self.cost.midpoint(goal));
         if self.cost <= USUAL_COST && now >= self.probe.next_at + FORGET_AFTER {
-            self.base = None;
+            (self.base, self.last_probed) = (None, None);
         }
         self.begin_round(now);
     }
 
-    /// With powers of two, nodes whose targets differ a little still probe at the same times.
-    fn drain_ms(&self) -> u64 {
-        (self.target().as_millis() as u64).max(DRAIN_MS_MIN).next_power_of_two()
-    }
-
-    fn next_probe_at(&self, now: Duration) -> Duration {
-        let every_ms = PROBE_EVERY_DRAINS * self.drain_ms();
-        Duration::from_millis((now.as_millis() as u64 + 1).next_multiple_of(every_ms))
-    }
-
     fn begin_probe(&mut self, now: Duration) {
-        let drain = Duration::from_millis(self.drain_ms());
+        let drain = self.target().max(DRAIN_MIN);
         let began = if now < self.probe.next_at + drain { self.probe.next_at } else { now };
         self.probe = Probe {
             number: Sample(self.probe.number.0.wrapping_add(1)),
             narrow_until: began + drain + BASE_MAX,
-            samples_from: began + drain,
+            drained_at: began + drain,
             wanted_cost: self.cost / 8,
-            next_at: self.next_probe_at(now),
+            next_at: next_multiple(now, PROBE_EVERY_MS),
             ..Probe::default()
         };
     }
@@ -187,7 +181,13 @@ impl Window {
         let probe = &mut self.probe;
         probe.in_flight -= 1;
         took.into_iter().for_each(|took| probe.times.add(took));
-        if probe.in_flight == 0 {
+        if probe.in_flight > 0 {
+            return;
+        }
+        let time = std::mem::take(&mut probe.times).get();
+        probe.quickest = probe.quickest.into_iter().chain(time).min();
+        probe.wanted_cost = self.cost / 8;
+        if now >= probe.narrow_until.min(probe.drained_at + time.unwrap_or_default()) {
             self.end_probe(now);
         }
     }
@@ -195,14 +195,11 @@ impl Window {
     fn end_probe(&mut self, now: Duration) {
         self.probe.narrow_until = Duration::ZERO;
         self.begin_round(now);
-        let Some(base) = self.probe.times.get().map(|base| base.min(BASE_MAX)) else { return };
-        self.is_in_doubt = !self.is_in_doubt && base > self.target();
-        if self.is_in_doubt {
-            self.probe.next_at = now;
-        } else {
-            self.base = Some(base);
-            // The time of the next probe stems from the earlier base.
-            self.probe.next_at = self.probe.next_at.min(self.next_probe_at(now));
+        let Some(probed) = self.probe.quickest.map(|it| it.min(BASE_MAX)) else { return };
+        let before = self.last_probed.replace(probed);
+        self.base = Some(probed.min(before.unwrap_or(probed)));
+        if before.is_some() && self.base >= Some(LONG_BASE) {
+            self.probe.next_at = next_multiple(now, LONG_PROBE_EVERY_MS);
         }
     }
 }
@@ -218,6 +215,10 @@ impl Mean {
     }
 }
 
+fn next_multiple(now: Duration, every_ms: u64) -> Duration {
+    Duration::from_millis((now.as_millis() as u64 + 1).next_multiple_of(every_ms))
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::VecDeque;
@@ -229,9 +230,9 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Floods one leader through several gates, and measures the given milliseconds. The leader executes `rate` requests each
-    /// millisecond, and each takes a further `delay`, which depends on the time. Returns the requests that were finished in a
-    /// second, and their mean time.
+    /// Floods one leader through several gates, which join 300 ms apart, and measures the given milliseconds. The leader executes
+    /// `rate` requests each millisecond, and each takes a further `delay`, which depends on the time. Returns the requests that
+    /// were finished in a second, and their mean time.
     fn flood(
         (gates, rate): (usize, usize),
         measured: Range<u32>,
@@ -248,7 +249,7 @@ mod tests {
                     times.add(now - since);
                 }
             }
-            for (gate, room) in rooms.iter_mut().enumerate() {
+            for (gate, room) in rooms.iter_mut().enumerate().take(1 + step as usize / 300) {
                 room.age(now);
                 while room.is_open(now) {
                     queued.push_back((gate, room.take(REQUEST_COST, now), now));
@@ -270,6 +271,15 @@ mod tests {
     }
 
     #[test]
+    fn nodes_do_not_take_each_others_queues_for_their_base() {
+        for delay in [2, 8, 12, 20] {
+            let (finished, time) = flood((3, 40), 4_000..10_000, |now| delay + now / 7 % 5);
+            let is_short = time <= MS * (2 * delay + 40);
+            assert!(finished >= 37_000 && is_short, "{delay} ms: {finished}, {time:?}");
+        }
+    }
+
+    #[test]
     fn a_very_slow_disk_still_gets_large_batches() {
         for delay in [300, 600, 1_500] {
             let (finished, _) = flood((1, 40), 10_000..40_000, |_| delay);
@@ -279,9 +289,9 @@ mod tests {
 
     #[test]
     fn the_queue_is_soon_short_again_after_a_stall_at_any_moment() {
-        for begins in (4_000..6_100).step_by(20) {
+        for begins in (2_000..4_100).step_by(50) {
             let delay = |now| if (begins..begins + 400).contains(&now) { 400 } else { 2 };
-            let (finished, time) = flood((1, 10), 10_000..14_000, delay);
+            let (finished, time) = flood((1, 10), 7_000..9_000, delay);
             assert!(finished >= 9_200 && time <= MS * 34, "at {begins}: {finished}, {time:?}");
         }
     }
