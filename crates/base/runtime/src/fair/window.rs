@@ -8,9 +8,9 @@
 //! peer widens the window. A flood hides the base, and therefore the window *probes* as TCP's BBR does: it narrows to an eighth,
 //! lets the queues drain, and measures groups of requests. The quickest group counts.
 //!
-//! A base that is too long feeds itself: other nodes meet this node's queue at the leader, and take it for their base. So all nodes
-//! probe at the same times of the system's clock, and the base is the shorter of the last two probes' results. That also hides a
-//! probe that has met a stall. Clocks that differ only make the queues longer.
+//! A base that is too long feeds itself: other nodes meet this node's queue at the leader, and take it for their base. So all
+//! nodes probe at the same times of the system's clock, and the base is the shorter of the last two probes' results. That also
+//! hides a probe that has met a stall. Clocks that differ only make the queues longer.
 
 use std::time::Duration;
 
