@@ -224,10 +224,15 @@ impl Connection {
         let began = Instant::now();
         let operation = || Operation { system: "redis", service: "redis", method: arrived.name() };
         let span = self.session.service.spans.as_ref().and_then(|it| it.sample(None, operation));
-        let permit = match self.share.enter(&self.session, &arrived) {
-            Some(entering) => Some(self.lookout.during(pin!(entering)).await),
-            None => None,
-        };
+        if let Some(entering) = self.share.enter(&self.session, &arrived) {
+            let permit = self.lookout.during(pin!(entering)).await;
+            // `CLIENT KILL` may have been answered meanwhile, and no command begins after that.
+            if self.session.client.is_killed() {
+                self.session.is_over = true;
+                return Ok(());
+            }
+            self.output.permit = Some(permit);
+        }
         let earlier_bytes = quota::reply_bytes(&self.session);
         self.output.take_error();
         let Connection { session, output, lookout, .. } = self;
@@ -241,7 +246,7 @@ impl Connection {
             // A shared batch belongs to no trace.
             (Some(span), all) => Box::pin(self.serve_sampled(all.into_requests(), span)).await?,
         };
-        if let Some(permit) = permit {
+        if let Some(permit) = self.output.permit.take() {
             let bytes = quota::reply_bytes(&self.session).saturating_sub(earlier_bytes);
             self.share.finish(permit, bytes as usize, self.output.take_error());
         }

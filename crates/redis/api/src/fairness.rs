@@ -1,7 +1,8 @@
 //! Passes a connection's requests through the [gate](quorate_runtime::fair) of its thread's event loop.
 //!
 //! The requests that have arrived together enter as one. A connection reads nothing while they wait or run, so the rest of a
-//! flood stays in its sockets. The permit ends when they are answered or one of them blocks, so a blocked client takes no room.
+//! flood stays in its sockets. The permit ends when they are answered. It ends earlier if one of them blocks, or waits for
+//! replicas or for a client that does not read: such a wait costs the loop nothing, and must not close the gate for others.
 
 use std::sync::Arc;
 

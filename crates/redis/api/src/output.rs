@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
 use quorate_frontend::memory::MemoryPool;
 use quorate_frontend::request_stats::OpenConnection;
+use quorate_runtime::fair::FairPermit;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{timeout, timeout_at};
 
@@ -35,6 +36,8 @@ pub(crate) struct Output {
     beyond_since: Option<Instant>,
     /// See [`Output::take_wait`].
     waited: Duration,
+    /// The [permit](crate::fairness) of the requests that are being answered. It ends before a reply waits for the client.
+    pub(crate) permit: Option<FairPermit>,
 }
 
 impl Output {
@@ -68,6 +71,7 @@ impl Output {
             limits: None,
             beyond_since: None,
             waited: Duration::ZERO,
+            permit: None,
         }
     }
 
@@ -134,6 +138,7 @@ impl Output {
     /// Waits for the client while there are too many replies.
     pub(crate) async fn await_room(&mut self) -> io::Result<()> {
         while self.is_full() {
+            self.permit = None;
             let began = Instant::now();
             self.write_in_time().await?;
             self.waited += began.elapsed();
@@ -243,5 +248,23 @@ async fn write_unless_evicted(
         biased;
         written = writer.write_buf(unread) => written,
         refusal = pool.evicts_stalled() => Err(io::Error::other(refusal)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_frontend::request_stats::RequestStats;
+    use quorate_runtime::fair::{FairClient, FairConnection, FairGate};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_reply_that_waits_for_its_client_ends_the_permit() {
+        let stats = Arc::new(RequestStats::new(error_code::all())).open_connection();
+        let mut output = Output::unconnected(10, MemoryPool::new("replies", 1 << 20, 0), stats);
+        let client = FairClient { api: "redis", user: "", connection: &FairConnection::new() };
+        output.permit = Some(FairGate::fixed(1).enter(client, 0).await);
+        assert!(output.put(&Value::OK, Resp::default()).await.is_ok() && output.permit.is_some());
+        assert!(output.put(&Value::OK, Resp::default()).await.is_err() && output.permit.is_none());
     }
 }

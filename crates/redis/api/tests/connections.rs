@@ -537,46 +537,79 @@ impl Keyspace for Congested {
     }
 }
 
+impl Congested {
+    /// Serves a new one, and returns it with so many clients that have had a reply.
+    async fn with_clients(count: usize) -> (Arc<Self>, Vec<TcpStream>) {
+        let shard = MemoryKeyspace::new(1, vec![member(1)]);
+        let keyspace = Arc::new(Congested { shard, writes: 0.into(), opened: SetOnce::new() });
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback works");
+        let address = listener.local_addr().expect("it is bound");
+        let service = Arc::new(Service::new(keyspace.clone(), None, Config::default()));
+        tokio::spawn(serve(listener, Port::Any, service, std::future::pending()));
+        let mut clients = Vec::new();
+        for _ in 0..count {
+            let mut client = TcpStream::connect(address).await.expect("the server listens");
+            converse(&mut client, "PING\r\n", "+PONG\r\n").await;
+            clients.push(client);
+        }
+        (keyspace, clients)
+    }
+
+    async fn await_writes(&self) {
+        while self.writes.load(Ordering::Relaxed) == 0 {
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Sends requests, and checks the next replies.
+async fn converse(client: &mut TcpStream, requests: &str, replies: &str) {
+    client.write_all(requests.as_bytes()).await.expect("the server reads");
+    let mut heard = vec![0; replies.len()];
+    timeout(WITHIN, client.read_exact(&mut heard)).await.expect("in time").expect("it answers");
+    assert_eq!(String::from_utf8_lossy(&heard), replies);
+}
+
+#[tokio::test]
+async fn a_client_that_is_killed_at_the_gate_begins_no_command() {
+    let (keyspace, mut clients) = Congested::with_clients(3).await;
+    let [flood, victim, operator] = &mut clients[..] else { unreachable!() };
+    let writes = |count| "*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n".repeat(count);
+    // A first read is short. After it, one run of the flood fills the gate.
+    converse(flood, &"PING\r\n".repeat(1_000), &"+PONG\r\n".repeat(1_000)).await;
+    converse(flood, &writes(1_000), "").await;
+    keyspace.await_writes().await;
+    converse(victim, &writes(100), "").await;
+    converse(operator, "PING\r\n", "+PONG\r\n").await;
+    let kill = format!("CLIENT KILL ADDR {}\r\n", victim.local_addr().unwrap());
+    converse(operator, &kill, ":1\r\n").await;
+    let before = keyspace.writes.load(Ordering::Relaxed);
+
+    keyspace.opened.set(()).unwrap();
+    timeout(WITHIN, victim.read_to_end(&mut Vec::new())).await.unwrap().unwrap();
+    assert_eq!(keyspace.writes.load(Ordering::Relaxed), before);
+}
+
 #[tokio::test]
 async fn a_quiet_client_overtakes_a_flood_which_waits_before_the_shards_and_keeps_its_order() {
     const CONNECTIONS: usize = 200;
     const DEPTH: usize = 150;
-    let shard = MemoryKeyspace::new(1, vec![member(1)]);
-    let keyspace = Arc::new(Congested { shard, writes: 0.into(), opened: SetOnce::new() });
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    let service = Arc::new(Service::new(keyspace.clone(), None, Config::default()));
-    tokio::spawn(serve(listener, Port::Any, service, std::future::pending()));
-    let expect = async |client: &mut TcpStream, replies: &str| {
-        let mut heard = vec![0; replies.len()];
-        timeout(WITHIN, client.read_exact(&mut heard)).await.unwrap().unwrap();
-        assert_eq!(String::from_utf8_lossy(&heard), replies);
-    };
-    let mut clients = Vec::new();
-    for _ in 0..=CONNECTIONS {
-        let mut client = TcpStream::connect(address).await.unwrap();
-        client.write_all(b"PING\r\n").await.unwrap();
-        expect(&mut client, "+PONG\r\n").await;
-        clients.push(client);
-    }
+    let (keyspace, mut clients) = Congested::with_clients(CONNECTIONS + 1).await;
     // The server shares this thread, so it finds all requests at one time.
     let mut quiet = clients.pop().unwrap();
     for (number, client) in clients.iter().enumerate() {
         let flood = format!("*2\r\n$4\r\nINCR\r\n$3\r\n{number:03}\r\n").repeat(DEPTH);
         assert_eq!(client.try_write(flood.as_bytes()).unwrap(), flood.len());
     }
-    while keyspace.writes.load(Ordering::Relaxed) == 0 {
-        tokio::task::yield_now().await;
-    }
-    quiet.write_all(b"*2\r\n$3\r\nGET\r\n$1\r\nq\r\n").await.unwrap();
-    expect(&mut quiet, "$-1\r\n").await;
+    keyspace.await_writes().await;
+    converse(&mut quiet, "*2\r\n$3\r\nGET\r\n$1\r\nq\r\n", "$-1\r\n").await;
     let ahead = keyspace.writes.load(Ordering::Relaxed);
     assert!(ahead < CONNECTIONS * DEPTH / 2, "{ahead} writes were ahead of the quiet client");
 
     keyspace.opened.set(()).unwrap();
     let sums: String = (1..=DEPTH).map(|sum| format!(":{sum}\r\n")).collect();
     for client in &mut clients {
-        expect(client, &sums).await;
+        converse(client, "", &sums).await;
     }
 }
 

@@ -352,6 +352,7 @@ impl Session {
                 reply
             }
             Operation::Local(Local::Wait(Wait::Replicated)) => {
+                output.permit = None;
                 self.wait_for_replicas(request).await
             }
             Operation::Local(local) => {
