@@ -225,7 +225,13 @@ impl Connection {
         let operation = || Operation { system: "redis", service: "redis", method: arrived.name() };
         let span = self.session.service.spans.as_ref().and_then(|it| it.sample(None, operation));
         if let Some(entering) = self.share.enter(&self.session, &arrived) {
-            let permit = self.lookout.during(pin!(entering)).await;
+            let mut entering = pin!(entering);
+            let ready = entering.as_mut().now_or_never();
+            self.share.note_turn(ready.is_none());
+            let permit = match ready {
+                Some(permit) => permit,
+                None => self.lookout.during(entering).await,
+            };
             // `CLIENT KILL` may have been answered meanwhile, and no command begins after that.
             if self.session.client.is_killed() {
                 self.session.is_over = true;
@@ -422,7 +428,8 @@ impl Connection {
         };
         let (batch_max, session) = (self.quota.batch_max(&self.session), &self.session);
         if self.requests.is_between_requests() && session.takes_runs() && session.may_ask() {
-            let count_max = batch_max.map_or(TOGETHER_COMMANDS, |max| max.min(TOGETHER_COMMANDS));
+            let count_max =
+                self.share.run_max().min(batch_max.unwrap_or(usize::MAX)).min(TOGETHER_COMMANDS);
             let run = Run::take(&mut self.input, &usual, count_max, || session.takes_mixed_runs());
             if let Some(run) = run {
                 return Some(Arrived::Run(run));

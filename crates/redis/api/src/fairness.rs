@@ -17,16 +17,32 @@ use crate::session::state::Session;
 
 /// The codes of the errors that end a wait for a leader or a lock.
 const WAITED_IN_VAIN: [&str; 4] = ["BUSY", "CLUSTERDOWN", "TRYAGAIN", UNCERTAIN];
+/// The most commands of a run under overload. Long runs make even the shortest queue long, and so widen the gate's window.
+const SHORT_RUN_COMMANDS: usize = 64;
+/// For so many turns after a wait at the gate, a connection assumes overload.
+const SHORT_TURNS: u8 = 8;
 
 /// One connection at its gate.
 pub(crate) struct FairShare {
     gate: Arc<FairGate>,
     connection: Arc<FairConnection>,
+    short_turns: u8,
 }
 
 impl FairShare {
     pub(crate) fn new(gate: Arc<FairGate>) -> Self {
-        FairShare { gate, connection: FairConnection::new() }
+        FairShare { gate, connection: FairConnection::new(), short_turns: 0 }
+    }
+
+    /// The most commands of the next run.
+    pub(crate) fn run_max(&self) -> usize {
+        if self.short_turns > 0 { SHORT_RUN_COMMANDS } else { usize::MAX }
+    }
+
+    /// Notes that requests have passed the gate.
+    pub(crate) fn note_turn(&mut self, has_waited: bool) {
+        self.short_turns =
+            if has_waited { SHORT_TURNS } else { self.short_turns.saturating_sub(1) };
     }
 
     /// Takes a place for requests. Logins and renewals of leases need none.
