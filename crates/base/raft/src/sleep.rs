@@ -41,7 +41,7 @@ use super::{Config, Raft, Role, Timer};
 /// A leader without other members wakes without a message, so it stays awake for at most so many election timeouts.
 const LONE_LOOKS_MAX: u32 = 2;
 
-/// So many reads between two looks for a majority are rare. For more, waking and sleeping would take more messages than heartbeats.
+/// So many reads between two looks for a majority are rare. For more, waking and sleeping would cost more than heartbeats.
 const RARE_READS_MAX: u32 = 4;
 
 /// What a leader knows of its group's rest.

@@ -1,7 +1,7 @@
 //! Lets a duty *rest* while nothing that it reads is changing, so that an idle node does not poll itself.
 //!
-//! Each event loop knows what is [`Changing`] in it, and a task on that loop's thread carries this to the process. A duty that has
-//! nothing left to do calls [`LocalNode::rest`] in place of `next_round`. It then polls as usual during changes, and sleeps
+//! Each event loop knows what is [`Changing`] in it, and a task on that loop's thread carries this to the process. A duty that
+//! has nothing left to do calls [`LocalNode::rest`] in place of `next_round`. It then polls as usual during changes, and sleeps
 //! between them.
 //!
 //! A resting duty sees a change no later than a polling one. A loop reports the first change at its next tick, or sooner, and
@@ -35,7 +35,7 @@ pub struct Changing(u8);
 pub(crate) struct LoopChanges(watch::Sender<Vec<Changing>>);
 
 calls! {
-    /// Waits until other subjects than these are changing in a loop. A loop takes one such call at a time.
+    /// Waits until other subjects than these are changing in a loop.
     AwaitChanging(Changing) -> Changing, urgent;
 }
 

@@ -179,19 +179,20 @@ impl MemberMaintenance {
     /// This has a loop of its own because the one that changes the membership waits for a leader.
     async fn find_removal(&self) {
         let node = &self.local.node;
-        let mut without_leader_since = node.uptime();
+        let mut without_leader_since = None;
         loop {
             let Ok(status) = node.status().await else { return };
             if status.is_removed {
                 return;
             }
+            let now = node.uptime();
             if status.leader.is_some() {
-                without_leader_since = node.uptime();
-            } else if node.uptime() - without_leader_since >= ASK_WITHOUT_LEADER_AFTER {
+                without_leader_since = None;
+            } else if now - *without_leader_since.get_or_insert(now) >= ASK_WITHOUT_LEADER_AFTER {
                 if self.is_removed_elsewhere().await {
                     return;
                 }
-                without_leader_since = node.uptime();
+                without_leader_since = Some(node.uptime());
             }
             node.rest(CHECK_EVERY, Changing::CLUSTER).await;
         }

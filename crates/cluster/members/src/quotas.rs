@@ -80,7 +80,9 @@ impl LocalMember {
                 }
             }
             let period = if quota_bytes.is_some() { CHECK_QUOTA_EVERY } else { REST };
-            self.node.rest_if(is_raised == Some(is_exceeded), period, Changing::STORAGE).await;
+            // Files are deleted in the background, and no write shows that while all are refused.
+            let is_within = !is_exceeded && is_raised == Some(false);
+            self.node.rest_if(is_within, period, Changing::STORAGE).await;
         }
     }
 

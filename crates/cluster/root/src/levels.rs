@@ -239,6 +239,11 @@ impl Root {
         self.mixed_members = Some(members);
     }
 
+    /// Whether time alone is about to change this node's announcement.
+    pub fn awaits_announcement(&self) -> bool {
+        !self.awaited_registry.is_zero() && self.awaited_registry <= REGISTRY_FIRST_AFTER
+    }
+
     pub(crate) fn count_wait_for_registry(&mut self) {
         if !self.config.serves_registry || self.store().level() >= REGISTRY {
             self.awaited_registry = Duration::ZERO;

@@ -73,12 +73,13 @@ impl Slots {
                 // No split divides the backlog of a feed. With the keys of its records it takes up to twice its bytes.
                 bytes.saturating_sub(replica.state.store.backlog_bytes().saturating_mul(2))
             });
-            replica.state.growth.resting_bytes = Some(bytes);
+            let is_above = placement.split_bytes > 0 && bytes > placement.split_bytes;
+            // A defragmentation shrinks a replica at rest, so no split relies on an old size.
+            replica.state.growth.resting_bytes = (!is_above).then_some(bytes);
             let store = &replica.state.store;
             // Keys that a split has left behind take space until they are removed.
             let is_too_large = replica.raft().is_leader()
-                && placement.split_bytes > 0
-                && bytes > placement.split_bytes
+                && is_above
                 // The split would wait for a member without a vote, and the shard is not repaired meanwhile.
                 && is_settled(replica.raft().membership())
                 && store.keys_in(SlotRange::ALL) == store.keys();

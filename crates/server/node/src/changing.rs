@@ -19,9 +19,10 @@ use crate::loops::due_directory;
 /// A change of each of these subjects is also one of those after it.
 const NESTED: [Changing; 3] = [Changing::CLUSTER, Changing::SHARDS, Changing::STORAGE];
 
-/// What the loop has last seen of each subject, and the call that waits for a change.
+/// What the loop has last seen of each subject, and the calls that wait for a change.
 pub(crate) struct ChangeWatch {
-    poll: Option<(RequestId, Changing)>,
+    /// A server has one such call. Each part of a simulated run has its own.
+    polls: Vec<(RequestId, Changing)>,
     tick_interval: Duration,
     ticks: u64,
     /// For how much longer each subject of [`NESTED`] counts as changing.
@@ -46,7 +47,7 @@ struct RootStanding {
 
 pub(crate) fn register(table: &mut CallTable) {
     table.of::<ChangeWatch>().on(|watch, AwaitChanging(known), step| {
-        watch.poll = Some((step.id, known));
+        watch.polls.push((step.id, known));
         None
     });
 }
@@ -54,7 +55,7 @@ pub(crate) fn register(table: &mut CallTable) {
 impl ChangeWatch {
     pub(crate) fn new(tick_interval: Duration) -> Self {
         ChangeWatch {
-            poll: None,
+            polls: Vec::new(),
             tick_interval,
             ticks: 0,
             left: [SETTLES_AFTER; NESTED.len()],
@@ -86,6 +87,7 @@ impl ChangeWatch {
             it.applied() < it.raft().commit()
                 || it.is_receiving_snapshot()
                 || it.storage_trouble().is_some()
+                || it.awaits_announcement()
         };
         if replace(&mut self.unsharded, unsharded) || root.is_some_and(is_unsettled) {
             self.note(Changing::STORAGE);
@@ -99,7 +101,7 @@ impl ChangeWatch {
         }
     }
 
-    /// Ends a step. Answers the waiting call if its set is out of date.
+    /// Ends a step. Answers the waiting calls whose sets are out of date.
     pub(crate) fn end_step(&mut self, step: &mut Step<'_>) {
         if replace(&mut self.last_record, step.cx.last_record()) {
             self.note(Changing::STORAGE);
@@ -109,7 +111,7 @@ impl ChangeWatch {
             self.note(Changing::CLUSTER);
         }
         let changing = self.changing();
-        if let Some((id, _)) = self.poll.take_if(|(_, known)| *known != changing) {
+        for (id, _) in self.polls.extract_if(.., |(_, known)| *known != changing) {
             step.answers.give::<AwaitChanging>(id, changing);
         }
     }

@@ -6,8 +6,8 @@
 //! sends shows that it is there.
 //!
 //! A loop that has neither written nor confirmed a read for an election timeout is *idle*. It sends only every second
-//! heartbeat, which then shares the wake-up of its tick, and counts it twice. So a silent peer is missed no later, and at most one
-//! heartbeat interval sooner. A loop with work keeps the full rate, because its own delays need that margin.
+//! heartbeat, which then shares the wake-up of its tick, and counts it twice. So a silent peer is missed no later, and at most
+//! one heartbeat interval sooner. A loop with work keeps the full rate, because its own delays need that margin.
 //!
 //! A leader may fall asleep while a member is silent. It is woken when that member's node is heard again. Otherwise it would
 //! take the member for absent until its next nap, and would not transfer leadership to it. That is done once, since the node may

@@ -100,6 +100,10 @@ struct Cluster {
 
 impl Cluster {
     fn start(groups: u32, mutants: Mutants) -> Self {
+        Self::start_with(groups, &|config| config.raft.mutants = mutants)
+    }
+
+    fn start_with(groups: u32, configure: &dyn Fn(&mut Config)) -> Self {
         let groups: Vec<GroupId> = (1..=groups).map(GroupId).collect();
         let mut cluster = Cluster {
             now: Duration::ZERO,
@@ -113,8 +117,8 @@ impl Cluster {
             let mut raft = raft::Config::new(me, (1..=NODES).map(NodeId).collect());
             raft.sleeps_after = Some(4);
             raft.is_thrifty_with_reads = true;
-            raft.mutants = mutants;
-            let config = Config::new(KEYSPACES, groups.clone(), raft);
+            let mut config = Config::new(KEYSPACES, groups.clone(), raft);
+            configure(&mut config);
             let mut process = Process { dice: me.0, ..Process::default() };
             let host = Host::boot(&config, Durable::in_memory(&groups), 0, &mut process);
             cluster.nodes.insert(me, Running { config, host, process });
@@ -239,6 +243,34 @@ fn idle_nodes_miss_a_peer_within_an_election_timeout_and_not_much_sooner() {
             |it: &Running| it.host.state().shards().any(|it| it.1.leader() == Some(leader));
         assert!(!cluster.nodes.values().any(follows), "at {phase_ms} ms");
     }
+}
+
+#[test]
+fn no_member_is_left_awake_by_a_read_that_crosses_the_request_to_sleep() {
+    let mut cluster = Cluster::start(1, Mutants::NONE);
+    cluster.run(AWAKE);
+    let (leader, mut ids) = (cluster.leaders()[&GroupId(1)], (1..).map(RequestId));
+    let follower = NodeId(leader.0 % NODES + 1);
+    for readers in [[leader, leader], [leader, follower], [follower, leader], [follower, follower]]
+    {
+        for gap in (0..120).map(|it| it * MESSAGE_TAKES / 2) {
+            for ((reader, pause), id) in readers.into_iter().zip([gap, SECOND / 5]).zip(&mut ids) {
+                let read = GetMembers { is_linearizable: true }.into();
+                cluster
+                    .step(reader, Input::Ask { id, request: NodeRequest::new(GroupId(1), read) });
+                cluster.run(pause);
+            }
+            let sleeps = |it: &Running| {
+                it.host
+                    .state()
+                    .rafts()
+                    .all(|raft| raft.sleeps_under(&it.config.raft) == Some(leader))
+            };
+            assert!(cluster.nodes.values().all(sleeps), "{readers:?} read {gap:?} apart");
+        }
+    }
+    let answers = cluster.nodes.values().map(|it| it.process.answers.len() as u64);
+    assert_eq!(ids.next(), Some(RequestId(answers.sum::<u64>() + 1)));
 }
 
 #[test]

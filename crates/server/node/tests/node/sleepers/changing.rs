@@ -57,6 +57,34 @@ fn a_write_is_reported_before_the_next_tick_and_settles_later() {
 }
 
 #[test]
+fn each_waiting_call_gets_the_report() {
+    let (mut cluster, leader, follower) = idle_cluster();
+    let request = NodeRequest::new(GroupId(1), AwaitChanging(Changing::NOTHING).into());
+    cluster.step(follower, Input::Ask { id: RequestId(2), request });
+    cluster.poll(follower, Changing::NOTHING);
+    cluster.nodes.remove(&leader);
+    cluster.run(SECOND);
+    assert_eq!(cluster.nodes[&follower].process.answers.len(), 2);
+}
+
+#[test]
+fn a_follower_does_not_rest_while_time_alone_makes_its_announcement_due() {
+    for (serves_registry, changing) in [(false, Changing::NOTHING), (true, Changing::STORAGE)] {
+        let mut cluster = Cluster::start_with(1, &|it| it.serves_registry = serves_registry);
+        while cluster.leaders().is_empty() {
+            cluster.run(MESSAGE_TAKES);
+        }
+        let follower = NodeId(cluster.leaders()[&GroupId(1)].0 % NODES + 1);
+        cluster.run(4 * SECOND);
+        cluster.poll(follower, Changing::ALL);
+        assert_eq!(cluster.take_report(follower), Some(changing));
+        cluster.poll(follower, Changing::STORAGE);
+        cluster.run(SETTLES_AFTER);
+        assert_eq!(cluster.take_report(follower), Some(Changing::NOTHING));
+    }
+}
+
+#[test]
 fn the_cluster_keeps_changing_while_root_has_no_leader() {
     let (mut cluster, _, follower) = idle_cluster();
     cluster.poll(follower, Changing::NOTHING);
