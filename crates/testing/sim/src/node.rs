@@ -64,6 +64,7 @@ pub(crate) enum Waiting<P: Protocol> {
 
 /// What all nodes share.
 pub(crate) struct Shared<P: Protocol> {
+    pub(crate) seed: u64,
     pub(crate) now: Time,
     pub(crate) queue: Queue<Event<P>>,
     pub(crate) rng: Rng,

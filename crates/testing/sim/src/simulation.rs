@@ -98,6 +98,7 @@ where
             .map(|place| Process::new(place, 1_000_000 - drift + clocks.below(2 * drift + 1)))
             .collect();
         let shared = Shared {
+            seed,
             now: Time::ZERO,
             queue: Queue::new(),
             rng: plan.luck(),

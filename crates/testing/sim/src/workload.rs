@@ -208,6 +208,11 @@ impl<P: Protocol> Clients<'_, P> {
         self.shared.now
     }
 
+    /// The seed of the run.
+    pub fn seed(&self) -> u64 {
+        self.shared.seed
+    }
+
     /// The workload's own source of chance, which nothing else draws from.
     pub fn rng(&mut self) -> &mut Rng {
         &mut self.shared.workload_rng

@@ -5,6 +5,7 @@
 //! | `boot.rs` | starts the duties as the server does, on simulated hardware |
 //! | `checks.rs` | counts what the duties do, and waits until each has kept its promise |
 //! | `ballast.rs` | fills the quota of the Redis keyspace, and frees it again |
+//! | `idle.rs` | holds the hazards back until the duties rest, and demands that they wake up in time |
 //! | `rot.rs` | damages cold data, which only the scrub reads |
 //! | `slow_replica.rs` | lets a Redis replica fall behind near a quota |
 //!
@@ -13,6 +14,7 @@
 mod ballast;
 mod boot;
 mod checks;
+mod idle;
 mod rot;
 mod slow_replica;
 
@@ -48,6 +50,8 @@ pub(crate) struct Hazards {
     /// Whether another program fills the disk of one machine.
     pub(crate) has_full_disk: bool,
     pub(crate) has_slow_replica: bool,
+    /// Whether the quota is filled only once all duties rest. No scrub runs then, because it would keep them awake.
+    pub(crate) begins_idle: bool,
     /// Whether members judge their own progress.
     pub(crate) judges_progress: bool,
     /// Whether the run lasts until the alarm for repaired damage has ended, which takes half a minute.
@@ -118,7 +122,7 @@ impl AllDuties {
     pub(crate) fn processes(&self, mutants: Mutants) -> MemberChecks {
         let duties = self.clone();
         MemberChecks::starting(mutants, move |member, services| duties.boot(member, services))
-            .with_gauges(self.gauges.clone())
+            .with_all_duties(self.gauges.clone())
     }
 
     /// Adds the part that checks the promises.
@@ -148,7 +152,7 @@ impl AllDuties {
     }
 }
 
-/// The frame of a seed's plan for [`judge`] and [`judge_slow_replica`].
+/// The frame of a seed's plan for [`judge`], [`judge_slow_replica`] and [`judge_idle`].
 pub fn bounds(seed: u64, command: &str) -> Bounds {
     Bounds {
         nodes: 3 + usize::from(seed % 5 == 4),
@@ -174,6 +178,13 @@ pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
 /// Runs one plan without its faults, beside a Redis replica that reads nothing, and checks it.
 pub fn judge_slow_replica(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     let hazards = Hazards { is_calm: true, has_slow_replica: true, ..Hazards::default() };
+    run(mutants, &PlannedStops::calm_plan(plan), hazards)
+}
+
+/// Runs one plan without its faults, fills the quota once all duties rest, and checks it.
+pub fn judge_idle(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    let hazards =
+        Hazards { is_calm: true, has_ballast: true, begins_idle: true, ..Hazards::default() };
     run(mutants, &PlannedStops::calm_plan(plan), hazards)
 }
 

@@ -15,10 +15,10 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 pub(crate) use quorate_core::lock;
 use quorate_core::{Mutants, NodeId, RequestId, SortedMap, SortedSet, StableSort};
-use quorate_duties::LocalNode;
 use quorate_duties::peers::PeerError;
 use quorate_duties::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_duties::table::CallTable;
+use quorate_duties::{LocalNode, rest};
 use quorate_etcd_keyspace::client::RangeReader;
 use quorate_node::Node;
 use quorate_node::error::Error;
@@ -26,6 +26,7 @@ use quorate_sim::{Clients, Cluster, Workload};
 use tokio::sync::oneshot;
 
 use crate::ensemble::Part;
+use crate::reads::THRIFTY_READS_FROM;
 use process::{CLUSTER_ID, SimulatedProcess};
 
 /// The tokens of the duties' wake-ups begin here. A part that contains duties has the lower ones.
@@ -49,6 +50,8 @@ pub(crate) struct Duties {
     pub(crate) gauges: Option<Arc<Mutex<Gauges>>>,
     /// Must be set if several tasks wait for one `watch` channel, because tokio wakes them in a random order.
     pub(crate) sorts_wake_ups: bool,
+    /// Whether the boot function starts all duties of a server. They include the one that lets the others rest.
+    pub(crate) has_all: bool,
     mutants: Mutants,
     boot: Boot,
     running: SortedMap<NodeId, Running>,
@@ -107,6 +110,7 @@ impl Duties {
             clock_ahead_ms: Arc::default(),
             gauges: None,
             sorts_wake_ups: false,
+            has_all: false,
             mutants,
             boot: Box::new(boot),
             running,
@@ -244,6 +248,12 @@ impl Workload<Node> for Duties {
             node.set_key_shards(&RangeReader);
             quorate_redis_changes::register(&node);
             quorate_duties::tickets::serve(&node, &mut services);
+            let rests = self.has_all || clients.seed() >= THRIFTY_READS_FROM;
+            // All resting duties of a process wait for one channel.
+            self.sorts_wake_ups |= rests;
+            if rests && !self.has_all {
+                rest::start(&node);
+            }
             (self.boot)(&node, &mut services);
             let (services, tasks) = (node.take_calls(services), SortedMap::new());
             self.running

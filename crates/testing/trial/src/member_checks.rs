@@ -77,8 +77,9 @@ impl MemberChecks {
         }
     }
 
-    pub(crate) fn with_gauges(mut self, gauges: Arc<Mutex<Gauges>>) -> Self {
-        self.duties.gauges = Some(gauges);
+    /// For processes that start all duties of a server.
+    pub(crate) fn with_all_duties(mut self, gauges: Arc<Mutex<Gauges>>) -> Self {
+        (self.duties.gauges, self.duties.has_all) = (Some(gauges), true);
         self
     }
 

@@ -4,7 +4,8 @@ use quorate_node::DeferralLimits;
 use quorate_raft::{Config, Lease};
 use quorate_sim::{Fault, Plan, Rng};
 
-/// From this seed on, a thrifty node is thrifty with reads too. Earlier seeds that tests name stay the same runs.
+/// From this seed on, a thrifty node is thrifty with reads too, and all duties rest.
+/// Earlier seeds that tests name stay the same runs.
 pub const THRIFTY_READS_FROM: u64 = 2_000_000_000_000;
 /// Separates these draws from all others of the seed.
 const PURPOSE: u64 = 0x72_6561_6473;

@@ -66,7 +66,7 @@ impl AllDuties {
             false => hazards.has_ballast.then_some(ballast::QUOTA_BYTES),
         };
         let settings = DutySettings {
-            corrupt_check_time: Some(CORRUPT_CHECK_TIME),
+            corrupt_check_time: (!hazards.begins_idle).then_some(CORRUPT_CHECK_TIME),
             quotas: vec![
                 quorate_redis_duties::quota(quota_bytes),
                 quorate_kafka_keyspace::quota(None),

@@ -20,6 +20,7 @@ use quorate_sim::{Clients, Cluster, Loss, Workload};
 
 use super::ballast::Ballast;
 use super::boot::{DISK_BYTES, ProcessState};
+use super::idle::IdleStart;
 use super::rot::Rot;
 use super::{AllDuties, slow_replica};
 use crate::duties::lock;
@@ -34,10 +35,12 @@ const POLLS_PER_CHANGE_OF_SPACE: u64 = 40;
 /// The second touches the reserve, and the third also stops the followers.
 const FREE_BYTES: [u64; 3] = [DISK_BYTES, 200 << 20, 100 << 20];
 const DAMAGE_ALARMS: &str = "members with an alarm for damage";
+const QUOTA_ALARMS: &str = "members with an alarm for a quota";
 
 /// See the module.
 pub(super) struct DutyChecks {
     duties: AllDuties,
+    idle: Option<IdleStart>,
     ballast: Option<Ballast>,
     rot: Rot,
     /// The members that were seen with an alarm or another result of a duty, by the name of its tally.
@@ -51,6 +54,7 @@ pub(super) struct DutyChecks {
 impl DutyChecks {
     pub(super) fn new(duties: AllDuties, disks: SortedMap<NodeId, Disks>) -> Self {
         DutyChecks {
+            idle: duties.hazards.begins_idle.then(IdleStart::default),
             ballast: duties.hazards.has_ballast.then(Ballast::default),
             rot: Rot::new(disks, duties.hazards.has_rot),
             duties,
@@ -61,6 +65,10 @@ impl DutyChecks {
     }
 
     fn strike(&mut self, clients: &mut Clients<'_, Node>) {
+        let has_alarm = self.seen.get(QUOTA_ALARMS).is_some_and(|it| !it.is_empty());
+        if self.idle.as_mut().is_some_and(|it| !it.poll(&self.duties, clients.now(), has_alarm)) {
+            return;
+        }
         if let Some(ballast) = &self.ballast {
             ballast.act(&self.duties, clients.any_machine());
         }
@@ -92,7 +100,7 @@ impl DutyChecks {
         for (is_so, name) in [
             (has_damage_alarm, DAMAGE_ALARMS),
             (has_disk_alarm, "members with an alarm for a full disk"),
-            (has_quota_alarm, "members with an alarm for a quota"),
+            (has_quota_alarm, QUOTA_ALARMS),
             (has_found_damage, "members that have found damage"),
             (has_scrubbed, "members that have scrubbed"),
             (!info.name.is_empty(), "members introduced"),
@@ -170,7 +178,8 @@ impl Workload<Node> for DutyChecks {
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
         self.strike(clients);
         let of_members = self.inspect_members(&clients.cluster());
-        let of_hazards = (self.ballast.as_ref().and_then(Ballast::unsettled))
+        let of_hazards = (self.idle.as_ref().and_then(IdleStart::unsettled))
+            .or_else(|| self.ballast.as_ref().and_then(Ballast::unsettled))
             .or_else(|| self.rot.unsettled())
             .or_else(|| slow_replica::unsettled(&self.duties));
         self.unsettled = of_hazards.map(str::to_owned).or(of_members);

@@ -20,6 +20,13 @@ const SLOW_REPLICA: Trial = Trial {
     bounds: all_duties::bounds,
     judge: all_duties::judge_slow_replica,
 };
+const IDLE: Trial = Trial {
+    prefix: "IDLE_DUTIES",
+    arguments: "--test trial duties::resting_duties_wake_up_for",
+    seeds: 8,
+    bounds: all_duties::bounds,
+    judge: all_duties::judge_idle,
+};
 
 /// The seeds of `everything` whose descriptions have all these words.
 fn seeds_with(words: &[&str]) -> impl Iterator<Item = u64> {
@@ -37,6 +44,17 @@ fn quotas_and_the_scrub_keep_their_promises() {
 #[test]
 fn a_run_with_all_duties_is_a_function_of_its_seed() {
     let [first, second] = [1, 1].map(|seed| DUTIES.run(Mutants::NONE, seed).workload);
+    assert_eq!(first, second);
+}
+
+#[test]
+fn resting_duties_wake_up_for_a_full_quota() {
+    IDLE.stand();
+}
+
+#[test]
+fn resting_duties_wake_up_in_the_same_order_in_each_run() {
+    let [first, second] = [1, 1].map(|seed| IDLE.run(Mutants::NONE, seed).result.unwrap().digest);
     assert_eq!(first, second);
 }
 
