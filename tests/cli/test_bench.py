@@ -71,6 +71,14 @@ def test_the_benchmark_of_five_nodes_has_a_row_for_each_system(binary: str, tmp_
 
 
 @pytest.mark.full
+def test_the_benchmark_of_many_keys_measures_before_and_after_a_restart(binary: str, tmp_path) -> None:
+    command = [sys.executable, ROOT / "benches" / "many-keys.py", binary, "--dir", tmp_path, "--keys", "1000"]
+    # Its verdict means nothing with so few keys.
+    done = subprocess.run([*command, "--requests", "100000", "--rounds", "1"], capture_output=True, text=True, check=False)
+    assert [line.split(" | ")[0] for line in done.stdout.splitlines()[-2:]] == ["| after the fill", "| after a restart"], done.stderr
+
+
+@pytest.mark.full
 def test_the_comparison_of_builds_has_counts_for_each_build(binary: str, tmp_path) -> None:
     command = [sys.executable, ROOT / "benches" / "builds.py", binary, binary, "--dir", tmp_path]
     command += ["--cases", "cache", "--rounds", "1", "--seconds", "0.1"]

@@ -263,6 +263,36 @@ def test_a_node_stays_within_its_budget(cluster: Cluster, count: int, loads: lis
 
 
 @pytest.mark.full
+def test_the_cache_of_keys_takes_the_free_memory_and_gives_it_back(cluster: Cluster) -> None:
+    budget_mib = 768
+    (node,) = cluster.start(1, ("--redis", "--memory", f"{budget_mib}MiB"))
+    steps = [[f"page:{step}:{number}" for number in range(250)] for step in range(250)]
+    for keys in steps:
+        write(cluster, node.redis_port, *(("SET", key, os.urandom(8000)) for key in keys))
+    write(cluster, node.redis_port, ("SET", "report", os.urandom(15 * MIB)))
+    peaks = [peak_mib(node.process.pid)]
+    # After a restart, no buffer of the writes is left that could make room instead of the cache.
+    assert node.stop() == 0
+    node.start()
+    cluster.await_ready(node)
+
+    def cached_mib() -> float:
+        return node.metric("quorate_memory_cache_bytes") / MIB
+
+    def has_half_of_the_budget() -> bool:
+        for keys in steps:
+            write(cluster, node.redis_port, *(("STRLEN", key) for key in keys))
+        return cached_mib() > budget_mib / 2
+
+    cluster.until("the caches have half of the budget", has_half_of_the_budget)
+    paused(cluster, node.redis_port, encode("GET", "report"), 120)
+    cluster.until("the caches make room for replies", lambda: cached_mib() < budget_mib / 2)
+    peaks.append(peak_mib(node.process.pid))
+    print(f"peak MiB, a full cache of keys: {peaks}")
+    assert max(peaks) < budget_mib
+
+
+@pytest.mark.full
 def test_redis_server_takes_maxmemory_and_an_overhead(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("QUORATE_MEMORY")
     (port,) = node_ports(1)

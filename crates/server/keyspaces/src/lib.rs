@@ -16,6 +16,7 @@ pub mod salvage;
 
 pub use quorate_etcd_keyspace as ranges;
 use quorate_hosting::KeyspaceList;
+pub use quorate_kv::store::ROWLESS_FAMILIES as ETCD_ROWLESS_FAMILIES;
 pub use quorate_redis_duties::hosting::slots_in;
 pub use quorate_redis_keyspace::{MUTANTS as SLOT_MUTANTS, TRANSACTION_MUTANTS};
 

@@ -17,8 +17,9 @@ use quorate_engine::{
     AnyEngine, Engine, EngineError, EngineOptions, FlushObserver, Limits, LsmEngine, Resources,
 };
 use quorate_kafka_keyspace::log::{Folders, Volume};
+use quorate_keyspaces::ETCD_ROWLESS_FAMILIES;
 use quorate_node::directory::{Kind, RANGE_GROUPS};
-use quorate_node::{DEFAULT_GROUP, ETCD_ROWLESS_FAMILIES, Fill, Node, VolumeFactory};
+use quorate_node::{DEFAULT_GROUP, Fill, Node, VolumeFactory};
 use quorate_runtime::Metrics;
 use quorate_runtime::memory::NodeMemory;
 use quorate_runtime::tasks;

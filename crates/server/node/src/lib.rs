@@ -21,7 +21,6 @@ mod root;
 pub use quorate_duties::{Call, event_loops, root_calls, service};
 pub use quorate_engine::{EngineError, NO_OTHER_COPY};
 pub use quorate_hosting::{Config, Durable, KeyspaceList, membership_in};
-pub use quorate_kv::store::ROWLESS_FAMILIES as ETCD_ROWLESS_FAMILIES;
 pub use quorate_multiraft::deferral::DeferralLimits;
 pub use quorate_multiraft::host::{drain, handover};
 pub use quorate_multiraft::layout::LEVEL as LAYOUT_LEVEL;

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::path::Path;
+use std::sync::mpsc;
 
 use bytes::Bytes;
 use quorate_engine::{Batch, Engine, EngineOptions, Import, LsmEngine, Resources, View};
@@ -165,6 +166,50 @@ fn scans_and_flushes_see_the_last_of_many_unsorted_changes() {
     assert!(engine.scan(..).flatten().eq(expected.iter().cloned()));
     engine.close().expect("the disk is well");
     assert!(open(dir.path(), &Resources::default()).scan(..).flatten().eq(expected));
+}
+
+/// The version of each key, by its number.
+type Versions = Vec<Option<u8>>;
+
+fn check_versions(view: &impl View, versions: &Versions, numbers: impl Iterator<Item = u64>) {
+    numbers.for_each(|number| check(view, number..number + 1, versions[number as usize]));
+}
+
+#[test]
+fn no_read_is_wrong_while_other_threads_warm_up_evict_flush_and_read_views() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let resources = Resources::default().with_rows(ROOM_BYTES);
+    let mut engine = filled(dir.path(), &resources);
+    let mut versions: Versions = vec![Some(1); KEYS as usize];
+    std::thread::scope(|scope| {
+        let (send, views) = mpsc::sync_channel::<(<LsmEngine as Engine>::View, Versions, u64)>(0);
+        let resources = &resources;
+        scope.spawn(move || {
+            for (view, versions, round) in views {
+                resources.resize_rows(if round % 8 == 7 { 3 << 20 } else { ROOM_BYTES });
+                resources.trim_rows(1 << 20);
+                check_versions(&view, &versions, (round % 20..KEYS).step_by(20));
+            }
+        });
+        for round in 0..48 {
+            send.send((engine.view(), versions.clone(), round)).expect("no view was wrong");
+            let first = round * 7_919 % (KEYS - 6_000);
+            for (numbers, version) in
+                [(first..first + 6_000, None), (first + 500..first + 3_000, Some(round as u8))]
+            {
+                write(&mut engine, numbers.clone(), version);
+                numbers.for_each(|number| versions[number as usize] = version);
+            }
+            check_versions(&engine, &versions, (round % 10..KEYS).step_by(10));
+            if round.is_multiple_of(3) {
+                engine.flush();
+            }
+            engine.poll().expect("the disk is well");
+        }
+    });
+    await_threads(&resources);
+    check_versions(&engine, &versions, 0..KEYS);
+    assert_eq!(engine.scan(..).count(), versions.iter().flatten().count());
 }
 
 #[test]

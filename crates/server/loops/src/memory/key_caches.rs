@@ -12,7 +12,7 @@ use quorate_runtime::memory::{MemoryShare, NodeMemory};
 const RESERVE_BYTES_MIN: u64 = 256 << 20;
 /// The caches keep their share of the budget whatever else takes memory, up to this size. Only a severe shortage halves it.
 const ASSURED_BYTES_MAX: u64 = 512 << 20;
-/// The host's memory is read at one of so many checks.
+/// While the caches do not grow, the host's memory is read at one of so many checks.
 const CHECKS_PER_HOST_CHECK: u32 = 4;
 /// How much is evicted from a cache in one go, so that the next check is not late.
 const TRIM_BYTES: u64 = 256 << 20;
@@ -52,21 +52,25 @@ pub struct KeyCaches {
     sizes: CacheBytes,
     /// The most that the caches have taken since their freed memory was last returned to the system.
     peak_bytes: u64,
+    /// What the caches that follow the memory took when the host's memory was last read.
+    bytes_at_host_check: u64,
     checks: u32,
 }
 
 impl CacheSizer {
-    /// `fixed_redis` is the value of `--redis-cache-bytes`.
-    pub fn new(memory: &NodeMemory, fixed_redis: Option<u64>) -> Self {
+    /// `fixed_redis` is the value of `--redis-cache-bytes`, and `spare_bytes` is [what the host has](memory_size::spare_bytes).
+    pub fn new(memory: &NodeMemory, fixed_redis: Option<u64>, spare_bytes: Option<i64>) -> Self {
         let budget = memory.bytes() as u64;
         let resident_max = budget - (budget / 8).max(RESERVE_BYTES_MIN.min(budget / 2));
+        // No check runs while a node replays its log, and the other nodes of its host may be starting too.
+        let first_max = spare_bytes.map_or(u64::MAX, |spare| spare.max(0).unsigned_abs() / 5);
         CacheSizer {
             resident_max,
             margin: budget / 32,
             assured: (memory.share(MemoryShare::Caches) as u64 / 2).min(ASSURED_BYTES_MAX),
             fixed_redis,
             host_max: u64::MAX,
-            total: resident_max.saturating_sub(fixed_redis.unwrap_or(0)) / 2,
+            total: first_max.min(resident_max.saturating_sub(fixed_redis.unwrap_or(0)) / 2),
         }
     }
 
@@ -110,7 +114,8 @@ impl CacheSizer {
 impl KeyCaches {
     /// The caches of these resources, which have the sizer's [first sizes](CacheSizer::first_sizes).
     pub fn new(etcd: Resources, redis: Resources, sizer: CacheSizer) -> Self {
-        KeyCaches { etcd, redis, sizer, sizes: sizer.first_sizes(), peak_bytes: 0, checks: 0 }
+        let sizes = sizer.first_sizes();
+        KeyCaches { etcd, redis, sizer, sizes, peak_bytes: 0, bytes_at_host_check: 0, checks: 0 }
     }
 
     /// The memory that the caches give up as soon as anything else needs it.
@@ -122,8 +127,11 @@ impl KeyCaches {
     pub(super) fn resize(&mut self, resident: u64, may_grow: bool, halvings: u32) {
         let used = self.used();
         self.checks = (self.checks + 1) % CHECKS_PER_HOST_CHECK;
-        // The host has no say about small caches, so an idle node reads none of its files.
-        if self.checks == 0 && self.sizer.flexible(used) > self.sizer.assured / 4 {
+        let flexible = self.sizer.flexible(used);
+        let is_due = self.checks == 0 || flexible > self.bytes_at_host_check;
+        // The host does not limit small caches, so a node with few keys reads none of its files.
+        if is_due && flexible > self.sizer.assured / 4 {
+            self.bytes_at_host_check = flexible;
             self.sizer.note_host(used, memory_size::spare_bytes());
         }
         self.sizer.note_resident(used, resident, may_grow);
@@ -164,7 +172,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn sizer(fixed_redis: Option<u64>) -> CacheSizer {
-        CacheSizer::new(&NodeMemory::new(8 << 30), fixed_redis)
+        CacheSizer::new(&NodeMemory::new(8 << 30), fixed_redis, None)
     }
 
     /// The MiB of both caches after many checks, if they want so many MiB, and other uses take so many.
@@ -201,6 +209,26 @@ mod tests {
         let sizer = &mut sizer(None);
         sizer.note_host(CacheBytes { etcd: 0, redis: 3_256 * MIB }, Some(-1_000 * MIB as i64));
         assert_eq!(settled(sizer, [0, 9_000], 912), [0, 2_000]);
+    }
+
+    #[test]
+    fn five_nodes_that_each_have_a_budget_of_their_whole_host_stay_within_its_memory() {
+        let spare = 7_000 * MIB as i64;
+        let first = CacheSizer::new(&NodeMemory::new(8 << 30), None, Some(spare));
+        assert!(5 * first.total <= spare as u64, "they may all start at the same time");
+        let mut nodes = [(first, CacheBytes::default()); 5];
+        let mut left = spare;
+        for _ in 0..50 {
+            left = spare - nodes.iter().map(|(_, it)| it.redis as i64).sum::<i64>();
+            assert!(left > -512 * MIB as i64, "half of the host's reserve stays free: {left}");
+            for (sizer, used) in &mut nodes {
+                sizer.note_host(*used, Some(left));
+                sizer.note_resident(*used, used.redis, true);
+                // A gigabyte a second is more than a warm-up reads.
+                used.redis = sizer.sizes(*used, 0).redis.min(used.redis + 256 * MIB);
+            }
+        }
+        assert!(left < spare / 2, "the caches use the host's memory: {left}");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_core::lock;
 
 use super::part::{INLINE_BYTES_MAX, Value};
-use super::table::Table;
+use super::table::{Keep, Table};
 use crate::lsm::workers::Workers;
 
 /// The longest value that is cached. A longer one would displace very many short ones.
@@ -79,9 +79,9 @@ impl RowCache {
         self.bytes_max.store(bytes_max, Relaxed);
     }
 
-    /// Evicts until the rows fit, or so many bytes are freed.
+    /// Evicts until the rows fit, or so many bytes are freed. Another use waits for that memory, so whole parts go.
     pub(in crate::lsm) fn trim(&self, bytes: u64) {
-        self.make_room(bytes, Caller::Background);
+        self.make_room(bytes, Caller::Background, Keep::Nothing);
     }
 
     /// A number that is given out once.
@@ -112,7 +112,7 @@ impl RowCache {
     }
 
     /// Evicts until the rows fit, or so many bytes are freed. A writer frees only what it has added, so its wait is short.
-    fn make_room(&self, mut wanted_bytes: u64, caller: Caller) {
+    fn make_room(&self, mut wanted_bytes: u64, caller: Caller, keep: Keep) {
         let mut empty_in_a_row = 0;
         while wanted_bytes > 0 && self.used_bytes() > self.bytes_max() {
             let tables = lock(&self.tables);
@@ -123,8 +123,9 @@ impl RowCache {
             drop(tables);
             let (mut is_passed, mut had_rows) = (true, false);
             if let Some(shared) = first {
-                let evict =
-                    |table: &mut Table| (had_rows, is_passed) = (table.bytes() > 0, table.evict());
+                let evict = |table: &mut Table| {
+                    (had_rows, is_passed) = (table.bytes() > 0, table.evict(keep))
+                };
                 let (before, after) = shared.resize_by(caller, evict);
                 wanted_bytes = wanted_bytes.saturating_sub(before.saturating_sub(after));
             }
@@ -156,7 +157,7 @@ impl SharedTable {
     /// Changes the table, and makes room for what that has added.
     pub(super) fn change(&self, caller: Caller, change: impl FnOnce(&mut Table)) {
         let (before, after) = self.resize_by(caller, change);
-        self.cache.make_room(after.saturating_sub(before), caller);
+        self.cache.make_room(after.saturating_sub(before), caller, Keep::UsedRows);
     }
 
     /// Changes the table and counts its memory. Returns its size before and after.

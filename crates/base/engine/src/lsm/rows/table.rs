@@ -31,6 +31,15 @@ pub(super) enum Coverage {
     Partial { misses_left: u64 },
 }
 
+/// What eviction leaves of a part.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Keep {
+    /// The rows that were used since the last time (CLOCK), up to three quarters of the part's bytes. They are copied.
+    UsedRows,
+    /// No row. That frees memory many times faster, and allocates none.
+    Nothing,
+}
+
 pub(super) struct Table {
     /// At least one.
     parts: Vec<Part>,
@@ -128,25 +137,17 @@ impl Table {
         rows.len() == keys.len() || self.coverage == Coverage::Complete
     }
 
-    /// Evicts from the next part, by CLOCK: the rows that were not used since the last time, and at least a quarter of its bytes.
-    /// Returns whether that was the last part.
-    pub(super) fn evict(&mut self) -> bool {
+    /// Evicts from the next part. Returns whether that was the last part.
+    pub(super) fn evict(&mut self, keep: Keep) -> bool {
         let part = self.hand.min(self.parts.len() - 1);
         if self.parts[part].bytes() > 0 {
             if !matches!(self.coverage, Coverage::Partial { .. }) {
                 self.coverage = Coverage::partial(self.bytes());
             }
             let old = self.take(part);
-            let mut rows = old.rows();
-            // Without the quarter, a round over rows that are all in use would copy the whole table and free nothing.
-            let mut room = rows.iter().map(Row::bytes).sum::<usize>() / 4 * 3;
-            rows.retain_mut(|row| {
-                let stays =
-                    std::mem::take(&mut row.is_used) && !row.is_deleted() && row.bytes() <= room;
-                room -= if stays { row.bytes() } else { 0 };
-                stays
-            });
-            self.build(part, &rows);
+            if keep == Keep::UsedRows {
+                self.build(part, &used_rows(&old));
+            }
         }
         self.rebalance();
         self.hand = if part + 1 < self.parts.len() { part + 1 } else { 0 };
@@ -235,6 +236,19 @@ impl Table {
     }
 }
 
+/// The rows for [`Keep::UsedRows`], which count as unused again.
+fn used_rows(part: &Part) -> Vec<Row<'_>> {
+    let mut rows = part.rows();
+    // Without this limit, a round over rows that are all in use would copy the whole table and free nothing.
+    let mut room = rows.iter().map(Row::bytes).sum::<usize>() / 4 * 3;
+    rows.retain_mut(|row| {
+        let stays = std::mem::take(&mut row.is_used) && !row.is_deleted() && row.bytes() <= room;
+        room -= if stays { row.bytes() } else { 0 };
+        stays
+    });
+    rows
+}
+
 /// The part that another is split from: its number lacks the highest bit.
 fn sibling(part: usize) -> usize {
     part - (1 << part.ilog2())
@@ -278,16 +292,16 @@ mod tests {
     #[test]
     fn eviction_keeps_the_rows_that_are_read_and_ends_with_an_empty_table() {
         let mut table = filled();
-        while !table.evict() {}
+        while !table.evict(Keep::UsedRows) {}
         let count = |table: &mut Table, keys: Range<u32>| {
             keys.filter(|key| table.get(&key.to_be_bytes(), 2).is_some()).count()
         };
         let read = count(&mut table, 0..1_000);
-        while !table.evict() {}
+        while !table.evict(Keep::UsedRows) {}
         assert!(read > 500 && count(&mut table, 0..1_000) > read / 2);
         assert!(count(&mut table, 1_000..KEYS) < 3_000);
         while table.bytes > 0 {
-            table.evict();
+            table.evict(Keep::UsedRows);
         }
         assert_eq!(table.parts.len(), 1);
     }
