@@ -138,7 +138,15 @@ fn eviction_frees_the_memory_and_misses_bring_all_keys_back_once_there_is_room()
     await_threads(&resources);
     let before = resources.table_reads();
     check(&engine, 0..KEYS, Some(1));
-    assert!(engine.has_all_rows() && resources.table_reads() == before);
+    assert!(engine.has_all_rows());
+    let long_values = KEYS / 1_000;
+    assert!(
+        resources.table_reads() - before <= long_values,
+        "the small cache had no room for them"
+    );
+    let before = resources.table_reads();
+    check(&engine, 0..KEYS, Some(1));
+    assert_eq!(resources.table_reads(), before);
 }
 
 #[test]
