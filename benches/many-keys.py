@@ -11,8 +11,8 @@ The exit status is 1 if a ratio is too high. Needs Linux, redis-benchmark and re
 import argparse
 import os
 import statistics
-import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from importlib import import_module
 from pathlib import Path
@@ -27,13 +27,24 @@ valkey = import_module("beside-valkey")
 
 RATIO_MAX = 1.5
 PIPELINE = 16
-# By default, a larger shard splits.
-SPLIT_BYTES = 512 << 20
+# A shard with more keys exceeds 512 MiB, and splits. Its size does not tell, because the lower half of a split shrinks only later.
+SHARD_KEYS_MAX = (512 << 20) // valkey.VALUE_BYTES
+FILLERS = 4
 REST_WITHIN_S = 120
 
 
 def server(node: Node) -> object:
     return valkey.Server(node.redis_port, [node.process.pid])
+
+
+def fill(node: Node, keys: int) -> None:
+    """Writes every key that redis-benchmark may choose. One pipeline would wait for each sync."""
+
+    def write(first: int) -> None:
+        valkey.set_random_values(server(node), (b"key:%012d" % key for key in range(first, keys, FILLERS)))
+
+    with ThreadPoolExecutor(FILLERS) as threads:
+        list(threads.map(write, range(FILLERS)))
 
 
 def settle(cluster: Cluster, keys: int) -> None:
@@ -43,7 +54,7 @@ def settle(cluster: Cluster, keys: int) -> None:
     # The test for a writable server leaves one more key.
     cluster.until("all keys are there", lambda: ask(node, "DBSIZE") == keys + 1)
     await_rest([node.process.pid], REST_WITHIN_S)
-    cluster.until("the shards have split", lambda: all(shard["bytes"] <= SPLIT_BYTES for shard in node.shards()))
+    cluster.until("the shards have split", lambda: all(it["keys"] <= SHARD_KEYS_MAX and not it["is_being_split"] for it in node.shards()))
     await_rest([node.process.pid], REST_WITHIN_S)
 
 
@@ -80,7 +91,7 @@ def main() -> None:
         columns = [*(f"{keys:,} keys" for keys in clusters), "ratio", "shards", "caches, MiB", "resident, MiB"]
         print(f"| CPU for a `GET`, µs | {' | '.join(columns)} |\n|---|{'--:|' * len(columns)}", flush=True)
         for keys, cluster in reversed(clusters.items()):
-            valkey.fill(server(cluster.start()[0]), keys)
+            fill(cluster.start()[0], keys)
         ratios = [compare("after the fill", clusters, args)]
         for cluster in clusters.values():
             cluster.nodes[0].stop()

@@ -77,7 +77,7 @@ pub enum EnginesError {
 pub struct EngineResources {
     /// Etcd's keyspace has threads, a cache and a budget of its own, so that busy shards do not slow it down.
     root: EngineOptions,
-    /// For eventual keys, which have no rows.
+    /// For the guest, which is no Raft group. It has no rows.
     guest: EngineOptions,
     /// For the shards of etcd's keyspace: as `guest`, but they share root's cache of rows.
     ranges: EngineOptions,

@@ -1,12 +1,13 @@
 //! All changes of an engine that are not in a file yet: the latest in a list, and the earlier ones in memtables.
 //!
 //! An engine with rows finds single keys there, so only scans, views and flushes need its changes in order. A write appends to a
-//! list, and the list is sorted when one of those needs it. A short list is inserted into the newest memtable. So an engine that is
-//! scanned after each write has one memtable. A long list becomes a memtable of its own, for a fraction of the cost. A full
+//! list, and the list is sorted when one of those needs it. A short list is inserted into the newest memtable. So an engine that
+//! is scanned after each write has one memtable. A long list becomes a memtable of its own, for a fraction of the cost. A full
 //! list is sorted unasked, so that no scan has more than a few milliseconds of sorting to do.
 //!
 //! Each entry of the list has a *stamp*, which counts the entries since the map was opened. A row remembers its stamp, so a key
-//! that is written again replaces its entry. Taking a view empties the list, so all later changes have higher stamps than the view.
+//! that is written again replaces its entry. Taking a view empties the list, so all later changes have higher stamps than the
+//! view.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, OnceLock};

@@ -6,8 +6,8 @@
 //! *A row is never out of date,* because each write sets the row of its key.
 //!
 //! *Completeness.* A table that has a row for each key also answers for missing keys, so no read of a single key reaches a file.
-//! The table of an empty engine is complete. Any other becomes complete by a warm-up (`warm_up`). The first eviction ends that claim.
-//! Once the cache has room again, and misses have cost about as much as a warm-up does, the next warm-up begins.
+//! The table of an empty engine is complete. Any other becomes complete by a warm-up (`warm_up`). The first eviction ends that
+//! claim. Once the cache has room again, and misses have cost about as much as a warm-up does, the next warm-up begins.
 //!
 //! *Views* show an earlier moment. A row has the stamp of its last change, so a view reads the rows that have not changed since.
 //!

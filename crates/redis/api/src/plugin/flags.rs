@@ -40,7 +40,7 @@ pub struct RedisFlags {
     #[arg(default_value_t = 1)]
     pub redis_shards: usize,
 
-    /// With --redis, about how many bytes of memory cache keys; 0 for none [default: the part of --memory that nothing else needs]
+    /// With --redis, about how many bytes of memory cache keys; 0 for none [default: the free part of --memory]
     #[arg(long, value_name = "BYTES", env = "QUORATE_REDIS_CACHE_BYTES")]
     #[arg(value_parser = units::size)]
     pub redis_cache_bytes: Option<u64>,

@@ -1,8 +1,9 @@
 //! Sizes the two caches of keys, etcd's and Redis', so that they take the memory that nothing else needs.
 //!
-//! Many uses of memory are not counted exactly, so the sizes follow the resident size of the process. The caches may fill the budget
-//! but for a reserve, which lets other uses grow until the next check. Several nodes on one host may each have a budget of most of
-//! its memory, so the caches also leave the host a reserve. Either cache can have half of the room, and more if the other leaves it.
+//! Many uses of memory are not counted exactly, so the sizes follow the resident size of the process. The caches may fill the
+//! budget but for a reserve, which lets other uses grow until the next check. Several nodes on one host may each have a budget of
+//! most of its memory, so the caches also leave the host a reserve. Either cache can have half of the room, and more if the other
+//! leaves it.
 
 use quorate_engine::Resources;
 use quorate_frontend::{memory_size, process_stats};

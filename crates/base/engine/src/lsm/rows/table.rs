@@ -1,7 +1,7 @@
 //! The rows of one engine, and whether they are all of its keys.
 //!
-//! The table grows and shrinks by one [part](super::part) at a time (Litwin, "Linear hashing", 1980). So no step copies more than a
-//! few hundred kilobytes, however many rows there are.
+//! The table grows and shrinks by one [part](super::part) at a time (Litwin, "Linear hashing", 1980). So no step copies more than
+//! a few hundred kilobytes, however many rows there are.
 
 use std::hint::black_box;
 use std::ops::Range;
@@ -100,8 +100,8 @@ impl Table {
         }
     }
 
-    /// Notes a change, and returns its stamp. That is the stamp of the key's last change if this is still `unsorted`, and otherwise
-    /// the next stamp.
+    /// Notes a change, and returns its stamp. That is the stamp of the key's last change if this is still `unsorted`, and
+    /// otherwise the next stamp.
     pub(super) fn write(&mut self, key: &[u8], value: Value<'_>, unsorted: Range<u64>) -> u64 {
         let place = self.find(key);
         let last = place.slot.map(|slot| self.parts[place.part].row(slot).stamp);
@@ -124,8 +124,8 @@ impl Table {
         }
     }
 
-    /// Brings the rows of some keys into the processor's caches, as the [memtable](crate::lsm::memtable::prefetch) does. It does not
-    /// count as their use. Returns whether the table will probably answer for all of them.
+    /// Brings the rows of some keys into the processor's caches, as the [memtable](crate::lsm::memtable::prefetch) does. It does
+    /// not count as their use. Returns whether the table will probably answer for all of them.
     pub(super) fn prefetch(&self, keys: &[&[u8]]) -> bool {
         let hashes = keys.iter().map(|key| self.hash(key));
         let places: ArrayVec<(&Part, u32), GROUP> =

@@ -1,8 +1,8 @@
 //! Reads all keys of an engine into its table, on another thread, while the engine is in use.
 //!
-//! A warm-up reads a view. It takes the memtables and runs one after the other, newest first, and adds a row only for a key that has
-//! none. That is right because no row disappears meanwhile: deletions leave rows too, and an eviction ends the warm-up. So a key
-//! without a row was not written since the view, and is in no newer run. At the end each key of the view has a row.
+//! A warm-up reads a view. It takes the memtables and runs one after the other, newest first, and adds a row only for a key that
+//! has none. That is right because no row disappears meanwhile: deletions leave rows too, and an eviction ends the warm-up. So a
+//! key without a row was not written since the view, and is in no newer run. At the end each key of the view has a row.
 
 use std::ops::Bound;
 use std::sync::Arc;
