@@ -4,7 +4,7 @@
 //! store is compiled once, in its own crate, and the simulator runs the same machine code as the server. The generic methods here
 //! only convert their arguments, so that the engines' own code stays in this crate too.
 
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -96,9 +96,51 @@ impl AnyEngine {
         }
     }
 
+    /// Removes all keys of some ranges, as one batch whose cost does not depend on their number. No key of these ranges may be
+    /// written again, until another map is adopted. Versions before feature level 21 would misread the files from then on.
+    pub fn drop_ranges(&mut self, ranges: &[Range<Bytes>]) -> BatchNumber {
+        with_writable!(self, |engine| engine.drop_ranges(ranges))
+    }
+
+    /// Whether some keys of a range are [dropped](AnyEngine::drop_ranges).
+    pub fn has_dropped(&self, range: &Range<Bytes>) -> bool {
+        !with_writable!(self, |engine| engine.dropped()).within(range).is_empty()
+    }
+
+    /// As [`Engine::import`], but the new map begins as a view of another engine of this kind, with some ranges
+    /// [dropped](AnyEngine::drop_ranges). It shares the view's files, and writes only what the view has in memory.
+    pub fn inherit(&mut self, view: &AnyView, without: &[Range<Bytes>]) -> Result<AnyImport> {
+        match (self, view) {
+            (AnyEngine::Lsm(engine), AnyView::Lsm(view)) => {
+                engine.inherit(view, without).map(AnyImport::from)
+            }
+            (AnyEngine::Memory(engine), AnyView::Memory(view)) => {
+                engine.inherit(view, without).map(AnyImport::from)
+            }
+            _ => panic!("an engine inherits only from one of its kind"),
+        }
+    }
+
+    /// Has the flushes that have begun take no pauses, because clients wait for them.
+    pub fn hurry_flush(&mut self) {
+        if let AnyEngine::Lsm(engine) = self {
+            engine.hurry_flush();
+        }
+    }
+
     fn prefetch_all(&self, keys: &mut dyn Iterator<Item = Bytes>, will_write: bool) {
         if let AnyEngine::Lsm(engine) = self {
             engine.prefetch(keys, will_write);
+        }
+    }
+}
+
+impl AnyImport {
+    /// Removes an [inherited](AnyEngine::inherit) key. Keys must rise, together with those that are added.
+    pub fn remove(&mut self, key: Bytes) -> Result<()> {
+        match self {
+            AnyImport::Lsm(import) => import.change(key, None),
+            AnyImport::Memory(import) => import.change(key, None),
         }
     }
 }

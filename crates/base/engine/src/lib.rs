@@ -15,6 +15,9 @@
 //! [`Engine::adopt`] replaces the one in use with it, durably and atomically: a crash leaves the old map or the new one.
 //! [`snapshot`] carries a view to an import on another node, in chunks.
 //!
+//! *Life of a split.* [`AnyEngine::inherit`] begins an import with some ranges of a view, and shares the view's files.
+//! [`AnyEngine::drop_ranges`] removes those ranges from the old map. Neither visits the keys in files.
+//!
 //! The stores are not generic over the engine: they hold an [`AnyEngine`].
 //!
 //! What must never live here: the meaning of the bytes, which only the store knows.
@@ -23,6 +26,7 @@
 
 mod any;
 mod disk;
+mod dropped;
 pub mod lsm;
 pub mod memory;
 mod reclaim;
@@ -41,7 +45,8 @@ pub use lsm::{
 pub use memory::{MemoryDisk, MemoryEngine};
 pub use reclaim::{Effort, Reclaim};
 
-/// The longest key; the shortest has one byte. What a client names a thing is checked before it comes here.
+/// The longest key; the shortest has one byte. What a client names a thing is checked before it comes here. Keys that begin with
+/// two bytes of 255 are reserved for the engine.
 pub const KEY_BYTES_MAX: usize = 65_535;
 
 /// The end of the text of [lost](EngineError::is_lost) data.
@@ -168,7 +173,7 @@ pub trait View {
 /// How much an engine holds, as far as it knows without looking.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size {
-    /// What its files occupy, in bytes.
+    /// What its files occupy, in bytes. [Dropped ranges](AnyEngine::drop_ranges) do not count, although they are freed only later.
     pub disk_bytes: u64,
     /// What is visible and not durable yet, in bytes of keys and values.
     pub unflushed_bytes: u64,

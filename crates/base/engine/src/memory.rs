@@ -4,7 +4,7 @@
 //! loses it.
 
 use std::collections::BTreeMap;
-use std::ops::RangeBounds;
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use bytes::Bytes;
 use quorate_core::lock;
 
+use crate::dropped::Dropped;
 use crate::{
     Batch, BatchNumber, Effort, Engine, EngineError, FileCheck, Import, Reclaim, Result, Scrub,
     Size, View,
@@ -28,6 +29,7 @@ pub struct MemoryDisk {
 #[derive(Clone, Debug, Default)]
 struct Kept {
     map: Arc<Map>,
+    dropped: Dropped,
     /// Why nothing can be read from it, if so.
     damage: Option<EngineError>,
     /// The pairs that cannot be read, while the others can.
@@ -187,22 +189,25 @@ impl Found {
 pub struct MemoryEngine {
     disk: MemoryDisk,
     map: Arc<Map>,
+    /// Kept only to check that no key is written there.
+    dropped: Dropped,
     found: Found,
     written: BatchNumber,
     durable: BatchNumber,
     unflushed_bytes: u64,
     /// The flush that was begun: what will be durable, and up to which batch.
-    flushing: Option<(Arc<Map>, BatchNumber)>,
+    flushing: Option<Box<(Arc<Map>, Dropped, BatchNumber)>>,
     reads_left: Option<Arc<AtomicUsize>>,
 }
 
 impl MemoryEngine {
     /// Opens the engine on a disk.
     pub fn open(disk: MemoryDisk) -> Self {
-        let map = lock(&disk.kept).map.clone();
+        let Kept { map, dropped, .. } = lock(&disk.kept).clone();
         MemoryEngine {
             disk,
             map,
+            dropped,
             found: Found::default(),
             written: BatchNumber(0),
             durable: BatchNumber(0),
@@ -216,6 +221,30 @@ impl MemoryEngine {
     /// Views are not limited.
     pub fn with_reads_left(self, reads_left: Arc<AtomicUsize>) -> Self {
         MemoryEngine { reads_left: Some(reads_left), ..self }
+    }
+
+    pub(crate) fn drop_ranges(&mut self, ranges: &[Range<Bytes>]) -> BatchNumber {
+        self.dropped = self.dropped.with(ranges);
+        Arc::make_mut(&mut self.map).retain(|key, _| !self.dropped.contains(key));
+        self.write(&mut Batch::default())
+    }
+
+    pub(crate) fn dropped(&self) -> &Dropped {
+        &self.dropped
+    }
+
+    pub(crate) fn inherit(
+        &mut self,
+        view: &MemoryView,
+        without: &[Range<Bytes>],
+    ) -> Result<MemoryImport> {
+        let mut import = MemoryImport { dropped: view.dropped.with(without), ..self.import()? };
+        for piece in import.dropped.rest_of(&(Bound::Unbounded, Bound::Unbounded)) {
+            for pair in view.scan(piece) {
+                import.map.extend([pair?]);
+            }
+        }
+        Ok(import)
     }
 
     fn count_read(&self) -> Result<()> {
@@ -274,6 +303,7 @@ impl Engine for MemoryEngine {
     fn write(&mut self, batch: &mut Batch) -> BatchNumber {
         let map = Arc::make_mut(&mut self.map);
         for (key, value) in batch.drain() {
+            assert!(!self.dropped.contains(&key), "a dropped range is never written");
             self.unflushed_bytes += (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64;
             match value {
                 Some(value) => map.insert(key, value),
@@ -289,6 +319,7 @@ impl Engine for MemoryEngine {
         MemoryView {
             found: self.found.clone(),
             map: self.map.clone(),
+            dropped: self.dropped.clone(),
             disk: self.disk.clone(),
             trouble,
             rotten: self.rotten(),
@@ -296,7 +327,7 @@ impl Engine for MemoryEngine {
     }
 
     fn flush(&mut self) {
-        self.flushing = Some((self.map.clone(), self.written));
+        self.flushing = Some(Box::new((self.map.clone(), self.dropped.clone(), self.written)));
         self.unflushed_bytes = 0;
     }
 
@@ -310,8 +341,9 @@ impl Engine for MemoryEngine {
         if self.flushing.is_some() {
             self.check_writable()?;
         }
-        if let Some((map, upto)) = self.flushing.take() {
-            lock(&self.disk.kept).map = map;
+        if let Some((map, dropped, upto)) = self.flushing.take().map(|it| *it) {
+            let mut kept = lock(&self.disk.kept);
+            (kept.map, kept.dropped) = (map, dropped);
             self.durable = upto;
         }
         Ok(self.durable)
@@ -348,19 +380,19 @@ impl Engine for MemoryEngine {
 
     fn import(&mut self) -> Result<MemoryImport> {
         self.check_writable()?;
-        Ok(MemoryImport { map: Map::new() })
+        Ok(MemoryImport::default())
     }
 
     fn adopt(&mut self, import: MemoryImport) -> Result<()> {
         self.check_writable()?;
-        self.map = Arc::new(import.map);
+        (self.map, self.dropped) = (Arc::new(import.map), import.dropped);
         self.found = Found::default();
         self.flushing = None;
         self.unflushed_bytes = 0;
         self.written.0 += 1;
         self.durable = self.written;
         let mut kept = lock(&self.disk.kept);
-        kept.map = self.map.clone();
+        (kept.map, kept.dropped) = (self.map.clone(), self.dropped.clone());
         (kept.damage, kept.rotten, kept.has_cold_damage) = (None, None, false);
         Ok(())
     }
@@ -394,6 +426,7 @@ impl FileCheck for MemoryCheck {
 pub struct MemoryView {
     found: Found,
     map: Arc<Map>,
+    dropped: Dropped,
     disk: MemoryDisk,
     /// Why the disk could not be read when the view was made.
     trouble: Option<EngineError>,
@@ -433,16 +466,27 @@ impl View for MemoryView {
 #[derive(Debug, Default)]
 pub struct MemoryImport {
     map: Map,
+    dropped: Dropped,
+    last: Bytes,
+}
+
+impl MemoryImport {
+    pub(crate) fn change(&mut self, key: Bytes, value: Option<Bytes>) -> Result<()> {
+        crate::assert_key(&key);
+        assert!(self.last < key, "imported keys must rise");
+        assert!(!self.dropped.contains(&key), "a dropped range is never written");
+        self.last = key.clone();
+        match value {
+            Some(value) => self.map.insert(key, value),
+            None => self.map.remove(&key),
+        };
+        Ok(())
+    }
 }
 
 impl Import for MemoryImport {
     fn add(&mut self, key: Bytes, value: Bytes) -> Result<()> {
-        crate::assert_key(&key);
-        if let Some((last, _)) = self.map.last_key_value() {
-            assert!(*last < key, "imported keys must rise");
-        }
-        self.map.insert(key, value);
-        Ok(())
+        self.change(key, Some(value))
     }
 }
 

@@ -5,13 +5,15 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
+use std::ops::Range;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_engine::{
-    Batch, BatchNumber, Engine, EngineOptions, Import, LsmEngine, RangeLimits, Resources, View,
+    AnyEngine, Batch, BatchNumber, Engine, EngineOptions, Import, LsmEngine, RangeLimits,
+    Resources, View,
 };
 
 type Map = BTreeMap<Bytes, Bytes>;
@@ -19,7 +21,7 @@ type Map = BTreeMap<Bytes, Bytes>;
 const CHILD: &str = "QUORATE_ENGINE_CRASH_DIR";
 const ROUNDS: u64 = 40;
 const KEYS: u64 = 400;
-/// Every so many batches, the map is imported again instead.
+/// Every so many batches, the map is imported again instead. Every other import shares the tables, as a split does.
 const IMPORT_EVERY: u64 = 59;
 
 fn main() {
@@ -29,16 +31,16 @@ fn main() {
     }
 }
 
-fn open(dir: &Path) -> LsmEngine {
+fn open(dir: &Path) -> AnyEngine {
     // Low limits: the imports copy what scans find, so a wrong range in the cache would be found after a crash.
     let ranges = RangeLimits { bytes: 128 << 10, span_pairs: 8, waste_min: 2 };
     let resources = Resources::default().with_ranges(ranges);
     let options = EngineOptions { memtable_bytes: 64 << 10, resources, ..EngineOptions::default() };
-    LsmEngine::open(dir, options).expect("what a crash leaves can be opened")
+    LsmEngine::open(dir, options).expect("what a crash leaves can be opened").into()
 }
 
 /// The last batch that an engine holds.
-fn last(engine: &LsmEngine) -> u64 {
+fn last(engine: &AnyEngine) -> u64 {
     let last = engine.get(b"last").expect("nothing is damaged");
     last.map_or(0, |last| String::from_utf8_lossy(&last).parse().expect("a number"))
 }
@@ -56,8 +58,16 @@ fn changes(number: u64) -> Vec<(Bytes, Option<Bytes>)> {
     // A queue. A flush must write the tombstones of the jobs that an earlier flush has written, and may leave out the others.
     changes.push((format!("job {number}").into(), Some("new".into())));
     changes.push((format!("job {}", number.saturating_sub(5)).into(), None));
+    changes
+        .push((format!("import {:06} {number}", number / IMPORT_EVERY).into(), Some("new".into())));
     changes.push(("last".into(), Some(number.to_string().into())));
     changes
+}
+
+/// The keys that a batch drops, if it is an import that shares the tables.
+fn dropped(number: u64) -> Option<Range<Bytes>> {
+    let key = |import: u64| Bytes::from(format!("import {import:06}"));
+    number.is_multiple_of(2 * IMPORT_EVERY).then(|| key(0)..key(number / IMPORT_EVERY))
 }
 
 fn write_until_killed(dir: &Path) {
@@ -95,22 +105,39 @@ fn write_until_killed(dir: &Path) {
 }
 
 /// Replaces the map by one with one more batch.
-fn import(engine: &mut LsmEngine, number: u64) -> BatchNumber {
-    let mut map: Map = everything(engine);
-    apply(&mut map, number);
-    let mut import = engine.import().expect("an import begins");
-    for (key, value) in map {
-        import.add(key, value).expect("a pair is added");
+fn import(engine: &mut AnyEngine, number: u64) -> BatchNumber {
+    let (import, changes) = match dropped(number) {
+        Some(range) => {
+            (engine.inherit(&engine.view(), &[range]), changes(number).into_iter().collect())
+        }
+        None => {
+            let mut map: Map = everything(engine);
+            apply(&mut map, number);
+            (
+                engine.import(),
+                BTreeMap::from_iter(map.into_iter().map(|(key, value)| (key, Some(value)))),
+            )
+        }
+    };
+    let mut import = import.expect("an import begins");
+    for (key, value) in changes {
+        match value {
+            Some(value) => import.add(key, value).expect("a pair is added"),
+            None => import.remove(key).expect("a key is removed"),
+        }
     }
     engine.adopt(import).expect("the import is adopted");
     engine.poll().expect("the disk is well")
 }
 
-fn everything(engine: &LsmEngine) -> Map {
+fn everything(engine: &AnyEngine) -> Map {
     engine.scan(..).map(|pair| pair.expect("nothing is damaged")).collect()
 }
 
 fn apply(map: &mut Map, number: u64) {
+    if let Some(range) = dropped(number) {
+        map.retain(|key, _| !range.contains(key));
+    }
     for (key, value) in changes(number) {
         match value {
             Some(value) => map.insert(key, value),

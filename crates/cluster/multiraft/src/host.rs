@@ -84,6 +84,8 @@ pub enum Timer {
     Batch,
     /// All replicas apply the entries that they have [deferred](crate::deferral).
     Apply,
+    /// The halves of a split take their next step towards a leader, because clients wait for them.
+    Split,
 }
 
 /// A durable write of one replica.

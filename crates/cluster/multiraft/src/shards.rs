@@ -8,6 +8,7 @@
 //! entry until its state is durable. A model that has more to do for it calls [`Shards::wake`].
 
 mod damaged;
+mod halves;
 mod leadership;
 mod lifecycle;
 pub(crate) mod members;
@@ -50,6 +51,8 @@ pub struct Shards {
     pub(crate) events: VecDeque<AnyEvent>,
     pub(crate) busy: SortedSet<GroupId>,
     leadership: SortedMap<GroupId, Leadership>,
+    /// The halves of splits that have no leader yet.
+    halves: SortedMap<GroupId, halves::Half>,
     /// The shards whose size is far from that in the directory, and for how many surveys it has been.
     resized: SortedMap<GroupId, u32>,
     /// The shards whose damage has come or gone since the directory has heard of it.
@@ -98,6 +101,7 @@ impl Shards {
             busy: SortedSet::new(),
             unstarted: SortedSet::new(),
             leadership: SortedMap::new(),
+            halves: SortedMap::new(),
             resized: SortedMap::new(),
             unreported_damage: Vec::new(),
             rebuilds: SortedMap::new(),
@@ -260,6 +264,7 @@ impl Shards {
     fn tick(&mut self, cx: &mut Context<'_>) {
         self.ticks += 1;
         self.has_news |= self.has_pending;
+        self.forget_halves(cx.host);
         if self.has_pending {
             self.follow_directory(cx);
         }
@@ -350,6 +355,7 @@ impl Groups for Shards {
         match signal {
             Signal::Tick => self.tick(cx),
             Signal::Requests => self.tick_requests(cx),
+            Signal::Split => self.hurry_halves(cx),
             Signal::Directory => {
                 self.follow_directory(cx);
                 self.route_waiting(cx);

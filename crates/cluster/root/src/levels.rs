@@ -65,7 +65,7 @@ use crate::{Config, Root};
 /// | 19 | the archive; hosts in the registry; managed tasks and events; Redis' ordered pipelines and large values |
 /// | 20 | blobs: files that the write-ahead log shares with partitions |
 /// | 21 | the choice between earlier and new behaviours; a cluster's identity; timelines; new keys for tokens; held time |
-/// | 21 | revoked certificates, and login names that have ended |
+/// | 21 | revoked certificates, and login names that have ended; engines that drop ranges |
 pub const LEVEL: Level = Level(21);
 
 /// The level that a member asks for if it has, or wants, shards of any kind.
@@ -91,6 +91,9 @@ pub const BROKER_IDS: Level = Level(21);
 
 /// The level from which on roles may have grants on all APIs and groups, and users may have a second password.
 pub const ROLES: Level = quorate_kv::auth::roles::LEVEL;
+
+/// The level from which on the halves of a split share files, and their engines drop ranges.
+pub const SHARED_TABLES: Level = Level(21);
 
 /// The level from which on the directory may hold time.
 pub const TIME_HOLD: Level = Level(21);

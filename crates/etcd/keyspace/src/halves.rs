@@ -2,7 +2,7 @@
 //!
 //! 1. The directory *plans* the split, and names the groups of the halves. The shard goes on serving.
 //! 2. Each node copies the halves from its replica in the background, and then keeps them up to date in short steps. It says in
-//!    the directory that it is *ready*.
+//!    the directory that it is *ready*. From level 21 on, the copies share the replica's files.
 //! 3. Root's leader makes the split when all nodes are ready, or a majority has been for a while.
 //! 4. Once the parent has applied its last commit, each node adds the last records and the marker, and flushes only those.
 //!
@@ -22,6 +22,7 @@ use quorate_multiraft::directory::{Directory, Halves, ShardEntry};
 use quorate_multiraft::{Context, FIRST_INDEX, Fill, Host, TypedShards, first_marker};
 use quorate_raft::Membership;
 use quorate_root::Root;
+use quorate_root::levels::SHARED_TABLES;
 
 use crate::background::Job;
 use crate::{KeyMap, RangeShard, RangeState, Ranges, splits};
@@ -87,7 +88,7 @@ impl Copies {
         for (group, half) in &mut self.halves {
             match half {
                 Half::Copying(part, keys, is_copied) => {
-                    let fill = fill(part.clone(), is_copied.clone());
+                    let fill = fill(part.clone(), may_share(host), is_copied.clone());
                     if let Poll::Ready(engine) = shards.create_volume(*group, fill, host)?
                         && is_copied.load(Ordering::Acquire)
                     {
@@ -296,10 +297,16 @@ pub(crate) fn has_state(replica: &RangeShard) -> bool {
     replica.applied() >= FIRST_INDEX && replica.why_unusable().is_none()
 }
 
-fn fill(part: PreparedPart, is_copied: Arc<AtomicBool>) -> Fill<AnyEngine> {
+/// Whether the halves of a split share the files of their parent.
+pub(crate) fn may_share(host: &Host) -> bool {
+    host.root().level >= SHARED_TABLES.0
+}
+
+fn fill(part: PreparedPart, shares: bool, is_copied: Arc<AtomicBool>) -> Fill<AnyEngine> {
     Box::new(move |mut engine| {
         if applied_in(&engine)?.is_none() {
-            part.copy_into(&mut engine, &[])?;
+            let fill = if shares { PreparedPart::share_with } else { PreparedPart::copy_into };
+            fill(part, &mut engine, &[])?;
             is_copied.store(true, Ordering::Release);
         }
         Ok(engine)

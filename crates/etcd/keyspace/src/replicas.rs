@@ -12,11 +12,11 @@ use quorate_engine::AnyEngine;
 use quorate_kv::request::Revision;
 use quorate_kv::store::{PreparedPart, applied_in};
 use quorate_multiraft::directory::{Directory, ShardEntry};
-use quorate_multiraft::{Context, Fill, ROOT, first_marker};
+use quorate_multiraft::{Context, Fill, Host, ROOT, first_marker};
 use quorate_raft::Membership;
 use quorate_root::Root;
 
-use crate::halves::has_state;
+use crate::halves::{has_state, may_share};
 use crate::{KeyMap, Ranges};
 
 impl Ranges {
@@ -55,11 +55,13 @@ impl Ranges {
     ) {
         let parent = cx.host.directory().shard(group).and_then(ShardEntry::parent);
         let last = parent.and_then(|parent| self.commits(root.as_deref())?.last_of_retired(parent));
+        if let Some(parent) = parent.filter(|it| *it != ROOT && initial_members.is_some()) {
+            self.shards.await_half(group, parent, cx);
+        }
         if self.begin_from_half(group, initial_members.as_ref(), last, cx) {
             return;
         }
-        let fill = initial_members
-            .map(|it| self.first_state((group, it), last, cx.host.directory(), root));
+        let fill = initial_members.map(|it| self.first_state((group, it), last, cx.host, root));
         if !matches!(fill, Some(None)) {
             // After an error the next tick asks again.
             self.shards.create(group, fill.flatten(), cx).ok();
@@ -71,9 +73,10 @@ impl Ranges {
         &mut self,
         (group, members): (GroupId, Arc<Membership>),
         last: Option<Revision>,
-        directory: &Directory,
+        host: &Host,
         root: Option<&mut Root>,
     ) -> Option<Fill<AnyEngine>> {
+        let directory = host.directory();
         let (parent, keys) = (directory.shard(group)?.parent()?, directory.keys_of(group)?);
         let part = if parent == ROOT {
             match root {
@@ -87,9 +90,10 @@ impl Ranges {
             (is_frozen && has_state(parent)).then(|| parent.state.store.prepare_part(keys))??
         };
         let marker = first_marker(members);
+        let fill = if may_share(host) { PreparedPart::share_with } else { PreparedPart::copy_into };
         Some(Box::new(move |mut engine| {
             if applied_in(&engine)?.is_none() {
-                part.copy_into(&mut engine, &marker)?;
+                fill(part, &mut engine, &marker)?;
             }
             Ok(engine)
         }))

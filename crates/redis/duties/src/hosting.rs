@@ -195,6 +195,7 @@ impl KeyspaceHost for SlotHost {
     fn fire(&mut self, timer: Timer, step: &mut Step<'_>) {
         match timer {
             Timer::Tick => self.slots.tick(&mut step.cx),
+            Timer::Split => self.slots.create_children(false, &mut step.cx),
             Timer::Model(Kind::SLOTS) => self.slots.on_timer(&mut step.cx),
             _ => {}
         }

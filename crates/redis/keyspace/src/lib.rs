@@ -259,7 +259,7 @@ impl Slots {
 
     /// Does the regular work that concerns all shards.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        self.create_children(cx);
+        self.create_children(true, cx);
         self.tick_census(cx);
         self.tick_series();
         if !self.orphans().is_empty() {
@@ -296,7 +296,9 @@ impl Slots {
         if self.shards.get(group).is_some_and(|it| it.state.is_retained())
             && self.parents.insert(group)
         {
-            self.create_children(cx);
+            // The new shard has no leader until a majority has applied the split.
+            self.shards.get_mut(group).into_iter().for_each(|it| it.spread_commit(cx));
+            self.create_children(true, cx);
         }
         self.take_answers(group, cx);
         if self.is_idle(group) {
@@ -337,6 +339,7 @@ impl Slots {
             self.resting_time_max = self.resting_time_max.max(state.store.now());
             state.growth.note_change();
         }
+        self.flush_before_split(group, cx.host);
         let is_splitting = !self.parents.contains(&group) && self.propose_split(group, cx);
         let has_waits = self.age_waits(group)
             | self.age_outbox_polls(group)

@@ -68,6 +68,8 @@ pub struct SlotState {
     pub(crate) rewind: Option<RequestId>,
     /// The last proposal of a split.
     pub(crate) split: Option<RequestId>,
+    /// For how many ticks it has flushed for a planned split.
+    pub(crate) ticks_before_split: u32,
     /// How many commands it has executed since the node started.
     pub(crate) commands: u64,
     /// Requests that wait for an element.
@@ -436,6 +438,7 @@ impl Model for SlotState {
             children: Vec::new(),
             rewind: None,
             split: None,
+            ticks_before_split: 0,
             commands: 0,
             waits: Waits::default(),
             blocking: Blocking::default(),

@@ -24,7 +24,8 @@ pub(crate) struct Growth {
     resting_bytes: Option<u64>,
 }
 
-/// Estimates what a replica would occupy if its engine had given back the space of the slots that were split off.
+/// Estimates what a replica would occupy if its engine had given back the space of the slots that were split off. From level 21
+/// on, the engine's size lacks them at once, and this subtracts next to nothing.
 #[derive(Debug, Default)]
 struct LiveSize {
     /// The last slot, the keys and the bytes at the last tick.

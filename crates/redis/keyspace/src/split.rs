@@ -2,7 +2,7 @@
 //!
 //! 1. Root plans the split: the directory names the slot to split at, and the group of the new shard.
 //! 2. The shard's leader proposes the split to its own log. That entry decides. When it is applied, the store gives the upper
-//!    slots up, and each replica has a copy of them put into an engine in the background, as the first state of the new shard.
+//!    slots up, and each replica has them put into an engine in the background, as the first state of the new shard.
 //! 3. The leader has root complete the directory.
 //!
 //! The entry is proposed only while no transaction holds a lock in the shard, and all its replicas vote. If one of them is gone
@@ -10,6 +10,10 @@
 //!
 //! Every step can be done again. A node that missed the entry, since it was sent a later state of the old shard, begins with
 //! an empty replica of the new one, and is sent its state too.
+//!
+//! *The copy* shares the old shard's files from level 21 on, so only what is not flushed is written. Commands for the upper slots
+//! wait for that, so the replicas of a large shard flush before the entry is proposed. Below that level, and into a replica that
+//! runs already, the records are copied one by one.
 //!
 //! *Durability.* The copy is durable before the old shard's store is durable without these slots: until then, a restart applies
 //! the entry again. If there is no room for the copy, the old store is not made durable until there is.
@@ -24,14 +28,14 @@ use std::sync::{Arc, OnceLock};
 use bytes::{BufMut, Bytes};
 use prost::Message as _;
 use quorate_core::{GroupId, NodeId};
-use quorate_engine::{AnyEngine, EngineError};
+use quorate_engine::{AnyEngine, EngineError, Size};
 use quorate_multiraft::directory::{Directory, InitialMember, membership_of};
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::wire::{decode_snapshot, encode_snapshot};
 use quorate_multiraft::{Context, EventLoop, FIRST_INDEX, Fill, Host, first_marker};
 use quorate_raft::{Index, Membership, Raft, Standing};
-use quorate_redis::store::applied_in;
 use quorate_redis::store::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use quorate_redis::store::{SharedSlots, applied_in};
 use quorate_redis::{Slot, SlotRange, Store};
 
 use crate::machine::SPLIT;
@@ -58,10 +62,17 @@ pub(crate) struct Split {
 /// How many chunks are written at one tick into a replica that runs already. The node's other work goes on between two ticks.
 const CHUNKS_AT_ONCE: usize = 8;
 
+/// A shard is split when it has at most this much to flush, because the new shard writes its part of that first.
+const UNFLUSHED_BYTES_MAX: u64 = 4 << 20;
+/// For how many ticks a large shard flushes before its split. The least is for the followers, whose state the leader cannot see.
+const FLUSH_TICKS: RangeInclusive<u32> = 5..=50;
+
 /// A shard that was split off, and is yet to begin here.
 pub(crate) struct Child {
     pub(crate) group: GroupId,
     state: SnapshotReader,
+    /// The same state, if the new shard may share the old one's files.
+    shared: Option<SharedSlots>,
     copy: Option<PartialCopy>,
     /// The first slots of the old shard and of the new one.
     first_slots: [Slot; 2],
@@ -82,8 +93,8 @@ impl Child {
             return done.get().is_some();
         }
         let done = Some(Arc::default());
-        let twin =
-            Child { state: self.state.clone(), copy: None, handed_over: done.clone(), ..*self };
+        let (state, shared) = (self.state.clone(), self.shared.clone());
+        let twin = Child { state, shared, copy: None, handed_over: done.clone(), ..*self };
         if host.hand_to(home, Box::new(twin)) {
             self.handed_over = done;
         }
@@ -118,14 +129,18 @@ impl Split {
         // The copy begins a batch, which must say how far the log was applied.
         shard.store.commit_with(&encode_snapshot(&before));
         let marker = first_marker(Arc::new(membership_of(&self.members)));
+        let shared = shard.store.may_share().then(|| shard.store.share(upper, &marker));
         let state = shard.store.copy(&[upper], &marker, CHUNK_BYTES)?;
-        if !shard.mutants.has("keeps_slots_after_split") {
-            shard.store.own(&[lower])?;
+        match shared {
+            _ if shard.mutants.has("keeps_slots_after_split") => {}
+            Some(_) => shard.store.keep_only(lower)?,
+            None => shard.store.own(&[lower])?,
         }
         let first_slots = [lower.first, upper.first];
         shard.children.push(Child {
             group: GroupId(self.group),
             state,
+            shared,
             copy: None,
             first_slots,
             handed_over: None,
@@ -168,7 +183,39 @@ fn parts(store: &Store, at: u32) -> Option<(SlotRange, SlotRange)> {
     Some((SlotRange::new(range.first, below)?, SlotRange::new(at, range.last)?))
 }
 
+/// Whether the new shard of a split would have little to write, or further flushes are unlikely to help.
+fn has_flushed(shard: &SlotState) -> bool {
+    let (Size { disk_bytes, unflushed_bytes, .. }, ticks) =
+        (shard.store.size(), shard.ticks_before_split);
+    !shard.store.may_share()
+        || disk_bytes + unflushed_bytes <= UNFLUSHED_BYTES_MAX
+        || (ticks >= *FLUSH_TICKS.start() && unflushed_bytes <= UNFLUSHED_BYTES_MAX)
+        || ticks >= *FLUSH_TICKS.end()
+}
+
 impl Slots {
+    /// Keeps the unflushed part of a replica small while its split is due. To be called at each of its ticks.
+    pub(crate) fn flush_before_split(&mut self, group: GroupId, host: &Host) {
+        let Some(replica) = self.shards.get_mut(group) else { return };
+        let plan =
+            host.directory().shard(group).filter(|it| !it.is_moving()).and_then(|it| it.plan());
+        let is_due = plan.is_some_and(|plan| parts(&replica.state.store, plan.at).is_some())
+            && is_settled(replica.raft().membership());
+        let ticks = if is_due { replica.state.ticks_before_split.saturating_add(1) } else { 0 };
+        replica.state.ticks_before_split = ticks;
+        // A replica with children must not flush.
+        let may_flush = replica.state.children.is_empty() && replica.failure().is_none();
+        if (1..=2 * FLUSH_TICKS.end()).contains(&ticks)
+            && may_flush
+            && replica.state.store.may_share()
+        {
+            if replica.state.store.size().fresh_bytes >= UNFLUSHED_BYTES_MAX / 2 {
+                replica.flush();
+            }
+            replica.state.store.engine_mut().hurry_flush();
+        }
+    }
+
     /// Proposes the split that root has planned for a shard, if its leader is here. Returns whether there is such a plan, and
     /// the shard was not split yet.
     pub(crate) fn propose_split(&mut self, group: GroupId, cx: &mut Context<'_>) -> bool {
@@ -184,6 +231,7 @@ impl Slots {
         if is_changing
             || shard.is_moving()
             || !is_settled(membership)
+            || !has_flushed(&replica.state)
             || replica.state.split.is_some_and(|id| self.is_in_flight(id))
         {
             return true;
@@ -250,9 +298,9 @@ impl Slots {
     }
 
     /// Goes on creating the replicas of shards that were split off here.
-    pub(crate) fn create_children(&mut self, cx: &mut Context<'_>) {
-        // Filling a replica holds up the event loop, so there is one at a time.
-        let mut may_fill = true;
+    ///
+    /// Filling a replica that runs already holds up the event loop. So only one is filled, and only with `may_fill`.
+    pub fn create_children(&mut self, mut may_fill: bool, cx: &mut Context<'_>) {
         // A replica needs the node's incarnation in root.
         if cx.host.members_version() > 0 {
             for mut child in std::mem::take(&mut self.adopted) {
@@ -269,7 +317,10 @@ impl Slots {
             children.retain_mut(|child| {
                 match child.first_slots.map(|it| cx.host.loop_of_slot(it.number())) {
                     [old, Some(new)] if old != Some(new) => !child.is_copied_in(new, cx.host),
-                    _ => !self.is_copied(child, &mut may_fill, cx),
+                    _ => {
+                        self.shards.await_half(child.group, parent, cx);
+                        !self.is_copied(child, &mut may_fill, cx)
+                    }
                 }
             });
             if let Some(replica) = self.shards.get_mut(parent).filter(|_| !children.is_empty()) {
@@ -300,12 +351,17 @@ impl Slots {
             // The entry is applied again, and the new shard's replica has left since.
             None if self.shards.has_tombstone(child.group) => Ok(true),
             None => {
-                let mut state = child.state.clone();
-                let copy = move |engine: AnyEngine| match applied_in(&engine)? {
-                    Some(_) => Ok(engine),
-                    None => fill(engine, &mut state),
+                let (mut state, shared) = (child.state.clone(), child.shared.clone());
+                let copy = move |mut engine: AnyEngine| match (applied_in(&engine)?, shared) {
+                    (Some(_), _) => Ok(engine),
+                    (None, Some(shared)) => shared.fill(&mut engine).map(|()| engine),
+                    (None, None) => fill(engine, &mut state),
                 };
                 self.shards.create(child.group, Some(Box::new(copy)), cx)?;
+                let new = self.shards.get_mut(child.group).filter(|it| it.applied() == FIRST_INDEX);
+                if let Some((new, shared)) = new.zip(child.shared.as_ref()) {
+                    shared.pass_deadlines_to(&mut new.state.store);
+                }
                 Ok(self.shards.get(child.group).is_some_and(has_state))
             }
             // The entry was applied before, or the leader of the new shard was faster.

@@ -61,7 +61,7 @@ fn timer(timer: &Timer) -> Label {
         Timer::Apply => Label::new("apply").routine(),
         Timer::Overdue => Label::new("overdue"),
         Timer::Requests => Label::new("requests").routine(),
-        Timer::Model(_) | Timer::Transfers => Label::new("resume").routine(),
+        Timer::Model(_) | Timer::Transfers | Timer::Split => Label::new("resume").routine(),
         Timer::Collect => Label::new("collect").routine(),
         Timer::Tick => Label::new("upkeep").routine(),
 

@@ -126,8 +126,8 @@ struct State {
     sealed: VecDeque<Sealed>,
     tables: Arc<Tables>,
     durable: BatchNumber,
-    /// Whether a caller is blocked until that batch is durable.
-    is_awaited: bool,
+    /// A caller waits until this batch is durable.
+    awaited: BatchNumber,
     has_new_tables: bool,
     flushing: Attempts,
     merging: Attempts,
@@ -205,13 +205,14 @@ impl State {
 impl Background {
     /// Begins to look after a tree.
     pub(super) fn start(tree: OpenTree, durable: BatchNumber) -> (Self, Arc<Tables>) {
-        let tables = Arc::new(Tables::of(&tree));
+        let tables = Arc::new(Tables::of(&tree).with_dropped());
+        tree.orders.discard(tables.dropped());
         let state = State {
             sealed: VecDeque::new(),
             known: tables.ids().collect(),
             tables: tables.clone(),
             durable,
-            is_awaited: false,
+            awaited: durable,
             has_new_tables: tables.ids().next().is_some(),
             flushing: Attempts::default(),
             merging: Attempts::default(),
@@ -311,10 +312,15 @@ impl Background {
         self.shared.schedule(&mut state);
     }
 
+    /// Has the flushes up to a batch take no pauses.
+    pub(super) fn hurry(&self, upto: BatchNumber) {
+        lock(&self.shared.state).awaited = upto;
+    }
+
     /// Waits until a batch is durable, or something went wrong.
     pub(super) fn wait(&self, upto: BatchNumber) {
         let mut state = lock(&self.shared.state);
-        state.is_awaited = true;
+        state.awaited = upto;
         let is_waiting = |state: &mut State| {
             state.durable < upto && !state.flushing.is_held() && !state.merging.is_held()
         };
@@ -463,7 +469,7 @@ impl Shared {
             let (key, value) = change.map_err(|_| stopped())?;
             steps.take(key.len() + value.as_ref().map_or(0, Bytes::len), || {
                 let state = lock(&self.state);
-                state.is_awaited
+                state.awaited > state.durable
                     || orders.is_reclaiming()
                     || state.sealed.len() > sealed.len()
                     || resources.flushers.is_crowded()
@@ -650,7 +656,7 @@ impl Shared {
     fn publish(&self) -> MutexGuard<'_, State> {
         // The lock of the tree is taken before ours, and waiting for it blocks no other thread.
         loop {
-            let tables = Arc::new(Tables::of(&self.tree));
+            let tables = Arc::new(Tables::of(&self.tree).with_dropped());
             self.tree
                 .orders
                 .hurry_merges(tables.newest_runs() > 2 * usize::from(tables.runs_to_merge()));
@@ -659,6 +665,7 @@ impl Shared {
             if tables.version() >= state.tables.version() {
                 state.has_new_tables |= tables.version() != state.tables.version();
                 state.known.extend(tables.ids());
+                self.tree.orders.discard(tables.dropped());
                 self.tree.resources.steps.add(state.tables.entries_not_in(&tables));
                 let old = std::mem::replace(&mut state.tables, tables);
                 state.retired.tables.push(old);
@@ -695,6 +702,6 @@ pub(super) fn take_up(tree: &OpenTree, tables: &[Table]) -> Result<()> {
 }
 
 /// The highest number that a change in the tables has.
-fn highest_number(tree: &AnyTree) -> SeqNo {
+pub(super) fn highest_number(tree: &AnyTree) -> SeqNo {
     tree.get_highest_persisted_seqno().unwrap_or(0)
 }

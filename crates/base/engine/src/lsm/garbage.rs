@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::index::DataBlock;
 use super::memtable::Memtable;
 use super::resources::StepCounter;
+use super::sharing::RECORD_KEY;
 use super::tables::Tables;
 use crate::{Effort, Result};
 
@@ -31,6 +32,8 @@ pub(super) struct Garbage {
     live: Vec<DataBlock>,
     /// How many were deleted, or replaced by a much shorter value.
     freed: u64,
+    /// How many are in dropped ranges.
+    dropped: u64,
     /// How many were replaced by a value of about their size.
     replaced: u64,
     /// How many are in other runs than the oldest.
@@ -74,6 +77,10 @@ impl Garbage {
         // A long block is sampled many times in a row, and each lookup may decompress another long block.
         let (mut looked_up, mut newer) = (None, None);
         for (run, block) in tables.sample(SAMPLES)? {
+            if tables.dropped().contains(&block.last_key) && block.last_key != RECORD_KEY {
+                garbage.dropped += 1;
+                continue;
+            }
             let sample = Some((run, block.last_key.clone()));
             if looked_up != sample {
                 (looked_up, newer) = (sample, tables.get_above(run, &block.last_key)?);
@@ -92,8 +99,8 @@ impl Garbage {
     /// causes merges anyway.
     pub(super) fn is_worth_rewriting(&self, effort: Option<Effort>) -> bool {
         match effort {
-            None => self.is_much(0, 0),
-            Some(_) => (self.freed + self.replaced) * 50 >= SAMPLES,
+            None => self.is_much(0, 0) || 4 * self.dropped >= SAMPLES,
+            Some(_) => (self.freed + self.replaced + self.dropped) * 50 >= SAMPLES,
         }
     }
 
@@ -110,7 +117,7 @@ impl Garbage {
 
     /// The free space that a rewrite needs: the old files stay until the new ones are complete.
     pub(super) fn bytes_to_rewrite(&self) -> u64 {
-        let kept = SAMPLES.saturating_sub(self.freed + self.replaced);
+        let kept = SAMPLES.saturating_sub(self.freed + self.replaced + self.dropped);
         self.bytes_of(kept + 1) + MARGIN_BYTES
     }
 

@@ -1,48 +1,93 @@
 //! A tree that is being filled beside the one in use.
 
-use std::fmt;
+use std::iter::Peekable;
+use std::{fmt, vec};
 
 use bytes::Bytes;
 use lsm_tree::{InternalValue, Table, ValueType};
 
-use super::background::{OpenTree, take_up, write_tables};
+use super::background::{OpenTree, highest_number, take_up, write_tables};
+use super::memtable::Change;
+use crate::dropped::Dropped;
 use crate::{Import, Result};
 
 /// The most that is gathered before it is written. It is what an import takes of memory, and the least size of a table.
 const CHUNK_BYTES: usize = 16 << 20;
 
-/// The number of all changes of an import: they are the first of their tree.
-const NUMBER: u64 = 1;
-
 /// A map that is to take the place of an [`LsmEngine`](super::LsmEngine)'s. Dropped, it takes its files with it.
 pub struct LsmImport {
     tree: OpenTree,
     tables: Vec<Table>,
-    chunk: Vec<(Bytes, Bytes)>,
+    /// The inherited changes that are in no table and not in the chunk yet, keys rising.
+    unflushed: Peekable<vec::IntoIter<Change>>,
+    dropped: Dropped,
+    chunk: Vec<Change>,
     chunk_bytes: usize,
     last: Option<Bytes>,
 }
 
 impl LsmImport {
     pub(super) fn new(tree: OpenTree) -> Self {
-        LsmImport { tree, tables: Vec::new(), chunk: Vec::new(), chunk_bytes: 0, last: None }
+        LsmImport::above(tree, Vec::new(), Dropped::default())
+    }
+
+    /// An import that begins with the tables of its tree, and with some newer changes.
+    pub(super) fn above(tree: OpenTree, unflushed: Vec<Change>, dropped: Dropped) -> Self {
+        let (tables, unflushed) = (Vec::new(), unflushed.into_iter().peekable());
+        LsmImport {
+            tree,
+            tables,
+            unflushed,
+            dropped,
+            chunk: Vec::new(),
+            chunk_bytes: 0,
+            last: None,
+        }
+    }
+
+    /// Sets or removes a key. Keys must rise.
+    pub(crate) fn change(&mut self, key: Bytes, value: Option<Bytes>) -> Result<()> {
+        crate::assert_key(&key);
+        assert!(self.last.as_ref().is_none_or(|last| *last < key), "imported keys must rise");
+        self.last = Some(key.clone());
+        while let Some(earlier) = self.unflushed.next_if(|(other, _)| *other <= key) {
+            if earlier.0 != key {
+                self.push(earlier)?;
+            }
+        }
+        self.push((key, value))
     }
 
     /// Makes all that was added durable, and part of the tree.
-    pub(super) fn finish(mut self) -> Result<OpenTree> {
+    pub(super) fn finish(mut self) -> Result<(OpenTree, Dropped)> {
+        while let Some(change) = self.unflushed.next() {
+            self.push(change)?;
+        }
         self.write_chunk()?;
         if !self.tables.is_empty() {
             take_up(&self.tree, &self.tables)?;
         }
-        Ok(self.tree)
+        Ok((self.tree, self.dropped))
+    }
+
+    fn push(&mut self, (key, value): Change) -> Result<()> {
+        self.chunk_bytes += key.len() + value.as_ref().map_or(0, Bytes::len) + size_of::<Change>();
+        self.chunk.push((key, value));
+        // Several shards may receive snapshots at a time.
+        let bytes_max = CHUNK_BYTES.min(self.tree.resources.limits.merge_bytes as usize / 4);
+        if self.chunk_bytes >= bytes_max { self.write_chunk() } else { Ok(()) }
     }
 
     fn write_chunk(&mut self) -> Result<()> {
         if self.chunk.is_empty() {
             return Ok(());
         }
-        let pairs = self.chunk.iter().map(|(key, value)| {
-            Ok(InternalValue::from_components(key.clone(), value.clone(), NUMBER, ValueType::Value))
+        let number = highest_number(&self.tree.tree) + 1;
+        let pairs = self.chunk.iter().cloned().map(|(key, value)| {
+            Ok(match value {
+                Some(value) => InternalValue::from_components(key, value, number, ValueType::Value),
+                None => InternalValue::new_tombstone(key, number),
+            })
         });
         let tables = write_tables(&self.tree, pairs)?;
         self.tables.extend(tables);
@@ -60,13 +105,6 @@ impl fmt::Debug for LsmImport {
 
 impl Import for LsmImport {
     fn add(&mut self, key: Bytes, value: Bytes) -> Result<()> {
-        crate::assert_key(&key);
-        assert!(self.last.as_ref().is_none_or(|last| *last < key), "imported keys must rise");
-        self.last = Some(key.clone());
-        self.chunk_bytes += key.len() + value.len() + size_of::<(Bytes, Bytes)>();
-        self.chunk.push((key, value));
-        // Several shards may receive snapshots at a time.
-        let bytes_max = CHUNK_BYTES.min(self.tree.resources.limits.merge_bytes as usize / 4);
-        if self.chunk_bytes >= bytes_max { self.write_chunk() } else { Ok(()) }
+        self.change(key, Some(value))
     }
 }

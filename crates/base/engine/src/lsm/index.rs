@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{BufReader, Seek, SeekFrom};
+use std::ops::Range;
 
 use bytes::Bytes;
 use lsm_tree::coding::Decode;
@@ -72,6 +73,31 @@ pub(super) fn end_of_block(table: &Table, key: &[u8]) -> lsm_tree::Result<Option
         }
     }
     Ok(Some(Bytes::copy_from_slice(block.end_key())))
+}
+
+/// The part of a table's size that belongs to the data blocks which end in some ranges.
+pub(super) fn bytes_in(table: &Table, ranges: &[&Range<Bytes>]) -> lsm_tree::Result<u64> {
+    let file = File::open(&*table.path)?;
+    let top = read_index(&file, table, table.regions.tli)?;
+    let place = |blocks: &[KeyedBlockHandle], key: &[u8]| {
+        blocks.partition_point(|block| block.end_key()[..] < *key).min(blocks.len() - 1)
+    };
+    // Where the blocks end whose keys are all before a key.
+    let offset_of = |key: &[u8]| -> lsm_tree::Result<u64> {
+        let mut block = top[place(&top, key)].clone();
+        if table.regions.index.is_some() {
+            let leaf = read_index(&file, table, block.into_inner())?;
+            block = leaf[place(&leaf, key)].clone();
+        }
+        Ok(*block.offset() + if block.end_key()[..] < *key { block.size().into() } else { 0 })
+    };
+    let all = offset_of(&[table.metadata.key_range.max(), &[0][..]].concat())?;
+    let mut inside = 0;
+    for range in ranges {
+        inside += offset_of(&range.end)?.saturating_sub(offset_of(&range.start)?);
+    }
+    let bytes = u128::from(table.metadata.file_size) * u128::from(inside.min(all));
+    Ok((bytes / u128::from(all.max(1))) as u64)
 }
 
 /// The size of all data blocks before compression.

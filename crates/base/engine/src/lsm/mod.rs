@@ -30,6 +30,8 @@
 //! *Scans do not slow down with history.* A range in which a scan has met many dead entries is cached without them (`ranges`).
 //! A flush leaves out the tombstones of keys that no table has, so a short-lived key never reaches the disk (`garbage`).
 //!
+//! *Splits.* A new engine can begin with the tables of another, and an engine can drop ranges without tombstones (`sharing`).
+//!
 //! *Damage.* Every block of a table carries a checksum, the list of tables another, the pointer to the tree a third. The
 //! library that reads tables panics on some inconsistencies. These panics are caught and reported as damage. A scrub checks a
 //! whole table. The blocks around a damaged one can still be read (`salvage`), and the newer tables are still merged
@@ -56,8 +58,10 @@ mod rows;
 mod salvage;
 mod scan;
 mod scrub;
+mod sharing;
 mod span;
 mod steps;
+mod table_list;
 mod tables;
 mod tree_dir;
 mod workers;
@@ -194,6 +198,8 @@ pub struct LsmEngine {
     durable: BatchNumber,
     is_merging: bool,
     merge_bytes: u64,
+    /// What the tables occupied without the dropped ranges, when the last range was dropped.
+    kept_bytes: u64,
     background: Background,
     /// Of trees whose place was taken, until their jobs have ended.
     leaving: Vec<Background>,
@@ -210,18 +216,18 @@ impl LsmEngine {
         if is_new {
             tree_dir::point_to(&dir, &tree.tree_dir)?;
         }
+        let dropped = sharing::recorded_in(&tables::Tables::of(&tree))?;
         tree_dir::remove_others(&dir, &tree.tree_dir)?;
         let (background, tables) = Background::start(tree, BatchNumber(0));
         let share = options.resources.ranges.share();
         let (ranges, steps) = (share.open(), options.resources.steps.clone());
-        let now = Snapshot { memtables: Memtables::default(), tables, ranges, steps };
+        let now = Snapshot { memtables: Memtables::default(), tables, dropped, ranges, steps };
         Ok(LsmEngine {
             dir,
             account: options.resources.budget.account(),
             share,
             rows: open_rows(&options, &now),
             options,
-            now,
             sealed_upto: Vec::new(),
             filled_since: Instant::now(),
             garbage_checked_at: Instant::now(),
@@ -229,6 +235,8 @@ impl LsmEngine {
             durable: BatchNumber(0),
             is_merging: false,
             merge_bytes: 0,
+            kept_bytes: now.tables.disk_bytes(),
+            now,
             background,
             leaving: Vec::new(),
             doubtful: Vec::new(),
@@ -428,7 +436,7 @@ impl Engine for LsmEngine {
     fn size(&self) -> Size {
         let (active, sealed) = self.now.memtables.usage();
         Size {
-            disk_bytes: self.now.tables.disk_bytes(),
+            disk_bytes: self.disk_bytes(),
             unflushed_bytes: (active + sealed).bytes,
             fresh_bytes: active.footprint(),
             memory_bytes: (active + sealed).footprint(),
@@ -460,7 +468,7 @@ impl Engine for LsmEngine {
     }
 
     fn adopt(&mut self, import: LsmImport) -> Result<()> {
-        let tree = import.finish()?;
+        let (tree, dropped) = import.finish()?;
         let tree_dir = tree.tree_dir.clone();
         let adopted = BatchNumber(self.written.0 + 1);
         let (background, tables) = Background::start(tree, adopted);
@@ -472,7 +480,7 @@ impl Engine for LsmEngine {
         }
         let old = std::mem::replace(&mut self.background, background);
         let (ranges, steps) = (self.share.open(), self.now.steps.clone());
-        let new = Snapshot { memtables: Memtables::default(), tables, ranges, steps };
+        let new = Snapshot { memtables: Memtables::default(), tables, dropped, ranges, steps };
         let now = std::mem::replace(&mut self.now, new);
         // The old rows make room before the warm-up of the new ones begins.
         self.rows = None;

@@ -28,6 +28,7 @@ use bytes::Bytes;
 use super::memtable::prefetch::GROUP;
 use super::memtables::Memtables;
 use super::scan::Snapshot;
+use crate::dropped::Dropped;
 use crate::{Batch, Result};
 use cache::{Caller, SharedTable};
 use table::{Coverage, Table};
@@ -123,6 +124,19 @@ impl Rows {
         }
     }
 
+    /// Frees the rows of dropped ranges, which no read uses any more. Later warm-ups wait for that, so they find room.
+    pub(super) fn remove(&self, dropped: Dropped) {
+        let shared = self.reader.shared.clone();
+        let remove = move || {
+            let mut next = Some(0);
+            while let Some(part) = next {
+                shared.change(Caller::Background, |table| next = table.remove_from(part, &dropped));
+            }
+        };
+        // If the system gives no thread, the rows stay until they are evicted.
+        let _ = self.reader.shared.cache.warmers.run(self.number, remove);
+    }
+
     /// See [`Table::prefetch`].
     pub(super) fn prefetch(&self, keys: &[&[u8]]) -> bool {
         self.reader.shared.lock(Caller::Request).prefetch(keys)
@@ -156,7 +170,7 @@ impl Drop for Rows {
 impl RowReader {
     /// The value that a key has in the map or in one of its views, or `None` if the rows do not tell.
     pub(super) fn get(&self, key: &[u8], view: &Snapshot) -> Option<Option<Bytes>> {
-        if !self.has_row(key) {
+        if !self.has_row(key) || view.dropped.contains(key) {
             return None;
         }
         self.shared.lock(Caller::Request).get(key, view.memtables.last_stamp() + 1)

@@ -12,7 +12,6 @@ use lsm_tree::Table;
 use super::index;
 use super::memtable::Change;
 use super::scan::{Merge, Snapshot, Source};
-use super::tables::Tables;
 use crate::{OnDamage, Result};
 
 /// The highest key of the damaged blocks that were passed.
@@ -35,11 +34,13 @@ impl Snapshot {
         let in_files = self.tables.runs().map(|run| -> Source<'_> {
             let (from, doubt) = (from.clone(), doubt.clone());
             Box::new(run.iter().flat_map(move |table| {
-                intact_changes(&self.tables, table, from.clone(), doubt.clone(), on_damage)
+                intact_changes(self, table, from.clone(), doubt.clone(), on_damage)
             }))
         });
         // A merge compares the next changes of all sources, so it has met a damaged block before it gives a key of its range.
-        Merge::new(in_memory.chain(in_files), true).map(move |change| {
+        let is_kept =
+            |change: &Result<Change>| !change.as_ref().is_ok_and(|it| self.dropped.contains(&it.0));
+        Merge::new(in_memory.chain(in_files), true).filter(is_kept).map(move |change| {
             let (key, value) = change?;
             if value.is_none() || key > *doubt.borrow() {
                 return Ok((key, value));
@@ -54,7 +55,7 @@ impl Snapshot {
 
 /// The changes of a table from a key on, without those of damaged blocks.
 fn intact_changes<'a>(
-    tables: &'a Tables,
+    Snapshot { tables, dropped, .. }: &'a Snapshot,
     table: &'a Table,
     mut from: Bytes,
     doubt: Doubt,
@@ -79,7 +80,10 @@ fn intact_changes<'a>(
                 Err(error) if !error.is_damage() => return Some(Err(error)),
                 Ok(None) | Err(_) => last_key.clone(),
             };
-            on_damage(from.as_ref().max(table.metadata.key_range.min().as_ref()), &end);
+            let first = from.as_ref().max(table.metadata.key_range.min().as_ref());
+            if !dropped.covers(first, &end) {
+                on_damage(first, &end);
+            }
             (from, changes) = (successor(&end), None);
             doubt.replace_with(|known| end.max(known.clone()));
         }

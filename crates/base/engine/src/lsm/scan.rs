@@ -13,12 +13,15 @@ use super::ranges::Ranges;
 use super::resources::StepCounter;
 use super::tables::Tables;
 use crate::Result;
+use crate::dropped::Dropped;
 
 /// Everything that a read looks at.
 #[derive(Clone)]
 pub(super) struct Snapshot {
     pub(super) memtables: Memtables,
     pub(super) tables: Arc<Tables>,
+    /// The ranges whose changes in the above do not count.
+    pub(super) dropped: Dropped,
     /// Some ranges of the above once more, without their dead entries.
     pub(super) ranges: Arc<Ranges>,
     pub(super) steps: StepCounter,
@@ -28,6 +31,9 @@ pub(super) type Source<'a> = Box<dyn Iterator<Item = Result<Change>> + 'a>;
 
 impl Snapshot {
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        if self.dropped.contains(key) {
+            return Ok(None);
+        }
         match self.memtables.all().iter().find_map(|memtable| memtable.get(key)) {
             Some(value) => Ok(value.clone()),
             None => {
@@ -69,6 +75,19 @@ impl Snapshot {
 
     /// The changes of a range in each memtable and run, newest first.
     pub(super) fn sources<'a>(
+        &'a self,
+        range: &(Bound<Bytes>, Bound<Bytes>),
+        is_rising: bool,
+    ) -> impl Iterator<Item = Source<'a>> {
+        let (whole, pieces) = match self.dropped.within(range) {
+            [] => (Some(self.all_sources(range, is_rising)), Vec::new()),
+            _ => (None, self.sources_around_dropped(range, is_rising)),
+        };
+        whole.into_iter().flatten().chain(pieces)
+    }
+
+    /// The same, with the changes of dropped ranges.
+    pub(super) fn all_sources<'a>(
         &'a self,
         range: &(Bound<Bytes>, Bound<Bytes>),
         is_rising: bool,

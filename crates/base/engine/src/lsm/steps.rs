@@ -8,14 +8,17 @@
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use lsm_tree::TableId;
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
+use quorate_core::lock;
 
+use super::sharing::RECORD_KEY;
 use super::workers::Workers;
+use crate::dropped::Dropped;
 
 /// How much is written between two pauses, in bytes of keys and values: a fraction of a millisecond of work.
 const STEP_BYTES: u64 = 64 << 10;
@@ -44,6 +47,8 @@ pub(super) struct Orders {
     filled: AtomicU64,
     /// The table that the next merge begins with, or an earlier one.
     merged_from: AtomicU64,
+    /// The ranges that the next merge discards.
+    dropped: Mutex<Dropped>,
 }
 
 impl Orders {
@@ -77,6 +82,11 @@ impl Orders {
     /// Says which table comes next, before a merge begins.
     pub(super) fn merge_from(&self, next: TableId) {
         self.merged_from.store(next, Ordering::Relaxed);
+    }
+
+    /// Says which ranges are durably dropped.
+    pub(super) fn discard(&self, dropped: &Dropped) {
+        lock(&self.dropped).clone_from(dropped);
     }
 
     /// Notes how long it took to fill a memtable.
@@ -208,15 +218,17 @@ impl Factory for MergeInSteps {
         let orders = self.orders.clone();
         let first = orders.merged_from.load(Ordering::Relaxed);
         let steps = Steps::new(orders.rate(MERGE_SPEED), self.tables.clone(), first);
-        Box::new(Merging { orders, mergers: self.mergers.clone(), steps })
+        let dropped = lock(&orders.dropped).clone();
+        Box::new(Merging { orders, mergers: self.mergers.clone(), steps, dropped })
     }
 }
 
-/// A merge under way: it looks at each entry, and keeps all of them.
+/// A merge under way: it looks at each entry, and keeps all but those of dropped ranges.
 struct Merging {
     orders: Arc<Orders>,
     mergers: Arc<Workers>,
     steps: Steps,
+    dropped: Dropped,
 }
 
 impl CompactionFilter for Merging {
@@ -231,7 +243,8 @@ impl CompactionFilter for Merging {
                 || self.orders.is_reclaiming()
                 || self.mergers.is_crowded()
         })?;
-        Ok(Verdict::Keep)
+        let is_dropped = self.dropped.contains(item.key()) && item.key()[..] != *RECORD_KEY;
+        Ok(if is_dropped { Verdict::Destroy } else { Verdict::Keep })
     }
 }
 

@@ -13,12 +13,13 @@ use lsm_tree::table::filter::standard_bloom;
 use lsm_tree::{AbstractTree, InternalValue, Slice, Table, TableId};
 
 use super::background::OpenTree;
-use super::fault;
 use super::index::{self, DataBlock};
 use super::memtable::Change;
 use super::scrub::TableCheck;
 use super::tree_dir::TreeDir;
+use super::{fault, sharing};
 use crate::Result;
+use crate::dropped::Dropped;
 
 /// From this average size of its entries on, the merges of a tree cost more than its reads.
 const LARGE_ENTRY_BYTES: u64 = 512;
@@ -26,9 +27,14 @@ const LARGE_ENTRY_BYTES: u64 = 512;
 /// The tables of a tree: runs of tables that do not overlap, newest run first.
 pub(super) struct Tables {
     runs: Vec<Vec<Table>>,
+    /// How many of the runs each level has.
+    runs_by_level: Vec<usize>,
     newest_runs: usize,
     newest_bytes: u64,
     disk_bytes: u64,
+    /// The ranges that are durably dropped, and their part of `disk_bytes`.
+    dropped: Dropped,
+    dropped_bytes: u64,
     entries: u64,
     tombstones: u64,
     version: u64,
@@ -45,6 +51,9 @@ impl Tables {
             version.iter_levels().flat_map(|level| level.iter()).map(|run| run.to_vec()).collect();
         let all = || runs.iter().flatten();
         Tables {
+            runs_by_level: version.iter_levels().map(|level| level.run_count()).collect(),
+            dropped: Dropped::default(),
+            dropped_bytes: 0,
             newest_runs: version.l0().run_count(),
             newest_bytes: version.l0().size(),
             disk_bytes: all().map(|table| table.metadata.file_size).sum(),
@@ -55,6 +64,26 @@ impl Tables {
             tree_dir: tree.tree_dir.clone(),
             runs,
         }
+    }
+
+    /// The same, with their dropped ranges. It reads from the disk. After an error no range counts as dropped, so merges keep all.
+    pub(super) fn with_dropped(self) -> Self {
+        let dropped = sharing::recorded_in(&self).unwrap_or_default();
+        Tables { dropped_bytes: sharing::bytes_in(&self, &dropped), dropped, ..self }
+    }
+
+    pub(super) fn dropped(&self) -> &Dropped {
+        &self.dropped
+    }
+
+    pub(super) fn dropped_bytes(&self) -> u64 {
+        self.dropped_bytes
+    }
+
+    /// The runs of each level.
+    pub(super) fn levels(&self) -> impl Iterator<Item = &[Vec<Table>]> {
+        let mut rest = &self.runs[..];
+        self.runs_by_level.iter().filter_map(move |count| rest.split_off(..*count))
     }
 
     /// How often the tree has changed.
@@ -94,7 +123,7 @@ impl Tables {
 
     /// Whether a rewrite could drop anything.
     pub(super) fn may_have_garbage(&self) -> bool {
-        self.runs.len() > 1 || self.tombstones > 0
+        self.runs.len() > 1 || self.tombstones > 0 || self.dropped_bytes > 0
     }
 
     /// About so many data blocks, at even distances through all files, each with the place of its run.

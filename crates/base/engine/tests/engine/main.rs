@@ -8,3 +8,4 @@ mod rows;
 mod scrub;
 mod shared;
 mod space;
+mod split;

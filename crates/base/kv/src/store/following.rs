@@ -158,5 +158,6 @@ impl Store {
         batch.put(META_KEY, meta.encode(applied, false));
         part.written = part.engine.write(&mut batch);
         part.engine.flush();
+        part.engine.hurry_flush();
     }
 }

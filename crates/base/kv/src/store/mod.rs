@@ -110,6 +110,7 @@ mod prepared;
 mod query;
 mod range_tombstones;
 mod read;
+mod shared_part;
 pub mod snapshot;
 mod staged;
 mod txn;

@@ -62,6 +62,19 @@ impl Store {
 }
 
 impl PreparedPart {
+    /// As [`PreparedPart::copy_into`], but the engine shares the store's files. That needs feature level 21. Root's keys are
+    /// still copied, because their changes get new numbers.
+    ///
+    /// # Errors
+    /// What could not be read or written. Then the engine is as it was.
+    pub fn share_with(self, engine: &mut AnyEngine, applied: &[u8]) -> Result<(), EngineError> {
+        // A store that has never committed has no record about itself that could be replaced.
+        match self.is_of_root || self.view.get(META_KEY)?.is_none() {
+            true => self.copy_into(engine, applied),
+            false => super::shared_part::share(&self.view, self.meta, &self.range, engine, applied),
+        }
+    }
+
     /// Makes it the state of an engine, durably. `applied` is what [`Store::applied`] will say.
     ///
     /// # Errors

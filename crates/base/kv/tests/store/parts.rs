@@ -1,4 +1,4 @@
-//! Parts of a shard: one that follows the shard is the same as one that is copied at the end.
+//! Parts of a shard: one that shares the shard's files and follows the shard is the same as one that is copied at the end.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -6,7 +6,7 @@ use quorate_engine::{AnyEngine, View};
 use quorate_kv::error::Error;
 use quorate_kv::request::*;
 use quorate_kv::reserved::PrefixCompaction;
-use quorate_kv::store::{Allowance, FollowingPart, PageRequest, Store};
+use quorate_kv::store::{Allowance, FollowingPart, PageRequest, PreparedPart, Store};
 use quorate_kv::validate::validate;
 
 use crate::arbitrary::any_command;
@@ -21,12 +21,22 @@ fn apply(store: &mut Store, command: &Command) {
     store.collect_garbage(1).expect("nothing is damaged");
 }
 
-fn copy(store: &mut Store, range: &KeyRange, marker: &[u8]) -> AnyEngine {
+fn prepare(store: &mut Store, range: &KeyRange) -> PreparedPart {
     while store.has_unwritten_deletions() {
         store.collect_garbage(1).expect("nothing is damaged");
     }
-    let (mut engine, part) = (AnyEngine::in_memory(), store.prepare_part(range.clone()));
-    part.expect("all is written").copy_into(&mut engine, marker).expect("memory can be written");
+    store.prepare_part(range.clone()).expect("all is written")
+}
+
+fn copy(store: &mut Store, range: &KeyRange, marker: &[u8]) -> AnyEngine {
+    let mut engine = AnyEngine::in_memory();
+    prepare(store, range).copy_into(&mut engine, marker).expect("memory can be written");
+    engine
+}
+
+fn share(store: &mut Store, range: &KeyRange) -> AnyEngine {
+    let mut engine = AnyEngine::in_memory();
+    prepare(store, range).share_with(&mut engine, &[]).expect("memory can be written");
     engine
 }
 
@@ -38,6 +48,7 @@ proptest! {
         before in vec(any_command(), 0..30),
         meanwhile in vec(any_command(), 0..30),
         deleted_at_once in prop::sample::select(vec![0, usize::MAX]),
+        shares: bool,
     ) {
         let mut store = Store::in_memory();
         store.write_deletions_later(deleted_at_once);
@@ -45,7 +56,8 @@ proptest! {
         let lower = KeyRange { end: RangeEnd::Before("b".into()), ..KeyRange::all() };
         let ranges = [lower, KeyRange { start: "b".into(), end: RangeEnd::Unbounded }];
         let mut parts = ranges.each_ref().map(|range| {
-            FollowingPart::open(copy(&mut store, range, &[]), range.clone()).expect("it is a part")
+            let engine = if shares { share(&mut store, range) } else { copy(&mut store, range, &[]) };
+            FollowingPart::open(engine, range.clone()).expect("it is a part")
         });
         store.set_followed(true);
         for command in &meanwhile {
@@ -59,6 +71,19 @@ proptest! {
             prop_assert_eq!(Vec::from_iter(part.engine.scan(..)), Vec::from_iter(copy.scan(..)));
         }
     }
+}
+
+#[test]
+fn a_part_drops_a_long_run_of_changes_to_other_keys_as_a_range() {
+    let others = (0..20_000).map(|number| format!("a{number}=1"));
+    let puts = Vec::from_iter(
+        ["c=1".into()].into_iter().chain(others).chain(["c=2".into(), "a=2".into()]),
+    );
+    let mut store = store_with(&Vec::from_iter(puts.iter().map(String::as_str)));
+    let range = KeyRange { start: "b".into(), end: RangeEnd::Unbounded };
+    let (shared, copied) = (share(&mut store, &range), copy(&mut store, &range, &[]));
+    assert_eq!(Vec::from_iter(shared.scan(..)), Vec::from_iter(copied.scan(..)));
+    assert!(shared.has_dropped(&("r".into().."s".into())));
 }
 
 #[test]

@@ -71,6 +71,8 @@ pub enum Signal {
     Tick,
     /// [`Timer::Requests`] has fired.
     Requests,
+    /// [`Timer::Split`] has fired.
+    Split,
     /// The host has a newer directory.
     Directory,
     /// The node has another run, because it has found that it lost durable state.
@@ -205,6 +207,7 @@ impl Context<'_> {
                 self.shorten_log(owners);
             }
             Timer::Requests => self.signal(owners, &Signal::Requests),
+            Timer::Split => self.signal(owners, &Signal::Split),
             Timer::Peers => self.tick_sleepers(owners),
             Timer::Group(group, timer) => self.step(owners, group, Input::Fire(timer)),
             Timer::Apply | Timer::Collect | Timer::Model(_) => {}
@@ -274,6 +277,10 @@ impl Context<'_> {
             Notice::Leading { group, term, commit } => {
                 host.leaders.note(group, Some(from), term);
                 host.leaders.note_commit(group, commit);
+                if commit <= crate::FIRST_INDEX {
+                    // Requests may wait for the first leader of a new shard.
+                    self.signal(owners, &Signal::Notice(from, notice));
+                }
             }
             Notice::WhoLeads { .. }
             | Notice::Leaderless { .. }

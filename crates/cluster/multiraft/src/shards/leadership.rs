@@ -18,7 +18,7 @@ const PAUSE_MIN: u64 = 10;
 const PAUSE_MAX: u64 = 3_000;
 
 /// At so many of its first ticks, the preferred leader of a new shard campaigns. Clients wait for the shard's first leader.
-const EAGER_TICKS: u64 = 10;
+pub(super) const EAGER_TICKS: u64 = 10;
 
 /// A leader that is to leave its shard tries so many transfers, and waits so many ticks for a transferee. Then it removes itself.
 const LEAVING_TRANSFERS_MAX: usize = 3;
@@ -140,6 +140,7 @@ impl Shards {
     pub(super) fn on_notice(&mut self, from: NodeId, notice: Notice, cx: &mut Context<'_>) {
         match notice {
             Notice::WhoLeads { group } => self.announce(group, from, cx.host),
+            Notice::Leading { .. } => self.route_waiting(cx),
             Notice::WhatIsHeld { group } => {
                 self.with(group, cx, |replica, cx| replica.on_inquiry(from, cx));
             }
@@ -184,11 +185,7 @@ impl Shards {
 
     /// Starts the first election of a new shard without waiting for a timeout. Returns whether it did.
     pub(super) fn campaign_if_new(&mut self, group: GroupId, cx: &mut Context<'_>) -> bool {
-        // Once an election has begun, it may have a winner already, whom a further term would depose.
-        let is_new = |it: &Replica| {
-            it.applied() == FIRST_INDEX && it.leader().is_none() && it.raft.term() <= Term(1)
-        };
-        let is_eager = self.get(group).is_some_and(is_new)
+        let is_eager = self.get(group).is_some_and(has_had_no_election)
             && self
                 .leadership
                 .get(&group)
@@ -286,6 +283,11 @@ impl Shards {
             && self.is_fit_to_lead(node, host)
             && self.raft(group).is_some_and(is_ready)
     }
+}
+
+/// Once an election has begun, it may have a winner already, which a further term would depose.
+pub(super) fn has_had_no_election(replica: &Replica) -> bool {
+    replica.applied() == FIRST_INDEX && replica.leader().is_none() && replica.raft.term() <= Term(1)
 }
 
 #[cfg(test)]

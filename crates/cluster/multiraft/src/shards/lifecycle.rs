@@ -258,6 +258,7 @@ impl Shards {
         self.unstarted.remove(&group);
         self.volumes.inventory().factory.note_kind(group, self.kind);
         self.leadership.insert(group, Leadership::new(self.ticks));
+        self.note_half_started(group, cx);
         self.with(group, cx, |_, _| ());
         self.wake(group);
     }

@@ -294,6 +294,20 @@ impl Counts {
         self.change_all(|tally| slots.iter().for_each(|slot| tally.set_bytes(*slot, 0)));
     }
 
+    /// Forgets all other slots than these.
+    pub(super) fn keep_only(&mut self, slots: SlotRange) {
+        self.change_all(|tally| {
+            tally.keys.retain(|slot, _| slots.contains(*slot));
+            tally.bytes.retain(|slot, _| slots.contains(*slot));
+            tally.expiring.retain(|slot, _| slots.contains(*slot));
+            tally.all_keys = tally.keys.values().map(|keys| u128::from(*keys)).sum();
+            tally.all_bytes = tally.bytes.values().copied().fold(0, u64::saturating_add);
+        });
+        for set in [&mut self.slots, &mut self.pinned, &mut self.stale] {
+            set.retain(|slot| slots.contains(*slot));
+        }
+    }
+
     /// Forgets a slot of which nothing is left.
     pub(super) fn forget(&mut self, slot: Slot) {
         self.change_all(|tally| {

@@ -28,6 +28,9 @@ impl Store {
             self.unflushed_bytes += self.pending.drain_into(&mut batch);
             batch.put(META_KEY, self.meta.encode(&self.applied));
             self.written = self.engine.write(&mut batch);
+            if !self.ranges_to_drop.is_empty() {
+                self.written = self.engine.drop_ranges(&std::mem::take(&mut self.ranges_to_drop));
+            }
             self.is_meta_stale = false;
         }
         self.written
@@ -95,14 +98,19 @@ impl Store {
         chunk_bytes_max: usize,
     ) -> Result<SnapshotReader, EngineError> {
         self.commit();
-        let slots = removal::in_order(slots);
-        let mut meta = Meta { slots, ..self.meta.clone() };
+        let meta = self.meta_of_copy(slots);
+        Ok(snapshot::reader(self.engine.view(), &meta, applied, chunk_bytes_max))
+    }
+
+    /// What a store with some of these slots says of itself.
+    pub(super) fn meta_of_copy(&self, slots: &[SlotRange]) -> Meta {
+        let mut meta = Meta { slots: removal::in_order(slots), ..self.meta.clone() };
         if meta.slots != self.meta.slots {
             meta.limit = meta.limit.of_new_shard();
             meta.expirations.expired_keys = 0;
             meta.captures = meta.captures.of_new_shard();
         }
-        Ok(snapshot::reader(self.engine.view(), &meta, applied, chunk_bytes_max))
+        meta
     }
 
     /// Begins to take another store in. The one that is here stays in use.

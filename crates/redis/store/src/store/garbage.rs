@@ -19,7 +19,7 @@ use super::layout::{self, RecordKind};
 use super::value::Value;
 use super::{Store, map};
 use crate::command::Kind;
-use crate::slot::Slot;
+use crate::slot::{Slot, SlotRange};
 
 /// Up to how many elements go with their value.
 const REMOVED_AT_ONCE: u64 = 64;
@@ -71,6 +71,11 @@ impl Garbage {
     /// Whether a slot has some.
     pub(super) fn is_in(&self, slot: Slot) -> bool {
         self.values.range((slot, 0)..=(slot, u64::MAX)).next().is_some()
+    }
+
+    /// Forgets all other slots than these.
+    pub(super) fn keep_only(&mut self, slots: SlotRange) {
+        self.values.retain(|(slot, _), _| slots.contains(*slot));
     }
 
     /// Forgets a slot of which nothing is left.

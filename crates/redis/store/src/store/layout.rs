@@ -1,6 +1,6 @@
 //! Where things are in the engine's map. See the [store](super) for the whole picture.
 
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use bytes::{BufMut, Bytes};
 use quorate_engine::EngineError;
@@ -265,6 +265,18 @@ pub(super) fn slots(slots: SlotRange) -> Bounds {
     let [_, high, low, _] = prefix(slots.first, 0);
     // No record of a slot has a family as high as this.
     (before(&[SLOT, high, low]), Bound::Excluded(Bytes::copy_from_slice(&prefix(slots.last, 0xff))))
+}
+
+/// The same, with a start and an end.
+pub(super) fn slot_keys(slots: SlotRange) -> Range<Bytes> {
+    let start = |number: u16| Bytes::from([&[SLOT][..], &number.to_be_bytes()].concat());
+    start(slots.first.number())..start(slots.last.number() + 1)
+}
+
+/// All that belongs to other slots than these.
+pub(super) fn other_slots(slots: SlotRange) -> Vec<Range<Bytes>> {
+    let (all, own) = (slot_keys(SlotRange::ALL), slot_keys(slots));
+    vec![all.start..own.start, own.end..all.end]
 }
 
 /// The values of a partition from a place in it on.

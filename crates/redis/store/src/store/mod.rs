@@ -9,8 +9,9 @@
 //! The store knows which slots it owns. A command with a key of another slot is answered [`Reply::Moved`] and does nothing.
 //! [`Store::own`] changes the slots. The shard's owner calls it at a place of the log, so that all replicas agree.
 //!
-//! *Split.* At the entry that splits the shard, take a [`Store::copy`] of the slots that leave, and give them up with
-//! [`Store::own`]. Another store [adopts](Store::adopt) the copy. A later command with keys on both sides is refused whole.
+//! *Split.* At the entry that splits the shard, [share](Store::share) the slots that leave, and [keep](Store::keep_only) the
+//! others. Below level 21, [`Store::copy`] and [`Store::own`] do the same record by record. A later command with keys on both sides
+//! is refused whole.
 //!
 //! # Layout
 //! All of it is in one ordered map, an [`Engine`]'s. Everything that belongs to a slot is in one range of the map. Numbers in
@@ -93,6 +94,7 @@ mod sets;
 pub mod snapshot;
 mod sort;
 mod sorted_sets;
+mod split;
 mod statistics;
 mod stream;
 mod strings;
@@ -107,6 +109,7 @@ mod walk;
 mod watches;
 
 use std::cell::Cell;
+use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_core::Mutants;
@@ -133,6 +136,7 @@ use pending::Pending;
 use removal::Deadlines;
 pub use removal::{AT_A_TICK, LONG_STEP_RECORDS};
 pub use script::Leader;
+pub use split::SharedSlots;
 use task::Sweeps;
 use value::Value;
 use watches::Watches;
@@ -188,6 +192,8 @@ pub struct Store {
     is_unread: bool,
     /// See [`Store::changes`].
     changed: u64,
+    /// The records that the next commit drops (`split.rs`).
+    ranges_to_drop: Vec<Range<Bytes>>,
     /// The last batch.
     written: BatchNumber,
     /// The bytes that entries have read and written since the last commit.
@@ -269,6 +275,7 @@ impl Store {
             applied: Vec::new(),
             is_meta_stale: false,
             is_unread: false,
+            ranges_to_drop: Vec::new(),
             written: BatchNumber(0),
             uncommitted_traffic: 0,
             unflushed_bytes: 0,
@@ -284,8 +291,15 @@ impl Store {
         self.sweeps = Sweeps::default();
         self.garbage = Garbage::default();
         self.watches = Watches::default();
+        self.ranges_to_drop.clear();
         let mut next = Some(Slot::FIRST);
         while let Some(first) = next {
+            // In a large store most slots have keys. A lookup reads one block, and a scan reads one of each run.
+            if !despite_damage && let Some(record) = self.engine.get(&layout::count_key(first))? {
+                self.load_slot(first, &record, &meta)?;
+                next = first.next();
+                continue;
+            }
             // Nothing but counts is read: each is the first record of its slot.
             let bounds = layout::slots(SlotRange { first, last: Slot::LAST });
             let found = self.engine.scan(bounds).next();

@@ -75,6 +75,24 @@ impl Deadlines {
         }
     }
 
+    /// What is known of the partitions in some slots.
+    pub(super) fn in_slots(&self, slots: SlotRange) -> Vec<(Partition, UnixMillis)> {
+        let known = self.of_partitions.iter().map(|(partition, time)| (*partition, *time));
+        known.filter(|((_, slot), _)| slots.contains(*slot)).collect()
+    }
+
+    /// Makes these the only partitions in which keys may have a deadline.
+    pub(super) fn replace(&mut self, known: &[(Partition, UnixMillis)]) {
+        self.of_partitions = known.iter().copied().collect();
+        self.in_order = known.iter().map(|(partition, time)| (*time, *partition)).collect();
+    }
+
+    /// Forgets all other slots than these, which must be owned.
+    pub(super) fn keep_only(&mut self, slots: SlotRange) {
+        self.replace(&self.in_slots(slots));
+        (self.given_up, self.removed_upto) = Default::default();
+    }
+
     /// The time before which no key of a partition expires.
     pub(super) fn earliest(&self, partition: Partition) -> UnixMillis {
         self.of_partitions.get(&partition).copied().unwrap_or_default()
@@ -213,9 +231,14 @@ impl Store {
     /// are removed in steps. Slots that are new here are empty.
     ///
     /// # Errors
-    /// If the engine could not be read. Then the store has the slots that it had.
+    /// If the engine could not be read, or has [dropped](Store::keep_only) one of the slots. Then the store has the slots that it
+    /// had.
     pub fn own(&mut self, slots: &[SlotRange]) -> Result<(), EngineError> {
         let slots = in_order(slots);
+        if slots.iter().any(|range| self.engine.has_dropped(&layout::slot_keys(*range))) {
+            let (what, why) = ("slots".into(), "a split has taken them away".into());
+            return Err(EngineError::Io { action: "own", what, why });
+        }
         let is_owned = |slot: &Slot| slots.iter().any(|range| range.contains(*slot));
         // What is left there is of an earlier time, and must not come back.
         let returning: Vec<_> = self.deadlines.given_up.iter().copied().filter(is_owned).collect();

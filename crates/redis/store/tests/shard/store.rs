@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_engine::{AnyEngine, MemoryDisk, MemoryEngine};
+use quorate_engine::{AnyEngine, MemoryDisk, MemoryEngine, View};
 use quorate_redis::command::{Expiry, ONLY_LIVE, Scan, Set, SetCondition, UnixMillis};
 use quorate_redis::slot::Position;
 use quorate_redis::store::snapshot::SnapshotError;
@@ -138,6 +138,45 @@ fn a_split_gives_each_half_what_the_whole_had() {
     halves.extend(contents(&new, 320, 1));
     assert_eq!(halves, contents(&whole, 320, 1000));
     assert!(halves.len() > 100);
+}
+
+#[test]
+fn halves_that_share_have_the_records_of_copies_and_nothing_to_remove() {
+    let mut old = Store::in_memory();
+    for number in 0..300 {
+        let expiry = if number % 2 == 0 { Expiry::In(50 + number) } else { Expiry::Never };
+        apply(&mut old, 0, set(key(number), "value", expiry));
+    }
+    let copy = |store: &mut Store, slots| {
+        let (mut reader, mut new) =
+            (store.copy(&[slots], b"note", 100).unwrap(), Store::in_memory());
+        let mut import = new.import().unwrap();
+        while let Some(chunk) = reader.read().unwrap() {
+            import.add(&chunk).unwrap();
+        }
+        new.adopt(import).unwrap();
+        new
+    };
+    let copies = [LOWER, UPPER].map(|slots| copy(&mut old, slots));
+    let (shared, mut engine) = (old.share(UPPER, b"note"), AnyEngine::in_memory());
+    old.keep_only(LOWER).unwrap();
+    old.commit_with(b"note");
+    shared.fill(&mut engine).unwrap();
+    let mut new = Store::open(engine).unwrap();
+    shared.pass_deadlines_to(&mut new);
+    for (mut half, copy) in [old, new].into_iter().zip(copies) {
+        assert!(half.engine().scan(..).eq(copy.engine().scan(..)));
+        assert_eq!(half.keys_in(SlotRange::ALL), copy.keys());
+        assert!(half.next_removal() >= Some(UnixMillis(50)));
+        assert!(half.own(&[SlotRange::ALL]).is_err(), "writes to dropped slots would be lost");
+        apply(&mut half, 1_000, Command::Tick);
+        half.commit();
+        assert_eq!(
+            half.keys(),
+            contents(&half, 1_000, 1_000).len() as u64,
+            "expired keys are removed"
+        );
+    }
 }
 
 #[test]

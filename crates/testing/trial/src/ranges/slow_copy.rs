@@ -27,16 +27,17 @@ const SPLIT: u64 = 10_000;
 const WRITE: u64 = 20;
 const TICK: u64 = 100;
 
-/// The longest time that a write waits, if a copy takes so many ticks, and shards of so many bytes are split directly.
+/// The longest time that a write waits, if a copy is ready after so many polls, and shards of so many bytes are split directly.
+/// A node polls at each tick, and more often while clients wait.
 ///
 /// # Panics
 /// If a write fails or finds another version of its key, or the shard is not split.
-pub fn longest_wait(copy_ticks: u32, split_directly_bytes: u64) -> Duration {
+pub fn longest_wait(copy_polls: u32, split_directly_bytes: u64) -> Duration {
     let mut plan = Plan::calm(1, &Bounds { safety: Duration::from_secs(18), ..Bounds::default() });
     plan.mix.network.delay = Duration::from_millis(1)..Duration::from_millis(2);
     plan.mix.network.in_order = true;
     let testbed = Testbed::new(&plan, 1, LEVEL);
-    testbed.slow_down_copies(copy_ticks);
+    testbed.slow_down_copies(copy_polls);
     let outcome = testbed.simulate(Writer::default(), &|config| {
         config.placement.split_directly_bytes = split_directly_bytes;
     });

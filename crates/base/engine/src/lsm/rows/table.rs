@@ -11,6 +11,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::part::{Part, Row, Value};
+use crate::dropped::Dropped;
 use crate::lsm::memtable::prefetch::{GROUP, touch};
 
 /// A part is split if the average part takes more memory, and two are joined if it takes less than a quarter of this.
@@ -152,6 +153,16 @@ impl Table {
         self.rebalance();
         self.hand = if part + 1 < self.parts.len() { part + 1 } else { 0 };
         self.hand == 0
+    }
+
+    /// Removes the rows of dropped ranges from a part. Returns the next part, unless there was no such part.
+    pub(super) fn remove_from(&mut self, part: usize, dropped: &Dropped) -> Option<usize> {
+        self.parts.get(part)?;
+        let old = self.take(part);
+        let mut rows = self.needed_rows(&old);
+        rows.retain(|row| !dropped.contains(row.key));
+        self.build(part, &rows);
+        Some(part + 1)
     }
 
     fn put(&mut self, place: &Place, row: &Row<'_>) {
