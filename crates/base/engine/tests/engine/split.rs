@@ -172,7 +172,8 @@ fn engines_that_split_crash_and_merge_are_maps_of_their_own() {
         let mut shards = vec![Shard::new(root.path().join("first"), &resources)];
         let (mut halves, mut views) = (Vec::new(), Vec::new());
         for step in 0..300 {
-            let place = dice.below(shards.len() as u32) as usize;
+            let count = shards.len();
+            let place = dice.below(count as u32) as usize;
             let shard = &mut shards[place];
             let (map, owned) = shard.now();
             check(&shard.engine, &map, &mut dice);
@@ -192,7 +193,7 @@ fn engines_that_split_crash_and_merge_are_maps_of_their_own() {
                     views.clear();
                     shard.crash(&resources);
                 }
-                14 if halves.is_empty() && shards.len() > 2 => {
+                14 if halves.is_empty() && count > 2 => {
                     views.clear();
                     let dir = shards.remove(place).dir;
                     std::fs::remove_dir_all(dir).expect("the files are deleted");
@@ -253,7 +254,7 @@ fn a_split_visits_no_key_and_counts_no_byte_twice_and_merges_free_the_other_half
     upper.inherit(half);
     assert!(is_about(upper.engine.size().disk_bytes, bytes / 2));
     lower.flush();
-    let on_disk = |shard: &Shard| shard.tables().iter().map(MetadataExt::len).sum();
+    let on_disk = |shard: &Shard| shard.tables().iter().map(std::fs::Metadata::len).sum();
     for _ in 0..2 {
         [&mut lower, &mut upper].into_iter().for_each(|shard| shard.rest(&resources));
     }
