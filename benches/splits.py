@@ -50,7 +50,10 @@ class Api:
         return found
 
     def await_shards(self, count: int) -> None:
-        wait_until(self.nodes, f"{count} shards have leaders", lambda: sum(bool(it["leader"]) for it in self.shards()) == count, WITHIN_S)
+        def count_serving() -> int:
+            return sum(bool(shard["leader"]) and not shard.get("is_beginning") for shard in self.shards())
+
+        wait_until(self.nodes, f"{count} shards serve", lambda: count_serving() == count, WITHIN_S)
 
     def fill(self) -> None:
         raise NotImplementedError
@@ -175,7 +178,8 @@ def measure(cluster: Cluster, options: argparse.Namespace) -> bool:
     await_rest([node.process.pid for node in api.nodes], WITHIN_S)
     print(f"{options.api}, {options.nodes} nodes: {options.keys:,} keys, {api.shards()[0]['bytes'] / 1e6:,.0f} MB in one shard", flush=True)
     endpoints = [f"127.0.0.1:{node.port}" for node in api.nodes]
-    words = ["mixed", "--api", options.api, "--keys", LOADED_KEYS, "--key-size", 7, "--rate", options.rate, "--clients", 1000, "--conns", 20]
+    words = ["mixed", "--api", options.api, "--keys", LOADED_KEYS, "--key-size", 7]
+    words += ["--rate", options.rate, "--clients", 1000, "--conns", 20]
     with ThreadPoolExecutor() as threads, Sleeper() as sleeper, DiskProbe(cluster.directory) as disk:
         load = threads.submit(bench, options.binary, endpoints, *words, "--seconds", options.seconds, "--window", 1)
         ledger = threads.submit(write_during, api, load)
@@ -183,7 +187,7 @@ def measure(cluster: Cluster, options: argparse.Namespace) -> bool:
         began = time.monotonic()
         api.split()
         api.await_shards(2)
-        print(f"both halves have leaders after {time.monotonic() - began:.1f} s")
+        print(f"the split is complete after {time.monotonic() - began:.1f} s")
         if load.done():
             sys.exit("the load has ended before the split; raise --seconds")
         figures, (written, longest_ms) = load.result()["figures"], ledger.result()
