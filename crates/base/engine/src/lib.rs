@@ -173,7 +173,7 @@ pub trait View {
 /// How much an engine holds, as far as it knows without looking.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size {
-    /// What its files occupy, in bytes. [Dropped ranges](AnyEngine::drop_ranges) do not count, although they are freed only later.
+    /// What its files occupy, in bytes. [Dropped ranges](AnyEngine::drop_ranges) do not count, but are freed only later.
     pub disk_bytes: u64,
     /// What is visible and not durable yet, in bytes of keys and values.
     pub unflushed_bytes: u64,

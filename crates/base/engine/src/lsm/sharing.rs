@@ -5,9 +5,9 @@
 //! its own names of the files. Where links are refused, the files are copied.
 //!
 //! *Dropping.* One record, under [`RECORD_KEY`], lists the dropped ranges. It is written as a batch, so it becomes durable in its
-//! turn and has the tables' checksums. Reads skip the ranges from that batch on. Merges discard their entries only once the record
-//! is in a table, because a crash before that must find all keys. No key may return to a dropped range, so a merge needs no
-//! tombstone to keep older values hidden.
+//! turn and has the tables' checksums. Reads skip the ranges from that batch on. Merges discard their entries only once the
+//! record is in a table, because a crash before that must find all keys. No key may return to a dropped range, so a merge needs
+//! no tombstone to keep older values hidden.
 //!
 //! *Space.* The bytes of dropped ranges do not count in [`Size::disk_bytes`](crate::Size::disk_bytes), so a shared table counts
 //! once in the sum of both engines. They are garbage, and a tree with a quarter of garbage is rewritten (`garbage`).
@@ -38,7 +38,7 @@ impl LsmEngine {
         let dropped = with_record(&self.now.dropped, ranges);
         let mut batch = Batch::default();
         batch.put(RECORD_KEY, encode(&dropped));
-        // This also gives the rows a change that is newer than all views. So a view does not take a removed row for a missing key.
+        // The rows now have a change that is newer than all views. So no view takes a removed row for a missing key.
         let written = self.write(&mut batch);
         self.rows.iter().for_each(|rows| rows.remove(dropped.clone()));
         let cached = std::mem::replace(&mut self.now.ranges, self.share.open());

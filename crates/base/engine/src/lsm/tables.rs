@@ -66,7 +66,7 @@ impl Tables {
         }
     }
 
-    /// The same, with their dropped ranges. It reads from the disk. After an error no range counts as dropped, so merges keep all.
+    /// The same, with their dropped ranges. It reads from the disk. After an error there are none, so merges keep all.
     pub(super) fn with_dropped(self) -> Self {
         let dropped = sharing::recorded_in(&self).unwrap_or_default();
         Tables { dropped_bytes: sharing::bytes_in(&self, &dropped), dropped, ..self }

@@ -1,8 +1,8 @@
 //! Makes a [part](super::part) of a shard that shares the shard's files, from feature level 21 on.
 //!
-//! Versions are in the order of their keys, so the other keys' versions are four ranges, which the new engine drops. They are most
-//! of the bytes. The index is in the order of revisions, and bindings are in that of leases. So their records are removed one by
-//! one. The part's versions are read once, to count them.
+//! Versions are in the order of their keys, so the other keys' versions are four ranges, which the new engine drops. They are
+//! most of the bytes. The index is in the order of revisions, and bindings are in that of leases. So their records are removed
+//! one by one. The part's versions are read once, to count them.
 
 use std::ops::{Bound, Range};
 

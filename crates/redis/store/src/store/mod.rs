@@ -10,8 +10,8 @@
 //! [`Store::own`] changes the slots. The shard's owner calls it at a place of the log, so that all replicas agree.
 //!
 //! *Split.* At the entry that splits the shard, [share](Store::share) the slots that leave, and [keep](Store::keep_only) the
-//! others. Below level 21, [`Store::copy`] and [`Store::own`] do the same record by record. A later command with keys on both sides
-//! is refused whole.
+//! others. Below level 21, [`Store::copy`] and [`Store::own`] do the same record by record. A later command with keys on both
+//! sides is refused whole.
 //!
 //! # Layout
 //! All of it is in one ordered map, an [`Engine`]'s. Everything that belongs to a slot is in one range of the map. Numbers in

@@ -45,7 +45,7 @@ impl SharedSlots {
         Ok(())
     }
 
-    /// Tells the new store when its keys expire, before it has applied anything. Otherwise its first commands scan each slot for that.
+    /// Tells the new store when its keys expire, before it has applied anything. Otherwise it would scan each slot for that.
     /// A state from before a restart is left alone: it may have expired keys that the old store has removed this time.
     pub fn pass_deadlines_to(&self, store: &mut Store) {
         if self.0.is_filled.load(Ordering::Acquire) {
