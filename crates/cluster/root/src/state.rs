@@ -153,7 +153,7 @@ impl State {
             Ok(match query {
                 Query::Range(range) => match self.store.read(range, Allowance::SHORT)? {
                     Read::Answer(answer) => done(Response::Range(answer)),
-                    Read::Prepared(range) => Answer::LongRead(LongRead::new(term, range)),
+                    Read::Prepared(range) => Answer::LongRead(LongRead::new(term, *range)),
                 },
                 _ => match self.store.answer(query, Allowance::SHORT)? {
                     Answered::Now(answer) => done(answer),

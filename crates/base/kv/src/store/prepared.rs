@@ -17,7 +17,7 @@ pub enum Read {
     /// It took little, and is answered.
     Answer(RangeResponse),
     /// It takes more, and is best carried out elsewhere.
-    Prepared(PreparedRange),
+    Prepared(Box<PreparedRange>),
 }
 
 /// A read that is ready to be carried out, in two passes: one that says how much there is ([`PreparedRange::measure`]),

@@ -45,7 +45,7 @@ impl Store {
         self.check_read(request)?;
         match self.state().reading(request).answer(&mut allowance)? {
             Some(answer) => Ok(Read::Answer(answer)),
-            None => self.prepare(request).map(Read::Prepared),
+            None => self.prepare(request).map(|it| Read::Prepared(Box::new(it))),
         }
     }
 
