@@ -80,8 +80,8 @@ impl<T: Clone + Ord> Timers<T> {
     /// Sets the periodic timer to one period after its last deadline, but at most `catch_up` earlier than one period from now.
     ///
     /// The timer begins on a [`beat`], and leaves it if it is too late to catch up. Leases count its periods, so it must never
-    /// hurry back, and should not wait either. A loop with leases writes records all the time, so the timer waits for its beat only
-    /// after [`IDLE_PERIODS`] with the same `last_record`.
+    /// hurry back, and should not wait either. A loop with leases writes records all the time, so the timer waits for its beat
+    /// only after [`IDLE_PERIODS`] with the same `last_record`.
     pub(crate) fn arm_periodic(
         &mut self,
         timer: T,
