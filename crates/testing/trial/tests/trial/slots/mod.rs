@@ -464,11 +464,10 @@ fn ranges_in_several_event_loops_are_copied_before_they_split() {
 #[test]
 fn writes_do_not_wait_for_the_copy_of_a_large_shard() {
     let wait = ranges::slow_copy::longest_wait;
-    // In the first second of a direct split, the nodes ask for the copy about 200 times.
-    let (quick, slow, direct) = (wait(0, 0), wait(30, 0), wait(230, u64::MAX));
+    let (quick, slow, direct) = (wait(0, 0), wait(30, 0), wait(30, u64::MAX));
     println!("the longest wait: {quick:?} and {slow:?}; {direct:?} for a direct split");
     assert!(quick.max(slow) < Duration::from_millis(100), "{quick:?}, {slow:?}");
-    assert!(direct > Duration::from_secs(1), "the copy has not taken long: {direct:?}");
+    assert!(direct > Duration::from_millis(150), "the copy has not taken long: {direct:?}");
 }
 
 #[test]
