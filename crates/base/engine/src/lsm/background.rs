@@ -20,10 +20,12 @@ use super::memtable::Memtable;
 use super::merge_plan::MergePlan;
 use super::ranges::Ranges;
 use super::scan::Merge;
+use super::sharing::{self, RECORD_KEY};
 use super::steps::{Orders, Steps, stopped};
 use super::tables::Tables;
 use super::tree_dir::{self, TreeDir};
-use super::{FlushObserver, Resources, damaged_tree, fault};
+use super::{FlushObserver, Resources, damaged_tree, fault, spare_record};
+use crate::dropped::Dropped;
 use crate::reclaim::Completion;
 use crate::{BatchNumber, DiskSpace, Effort, EngineError, Reclaim, Result};
 
@@ -203,10 +205,17 @@ impl State {
 }
 
 impl Background {
-    /// Begins to look after a tree.
-    pub(super) fn start(tree: OpenTree, durable: BatchNumber) -> (Self, Arc<Tables>) {
-        let tables = Arc::new(Tables::of(&tree).with_dropped());
-        tree.orders.discard(tables.dropped());
+    /// Begins to look after a tree, whose tables have the record of these ranges.
+    pub(super) fn start(
+        tree: OpenTree,
+        durable: BatchNumber,
+        dropped: &Dropped,
+    ) -> (Self, Arc<Tables>) {
+        let tables = Arc::new(Tables::of(&tree).with_dropped(dropped.clone()));
+        tree.orders.discard(dropped);
+        if !dropped.ranges().is_empty() {
+            spare_record::write(&tree.tree_dir, &sharing::encode(dropped));
+        }
         let state = State {
             sealed: VecDeque::new(),
             known: tables.ids().collect(),
@@ -444,7 +453,14 @@ impl Shared {
         let sealed: Vec<Sealed> = state.sealed.iter().cloned().collect();
         drop(state);
         let began = Instant::now();
+        let record = sealed.iter().rev().find_map(|it| it.memtable.get(RECORD_KEY)?.as_ref());
+        if record.is_some() {
+            spare_record::remove(&self.tree.tree_dir)?;
+        }
         self.write_tables(&sealed)?;
+        if let Some(record) = record {
+            spare_record::write(&self.tree.tree_dir, record);
+        }
         self.tree.observer.tell(began.elapsed());
         let mut state = self.publish();
         state.sealed.drain(..sealed.len());
@@ -656,7 +672,11 @@ impl Shared {
     fn publish(&self) -> MutexGuard<'_, State> {
         // The lock of the tree is taken before ours, and waiting for it blocks no other thread.
         loop {
-            let tables = Arc::new(Tables::of(&self.tree).with_dropped());
+            // If the record cannot be read now, the ranges of the earlier tables are still dropped.
+            let earlier = lock(&self.state).tables.dropped().clone();
+            let tables = Tables::of(&self.tree);
+            let dropped = sharing::recorded_in(&tables).unwrap_or(earlier);
+            let tables = Arc::new(tables.with_dropped(dropped));
             self.tree
                 .orders
                 .hurry_merges(tables.newest_runs() > 2 * usize::from(tables.runs_to_merge()));

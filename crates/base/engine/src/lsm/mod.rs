@@ -60,6 +60,7 @@ mod scan;
 mod scrub;
 mod sharing;
 mod span;
+mod spare_record;
 mod steps;
 mod table_list;
 mod tables;
@@ -200,6 +201,8 @@ pub struct LsmEngine {
     merge_bytes: u64,
     /// What the tables occupied without the dropped ranges, when the last range was dropped.
     kept_bytes: u64,
+    /// Whether the rows were opened again because the tree keeps damage.
+    has_accepted_damage: bool,
     background: Background,
     /// Of trees whose place was taken, until their jobs have ended.
     leaving: Vec<Background>,
@@ -218,7 +221,7 @@ impl LsmEngine {
         }
         let dropped = sharing::recorded_in(&tables::Tables::of(&tree))?;
         tree_dir::remove_others(&dir, &tree.tree_dir)?;
-        let (background, tables) = Background::start(tree, BatchNumber(0));
+        let (background, tables) = Background::start(tree, BatchNumber(0), &dropped);
         let share = options.resources.ranges.share();
         let (ranges, steps) = (share.open(), options.resources.steps.clone());
         let now = Snapshot { memtables: Memtables::default(), tables, dropped, ranges, steps };
@@ -235,7 +238,8 @@ impl LsmEngine {
             durable: BatchNumber(0),
             is_merging: false,
             merge_bytes: 0,
-            kept_bytes: now.tables.disk_bytes(),
+            kept_bytes: 0,
+            has_accepted_damage: false,
             now,
             background,
             leaving: Vec::new(),
@@ -290,6 +294,12 @@ impl LsmEngine {
             self.doubtful.drain(..).for_each(|tree_dir| tree_dir.give_up(true));
         }
         Ok(())
+    }
+
+    fn reopen_rows(&mut self) {
+        // The old rows make room before the warm-up of the new ones begins.
+        self.rows = None;
+        self.rows = open_rows(&self.options, &self.now);
     }
 
     /// Tells the budget what the memtables take.
@@ -426,6 +436,10 @@ impl Engine for LsmEngine {
                 if error.is_damage() && self.now.tables.newest_runs() < UNMERGED_RUNS_MAX =>
             {
                 self.background.accept_damage(may_move);
+                // A row would let a write to a damaged key succeed, and the replay after a crash could not repeat that write.
+                if !std::mem::replace(&mut self.has_accepted_damage, true) {
+                    self.reopen_rows();
+                }
                 self.mend_pointer()?;
                 self.background.flush_error().map_or(Ok(self.durable), Err)
             }
@@ -471,7 +485,7 @@ impl Engine for LsmEngine {
         let (tree, dropped) = import.finish()?;
         let tree_dir = tree.tree_dir.clone();
         let adopted = BatchNumber(self.written.0 + 1);
-        let (background, tables) = Background::start(tree, adopted);
+        let (background, tables) = Background::start(tree, adopted, &dropped);
         if let Err(error) = tree_dir::point_to(&self.dir, &tree_dir) {
             if !tree_dir.is_given_up() {
                 self.doubtful.push(tree_dir);
@@ -482,9 +496,8 @@ impl Engine for LsmEngine {
         let (ranges, steps) = (self.share.open(), self.now.steps.clone());
         let new = Snapshot { memtables: Memtables::default(), tables, dropped, ranges, steps };
         let now = std::mem::replace(&mut self.now, new);
-        // The old rows make room before the warm-up of the new ones begins.
-        self.rows = None;
-        self.rows = open_rows(&self.options, &self.now);
+        self.reopen_rows();
+        self.has_accepted_damage = false;
         old.tree_dir().give_up(true);
         old.retire(Retired {
             memtables: now.memtables.into_all(),

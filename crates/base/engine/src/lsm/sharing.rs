@@ -7,7 +7,7 @@
 //! *Dropping.* One record, under [`RECORD_KEY`], lists the dropped ranges. It is written as a batch, so it becomes durable in its
 //! turn and has the tables' checksums. Reads skip the ranges from that batch on. Merges discard their entries only once the
 //! record is in a table, because a crash before that must find all keys. No key may return to a dropped range, so a merge needs
-//! no tombstone to keep older values hidden.
+//! no tombstone to keep older values hidden. A file has a second copy of the record (`spare_record`).
 //!
 //! *Space.* The bytes of dropped ranges do not count in [`Size::disk_bytes`](crate::Size::disk_bytes), so a shared table counts
 //! once in the sum of both engines. They are garbage, and a tree with a quarter of garbage is rewritten (`garbage`).
@@ -24,7 +24,9 @@ use super::background::Retired;
 use super::memtable::Change;
 use super::scan::{Merge, Snapshot, Source};
 use super::tables::Tables;
-use super::{LsmEngine, LsmImport, LsmView, fault, index, open_tree, table_list, tree_dir};
+use super::{
+    LsmEngine, LsmImport, LsmView, fault, index, open_tree, spare_record, table_list, tree_dir,
+};
 use crate::dropped::Dropped;
 use crate::snapshot::KeyRange;
 use crate::{Batch, BatchNumber, Engine, EngineError, Result};
@@ -123,7 +125,11 @@ impl Snapshot {
 
 /// The ranges that are dropped in some tables.
 pub(super) fn recorded_in(tables: &Tables) -> Result<Dropped> {
-    let Some(mut record) = tables.get(RECORD_KEY)?.flatten() else { return Ok(Dropped::default()) };
+    let mut record = match tables.get(RECORD_KEY) {
+        Ok(record) => record.flatten().unwrap_or_default(),
+        Err(error) if error.is_damage() => spare_record::read(tables.tree_dir()).ok_or(error)?,
+        Err(error) => return Err(error),
+    };
     let mut ranges = Vec::new();
     while !record.is_empty() {
         let mut key = || {
@@ -162,7 +168,7 @@ fn with_record(dropped: &Dropped, ranges: &[Range<Bytes>]) -> Dropped {
 }
 
 /// The start and the end of each range, each with its length in 4 bytes before it.
-fn encode(dropped: &Dropped) -> Bytes {
+pub(super) fn encode(dropped: &Dropped) -> Bytes {
     let mut record = Vec::new();
     for key in dropped.ranges().iter().flat_map(|range| [&range.start, &range.end]) {
         record.put_u32_le(key.len() as u32);

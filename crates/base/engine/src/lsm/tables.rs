@@ -66,10 +66,13 @@ impl Tables {
         }
     }
 
-    /// The same, with their dropped ranges. It reads from the disk. After an error there are none, so merges keep all.
-    pub(super) fn with_dropped(self) -> Self {
-        let dropped = sharing::recorded_in(&self).unwrap_or_default();
+    /// The same, with the ranges that are dropped in them. It reads from the disk.
+    pub(super) fn with_dropped(self, dropped: Dropped) -> Self {
         Tables { dropped_bytes: sharing::bytes_in(&self, &dropped), dropped, ..self }
+    }
+
+    pub(super) fn tree_dir(&self) -> &TreeDir {
+        &self.tree_dir
     }
 
     pub(super) fn dropped(&self) -> &Dropped {

@@ -305,3 +305,52 @@ fn damage_in_a_shared_table_is_found_by_both_scrubs_and_costs_only_the_half_with
         assert!(scrub.step(u64::MAX).is_err_and(|error| error.is_damage()));
     }
 }
+
+/// Flips a bit in each table that has these bytes.
+fn damage(shard: &Shard, marker: &[u8]) {
+    let trees = std::fs::read_dir(&shard.dir).expect("a directory").flatten();
+    let tables = trees.flat_map(|tree| std::fs::read_dir(tree.path().join("tables"))).flatten();
+    for table in tables.flatten() {
+        let mut bytes = std::fs::read(table.path()).expect("the table is there");
+        if let Some(at) = bytes.windows(marker.len()).position(|it| it == marker) {
+            bytes[at] ^= 1;
+            std::fs::write(table.path(), bytes).expect("the table is written");
+        }
+    }
+}
+
+#[test]
+fn damage_in_the_record_of_dropped_ranges_costs_only_the_keys_of_its_block() {
+    let (root, resources) = (tempfile::tempdir().expect("a directory"), Resources::default());
+    let ((mut lower, _), mut upper) =
+        (filled(root.path(), &resources), Shard::new(root.path().join("upper"), &resources));
+    upper.inherit(lower.give_up_half());
+    lower.flush();
+    drop(lower.give_up_half());
+    lower.flush();
+    for mut shard in [lower, upper] {
+        shard.rest(&resources);
+        shard.engine = AnyEngine::in_memory();
+        damage(&shard, b"engine: dropped");
+        let (mut engine, (map, owned)) = (open(&shard.dir, &resources), shard.now());
+        assert!(engine.poll().is_err_and(|error| error.is_damage()));
+        for key in [0, KEYS / 4 - 99, KEYS / 4, KEYS / 2 + 1].map(key) {
+            assert_eq!(engine.get(&key), Ok(map.get(&key).cloned()), "{key:?} with {owned:?}");
+        }
+    }
+}
+
+#[test]
+fn rows_do_not_answer_for_the_damaged_keys_of_an_only_copy() {
+    let (root, resources) =
+        (tempfile::tempdir().expect("a directory"), Resources::default().with_rows(1 << 26));
+    let (mut shard, _) = filled(root.path(), &resources);
+    let map = shard.now().0;
+    damage(&shard, &map[&key(1_000)][100..120]);
+    let mut scrub = shard.engine.scrub(u64::MAX).expect("a table");
+    let found = scrub.step(u64::MAX).expect_err("a block is damaged");
+    scrub.report(&found);
+    shard.engine.poll_despite_damage(true).expect("it takes writes");
+    assert!(shard.engine.get(&key(1_000)).is_err_and(|error| error.is_damage()));
+    assert_eq!(shard.engine.get(&key(2_000)), Ok(map.get(&key(2_000)).cloned()));
+}
