@@ -70,7 +70,7 @@ impl Rows {
     }
 
     pub(super) fn are_complete(&self) -> bool {
-        self.reader.shared.lock(Caller::Request).coverage == Coverage::Complete
+        self.reader.shared.lock().coverage == Coverage::Complete
     }
 
     /// The value of a key: from its row, or else from the map, which then leaves a row.
@@ -139,16 +139,16 @@ impl Rows {
 
     /// See [`Table::prefetch`].
     pub(super) fn prefetch(&self, keys: &[&[u8]]) -> bool {
-        self.reader.shared.lock(Caller::Request).prefetch(keys)
+        self.reader.shared.lock().prefetch(keys)
     }
 
     fn warm_up(&self, now: &Snapshot) {
         let RowReader { shared, rowless } = self.reader();
         let number = shared.cache.take_number();
-        shared.lock(Caller::Request).coverage = Coverage::Warming(number);
+        shared.lock().coverage = Coverage::Warming(number);
         let warm_up = WarmUp { shared: shared.clone(), number, view: now.clone(), rowless };
         if shared.cache.warmers.run(self.number, move || warm_up.run()).is_err() {
-            shared.lock(Caller::Request).coverage = Coverage::partial(0);
+            shared.lock().coverage = Coverage::partial(0);
         }
     }
 }
@@ -173,7 +173,7 @@ impl RowReader {
         if !self.has_row(key) || view.dropped.contains(key) {
             return None;
         }
-        self.shared.lock(Caller::Request).get(key, view.memtables.last_stamp() + 1)
+        self.shared.lock().get(key, view.memtables.last_stamp() + 1)
     }
 
     /// Whether a key is of a kind that has rows.

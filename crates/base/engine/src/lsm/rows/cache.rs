@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_core::lock;
@@ -17,8 +17,11 @@ use crate::lsm::workers::Workers;
 const VALUE_BYTES_MAX: u64 = 1 << 20;
 /// A long value is cached only if the cache has room for so many of them.
 const LONG_VALUES_MIN: u64 = 64;
-/// For how long background work leaves a table alone after a request has waited for it.
-const PAUSE: Duration = Duration::from_micros(500);
+/// After a request has waited for a step of background work, that work pauses so many times as long as the step took. A step
+/// that touches fresh memory can take milliseconds, so a fixed pause would leave the requests only a small part of the time.
+const PAUSE_PER_STEP: u32 = 4;
+const PAUSE_MIN: Duration = Duration::from_micros(500);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The rows of all engines that share some [`Resources`](crate::Resources).
 pub(in crate::lsm) struct RowCache {
@@ -141,13 +144,7 @@ impl RowCache {
 
 impl SharedTable {
     /// Locks the table for a step that does not change its size.
-    pub(super) fn lock(&self, caller: Caller) -> MutexGuard<'_, Table> {
-        if caller == Caller::Background {
-            if self.was_awaited.swap(false, Relaxed) {
-                std::thread::sleep(PAUSE);
-            }
-            return lock(&self.table);
-        }
+    pub(super) fn lock(&self) -> MutexGuard<'_, Table> {
         self.table.try_lock().unwrap_or_else(|_| {
             self.was_awaited.store(true, Relaxed);
             lock(&self.table)
@@ -162,13 +159,21 @@ impl SharedTable {
 
     /// Changes the table and counts its memory. Returns its size before and after.
     fn resize_by(&self, caller: Caller, change: impl FnOnce(&mut Table)) -> (u64, u64) {
-        let mut table = self.lock(caller);
+        let (mut table, began) = match caller {
+            Caller::Request => (self.lock(), None),
+            Caller::Background => (lock(&self.table), Some(Instant::now())),
+        };
         let before = table.bytes();
         change(&mut table);
-        if table.bytes() != before {
+        let after = table.bytes();
+        if after != before {
             // Atomic additions wrap, so they also subtract.
-            self.cache.used_bytes.fetch_add(table.bytes().wrapping_sub(before), Relaxed);
+            self.cache.used_bytes.fetch_add(after.wrapping_sub(before), Relaxed);
         }
-        (before, table.bytes())
+        drop(table);
+        if let Some(began) = began.filter(|_| self.was_awaited.swap(false, Relaxed)) {
+            std::thread::sleep((began.elapsed() * PAUSE_PER_STEP).clamp(PAUSE_MIN, PAUSE_MAX));
+        }
+        (before, after)
     }
 }

@@ -37,7 +37,7 @@ impl WarmUp {
     pub(super) fn run(self) {
         let mut progress = Progress::default();
         let is_complete = self.read_all(&mut progress);
-        let mut table = self.shared.lock(Caller::Background);
+        let mut table = self.shared.lock();
         if table.coverage == Coverage::Warming(self.number) {
             table.coverage = if is_complete {
                 Coverage::Complete
