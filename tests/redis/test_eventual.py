@@ -206,9 +206,12 @@ def test_a_lone_node_admits_clients_and_takes_writes_after_its_restart(cluster):
     assert http(lone, probe) == (503, "[-]eventual_keys failed: this node knows no eventual prefix\n")
     assert client.ask("EVENTUAL.DECLARE", "a b:") == OK
     cluster.until("it serves the prefix", lambda: http(lone, f"{probe}?prefix=a%20b:")[0] == 200)
-    assert client.pipeline([("EVENTUAL.DECLARE", "cart:", "R", 1, "W", 1), ("INCR", "cart:count")]) == [OK, 1]
-    for node in cluster.nodes:
+    assert client.pipeline([("EVENTUAL.DECLARE", "cart:", "R", 1, "W", 1), ("INCR", "cart:first")]) == [OK, 1]
+    for node in others:
         node.kill()
+    # With W = 1, any disk acknowledges a write. Only now is that certainly this node's.
+    assert client.ask("INCR", "cart:count") == 1
+    lone.kill()
     for count in (2, 4):
         lone.start()
         cluster.until("it listens", lambda: ask(lone, "PING") is not None)
