@@ -191,7 +191,7 @@ impl GateState {
             queue.forget();
         }
         while !queue.is_empty() && room.is_open(now) {
-            queue.pop(&mut |(cost, sender)| {
+            queue.pop(room.turn_cost(), &mut |(cost, sender)| {
                 if sender.is_closed() {
                     return 0;
                 }

@@ -71,14 +71,20 @@ impl<T> FairQueue<T> {
         }
     }
 
-    /// Gives the next request to `serve`, which returns its cost. Returns that cost.
-    pub(super) fn pop(&mut self, serve: &mut dyn FnMut(T) -> usize) -> usize {
+    /// Gives the next connection's requests to `serve`, until the costs that it returns exceed `turn_cost`. Returns their sum.
+    pub(super) fn pop(&mut self, turn_cost: usize, serve: &mut dyn FnMut(T) -> usize) -> usize {
         let Some(Reverse((tag, key))) = self.turns.pop() else {
-            return self.requests.pop_front().map_or(0, serve);
+            let mut cost = 0;
+            while cost <= turn_cost
+                && let Some(request) = self.requests.pop_front()
+            {
+                cost += serve(request);
+            }
+            return cost;
         };
         self.clock = tag;
         let flow = self.flows.get_mut(&key).expect("a flow with a turn is kept");
-        let cost = flow.pop(serve);
+        let cost = flow.pop(turn_cost, serve);
         let charge_max = self.usual_cost.max(PAUSE_COST_MAX / self.turns.len().max(1));
         flow.tag += cost.min(charge_max) as u64;
         self.usual_cost = (self.usual_cost * (AVERAGED_REQUESTS - 1) + cost) / AVERAGED_REQUESTS;
@@ -131,7 +137,7 @@ mod tests {
     fn serve(queue: &mut Queue, count: usize) -> String {
         let mut names = String::new();
         for _ in 0..count {
-            queue.pop(&mut |(name, cost)| {
+            queue.pop(0, &mut |(name, cost)| {
                 names.push(name);
                 cost
             });
@@ -156,6 +162,20 @@ mod tests {
         fill(&mut queue, [0, 0, 0], 'L', 4 * REQUEST_COST);
         fill(&mut queue, [0, 0, 1], 's', REQUEST_COST);
         assert_eq!(serve(&mut queue, 10), "LssssLssss");
+    }
+
+    #[test]
+    fn a_turn_serves_several_requests_of_one_connection_and_is_charged_for_all() {
+        let (mut queue, mut names) = (Queue::new(), String::new());
+        fill(&mut queue, [0, 0, 0], 'L', 6 * REQUEST_COST);
+        fill(&mut queue, [0, 0, 1], 's', REQUEST_COST);
+        for _ in 0..6 {
+            queue.pop(2 * REQUEST_COST, &mut |(name, cost)| {
+                names.push(name);
+                cost
+            });
+        }
+        assert_eq!(names, "LssssssLssssss");
     }
 
     #[test]

@@ -60,6 +60,11 @@ impl Room {
         self.window.admits(in_flight.saturating_sub(self.extra), now)
     }
 
+    /// See [`Window::turn_cost`].
+    pub(super) fn turn_cost(&self) -> usize {
+        self.window.turn_cost()
+    }
+
     pub(super) fn has_reserve(&self) -> bool {
         self.in_reserve[0] + self.in_reserve[1] < RESERVE_COST
     }

@@ -35,6 +35,8 @@ const USUAL_COST: usize = 256 << 10;
 /// Each round adds so much, as in FAST TCP. So the windows of the nodes that share a leader approach each other.
 const COST_MIN: usize = 16 << 10;
 const COST_MAX: usize = 64 << 20;
+/// So a turn overfills the window by at most a sixth, and delays the next connection by a sixth of the target.
+const TURNS_PER_WINDOW: usize = 6;
 
 #[derive(Debug, Default)]
 pub(super) struct Window {
@@ -95,6 +97,11 @@ impl Window {
     /// How long a request should take when the loop is overloaded.
     pub(super) fn target(&self) -> Duration {
         2 * self.base.unwrap_or_default() + SLACK
+    }
+
+    /// How much of one connection is admitted in a row. Its replies then leave together, in one write to its socket.
+    pub(super) fn turn_cost(&self) -> usize {
+        if self.is_adaptive { self.cost / TURNS_PER_WINDOW } else { 0 }
     }
 
     /// Whether another request may join those in flight.
