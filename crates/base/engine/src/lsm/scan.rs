@@ -162,7 +162,11 @@ impl DoubleEndedIterator for Scan<'_> {
 
 /// Sources merged in one direction. Of several changes to one key the first source's counts.
 pub(super) struct Merge<'a> {
+    /// Each with its *head*: the change that was read from it, and not passed on yet.
     sources: Vec<(Source<'a>, Option<Change>)>,
+    /// The places of the sources that have not ended. Those with heads come first, and the next head is the last of them.
+    order: Vec<usize>,
+    with_heads: usize,
     is_rising: bool,
     entries_read: u64,
     entries_hidden: u64,
@@ -170,8 +174,9 @@ pub(super) struct Merge<'a> {
 
 impl<'a> Merge<'a> {
     pub(super) fn new(sources: impl Iterator<Item = Source<'a>>, is_rising: bool) -> Self {
-        let sources = sources.map(|source| (source, None)).collect();
-        Merge { sources, is_rising, entries_read: 0, entries_hidden: 0 }
+        let sources = Vec::from_iter(sources.map(|source| (source, None)));
+        let order = (0..sources.len()).collect();
+        Merge { sources, order, with_heads: 0, is_rising, entries_read: 0, entries_hidden: 0 }
     }
 
     /// How many entries the sources have yielded.
@@ -187,39 +192,49 @@ impl<'a> Merge<'a> {
     /// Reads the next change of each source that lacks one, and drops the sources that have ended. Reading any earlier could
     /// load a long value that the caller never asks for.
     fn fill_heads(&mut self) -> Result<()> {
-        let mut index = 0;
-        while let Some((source, head)) = self.sources.get_mut(index) {
+        while let Some(&place) = self.order.get(self.with_heads) {
+            let (source, head) = &mut self.sources[place];
+            *head = source.next().transpose()?;
             if head.is_none() {
-                *head = source.next().transpose()?;
-                self.entries_read += u64::from(head.is_some());
+                *source = Box::new(std::iter::empty());
+                self.order.remove(self.with_heads);
+                continue;
             }
-            if head.is_some() {
-                index += 1;
-            } else {
-                drop(self.sources.remove(index));
+            self.entries_read += 1;
+            let is_later = |other: &usize| self.precedes(place, *other);
+            // Neighbouring keys often come from one source, so the last place is tried first.
+            if let Some((next, later)) = self.order[..self.with_heads].split_last()
+                && !is_later(next)
+            {
+                let at = later.partition_point(is_later);
+                self.order.copy_within(at..self.with_heads, at + 1);
+                self.order[at] = place;
             }
+            self.with_heads += 1;
         }
         Ok(())
     }
 
+    /// Whether the head of one source comes before that of another.
+    fn precedes(&self, place: usize, other: usize) -> bool {
+        let key = |place: usize| self.sources[place].1.as_ref().map(|(key, _)| &key[..]);
+        let by_key = key(place).cmp(&key(other));
+        (if self.is_rising { by_key } else { by_key.reverse() }).then(place.cmp(&other)).is_lt()
+    }
+
+    /// Takes the next head, if it meets a condition.
+    fn take_head(&mut self, is_wanted: impl FnOnce(&mut Change) -> bool) -> Option<Change> {
+        let next = *self.order[..self.with_heads].last()?;
+        let head = self.sources[next].1.take_if(is_wanted)?;
+        self.with_heads -= 1;
+        Some(head)
+    }
+
     fn step(&mut self) -> Result<Option<Change>> {
         self.fill_heads()?;
-        let mut best: Option<(usize, &Bytes)> = None;
-        for (index, (_, head)) in self.sources.iter().enumerate() {
-            let Some((key, _)) = head else { continue };
-            let is_better = best.is_none_or(
-                |(_, other)| {
-                    if self.is_rising { key < other } else { key > other }
-                },
-            );
-            if is_better {
-                best = Some((index, key));
-            }
-        }
-        let Some((first, _)) = best else { return Ok(None) };
-        let Some(change) = self.sources[first].1.take() else { return Ok(None) };
-        for (_, head) in &mut self.sources[first + 1..] {
-            self.entries_hidden += u64::from(head.take_if(|older| older.0 == change.0).is_some());
+        let Some(change) = self.take_head(|_| true) else { return Ok(None) };
+        while self.take_head(|older| older.0 == change.0).is_some() {
+            self.entries_hidden += 1;
         }
         Ok(Some(change))
     }
