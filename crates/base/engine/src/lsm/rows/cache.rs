@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
@@ -40,8 +40,8 @@ pub(super) struct SharedTable {
     pub(super) cache: Arc<RowCache>,
     /// It is held for one step, and never during a read from the disk. No thread holds two of these locks.
     table: Mutex<Table>,
-    /// Whether a request has found the table locked.
-    was_awaited: AtomicBool,
+    /// How many requests wait for the lock. One that wakes up too late for a pause is still counted at the next step.
+    waiting: AtomicUsize,
 }
 
 /// On whose behalf a table is locked.
@@ -94,8 +94,8 @@ impl RowCache {
 
     /// Adds an empty table.
     pub(super) fn add(self: &Arc<Self>, table: Table) -> Arc<SharedTable> {
-        let (table, was_awaited) = (Mutex::new(table), AtomicBool::new(false));
-        let shared = Arc::new(SharedTable { cache: self.clone(), table, was_awaited });
+        let (table, waiting) = (Mutex::new(table), AtomicUsize::new(0));
+        let shared = Arc::new(SharedTable { cache: self.clone(), table, waiting });
         let mut tables = lock(&self.tables);
         tables.retain(|table| table.strong_count() > 0);
         tables.push_back(Arc::downgrade(&shared));
@@ -146,8 +146,10 @@ impl SharedTable {
     /// Locks the table for a step that does not change its size.
     pub(super) fn lock(&self) -> MutexGuard<'_, Table> {
         self.table.try_lock().unwrap_or_else(|_| {
-            self.was_awaited.store(true, Relaxed);
-            lock(&self.table)
+            self.waiting.fetch_add(1, Relaxed);
+            let table = lock(&self.table);
+            self.waiting.fetch_sub(1, Relaxed);
+            table
         })
     }
 
@@ -170,8 +172,8 @@ impl SharedTable {
             // Atomic additions wrap, so they also subtract.
             self.cache.used_bytes.fetch_add(after.wrapping_sub(before), Relaxed);
         }
-        drop(table);
-        if let Some(began) = began.filter(|_| self.was_awaited.swap(false, Relaxed)) {
+        if let Some(began) = began.filter(|_| self.waiting.load(Relaxed) > 0) {
+            drop(table);
             std::thread::sleep((began.elapsed() * PAUSE_PER_STEP).clamp(PAUSE_MIN, PAUSE_MAX));
         }
         (before, after)
