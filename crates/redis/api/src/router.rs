@@ -253,7 +253,7 @@ impl Pipeline {
         // A batch that waits for its memory must not hold up the others.
         let permit = permit.filter(|_| alone.is_none() && predicted == 0);
         let has_room = predicted == 0 || Box::pin(self.reserve_next(predicted)).await;
-        let topology = keyspace.topology();
+        let (topology, parts_before) = (keyspace.topology(), self.parts.len());
         let moved = match alone {
             None if !has_room => None,
             None => self.send(keyspace, &topology, false).await,
@@ -263,7 +263,8 @@ impl Pipeline {
         if let Some(permit) = permit {
             permit.finish(self.untaken_bytes);
         }
-        match moved {
+        // Until the topology has a split, most batches have a key of the other half. A pause after each would add up.
+        match moved.filter(|_| self.parts.len() >= parts_before) {
             Some(slot) => Box::pin(self.follow(slot)).await,
             None => self.moved_at = None,
         }

@@ -222,7 +222,7 @@ impl NodeKeyspace {
                 Err(Error::NoSpace) => return Err(Box::pin(self.why_no_space()).await),
                 outcome => outcome.map_err(Unavailable::from)?,
             };
-            if let Reply::Moved(_) = reply {
+            if has_moved(&reply) {
                 self.is_old.notify_one();
             }
             Ok(reply)
@@ -260,6 +260,14 @@ impl Keyspace for NodeKeyspace {
 
     fn topology(&self) -> Arc<Topology> {
         lock(&self.topology).clone()
+    }
+}
+
+/// Whether the slot of a command has moved, or that of one command of a batch.
+fn has_moved(reply: &Reply) -> bool {
+    match reply {
+        Reply::List(replies) => replies.iter().any(|it| matches!(it, Reply::Moved(_))),
+        reply => matches!(reply, Reply::Moved(_)),
     }
 }
 
