@@ -29,6 +29,7 @@ mod disk;
 mod dropped;
 pub mod lsm;
 pub mod memory;
+mod priority;
 mod reclaim;
 pub mod snapshot;
 
@@ -43,6 +44,7 @@ pub use lsm::{
     EngineOptions, FlushObserver, Limits, LongWrites, LsmEngine, RangeLimits, Resources,
 };
 pub use memory::{MemoryDisk, MemoryEngine};
+pub use priority::lower_thread_priority;
 pub use reclaim::{Effort, Reclaim};
 
 /// The longest key; the shortest has one byte. What a client names a thing is checked before it comes here. Keys that begin with

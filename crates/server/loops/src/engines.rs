@@ -261,7 +261,10 @@ impl VolumeFactory<AnyEngine> for NewEngines {
         }
         if self.births.values().filter(|birth| !birth.is_finished()).count() < BIRTHS_MAX {
             let (data_dir, resources) = (self.data_dir.clone(), self.resources.clone());
-            let birth = move || create(&data_dir, group, &resources).and_then(fill);
+            let birth = move || {
+                quorate_engine::lower_thread_priority();
+                create(&data_dir, group, &resources).and_then(fill)
+            };
             let birth = thread::Builder::new().name("engine-birth".into()).spawn(birth);
             self.births.insert(group, birth.map_err(|error| not_created(group, &error))?);
         }

@@ -522,6 +522,7 @@ impl Shared {
 
     /// Does one merge, and further ones while long writes are paused for them.
     fn merge(&self) -> Result<()> {
+        crate::lower_thread_priority();
         let mut turn = None;
         loop {
             self.merge_once(&mut turn)?;

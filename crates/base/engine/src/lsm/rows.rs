@@ -128,6 +128,7 @@ impl Rows {
     pub(super) fn remove(&self, dropped: Dropped) {
         let shared = self.reader.shared.clone();
         let remove = move || {
+            crate::lower_thread_priority();
             let mut next = Some(0);
             while let Some(part) = next {
                 shared.change(Caller::Background, |table| next = table.remove_from(part, &dropped));

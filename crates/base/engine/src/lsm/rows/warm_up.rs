@@ -35,6 +35,7 @@ struct Progress {
 
 impl WarmUp {
     pub(super) fn run(self) {
+        crate::lower_thread_priority();
         let mut progress = Progress::default();
         let is_complete = self.read_all(&mut progress);
         let mut table = self.shared.lock();
