@@ -15,6 +15,7 @@ use super::layout::{
 };
 use super::leases::{BINDING, key_of_binding};
 use super::meta::Meta;
+use super::staged::STAGED;
 use super::version::{Change, Version};
 use crate::request::KeyRange;
 
@@ -56,7 +57,10 @@ pub(super) fn share(
         from = Bound::Included(skipped.end);
     }
     keep_own(from, Bound::Unbounded)?;
-    engine.adopt(import)
+    engine.adopt(import)?;
+    // The part's first floor has it scan all staged writes that were ever removed. After this scan the engine skips them.
+    engine.scan(family(STAGED)).for_each(drop);
+    Ok(())
 }
 
 /// Whether a record that is no version belongs to a part. Staged writes do not.

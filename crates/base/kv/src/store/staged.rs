@@ -26,7 +26,7 @@ use crate::reserved::PrefixCompaction;
 use crate::wire;
 
 const FLOOR_KEY: &[u8] = b"f";
-const STAGED: u8 = b's';
+pub(super) const STAGED: u8 = b's';
 
 fn staged_key(id: &[u8]) -> Vec<u8> {
     [&[STAGED], id].concat()
