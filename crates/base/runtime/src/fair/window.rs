@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 /// The queue that the target allows for beside twice the base.
-const SLACK: Duration = Duration::from_millis(10);
+const SLACK: Duration = Duration::from_millis(6);
 /// No longer base is measured. A loop that is so slow has a window of at least [`SLOW_COST`] instead.
 const BASE_MAX: Duration = Duration::from_millis(250);
 /// A very slow disk is best used with large batches, and a short queue would not make its requests quick.
@@ -35,8 +35,8 @@ const USUAL_COST: usize = 256 << 10;
 /// Each round adds so much, as in FAST TCP. So the windows of the nodes that share a leader approach each other.
 const COST_MIN: usize = 16 << 10;
 const COST_MAX: usize = 64 << 20;
-/// So a turn overfills the window by at most a sixth, and delays the next connection by a sixth of the target.
-const TURNS_PER_WINDOW: usize = 6;
+/// So a turn overfills the window by at most an eighth, and delays the next connection by an eighth of the target.
+const TURNS_PER_WINDOW: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Window {
