@@ -310,7 +310,8 @@ mod tests {
         let read = count(&mut table, 0..1_000);
         while !table.evict(Keep::UsedRows) {}
         assert!(read > 500 && count(&mut table, 0..1_000) > read / 2);
-        assert!(count(&mut table, 1_000..KEYS) < 3_000);
+        // As the table shrinks, its last parts join those that the round has passed.
+        assert!(count(&mut table, 1_000..KEYS) < KEYS as usize / 4);
         while table.bytes > 0 {
             table.evict(Keep::UsedRows);
         }

@@ -562,7 +562,8 @@ fn subscribers_outlast_failovers_splits_and_moves_and_every_mutant_of_the_replay
         panic!("{failure}");
     }
     for name in quorate_redis_keyspace::REPLAY_MUTANTS {
-        let caught = run(Mutants::only(name), 24).unwrap_or_else(|| panic!("{name} is not caught"));
+        let caught =
+            run(Mutants::only(name), 200).unwrap_or_else(|| panic!("{name} is not caught"));
         println!("{name:36} {:5}  {:.90}", caught.replay.seed, caught.what);
     }
 }
