@@ -63,3 +63,14 @@ def test_few_removals_are_in_front_of_a_command_and_each_key_has_one_event(clust
     print(f"{len(removed)} writes were served, behind at most {max(removed)} removals")
     # Without pacing, each shard takes a step at one tick. The margin is for a count that spans a rest.
     assert max(removed) <= 3 * STEP_KEYS
+
+
+@pytest.mark.full
+def test_a_shard_without_clients_takes_several_steps_a_second(cluster):
+    """This needs a steady host: it demands a speed."""
+    cluster.start(1, ("--redis",))
+    client, steps = cluster.connect(), 12
+    pairs = [word for number in range(steps * STEP_KEYS) for word in (f"{{a}}{number}", 1)]
+    assert client.ask("MSETEX", len(pairs) // 2, *pairs, "PX", 100) == 1
+    time.sleep(steps / 2)
+    assert client.ask("DBSIZE") == 0

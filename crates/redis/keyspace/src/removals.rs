@@ -66,6 +66,10 @@ impl Slots {
             }
             records += expected;
             self.serve(group, REMOVAL, Command::Tick, cx);
+            // A full step leaves more, which must not wait for the next survey.
+            if expected == AT_A_TICK {
+                self.removals.queue.push_back(group);
+            }
         }
         self.removals.long_round_since = (records >= LONG_STEP_RECORDS).then_some(self.now);
     }
