@@ -40,7 +40,7 @@ from clusters import Cluster, http, temporary_cluster
 from kafka_connection import Connection as KafkaConnection
 from kafka_connection import new_topic, produce_request
 from kafka_protocol import batch
-from measuring import bench, machine, number
+from measuring import await_rest, bench, machine, number
 from nodes import Node
 from wire import Status
 
@@ -49,6 +49,7 @@ TIMES_MAX, PLUS_MS, RATE_KEPT_MIN = 3, 30, 0.9
 QUIET_PAUSE_S = 0.04
 # A flood runs for so long before it is measured. The waits of its last moments, in which it drains, are left out.
 WARMUP_S, DRAIN_S = 1.5, 0.5
+REST_WITHIN_S = 60
 IN_FLIGHT, PIPELINED_CONNECTIONS = 20_000, 24
 LISTERS, LISTED_KEYS, LISTED_VALUE_BYTES = 60, 5_000, 1_000
 HTTP_CONNECTIONS = 1_500
@@ -366,6 +367,8 @@ def compare(name: str, args: argparse.Namespace) -> bool:
             for place, cluster in enumerate((second, own)):
                 nodes, kafka_port = cluster.nodes[: args.flooded_nodes], leader_port(cluster.nodes[0], "flood") or 0
                 target = Target(binary, [it.port for it in nodes], [it.redis_port for it in nodes], kafka_port, args.seconds)
+                # Otherwise the merges that one flood has left would be charged to the next, at the other cluster.
+                await_rest([node.process.pid for node in (*own.nodes, *second.nodes)], REST_WITHIN_S)
                 outcome, found = measure(flood, target, clients)
                 outcomes[place].append(outcome)
                 for client, each in found.items():
