@@ -40,8 +40,10 @@ COMPLETIONS = {
 TRAINING = ROOT / "benches" / "training.py"
 APIS = [f"quorate_api_{name}" for name in ("etcd", "redis", "kafka", "consul")]
 BUSY_CRATES = [*APIS, "quorate_raft", "quorate_engine", "quorate_storage"]
-# The training needs neither the lab nor S3. They change no busy crate, which a test of quorate-style checks.
-PROGRAM = guided.Program("quorate", TARGET.absolute() / "guided", BUSY_CRATES, counted_features=["--no-default-features"])
+# The training does not need the lab, which changes no busy crate, as a test of quorate-style checks. S3 changes their symbols: its
+# crc-fast is also a static library, so Cargo compiles `digest` and all that uses it in another way.
+COUNTED_FEATURES = ["--no-default-features", "--features=s3"]
+PROGRAM = guided.Program("quorate", TARGET.absolute() / "guided", BUSY_CRATES, counted_features=COUNTED_FEATURES)
 BINARY = TARGET.absolute() / "dist" / "quorate"
 # The checksum of the last binary that was trained. `cargo build --profile dist` puts an untrained one into the same place.
 TRAINED = BINARY.with_name("trained.sha256")
