@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 /// The queue that the target allows for beside twice the base.
-const SLACK: Duration = Duration::from_millis(6);
+const SLACK: Duration = Duration::from_millis(10);
 /// No longer base is measured. A loop that is so slow has a window of at least [`SLOW_COST`] instead.
 const BASE_MAX: Duration = Duration::from_millis(250);
 /// A very slow disk is best used with large batches, and a short queue would not make its requests quick.
