@@ -66,7 +66,7 @@ impl Slots {
             }
             records += expected;
             self.serve(group, REMOVAL, Command::Tick, cx);
-            // A full step leaves more, which must not wait for the next survey.
+            // A full step leaves further records, which must not wait for the next survey.
             if expected == AT_A_TICK {
                 self.removals.queue.push_back(group);
             }

@@ -58,7 +58,7 @@ pub(super) fn share(
     }
     keep_own(from, Bound::Unbounded)?;
     engine.adopt(import)?;
-    // The part's first floor has it scan all staged writes that were ever removed. After this scan the engine skips them.
+    // At its first floor, the event loop scans all staged writes, removed ones too. This scan has the engine cache that range.
     engine.scan(family(STAGED)).for_each(drop);
     Ok(())
 }

@@ -40,7 +40,7 @@ pub(super) struct SharedTable {
     pub(super) cache: Arc<RowCache>,
     /// It is held for one step, and never during a read from the disk. No thread holds two of these locks.
     table: Mutex<Table>,
-    /// How many requests wait for the lock. One that wakes up too late for a pause is still counted at the next step.
+    /// How many requests wait for the lock. A request that wakes up after a pause has ended still counts at the next step.
     waiting: AtomicUsize,
 }
 
