@@ -121,8 +121,8 @@ impl Replica {
             || self.memory.wants_flush(self.maintenance.flushed > self.maintenance.durable)
             // After a crash, the hash would begin at an earlier index, and no longer be comparable to the archive's.
             || self.hash.is_some_and(|it| it.since > self.maintenance.flushed.max(self.maintenance.durable).0)
-            // What was removed makes room only once that is durable.
-            || (self.maintenance.is_over_quota && size.fresh_bytes > 0);
+            // What was removed or replaced makes room only once that is durable.
+            || (self.exceeds_quota(self.occupied_bytes()) && size.fresh_bytes > 0);
         if is_due {
             self.maintenance.flushed = applied;
             self.maintenance.is_staggered = true;
@@ -154,8 +154,20 @@ impl Replica {
             Err(error) => self.maintenance.unwritten = Some(error),
         }
         // After the poll, so that a write that follows a defragmentation finds the new size.
+        self.measure_against_quota();
+    }
+
+    fn exceeds_quota(&self, bytes: u64) -> bool {
+        self.config.quota_bytes.is_some_and(|quota| bytes > quota)
+    }
+
+    /// Unflushed changes count uncompressed, and beside the values that they replace. So the refusals begin only after a flush,
+    /// unless that flush is so slow that the state doubles.
+    fn measure_against_quota(&mut self) {
+        let (occupied, in_files) = (self.occupied_bytes(), self.state.size().disk_bytes);
+        let is_over = self.maintenance.is_over_quota;
         self.maintenance.is_over_quota =
-            self.config.quota_bytes.is_some_and(|quota| self.occupied_bytes() > quota);
+            self.exceeds_quota(if is_over { occupied } else { in_files.max(occupied / 2) });
     }
 
     /// This replica needs one of the oldest records of a log that is too long: writes what it needs again, in at most so many
