@@ -3,7 +3,8 @@
 //! Requests that have arrived together wait for [their turn](crate::fairness), and are carried out together (see
 //! [`run`](crate::run) and [`router`](crate::router)). Replies wait in memory for a client that sends many requests before it
 //! reads: most clients send a whole pipeline first. Once [`Config::unread_bytes_max`](crate::Config) wait, no more requests are
-//! read. If the client then reads nothing for [`Config::unread_timeout`](crate::Config), the connection is closed.
+//! executed, but the rest of a pipeline is [read ahead](Socket::read_ahead). If the client reads nothing for
+//! [`Config::unread_timeout`](crate::Config), the connection is closed.
 //!
 //! While commands run, the socket is watched. Once its input has ended, none of them waits for a lock or a leader any more.
 //!
@@ -131,7 +132,7 @@ impl Connection {
     ) -> Self {
         // Either way the port is closed.
         let stopped = async move { stopped.changed().await.unwrap_or_default() }.boxed().fuse();
-        let socket = Socket::new(stream);
+        let socket = Socket::new(stream, service.request_memory.reservation());
         let (config, client) = (&service.config, session.client.clone());
         let cancellation = session.access.departure().clone();
         let departure = Departure { cancellation, batcher: session.batcher.clone() };

@@ -10,7 +10,7 @@ use quorate_frontend::memory::MemoryPool;
 use quorate_frontend::request_stats::OpenConnection;
 use quorate_runtime::fair::FairPermit;
 use tokio::io::AsyncWriteExt;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::clients::{Client, Gauge};
 use crate::error_code;
@@ -18,6 +18,9 @@ use crate::resp::value::{Resp, Value};
 use crate::settings::output_limits::{ClientClass, CurrentLimits};
 use crate::socket::Socket;
 use crate::unread::UnreadReplies;
+
+/// A client that reads nothing for so long may be stuck in sending a long pipeline.
+const READ_AHEAD_AFTER: Duration = Duration::from_millis(100);
 
 /// What a client has not read yet.
 pub(crate) struct Output {
@@ -208,10 +211,26 @@ impl Output {
         Ok(())
     }
 
-    /// The same, and fails if the client reads nothing for too long.
+    /// The same, and fails if the client reads nothing for too long. Meanwhile it takes the rest of the client's pipeline, because
+    /// most clients read only when they have sent all of it.
     pub(crate) async fn write_in_time(&mut self) -> io::Result<()> {
-        let patience = self.patience;
-        timeout(patience, self.write()).await.map_err(|_| {
+        let is_normal = self.client.as_ref().is_some_and(|it| it.class() == ClientClass::Normal);
+        let (patience, socket) = (self.patience, self.writer.clone().filter(|_| is_normal));
+        let write = Box::pin(async {
+            let read_ahead = async {
+                if let Some(socket) = socket {
+                    sleep(READ_AHEAD_AFTER).await;
+                    socket.read_ahead().await;
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                biased;
+                written = self.write() => written,
+                never = read_ahead => never,
+            }
+        });
+        timeout(patience, write).await.map_err(|_| {
             io::Error::new(io::ErrorKind::TimedOut, "the client does not read its replies")
         })?
     }

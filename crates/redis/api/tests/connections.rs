@@ -168,6 +168,24 @@ async fn a_client_may_send_a_long_pipeline_before_it_reads() {
 }
 
 #[tokio::test]
+async fn a_pipeline_may_have_more_replies_than_wait_in_memory() {
+    let config = Config { unread_bytes_max: 64 << 10, ..Config::default() };
+    let requests = config.memory.requests.clone();
+    let server = Server::start(Port::Any, None, config);
+    // Both directions have more than the system's buffers hold.
+    let (text, count) = ("x".repeat(10_000), 3_000);
+    let mut stream = server.connect().await;
+    let pipeline = format!("ECHO {text}\n").repeat(count);
+    let sent = timeout(WITHIN, stream.write_all(pipeline.as_bytes())).await;
+    sent.expect("the server takes the whole pipeline").expect("it reads");
+    let expected = format!("$10000\r\n{text}\r\n").repeat(count);
+    let mut replies = vec![0; expected.len()];
+    stream.read_exact(&mut replies).await.expect("all are answered");
+    assert!(replies == expected.as_bytes());
+    assert_eq!(requests.reserved_bytes(), 0);
+}
+
+#[tokio::test]
 async fn long_replies_keep_their_order_in_a_small_pool_and_release_it() {
     // On a busy host, a client that reads may look stalled.
     let pool = MemoryPool::evicting_after(2 * WITHIN, "replies", 1 << 20, 8 << 20);
