@@ -32,6 +32,10 @@ use crate::{LocalNode, calls, until};
 
 /// How often root is told what the other loops have changed.
 pub const TELL_EVERY: Duration = Duration::from_millis(100);
+/// Root takes only a directory that was made from the newest one. So shards that split together would complete one in each round,
+/// while transactions wait for all of them. A loop that has a directory is therefore asked again soon, for so many times.
+const PROPOSALS_IN_A_ROW: usize = 8;
+const PROPOSE_AGAIN_AFTER: Duration = Duration::from_millis(10);
 /// How often a loop counts its unusable messages.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 
@@ -156,9 +160,13 @@ async fn keep_informed(node: &LocalNode, told: watch::Sender<(u64, u32)>) {
 async fn report(node: LocalNode, other: EventLoop) {
     let directories = async {
         loop {
-            if let Ok(Some(directory)) = node.call_loop(other, GetDueDirectory).await {
+            for _ in 0..PROPOSALS_IN_A_ROW {
+                let Ok(Some(directory)) = node.call_loop(other, GetDueDirectory).await else {
+                    break;
+                };
                 // If the directory is refused or lost, the loop gives it again.
                 node.call(Propose(directory)).await.ok();
+                node.sleep(PROPOSE_AGAIN_AFTER).await;
             }
             node.rest(TELL_EVERY, Changing::SHARDS).await;
         }

@@ -425,6 +425,11 @@ impl Locks {
         is_quiet
     }
 
+    /// Whether the last lock has ended that [`Locks::quiesce`] waits for.
+    pub(crate) fn has_quiesced(&self) -> bool {
+        self.closed_ticks > 0 && self.holders.is_empty()
+    }
+
     pub(crate) fn tick(&mut self, now: UnixMillis) {
         self.locks.values_mut().for_each(|lock| lock.age(now));
         self.stuck = self.ids(|_, lock| lock.idle_ticks > STUCK_TICKS);

@@ -255,6 +255,11 @@ impl Slots {
             return;
         }
         release_ended(replica);
+        // Transactions that wait here keep their locks in other shards, whose splits would each wait for one more tick.
+        if replica.state.locks.has_quiesced() && !self.parents.contains(&group) {
+            self.propose_split(group, cx);
+        }
+        let Some(replica) = self.shards.get_mut(group) else { return };
         // A client may have left during a long lock, and sent its command again. Only its node knows that.
         let was_long = std::mem::take(&mut replica.state.locks.has_ended_long_lock)
             && !replica.state.mutants.has("runs_a_request_after_a_long_lock");
