@@ -38,10 +38,15 @@ calls! {
         /// The newest revision to look at; that of the store, if none is given.
         upto: Option<Revision>,
     } -> LongDigest;
-    /// Gives the changes in the store, as this replica has it. A renewal of a Consul session waits for them.
+    /// Gives the changes in the store, as this replica has it.
     GetHistory {
         /// Wait until there is more than this; if none is given, answer immediately.
         beyond: Option<Known>,
+    } -> History, urgent;
+    /// The same, but the other keys than the reserved ones may be left out. A renewal of a Consul session waits for it.
+    GetReservedHistory {
+        /// Wait until there is more than this.
+        beyond: Known,
     } -> History, urgent;
     /// Reports the state of this node's replica, without asking other nodes.
     GetStatus -> Status, urgent;

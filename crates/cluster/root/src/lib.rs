@@ -37,6 +37,7 @@ use quorate_kv::request::Level;
 pub use alarms::takes_room;
 pub use balancing::PlacementConfig;
 pub use leases::ENDED_PER_TICK;
+pub use long_polls::HistoryOf;
 pub use names::OWN_REQUESTS;
 pub use requests::{Admitted, Answer, KeyOperation, KeyRequest};
 pub use root::{Root, Roots};

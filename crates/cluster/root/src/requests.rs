@@ -15,6 +15,7 @@ use crate::Root;
 use crate::backup::Backup;
 use crate::error::Error;
 use crate::levels::{KEYSPACES, REDIS_USERS, REGISTRY};
+use crate::long_polls::HistoryOf;
 use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 use crate::members::{DATA_NODE_TOO_EARLY, MemberChange, Members};
 
@@ -115,15 +116,23 @@ impl Root {
     }
 
     /// The changes in the store, once it has more than a client knows.
-    pub fn history_beyond(&mut self, id: RequestId, beyond: Option<Known>) -> Admitted {
+    pub fn history_beyond(
+        &mut self,
+        id: RequestId,
+        beyond: Option<Known>,
+        of: HistoryOf,
+    ) -> Admitted {
         let now = Known::of(self.store());
         let has_news = |known: Known| known.revision < now.revision || known.auth < now.auth;
         match beyond {
             Some(known) if !has_news(known) || self.why_unusable().is_some() => {
-                self.long_polls.add(known, id);
+                self.long_polls.add(known, id, of);
                 Admitted::Kept
             }
-            _ => Admitted::Answer(Answer::History(self.history())),
+            _ => {
+                let in_memory = beyond.and_then(|known| self.history_in_memory(of, known.revision));
+                Admitted::Answer(Answer::History(in_memory.map_or_else(|| self.history(), Ok)))
+            }
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{GroupId, Input, NodeId, RequestId, SortedMap};
 use quorate_engine::AnyEngine;
+use quorate_kv::request::Revision;
 use quorate_kv::store::Store;
 use quorate_kv::watch::{History, Known};
 use quorate_multiraft::archive::{ArchivedGroups, LogPosition, ROOT_KIND};
@@ -20,7 +21,7 @@ use quorate_raft::{self as raft, Raft, Refusal};
 use crate::balancing::Balancing;
 use crate::error::Error;
 use crate::leases::LeaseTime;
-use crate::long_polls::LongPolls;
+use crate::long_polls::{HistoryOf, LongPolls};
 use crate::members::MembershipRequests;
 use crate::names::Names;
 use crate::state::State;
@@ -189,6 +190,14 @@ impl Root {
         Ok(History::new(self.raft().term().0, self.store_mut().prepare_changes()))
     }
 
+    /// The changes of some keys after a revision, if they need no view of the store.
+    pub(crate) fn history_in_memory(&mut self, of: HistoryOf, after: Revision) -> Option<History> {
+        if of == HistoryOf::AllKeys || self.why_unusable().is_some() {
+            return None;
+        }
+        History::of_reserved_keys(self.raft().term().0, self.store_mut(), after)
+    }
+
     fn tick(&mut self, cx: &mut Context<'_>) {
         self.replica.retry(cx);
         self.count_time();
@@ -252,10 +261,13 @@ impl Root {
         if self.why_unusable().is_some() {
             return;
         }
-        let due = self.long_polls.take(Known::of(self.store()));
-        if !due.is_empty() {
-            let history = self.history();
-            self.answers.extend(due.into_iter().map(|id| (id, Answer::History(history.clone()))));
+        let mut whole = None;
+        for (known, id, of) in self.long_polls.take(Known::of(self.store())) {
+            let history = match self.history_in_memory(of, known) {
+                Some(history) => Ok(history),
+                None => whole.get_or_insert_with(|| self.history()).clone(),
+            };
+            self.answers.push_back((id, Answer::History(history)));
         }
     }
 }

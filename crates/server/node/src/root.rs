@@ -4,8 +4,8 @@ use quorate_duties::cluster_identity::{GetRuns, Runs};
 use quorate_duties::levels::{GetLevels, MemberLevels, NoteEarlierMember};
 use quorate_duties::root_calls::{
     ChangeMembers, ChangePlacement, Execute, ExecuteEvaluated, GetBackup, GetDigest, GetHistory,
-    GetMembers, GetStatus, GiveUpMember, MoveReplica, ReadStore, SetReplicas, Tick,
-    TransferLeadership,
+    GetMembers, GetReservedHistory, GetStatus, GiveUpMember, MoveReplica, ReadStore, SetReplicas,
+    Tick, TransferLeadership,
 };
 use quorate_duties::table::{Handlers, Reach};
 use quorate_hosting::Hosts;
@@ -13,7 +13,7 @@ use quorate_kv::request::Command;
 use quorate_multiraft::ROOT;
 use quorate_raft as raft;
 use quorate_root::members::MemberChange;
-use quorate_root::{Admitted, Status};
+use quorate_root::{Admitted, HistoryOf, Status};
 
 use crate::loops::due_directory;
 
@@ -39,7 +39,10 @@ fn register_store(calls: &mut Handlers<'_, Hosts>) {
     calls.limit::<Execute>(Reach::Root);
     calls.limit::<ReadStore>(Reach::Root);
     calls.on(|_, GetHistory { beyond }, step| {
-        step.ask_root(|root, id| root.history_beyond(id, beyond))
+        step.ask_root(|root, id| root.history_beyond(id, beyond, HistoryOf::AllKeys))
+    });
+    calls.on(|_, GetReservedHistory { beyond }, step| {
+        step.ask_root(|root, id| root.history_beyond(id, Some(beyond), HistoryOf::ReservedKeys))
     });
     calls.on(|_, GetBackup, step| {
         let backup = step.need_root()?.backup();

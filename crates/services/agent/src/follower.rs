@@ -3,8 +3,9 @@
 //! It reads the store's history as a watch does, but at its own pace, so that other etcd writes pay little for the registry:
 //!
 //! - after a round without a change of the registry it pauses, unless a request waits;
-//! - until the registry has had a key, it reads no changes, but only the empty range;
-//! - if the keys are in shards, it asks a shard only after a change of the registry.
+//! - it takes the changes from the store's memory, where they are apart from the others;
+//! - if the keys are in shards, it asks a shard only after a change of the registry. Until the registry has had a key, it reads no
+//!   changes there, but only the empty range.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use crate::agent::Agent;
 
 const IDLE_PAUSE: Duration = Duration::from_millis(10);
 /// The pause while the registry has never had a key and users are not enabled, after a round that has passed over
-/// [`BUSY_REVISIONS`] of other writes. Each round takes a view of the store, and the writes after it must copy what
+/// [`BUSY_REVISIONS`] of other writes. With shards, each round takes a view of the store, and the writes after it must copy what
 /// the view shares.
 const UNUSED_PAUSE: Duration = Duration::from_millis(200);
 const BUSY_REVISIONS: i64 = 16;
@@ -47,13 +48,13 @@ pub enum ViewRunner {
 #[derive(Clone)]
 struct Follower {
     agent: Arc<Agent>,
-    /// None before the first load.
-    known: Option<Known>,
+    /// The version of the users and roles in the last round; none before the first load.
+    known_auth: Option<u64>,
     has_seen_keys: bool,
 }
 
 pub(crate) fn start(agent: Arc<Agent>) {
-    let follower = Follower { agent, known: None, has_seen_keys: false };
+    let follower = Follower { agent, known_auth: None, has_seen_keys: false };
     if follower.agent.runner == ViewRunner::Task {
         return follower.agent.node().clone().spawn("registry view", follower.run());
     }
@@ -93,7 +94,11 @@ impl Follower {
 
     /// Waits for news in the store, and takes them. Returns whether there were changes of the registry.
     async fn round(&mut self) -> Result<bool, Error> {
-        let history = self.agent.node().history(self.known).await?;
+        let (node, revision) = (self.agent.node(), self.agent.read(View::revision));
+        let history = match self.known_auth {
+            Some(auth) => node.reserved_history(Known { revision, auth }).await?,
+            None => node.history(None).await?,
+        };
         self.agent.update_users(&history.auth);
         let mut has_changed = false;
         while let from = self.agent.read(View::revision).next()
@@ -101,7 +106,7 @@ impl Follower {
         {
             let is_kept = (from > history.compacted || from > history.whole_after)
                 && from > history.prefix_compaction.0;
-            let read = if self.has_seen_keys && is_kept {
+            let read = if (self.has_seen_keys || history.is_of_reserved_keys) && is_kept {
                 let (follower, past) = (self.clone(), history.clone());
                 Some(self.block(history.is_sharded, move || follower.changes(&past, from)).await)
             } else {
@@ -118,12 +123,12 @@ impl Follower {
                 Some(changes) => {
                     let Changes { events, upto } = changes?;
                     has_changed |= !events.is_empty();
+                    self.has_seen_keys |= has_changed;
                     self.agent.update(|view| view.apply(&events, upto));
                 }
             }
         }
-        let revision = self.agent.read(View::revision);
-        self.known = Some(Known { revision, auth: history.auth.version() });
+        self.known_auth = Some(history.auth.version());
         Ok(has_changed)
     }
 

@@ -108,6 +108,7 @@ impl Store {
                 }
                 self.range_tombstones = range_tombstones;
                 self.pending.roll_back();
+                self.roll_back_reserved(next);
             }
         }
         outcome.map(|response| step.applied(response))

@@ -378,7 +378,7 @@ impl PreparedChanges {
 }
 
 /// Says which key was changed at which revision, and nothing else.
-fn without_version(key: Bytes, place: Place) -> KeyValue {
+pub(super) fn without_version(key: Bytes, place: Place) -> KeyValue {
     KeyValue {
         key,
         create_revision: Revision(0),

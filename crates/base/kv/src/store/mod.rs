@@ -110,6 +110,7 @@ mod prepared;
 mod query;
 mod range_tombstones;
 mod read;
+mod reserved_tail;
 mod shared_part;
 pub mod snapshot;
 mod staged;
@@ -154,6 +155,7 @@ pub use prepared::{Measure, PreparedRange, Read};
 pub use range_tombstones::DELETED_AT_ONCE;
 use range_tombstones::RangeTombstone;
 pub use read::Allowance;
+use reserved_tail::ReservedTail;
 
 /// The names of all deliberate bugs that a store can be opened with.
 pub const MUTANTS: &[&str] = &[
@@ -199,6 +201,8 @@ pub struct Store {
     directory: Directory,
     ledger: Option<Ledger>,
     followers: Followers,
+    /// None unless a reader has asked for it, and keeps up.
+    reserved_tail: Option<ReservedTail>,
     /// The records that following parts have yet to take; none if no part follows.
     touched: Option<Touched>,
     /// Oldest first.

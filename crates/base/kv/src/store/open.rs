@@ -112,6 +112,7 @@ impl Store {
             directory,
             ledger,
             followers: Followers::default(),
+            reserved_tail: None,
             touched: None,
             range_tombstones,
             emptied: Emptied::default(),

@@ -223,6 +223,7 @@ impl Store {
 
     /// Deletes keys at `place`, and all places that follow it at its revision for as many changes as there are keys.
     pub(super) fn hide(&mut self, scope: Scope, place: Place) {
+        self.note_long_deletion(&scope);
         let tombstone = RangeTombstone { place, scope, next: place, from: Bytes::new() };
         self.keep_range_tombstone(&tombstone);
         self.range_tombstones.push(tombstone);

@@ -177,6 +177,7 @@ impl Store {
         (self.directory, self.ledger) = (tables.directory, tables.ledger);
         self.range_tombstones = tables.range_tombstones;
         self.emptied.forget();
+        self.reserved_tail = None;
         self.meta = meta;
         self.keep(&info.applied);
         self.is_meta_stale = false;

@@ -181,6 +181,7 @@ impl Store {
         self.rebind(&request.key, lease_before, lease);
         self.pending.set(raw, Some(version.encode_in(&mut self.arena)));
         self.note(&request.key, false, before.as_ref(), place);
+        self.note_if_reserved(&request.key, &version);
         self.emptied.note_write(&request.key);
         let prev_kv = before.filter(|_| request.prev_kv);
         let prev_kv = prev_kv.map(|before| before.into_key_value(request.key.clone(), false));
@@ -312,7 +313,9 @@ impl Store {
         self.meta.live_keys -= 1;
         self.rebind(key, version.lease, LeaseId(0));
         self.pending.set(live_key_in(&mut self.arena, key), None);
-        let tombstone = version.ended_at(place).encode_in(&mut self.arena);
+        let tombstone = version.ended_at(place);
+        self.note_if_reserved(key, &tombstone);
+        let tombstone = tombstone.encode_in(&mut self.arena);
         self.retire(key, place, tombstone);
         self.note(key, true, Some(version), place);
         self.retire(key, version.place, record);

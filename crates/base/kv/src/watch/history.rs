@@ -44,6 +44,8 @@ pub struct History {
     pub auth: Arc<AuthTable>,
     /// Whether the changes are in shards. Then they must be [read by](History::read_by) a function that asks those.
     pub is_sharded: bool,
+    /// Whether it has only the changes of reserved keys, and only those after `whole_after`. These are in memory.
+    pub is_of_reserved_keys: bool,
     /// None once it is closed or released. A view keeps files from being removed, and writes must copy what it shares.
     past: Option<Arc<Past>>,
     /// Keeps the changes after `now` in the store.
@@ -101,10 +103,36 @@ impl History {
             whole_after,
             auth,
             is_sharded,
+            is_of_reserved_keys: false,
             past,
             follower,
             is_released: false,
         }
+    }
+
+    /// The changes of reserved keys after a revision, if the store has them [in memory](Store::reserved_changes). A read of them
+    /// ignores its portion, and gives no previous values.
+    pub fn of_reserved_keys(term: u64, store: &mut Store, after: Revision) -> Option<Self> {
+        let (events, now) = (store.reserved_changes(after)?, watchable(store.revision()));
+        let past: Arc<Past> = Arc::new(move |from, upto, _, _, wanted| {
+            let upto = upto.min(now);
+            let asked = events.iter().filter(|it| (from..=upto).contains(&it.kv.mod_revision));
+            let events = asked.filter(|it| (wanted.holds)(&it.kv.key)).cloned().collect();
+            Ok(Changes { events, upto })
+        });
+        Some(History {
+            term,
+            now,
+            compacted: store.compact_revision(),
+            prefix_compaction: store.prefix_compaction(),
+            whole_after: after,
+            auth: store.auth().clone(),
+            is_sharded: false,
+            is_of_reserved_keys: true,
+            past: Some(past),
+            follower: None,
+            is_released: false,
+        })
     }
 
     /// The same history, whose changes are read by this function: from a revision up to another, a portion, with or without

@@ -19,6 +19,7 @@ mod prepared;
 mod reads;
 mod recoveries;
 mod redis_users;
+mod reserved_tail;
 mod roles;
 mod rotation;
 mod snapshots;

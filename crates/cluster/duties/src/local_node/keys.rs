@@ -11,7 +11,9 @@ use quorate_root::error::Error;
 use quorate_root::long_read::{LongDigest, LongRead};
 
 use crate::call::CallPayload;
-use crate::root_calls::{Execute, GetBackup, GetDigest, GetHistory, ReadStore, StoreReply};
+use crate::root_calls::{
+    Execute, GetBackup, GetDigest, GetHistory, GetReservedHistory, ReadStore, StoreReply,
+};
 use crate::store_requests::StoreRequest;
 use crate::{LocalNode, boxed};
 
@@ -149,6 +151,11 @@ impl LocalNode {
     /// The changes in the node's store: immediately, or once there is more than `beyond`.
     pub async fn history(&self, beyond: Option<Known>) -> Result<History, Error> {
         Ok(self.with_shards(self.call(GetHistory { beyond }).await?, KeyShards::history))
+    }
+
+    /// The same, but it may have only the changes of reserved keys after `beyond`. That costs a busy store much less.
+    pub async fn reserved_history(&self, beyond: Known) -> Result<History, Error> {
+        Ok(self.with_shards(self.call(GetReservedHistory { beyond }).await?, KeyShards::history))
     }
 
     /// Reads a history's changes from a revision on, without previous values. It blocks, so it must not run on an event loop.
