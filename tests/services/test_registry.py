@@ -1,6 +1,7 @@
 """The registry as a part of a node: its etcd keys, its leader, its stop, web pages, the audit log and the quota."""
 
 import json
+import random
 import time
 from base64 import b64decode, b64encode
 from concurrent.futures import ThreadPoolExecutor
@@ -177,7 +178,7 @@ def test_a_store_over_its_quota_refuses_writes_and_takes_deletions(cluster):
     agent.register("web", "web", Check={"TTL": "10m", "Status": "passing"})
     for name in ("fails", "expires", "leaves"):
         agent.register("web", name, Check={"TTL": "10m", "Status": "passing"})
-    filler = b64encode(b"x" * 500_000).decode()
+    filler = b64encode(random.randbytes(1_100_000)).decode()
     body = json.dumps({"key": "AA==", "value": filler}).encode()
     cluster.until("the store is full", lambda: "space exceeded" in http(cluster.nodes[0], "/v3/kv/put", body)[1])
     assert agent.call("PUT", "kv/b", b"x").status == 507

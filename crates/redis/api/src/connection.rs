@@ -188,6 +188,7 @@ impl Connection {
                 self.end_or_keep(span);
                 continue;
             }
+            self.output.may_read_ahead = !self.session.is_over && self.session.may_ask();
             if !self.session.is_over && !self.output.is_full() {
                 if let Some(arrived) = self.take_arrived() {
                     self.serve_arrived(arrived).await?;
@@ -300,7 +301,9 @@ impl Connection {
     async fn await_quota(&mut self, meter: &QuotaMeter) -> io::Result<()> {
         let (client, access) = (self.session.client.clone(), self.session.access.clone());
         let pool = self.reservation.pool().clone();
-        let is_holder = self.reservation.bytes() > 0 || self.session.holds_request_memory();
+        let is_holder = self.reservation.bytes() > 0
+            || self.session.holds_request_memory()
+            || self.reader.holds_memory();
         let transfer = async {
             if self.input.len() < READ_BYTES_BUSY {
                 return self.read().await;
@@ -377,6 +380,7 @@ impl Connection {
         // It outlasts the pushes. If each began another question to the shard, frequent pushes would let none be answered.
         let mut chance = Box::pin(self.session.chance());
         let (client, access) = (self.session.client.clone(), self.session.access.clone());
+        let socket = self.reader.clone();
         while !self.is_read && !self.session.is_over {
             let may_read = self.input.len() < READ_BYTES_BUSY;
             let due = tokio::select! {
@@ -387,6 +391,9 @@ impl Connection {
                     None
                 }
                 () = access.revoked(), if !may_read => None,
+                refusal = async { Box::pin(socket.evicted()).await }, if !may_read => {
+                    return Err(io::Error::other(refusal));
+                }
                 chance = &mut chance => Some(chance),
                 () = client.inbox.news() => None,
             };

@@ -41,6 +41,8 @@ pub(crate) struct Output {
     waited: Duration,
     /// The [permit](crate::fairness) of the requests that are being answered. It ends before a reply waits for the client.
     pub(crate) permit: Option<FairPermit>,
+    /// Whether the client has logged in, and its further requests will be executed.
+    pub(crate) may_read_ahead: bool,
 }
 
 impl Output {
@@ -75,6 +77,7 @@ impl Output {
             beyond_since: None,
             waited: Duration::ZERO,
             permit: None,
+            may_read_ahead: false,
         }
     }
 
@@ -215,19 +218,22 @@ impl Output {
     /// most clients read only when they have sent all of it.
     pub(crate) async fn write_in_time(&mut self) -> io::Result<()> {
         let is_normal = self.client.as_ref().is_some_and(|it| it.class() == ClientClass::Normal);
-        let (patience, socket) = (self.patience, self.writer.clone().filter(|_| is_normal));
+        let (patience, socket) = (self.patience, self.writer.clone());
+        let reads_ahead = self.may_read_ahead && is_normal;
         let write = Box::pin(async {
-            let read_ahead = async {
-                if let Some(socket) = socket {
+            let evicted = async {
+                let Some(socket) = socket else { return std::future::pending().await };
+                if reads_ahead {
                     sleep(READ_AHEAD_AFTER).await;
-                    socket.read_ahead().await;
+                    socket.read_ahead().await
+                } else {
+                    socket.evicted().await
                 }
-                std::future::pending().await
             };
             tokio::select! {
                 biased;
                 written = self.write() => written,
-                never = read_ahead => never,
+                refusal = evicted => Err(io::Error::other(refusal)),
             }
         });
         timeout(patience, write).await.map_err(|_| {

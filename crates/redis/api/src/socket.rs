@@ -4,20 +4,21 @@ use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
 use quorate_core::lock;
-use quorate_frontend::memory::Reservation;
+use quorate_frontend::memory::{MemoryRefusal, Reservation};
 use quorate_tls::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 
 /// How often a socket with unread requests is checked for the end of its input. Such a socket is always ready, and wakes no task.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 /// How much is read ahead at a time.
-const AHEAD_BYTES: usize = 64 << 10;
+const AHEAD_BYTES: usize = 16 << 10;
+/// Input that is read ahead takes at most this part of its pool. With more, a long request in it could wait for that memory.
+const AHEAD_PARTS: usize = 8;
 
 #[derive(Clone)]
 pub(crate) struct Socket(Arc<Mutex<Shared>>);
@@ -25,7 +26,8 @@ pub(crate) struct Socket(Arc<Mutex<Shared>>);
 struct Shared {
     stream: Stream,
     /// Input that was read ahead. The next reads return it first.
-    ahead: VecDeque<Bytes>,
+    ahead: VecDeque<u8>,
+    /// The capacity of `ahead`.
     ahead_memory: Reservation,
 }
 
@@ -34,11 +36,33 @@ impl Socket {
         Socket(Arc::new(Mutex::new(Shared { stream, ahead: VecDeque::new(), ahead_memory })))
     }
 
-    /// Keeps what the client sends for later reads. It ends with the input, or when memory gets scarce. A later read meets an error
-    /// or the end again. The future can be dropped without losing anything.
-    pub(crate) async fn read_ahead(&self) {
-        let mut room = vec![0; AHEAD_BYTES];
-        while std::future::poll_fn(|cx| lock(&self.0).poll_read_ahead(cx, &mut room)).await {}
+    /// Keeps what the client sends for later reads, while memory is ample. A later read meets an error or the end again. It ends
+    /// only as [`Socket::evicted`] does, and can be dropped without losing anything.
+    pub(crate) async fn read_ahead(&self) -> MemoryRefusal {
+        let read = || std::future::poll_fn(|cx| lock(&self.0).poll_read_ahead(cx));
+        loop {
+            tokio::select! {
+                biased;
+                has_more = read() => if !has_more {
+                    return self.evicted().await;
+                },
+                refusal = self.evicted() => return refusal,
+            }
+        }
+    }
+
+    /// Whether input that was read ahead holds memory of the requests.
+    pub(crate) fn holds_memory(&self) -> bool {
+        lock(&self.0).ahead_memory.bytes() > 0
+    }
+
+    /// Ends if other clients lack that memory for some time.
+    pub(crate) async fn evicted(&self) -> MemoryRefusal {
+        if !self.holds_memory() {
+            return std::future::pending().await;
+        }
+        let pool = lock(&self.0).ahead_memory.pool().clone();
+        pool.evicts_stalled().await
     }
 
     /// Ends when the client has closed its side, or the connection is reset. It reads nothing, and makes no system call.
@@ -57,17 +81,28 @@ impl Socket {
 
 impl Shared {
     /// Whether it has kept more input.
-    fn poll_read_ahead(&mut self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<bool> {
-        let kept = self.ahead_memory.bytes();
-        if !self.ahead_memory.grow_if_ample(kept + room.len()) {
-            return Poll::Ready(false);
+    fn poll_read_ahead(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        let (kept, bytes_max) = (self.ahead.len(), self.ahead_memory.pool().bytes() / AHEAD_PARTS);
+        if kept + AHEAD_BYTES > self.ahead_memory.bytes() {
+            let capacity = (2 * kept + AHEAD_BYTES).min(bytes_max);
+            if capacity < kept + AHEAD_BYTES || !self.ahead_memory.grow_if_ample(capacity) {
+                return Poll::Ready(false);
+            }
+            self.ahead.reserve_exact(capacity - kept);
         }
-        let mut read = ReadBuf::new(room);
+        let mut room = [0; AHEAD_BYTES];
+        let mut read = ReadBuf::new(&mut room);
         let outcome = Pin::new(&mut self.stream).poll_read(cx, &mut read);
-        self.ahead_memory.shrink_to(kept + read.filled().len());
-        let has_more = ready!(outcome).is_ok() && !read.filled().is_empty();
-        self.ahead.extend(has_more.then(|| Bytes::copy_from_slice(read.filled())));
-        Poll::Ready(has_more)
+        self.ahead.extend(read.filled());
+        self.release_if_empty();
+        outcome.map(|outcome| outcome.is_ok() && !read.filled().is_empty())
+    }
+
+    fn release_if_empty(&mut self) {
+        if self.ahead.is_empty() {
+            self.ahead = VecDeque::new();
+            self.ahead_memory.shrink_to(0);
+        }
     }
 }
 
@@ -77,13 +112,15 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Shared { stream, ahead, ahead_memory } = &mut *lock(&self.0);
-        let Some(first) = ahead.front_mut() else { return Pin::new(stream).poll_read(cx, buffer) };
+        let mut shared = lock(&self.0);
+        let (first, _) = shared.ahead.as_slices();
+        if first.is_empty() {
+            return Pin::new(&mut shared.stream).poll_read(cx, buffer);
+        }
         let bytes = first.len().min(buffer.remaining());
         buffer.put_slice(&first[..bytes]);
-        first.advance(bytes);
-        ahead.pop_front_if(|first| first.is_empty());
-        ahead_memory.shrink_to(ahead_memory.bytes() - bytes);
+        shared.ahead.drain(..bytes);
+        shared.release_if_empty();
         Poll::Ready(Ok(()))
     }
 }

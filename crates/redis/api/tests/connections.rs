@@ -186,6 +186,30 @@ async fn a_pipeline_may_have_more_replies_than_wait_in_memory() {
 }
 
 #[tokio::test]
+async fn input_that_was_read_ahead_is_bounded_and_evicted_in_a_shortage() {
+    let pool = MemoryPool::evicting_after(Duration::from_millis(20), "requests", 8 << 20, 64 << 20);
+    let unread_timeout = 2 * WITHIN;
+    let mut config = Config { unread_bytes_max: 64 << 10, unread_timeout, ..Config::default() };
+    config.memory.requests = pool.clone();
+    let server = Server::start(Port::Any, None, config);
+    let (mut stream, request) = (server.connect().await, format!("ECHO {}\n", "x".repeat(10_000)));
+    let send = async { while stream.write_all(request.as_bytes()).await.is_ok() {} };
+    let cause_shortages = async {
+        loop {
+            assert!(pool.reserved_bytes() <= 1 << 20);
+            if pool.reserved_bytes() > 0 {
+                pool.refuse();
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::select! {
+        sent = timeout(WITHIN, send) => sent.expect("the server hangs up"),
+        () = cause_shortages => {}
+    }
+}
+
+#[tokio::test]
 async fn long_replies_keep_their_order_in_a_small_pool_and_release_it() {
     // On a busy host, a client that reads may look stalled.
     let pool = MemoryPool::evicting_after(2 * WITHIN, "replies", 1 << 20, 8 << 20);
