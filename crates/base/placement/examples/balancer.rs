@@ -1,7 +1,8 @@
 //! The balancer alone, on 1,000 nodes with 100,000 shards: balance, moves after a join and a split, and the time to heal.
-//! Then the time of one call, on 50 nodes in three zones with 1,000 shards.
+//! Then the time of one call, on 50 nodes in three zones with 1,000 shards. Last, a skewed load that moves, on 1,000 nodes
+//! with 10,000 shards.
 //!
-//! `cargo run --release -p quorate-placement --example balancer`
+//! `cargo run --release -p quorate-placement --example balancer`; with the argument `load`, it runs only the last part.
 //!
 //! The cost model: each shard has five replicas of 512 MiB. A node receives 100 MiB a second, and shares that equally among the
 //! two copies that it may be receiving, whether or not there is a second one. Senders are no limit. Changing a shard's members
@@ -16,8 +17,9 @@ use quorate_placement::hash;
 
 const NODES: u64 = 1_000;
 const SHARDS: u32 = 100_000;
+const SHARDS_UNDER_LOAD: u32 = 10_000;
 const REPLICAS: usize = 5;
-const RULES: Rules = Rules::DEFAULT;
+const RULES: Rules = Rules { follows_load: true, ..Rules::DEFAULT };
 const SHARD_MIB: u64 = 512;
 const RECEIVED_MIB_PER_SECOND: u64 = 100;
 const COPY_MS: u64 = 1_000 * SHARD_MIB * RULES.copies_max as u64 / RECEIVED_MIB_PER_SECOND;
@@ -33,6 +35,7 @@ struct Cluster {
 #[derive(Default)]
 struct Cost {
     copies: usize,
+    transfers: usize,
     /// Until each shard had all its replicas on nodes that are up.
     healed_ms: u64,
     total_ms: u64,
@@ -40,7 +43,7 @@ struct Cost {
 
 impl Cluster {
     /// With the replicas where the ring alone puts them.
-    fn new() -> Self {
+    fn new(shards: u32) -> Self {
         let on_ring = |node| consistent_hashing::Member { node: NodeId(node), weight: 1 };
         let on_ring: Vec<_> = (1..=NODES).map(on_ring).collect();
         let (replicas, points) = (REPLICAS, RULES.points);
@@ -49,7 +52,7 @@ impl Cluster {
             nodes.sort_unstable();
             Shard { key, replicas, bytes: SHARD_MIB << 20, nodes, ..Shard::default() }
         };
-        let shards = place(&on_ring, SHARDS, &rules).into_iter().zip(0..).map(shard).collect();
+        let shards = place(&on_ring, shards, &rules).into_iter().zip(0..).map(shard).collect();
         Cluster { members: (1..=NODES).map(member).collect(), shards }
     }
 
@@ -61,10 +64,11 @@ impl Cluster {
             for (shard, step) in next_steps(&self.members, &self.shards, &RULES) {
                 self.shards[shard].begin(step);
                 if matches!(step, Step::Lead(_)) {
+                    cost.transfers += 1;
                     continue;
                 }
                 let Shard { joining, leaving, .. } = &self.shards[shard];
-                let copies = usize::from(joining.is_some());
+                let copies = joining.len();
                 let heals = (self.members.iter())
                     .any(|member| member.health != Health::Up && leaving.contains(&member.node));
                 cost.copies += copies;
@@ -95,6 +99,15 @@ impl Cluster {
         self.shards.iter().flat_map(|shard| shard.nodes.iter().copied())
     }
 
+    /// The load that the busiest node leads, as a multiple of the mean.
+    fn peak(&self) -> f64 {
+        let mut loads = vec![0.0; self.members.len()];
+        for shard in &self.shards {
+            shard.leader.iter().for_each(|it| loads[it.0 as usize - 1] += f64::from(shard.load));
+        }
+        loads.iter().copied().fold(0.0, f64::max) * loads.len() as f64 / loads.iter().sum::<f64>()
+    }
+
     fn print_balance(&self) {
         let leaders = self.spread(self.shards.iter().filter_map(|shard| shard.leader));
         println!("  a node has {} replicas and leads {leaders}", self.spread(self.replicas()));
@@ -108,11 +121,20 @@ fn member(node: u64) -> Member {
         is_draining: false,
         is_impaired: false,
         zone: None,
+        disk_bytes: 0,
     }
 }
 
 fn main() {
-    let mut cluster = Cluster::new();
+    if std::env::args().nth(1).is_none_or(|part| part != "load") {
+        change_members();
+        time_calls();
+    }
+    move_load();
+}
+
+fn change_members() {
+    let mut cluster = Cluster::new(SHARDS);
     cluster.settle();
     println!("{NODES} nodes, {SHARDS} shards, {REPLICAS} replicas each");
     cluster.print_balance();
@@ -138,7 +160,32 @@ fn main() {
     cluster.shards.extend(children);
     println!("{splits} shards split: {} replicas move", cluster.settle().copies);
     cluster.print_balance();
-    time_calls();
+}
+
+/// A fifth of the shards has four fifths of the load, and that fifth changes. In between, each load wavers by a twentieth.
+fn move_load() {
+    let mut cluster = Cluster::new(SHARDS_UNDER_LOAD);
+    cluster.settle();
+    println!("{NODES} nodes, {SHARDS_UNDER_LOAD} shards, a skewed load");
+    for hot in 0..3 {
+        let mut settle_with = |wave: u32| {
+            for shard in &mut cluster.shards {
+                let mean = if shard.key * 5 / SHARDS_UNDER_LOAD == hot { 16_000 } else { 1_000 };
+                let drawn = hash(shard.key.into());
+                let load = mean / 2 + drawn as u32 % mean;
+                shard.load = load + load / 20 * (((drawn >> 32) as u32 ^ wave) % 2);
+            }
+            (cluster.peak(), cluster.settle(), cluster.peak())
+        };
+        let (before, Cost { copies, transfers, total_ms, .. }, after) = settle_with(0);
+        println!(
+            "the load moves: the busiest node has {before:.2} times the mean, and {after:.2} after {transfers} leader transfers \
+             and {copies} copies in {} s",
+            total_ms / 1_000
+        );
+        let steps = [1, 0, 1, 0, 1, 0].map(settle_with).map(|(_, it, _)| it.transfers + it.copies);
+        println!("  it wavers six times: {steps:?} steps");
+    }
 }
 
 /// A cluster grows from 3 nodes to 50. Its zones and its shards differ in size, which makes the search for a move long.

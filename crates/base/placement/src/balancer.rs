@@ -28,13 +28,26 @@
 //! stands in for an assigned one that is lost or draining, until the assigned one can take the replica again. Replicas on
 //! members that the shard does not name still follow the zones.
 //!
-//! Omitted: the request load of shards, the capacity of members, and zones within zones.
+//! With [`Rules::follows_load`], these rules hold too:
+//!
+//! - *Load.* The leaders of busy shards are spread by their load, and then the other leaders by their number in each keyspace
+//!   (`leader_loads.rs`). Busy replicas move from a member with much load to one with little (`rebalance.rs`). Each step must
+//!   gain a margin, so a load that wavers moves nothing back.
+//! - *Disks.* A member whose disk is small for the cluster's data gets fewer replicas and bytes (`shares.rs`).
+//! - An impaired member gets a replica only if a repair has no other place for it.
+//! - No move for the sake of balance lowers the number of zones that a shard can lose. A shard grows or shrinks by two replicas
+//!   in one step if the count in between could lose fewer.
+//!
+//! Omitted: the processors of members, and zones within zones.
 
+mod leader_loads;
 mod leaders;
 mod loads;
+mod model_sums;
 mod rebalance;
 mod repair;
 mod round;
+mod shares;
 #[cfg(test)]
 mod tests;
 mod zones;
@@ -78,6 +91,8 @@ pub struct Member {
     pub is_impaired: bool,
     /// Its zone, if it has one.
     pub zone: Option<Zone>,
+    /// The size of its disk; 0 if that is not known.
+    pub disk_bytes: u64,
 }
 
 /// The replicas of one shard.
@@ -91,10 +106,16 @@ pub struct Shard {
     pub must_grow: bool,
     /// The size of one replica.
     pub bytes: u64,
+    /// The work that it does in a second; 0 if it is quiet.
+    pub load: u32,
+    /// Its data model. The load of each model is spread by itself, because the unit of work differs.
+    pub model: u8,
+    /// Tells its keyspace from the others.
+    pub keyspace: u32,
     /// The nodes that are to have a replica, in order. They need not be members any more.
     pub nodes: Vec<NodeId>,
-    /// The one of them that is still being given its copy.
-    pub joining: Option<NodeId>,
+    /// Those of them that are still being given their copies: at most two.
+    pub joining: Vec<NodeId>,
     /// Other nodes, which keep their replicas until the change is complete.
     pub leaving: Vec<NodeId>,
     /// The node that should lead.
@@ -123,6 +144,8 @@ pub struct Rules {
     /// If not, the only steps are those that cancel a change, take a replica off a node that is draining or no member, or
     /// add one to a shard that [must grow](Shard::must_grow). [Assignments](Shard::assigned) are followed too.
     pub is_balancing: bool,
+    /// Whether the rules for load and disks hold: see the [module](self).
+    pub follows_load: bool,
 }
 
 /// One change of one shard.
@@ -132,6 +155,10 @@ pub enum Step {
     Add(NodeId),
     /// A node gives its replica up.
     Remove(NodeId),
+    /// Two nodes get a replica each, and their votes at the same moment.
+    AddTwo([NodeId; 2]),
+    /// Two nodes give their replicas up at the same moment.
+    RemoveTwo([NodeId; 2]),
     /// One node gets a replica, and then another gives its own up.
     Move {
         /// The node that has a replica.
@@ -139,7 +166,7 @@ pub enum Step {
         /// The node that gets one.
         to: NodeId,
     },
-    /// The node that was joining, if any, leaves instead.
+    /// The nodes that were joining leave instead.
     Cancel {
         /// The node that was leaving, if it is to stay.
         stays: Option<NodeId>,
@@ -149,49 +176,62 @@ pub enum Step {
 }
 
 impl Rules {
-    /// The rules of the database.
-    pub const DEFAULT: Rules =
-        Rules { epsilon: 5, points: 64, changes_max: 32, copies_max: 2, is_balancing: true };
+    /// The rules of a database that does not follow the load.
+    pub const DEFAULT: Rules = Rules {
+        epsilon: 5,
+        points: 64,
+        changes_max: 32,
+        copies_max: 2,
+        is_balancing: true,
+        follows_load: false,
+    };
 }
 
 impl Shard {
     /// Whether a node is joining or leaving.
     pub fn is_changing(&self) -> bool {
-        self.joining.is_some() || !self.leaving.is_empty()
+        !self.joining.is_empty() || !self.leaving.is_empty()
     }
 
     /// Begins a step.
     pub fn begin(&mut self, step: Step) {
         let (from, to) = match step {
-            Step::Add(to) => (None, Some(to)),
-            Step::Remove(from) => (Some(from), None),
-            Step::Move { from, to } => (Some(from), Some(to)),
-            Step::Cancel { stays } => (self.joining, stays),
+            Step::Add(to) => (Vec::new(), vec![to]),
+            Step::Remove(from) => (vec![from], Vec::new()),
+            Step::AddTwo(to) => (Vec::new(), to.into()),
+            Step::RemoveTwo(from) => (from.into(), Vec::new()),
+            Step::Move { from, to } => (vec![from], vec![to]),
+            Step::Cancel { stays } => (self.joining.clone(), Vec::from_iter(stays)),
             Step::Lead(node) => {
                 self.leader = Some(node);
                 return;
             }
         };
-        self.nodes.retain(|node| Some(*node) != from);
-        self.nodes.extend(to);
+        self.nodes.retain(|node| !from.contains(node));
+        self.nodes.extend(&to);
         self.nodes.sort_unstable();
-        self.leaving.retain(|node| Some(*node) != to);
-        self.leaving.extend(from);
+        self.leaving.retain(|node| !to.contains(node));
+        self.leaving.extend(&from);
         self.joining = to;
-        self.leader = self.leader.filter(|leader| Some(*leader) != from);
+        self.leader = self.leader.filter(|leader| !from.contains(leader));
     }
 
     /// Ends the change that is under way.
     pub fn complete(&mut self) {
-        self.joining = None;
+        self.joining.clear();
         self.leaving.clear();
     }
 
     /// Whether the replicas that are up and take no part in a change are a majority of all that may have a vote. The shard then
     /// has a live majority however far the change has come.
     pub fn has_sure_majority(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
-        let settled = self.nodes.iter().filter(|node| Some(**node) != self.joining);
-        2 * settled.filter(|node| is_up(**node)).count() > self.nodes.len() + self.leaving.len()
+        2 * self.settled().filter(|node| is_up(*node)).count()
+            > self.nodes.len() + self.leaving.len()
+    }
+
+    /// The nodes that have a whole replica, and keep it.
+    fn settled(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.iter().copied().filter(|node| !self.joining.contains(node))
     }
 
     /// The assigned nodes that have no replica.

@@ -166,6 +166,9 @@ pub struct ShardEntry {
     /// Whether its only replica is damaged, and so cannot be copied. Since level 21.
     #[prost(bool, tag = "62")]
     is_damaged: bool,
+    /// A second node that is being given its replica, and gets its vote together with `joining_node`. Since level 21.
+    #[prost(uint64, optional, tag = "73")]
+    second_joining_node: Option<u64>,
 }
 
 /// A split that is to be made.
@@ -474,7 +477,7 @@ impl Directory {
         for group in groups {
             next.change_shard(*group, &mut |shard| {
                 shard.leaving.clear();
-                shard.joining_node = None;
+                (shard.joining_node, shard.second_joining_node) = (None, None);
                 shard.finish_reassignment();
             });
         }
@@ -501,6 +504,7 @@ impl Directory {
                 last_slot,
                 nodes,
                 joining_node,
+                second_joining_node: old.second_joining_node,
                 leaving,
                 is_pinned,
                 bytes,

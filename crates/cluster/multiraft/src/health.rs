@@ -345,7 +345,8 @@ impl Evidence<'_> {
     fn has_majority(&self, is_so: impl Fn(&NodeReport) -> bool) -> bool {
         let nodes = self.shard.nodes().chain(self.shard.leaving());
         let count = nodes.filter(|node| is_so(self.node(*node))).count();
-        2 * count + usize::from(self.shard.is_moving()) > self.shard.nodes().len()
+        2 * count + self.shard.joining().count().max(self.shard.is_moving().into())
+            > self.shard.nodes().len()
     }
 
     fn works(&self, node: NodeId) -> bool {
@@ -365,7 +366,7 @@ impl Evidence<'_> {
         let mut missing = Vec::new();
         if counted.working >= counted.wanted {
             missing.clone_from(&counted.missing);
-            missing.retain(|it| self.shard.joining() != Some(NodeId(*it)));
+            missing.retain(|it| !self.shard.is_joining(NodeId(*it)));
         }
         missing.extend(self.shard.leaving().filter(|it| self.lagging.contains(it)).map(|it| it.0));
         (!missing.is_empty()).then(|| ShardHealth { missing, ..counted.clone() })

@@ -226,7 +226,14 @@ pub fn holders(root: &Membership) -> Vec<balancer::Member> {
         };
         let unused = Zone(zones.len());
         let zone = (!info.zone.is_empty()).then(|| *zones.entry(info.zone).or_insert(unused));
-        Some(balancer::Member { node: *node, health, is_draining: false, is_impaired: false, zone })
+        Some(balancer::Member {
+            node: *node,
+            health,
+            is_draining: false,
+            is_impaired: false,
+            zone,
+            disk_bytes: 0,
+        })
     });
     holders.collect()
 }

@@ -91,7 +91,7 @@ fn risks(members: &[Member], directory: &Directory) -> Vec<ZoneRisk> {
     }
     for shard in directory.placed() {
         // Until a move is complete, the voters may be those from before it or those after it.
-        let settled = shard.nodes().filter(|node| Some(*node) != shard.joining());
+        let settled = shard.nodes().filter(|node| !shard.is_joining(*node));
         let before = critical(&mut settled.chain(shard.leaving()));
         for zone in before.union(&critical(&mut shard.nodes())) {
             risks.entry(zone).or_default().shards.push(shard.group());

@@ -179,7 +179,7 @@ pub(crate) fn describe(
         }
         cx.count(answer.error_code);
         let works = |it: &CatalogBroker| {
-            let is_whole = shard.replicas.contains(&it.node) && shard.joining != Some(it.node);
+            let is_whole = shard.replicas.contains(&it.node) && !shard.joining.contains(&it.node);
             is_up(cx, it) && is_whole && !broken.contains(&(shard.group, it.node))
         };
         for broker in shown_replicas(catalog, topic, shard, answer.leader_id, &works) {

@@ -284,7 +284,7 @@ pub(crate) fn awaited_replicas(
     let Some(count) = beyond_majority(replicas_min, shard.replicas.len().min(wanted)) else {
         return Ok(None);
     };
-    let settled = shard.replicas.iter().filter(|node| shard.joining != Some(**node));
+    let settled = shard.replicas.iter().filter(|node| !shard.joining.contains(node));
     let up = settled.clone().filter(|node| !catalog.directory().is_unavailable(**node)).count();
     if up >= count.min(settled.count()) {
         return Ok(Some(count));

@@ -1,5 +1,7 @@
 //! Repairs shards that have too few replicas, too many, one on a member that leaves, too many in one zone, or none on a server.
 
+use std::cmp::Reverse;
+
 use quorate_core::NodeId;
 
 use super::round::{Round, is_idle, takes_replicas};
@@ -24,7 +26,7 @@ impl Round<'_> {
             }
             let shard = &self.shards[place];
             let step =
-                if is_only_misplaced { self.spread_of(shard) } else { self.repair_of(shard) };
+                if is_only_misplaced { self.spread_of(shard) } else { self.whole_repair_of(shard) };
             if let Some(step) = step {
                 self.begin(place, step);
                 has_begun = true;
@@ -82,6 +84,37 @@ impl Round<'_> {
         let to = self.target(shard, Some(from), excess_max)?;
         (shard.can_be_served_by(to) || shard.has_server(Some(from)))
             .then_some(Step::Move { from, to })
+    }
+
+    /// The next step for a faulty shard, or its next two as one. In three zones, three replicas and five survive the loss of any
+    /// zone, but four do not.
+    fn whole_repair_of(&self, shard: &Shard) -> Option<Step> {
+        let first = self.repair_of(shard)?;
+        if !self.rules.follows_load
+            || !shard.assigned.is_empty()
+            || shard.nodes.len().abs_diff(self.replicas_of(shard)) < 2
+        {
+            return Some(first);
+        }
+        let after = |step: Step| {
+            let mut next = shard.clone();
+            next.begin(step);
+            next.complete();
+            next
+        };
+        let between = after(first);
+        let is_stronger = |other: &Shard| self.losable_zones(other) > self.losable_zones(&between);
+        match (first, self.repair_of(&between)) {
+            (Step::Add(one), Some(Step::Add(other))) if is_stronger(shard) => {
+                Some(Step::AddTwo([one, other]))
+            }
+            (Step::Add(_), None) if is_stronger(shard) => None,
+            (Step::Remove(one), Some(Step::Remove(other))) => {
+                let both = Step::RemoveTwo([one, other]);
+                Some(if is_stronger(&after(both)) { both } else { first })
+            }
+            _ => Some(first),
+        }
     }
 
     /// The next step for a faulty shard; none if it has to wait.
@@ -142,7 +175,12 @@ impl Round<'_> {
                 && !shard.nodes.contains(&member.node);
             let excess = is_candidate.then(|| self.excess(shard, position, from))?;
             let is_spare = !shard.can_be_served_by(member.node);
-            (excess <= excess_max).then_some((is_spare && needs_server, excess, is_spare))
+            let drawbacks = (
+                Reverse(self.losable_with(shard, from, position)),
+                is_spare,
+                self.is_avoided(position),
+            );
+            (excess <= excess_max).then_some((is_spare && needs_server, excess, drawbacks))
         };
         let ranks: Vec<_> = self.members.iter().enumerate().map(rank_of).collect();
         let least = ranks.iter().flatten().copied().min()?;
@@ -150,11 +188,11 @@ impl Round<'_> {
         for bound in [self.load_min, self.load_max, usize::MAX] {
             let fits = |member: usize| {
                 ranks[member] == Some(least)
-                    && self.loads[member] < bound
+                    && self.scaled_replicas(member) < bound
                     && takes_replicas(&self.members[member])
             };
             let is_free = |member: usize| fits(member) && self.has_time(member);
-            let has_space = |member: usize| self.bytes[member] <= self.member_bytes_mean;
+            let has_space = |member: usize| self.scaled_bytes(member) <= self.member_bytes_mean;
             let best = self.first_on_ring(shard, |member| is_free(member) && has_space(member));
             if let Some(node) = best.or_else(|| self.first_on_ring(shard, is_free)) {
                 return Some(node);

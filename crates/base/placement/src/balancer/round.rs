@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use quorate_core::{NodeId, StableSort};
 
+use super::model_sums::ModelSums;
+use super::shares::Shares;
 use super::zones::{Capacities, Zones};
 use super::{Health, Member, Rules, Shard, Step};
 use crate::consistent_hashing;
@@ -21,7 +23,8 @@ pub(super) struct Round<'a> {
     pub(super) zones: Zones,
     /// The room on the members that are not draining, the lost ones too.
     staying: Capacities,
-    /// The fewest and the most replicas that a member should have.
+    pub(super) shares: Shares,
+    /// The fewest and the most replicas that an average member should have.
     pub(super) load_min: usize,
     pub(super) load_max: usize,
     /// How many replicas each member is to have, and how many of those it is still receiving.
@@ -31,6 +34,9 @@ pub(super) struct Round<'a> {
     pub(super) bytes: Vec<i128>,
     pub(super) member_bytes_mean: i128,
     pub(super) shard_bytes_mean: i128,
+    /// The number and the load of each member's replicas of each model. Both are 0 unless the rules follow the load.
+    pub(super) model_replicas: ModelSums,
+    pub(super) model_loads: ModelSums,
     /// How many shards are changing.
     pub(super) changes: usize,
     steps: Vec<(usize, Step)>,
@@ -43,9 +49,8 @@ impl<'a> Round<'a> {
         members.dedup_by_key(|member| member.node);
         let equal = |member: &Member| consistent_hashing::Member { node: member.node, weight: 1 };
         let on_ring: Vec<_> = members.iter().map(equal).collect();
-        let staying = || members.iter().filter(|member| !member.is_draining);
-        let holders = staying().filter(|member| member.health != Health::Lost).count().max(1);
-        let staying = Capacities::of(staying());
+        let holders = members.iter().filter(|member| holds_replicas(member)).count().max(1);
+        let staying = Capacities::of(members.iter().filter(|member| !member.is_draining));
         let total: usize = shards.iter().map(|shard| staying.replicas(shard.replicas)).sum();
         let total_bytes: i128 = shards
             .iter()
@@ -58,6 +63,7 @@ impl<'a> Round<'a> {
             ring: consistent_hashing::ring(&on_ring, rules.points),
             zones: Zones::new(&members),
             staying,
+            shares: Shares::new(&members, total_bytes / holders as i128, rules),
             load_min: (total / holders).saturating_sub(slack),
             load_max: total.div_ceil(holders) + slack,
             loads: vec![0; members.len()],
@@ -65,6 +71,8 @@ impl<'a> Round<'a> {
             bytes: vec![0; members.len()],
             member_bytes_mean: total_bytes / holders as i128,
             shard_bytes_mean: SHARD_BYTES_MEAN_MIN.max(total_bytes / total.max(1) as i128),
+            model_replicas: ModelSums::new(members.len()),
+            model_loads: ModelSums::new(members.len()),
             changes: 0,
             steps: Vec::new(),
             members,
@@ -83,20 +91,21 @@ impl<'a> Round<'a> {
             let shard = &self.shards[place];
             let is_down = |node| self.member(node).is_none_or(|it| it.health >= Health::Down);
             let stays = shard.leaving.iter().copied().find(|node| self.is_up(*node));
-            let is_cancelled = match shard.joining {
+            let is_cancelled = match shard.joining.is_empty() {
                 // If the node that was leaving is lost too, both go, provided that the others can do without them.
-                Some(joining) => {
+                false => {
                     let before = shard.nodes.iter().chain(&shard.leaving);
                     let is_lost = |node: &NodeId| {
                         self.member(*node).is_none_or(|it| it.health == Health::Lost)
                     };
-                    is_down(joining)
+                    shard.joining.iter().any(|node| is_down(*node))
                         && (stays.is_some()
                             || (shard.leaving.iter().all(is_lost)
-                                && self.has_majority(before.filter(|it| **it != joining))))
+                                && self
+                                    .has_majority(before.filter(|it| !shard.joining.contains(it)))))
                 }
                 // A node that was leaving has become necessary for a majority.
-                None => {
+                true => {
                     let down = shard.nodes.iter().filter(|node| is_down(**node));
                     stays.is_some() && 2 * down.count() >= shard.nodes.len()
                 }
@@ -144,6 +153,38 @@ impl<'a> Round<'a> {
         shard.nodes.iter().filter_map(|node| self.position(*node))
     }
 
+    /// How many replicas an average member would have if it were as full as this one.
+    pub(super) fn scaled_replicas(&self, member: usize) -> usize {
+        self.shares.scaled(member, self.loads[member] as i128) as usize
+    }
+
+    /// The same for bytes.
+    pub(super) fn scaled_bytes(&self, member: usize) -> i128 {
+        self.shares.scaled(member, self.bytes[member])
+    }
+
+    /// Whether a member gets a replica only for a repair that has no other place.
+    pub(super) fn is_avoided(&self, member: usize) -> bool {
+        self.rules.follows_load && self.members[member].is_impaired
+    }
+
+    /// How many zones a shard can lose once a member has got a replica, in the place of `from` or as a further one. It is none
+    /// if the rules do not look at that.
+    pub(super) fn losable_with(
+        &self,
+        shard: &Shard,
+        from: Option<NodeId>,
+        to: usize,
+    ) -> Option<usize> {
+        let others = self.holders(shard).filter(|it| Some(self.members[*it].node) != from);
+        self.rules.follows_load.then(|| self.zones.losable(&mut others.chain([to])))
+    }
+
+    /// How many zones a shard can lose, whichever they are.
+    pub(super) fn losable_zones(&self, shard: &Shard) -> usize {
+        self.zones.losable(&mut self.holders(shard))
+    }
+
     /// How many replicas a shard should have.
     pub(super) fn replicas_of(&self, shard: &Shard) -> usize {
         if shard.assigned.is_empty() {
@@ -186,12 +227,22 @@ impl<'a> Round<'a> {
             if let Some(member) = self.position(*node) {
                 change(&mut self.loads[member]);
                 self.bytes[member] += sign as i128 * shard.size();
+                if self.rules.follows_load {
+                    self.model_replicas.add(shard.model, member, sign as i128);
+                    self.model_loads.add(
+                        shard.model,
+                        member,
+                        sign as i128 * i128::from(shard.load),
+                    );
+                }
             }
         }
         if shard.is_changing() && self.has_majority(&shard.nodes) {
             change(&mut self.changes);
-            if let Some(member) = shard.joining.and_then(|node| self.position(node)) {
-                change(&mut self.copies[member]);
+            for node in &shard.joining {
+                if let Some(member) = self.position(*node) {
+                    change(&mut self.copies[member]);
+                }
             }
         }
     }
@@ -199,6 +250,11 @@ impl<'a> Round<'a> {
     pub(super) fn has_time(&self, member: usize) -> bool {
         self.copies[member] < self.rules.copies_max
     }
+}
+
+/// Whether a member counts for the averages.
+pub(super) fn holds_replicas(member: &Member) -> bool {
+    member.health != Health::Lost && !member.is_draining
 }
 
 /// Whether a member may get more replicas, or lead more shards.

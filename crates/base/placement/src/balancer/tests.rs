@@ -1,3 +1,4 @@
+mod load_and_disks;
 mod sizes_and_zones;
 
 use super::*;
@@ -27,6 +28,7 @@ impl Cluster {
             is_draining: false,
             is_impaired: false,
             zone: None,
+            disk_bytes: 0,
         });
     }
 
@@ -53,10 +55,10 @@ impl Cluster {
             }
             assert!(steps.len() <= self.rules.changes_max);
             for member in &self.members {
-                let copies = self.shards.iter().filter(|it| it.joining == Some(member.node));
+                let copies = self.shards.iter().filter(|it| it.joining.contains(&member.node));
                 assert!(copies.count() <= self.rules.copies_max);
             }
-            copied += self.shards.iter().filter(|shard| shard.joining.is_some()).count();
+            copied += self.shards.iter().map(|shard| shard.joining.len()).sum::<usize>();
         }
         panic!("the balancer does not come to rest");
     }

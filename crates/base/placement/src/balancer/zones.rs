@@ -15,10 +15,7 @@ pub(super) struct Capacities(Vec<usize>);
 
 impl Capacities {
     pub(super) fn of<'a>(members: impl Iterator<Item = &'a Member>) -> Self {
-        let mut zones: Vec<_> = members.map(|member| member.zone).collect();
-        zones.sort_unstable();
-        let sizes: Vec<usize> =
-            zones.chunk_by(|one, other| one.is_some() && one == other).map(<[_]>::len).collect();
+        let sizes = sizes(members.map(|member| member.zone).collect());
         let largest = sizes.iter().copied().max().unwrap_or(0);
         let capacity = |limit: usize| sizes.iter().map(|size| limit.min(*size)).sum();
         Capacities((0..=largest).map(capacity).collect())
@@ -64,6 +61,24 @@ impl Zones {
         let is_neighbour = |other: &usize| *other != member && self.of_member[*other] == Some(zone);
         1 + others.into_iter().filter(is_neighbour).count()
     }
+
+    /// How many zones a shard with replicas on these members can lose, whichever they are, and keep its majority.
+    pub(super) fn losable(&self, members: &mut dyn Iterator<Item = usize>) -> usize {
+        let mut sizes = sizes(members.map(|member| self.of_member[member]).collect());
+        sizes.sort_unstable();
+        let (all, mut lost) = (sizes.iter().sum::<usize>(), 0);
+        let keeps_majority = |size: &&usize| {
+            lost += **size;
+            2 * lost < all
+        };
+        sizes.iter().rev().take_while(keeps_majority).count()
+    }
+}
+
+/// How many of some members each zone has. A member without a zone counts as a zone by itself.
+fn sizes(mut zones: Vec<Option<Zone>>) -> Vec<usize> {
+    zones.sort_unstable();
+    zones.chunk_by(|one, other| one.is_some() && one == other).map(<[_]>::len).collect()
 }
 
 /// The zones without any one of which a group has no majority. `voters` has the zone of each voter.

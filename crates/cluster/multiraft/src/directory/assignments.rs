@@ -42,8 +42,7 @@ impl Directory {
         let replicas = self.catalog().wanted_replicas(keyspace.kind(), keyspace, given, true);
         let mut next = keyspace.shards[number as usize].clone();
         // A copy that only the replaced assignment needs ends now, provided that the replica which it replaces can stay.
-        let is_needless =
-            next.assigned().any(|it| Some(it) == next.joining() && !nodes.contains(&it));
+        let is_needless = next.assigned().any(|it| next.is_joining(it) && !nodes.contains(&it));
         let stays = next.leaving().find(|it| !self.is_unavailable(*it));
         if is_needless && (stays.is_some() || next.leaving.is_empty()) {
             next.begin(Step::Cancel { stays });

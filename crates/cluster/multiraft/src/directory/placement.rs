@@ -227,7 +227,7 @@ impl Directory {
             self.keyspaces().flat_map(|it| it.shards.iter().map(move |shard| (it.kind, shard)));
         let here = all.filter(|(kind, it)| layout.of_shard(self, *kind, it) == event_loop);
         let mut own = here.map(|(_, shard)| shard).filter(|it| it.is_at(node));
-        own.any(|shard| shard.nodes().all(|it| it == node || Some(it) == shard.joining()))
+        own.any(|shard| shard.nodes().all(|it| it == node || shard.is_joining(it)))
     }
 
     /// The next directory, with new sizes of some shards.
@@ -268,9 +268,14 @@ impl Directory {
 }
 
 impl ShardEntry {
-    /// The one of its nodes that is being given a replica.
-    pub fn joining(&self) -> Option<NodeId> {
-        self.joining_node.map(NodeId)
+    /// Those of its nodes that are being given a replica: at most two.
+    pub fn joining(&self) -> impl Iterator<Item = NodeId> + use<> {
+        self.joining_node.into_iter().chain(self.second_joining_node).map(NodeId)
+    }
+
+    /// Whether a node is being given a replica.
+    pub fn is_joining(&self, node: NodeId) -> bool {
+        self.joining().any(|it| it == node)
     }
 
     /// The nodes that are giving their replicas up.
@@ -280,7 +285,7 @@ impl ShardEntry {
 
     /// The node that should lead it.
     pub fn preferred_leader(&self) -> Option<NodeId> {
-        let is_settled = |node: &u64| self.nodes.contains(node) && self.joining_node != Some(*node);
+        let is_settled = |node: &u64| self.nodes.contains(node) && !self.is_joining(NodeId(*node));
         self.assigned().next().map(|it| it.0).filter(is_settled).or(self.leader).map(NodeId)
     }
 
@@ -305,10 +310,9 @@ impl ShardEntry {
         balancer::Shard {
             key: self.group,
             replicas: self.nodes.len(),
-            must_grow: false,
             bytes: self.bytes,
             nodes: self.nodes().collect(),
-            joining: self.joining(),
+            joining: self.joining().collect(),
             leaving: self.leaving().collect(),
             leader: self.preferred_leader(),
             is_pinned: self.is_pinned(),
@@ -317,8 +321,8 @@ impl ShardEntry {
                 || self.parent != 0
                 || self.recovery.is_some()
                 || self.is_damaged,
-            servers: Vec::new(),
             assigned: self.assigned().collect(),
+            ..balancer::Shard::default()
         }
     }
 
@@ -327,7 +331,8 @@ impl ShardEntry {
         shard.begin(step);
         self.nodes = shard.nodes.iter().map(|node| node.0).collect();
         self.leaving = shard.leaving.iter().map(|node| node.0).collect();
-        self.joining_node = shard.joining.map(|node| node.0);
+        [self.joining_node, self.second_joining_node] =
+            [0, 1].map(|it| shard.joining.get(it).map(|node| node.0));
         self.leader = shard.leader.map(|node| node.0);
     }
 }

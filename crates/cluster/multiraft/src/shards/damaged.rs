@@ -24,7 +24,7 @@ impl Shards {
 
     fn has_damage_news(&self, shard: &ShardEntry) -> bool {
         // A copy to this node is complete, and must not be cancelled.
-        let is_joining = shard.joining() == Some(self.config.raft.me);
+        let is_joining = shard.is_joining(self.config.raft.me);
         self.get(shard.group()).filter(|_| !is_joining).is_some_and(|it| {
             it.raft.is_leader() && shard.is_damaged() != (it.keeps_damage() && it.is_only_copy())
         })

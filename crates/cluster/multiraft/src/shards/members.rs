@@ -2,7 +2,8 @@
 //!
 //! 1. Root changes the nodes at which the directory wants a replica. A new node begins with an empty one.
 //! 2. The leader adds the new node as a learner, promotes it once it has caught up, and removes the old one. With zones
-//!    the last two are one joint change: in between, one zone could have two of four votes.
+//!    the last two are one joint change: in between, one zone could have two of four votes. For the same reason, two
+//!    nodes that join together get their votes in one change, and two that leave together lose them in one.
 //! 3. The leader has root note that the old node has left. Only then does that node remove its replica.
 //!
 //! Nodes learn a directory at different times. By an outdated one, a leader could undo a move whose old replica is about to be
@@ -107,23 +108,32 @@ fn next_change(
     let members = raft.membership();
     let standing = |node: NodeId| members.get(node).map(|member| member.standing);
     let missing = shard.nodes().find(|node| standing(*node).is_none());
-    let learner = shard.nodes().find(|node| standing(*node) == Some(Standing::Learner));
+    let learners = shard.nodes().filter(|node| standing(*node) == Some(Standing::Learner));
+    let learners = Vec::from_iter(learners.take(shard.joining().count().max(1)));
+    let formers = || members.members.keys().copied().filter(|it| shard.nodes().all(|n| n != *it));
+    let is_following = |node: NodeId| raft.is_following(&config.raft, node);
     // Silent ones go first, since the others may be needed for a majority. The leader goes last.
-    let former = members.members.keys().copied().filter(|node| shard.nodes().all(|n| n != *node));
-    let former =
-        former.min_by_key(|node| (raft.is_following(&config.raft, *node), *node == config.raft.me));
+    let former = formers().min_by_key(|node| (is_following(*node), *node == config.raft.me));
     let has_zone = |node| {
         root.get(node).is_some_and(|it| !MemberInfo::decode_or_default(&it.context).zone.is_empty())
     };
-    match (missing, learner, former) {
+    let is_ready = |it: &NodeId| root.get(*it).is_some() && knows_the_members(config, raft, *it);
+    let leave_together = formers().count() == 2
+        && formers().all(|node| members.is_voter(node) && is_following(node) && has_zone(node));
+    match (missing, &learners[..], former) {
         (Some(node), ..) => Next::Change(Change::AddLearner { node, context: note(version) }),
-        (_, Some(node), _) if root.get(node).is_none() => Next::Wait,
-        (_, Some(node), _) if !knows_the_members(config, raft, node) => Next::Wait,
-        (_, Some(node), Some(former)) if has_zone(node) => Next::Change(Change::All(vec![
+        _ if !learners.iter().all(is_ready) => Next::Wait,
+        (_, &[one, other], _) => {
+            Next::Change(Change::All([one, other].map(|node| Change::Promote { node }).into()))
+        }
+        (_, &[node], Some(former)) if has_zone(node) => Next::Change(Change::All(vec![
             Change::Promote { node },
             Change::Remove { node: former },
         ])),
-        (_, Some(node), _) => Next::Change(Change::Promote { node }),
+        (_, &[node], _) => Next::Change(Change::Promote { node }),
+        _ if leave_together => {
+            Next::Change(Change::All(formers().map(|node| Change::Remove { node }).collect()))
+        }
         (.., Some(node)) => Next::Change(Change::Remove { node }),
         // The members are right, and only the note is missing.
         _ if shard.is_moving() && !is_noted(config, members, version) => {

@@ -106,8 +106,8 @@ pub struct KafkaShard {
     pub replicas: Vec<NodeId>,
     /// The node that should lead it.
     pub preferred_leader: Option<NodeId>,
-    /// The node that is getting a replica.
-    pub joining: Option<NodeId>,
+    /// The nodes that are getting a replica.
+    pub joining: Vec<NodeId>,
     /// For a partition of `__consumer_offsets`, the coordinator whose journal it shows.
     pub journal: Option<u32>,
     /// The nodes that a client has chosen, in its order; none if the cluster chooses.
@@ -311,7 +311,7 @@ impl KafkaShard {
             event_loop: cluster.loop_of_partition(entry),
             replicas: entry.nodes().chain(entry.leaving()).collect(),
             preferred_leader: entry.preferred_leader(),
-            joining: entry.joining(),
+            joining: entry.joining().collect(),
             journal: None,
             assigned: entry.assigned().collect(),
             original: entry.original().collect(),

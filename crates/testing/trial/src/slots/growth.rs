@@ -301,7 +301,7 @@ impl Growth {
         {
             return;
         }
-        let joining = directory.placed().find_map(ShardEntry::joining);
+        let joining = directory.placed().find_map(|shard| shard.joining().next());
         if clients.rng().below(if joining.is_some() { 4 } else { 30 }) > 0 {
             return;
         }
@@ -336,13 +336,13 @@ fn replica<'a>(
 /// Whether each shard has three voters, and is to keep them.
 fn can_lose_one(directory: &Directory, cluster: &Cluster<'_, Node>, machines: Machines) -> bool {
     let has_three = |shard: &ShardEntry| {
-        let settled = || shard.nodes().filter(|node| Some(*node) != shard.joining());
+        let settled = || shard.nodes().filter(|node| !shard.is_joining(*node));
         let knows_all = |node: NodeId| {
             let replica = replica(cluster, machines, node, shard.group());
             replica.is_some_and(|it| settled().all(|at| it.membership().is_voter(at)))
         };
         // A node that leaves keeps its vote only until another has one. Without another, it may have lost it already.
-        let is_replaced = shard.leaving().len() == 1 && shard.joining().is_some();
+        let is_replaced = shard.leaving().len() == 1 && shard.joining().next().is_some();
         settled().count() + usize::from(is_replaced) >= 3 && settled().all(knows_all)
     };
     directory.placed().chain(directory.retired()).all(has_three)

@@ -4,7 +4,7 @@ const MIB: u64 = 1 << 20;
 
 impl Cluster {
     /// Zones with so many members, numbered from 1, and new shards.
-    fn in_zones(sizes: &[usize], shards: usize, replicas: usize) -> Self {
+    pub(super) fn in_zones(sizes: &[usize], shards: usize, replicas: usize) -> Self {
         let mut cluster = Cluster::new(0, 0, replicas);
         for (zone, size) in sizes.iter().enumerate() {
             (0..*size).for_each(|_| cluster.join_zone(Some(Zone(zone))));
@@ -13,13 +13,13 @@ impl Cluster {
         cluster
     }
 
-    fn join_zone(&mut self, zone: Option<Zone>) {
+    pub(super) fn join_zone(&mut self, zone: Option<Zone>) {
         let node = self.members.len() as u64 + 1;
         self.join(node);
         self.member(node).zone = zone;
     }
 
-    fn create(&mut self, count: usize, replicas: usize) {
+    pub(super) fn create(&mut self, count: usize, replicas: usize) {
         for nodes in place_new(&self.members, &self.shards.iter().collect(), count, replicas, &[]) {
             let key = self.shards.len() as u32;
             self.shards.push(Shard { key, replicas, nodes, ..Shard::default() });
@@ -31,7 +31,7 @@ impl Cluster {
         members.for_each(|member| member.health = health);
     }
 
-    fn zones_of(&self, nodes: &[NodeId]) -> Vec<Option<Zone>> {
+    pub(super) fn zones_of(&self, nodes: &[NodeId]) -> Vec<Option<Zone>> {
         nodes.iter().map(|node| self.members[node.0 as usize - 1].zone).collect()
     }
 
@@ -55,7 +55,7 @@ impl Cluster {
         sets.map(share).min()
     }
 
-    fn bytes(&self, node: u64) -> u64 {
+    pub(super) fn bytes(&self, node: u64) -> u64 {
         self.shards.iter().filter(|it| it.nodes.contains(&NodeId(node))).map(|it| it.bytes).sum()
     }
 }
