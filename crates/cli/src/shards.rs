@@ -241,6 +241,7 @@ fn as_json(shard: &Shard) -> Value {
         "keys": shard.keys,
         "bytes": shard.bytes,
         "commands": shard.commands,
+        "load": shard.load,
         "is_being_split": shard.is_being_split,
         "is_moving": shard.is_moving,
         "leaving": shard.leaving,

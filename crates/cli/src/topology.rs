@@ -174,8 +174,9 @@ fn warnings_of(ZoneRisk { zone, stops_cluster, shards }: &ZoneRisk) -> Vec<Strin
 
 fn node_table(nodes: &[Node]) -> String {
     let or_dash = |text: &str| if text.is_empty() { "-".into() } else { text.to_owned() };
+    let has_load = nodes.iter().any(|node| node.load > 0);
     let row = |node: &Node| {
-        vec![
+        let mut cells = vec![
             or_dash(&node.zone),
             or_dash(&node.name),
             format!("{:x}", node.id),
@@ -187,10 +188,13 @@ fn node_table(nodes: &[Node]) -> String {
             } else {
                 bytes(i64::try_from(node.bytes).unwrap_or(i64::MAX))
             },
-        ]
+        ];
+        cells.extend(has_load.then(|| node.load.to_string()));
+        cells
     };
     let mut header = ["zone", "name", "id", "role"].map(|title| (title, Align::Left)).to_vec();
     header.extend([("replicas", Align::Right), ("size", Align::Right)]);
+    header.extend(has_load.then_some(("load", Align::Right)));
     table::render(&header, &nodes.iter().map(row).collect::<Vec<_>>())
 }
 
@@ -217,6 +221,7 @@ fn as_json(TopologyResponse { nodes, keyspaces, risks }: &TopologyResponse) -> V
             "is_data_node": node.is_data_node,
             "replicas": node.replicas,
             "bytes": node.bytes,
+            "load": node.load,
         })
     };
     let keyspace = |keyspace: &Keyspace| {

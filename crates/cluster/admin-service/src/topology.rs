@@ -59,7 +59,7 @@ pub(crate) async fn give_up_member(
     Ok(wire::GiveUpMemberResponse {})
 }
 
-fn member(MemberLoad { member, replicas, bytes }: MemberLoad) -> wire::Node {
+fn member(MemberLoad { member, replicas, bytes, load }: MemberLoad) -> wire::Node {
     wire::Node {
         id: member.node.0,
         name: member.info.name,
@@ -68,6 +68,7 @@ fn member(MemberLoad { member, replicas, bytes }: MemberLoad) -> wire::Node {
         is_data_node: member.info.is_data_node,
         replicas,
         bytes,
+        load,
     }
 }
 

@@ -13,7 +13,9 @@ use quorate_multiraft::clock::Reading;
 
 use crate::address_check::{self, AddressWatch};
 use crate::quotas::{self, KeyspaceQuota};
-use crate::{LocalMember, clocks, disk_reserve, integrity, lease_reads, levels, zones};
+use crate::{
+    LoadSettings, LocalMember, clocks, disk_reserve, integrity, lease_reads, levels, zones,
+};
 
 /// The clocks, threads and disk of a member's machine, real or simulated.
 pub trait Hardware: Send + Sync {
@@ -49,6 +51,8 @@ pub struct DutySettings {
     pub has_zone: bool,
     /// Whether the node reads by lease.
     pub reads_by_lease: bool,
+    /// How the load of shards is measured.
+    pub load: LoadSettings,
 }
 
 impl LocalMember {
@@ -68,7 +72,7 @@ impl LocalMember {
         busy_loops::start(node, self.election_timeout, Box::new(move || threads.sample_busy()));
         rest::start(node);
         node.spawn("clock", clocks::run(self.clone(), hardware.clone()));
-        self.start(settings.corrupt_check_time, services);
+        self.start(settings.corrupt_check_time, settings.load, services);
         levels::start(self);
         node.spawn("disk reserve", disk_reserve::keep(self.clone(), hardware));
         quotas::start(self, settings.quotas);

@@ -16,9 +16,7 @@ use quorate_duties::table::CallTable;
 use quorate_duties::{BoxFuture, LocalNode, calls};
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{Level, Query};
-use quorate_root::behaviours::{
-    Behaviours, EARLIER, IGNORES_SETTINGS, LEVEL, are_ended_by, kept_at,
-};
+use quorate_root::behaviours::{Behaviours, EARLIER, LEVEL, RECENT, are_ended_by, kept_at};
 use quorate_root::error::Error;
 use tracing::{info, warn};
 
@@ -133,7 +131,7 @@ pub fn answer_in(cluster: u64, answer: Bytes) -> Option<Answer> {
     let members = Members::from(MemberList::decode(answer).ok()?).members;
     let lowest = members.iter().map(|it| it.info.level).filter(|level| *level > 0).min();
     let has_ended = lowest.map(Level).is_some_and(are_ended_by);
-    Some(Answer::Keeps(if has_ended { IGNORES_SETTINGS } else { EARLIER }))
+    Some(Answer::Keeps(if has_ended { RECENT } else { EARLIER }))
 }
 
 /// Sets the node's [`NodeBehaviours`], and answers its peers. The returned duty ends only if the node must start again, because
@@ -174,10 +172,10 @@ pub fn start(
                 return;
             }
             kept = learned;
-        } else if kept.without(IGNORES_SETTINGS) != Behaviours::NONE
+        } else if kept.without(RECENT) != Behaviours::NONE
             && duty.node.status().await.is_ok_and(|it| are_ended_by(it.level))
         {
-            return duty.save(IGNORES_SETTINGS).await;
+            return duty.save(RECENT).await;
         }
         duty.follow(kept).await;
         std::future::pending().await
@@ -235,8 +233,8 @@ impl Duty {
     async fn follow(&self, mut kept: Behaviours) {
         loop {
             let Ok(status) = self.node.status().await else { return };
-            if kept.without(IGNORES_SETTINGS) != Behaviours::NONE && are_ended_by(status.level) {
-                kept = IGNORES_SETTINGS;
+            if kept.without(RECENT) != Behaviours::NONE && are_ended_by(status.level) {
+                kept = RECENT;
                 self.change_to(kept).await;
             }
             if status.level >= LEVEL
@@ -299,7 +297,7 @@ mod tests {
 
     #[test]
     fn a_guess_follows_a_member_that_knows_and_is_careful_beside_an_earlier_version() {
-        let few = IGNORES_SETTINGS;
+        let few = RECENT;
         for (levels, kept) in [([0, 0, 0], EARLIER), ([14, 16, 21], EARLIER), ([0, 20, 21], few)] {
             let mut earlier = CallTable::default();
             earlier.add(move |_: ListMembers| {

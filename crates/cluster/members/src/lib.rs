@@ -6,6 +6,7 @@
 //! | `changes` | changes the members through root's leader |
 //! | [`removal_check`] | refuses to remove a member that a keyspace needs |
 //! | `survey` | finds out the health of all shards |
+//! | [`load`] | records the loads of shards and the sizes of disks that the survey has found |
 //! | [`progress`] | judges the member by its syncs, round trips and pauses, and ends it if its disk hangs |
 //! | `integrity` | compares replicas, scrubs files, and reports damage |
 //! | [`maintenance`] | introduces the node, promotes learners, compacts the history, and notices the node's removal |
@@ -40,6 +41,7 @@ mod integrity;
 mod leader_log;
 mod lease_reads;
 mod levels;
+pub mod load;
 pub mod maintenance;
 mod own_alarm;
 pub mod progress;
@@ -58,6 +60,7 @@ use std::time::Duration;
 use quorate_duties::LocalNode;
 use quorate_duties::service::Member;
 use quorate_duties::table::CallTable;
+pub use quorate_multiraft::load::LoadSettings;
 
 pub use background::{DutySettings, Hardware};
 pub use compactor::AutoCompaction;
@@ -82,9 +85,14 @@ pub struct LocalMember {
 impl LocalMember {
     /// Starts the survey and the corruption check, and answers the calls of peers. Without `compare_every`, this node compares
     /// replicas only when a peer asks for it.
-    pub fn start(&self, compare_every: Option<Duration>, services: &mut CallTable) {
+    pub fn start(
+        &self,
+        compare_every: Option<Duration>,
+        load: LoadSettings,
+        services: &mut CallTable,
+    ) {
         self.serve_changes(services);
-        self.start_survey(services);
+        self.start_survey(load, services);
         self.start_comparisons(compare_every, services);
     }
 }

@@ -6,13 +6,14 @@
 //! A survey reads all replicas. So a cluster with thousands of shards is surveyed less often while it is *calm*: all shards
 //! are healthy, and the members, their alarms, their availability and root's leader have not changed lately.
 //!
-//! The same answers say which members serve the Redis API, so that no cluster client is sent to a closed port.
+//! The same answers say which members serve the Redis API, so that no cluster client is sent to a closed port. They also have
+//! the work of each replica and the size of each disk, for the [balancer](crate::load).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, ok};
-use quorate_core::{NodeId, SortedMap, SortedSet};
+use quorate_core::{NodeId, SortedSet};
 use quorate_duties::calls;
 use quorate_duties::event_loops::{ClusterView, GetReplicas};
 use quorate_duties::peers::{PeerCall, PeerError};
@@ -20,13 +21,14 @@ use quorate_duties::service::Member;
 use quorate_duties::table::CallTable;
 use quorate_kv::auth::AuthQuery;
 use quorate_multiraft::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
+use quorate_multiraft::load::{LoadMeter, LoadSettings};
 use quorate_raft::Membership;
 use quorate_root::error::Error;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
-use crate::LocalMember;
 use crate::vitals::{ReplicaSurvey, Reports};
+use crate::{LocalMember, load};
 
 const PAUSE: Duration = Duration::from_secs(1);
 /// The pause while a shard is unavailable. Some requests skip such a shard, so its return must be noticed soon.
@@ -49,6 +51,20 @@ struct MemberNews {
     members: Arc<Membership>,
     unavailable: SortedSet<NodeId>,
     leader: Option<NodeId>,
+}
+
+/// What all members have answered.
+#[derive(Default)]
+struct Answers {
+    reports: Reports,
+    without_redis: SortedSet<NodeId>,
+    disks: Vec<(NodeId, u64)>,
+}
+
+/// What a node remembers between the surveys in which it asks the members itself.
+struct Surveyor {
+    assessor: Assessor,
+    meter: LoadMeter,
 }
 
 calls! {
@@ -87,6 +103,9 @@ struct WireReplicas {
     /// The revision of its users and roles; 0 if it is not known.
     #[prost(uint64, tag = "5")]
     auth_revision: u64,
+    /// The size of its disk; 0 if it is not known.
+    #[prost(uint64, tag = "16")]
+    disk_bytes: u64,
 }
 
 #[derive(prost::Message)]
@@ -106,7 +125,7 @@ struct WireSurvey {
 
 impl LocalMember {
     /// Begins the surveys. They end when the node stops.
-    pub fn start_survey(&self, services: &mut CallTable) {
+    pub fn start_survey(&self, load: LoadSettings, services: &mut CallTable) {
         let local = self.clone();
         services.add(move |_: FetchSurvey| ok(SurveyReply { survey: Some(local.last_survey()) }));
         let local = self.clone();
@@ -120,7 +139,7 @@ impl LocalMember {
         self.node.spawn("survey requests", self.clone().serve_requests(requested));
         let surveyor = self.clone();
         self.node.spawn("survey", async move {
-            if surveyor.run_surveys().await.is_err() {
+            if surveyor.run_surveys(load).await.is_err() {
                 surveyor.vitals.survey.send_modify(|survey| survey.is_pending = false);
             }
             surveyor.vitals.surveyor.send_replace(None);
@@ -136,7 +155,8 @@ impl LocalMember {
         }
         let auth_revision = self.auth_revision(true).await.unwrap_or(0);
         let (node, serves_redis) = (self.node.me().0, self.serves_redis);
-        Ok(WireReplicas { node, replicas, serves_redis, is_partial, auth_revision })
+        let disk_bytes = self.vitals.disk.borrow().size_bytes;
+        Ok(WireReplicas { node, replicas, serves_redis, is_partial, auth_revision, disk_bytes })
     }
 
     /// The name of a member that knows a change of the users which this node lacks and cannot get. It may have revoked a login
@@ -168,10 +188,11 @@ impl LocalMember {
         WireSurvey { health: is_own.then_some(health), without_redis }
     }
 
-    async fn run_surveys(&self) -> Result<(), Error> {
-        let (mut assessor, mut news, mut quiet_surveys) = (None, MemberNews::default(), 0_u32);
+    async fn run_surveys(&self, load: LoadSettings) -> Result<(), Error> {
+        let (mut surveyor, mut news, mut quiet_surveys) = (None, MemberNews::default(), 0_u32);
         loop {
-            let ClusterView { directory, members: root, .. } = self.node.cluster(false).await?;
+            let cluster = self.node.cluster(false).await?;
+            let directory = &cluster.directory;
             let members = match self.node.members(false).await {
                 Ok(members) => members.members,
                 Err(Error::Stopped) => return Err(Error::Stopped),
@@ -181,30 +202,21 @@ impl LocalMember {
             let survey = if directory.keyspaces().next().is_none() || members.is_empty() {
                 ReplicaSurvey::default()
             } else if let Some(survey) = self.fetch_from_leader(&members).await {
-                assessor = None;
+                surveyor = None;
                 survey
             } else {
-                let (nodes, without_redis) = self.ask_all(members, &previous).await;
-                // A lost leader is noticed within two election timeouts, and the election follows.
-                let new = || Assessor::new(3 * self.election_timeout);
-                let (known, now) = ((&*directory, &*root), self.node.uptime());
-                let mut health =
-                    assessor.get_or_insert_with(new).assess(known, &nodes, &previous.health, now);
-                for check in &*self.removal_checks {
-                    health.keyspaces.extend(check.assess_unsharded(&directory, &nodes));
-                }
-                ReplicaSurvey {
-                    is_pending: false,
-                    is_own: true,
-                    troubled: health.troubled(),
-                    health,
-                    without_redis,
-                }
+                let answers = self.ask_all(members, &previous).await;
+                let surveyor = surveyor.get_or_insert_with(|| Surveyor {
+                    // A lost leader is noticed within two election timeouts, and the election follows.
+                    assessor: Assessor::new(3 * self.election_timeout),
+                    meter: load::new_meter(&self.node, load),
+                });
+                self.assess(surveyor, &cluster, answers, &previous.health)
             };
             let pause =
                 if survey.health.unavailable().is_empty() { PAUSE } else { PAUSE_IN_OUTAGE };
             for check in &*self.removal_checks {
-                check.note_health(&self.node, &directory, &survey.health);
+                check.note_health(&self.node, directory, &survey.health);
             }
             quiet_surveys = if survey.troubled.keyspaces.is_empty() {
                 quiet_surveys.saturating_add(1)
@@ -218,7 +230,7 @@ impl LocalMember {
             let shards = directory.shard_count() as u32;
             let calm_until = self.node.uptime() + CALM_PAUSE_PER_SHARD * shards;
             self.node.next_round(pause.max(PAUSE_PER_SHARD * shards)).await;
-            if pause == PAUSE && assessor.is_none() && shards > 0 {
+            if pause == PAUSE && surveyor.is_none() && shards > 0 {
                 self.node.next_round(FETCH_DELAY).await;
             }
             while self.node.uptime() < calm_until {
@@ -232,6 +244,25 @@ impl LocalMember {
                 self.node.next_round(PAUSE).await;
             }
         }
+    }
+
+    fn assess(
+        &self,
+        Surveyor { assessor, meter }: &mut Surveyor,
+        cluster: &ClusterView,
+        Answers { reports, without_redis, disks }: Answers,
+        previous: &Health,
+    ) -> ReplicaSurvey {
+        let (directory, now) = (&*cluster.directory, self.node.uptime());
+        let mut health = assessor.assess((directory, &cluster.members), &reports, previous, now);
+        for check in &*self.removal_checks {
+            health.keyspaces.extend(check.assess_unsharded(directory, &reports));
+        }
+        if let Some(change) = meter.observe(directory, (&reports, &disks), now) {
+            load::record(&self.node, cluster, change);
+        }
+        let troubled = health.troubled();
+        ReplicaSurvey { is_pending: false, is_own: true, troubled, health, without_redis }
     }
 
     async fn member_news(&self) -> Result<MemberNews, Error> {
@@ -285,13 +316,8 @@ impl LocalMember {
         join_all(Vec::from_iter(members.into_iter().map(ask))).await
     }
 
-    /// The report of each member, and the members that serve no Redis clients.
-    async fn ask_all(
-        &self,
-        members: Vec<Member>,
-        previous: &ReplicaSurvey,
-    ) -> (Reports, SortedSet<NodeId>) {
-        let (mut reports, mut without_redis) = (SortedMap::new(), SortedSet::new());
+    async fn ask_all(&self, members: Vec<Member>, previous: &ReplicaSurvey) -> Answers {
+        let mut all = Answers::default();
         for (node, answer) in self.ask_each(members).await {
             let serves_redis = match &answer {
                 Ok(answer) => answer.serves_redis,
@@ -299,11 +325,12 @@ impl LocalMember {
                 Err(NodeReport::Late) => !previous.without_redis.contains(&node),
                 Err(report) => *report == NodeReport::EarlierVersion,
             };
-            without_redis.extend((!serves_redis).then_some(node));
-            reports
+            all.without_redis.extend((!serves_redis).then_some(node));
+            all.disks.extend(answer.iter().map(|it| (node, it.disk_bytes)));
+            all.reports
                 .insert(node, answer.map_or_else(|it| it, |it| NodeReport::Replicas(it.replicas)));
         }
-        (reports, without_redis)
+        all
     }
 
     /// The error says why the member has given no replicas.

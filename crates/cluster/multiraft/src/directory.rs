@@ -11,6 +11,7 @@
 mod assignments;
 mod catalog;
 mod keyspaces;
+mod loads;
 mod placement;
 mod ranges;
 mod records;
@@ -35,6 +36,7 @@ use crate::EVENT_LOOPS_MAX;
 use crate::wire::WireError;
 use assignments::ReplicaAssignment;
 pub use keyspaces::{Keyspace, KeyspaceRef};
+use loads::MemberDisk;
 pub use placement::{Placement, PlacementChange, REPLICAS};
 pub use ranges::{Halves, RANGE_GROUPS, RANGES_MAX};
 pub use records::DirectoryRecords;
@@ -98,6 +100,9 @@ pub struct Directory {
     /// Where the last recovery of a shard has begun. Since level 9.
     #[prost(message, optional, tag = "11")]
     recovered: Option<Floor>,
+    /// The members' disks, in the order of their nodes. There are none until their sizes differ. Since level 21.
+    #[prost(message, repeated, tag = "102")]
+    disks: Vec<MemberDisk>,
     /// These fields belong to the data models.
     #[prost(oneof = "ClusterRecord", tags = "16, 38, 81, 91")]
     catalog: Option<ClusterRecord>,
@@ -169,6 +174,9 @@ pub struct ShardEntry {
     /// A second node that is being given its replica, and gets its vote together with `joining_node`. Since level 21.
     #[prost(uint64, optional, tag = "73")]
     second_joining_node: Option<u64>,
+    /// The load that was last recorded for it. Since level 21.
+    #[prost(uint32, tag = "74")]
+    load: u32,
 }
 
 /// A split that is to be made.
@@ -494,7 +502,7 @@ impl Directory {
         {
             let old = &mut next.shards[place];
             let last_slot = std::mem::replace(&mut old.last_slot, at - 1);
-            old.bytes /= 2;
+            (old.bytes, old.load) = (old.bytes / 2, old.load / 2);
             let (nodes, is_pinned, bytes) = (old.nodes.clone(), old.is_pinned, old.bytes);
             // A repair may have begun after the entry of the split. The new shard has the members of that entry.
             let (joining_node, leaving) = (old.joining_node, old.leaving.clone());
@@ -508,6 +516,7 @@ impl Directory {
                 leaving,
                 is_pinned,
                 bytes,
+                load: old.load,
                 ..ShardEntry::default()
             };
             next.shards.insert(place + 1, new);

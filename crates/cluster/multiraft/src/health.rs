@@ -56,6 +56,9 @@ pub struct ReplicaReport {
     /// If it leads: the followers that answer, and lack committed entries. An idle shard has none.
     #[prost(message, repeated, tag = "10")]
     behind: Vec<FollowerProgress>,
+    /// Its [work](crate::load) since it started, in requests.
+    #[prost(uint64, tag = "21")]
+    pub work: u64,
 }
 
 /// The replicas of one event loop, and what the loop knows of the cluster.
@@ -176,6 +179,7 @@ impl Replica {
                 .filter_map(|it| FollowerProgress::if_behind(raft, *it))
                 .collect(),
             followers,
+            work: self.work.requests(),
             ..ReplicaReport::default()
         }
     }

@@ -9,6 +9,7 @@
 //! | [`router`] | carries a request to its shard, and finds out what became of it |
 //! | [`deferral`] | lets a follower without a reader apply its entries in large batches |
 //! | [`health`] | says which shards are unavailable or under-replicated |
+//! | [`load`] | counts the work of replicas, and says when the directory needs new loads |
 //! | [`care`] | lets the process look after the disk space and the integrity of all replicas |
 //! | [`backup`] | takes views of replicas, and makes them the first states of a new cluster |
 //! | [`archive`] | keeps applied entries for a continuous backup, and pauses commits for its cut |
@@ -39,6 +40,7 @@ mod failure;
 pub mod health;
 pub mod host;
 pub mod layout;
+pub mod load;
 pub mod log_hash;
 pub mod member;
 mod memory;

@@ -23,6 +23,7 @@ use quorate_raft::{self as raft, Index, Raft, Snapshot};
 use crate::activity::Activity;
 use crate::deferral::is_routine;
 use crate::erased::{AnyAnswers, AnyState, EncodeReply, Opaque};
+use crate::load::Work;
 use crate::log_hash::LogHash;
 use crate::memory::MemoryAccount;
 use crate::model::{StateMachine, Stop};
@@ -71,6 +72,8 @@ pub struct Replica<S: ?Sized = dyn AnyState> {
     pub(crate) answers: Box<dyn AnyAnswers>,
     /// Raft's answers to [`Replica::control`], for the owner to take.
     pub control_answers: Vec<(RequestId, raft::Response)>,
+    /// What it has done for clients.
+    pub work: Work,
     pub(crate) group: GroupId,
     pub(crate) config: Arc<Config>,
     applied: Index,
@@ -134,6 +137,7 @@ impl<S: StateMachine> Replica<S> {
             state,
             answers: Box::new(Answers::<S::Reply>::new()),
             control_answers: Vec::new(),
+            work: Work::default(),
             group,
             memory: config.memory.account(),
             config,
@@ -413,6 +417,7 @@ impl Replica {
             let (node, boot) = (self.config.raft.me, self.raft.boot());
             cx.host.tell(Activity::Proposes(self.group, raft::Origin { node, boot, request: id }));
         }
+        self.work.add_bytes(payload.len());
         self.step(Input::Ask { id, request: raft::Request::Propose(payload) }, cx);
     }
 

@@ -190,8 +190,13 @@ impl Shards {
                 {
                     self.answer(group, sender, Err(Failure::Unavailable), cx);
                 }
-                event @ AnyEvent::Request { group, .. } if cx.host.deferrals.has(group) => {
-                    self.apply_deferred(group, cx);
+                event @ AnyEvent::Request { group, .. } => {
+                    if let Some(replica) = self.find_mut(group) {
+                        replica.work.add_requests(1);
+                    }
+                    if cx.host.deferrals.has(group) {
+                        self.apply_deferred(group, cx);
+                    }
                     return Some(event);
                 }
                 AnyEvent::Transfer(group, to) => {

@@ -11,11 +11,13 @@ use std::time::Duration;
 use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_kv::request::Level;
 use quorate_multiraft::directory::Directory;
+use quorate_multiraft::load;
 use quorate_multiraft::member::holders;
 use quorate_placement::balancer::{self, Health, Member, Rules};
 use quorate_raft::{Membership, Term};
 
 use crate::Root;
+use crate::behaviours::IGNORES_LOAD;
 use crate::error::Error;
 use crate::levels::{KEYSPACES, PLACEMENT, REPLICA_COUNTS};
 use crate::members::MemberInfo;
@@ -83,6 +85,7 @@ pub(crate) struct Balancing {
 struct Seen {
     directory_version: u64,
     level: Level,
+    follows_load: bool,
     voters: usize,
     holders: Vec<Member>,
 }
@@ -116,7 +119,15 @@ impl Root {
         }
         self.balancing.ran_at = self.balancing.led_for;
         let (level, voters) = (self.store().level(), root.voters().len());
-        let seen = Seen { directory_version: version, level, voters, holders: self.holders(&root) };
+        let follows_load =
+            level.0 >= load::LEVEL && !self.store().auth().kept_behaviours().has(IGNORES_LOAD);
+        let seen = Seen {
+            directory_version: version,
+            level,
+            follows_load,
+            voters,
+            holders: self.holders(&root),
+        };
         let may_rest = self.balancing.led_for < self.balancing.rests_until;
         if self
             .balancing
@@ -132,10 +143,8 @@ impl Root {
             return None;
         }
         let Some(placement) = directory.placement() else { return Some(directory.adopt()) };
-        let mut members = seen.holders.clone();
-        members.iter_mut().for_each(|it| it.is_draining = placement.is_draining(it.node));
-        let is_balancing = placement.is_balancing;
-        let rules = Rules { is_balancing, ..Rules::DEFAULT };
+        let members = directory.complete_members(seen.holders.clone());
+        let rules = Rules { is_balancing: placement.is_balancing, follows_load, ..Rules::DEFAULT };
         let shards = match self.config.mutants().has("repairs_no_shard_with_a_planned_split") {
             true => directory.for_balancer(),
             false => directory.for_repair(&members),

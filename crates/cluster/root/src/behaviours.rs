@@ -1,6 +1,6 @@
 //! The changes that would break the users of a cluster from an earlier release, and that its operator adopts.
 //!
-//! A cluster from [`EARLIER_UPTO`] or below keeps [`EARLIER`], and one from a higher level keeps [`IGNORES_SETTINGS`].
+//! A cluster from [`EARLIER_UPTO`] or below keeps [`EARLIER`], and one from a higher level keeps [`RECENT`].
 //! From [`LEVEL`] on, root's store has the kept set. Below that level each node knows the set from its own disk, and the leader
 //! puts it into the entry that raises the level.
 //! [`BEHAVIOUR_CHANGES`](crate::levels::BEHAVIOUR_CHANGES) has the names.
@@ -18,9 +18,14 @@ pub const FLUSHES_OWN_SHARDS: Behaviours = Behaviours(1 << 2);
 pub const ONLY_IPV4: Behaviours = Behaviours(1 << 3);
 /// A node ignores the settings of other servers that the releases below [`LEVEL`] ignored.
 pub const IGNORES_SETTINGS: Behaviours = Behaviours(1 << 4);
+/// The balancer counts replicas and bytes, and looks neither at the load nor at the sizes of disks.
+pub const IGNORES_LOAD: Behaviours = Behaviours(1 << 5);
 
 /// All earlier behaviours.
-pub const EARLIER: Behaviours = Behaviours((1 << 5) - 1);
+pub const EARLIER: Behaviours = Behaviours((1 << 6) - 1);
+
+/// The behaviours that all releases below [`LEVEL`] have.
+pub const RECENT: Behaviours = Behaviours(IGNORES_SETTINGS.0 | IGNORES_LOAD.0);
 
 /// The highest level of a release that has all those behaviours.
 pub const EARLIER_UPTO: Level = Level(14);
@@ -42,12 +47,12 @@ pub struct BehaviourChange {
 pub fn kept_at(level: Level) -> Behaviours {
     match level {
         _ if level <= EARLIER_UPTO => EARLIER,
-        _ if level < LEVEL => IGNORES_SETTINGS,
+        _ if level < LEVEL => RECENT,
         _ => Behaviours::NONE,
     }
 }
 
-/// Whether this level shows that the cluster keeps only [`IGNORES_SETTINGS`], whatever a node's disk says. Only a cluster with a
+/// Whether this level shows that the cluster keeps only [`RECENT`], whatever a node's disk says. Only a cluster with a
 /// member of a release that has ended the others comes to such a level, and that release does not update the copy on the disk.
 pub fn are_ended_by(level: Level) -> bool {
     EARLIER_UPTO < level && level < LEVEL

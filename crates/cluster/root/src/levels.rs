@@ -66,6 +66,7 @@ use crate::{Config, Root};
 /// | 20 | blobs: files that the write-ahead log shares with partitions |
 /// | 21 | the choice between earlier and new behaviours; a cluster's identity; timelines; new keys for tokens; held time |
 /// | 21 | revoked certificates, and login names that have ended; engines that drop ranges |
+/// | 21 | the loads of shards and the sizes of disks in the directory; two nodes that join a shard together |
 pub const LEVEL: Level = Level(21);
 
 /// The level that a member asks for if it has, or wants, shards of any kind.
@@ -184,7 +185,7 @@ pub const FURTHER_DATABASES: Level = Level(19);
 pub const EVENTUAL_LIFETIMES: Level = Level(19);
 
 /// The [changes](crate::behaviours) that a cluster of an earlier release leaves to its operator.
-pub const BEHAVIOUR_CHANGES: [BehaviourChange; 5] = [
+pub const BEHAVIOUR_CHANGES: [BehaviourChange; 6] = [
     BehaviourChange {
         name: "kafka-variables",
         summary: "Nodes read KAFKA_LISTENERS, KAFKA_BROKER_RACK and all other KAFKA_ variables.",
@@ -214,6 +215,12 @@ pub const BEHAVIOUR_CHANGES: [BehaviourChange; 5] = [
         summary: "Each setting of etcd, Redis or Kafka takes effect, is harmless, or stops the start.",
         ends: behaviours::IGNORES_SETTINGS,
         needs_restart: true,
+    },
+    BehaviourChange {
+        name: "balance-by-load",
+        summary: "Shards follow the load and the sizes of the disks.",
+        ends: behaviours::IGNORES_LOAD,
+        needs_restart: false,
     },
 ];
 

@@ -27,6 +27,8 @@ pub struct MemberLoad {
     pub replicas: u32,
     /// Their reported size.
     pub bytes: u64,
+    /// The recorded load of the shards that it should lead.
+    pub load: u64,
 }
 
 /// One keyspace.
@@ -58,7 +60,8 @@ impl Topology {
     pub fn of(root: &Membership, directory: &Directory) -> Self {
         let members = listed(root);
         let risks = risks(&members, directory);
-        let empty = |member: Member| (member.node, MemberLoad { member, replicas: 0, bytes: 0 });
+        let empty =
+            |member: Member| (member.node, MemberLoad { member, replicas: 0, bytes: 0, load: 0 });
         let mut loads: SortedMap<NodeId, MemberLoad> =
             members.into_iter().map(empty).collect::<SortedMap<_, _>>();
         for shard in directory.placed() {
@@ -66,6 +69,9 @@ impl Topology {
                 let Some(load) = loads.get_mut(&node) else { continue };
                 load.replicas += 1;
                 load.bytes = load.bytes.saturating_add(shard.bytes());
+                if shard.preferred_leader() == Some(node) {
+                    load.load += u64::from(shard.load());
+                }
             }
         }
         let keyspaces = directory.keyspaces().map(|keyspace| KeyspaceSummary {

@@ -333,7 +333,9 @@ impl Partitions {
         if mutants.has("follower_judges_the_range") && !query.is_leader {
             return Some(replica.state.answer(&Query { is_leader: true, ..query }));
         }
-        (offset <= replica.state.end_offset()).then(|| replica.state.answer(&query))
+        let reply = (offset <= replica.state.end_offset()).then(|| replica.state.answer(&query))?;
+        self.shards.get_mut(group)?.work.add_requests(1);
+        Some(reply)
     }
 
     /// Returns the reply, unless it comes later.
@@ -444,6 +446,7 @@ impl Partitions {
         now: UnixMillis,
         cx: &mut Context<'_>,
     ) -> RequestId {
+        self.shards.get_mut(group).into_iter().for_each(|it| it.work.add_requests(1));
         let id = self.shards.accept(group, Origin::Own(()));
         let payload = Entry { time_ms: now.0, change: Some(change) }.to_bytes();
         self.shards.propose(group, id, payload, Replies::Applied, cx);

@@ -153,6 +153,7 @@ fn shard(status: &ShardStatus) -> wire::Shard {
         keys: status.keys,
         bytes: status.bytes,
         commands: status.commands,
+        load: status.load,
         is_being_split: status.is_being_split,
         is_moving: status.is_moving,
         leaving: status.leaving.iter().map(|node| node.0).collect(),

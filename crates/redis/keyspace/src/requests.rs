@@ -139,6 +139,12 @@ impl Slots {
         command: Command,
         cx: &mut Context<'_>,
     ) {
+        if let further @ 1.. = command.commands().len().saturating_sub(1)
+            && let Some(replica) = self.shards.get_mut(group)
+        {
+            // The request has counted as one command.
+            replica.work.add_requests(further);
+        }
         if let Some(command) = self.pass_census(group, origin, command, cx) {
             self.dispatch(group, origin, command, cx);
         }

@@ -85,6 +85,7 @@ impl Slots {
         if let (Some(replica), Ok(Reply::List(replies))) = (self.shards.get_mut(group), &answer) {
             // The transaction has counted as one command.
             replica.state.commands += replies.len().saturating_sub(1) as u64;
+            replica.work.add_requests(replies.len());
         }
         let Some(series) = self.series.open.get_mut(&call) else { return };
         let Ok(place) = series.steps.binary_search_by_key(&step, |(id, _)| *id) else { return };
@@ -130,12 +131,13 @@ impl Slots {
         let (id, reads) = self.accept(group, BACKGROUND, reads, cx).ok()?;
         self.cancel_step(group, id);
         cx.host.note_read();
-        let (now, state) = (self.now, &mut self.shards.get_mut(group)?.state);
+        let (now, SlotShard { state, work, .. }) = (self.now, self.shards.get_mut(group)?);
         if state.is_ahead_of_log(now, &reads) {
             return None;
         }
         let reply = state.store.read_briefly(now, &reads).ok()??;
         state.count_reads(&reads, &reply);
+        work.add_requests(reads.commands().len());
         Some(reply)
     }
 

@@ -31,6 +31,8 @@ pub struct ShardStatus {
     pub bytes: u64,
     /// How many commands this node's replica has executed since the node started.
     pub commands: u64,
+    /// The load that the balancer goes by.
+    pub load: u32,
     /// How many changes this node's replica has applied since then; none without a usable replica.
     pub changes: Option<u64>,
     /// What this node's replica keeps for the Redis servers that follow the cluster: the id and the bytes of each outbox.
@@ -75,6 +77,7 @@ impl Slots {
                 keys: replica.map_or(0, |replica| replica.state.store.keys()),
                 bytes: replica.map_or(0, |it| it.occupied_bytes()),
                 commands: replica.map_or(0, |replica| replica.state.commands),
+                load: shard.load(),
                 changes: replica
                     .filter(|replica| replica.why_unusable().is_none())
                     .map(|replica| replica.state.store.changes()),

@@ -17,9 +17,7 @@ use quorate_kv::wire;
 use quorate_loops::engines;
 use quorate_loops::recovery::{draw_log_id, log_options, read_log};
 use quorate_members::behaviours::Certainty;
-use quorate_node::behaviours::{
-    Behaviours, EARLIER, EARLIER_UPTO, IGNORES_SETTINGS, LEVEL, kept_at,
-};
+use quorate_node::behaviours::{Behaviours, EARLIER, EARLIER_UPTO, LEVEL, RECENT, kept_at};
 use quorate_node::{DEFAULT_GROUP, Durable};
 use quorate_storage::data_dir::{self, DataDir, DataDirError, Identity, LOG_NAME, Origin};
 use quorate_storage::vfs::DiskVfs;
@@ -115,7 +113,7 @@ fn in_data(config: &Config, identity: &Identity) -> Option<Behaviours> {
     let data_dir = DataDir::open(&DiskVfs, path, identity, draw_log_id()).ok()?;
     // An earlier version has given it a layout, so the level is at least 17.
     if data_dir.layout().is_some() && identity.origin != Origin::Restored {
-        return Some(IGNORES_SETTINGS);
+        return Some(RECENT);
     }
     let engine =
         LsmEngine::open(engine_dir.exists().then_some(&engine_dir)?, EngineOptions::default());
@@ -179,8 +177,8 @@ mod tests {
         for (level, in_entry, kept) in [
             (0, none, EARLIER),
             (14, none, EARLIER),
-            (15, none, IGNORES_SETTINGS),
-            (20, none, IGNORES_SETTINGS),
+            (15, none, RECENT),
+            (20, none, RECENT),
             (21, some, some),
         ] {
             let dir = stored(level, in_entry);

@@ -7,6 +7,7 @@
 //! | `ballast.rs` | fills the quota of the Redis keyspace, and frees it again |
 //! | `idle.rs` | holds the hazards back until the duties rest, and demands that they wake up in time |
 //! | `rot.rs` | damages cold data, which only the scrub reads |
+//! | `skew.rs` | keeps some shards busy, so that the balancer follows their load |
 //! | `slow_replica.rs` | lets a Redis replica fall behind near a quota |
 //!
 //! In such a run, the other parts do not imitate a duty: they send no clock readings, and promote, announce and drain nothing.
@@ -16,6 +17,7 @@ mod boot;
 mod checks;
 mod idle;
 mod rot;
+mod skew;
 mod slow_replica;
 
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -50,6 +52,8 @@ pub(crate) struct Hazards {
     /// Whether another program fills the disk of one machine.
     pub(crate) has_full_disk: bool,
     pub(crate) has_slow_replica: bool,
+    /// Whether clients keep some Redis shards busy.
+    pub(crate) has_skew: bool,
     /// Whether the quota is filled only once all duties rest. No scrub runs then, because it would keep them awake.
     pub(crate) begins_idle: bool,
     /// Whether members judge their own progress.
@@ -88,8 +92,8 @@ impl Hazards {
     /// A damaged replica cannot lead, so data rots only if `can_rot` says that no other replica is lost.
     pub(crate) fn draw(seed: u64, is_calm: bool, has_zones: bool, can_rot: bool) -> Option<Self> {
         let mut rng = Rng::for_purpose(seed, PURPOSE);
-        let [is_drawn, has_ballast, has_rot, has_full_disk, judges_progress] =
-            [50, 50, 80, 30, 25].map(|percent| rng.below(100) < percent);
+        let [is_drawn, has_ballast, has_rot, has_full_disk, judges_progress, has_skew] =
+            [50, 50, 80, 30, 25, 30].map(|percent| rng.below(100) < percent);
         is_drawn.then_some(Hazards {
             is_calm,
             has_zones,
@@ -97,6 +101,7 @@ impl Hazards {
             has_rot: has_rot && can_rot && !is_calm,
             has_full_disk: has_full_disk && !is_calm,
             judges_progress,
+            has_skew,
             ..Hazards::default()
         })
     }
@@ -108,6 +113,7 @@ impl Hazards {
             (self.has_rot, ", cold damage"),
             (self.has_full_disk, ", a full disk"),
             (self.judges_progress, ", judged progress"),
+            (self.has_skew, ", a skewed load"),
         ];
         options.into_iter().filter_map(|(is_on, words)| is_on.then_some(words)).collect()
     }
@@ -163,6 +169,15 @@ pub fn bounds(seed: u64, command: &str) -> Bounds {
     }
 }
 
+/// The same for [`judge_skew`]. Faults strike for longer, because each step of the balancer takes some windows.
+pub fn skew_bounds(seed: u64, command: &str) -> Bounds {
+    Bounds {
+        safety: Duration::from_secs(25),
+        liveness: Duration::from_secs(40),
+        ..bounds(seed, command)
+    }
+}
+
 /// Runs one plan with only root and the Redis keyspace, in which the quota is filled and cold data rots, and checks it.
 pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     let hazards = Hazards {
@@ -173,6 +188,11 @@ pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
         ..Hazards::default()
     };
     run(mutants, plan, hazards)
+}
+
+/// Runs one plan with only root and the Redis keyspace, in which some shards are busy, and checks it.
+pub fn judge_skew(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    run(mutants, plan, Hazards { has_skew: true, ..Hazards::default() })
 }
 
 /// Runs one plan without its faults, beside a Redis replica that reads nothing, and checks it.
@@ -190,8 +210,9 @@ pub fn judge_idle(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
 
 fn run(mutants: Mutants, plan: &Plan, hazards: Hazards) -> Outcome<Tallies> {
     let (testbed, duties) = (Testbed::new(plan, 1, LEVEL), AllDuties::new(hazards));
+    let operations = if hazards.has_skew { 120 } else { 50 };
     let parts = Ensemble::of(duties.processes(mutants))
-        .with_if(!hazards.has_slow_replica, SlotTrial::new(50, 3, None, testbed.machines));
+        .with_if(!hazards.has_slow_replica, SlotTrial::new(operations, 3, None, testbed.machines));
     testbed.run(duties.install(&testbed, parts), &|config| {
         slots::configure(plan.replay.seed, mutants, config);
         config.has_clock_readings = true;

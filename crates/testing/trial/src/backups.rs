@@ -125,7 +125,7 @@ impl BackupTrial {
                 serves_redis: true,
                 removal_checks: [].into(),
             };
-            member.start_survey(services);
+            member.start_survey(Default::default(), services);
             let service = BackupService::start(&member, KEYSPACES.backup_parts(), services);
             lock(&shared).nodes.insert(node.me(), node.clone());
             lock(&shared).services.insert(node.me(), service);

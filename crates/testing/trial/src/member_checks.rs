@@ -51,7 +51,7 @@ impl MemberChecks {
     /// The same, with more duties that each process starts.
     pub(crate) fn with(mutants: Mutants, start_more: fn(&LocalMember, &mut CallTable)) -> Self {
         Self::starting(mutants, move |local, services| {
-            local.start(Some(COMPARE_EVERY), services);
+            local.start(Some(COMPARE_EVERY), Default::default(), services);
             start_more(local, services);
         })
     }

@@ -360,6 +360,9 @@ pub struct Shard {
     /// Whether the replica at the node that answers has no vote yet, because it is new or was lost with the disk.
     #[prost(bool, tag = "14")]
     pub is_catching_up: bool,
+    /// The load that the balancer goes by: commands a second, and one more for each 4 KiB that are written. 0 if it is quiet.
+    #[prost(uint32, tag = "25")]
+    pub load: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateRequest {
@@ -527,6 +530,9 @@ pub struct Node {
     /// Their size, as the balancer knows it.
     #[prost(uint64, tag = "7")]
     pub bytes: u64,
+    /// The load of the shards that it should lead, as the balancer knows it.
+    #[prost(uint64, tag = "18")]
+    pub load: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Keyspace {

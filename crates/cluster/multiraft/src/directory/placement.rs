@@ -147,12 +147,14 @@ impl Directory {
 
     /// The [placed](Directory::placed) shards, as the balancer sees them.
     pub fn for_balancer(&self) -> Vec<balancer::Shard> {
-        let shards = self.keyspaces().flat_map(|keyspace| {
+        let shards = self.keyspaces().zip(0..).flat_map(|(keyspace, number)| {
             let (replicas, servers) = (keyspace.replicas, self.catalog().servers_of(keyspace.kind));
             keyspace.shards.iter().map(move |it| balancer::Shard {
                 replicas: it.assigned_replicas().unwrap_or(replicas) as usize,
                 must_grow: keyspace.is_count_raised,
                 servers: servers.clone(),
+                model: keyspace.kind.0,
+                keyspace: number,
                 ..it.for_balancer()
             })
         });
@@ -254,10 +256,12 @@ impl Directory {
         next
     }
 
-    /// The next directory, in which the balancer's steps have begun and only members are draining; none if nothing changes.
+    /// The next directory, in which the balancer's steps have begun and only members are draining or have disks; none if
+    /// nothing changes.
     pub fn begin_steps(&self, steps: &[(usize, Step)], root: &Membership) -> Option<Directory> {
         let mut next = self.clone();
         next.placement.as_mut()?.draining.retain(|node| root.get(NodeId(*node)).is_some());
+        next.disks.retain(|disk| root.get(NodeId(disk.node)).is_some());
         let groups: Vec<GroupId> = self.placed().map(ShardEntry::group).collect();
         for (place, step) in steps {
             next.change_shard(*groups.get(*place)?, &mut |shard| shard.begin(*step));
@@ -311,6 +315,7 @@ impl ShardEntry {
             key: self.group,
             replicas: self.nodes.len(),
             bytes: self.bytes,
+            load: self.load,
             nodes: self.nodes().collect(),
             joining: self.joining().collect(),
             leaving: self.leaving().collect(),

@@ -86,6 +86,7 @@ mod tests {
             keys: 0,
             bytes: 0,
             commands: 0,
+            load: 0,
             changes: None,
             backlogs: Vec::new(),
             is_being_split: false,

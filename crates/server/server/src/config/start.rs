@@ -6,7 +6,7 @@
 use quorate_core::SortedMap;
 use quorate_duties::behaviours::WaitingSettings;
 use quorate_members::behaviours::Certainty;
-use quorate_node::behaviours::{Behaviours, EARLIER, IGNORES_SETTINGS};
+use quorate_node::behaviours::{Behaviours, EARLIER, IGNORES_SETTINGS, RECENT};
 use quorate_settings::{Finding, Row, Verdict};
 use quorate_storage::data_dir;
 use quorate_storage::vfs::DiskVfs;
@@ -27,7 +27,7 @@ pub(super) fn choose(
     begin_wait: BeginWait<'_>,
 ) -> Checked {
     let (new, earlier) = (keeping(Behaviours::NONE), keeping(EARLIER));
-    let less_old = keeping(IGNORES_SETTINGS);
+    let less_old = keeping(RECENT);
     // A setting that earlier releases ignored may name another data directory, or other members.
     let candidates = Vec::from_iter([&earlier, &less_old, &new].into_iter().flatten());
     let with_data = candidates
@@ -42,7 +42,7 @@ pub(super) fn choose(
     if behaviours.certainty != Certainty::Known && !are_alike(&new, &earlier) {
         let refusal = obstacle(&new);
         // The behaviours of the old clusters in which the node would start, each with its configuration there.
-        let old = [(IGNORES_SETTINGS, &less_old), (EARLIER, &earlier)].into_iter();
+        let old = [(RECENT, &less_old), (EARLIER, &earlier)].into_iter();
         let old = old.filter(|it| obstacle(it.1).is_none());
         let old = Vec::from_iter(old.filter_map(|(kept, it)| Some((kept, it.as_ref().ok()?))));
         let is_initial = behaviours.certainty == Certainty::Bootstrapping;

@@ -21,8 +21,8 @@ use quorate_http::{HttpConfig, HttpPort};
 use quorate_members::cluster_identity::Refusal;
 use quorate_members::maintenance::MemberMaintenance;
 use quorate_members::vitals::Vitals;
-use quorate_members::{DutySettings, LocalMember, behaviours, readiness};
-use quorate_node::behaviours::{Behaviours, IGNORES_SETTINGS};
+use quorate_members::{DutySettings, LoadSettings, LocalMember, behaviours, readiness};
+use quorate_node::behaviours::{IGNORES_LOAD, RECENT};
 use quorate_plugin::{AdmitsAlone, NodeParts, PluginHost};
 use quorate_runtime::{Metrics, tasks};
 use quorate_storage::data_dir::Origin;
@@ -132,6 +132,7 @@ fn start_duties(
         quotas: keyspaces.needs().iter().filter_map(|it| it.quota).collect(),
         has_zone: *has_zone,
         reads_by_lease: config.reads_by_lease,
+        load: LoadSettings::default(),
     };
     let (data_dir, mutants) = (config.data_dir.clone(), member.node.mutants());
     let hardware = ThisHardware { metrics: metrics.clone(), data_dir, mutants };
@@ -148,7 +149,8 @@ fn start_behaviours(
     let save = move |kept| StartBehaviours::known(kept).write(&dir).map_err(|it| it.to_string());
     let state = client.state::<NodeBehaviours>();
     state.waiting.get_or_init(|| config.waiting.clone());
-    let irrelevant = if config.is_same_if_waiting { IGNORES_SETTINGS } else { Behaviours::NONE };
+    // No part of a node's start depends on the balancer's rules.
+    let irrelevant = if config.is_same_if_waiting { RECENT } else { IGNORES_LOAD };
     parts.pending.push(Box::new(move || state.kept().is_none()));
     behaviours::start(
         client,

@@ -27,7 +27,7 @@ use quorate_node::behaviours::{Behaviours, EARLIER};
 use quorate_node::clock::Reading;
 use quorate_node::error::Error;
 
-use super::{AllDuties, ballast, slow_replica};
+use super::{AllDuties, ballast, skew, slow_replica};
 use crate::duties::lock;
 use crate::slots::EPOCH_MS;
 use crate::zones;
@@ -73,6 +73,7 @@ impl AllDuties {
             ],
             has_zone: hazards.has_zones,
             reads_by_lease: true,
+            load: if hazards.has_skew { skew::SETTINGS } else { Default::default() },
         };
         member.start_all(settings, hardware.clone(), hardware.clone(), services);
         self.start_lifecycle(member, services);

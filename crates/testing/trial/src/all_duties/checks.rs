@@ -22,6 +22,7 @@ use super::ballast::Ballast;
 use super::boot::{DISK_BYTES, ProcessState};
 use super::idle::IdleStart;
 use super::rot::Rot;
+use super::skew::SkewedLoad;
 use super::{AllDuties, slow_replica};
 use crate::duties::lock;
 use crate::engine_disks::Disks;
@@ -43,6 +44,7 @@ pub(super) struct DutyChecks {
     idle: Option<IdleStart>,
     ballast: Option<Ballast>,
     rot: Rot,
+    skew: Option<SkewedLoad>,
     /// The members that were seen with an alarm or another result of a duty, by the name of its tally.
     seen: SortedMap<&'static str, SortedSet<NodeId>>,
     /// The machines that have lost a disk. Their replicas may rightly find damage.
@@ -57,6 +59,7 @@ impl DutyChecks {
             idle: duties.hazards.begins_idle.then(IdleStart::default),
             ballast: duties.hazards.has_ballast.then(Ballast::default),
             rot: Rot::new(disks, duties.hazards.has_rot),
+            skew: duties.hazards.has_skew.then(SkewedLoad::new),
             duties,
             seen: SortedMap::new(),
             ruined: SortedSet::new(),
@@ -73,6 +76,9 @@ impl DutyChecks {
             ballast.act(&self.duties, clients.any_machine());
         }
         self.rot.act(&self.duties, clients);
+        if let Some(skew) = &mut self.skew {
+            skew.act(&self.duties, clients);
+        }
         if self.duties.hazards.has_full_disk
             && !clients.is_healed()
             && clients.rng().below(POLLS_PER_CHANGE_OF_SPACE) == 0
@@ -181,6 +187,7 @@ impl Workload<Node> for DutyChecks {
         let of_hazards = (self.idle.as_ref().and_then(IdleStart::unsettled))
             .or_else(|| self.ballast.as_ref().and_then(Ballast::unsettled))
             .or_else(|| self.rot.unsettled())
+            .or_else(|| self.skew.as_ref().and_then(SkewedLoad::unsettled))
             .or_else(|| slow_replica::unsettled(&self.duties));
         self.unsettled = of_hazards.map(str::to_owned).or(of_members);
         clients.wake_after(POLL_EVERY, token);

@@ -132,7 +132,7 @@ fn begin(draws: bool, stage: &mut Stage<'_, '_>) -> bool {
             Ok(())
         };
         let member = member_of(node);
-        member.start(None, services);
+        member.start(None, Default::default(), services);
         with(&booted, me, |it| {
             if !draws {
                 it.saved = DiskIdentity::Missing;

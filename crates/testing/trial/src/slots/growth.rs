@@ -386,7 +386,8 @@ pub(crate) fn unbalanced(
         return Some(format!("a shard {why}: {shard:?}"));
     }
     // With Kafka there are so many shards, of such different sizes, that the balancer need not even out their numbers.
-    if !directory.coordinators().is_empty() {
+    // Neither need it while shards differ in their load.
+    if !directory.coordinators().is_empty() || directory.placed().any(|it| it.load() > 0) {
         return None;
     }
     let shards = || directory.placed();

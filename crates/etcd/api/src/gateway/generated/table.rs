@@ -846,6 +846,7 @@ pub(super) static QUORATE_SHARDS__NODE: Message = Message { fields: &[
     Field { number: 5, name: "is_data_node", json_name: "isDataNode", kind: Kind::Bool, label: Label::Single },
     Field { number: 6, name: "replicas", json_name: "replicas", kind: Kind::Integer(Integer::U32), label: Label::Single },
     Field { number: 7, name: "bytes", json_name: "bytes", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 18, name: "load", json_name: "load", kind: Kind::Integer(Integer::U64), label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__OPENING: Message = Message { fields: &[
     Field { number: 1, name: "kind", json_name: "kind", kind: Kind::String, label: Label::Single },
@@ -1027,6 +1028,7 @@ pub(super) static QUORATE_SHARDS__SHARD: Message = Message { fields: &[
     Field { number: 12, name: "preferred_leader", json_name: "preferredLeader", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 13, name: "leaving", json_name: "leaving", kind: Kind::Integer(Integer::U64), label: Label::Repeated },
     Field { number: 14, name: "is_catching_up", json_name: "isCatchingUp", kind: Kind::Bool, label: Label::Single },
+    Field { number: 25, name: "load", json_name: "load", kind: Kind::Integer(Integer::U32), label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__SHARD_HEALTH: Message = Message { fields: &[
     Field { number: 1, name: "id", json_name: "id", kind: Kind::Integer(Integer::U32), label: Label::Single },

@@ -20,6 +20,13 @@ const SLOW_REPLICA: Trial = Trial {
     bounds: all_duties::bounds,
     judge: all_duties::judge_slow_replica,
 };
+const SKEW: Trial = Trial {
+    prefix: "SKEW",
+    arguments: "--test trial duties::the_balancer_follows",
+    seeds: 16,
+    bounds: all_duties::skew_bounds,
+    judge: all_duties::judge_skew,
+};
 const IDLE: Trial = Trial {
     prefix: "IDLE_DUTIES",
     arguments: "--test trial duties::resting_duties_wake_up_for",
@@ -73,6 +80,20 @@ fn bugs_of_quotas_and_the_scrub_are_caught() {
     ] {
         DUTIES.catch_by_rule(name, words, 30);
     }
+}
+
+#[test]
+fn the_balancer_follows_a_skewed_load_under_faults() {
+    let Some(tallies) = SKEW.stand() else { return };
+    for name in ["loads recorded under faults", "loads forgotten"] {
+        assert!(tallies.get(name).is_some_and(|count| *count > 0), "no {name}: {tallies:?}");
+    }
+}
+
+#[test]
+fn bugs_of_the_measure_of_load_are_caught() {
+    SKEW.catch_by_rule("records_no_load", "lacks the load", 4);
+    SKEW.catch_by_rule("keeps_old_loads", "keeps a load", 4);
 }
 
 #[test]

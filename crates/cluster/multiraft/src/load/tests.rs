@@ -1,0 +1,165 @@
+use std::time::Duration;
+
+use quorate_core::{GroupId, NodeId, SortedMap};
+use quorate_placement::balancer::Rules;
+use quorate_raft::Membership;
+
+use super::*;
+use crate::directory::{Directory, PlacementChange, ShardEntry};
+use crate::health::{NodeReport, ReplicaReport};
+use crate::member::holders;
+
+const GIB: u64 = 1 << 30;
+
+/// Members with Redis shards, a meter and the balancer. Moves are complete as soon as they begin.
+struct Cluster {
+    root: Membership,
+    directory: Directory,
+    meter: LoadMeter,
+    now: Duration,
+    work: SortedMap<(GroupId, NodeId), u64>,
+    disks: Vec<(NodeId, u64)>,
+    silent: Option<NodeId>,
+}
+
+impl Cluster {
+    fn new(members: u64, shards: u32) -> Self {
+        let root = Membership::of_voters((1..=members).map(NodeId));
+        let mut cluster = Cluster {
+            directory: Directory::default().with_placement(3).create_slots(shards, 3, &root),
+            root,
+            meter: LoadMeter::new(LoadSettings::default()),
+            now: Duration::ZERO,
+            work: SortedMap::new(),
+            disks: Vec::new(),
+            silent: None,
+        };
+        cluster.balance();
+        cluster.window(&|_| 0);
+        cluster
+    }
+
+    fn balance(&mut self) {
+        let rules = Rules { follows_load: true, ..Rules::DEFAULT };
+        loop {
+            let members = self.directory.complete_members(holders(&self.root));
+            let steps = quorate_placement::balancer::next_steps(
+                &members,
+                &self.directory.for_balancer(),
+                &rules,
+            );
+            let Some(next) = self.directory.begin_steps(&steps, &self.root) else { return };
+            self.directory = next.complete_moves(&next.placed().map(ShardEntry::group).collect());
+        }
+    }
+
+    /// Lets a window pass, in which each shard has a load. Returns whether the directory has changed.
+    fn window(&mut self, load_of: &dyn Fn(&ShardEntry) -> u64) -> bool {
+        self.now += LoadSettings::default().window;
+        let mut nodes = SortedMap::<NodeId, Vec<ReplicaReport>>::new();
+        for shard in self.directory.placed() {
+            for node in shard.nodes() {
+                let is_serving = shard.preferred_leader() == Some(node);
+                let work = self.work.entry((shard.group(), node)).or_default();
+                *work += if is_serving { 10 * load_of(shard) } else { 0 };
+                let mut report = ReplicaReport::default();
+                (report.group, report.is_serving, report.work) =
+                    (shard.group().0, is_serving, *work);
+                nodes.entry(node).or_default().push(report);
+            }
+        }
+        nodes.retain(|node, _| Some(*node) != self.silent);
+        let nodes = nodes.into_iter().map(|(node, it)| (node, NodeReport::Replicas(it))).collect();
+        let change = self.meter.observe(&self.directory, (&nodes, &self.disks), self.now);
+        let Some(next) = change.and_then(|it| it.apply_to(&self.directory)) else { return false };
+        assert_eq!(Directory::read(next.to_bytes()).as_ref(), Ok(&next));
+        self.directory = next;
+        self.balance();
+        true
+    }
+
+    /// The windows, among so many, after which the directory has changed. They are counted from 1.
+    fn changes(&mut self, windows: usize, load_of: &dyn Fn(&ShardEntry) -> u64) -> Vec<usize> {
+        (1..=windows).filter(|_| self.window(load_of)).collect()
+    }
+
+    fn loads(&self) -> Vec<u32> {
+        self.directory.placed().map(ShardEntry::load).collect()
+    }
+}
+
+/// The shards that the first of three members leads at first have this load.
+fn on_first(load: u64) -> impl Fn(&ShardEntry) -> u64 {
+    move |shard| if shard.group().0 % 3 == 1 { load } else { 0 }
+}
+
+#[test]
+fn a_lasting_load_is_recorded_once_and_spreads_the_leaders() {
+    let mut cluster = Cluster::new(3, 9);
+    assert_eq!(cluster.changes(50, &on_first(1_000)), [2]);
+    assert_eq!(cluster.loads(), [1_000, 0, 0, 1_000, 0, 0, 1_000, 0, 0]);
+    let busy = cluster.directory.placed().filter(|shard| shard.load() > 0);
+    let mut leaders = Vec::from_iter(busy.filter_map(ShardEntry::preferred_leader));
+    leaders.sort_unstable();
+    assert_eq!(leaders, [1, 2, 3].map(NodeId));
+}
+
+#[test]
+fn nothing_is_recorded_for_a_small_load_or_a_burst_or_without_the_balancer() {
+    let mut cluster = Cluster::new(3, 9);
+    assert_eq!(cluster.changes(50, &|_| 150), []);
+    assert_eq!([9_000, 0, 9_000, 0].map(|load| cluster.window(&on_first(load))), [false; 4]);
+    let off = cluster.directory.change_placement(PlacementChange::Balancing(false), &cluster.root);
+    cluster.directory = off.expect("it is valid");
+    assert_eq!(cluster.changes(5, &on_first(9_000)), []);
+}
+
+#[test]
+fn a_pause_of_the_clients_changes_nothing_until_it_is_long_and_then_only_once() {
+    let mut cluster = Cluster::new(3, 9);
+    cluster.changes(2, &on_first(1_000));
+    for load in [0, 1_100, 0, 900] {
+        assert_eq!(cluster.changes(20, &on_first(load)), []);
+    }
+    assert_eq!(cluster.changes(100, &|_| 0), [30]);
+    assert_eq!(cluster.loads(), [0; 9]);
+}
+
+#[test]
+fn a_smaller_load_is_recorded_soon_if_it_is_more_skewed() {
+    let mut cluster = Cluster::new(3, 9);
+    cluster.changes(2, &|_| 5_000);
+    assert_eq!(cluster.changes(10, &|_| 1_000), []);
+    assert_eq!(cluster.changes(10, &on_first(1_000)), [2]);
+}
+
+#[test]
+fn a_shard_keeps_its_load_while_its_leader_is_silent_and_a_restart_is_no_burst() {
+    let mut cluster = Cluster::new(3, 3);
+    cluster.changes(2, &|_| 1_000);
+    cluster.silent = Some(NodeId(1));
+    assert_eq!(cluster.changes(40, &|_| 1_000), []);
+    cluster.silent = None;
+    for _ in 0..3 {
+        assert_eq!(cluster.changes(2, &|_| 1_000), []);
+        cluster.work.clear();
+    }
+    assert_eq!(cluster.loads(), [1_000; 3]);
+}
+
+#[test]
+fn disks_are_recorded_once_they_differ_and_forgotten_with_their_members() {
+    let mut cluster = Cluster::new(4, 4);
+    let mut changes_with = |gib: [u64; 4]| {
+        cluster.disks = (1..).map(NodeId).zip(gib.map(|it| it * GIB)).collect();
+        cluster.changes(3, &|_| 0)
+    };
+    assert_eq!(changes_with([100, 95, 0, 100]), []);
+    assert_eq!(changes_with([100, 95, 50, 100]), [1]);
+    assert_eq!(changes_with([105, 0, 52, 100]), []);
+    assert_eq!(changes_with([200, 0, 52, 100]), [1]);
+    cluster.root.members.remove(&NodeId(4));
+    cluster.balance();
+    let sizes = [1, 2, 3, 4].map(|node| cluster.directory.disk_bytes(NodeId(node)) / GIB);
+    assert_eq!(sizes, [200, 95, 52, 0]);
+}
