@@ -14,11 +14,7 @@ def placement(node):
 
 
 def await_rest(cluster):
-    def is_at_rest():
-        shards = cluster.nodes[0].shards()
-        return bool(shards) and all(it["leader"] == it["preferred_leader"] != 0 and not it["is_moving"] for it in shards)
-
-    cluster.until("the shards are in place", is_at_rest)
+    cluster.until("the cluster has settled", lambda: cluster.nodes[0].command("shards", "wait", "--within", "10s") is not None)
 
 
 def await_spread(cluster, load):
@@ -50,7 +46,6 @@ def test_the_busy_shards_of_one_leader_get_a_leader_each(cluster):
 def test_a_skewed_load_that_moves_is_spread_in_two_minutes_and_then_nothing_moves(cluster, count):
     first, *_ = cluster.start(count, ("--redis", "--redis-shards", str(4 * count)))
     cluster.until("shards have three replicas", lambda: first.command("shards", "placement", "--replicas", "3") is not None)
-    cluster.until("they have shrunk", lambda: all(len(it["members"]) == 3 for it in first.shards()))
     await_rest(cluster)
     load = SkewedLoad(cluster, [])
     for target in cluster.nodes[1:3]:

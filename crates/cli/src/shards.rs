@@ -3,6 +3,7 @@
 mod placement;
 mod ranges;
 mod recover;
+mod wait;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -48,6 +49,8 @@ quorate shards recover 1024 --yes")]
     Recover(recover::RecoverArgs),
     #[command(after_help = "Example:\n  quorate shards topology --json")]
     Topology(TopologyArgs),
+    #[command(after_help = "Example:\n  quorate shards wait --within 10m")]
+    Wait(wait::WaitArgs),
     #[command(flatten)]
     Placement(placement::PlacementCommand),
 }
@@ -134,6 +137,7 @@ pub(crate) fn run(args: &ShardsArgs) -> Result<(), CliError> {
     match &args.command {
         ShardsCommand::List(args) => list(args),
         ShardsCommand::Recover(args) => recover::run(args),
+        ShardsCommand::Wait(args) => wait::run(args),
         ShardsCommand::Topology(args) => topology::run(args),
         ShardsCommand::Placement(command) => placement::run(command),
         ShardsCommand::Create(CreateArgs { shards, replicas, endpoints }) => {

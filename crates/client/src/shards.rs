@@ -97,9 +97,17 @@ impl Client {
     /// the node is of a version without this call.
     pub fn shard_health(&self) -> BoxFuture<'_, Result<Vec<KeyspaceHealth>, ClientError>> {
         Box::pin(async move {
-            Ok(if_implemented(self.admin_health(HealthRequest {}).await)?
+            Ok(if_implemented(self.admin_health(HealthRequest::default()).await)?
                 .unwrap_or_default()
                 .keyspaces)
+        })
+    }
+
+    /// What is left to do until the cluster has settled, in words. `None` if the node is an etcd, or of an earlier release.
+    pub fn pending_changes(&self) -> BoxFuture<'_, Result<Option<Vec<String>>, ClientError>> {
+        Box::pin(async move {
+            let answer = self.admin_health(HealthRequest { wants_settling: true }).await;
+            Ok(if_implemented(answer)?.and_then(|it| it.settling).map(|it| it.pending))
         })
     }
 

@@ -10,14 +10,18 @@ use quorate_root::error::Error;
 pub(crate) async fn health(
     endpoints: &Endpoints,
     node: &NodeClient,
-    _: wire::HealthRequest,
+    request: wire::HealthRequest,
 ) -> Result<wire::HealthResponse, Error> {
     let vitals = &endpoints.vitals;
     vitals.await_survey(|survey| !survey.is_pending).await;
     let mut keyspaces: Vec<_> =
         vitals.survey.borrow().health.keyspaces.iter().map(|it| keyspace(endpoints, it)).collect();
     private_names::hide(endpoints, node, &mut keyspaces, |it| &mut it.name).await;
-    Ok(wire::HealthResponse { keyspaces })
+    let settling = match request.wants_settling {
+        true => Some(crate::settling::find(endpoints).await?),
+        false => None,
+    };
+    Ok(wire::HealthResponse { keyspaces, settling })
 }
 
 fn keyspace(endpoints: &Endpoints, keyspace: &KeyspaceHealth) -> wire::KeyspaceHealth {

@@ -30,6 +30,7 @@ mod quotas;
 mod recovery;
 mod recovery_concerns;
 mod restored;
+mod settling;
 mod shards;
 pub mod topology;
 mod users;

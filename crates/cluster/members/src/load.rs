@@ -3,6 +3,7 @@
 //! Only the node that asks the members for their replicas has a meter. So the directory has one writer of loads, however many
 //! members there are. A second writer, as in a partition, does no harm: any load is only a hint.
 
+use quorate_core::NodeId;
 use quorate_duties::LocalNode;
 use quorate_duties::behaviours::NodeBehaviours;
 use quorate_duties::event_loops::ClusterView;
@@ -10,9 +11,17 @@ use quorate_multiraft::load::{LEVEL, LoadChange, LoadMeter, LoadSettings};
 use quorate_root::behaviours::IGNORES_LOAD;
 use quorate_root::error::Error;
 
+use crate::vitals::Vitals;
+
 /// Whether a cluster's balancer has the rules for load and disks, as far as a node knows.
 pub fn follows_load(node: &LocalNode, cluster: &ClusterView) -> bool {
     cluster.level >= LEVEL && !node.state::<NodeBehaviours>().keeps(IGNORES_LOAD)
+}
+
+/// The members that the measure of progress blames.
+pub fn impaired(vitals: &Vitals, cluster: &ClusterView) -> Vec<NodeId> {
+    let progress = vitals.progress.lock();
+    cluster.members.nodes().into_iter().filter(|it| progress.cause_of(*it).is_some()).collect()
 }
 
 pub(crate) fn new_meter(node: &LocalNode, mut settings: LoadSettings) -> LoadMeter {

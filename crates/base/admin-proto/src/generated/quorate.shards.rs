@@ -559,12 +559,25 @@ pub struct ZoneRisk {
     pub shards: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HealthRequest {}
+pub struct HealthRequest {
+    /// Also asks whether the cluster has settled. That needs a majority.
+    #[prost(bool, tag = "11")]
+    pub wants_settling: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HealthResponse {
     /// All keyspaces that have shards.
     #[prost(message, repeated, tag = "1")]
     pub keyspaces: ::prost::alloc::vec::Vec<KeyspaceHealth>,
+    /// Missing unless the request asks for it, and the node's version knows it.
+    #[prost(message, optional, tag = "12")]
+    pub settling: ::core::option::Option<Settling>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Settling {
+    /// What is left to do, in words. The cluster has settled if there is nothing.
+    #[prost(string, repeated, tag = "1")]
+    pub pending: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KeyspaceHealth {

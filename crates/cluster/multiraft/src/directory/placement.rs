@@ -4,7 +4,7 @@
 //! and without one, none of the other fields of that level are set.
 
 use quorate_core::{GroupId, NodeId, SortedMap, SortedSet, StableSort};
-use quorate_placement::balancer::{self, Health, Step};
+use quorate_placement::balancer::{self, Health, Rules, Step};
 use quorate_raft::Membership;
 
 use super::{Directory, Kind, ShardEntry};
@@ -169,6 +169,15 @@ impl Directory {
             shard.is_splitting &= !(entry.plan.is_some() && entry.nodes().any(is_gone));
         }
         shards
+    }
+
+    /// Whether the balancer has no step to begin while all members are up.
+    pub fn is_balanced(&self, root: &Membership, impaired: &[NodeId], follows_load: bool) -> bool {
+        let Some(placement) = self.placement() else { return true };
+        let mut members = self.complete_members(holders(root));
+        members.iter_mut().for_each(|it| it.is_impaired = impaired.contains(&it.node));
+        let rules = Rules { is_balancing: placement.is_balancing, follows_load, ..Rules::DEFAULT };
+        balancer::next_steps(&members, &self.for_balancer(), &rules).is_empty()
     }
 
     /// The nodes for so many new shards; all that can hold a replica if `replicas` is 0.
@@ -401,8 +410,7 @@ mod tests {
             let mut shards = it.for_balancer();
             shards.truncate(1);
             shards[0].replicas = 3;
-            let steps =
-                balancer::next_steps(&holders(&root(3)), &shards, &balancer::Rules::DEFAULT);
+            let steps = balancer::next_steps(&holders(&root(3)), &shards, &Rules::DEFAULT);
             steps.iter().any(|(_, step)| matches!(step, Step::Add(_)))
         };
         let unpin = |it: Directory| it.change_placement(PlacementChange::Unpin(FIRST), &root(1));

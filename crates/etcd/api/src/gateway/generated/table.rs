@@ -809,9 +809,11 @@ pub(super) static QUORATE_SHARDS__GRANT: Message = Message { fields: &[
     Field { number: 4, name: "source", json_name: "source", kind: Kind::String, label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__HEALTH_REQUEST: Message = Message { fields: &[
+    Field { number: 11, name: "wants_settling", json_name: "wantsSettling", kind: Kind::Bool, label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__HEALTH_RESPONSE: Message = Message { fields: &[
     Field { number: 1, name: "keyspaces", json_name: "keyspaces", kind: Kind::Message(&QUORATE_SHARDS__KEYSPACE_HEALTH), label: Label::Repeated },
+    Field { number: 12, name: "settling", json_name: "settling", kind: Kind::Message(&QUORATE_SHARDS__SETTLING), label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__KEYSPACE: Message = Message { fields: &[
     Field { number: 1, name: "name", json_name: "name", kind: Kind::String, label: Label::Single },
@@ -984,6 +986,9 @@ pub(super) static QUORATE_SHARDS__SERVICES_RESPONSE: Message = Message { fields:
     Field { number: 1, name: "records", json_name: "records", kind: Kind::Message(&QUORATE_SHARDS__CATALOG_RECORD), label: Label::Repeated },
     Field { number: 2, name: "revision", json_name: "revision", kind: Kind::Integer(Integer::I64), label: Label::Single },
     Field { number: 3, name: "has_more", json_name: "hasMore", kind: Kind::Bool, label: Label::Single },
+] };
+pub(super) static QUORATE_SHARDS__SETTLING: Message = Message { fields: &[
+    Field { number: 1, name: "pending", json_name: "pending", kind: Kind::String, label: Label::Repeated },
 ] };
 pub(super) static QUORATE_SHARDS__SET_ARCHIVE_REQUEST: Message = Message { fields: &[
     Field { number: 1, name: "stop", json_name: "stop", kind: Kind::Bool, label: Label::Single },
