@@ -27,7 +27,8 @@ const KINDS: &str = "acls-not-enforced backup-diverged backup-late backup-troubl
     catching-up certificate-expired \
     certificate-expires client-as-peer clock-wrong clocks-disagree compaction-behind compaction-stuck corrupt \
     damage damage-repaired disk-error disk-full disk-hung disk-low disk-slow dns feed-stopped few-replicas \
-    few-voters files-low foreign-disk inodes-full inodes-low large-packets-lost learner link-down link-slow \
+    few-voters files-low foreign-disk hot-key hot-partition inodes-full inodes-low large-packets-lost learner \
+    link-down link-slow \
     log-disk-full log-dropped lost-state member-down member-pauses memory-low mixed-versions no-answer \
     no-backup no-client-tls no-leader no-login no-majority no-peer-authentication no-redis-password \
     no-redis-tls not-checked old-password packets-lost quota-full quota-low settings-refused settings-wait \

@@ -246,6 +246,7 @@ fn as_json(shard: &Shard) -> Value {
         "bytes": shard.bytes,
         "commands": shard.commands,
         "load": shard.load,
+        "is_split_off_automatically": shard.is_split_off_automatically,
         "is_being_split": shard.is_being_split,
         "is_moving": shard.is_moving,
         "leaving": shard.leaving,

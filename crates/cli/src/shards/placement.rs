@@ -58,6 +58,10 @@ pub(super) struct PlacementArgs {
     #[arg(value_parser = units::whole(units::Unit::Mebibytes, 0..=u32::MAX))]
     split_mib: Option<u32>,
 
+    /// A Redis shard with so many commands a second splits, if another member can take a half; 0 for never
+    #[arg(long, value_name = "LOAD")]
+    split_load: Option<u32>,
+
     /// Print a JSON object
     #[arg(long)]
     json: bool,
@@ -188,6 +192,7 @@ fn placement(args: &PlacementArgs) -> Result<(), CliError> {
         args.balancer.map(|switch| Change::IsBalancing(switch == Switch::On)),
         args.replicas.filter(|_| args.keyspace.is_none()).map(Change::Replicas),
         args.split_mib.map(|mib| Change::SplitBytes(u64::from(mib) << 20)),
+        args.split_load.map(Change::SplitLoad),
     ];
     let (placement, topology) = args.endpoints.call(async |client| {
         for change in changes.into_iter().flatten() {
@@ -207,13 +212,16 @@ fn placement(args: &PlacementArgs) -> Result<(), CliError> {
             "replicas": placement.replicas,
             "is_balancing": placement.is_balancing,
             "split_bytes": placement.split_bytes,
+            "split_load": placement.split_load,
             "draining": placement.draining,
         }));
     }
     let balancer = if placement.is_balancing { "on" } else { "off" };
+    let by_load = placement.split_load.filter(|load| *load > 0 && placement.is_balancing);
+    let by_load = by_load.map_or(String::new(), |load| format!(", or from a load of {load}"));
     let split = match placement.split_bytes {
         0 => "never".into(),
-        size => format!("above {}", bytes(i64::try_from(size).unwrap_or(i64::MAX))),
+        size => format!("above {}{by_load}", bytes(i64::try_from(size).unwrap_or(i64::MAX))),
     };
     let draining = if placement.draining.is_empty() {
         "none".into()

@@ -1,6 +1,7 @@
 //! A node's checks of itself, for `quorate doctor`. They need no majority. The checks across members are in the command.
 
 pub(crate) mod bundle;
+pub(crate) mod hot;
 mod losses;
 pub(crate) mod progress;
 pub(crate) mod space;

@@ -94,6 +94,7 @@ pub fn subject(command: Command, message: Bytes) -> Option<String> {
             Change::Replicas(count) => format!("replicas {count}"),
             Change::IsBalancing(is_on) => format!("balancing {is_on}"),
             Change::SplitBytes(bytes) => format!("split bytes {bytes}"),
+            Change::SplitLoad(load) => format!("split load {load}"),
             Change::Drain(id) => format!("drain {}", member(id)),
             Change::Undrain(id) => format!("undrain {}", member(id)),
             Change::Unpin(shard) => format!("unpin shard {shard}"),

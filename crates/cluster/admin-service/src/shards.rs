@@ -6,7 +6,9 @@ use quorate_admin_proto::shards as wire;
 use quorate_core::{GroupId, NodeId, SortedMap, StableSort};
 use quorate_duties::event_loops::GetLeaders;
 use quorate_frontend::node_client::NodeClient;
+use quorate_members::load::follows_load;
 use quorate_multiraft::directory::{Kind, PlacementChange};
+use quorate_multiraft::load::SPLIT_LOAD;
 use quorate_root::error::Error;
 
 /// Lists the shards of all keyspaces that are divided neither by slots nor by ranges.
@@ -59,11 +61,14 @@ pub(crate) async fn placement(
     node: &NodeClient,
     _: wire::PlacementRequest,
 ) -> Result<wire::PlacementResponse, Error> {
+    let cluster = node.cluster(false).await?;
     let placement = node.placement().await?.unwrap_or_default();
     Ok(wire::PlacementResponse {
         replicas: placement.replicas,
         is_balancing: placement.is_balancing,
         split_bytes: placement.split_bytes,
+        split_load: follows_load(node, &cluster)
+            .then(|| placement.split_load.unwrap_or(SPLIT_LOAD)),
         draining: placement.draining,
     })
 }
@@ -78,6 +83,7 @@ pub(crate) async fn placement_change(
         Change::Replicas(replicas) => PlacementChange::Replicas(replicas),
         Change::IsBalancing(is_balancing) => PlacementChange::Balancing(is_balancing),
         Change::SplitBytes(bytes) => PlacementChange::SplitBytes(bytes),
+        Change::SplitLoad(load) => PlacementChange::SplitLoad(load),
         Change::Drain(node) => PlacementChange::Drain(NodeId(node)),
         Change::Undrain(node) => PlacementChange::Undrain(NodeId(node)),
         Change::Unpin(group) => PlacementChange::Unpin(GroupId(group)),

@@ -42,6 +42,7 @@ pub(crate) async fn version(
     if let Some(checkup) = &mut checkup {
         checkup::space::add(endpoints, node, &mut checkup.findings).await;
         checkup.findings.extend(crate::users::login_names::finding(node, status.level).await);
+        checkup.findings.extend(checkup::hot::findings(endpoints, node).await);
         checkup.findings.extend(crate::users::passwords::finding(node).await);
     }
     Ok(wire::VersionResponse {

@@ -116,6 +116,8 @@ calls! {
     GetReplicas -> LoopReport, urgent;
     /// Asks for the leaders of some shards, as far as this node knows them.
     GetLeaders(Vec<GroupId>) -> SortedMap<GroupId, Leader>;
+    /// Asks a loop for a key of the slot that has most of a shard's load, if the shard's replica is there.
+    GetHotKey(GroupId) -> Option<Vec<u8>>;
     /// Tells a loop that the process is about to stop. The process repeats it until nothing remains.
     Drain -> Remaining;
     /// Has a loop look after the disk of its replicas.

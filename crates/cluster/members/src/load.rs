@@ -1,4 +1,5 @@
 //! Puts the [loads](quorate_multiraft::load) that the survey has measured into the directory, where the balancer reads them.
+//! The splits of busy shards go the same way.
 //!
 //! Only the node that asks the members for their replicas has a meter. So the directory has one writer of loads, however many
 //! members there are. A second writer, as in a partition, does no harm: any load is only a hint.
@@ -8,6 +9,7 @@ use quorate_duties::LocalNode;
 use quorate_duties::behaviours::NodeBehaviours;
 use quorate_duties::event_loops::ClusterView;
 use quorate_multiraft::load::{LEVEL, LoadChange, LoadMeter, LoadSettings};
+use quorate_multiraft::member::holders;
 use quorate_root::behaviours::IGNORES_LOAD;
 use quorate_root::error::Error;
 
@@ -22,6 +24,14 @@ pub fn follows_load(node: &LocalNode, cluster: &ClusterView) -> bool {
 pub fn impaired(vitals: &Vitals, cluster: &ClusterView) -> Vec<NodeId> {
     let progress = vitals.progress.lock();
     cluster.members.nodes().into_iter().filter(|it| progress.cause_of(*it).is_some()).collect()
+}
+
+/// The members that could take more load.
+pub(crate) fn able_members(vitals: &Vitals, cluster: &ClusterView) -> Vec<NodeId> {
+    let (directory, impaired) = (&cluster.directory, impaired(vitals, cluster));
+    let members = directory.complete_members(holders(&cluster.members)).into_iter();
+    let staying = members.filter(|it| !it.is_draining).map(|it| it.node);
+    staying.filter(|node| !directory.is_unavailable(*node) && !impaired.contains(node)).collect()
 }
 
 pub(crate) fn new_meter(node: &LocalNode, mut settings: LoadSettings) -> LoadMeter {

@@ -21,7 +21,7 @@ use quorate_duties::service::Member;
 use quorate_duties::table::CallTable;
 use quorate_kv::auth::AuthQuery;
 use quorate_multiraft::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
-use quorate_multiraft::load::{LoadMeter, LoadSettings};
+use quorate_multiraft::load::{LoadMeter, LoadSettings, Survey};
 use quorate_raft::Membership;
 use quorate_root::error::Error;
 use tokio::sync::{mpsc, oneshot};
@@ -258,9 +258,12 @@ impl LocalMember {
         for check in &*self.removal_checks {
             health.keyspaces.extend(check.assess_unsharded(directory, &reports));
         }
-        if let Some(change) = meter.observe(directory, (&reports, &disks), now) {
+        let able_members = &|| load::able_members(&self.vitals, cluster);
+        let survey = Survey { nodes: &reports, disks: &disks, able_members };
+        if let Some(change) = meter.observe(directory, &survey, now) {
             load::record(&self.node, cluster, change);
         }
+        health.hot = meter.hot_shards().to_vec();
         let troubled = health.troubled();
         ReplicaSurvey { is_pending: false, is_own: true, troubled, health, without_redis }
     }

@@ -177,6 +177,9 @@ pub struct ShardEntry {
     /// The load that was last recorded for it. Since level 21.
     #[prost(uint32, tag = "74")]
     load: u32,
+    /// Whether an automatic split has made its first slot. Since level 21.
+    #[prost(bool, tag = "75")]
+    is_split_off_automatically: bool,
 }
 
 /// A split that is to be made.
@@ -188,6 +191,9 @@ pub struct Plan {
     /// The group of the new shard.
     #[prost(uint32, tag = "2")]
     pub group: u32,
+    /// Whether the cluster has chosen it, and no operator. Since level 21.
+    #[prost(bool, tag = "13")]
+    is_automatic: bool,
 }
 
 /// How an empty shard begins. This never changes, so that a replica that begins late begins in the same way.
@@ -441,7 +447,9 @@ impl Directory {
                 "a split that leaves a half without slots; choose a slot of the shard other than its first",
             );
         }
-        next.change_shard(group, &mut |shard| shard.plan = Some(Plan { at, group: child }));
+        next.change_shard(group, &mut |shard| {
+            shard.plan = Some(Plan { at, group: child, is_automatic: false })
+        });
         next.version += 1;
         Ok(next)
     }
@@ -498,7 +506,7 @@ impl Directory {
         let mut next = self.clone();
         let place = next.shards.iter().position(|shard| shard.group == group.0);
         if let Some(place) = place
-            && let Some(Plan { at, group }) = next.shards[place].plan.take()
+            && let Some(Plan { at, group, is_automatic }) = next.shards[place].plan.take()
         {
             let old = &mut next.shards[place];
             let last_slot = std::mem::replace(&mut old.last_slot, at - 1);
@@ -517,6 +525,7 @@ impl Directory {
                 is_pinned,
                 bytes,
                 load: old.load,
+                is_split_off_automatically: is_automatic,
                 ..ShardEntry::default()
             };
             next.shards.insert(place + 1, new);

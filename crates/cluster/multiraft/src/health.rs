@@ -19,6 +19,7 @@ use quorate_raft::Membership;
 
 use crate::directory::{Directory, ShardEntry};
 use crate::host::Owners;
+use crate::load::HotShard;
 use crate::recovery::Remains;
 use crate::{Context, Replica, member};
 use lag::{FollowerLags, FollowerProgress};
@@ -59,6 +60,12 @@ pub struct ReplicaReport {
     /// Its [work](crate::load) since it started, in requests.
     #[prost(uint64, tag = "21")]
     pub work: u64,
+    /// The first slot of the upper half of its latest work, if that divides.
+    #[prost(uint32, optional, tag = "22")]
+    pub dividing_slot: Option<u32>,
+    /// Otherwise, the slot that has most of that work.
+    #[prost(uint32, optional, tag = "23")]
+    pub hot_slot: Option<u32>,
 }
 
 /// The replicas of one event loop, and what the loop knows of the cluster.
@@ -96,6 +103,9 @@ pub struct Health {
     /// The replicas that do not work and that their shards can do without, as `missing`. They need no attention.
     #[prost(message, repeated, tag = "2")]
     pub surplus: Vec<ShardHealth>,
+    /// The busy shards whose load cannot be divided.
+    #[prost(message, repeated, tag = "13")]
+    pub hot: Vec<HotShard>,
 }
 
 /// The health of one keyspace. A shard is in at most one of the two lists.
@@ -180,6 +190,8 @@ impl Replica {
                 .collect(),
             followers,
             work: self.work.requests(),
+            dividing_slot: self.work.keys.dividing_slot().map(u32::from),
+            hot_slot: self.work.keys.hot_slot().map(u32::from),
             ..ReplicaReport::default()
         }
     }
@@ -216,7 +228,7 @@ impl Health {
         let is_troubled =
             |it: &&KeyspaceHealth| !it.unavailable.is_empty() || !it.under_replicated.is_empty();
         let keyspaces = self.keyspaces.iter().filter(is_troubled).cloned().collect();
-        Health { keyspaces, surplus: self.surplus.clone() }
+        Health { keyspaces, surplus: self.surplus.clone(), hot: Vec::new() }
     }
 
     /// The replicas that do not work, also those of shards that have enough others.

@@ -3,12 +3,18 @@
 //! Each replica only adds to a counter, which travels in its [report](crate::health::ReplicaReport). So an idle shard has no
 //! timer, and sends nothing for this. The node that surveys the cluster turns the counters into loads with a [`LoadMeter`], and
 //! puts them into the directory, where the balancer reads them.
+//!
+//! A model with slots also takes [`KeySamples`]. They say where a busy shard splits, or that one slot has most of its load.
 
+mod busy;
 mod meter;
+mod samples;
 #[cfg(test)]
 mod tests;
 
-pub use meter::{LoadChange, LoadMeter, LoadSettings};
+pub use busy::{HotShard, SPLIT_LOAD};
+pub use meter::{LoadChange, LoadMeter, LoadSettings, Survey};
+pub use samples::KeySamples;
 
 /// The feature level from which on the directory may have loads, the sizes of disks, and shards that two nodes join.
 pub const LEVEL: u32 = 21;
@@ -19,6 +25,8 @@ const REQUEST_BYTES: u64 = 4 << 10;
 /// The work that a replica has done for clients since it started.
 #[derive(Debug, Default)]
 pub struct Work {
+    /// Which keys that work was for.
+    pub keys: KeySamples,
     bytes: u64,
 }
 

@@ -119,8 +119,7 @@ impl Root {
         }
         self.balancing.ran_at = self.balancing.led_for;
         let (level, voters) = (self.store().level(), root.voters().len());
-        let follows_load =
-            level.0 >= load::LEVEL && !self.store().auth().kept_behaviours().has(IGNORES_LOAD);
+        let follows_load = self.follows_load();
         let seen = Seen {
             directory_version: version,
             level,
@@ -203,6 +202,12 @@ impl Root {
             || self.config.mutants().has("removes_a_member_that_a_shard_needs");
         let is_needed = self.replica.raft.is_active(&self.config.raft, node) || !is_safe;
         (is_member && is_needed).then_some(Error::MemberHasReplicas)
+    }
+
+    /// Whether the balancer has the rules for load and disks.
+    pub(crate) fn follows_load(&self) -> bool {
+        self.store().level().0 >= load::LEVEL
+            && !self.store().auth().kept_behaviours().has(IGNORES_LOAD)
     }
 
     /// A new leader takes all members for active until it has looked twice for its majority.

@@ -85,6 +85,11 @@ impl Root {
 
     /// Proposes an operator's change of placement.
     pub fn change_placement(&self, change: PlacementChange) -> Admitted {
+        if matches!(change, PlacementChange::SplitLoad(_)) && !self.follows_load() {
+            return self.plan(Err(
+                "a load for splits while shards do not follow the load; see quorate upgrade status",
+            ));
+        }
         self.plan(
             self.directory().change_placement(change, self.replica.raft.committed_membership()),
         )

@@ -154,6 +154,7 @@ fn shard(status: &ShardStatus) -> wire::Shard {
         bytes: status.bytes,
         commands: status.commands,
         load: status.load,
+        is_split_off_automatically: status.is_split_off_automatically,
         is_being_split: status.is_being_split,
         is_moving: status.is_moving,
         leaving: status.leaving.iter().map(|node| node.0).collect(),

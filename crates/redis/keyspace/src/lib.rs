@@ -231,7 +231,7 @@ impl Slots {
         let directory = host.directory();
         self.completed_split(directory)
             .or_else(|| self.shards.due_directory(host))
-            .or_else(|| self.due_split(directory))
+            .or_else(|| self.due_split(host))
     }
 
     /// Handles events until a client is to be answered. The node repeats this at the end of each step until there is none.
@@ -296,8 +296,11 @@ impl Slots {
         if self.shards.get(group).is_some_and(|it| it.state.is_retained())
             && self.parents.insert(group)
         {
-            // The new shard has no leader until a majority has applied the split.
-            self.shards.get_mut(group).into_iter().for_each(|it| it.spread_commit(cx));
+            if let Some(replica) = self.shards.get_mut(group) {
+                // The new shard has no leader until a majority has applied the split.
+                replica.spread_commit(cx);
+                replica.work.keys = Default::default();
+            }
             self.create_children(true, cx);
         }
         self.take_answers(group, cx);

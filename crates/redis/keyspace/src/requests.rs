@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
+use quorate_multiraft::load::KeySamples;
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{Context, Failure};
 
@@ -139,11 +140,10 @@ impl Slots {
         command: Command,
         cx: &mut Context<'_>,
     ) {
-        if let further @ 1.. = command.commands().len().saturating_sub(1)
-            && let Some(replica) = self.shards.get_mut(group)
-        {
+        if let Some(replica) = self.shards.get_mut(group) {
             // The request has counted as one command.
-            replica.work.add_requests(further);
+            replica.work.add_requests(command.commands().len().saturating_sub(1));
+            sample_keys(&mut replica.work.keys, command.commands());
         }
         if let Some(command) = self.pass_census(group, origin, command, cx) {
             self.dispatch(group, origin, command, cx);
@@ -346,4 +346,17 @@ fn replace_answers(replica: &mut SlotShard) {
         }
         replacement => replacement != Some(None),
     });
+}
+
+/// Gives the samples the first key of a few of these commands.
+#[inline]
+pub(crate) fn sample_keys(samples: &mut KeySamples, commands: &[Command]) {
+    while let Some(place) = samples.next_among(commands.len()) {
+        let mut is_first = true;
+        commands[place].for_each_key(&mut |key| {
+            if std::mem::take(&mut is_first) {
+                samples.take(Slot::of(key).number(), key);
+            }
+        });
+    }
 }

@@ -19,7 +19,7 @@ use quorate_redis::footprint::Footprint;
 use quorate_redis::{Command, Reply, SlotRange, StoreLevel};
 
 use crate::participant::knows_locks;
-use crate::requests::{BACKGROUND, Purpose};
+use crate::requests::{BACKGROUND, Purpose, sample_keys};
 use crate::{Answer, SlotShard, Slots};
 
 /// The names of the deliberate bugs in a series.
@@ -138,6 +138,7 @@ impl Slots {
         let reply = state.store.read_briefly(now, &reads).ok()??;
         state.count_reads(&reads, &reply);
         work.add_requests(reads.commands().len());
+        sample_keys(&mut work.keys, reads.commands());
         Some(reply)
     }
 
@@ -161,6 +162,9 @@ impl Slots {
         }
         let (id, writes) =
             self.accept(group, Origin::Own(Purpose::Series(call)), writes, cx).ok()?;
+        if let Some(replica) = self.shards.get_mut(group) {
+            sample_keys(&mut replica.work.keys, writes.commands());
+        }
         self.propose_command(group, id, &writes, cx);
         let is_logged = self.config.mutants().has("logs_a_series_shard_by_shard")
             || self.shards.append_now(group, id, cx);

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use quorate_multiraft::directory::{Directory, ShardEntry};
-use quorate_multiraft::{Host, SURVEY_TICKS};
+use quorate_multiraft::{Host, SURVEY_TICKS, load};
 use quorate_redis::{Slot, SlotRange};
 
 use crate::Slots;
@@ -92,7 +92,8 @@ impl Slots {
     }
 
     /// The next directory, if a shard whose leader is here has been too large for a while.
-    pub(crate) fn due_split(&self, directory: &Directory) -> Option<Directory> {
+    pub(crate) fn due_split(&self, host: &Host) -> Option<Directory> {
+        let directory = host.directory();
         let (config, shards) = (&self.options, directory.shards());
         let planned = directory.planned().count();
         if planned >= SPLITS_MAX || shards.len() + planned >= config.shards_max {
@@ -104,7 +105,11 @@ impl Slots {
                 it.too_large_for > config.split_after && it.measured == Some(shard.slots())
             })
         };
-        shards.iter().filter(is_due).find_map(|it| directory.plan_split(it.group(), None).ok())
+        let plan = match host.root().level >= load::LEVEL {
+            true => Directory::plan_automatic_split,
+            false => Directory::plan_split,
+        };
+        shards.iter().filter(is_due).find_map(|it| plan(directory, it.group(), None).ok())
     }
 }
 

@@ -37,6 +37,8 @@ pub struct ShardStatus {
     pub changes: Option<u64>,
     /// What this node's replica keeps for the Redis servers that follow the cluster: the id and the bytes of each outbox.
     pub backlogs: Vec<(u64, u64)>,
+    /// Whether the cluster has split it off its lower neighbour by itself.
+    pub is_split_off_automatically: bool,
     /// Whether it is to be split.
     pub is_being_split: bool,
     /// Whether a replica of it is being added, removed or moved.
@@ -82,6 +84,7 @@ impl Slots {
                     .filter(|replica| replica.why_unusable().is_none())
                     .map(|replica| replica.state.store.changes()),
                 backlogs: replica.map_or(Vec::new(), |it| it.state.store.replica_backlogs()),
+                is_split_off_automatically: shard.is_split_off_automatically(),
                 is_being_split: shard.plan().is_some(),
                 is_moving: shard.is_moving(),
                 leaving: shard.leaving().collect(),

@@ -15,7 +15,7 @@ use quorate_root::error::Error;
 
 use crate::changing::{self, ChangeWatch};
 use crate::event_loops::{
-    ClusterView, Drain, GetCluster, GetLeaders, GetReplicas, GetVotes, SetClocks,
+    ClusterView, Drain, GetCluster, GetHotKey, GetLeaders, GetReplicas, GetVotes, SetClocks,
 };
 use crate::loops::RootWatch;
 use crate::{archive, backups, inputs, loops, maintenance, root};
@@ -113,6 +113,9 @@ fn register_health(calls: &mut Handlers<'_, Hosts>) {
             owner.or_else(|| keyspaces.shards().next())?.leader_of(group, step.cx.host)
         };
         Some(groups.into_iter().filter_map(|group| Some((group, leader(group)?))).collect())
+    });
+    calls.on(|keyspaces, GetHotKey(group), _| {
+        Some(keyspaces.shards().find_map(|it| it.get(group)?.work.keys.hot_key()).map(Vec::from))
     });
     calls.on(|keyspaces, Drain, step| Some(step.cx.drain(&mut keyspaces.owners(step.roots))));
 }

@@ -363,6 +363,9 @@ pub struct Shard {
     /// The load that the balancer goes by: commands a second, and one more for each 4 KiB that are written. 0 if it is quiet.
     #[prost(uint32, tag = "25")]
     pub load: u32,
+    /// Whether the cluster has split it off its lower neighbour by itself. Any other boundary may be an operator's choice.
+    #[prost(bool, tag = "26")]
+    pub is_split_off_automatically: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateRequest {
@@ -412,10 +415,13 @@ pub struct PlacementResponse {
     /// The members that are to have no replicas.
     #[prost(uint64, repeated, tag = "4")]
     pub draining: ::prost::alloc::vec::Vec<u64>,
+    /// A Redis shard with at least this load may split; 0 if none does. Missing if shards do not follow the load.
+    #[prost(uint32, optional, tag = "15")]
+    pub split_load: ::core::option::Option<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigureRequest {
-    #[prost(oneof = "configure_request::Change", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "configure_request::Change", tags = "1, 2, 3, 4, 5, 6, 17")]
     pub change: ::core::option::Option<configure_request::Change>,
 }
 /// Nested message and enum types in `ConfigureRequest`.
@@ -437,6 +443,8 @@ pub mod configure_request {
         /// A shard whose replicas the balancer may move again.
         #[prost(uint32, tag = "6")]
         Unpin(u32),
+        #[prost(uint32, tag = "17")]
+        SplitLoad(u32),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -524,7 +524,7 @@ mod tests {
             let unavailable = vec![ShardHealth::default(); number % 2];
             let name = "topic/secret".into();
             let keyspaces = vec![KeyspaceHealth { name, unavailable, ..Default::default() }];
-            Look { health: Health { keyspaces, surplus: Vec::new() }, ..look(Some((2, 1)), 2) }
+            Look { health: Health { keyspaces, ..Health::default() }, ..look(Some((2, 1)), 2) }
         });
         let events = events(flapping, &[PrivateNames { prefix: "topic/", placeholder: "a topic" }]);
         assert_eq!(events.len(), 1 + EVENTS_MAX);

@@ -20,6 +20,7 @@ use quorate_root::error::Error;
 use serde_json::{Value, json};
 
 use super::{Console, events};
+use crate::checkup::hot;
 use crate::checkup::progress::own_causes;
 
 pub(super) async fn of(
@@ -35,6 +36,8 @@ pub(super) async fn of(
     private_names::hide(endpoints, node, &mut health.keyspaces, |it| &mut it.name).await;
     let openings = endpoints.security.openings(&endpoints.node, true).await.unwrap_or_default();
     let archive = archive::state(&endpoints.node, is_root).await.unwrap_or_default();
+    let mut troubles = troubles(console, &status);
+    troubles.extend(hot::findings(endpoints, node).await.into_iter().flat_map(|it| it.details));
     let now = Instant::now();
     let hidden =
         if private_names::may_see(node).await { Vec::new() } else { private_names::of(endpoints) };
@@ -54,7 +57,7 @@ pub(super) async fn of(
         "quota_bytes": status.quota_bytes,
         "memory_bytes": ProcessStats::read().resident_bytes,
         "requests_per_second": requests_per_second,
-        "troubles": troubles(console, &status),
+        "troubles": troubles,
         "open": Vec::from_iter(openings.iter().map(opening)),
         "backup": archive.is_on.then(|| backup(&archive)),
         "members": Vec::from_iter(members.iter().map(|it| member(console, it, now))),

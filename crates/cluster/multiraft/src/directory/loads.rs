@@ -24,6 +24,25 @@ impl Directory {
         members
     }
 
+    /// The next directory, in which a shard is to be split for its size or its load. See [`Directory::plan_split`].
+    pub fn plan_automatic_split(
+        &self,
+        group: GroupId,
+        at: Option<u16>,
+    ) -> Result<Directory, &'static str> {
+        let mut next = self.plan_split(group, at)?;
+        next.change_shard(group, &mut |shard| {
+            shard.plan.iter_mut().for_each(|it| it.is_automatic = true)
+        });
+        Ok(next)
+    }
+
+    /// Whether the operator lets busy shards split.
+    pub(crate) fn splits_by_load(&self) -> bool {
+        self.placement()
+            .is_some_and(|it| it.is_balancing && it.split_bytes > 0 && it.split_load != Some(0))
+    }
+
     /// Whether the sizes of disks are recorded.
     pub(crate) fn has_disks(&self) -> bool {
         !self.disks.is_empty()
@@ -57,5 +76,10 @@ impl ShardEntry {
     /// Its recorded load; 0 if it is quiet.
     pub fn load(&self) -> u32 {
         self.load
+    }
+
+    /// Whether the cluster has split it off its lower neighbour by itself. Any other boundary may be an operator's choice.
+    pub fn is_split_off_automatically(&self) -> bool {
+        self.is_split_off_automatically
     }
 }

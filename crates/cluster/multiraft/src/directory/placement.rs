@@ -33,6 +33,9 @@ pub struct Placement {
     /// The members that are to have no replicas.
     #[prost(uint64, repeated, tag = "4")]
     pub draining: Vec<u64>,
+    /// The [load](crate::load) from which on a shard may split, if an operator has chosen it; 0 if none does. Since level 21.
+    #[prost(uint32, optional, tag = "15")]
+    pub split_load: Option<u32>,
 }
 
 /// What an operator can change about placement.
@@ -44,6 +47,8 @@ pub enum PlacementChange {
     Balancing(bool),
     /// Sets [`Placement::split_bytes`].
     SplitBytes(u64),
+    /// Sets [`Placement::split_load`].
+    SplitLoad(u32),
     /// A member is to give up its replicas.
     Drain(NodeId),
     /// A member may have replicas again.
@@ -71,7 +76,7 @@ impl Directory {
             replicas,
             is_balancing: true,
             split_bytes: SPLIT_BYTES,
-            draining: Vec::new(),
+            ..Placement::default()
         };
         Directory { placement: Some(placement), ..self }
     }
@@ -114,6 +119,7 @@ impl Directory {
             }
             PlacementChange::Balancing(is_balancing) => placement.is_balancing = is_balancing,
             PlacementChange::SplitBytes(bytes) => placement.split_bytes = bytes,
+            PlacementChange::SplitLoad(load) => placement.split_load = Some(load),
             PlacementChange::Drain(node) => {
                 root.get(node).ok_or("draining a node that is no member")?;
                 placement.draining.retain(|other| *other != node.0);

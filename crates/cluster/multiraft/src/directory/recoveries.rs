@@ -128,6 +128,7 @@ impl Directory {
             start: shard.start.clone(),
             nodes: vec![member.node],
             bytes: shard.bytes,
+            is_split_off_automatically: shard.is_split_off_automatically,
             assignment: shard.assignment.clone(),
             epoch_base: shard.next_epoch_base(kind, 0),
             recovery: Some(Recovery { member, copied, kept, floor }),

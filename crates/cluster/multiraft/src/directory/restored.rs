@@ -77,7 +77,15 @@ impl Directory {
         let entries = next.new_shards(Kind::SLOTS, pieces.len() as u32, replicas, root);
         for (entry, (slots, state)) in entries.into_iter().zip(pieces) {
             let (first_slot, last_slot) = slots.into_inner();
-            let entry = ShardEntry { first_slot, last_slot, bootstrap: None, ..entry };
+            let old = self.shard_of(first_slot as u16).filter(|it| it.first_slot == first_slot);
+            let is_split_off_automatically = old.is_some_and(|it| it.is_split_off_automatically);
+            let entry = ShardEntry {
+                first_slot,
+                last_slot,
+                bootstrap: None,
+                is_split_off_automatically,
+                ..entry
+            };
             next.shards.push(entry.clone());
             restored.push(RestoredShard { kind: Kind::SLOTS, entry, state });
         }
@@ -251,6 +259,19 @@ mod tests {
         assert_eq!(directory.used_for_slots(&states), ([0, 1].into(), true));
         assert_eq!(directory.used_for_slots(&states[1..]), ([0].into(), false));
         assert_eq!(directory.last_raised_token(), last_token);
+        Ok(())
+    }
+
+    #[test]
+    fn only_the_boundary_of_an_automatic_split_is_marked_and_a_restore_keeps_that()
+    -> Result<(), &'static str> {
+        let [lower, upper] = [1024, 1026].map(GroupId);
+        let old = two_shards().plan_automatic_split(lower, Some(100))?.complete_split(lower);
+        let old = old.plan_split(upper, Some(200))?.complete_split(upper);
+        for directory in [&old, &old.restored(&[], &members(7..=9)).0] {
+            let marks = directory.shards().iter().map(ShardEntry::is_split_off_automatically);
+            assert!(marks.eq([false, true, false, false]));
+        }
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 
+use super::busy::{BusyShards, HotShard, SPLIT_LOAD};
 use crate::directory::Directory;
 use crate::health::NodeReport;
 
@@ -17,6 +18,8 @@ const RISE_WINDOWS: u32 = 2;
 const QUIET_SHARDS_PER_BUSY_MEMBER: u32 = 50;
 /// The most loads of one change. It bounds the entry in root's log.
 const LOADS_MAX: usize = 4_096;
+/// The number of shards from which on none splits by load.
+const SHARDS_MAX: usize = 256;
 
 /// How patient the measure of load is.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +30,21 @@ pub struct LoadSettings {
     pub busy_load: u32,
     /// For how many windows in a row a fall must have been seen.
     pub fall_windows: u32,
+    /// The load that keeps an event loop busy, unless the directory has one.
+    pub split_load: u32,
+    /// The number of shards with slots from which on none splits by load.
+    pub shards_max: usize,
+}
+
+/// What a node has found out about all members.
+#[derive(Clone, Copy)]
+pub struct Survey<'a> {
+    /// Their replicas.
+    pub nodes: &'a SortedMap<NodeId, NodeReport>,
+    /// The sizes of the disks of those that have answered.
+    pub disks: &'a [(NodeId, u64)],
+    /// Lists those that could take more load.
+    pub able_members: &'a dyn Fn() -> Vec<NodeId>,
 }
 
 /// Turns the reports of successive surveys into loads.
@@ -37,6 +55,8 @@ pub struct LoadMeter {
     /// For how many windows in a row some member's load has been far above the recorded one, and far below it.
     rises: u32,
     falls: u32,
+    busy: BusyShards,
+    hot: Vec<HotShard>,
 }
 
 /// The counters at the beginning of a window.
@@ -53,6 +73,7 @@ struct WindowStart {
 pub struct LoadChange {
     loads: Vec<(GroupId, u32)>,
     disks: Vec<(NodeId, u64)>,
+    splits: Vec<(GroupId, u16)>,
 }
 
 /// The measured and the recorded load of some shards.
@@ -64,23 +85,42 @@ struct Sums {
 
 impl Default for LoadSettings {
     fn default() -> Self {
-        LoadSettings { window: Duration::from_secs(10), busy_load: 500, fall_windows: 30 }
+        LoadSettings {
+            window: Duration::from_secs(10),
+            busy_load: 500,
+            fall_windows: 30,
+            split_load: SPLIT_LOAD,
+            shards_max: SHARDS_MAX,
+        }
     }
 }
 
 impl LoadMeter {
     /// Its first window begins with the first survey that it sees.
     pub fn new(settings: LoadSettings) -> Self {
-        LoadMeter { settings, start: None, rises: 0, falls: 0 }
+        LoadMeter {
+            settings,
+            start: None,
+            rises: 0,
+            falls: 0,
+            busy: BusyShards::default(),
+            hot: Vec::new(),
+        }
     }
 
-    /// Takes a survey, with the sizes of the disks of the members that have answered. Returns none unless a window has ended.
+    /// The shards whose load could not be divided in the last windows.
+    pub fn hot_shards(&self) -> &[HotShard] {
+        &self.hot
+    }
+
+    /// Takes a survey. Returns none unless a window has ended.
     pub fn observe(
         &mut self,
         directory: &Directory,
-        (nodes, disks): (&SortedMap<NodeId, NodeReport>, &[(NodeId, u64)]),
+        survey: &Survey<'_>,
         now: Duration,
     ) -> Option<LoadChange> {
+        let Survey { nodes, disks, .. } = *survey;
         if self.start.as_ref().is_some_and(|it| now < it.at + self.settings.window) {
             return None;
         }
@@ -89,9 +129,13 @@ impl LoadMeter {
         self.rises = if has_risen { self.rises + 1 } else { 0 };
         self.falls = if has_fallen { self.falls + 1 } else { 0 };
         let mut change = LoadChange { disks: new_disks(directory, disks), ..LoadChange::default() };
+        self.busy.update(directory, survey, &loads, &self.settings);
+        self.hot = self.busy.hot(directory, &loads);
         if self.rises >= RISE_WINDOWS || self.falls >= self.settings.fall_windows {
             (self.rises, self.falls) = (0, 0);
             change.loads = self.new_loads(directory, &loads);
+        } else if !has_risen && directory.splits_by_load() {
+            change.splits = self.busy.take_splits(directory, survey, &loads, &self.settings);
         }
         Some(change)
     }
@@ -194,7 +238,12 @@ impl LoadChange {
     /// The next directory; none if nothing changes, or the balancer is off. The cluster must have [`LEVEL`](super::LEVEL).
     pub fn apply_to(&self, directory: &Directory) -> Option<Directory> {
         directory.placement().filter(|it| it.is_balancing)?;
-        let next = directory.clone().with_loads(&self.loads).with_disks(&self.disks);
+        let mut next = directory.clone().with_loads(&self.loads).with_disks(&self.disks);
+        for (group, at) in self.splits.iter().filter(|_| directory.splits_by_load()) {
+            // The shard may have changed since the window.
+            next = next.plan_automatic_split(*group, Some(*at)).unwrap_or(next);
+        }
+        next.version = directory.version;
         (next != *directory).then(|| next.successor())
     }
 }

@@ -5,7 +5,7 @@ use quorate_placement::balancer::Rules;
 use quorate_raft::Membership;
 
 use super::*;
-use crate::directory::{Directory, PlacementChange, ShardEntry};
+use crate::directory::{Directory, Kind, PlacementChange, ShardEntry};
 use crate::health::{NodeReport, ReplicaReport};
 use crate::member::holders;
 
@@ -20,6 +20,8 @@ struct Cluster {
     work: SortedMap<(GroupId, NodeId), u64>,
     disks: Vec<(NodeId, u64)>,
     silent: Option<NodeId>,
+    /// Whether the first slot of each shard has most of its load.
+    has_hot_slots: bool,
 }
 
 impl Cluster {
@@ -33,6 +35,7 @@ impl Cluster {
             work: SortedMap::new(),
             disks: Vec::new(),
             silent: None,
+            has_hot_slots: false,
         };
         cluster.balance();
         cluster.window(&|_| 0);
@@ -65,15 +68,23 @@ impl Cluster {
                 let mut report = ReplicaReport::default();
                 (report.group, report.is_serving, report.work) =
                     (shard.group().0, is_serving, *work);
+                let (first, last) = shard.slots().into_inner();
+                match self.has_hot_slots {
+                    true => report.hot_slot = Some(first.into()),
+                    false => report.dividing_slot = Some((first + 1).midpoint(last).into()),
+                }
                 nodes.entry(node).or_default().push(report);
             }
         }
         nodes.retain(|node, _| Some(*node) != self.silent);
         let nodes = nodes.into_iter().map(|(node, it)| (node, NodeReport::Replicas(it))).collect();
-        let change = self.meter.observe(&self.directory, (&nodes, &self.disks), self.now);
+        let able_members = &|| self.root.nodes().into_iter().collect();
+        let survey = Survey { nodes: &nodes, disks: &self.disks, able_members };
+        let change = self.meter.observe(&self.directory, &survey, self.now);
         let Some(next) = change.and_then(|it| it.apply_to(&self.directory)) else { return false };
         assert_eq!(Directory::read(next.to_bytes()).as_ref(), Ok(&next));
-        self.directory = next;
+        assert_eq!(next.version, self.directory.version + 1);
+        self.directory = next.planned().fold(next.clone(), |it, group| it.complete_split(group));
         self.balance();
         true
     }
@@ -162,4 +173,74 @@ fn disks_are_recorded_once_they_differ_and_forgotten_with_their_members() {
     cluster.balance();
     let sizes = [1, 2, 3, 4].map(|node| cluster.directory.disk_bytes(NodeId(node)) / GIB);
     assert_eq!(sizes, [200, 95, 52, 0]);
+}
+
+/// A load of so much in all, in equal parts for all slots.
+fn by_slots(total: u64) -> impl Fn(&ShardEntry) -> u64 {
+    move |shard| total * shard.slots().len() as u64 / 16_384
+}
+
+#[test]
+fn a_busy_shard_splits_until_the_members_share_its_load_and_then_no_more() {
+    for members in [2, 3, 6, 9] {
+        let mut cluster = Cluster::new(members, 1);
+        let changes = cluster.changes(60, &by_slots(1_000_000));
+        assert!(changes.last().is_some_and(|last| *last <= 12), "{members}: {changes:?}");
+        let shards = cluster.directory.shards();
+        assert!(shards.len() as u64 <= 3 * members, "{members}: {} shards", shards.len());
+        assert!(shards[1..].iter().all(ShardEntry::is_split_off_automatically));
+        for node in cluster.root.nodes() {
+            let led = shards.iter().filter(|it| it.preferred_leader() == Some(node));
+            let led: u64 = led.map(by_slots(1_000_000)).sum();
+            assert!(led * members <= 1_300_000, "{members}: {led}");
+        }
+    }
+}
+
+#[test]
+fn no_shard_splits_on_a_lone_member_or_below_the_load_or_against_the_operator() {
+    let shards_after = |members, load, change: Option<PlacementChange>| {
+        let mut cluster = Cluster::new(members, 1);
+        let changed = change.map(|it| cluster.directory.change_placement(it, &cluster.root));
+        cluster.directory = changed.map_or(cluster.directory, |it| it.expect("it is valid"));
+        cluster.changes(10, &by_slots(load));
+        cluster.directory.shards().len()
+    };
+    assert_eq!(
+        [(1, 900_000), (3, 19_000), (3, 21_000)].map(|it| shards_after(it.0, it.1, None)),
+        [1, 1, 2]
+    );
+    assert_eq!(shards_after(3, 1_000, Some(PlacementChange::SplitLoad(900))), 2);
+    for off in [
+        PlacementChange::SplitLoad(0),
+        PlacementChange::SplitBytes(0),
+        PlacementChange::Balancing(false),
+    ] {
+        assert_eq!(shards_after(3, 900_000, Some(off)), 1, "{off:?}");
+    }
+}
+
+#[test]
+fn a_hot_slot_does_not_split_and_is_named_while_it_lasts() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.has_hot_slots = true;
+    let named = [50_000, 50_000, 50_000, 50_000, 100].map(|load| {
+        cluster.window(&|_| load);
+        cluster.meter.hot_shards().first().map(|it| (it.load, it.slot))
+    });
+    assert_eq!(named, [None, None, Some((50_000, Some(0))), Some((50_000, Some(0))), None]);
+    assert_eq!(cluster.directory.shards().len(), 1);
+}
+
+#[test]
+fn a_busy_partition_is_named_only_if_it_stands_out_in_its_topic() -> Result<(), &'static str> {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.directory =
+        cluster.directory.create_keyspace(("topic/t", Kind::TOPIC), 3, 3, &cluster.root)?;
+    cluster.balance();
+    for (others, expected) in [(30_000, &[][..]), (20_000, &[1026])] {
+        cluster.changes(3, &|shard| if shard.group().0 == 1026 { 50_000 } else { others });
+        assert_eq!(Vec::from_iter(cluster.meter.hot_shards().iter().map(|it| it.group)), expected);
+    }
+    Ok(())
 }

@@ -87,6 +87,7 @@ mod tests {
             bytes: 0,
             commands: 0,
             load: 0,
+            is_split_off_automatically: false,
             changes: None,
             backlogs: Vec::new(),
             is_being_split: false,

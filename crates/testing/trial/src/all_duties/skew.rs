@@ -1,4 +1,5 @@
 //! Clients that read keys of the first quarter of the slots, so that the balancer follows their load while faults strike.
+//! Their shards split too.
 //!
 //! They go on after healing until the directory has a load. Once they have stopped, the directory must forget it.
 
@@ -17,8 +18,13 @@ use quorate_sim::Clients;
 use super::AllDuties;
 
 /// So impatient that all of it happens within a run. The other clients of a run make no member busy.
-pub(super) const SETTINGS: LoadSettings =
-    LoadSettings { window: Duration::from_millis(500), busy_load: 500, fall_windows: 3 };
+pub(super) const SETTINGS: LoadSettings = LoadSettings {
+    window: Duration::from_millis(500),
+    busy_load: 500,
+    fall_windows: 3,
+    split_load: 500,
+    shards_max: 16,
+};
 
 const READS_PER_REQUEST: usize = 64;
 const REQUESTS_IN_FLIGHT_MAX: usize = 8;
@@ -60,6 +66,9 @@ impl SkewedLoad {
             if !clients.is_healed() && load_of(&next) > load_of(&self.newest) {
                 duties.count("loads recorded under faults");
             }
+            if !clients.is_healed() && automatic_splits(&next) > automatic_splits(&self.newest) {
+                duties.count("splits beside a skewed load under faults");
+            }
             self.newest = Directory::clone(&next);
         }
         let is_busy = load_of(&self.newest) >= SETTINGS.busy_load;
@@ -95,4 +104,8 @@ impl SkewedLoad {
 
 fn load_of(directory: &Directory) -> u32 {
     directory.shards().iter().map(ShardEntry::load).sum()
+}
+
+fn automatic_splits(directory: &Directory) -> usize {
+    directory.shards().iter().filter(|it| it.is_split_off_automatically()).count()
 }

@@ -710,6 +710,7 @@ pub(super) static QUORATE_SHARDS__CONFIGURE_REQUEST: Message = Message { fields:
     Field { number: 4, name: "drain", json_name: "drain", kind: Kind::Integer(Integer::U64), label: Label::Oneof("change") },
     Field { number: 5, name: "undrain", json_name: "undrain", kind: Kind::Integer(Integer::U64), label: Label::Oneof("change") },
     Field { number: 6, name: "unpin", json_name: "unpin", kind: Kind::Integer(Integer::U32), label: Label::Oneof("change") },
+    Field { number: 17, name: "split_load", json_name: "splitLoad", kind: Kind::Integer(Integer::U32), label: Label::Oneof("change") },
 ] };
 pub(super) static QUORATE_SHARDS__CONFIGURE_RESPONSE: Message = Message { fields: &[
 ] };
@@ -892,6 +893,7 @@ pub(super) static QUORATE_SHARDS__PLACEMENT_RESPONSE: Message = Message { fields
     Field { number: 2, name: "is_balancing", json_name: "isBalancing", kind: Kind::Bool, label: Label::Single },
     Field { number: 3, name: "split_bytes", json_name: "splitBytes", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 4, name: "draining", json_name: "draining", kind: Kind::Integer(Integer::U64), label: Label::Repeated },
+    Field { number: 15, name: "split_load", json_name: "splitLoad", kind: Kind::Integer(Integer::U32), label: Label::Oneof("_split_load") },
 ] };
 pub(super) static QUORATE_SHARDS__QUOTAS_REQUEST: Message = Message { fields: &[
 ] };
@@ -1034,6 +1036,7 @@ pub(super) static QUORATE_SHARDS__SHARD: Message = Message { fields: &[
     Field { number: 13, name: "leaving", json_name: "leaving", kind: Kind::Integer(Integer::U64), label: Label::Repeated },
     Field { number: 14, name: "is_catching_up", json_name: "isCatchingUp", kind: Kind::Bool, label: Label::Single },
     Field { number: 25, name: "load", json_name: "load", kind: Kind::Integer(Integer::U32), label: Label::Single },
+    Field { number: 26, name: "is_split_off_automatically", json_name: "isSplitOffAutomatically", kind: Kind::Bool, label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__SHARD_HEALTH: Message = Message { fields: &[
     Field { number: 1, name: "id", json_name: "id", kind: Kind::Integer(Integer::U32), label: Label::Single },

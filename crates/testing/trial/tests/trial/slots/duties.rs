@@ -85,7 +85,11 @@ fn bugs_of_quotas_and_the_scrub_are_caught() {
 #[test]
 fn the_balancer_follows_a_skewed_load_under_faults() {
     let Some(tallies) = SKEW.stand() else { return };
-    for name in ["loads recorded under faults", "loads forgotten"] {
+    for name in [
+        "loads recorded under faults",
+        "splits beside a skewed load under faults",
+        "loads forgotten",
+    ] {
         assert!(tallies.get(name).is_some_and(|count| *count > 0), "no {name}: {tallies:?}");
     }
 }
