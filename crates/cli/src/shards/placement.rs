@@ -62,6 +62,11 @@ pub(super) struct PlacementArgs {
     #[arg(long, value_name = "LOAD")]
     split_load: Option<u32>,
 
+    /// How fast each replica that moves is copied, unless it replaces one that is down; 0 for no bound
+    #[arg(long, value_name = "MIB")]
+    #[arg(value_parser = units::whole(units::Unit::Mebibytes, 0..=u32::MAX))]
+    move_mib_per_second: Option<u32>,
+
     /// Print a JSON object
     #[arg(long)]
     json: bool,
@@ -193,6 +198,7 @@ fn placement(args: &PlacementArgs) -> Result<(), CliError> {
         args.replicas.filter(|_| args.keyspace.is_none()).map(Change::Replicas),
         args.split_mib.map(|mib| Change::SplitBytes(u64::from(mib) << 20)),
         args.split_load.map(Change::SplitLoad),
+        args.move_mib_per_second.map(|mib| Change::MoveBytesPerSecond(u64::from(mib) << 20)),
     ];
     let (placement, topology) = args.endpoints.call(async |client| {
         for change in changes.into_iter().flatten() {
@@ -213,6 +219,7 @@ fn placement(args: &PlacementArgs) -> Result<(), CliError> {
             "is_balancing": placement.is_balancing,
             "split_bytes": placement.split_bytes,
             "split_load": placement.split_load,
+            "move_bytes_per_second": placement.move_bytes_per_second,
             "draining": placement.draining,
         }));
     }
@@ -222,6 +229,13 @@ fn placement(args: &PlacementArgs) -> Result<(), CliError> {
     let split = match placement.split_bytes {
         0 => "never".into(),
         size => format!("above {}{by_load}", bytes(i64::try_from(size).unwrap_or(i64::MAX))),
+    };
+    let moves = match placement.move_bytes_per_second {
+        0 => String::new(),
+        rate => format!(
+            "moves     at most {} a second each\n",
+            bytes(i64::try_from(rate).unwrap_or(i64::MAX))
+        ),
     };
     let draining = if placement.draining.is_empty() {
         "none".into()
@@ -234,6 +248,6 @@ fn placement(args: &PlacementArgs) -> Result<(), CliError> {
     let others = others.map(|it| format!(", {} in {}", it.replicas, printable(&it.name)));
     let replicas = format!("{}{}", placement.replicas, others.collect::<String>());
     print(&format!(
-        "replicas  {replicas}\nbalancer  {balancer}\nsplit     {split}\ndraining  {draining}\n"
+        "replicas  {replicas}\nbalancer  {balancer}\nsplit     {split}\n{moves}draining  {draining}\n"
     ))
 }

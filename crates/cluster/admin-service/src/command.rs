@@ -95,6 +95,7 @@ pub fn subject(command: Command, message: Bytes) -> Option<String> {
             Change::IsBalancing(is_on) => format!("balancing {is_on}"),
             Change::SplitBytes(bytes) => format!("split bytes {bytes}"),
             Change::SplitLoad(load) => format!("split load {load}"),
+            Change::MoveBytesPerSecond(bytes) => format!("move bytes a second {bytes}"),
             Change::Drain(id) => format!("drain {}", member(id)),
             Change::Undrain(id) => format!("undrain {}", member(id)),
             Change::Unpin(shard) => format!("unpin shard {shard}"),

@@ -69,6 +69,7 @@ pub(crate) async fn placement(
         split_bytes: placement.split_bytes,
         split_load: follows_load(node, &cluster)
             .then(|| placement.split_load.unwrap_or(SPLIT_LOAD)),
+        move_bytes_per_second: placement.move_bytes_per_second,
         draining: placement.draining,
     })
 }
@@ -84,6 +85,7 @@ pub(crate) async fn placement_change(
         Change::IsBalancing(is_balancing) => PlacementChange::Balancing(is_balancing),
         Change::SplitBytes(bytes) => PlacementChange::SplitBytes(bytes),
         Change::SplitLoad(load) => PlacementChange::SplitLoad(load),
+        Change::MoveBytesPerSecond(bytes) => PlacementChange::MoveRate(bytes),
         Change::Drain(node) => PlacementChange::Drain(NodeId(node)),
         Change::Undrain(node) => PlacementChange::Undrain(NodeId(node)),
         Change::Unpin(group) => PlacementChange::Unpin(GroupId(group)),

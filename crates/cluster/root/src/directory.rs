@@ -9,14 +9,17 @@ use quorate_kv::ledger::{LedgerCommand, Route};
 use quorate_kv::request::{Command, RecordPointsRequest, SetDirectoryRequest};
 use quorate_kv::store::Store;
 use quorate_kv::wire;
-use quorate_multiraft::ROOT;
 use quorate_multiraft::directory::{Directory, PlacementChange, ShardEntry};
 use quorate_multiraft::member::holders;
+use quorate_multiraft::{ROOT, load};
 use quorate_placement::balancer::Health;
 
 use crate::error::Error;
 use crate::levels::{KEYSPACES, TIMELINES};
 use crate::{Admitted, Root};
+
+/// With less, the pause between two chunks could end a transfer.
+const MOVE_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
 /// The directory of a store, decoded. A change decodes only the keyspaces of partitions that it touches.
 pub(crate) struct DecodedDirectory {
@@ -85,6 +88,15 @@ impl Root {
 
     /// Proposes an operator's change of placement.
     pub fn change_placement(&self, change: PlacementChange) -> Admitted {
+        if let PlacementChange::MoveRate(bytes) = change {
+            if self.store().level().0 < load::LEVEL {
+                return self.plan(Err(
+                    "a bound on moves below feature level 21; see quorate upgrade status",
+                ));
+            } else if (1..MOVE_BYTES_PER_SECOND_MIN).contains(&bytes) {
+                return self.plan(Err("a bound on moves below 1 MiB a second"));
+            }
+        }
         if matches!(change, PlacementChange::SplitLoad(_)) && !self.follows_load() {
             return self.plan(Err(
                 "a load for splits while shards do not follow the load; see quorate upgrade status",

@@ -67,7 +67,7 @@ use crate::{Config, Root};
 /// | 21 | the choice between earlier and new behaviours; a cluster's identity; timelines; new keys for tokens; held time |
 /// | 21 | revoked certificates, and login names that have ended; engines that drop ranges |
 /// | 21 | the loads of shards and the sizes of disks in the directory; two nodes that join a shard together |
-/// | 21 | the load from which on shards split; the mark of an automatic split |
+/// | 21 | the load from which on shards split; the mark of an automatic split; the bound on moves |
 pub const LEVEL: Level = Level(21);
 
 /// The level that a member asks for if it has, or wants, shards of any kind.

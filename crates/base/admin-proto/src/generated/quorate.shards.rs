@@ -418,10 +418,13 @@ pub struct PlacementResponse {
     /// A Redis shard with at least this load may split; 0 if none does. Missing if shards do not follow the load.
     #[prost(uint32, optional, tag = "15")]
     pub split_load: ::core::option::Option<u32>,
+    /// How fast each replica that moves is copied; 0 if only the nodes' limit for repairs holds.
+    #[prost(uint64, tag = "16")]
+    pub move_bytes_per_second: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigureRequest {
-    #[prost(oneof = "configure_request::Change", tags = "1, 2, 3, 4, 5, 6, 17")]
+    #[prost(oneof = "configure_request::Change", tags = "1, 2, 3, 4, 5, 6, 17, 18")]
     pub change: ::core::option::Option<configure_request::Change>,
 }
 /// Nested message and enum types in `ConfigureRequest`.
@@ -445,6 +448,8 @@ pub mod configure_request {
         Unpin(u32),
         #[prost(uint32, tag = "17")]
         SplitLoad(u32),
+        #[prost(uint64, tag = "18")]
+        MoveBytesPerSecond(u64),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -36,6 +36,9 @@ pub struct Placement {
     /// The [load](crate::load) from which on a shard may split, if an operator has chosen it; 0 if none does. Since level 21.
     #[prost(uint32, optional, tag = "15")]
     pub split_load: Option<u32>,
+    /// How many bytes a second each copy for a move may take; 0 if only the node's limit holds. Since level 21.
+    #[prost(uint64, tag = "16")]
+    pub move_bytes_per_second: u64,
 }
 
 /// What an operator can change about placement.
@@ -49,6 +52,8 @@ pub enum PlacementChange {
     SplitBytes(u64),
     /// Sets [`Placement::split_load`].
     SplitLoad(u32),
+    /// Sets [`Placement::move_bytes_per_second`].
+    MoveRate(u64),
     /// A member is to give up its replicas.
     Drain(NodeId),
     /// A member may have replicas again.
@@ -120,6 +125,7 @@ impl Directory {
             PlacementChange::Balancing(is_balancing) => placement.is_balancing = is_balancing,
             PlacementChange::SplitBytes(bytes) => placement.split_bytes = bytes,
             PlacementChange::SplitLoad(load) => placement.split_load = Some(load),
+            PlacementChange::MoveRate(bytes) => placement.move_bytes_per_second = bytes,
             PlacementChange::Drain(node) => {
                 root.get(node).ok_or("draining a node that is no member")?;
                 placement.draining.retain(|other| *other != node.0);
@@ -184,6 +190,14 @@ impl Directory {
         members.iter_mut().for_each(|it| it.is_impaired = impaired.contains(&it.node));
         let rules = Rules { is_balancing: placement.is_balancing, follows_load, ..Rules::DEFAULT };
         balancer::next_steps(&members, &self.for_balancer(), &rules).is_empty()
+    }
+
+    /// How many bytes a second a copy of a shard to a node may take, if that is bounded. A repair is never slowed down.
+    pub(crate) fn move_rate(&self, group: GroupId, to: NodeId, root: &Membership) -> Option<u64> {
+        let rate = Some(self.placement()?.move_bytes_per_second).filter(|it| *it > 0)?;
+        let shard = self.placed_shard(group).filter(|it| it.is_joining(to))?;
+        let mut others = shard.nodes().chain(shard.leaving()).filter(|node| *node != to);
+        others.all(|node| root.get(node).is_some() && !self.is_unavailable(node)).then_some(rate)
     }
 
     /// The nodes for so many new shards; all that can hold a replica if `replicas` is 0.
@@ -422,6 +436,21 @@ mod tests {
         let unpin = |it: Directory| it.change_placement(PlacementChange::Unpin(FIRST), &root(1));
         let damaged = unpin(damaged).expect("it is valid");
         assert!(!is_copied(&damaged) && is_copied(&damaged.with_damage(FIRST, false)));
+    }
+
+    #[test]
+    fn only_the_copy_of_a_move_between_members_that_are_up_is_bounded() -> Result<(), &'static str>
+    {
+        let moving = create_slots(3, 3).adopt().plan_move(FIRST, NodeId(1), NodeId(4))?;
+        let bounded = moving.change_placement(PlacementChange::MoveRate(9), &root(4))?;
+        let rate = |it: &Directory, to| it.move_rate(FIRST, NodeId(to), &root(4));
+        assert_eq!([rate(&moving, 4), rate(&bounded, 4), rate(&bounded, 2)], [None, Some(9), None]);
+        for down in 1..=3 {
+            assert_eq!(rate(&Directory { unavailable: vec![down], ..bounded.clone() }, 4), None);
+        }
+        let without_first = Membership::of_voters((2..=4).map(NodeId));
+        assert_eq!(bounded.move_rate(FIRST, NodeId(4), &without_first), None);
+        Ok(())
     }
 
     #[test]

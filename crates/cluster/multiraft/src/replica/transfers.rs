@@ -10,6 +10,7 @@
 
 use std::collections::VecDeque;
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, SortedMap, SortedSet};
@@ -66,6 +67,8 @@ struct Sending {
     next: u64,
     /// When that chunk may leave. Root's chunks never wait: a node without root's state serves nothing.
     turn: RepairTurn,
+    /// When the bound on moves lets it leave, by the time of [`Peers`](crate::host::Peers).
+    not_before: Duration,
     /// The positions before the last chunks.
     positions: VecDeque<AnyPosition>,
 }
@@ -189,8 +192,9 @@ impl Replica {
         if snapshot.is_none() {
             return self.offer(peer, cx);
         }
-        if self.transfers.outgoing.get(&peer).is_some_and(|it| !cx.host.repair_rate.is_due(it.turn))
-        {
+        let now = cx.host.peers().now();
+        let is_due = |it: &Sending| cx.host.repair_rate.is_due(it.turn) && it.not_before <= now;
+        if !self.transfers.outgoing.get(&peer).is_none_or(is_due) {
             cx.arm_transfers(self.group);
             return false;
         }
@@ -205,6 +209,14 @@ impl Replica {
                     && let Some(going) = self.transfers.outgoing.get_mut(&peer)
                 {
                     going.turn = cx.host.repair_rate.spend(chunk.bytes.len());
+                    let root = &cx.host.root().members;
+                    if let Some(rate) = cx.host.directory().move_rate(self.group, peer, root) {
+                        // Time moves in ticks, so a copy may make up for one tick, but for no longer pause.
+                        let from =
+                            going.not_before.max(now.saturating_sub(self.config.tick_interval));
+                        let micros = chunk.bytes.len() as u64 * 1_000_000 / rate;
+                        going.not_before = from + Duration::from_micros(micros);
+                    }
                 }
                 self.with_raft(cx, |raft, _, out| raft.send_chunk(peer, chunk, out));
                 true
@@ -237,6 +249,7 @@ impl Replica {
                     reader,
                     next: 0,
                     turn: RepairTurn::default(),
+                    not_before: Duration::ZERO,
                     positions: VecDeque::new(),
                 };
                 self.transfers.outgoing.insert(peer, going);

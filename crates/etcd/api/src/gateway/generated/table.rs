@@ -711,6 +711,7 @@ pub(super) static QUORATE_SHARDS__CONFIGURE_REQUEST: Message = Message { fields:
     Field { number: 5, name: "undrain", json_name: "undrain", kind: Kind::Integer(Integer::U64), label: Label::Oneof("change") },
     Field { number: 6, name: "unpin", json_name: "unpin", kind: Kind::Integer(Integer::U32), label: Label::Oneof("change") },
     Field { number: 17, name: "split_load", json_name: "splitLoad", kind: Kind::Integer(Integer::U32), label: Label::Oneof("change") },
+    Field { number: 18, name: "move_bytes_per_second", json_name: "moveBytesPerSecond", kind: Kind::Integer(Integer::U64), label: Label::Oneof("change") },
 ] };
 pub(super) static QUORATE_SHARDS__CONFIGURE_RESPONSE: Message = Message { fields: &[
 ] };
@@ -894,6 +895,7 @@ pub(super) static QUORATE_SHARDS__PLACEMENT_RESPONSE: Message = Message { fields
     Field { number: 3, name: "split_bytes", json_name: "splitBytes", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 4, name: "draining", json_name: "draining", kind: Kind::Integer(Integer::U64), label: Label::Repeated },
     Field { number: 15, name: "split_load", json_name: "splitLoad", kind: Kind::Integer(Integer::U32), label: Label::Oneof("_split_load") },
+    Field { number: 16, name: "move_bytes_per_second", json_name: "moveBytesPerSecond", kind: Kind::Integer(Integer::U64), label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__QUOTAS_REQUEST: Message = Message { fields: &[
 ] };
