@@ -32,6 +32,8 @@ pub(super) fn as_json(shard: &Range) -> Value {
         "is_beginning": shard.is_beginning,
         "is_moving": shard.is_moving,
         "is_pinned": shard.is_pinned,
+        "is_split_off_automatically": shard.is_split_off_automatically,
+        "load": shard.load,
         "preferred_leader": shard.preferred_leader,
     })
 }

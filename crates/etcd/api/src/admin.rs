@@ -172,6 +172,8 @@ fn range(status: RangeStatus, shows_keys: bool) -> wire::Range {
         is_beginning: status.is_beginning,
         is_moving: status.is_moving,
         is_pinned: status.is_pinned,
+        is_split_off_automatically: status.is_split_off_automatically,
+        load: status.load,
         preferred_leader: status.preferred_leader.map_or(0, |node| node.0),
     }
 }

@@ -254,7 +254,9 @@ async fn round(
             }
             Ok(())
         }
-        None if busiest.is_some() => splits::split(task, None, busiest).await,
+        None if busiest.is_some() => {
+            splits::split(task, None, busiest, splits::Cause::Cluster).await
+        }
         None => Ok(()),
     }
 }
@@ -281,6 +283,8 @@ pub(crate) async fn list(
             is_beginning: shard.parent().is_some() || shard.halves().is_some(),
             is_moving: shard.is_moving(),
             is_pinned: shard.is_pinned(),
+            is_split_off_automatically: shard.is_split_off_automatically(),
+            load: shard.load(),
             preferred_leader: shard.preferred_leader(),
         }
     });

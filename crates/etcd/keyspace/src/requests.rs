@@ -50,6 +50,10 @@ pub struct RangeStatus {
     pub is_moving: bool,
     /// Whether a replica of it was moved by hand.
     pub is_pinned: bool,
+    /// Whether the cluster has split it off its lower neighbour by itself.
+    pub is_split_off_automatically: bool,
+    /// The load that the balancer goes by.
+    pub load: u32,
     /// The node that should lead it.
     pub preferred_leader: Option<NodeId>,
 }
@@ -131,7 +135,9 @@ pub(crate) fn register(calls: &mut Handlers<'_, Ranges>) {
         }),
     });
     calls.on(|it, call: SplitRange, step| {
-        it.start_call(call, step, async |task, call| splits::split(task, call.group, call.at).await)
+        it.start_call(call, step, async |task, call| {
+            splits::split(task, call.group, call.at, splits::Cause::Operator).await
+        })
     });
     calls.on(|it, call: ConfirmRanges, step| {
         it.start_call(call, step, async |task, call| background::confirm(task, call.member).await)

@@ -6,7 +6,7 @@ use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KEY_BYTES_MAX, KeyRange, Revision};
 use quorate_multiraft::directory::{Directory, RANGES_MAX};
 use quorate_multiraft::layout::RANGE_LOOPS_LEVEL;
-use quorate_multiraft::recovery;
+use quorate_multiraft::{load, recovery};
 use quorate_root::error::Error;
 use quorate_root::levels::RESERVATIONS;
 
@@ -17,6 +17,13 @@ use crate::tasks::{Task, View};
 
 /// A sample has between so many keys and twice as many.
 const SAMPLE: usize = 1024;
+
+/// Who wants a split.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Operator,
+    Cluster,
+}
 
 /// Puts the keys of root into so many shards, which get about the same number of keys.
 pub(crate) async fn begin(task: &Task, shards: u32, replicas: u32) -> Result<(), Error> {
@@ -48,6 +55,7 @@ pub(crate) async fn split(
     task: &Task,
     group: Option<GroupId>,
     at: Option<Bytes>,
+    cause: Cause,
 ) -> Result<(), Error> {
     let at = match (group, at) {
         (_, Some(at)) if at.len() > KEY_BYTES_MAX => {
@@ -68,11 +76,14 @@ pub(crate) async fn split(
     };
     let is_large = is_large(task, &at).await;
     change_directory(task, |view| {
-        if is_large && view.level >= RESERVATIONS {
-            return view.directory.plan_range_split(group, &at);
-        }
-        let next = view.directory.split_range(group, &at, &view.members)?;
-        Ok(if view.level.0 >= recovery::LEVEL { next.with_origins() } else { next })
+        let next = if is_large && view.level >= RESERVATIONS {
+            view.directory.plan_range_split(group, &at)?
+        } else {
+            let next = view.directory.split_range(group, &at, &view.members)?;
+            if view.level.0 >= recovery::LEVEL { next.with_origins() } else { next }
+        };
+        let is_marked = cause == Cause::Cluster && view.level.0 >= load::LEVEL;
+        Ok(if is_marked { next.with_automatic_range_split(&at) } else { next })
     })
     .await
 }
@@ -117,7 +128,7 @@ pub(crate) async fn split_by_size(
     else {
         return Ok(false);
     };
-    split(task, Some(group), Some(key)).await.map(|()| true)
+    split(task, Some(group), Some(key), Cause::Cluster).await.map(|()| true)
 }
 
 /// The keys that divide a range into so many parts with about as many keys each; none if it has too few.

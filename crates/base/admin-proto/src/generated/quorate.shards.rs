@@ -499,6 +499,11 @@ pub struct Range {
     pub is_pinned: bool,
     #[prost(uint64, tag = "13")]
     pub preferred_leader: u64,
+    /// These two are as in a Shard.
+    #[prost(uint32, tag = "24")]
+    pub load: u32,
+    #[prost(bool, tag = "25")]
+    pub is_split_off_automatically: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SplitRangeRequest {

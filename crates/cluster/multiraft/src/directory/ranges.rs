@@ -36,6 +36,9 @@ pub struct Halves {
     /// The nodes that have copied both.
     #[prost(uint64, repeated, tag = "3")]
     ready: Vec<u64>,
+    /// Whether the cluster has chosen it, and no operator. Since level 21.
+    #[prost(bool, tag = "14")]
+    is_automatic: bool,
 }
 
 impl Halves {
@@ -133,6 +136,17 @@ impl Directory {
         Ok(self.with_halves(named, at)?.0)
     }
 
+    /// This directory, which notes that the split before a key is automatic. That split has just been planned or made. It needs
+    /// feature level 21.
+    #[must_use]
+    pub fn with_automatic_range_split(mut self, at: &Bytes) -> Directory {
+        for shard in &mut self.ranges {
+            shard.is_split_off_automatically |= shard.start == *at;
+            shard.halves.iter_mut().for_each(|halves| halves.is_automatic |= halves.at == *at);
+        }
+        self
+    }
+
     /// The next directory, in which a node has copied the halves of a range; none if that is nothing new.
     pub fn with_ready_halves(&self, group: GroupId, node: NodeId) -> Option<Directory> {
         let place = self.ranges.iter().position(|shard| shard.group() == group)?;
@@ -179,7 +193,7 @@ impl Directory {
         }
         let (at, lower) = (Bytes::copy_from_slice(at), self.youngest_range() + 1);
         let place = self.ranges.partition_point(|shard| shard.start < parent.start);
-        next.ranges[place].halves = Some(Box::new(Halves { at, lower, ready: Vec::new() }));
+        next.ranges[place].halves = Some(Box::new(Halves { at, lower, ..Halves::default() }));
         next.version += 1;
         Ok((next, place))
     }
@@ -189,15 +203,27 @@ impl Directory {
         let mut parent = self.ranges[place].clone();
         let planned = parent.halves.take().ok_or(NOT_PLANNED)?;
         let [lower, upper] = planned.groups();
-        let half = |group: GroupId, start| {
+        let half = |group: GroupId, start, is_split_off_automatically| {
             let half = child(group.0, start, parent.group(), parent.nodes(), root)?;
             // The halves are copied from a replica of their own event loop.
             let ShardEntry { is_pinned, first_slot, last_slot, .. } = parent;
-            Ok(ShardEntry { is_pinned, first_slot, last_slot, bytes: parent.bytes / 2, ..half })
+            let (bytes, load) = (parent.bytes / 2, parent.load / 2);
+            Ok(ShardEntry {
+                is_pinned,
+                first_slot,
+                last_slot,
+                bytes,
+                load,
+                is_split_off_automatically,
+                ..half
+            })
         };
-        let halves = [half(lower, &parent.start), half(upper, &planned.at)]
-            .into_iter()
-            .collect::<Result<Vec<_>, &'static str>>()?;
+        let halves = [
+            half(lower, &parent.start, parent.is_split_off_automatically),
+            half(upper, &planned.at, planned.is_automatic),
+        ]
+        .into_iter()
+        .collect::<Result<Vec<_>, &'static str>>()?;
         self.ranges.splice(place..=place, halves);
         self.retired.push(ShardEntry { leader: None, ..parent });
         Ok(())

@@ -165,7 +165,16 @@ impl Directory {
             let mut nodes: Vec<u64> = nodes.iter().map(|node| node.0).collect();
             nodes.sort_unstable();
             let (start, first_slot, last_slot) = (old.start.clone(), old.first_slot, old.last_slot);
-            ShardEntry { group, start, nodes, first_slot, last_slot, ..ShardEntry::default() }
+            let is_split_off_automatically = old.is_split_off_automatically;
+            ShardEntry {
+                group,
+                start,
+                nodes,
+                first_slot,
+                last_slot,
+                is_split_off_automatically,
+                ..ShardEntry::default()
+            }
         };
         old.iter().zip(placed).zip(RANGE_GROUPS).map(entry).collect()
     }
@@ -271,6 +280,22 @@ mod tests {
         for directory in [&old, &old.restored(&[], &members(7..=9)).0] {
             let marks = directory.shards().iter().map(ShardEntry::is_split_off_automatically);
             assert!(marks.eq([false, true, false, false]));
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn ranges_keep_that_mark_through_later_splits_and_a_restore() -> Result<(), &'static str> {
+        let (root, [c, m, p]) = (members(1..=3), ["c", "m", "p"].map(Into::into));
+        let settled = |it: Directory| it.drop_parents(|_| true).ok_or("there is a parent");
+        let old = settled(two_shards().first_ranges(&[], 0, &root)?)?;
+        let old = settled(old.split_range(None, &m, &root)?.with_automatic_range_split(&m))?;
+        let old = settled(old.split_range(None, &p, &root)?)?;
+        let old = old.plan_range_split(None, &c)?.with_automatic_range_split(&c);
+        let old = old.complete_range_split(old.ranges()[0].group(), &root)?;
+        for directory in [&old, &old.restored(&[], &members(7..=9)).0] {
+            let marks = directory.ranges().iter().map(ShardEntry::is_split_off_automatically);
+            assert!(marks.eq([false, true, true, false]));
         }
         Ok(())
     }

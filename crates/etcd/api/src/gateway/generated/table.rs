@@ -916,6 +916,8 @@ pub(super) static QUORATE_SHARDS__RANGE: Message = Message { fields: &[
     Field { number: 11, name: "is_moving", json_name: "isMoving", kind: Kind::Bool, label: Label::Single },
     Field { number: 12, name: "is_pinned", json_name: "isPinned", kind: Kind::Bool, label: Label::Single },
     Field { number: 13, name: "preferred_leader", json_name: "preferredLeader", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 24, name: "load", json_name: "load", kind: Kind::Integer(Integer::U32), label: Label::Single },
+    Field { number: 25, name: "is_split_off_automatically", json_name: "isSplitOffAutomatically", kind: Kind::Bool, label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__RANGES_REQUEST: Message = Message { fields: &[
 ] };
