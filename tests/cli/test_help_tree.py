@@ -183,7 +183,7 @@ def maintain(it):
     it.answers("shards create", "a second")
     it.answers(f"shards move {shard} --from n2 --to n2", "replica")
     it.do(f"shards unpin {shard}", "shards recover --all", "shards drain n1", "shards undrain n1")
-    it.until("shards wait --within 1m")
+    it.answers("shards wait --within 1s", "n1 is down")
     it.until(f"shards split {shard}")
     it.until("move-leader n2")
     it.until("member move-leader n3")

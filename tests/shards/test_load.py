@@ -7,7 +7,7 @@ import time
 import pytest
 from clusters import http
 from restoring import at, run
-from skewed_load import SkewedLoad, first_slots, keys_by_slot
+from skewed_load import SkewedLoad, first_slots
 
 PEAK_MAX = 1.3
 
@@ -59,15 +59,15 @@ def test_a_busy_shard_splits_where_its_load_divides_and_a_hot_key_is_named(clust
     assert 100 < upper["first_slot"] <= 200 and lower["leader"] != upper["leader"]
     assert upper["is_split_off_automatically"] and not lower["is_split_off_automatically"]
 
-    named = f'slot 100, with the key {keys_by_slot()[100]}, has most of the load of shard {lower["id"]}'
-    cluster.until("the console names the key", lambda: any(named in http(node, "/console/api/report", b"{}")[1] for node in cluster.nodes))
+    named = f'slot 100 has most of the load of shard {lower["id"]}'
+    cluster.until("the console names the slot", lambda: any(named in http(node, "/console/api/report", b"{}")[1] for node in cluster.nodes))
 
     def is_named():
         told = subprocess.run([cluster.binary, "doctor", "--json", *at(first)], capture_output=True, text=True, check=False)
         findings = json.loads(told.stdout or "[]")
         return any(it["kind"] == "hot-key" and named in str(it["details"]) for it in findings)
 
-    cluster.until("doctor names the key", is_named)
+    cluster.until("doctor names the slot", is_named)
     load.await_rounds(1)
     assert len(first.shards()) == 2
 

@@ -56,3 +56,10 @@ def test_the_wait_names_a_member_that_is_down(cluster):
     assert wait(first, "0s").returncode == 2
     third.start()
     settle(cluster, first)
+
+
+def test_a_cluster_without_shards_has_not_settled_while_a_member_is_down(cluster):
+    first, _, last = cluster.start(3, ())
+    settle(cluster, first)
+    last.kill()
+    cluster.until("the wait names the member", lambda: f"{last.name} is down" in wait(first, "1s").stderr)

@@ -111,7 +111,19 @@ impl<'a> Round<'a> {
                 }
             };
             if is_cancelled {
-                self.begin(place, Step::Cancel { stays });
+                let step = match shard.leaving[..] {
+                    // With only one of them back, the removal of the other could still lack a majority.
+                    [first, second]
+                        if self.rules.follows_load
+                            && shard.joining.is_empty()
+                            && self.is_up(first)
+                            && self.is_up(second) =>
+                    {
+                        Step::AddTwo([first, second])
+                    }
+                    _ => Step::Cancel { stays },
+                };
+                self.begin(place, step);
             }
         }
     }

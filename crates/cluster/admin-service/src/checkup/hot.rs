@@ -14,7 +14,8 @@ use quorate_multiraft::load::HotShard;
 /// An event loop that hangs must not hold back the node's other findings.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-/// Each finding has one detail. It has the key or the topic only if the user of `node` may see all names.
+/// Each finding has one detail. It has the topic only if the user of `node` may see all names. For the key, that user must also
+/// have logged in, because Redis may have a password although the cluster has no logins.
 pub(crate) async fn findings(endpoints: &Endpoints, node: &NodeClient) -> Vec<Finding> {
     let mut hot = endpoints.vitals.survey.borrow().health.hot.clone();
     hot.retain(|it| it.leader == endpoints.member.0);
@@ -23,13 +24,15 @@ pub(crate) async fn findings(endpoints: &Endpoints, node: &NodeClient) -> Vec<Fi
     for HotShard { group, load, slot, .. } in hot {
         let finding = match slot {
             Some(slot) => {
-                let key =
-                    if may_see { hot_key(&endpoints.node, GroupId(group)).await } else { None };
+                let key = match may_see && node.user().is_some() {
+                    true => hot_key(&endpoints.node, GroupId(group)).await,
+                    false => None,
+                };
                 let key = key.map_or(String::new(), |it| format!(", with the key {},", part(it)));
                 Finding::warning(
                     "hot-key",
                     "one key or hash tag has most of the load of a busy shard, and no split can divide it",
-                    "spread the data over several keys or tags, or let the clients cache it",
+                    "spread the data over several keys or tags, or let the clients cache it; the console lists the busiest keys",
                 )
                 .with_details(&format!("slot {slot}{key} has most of the load of shard {group}, which is {load}"))
             }

@@ -126,6 +126,8 @@ impl BusyShards {
                 .0
                 .get(&shard.group())
                 .filter(|it| it.windows >= SPLIT_WINDOWS && !shard.is_pinned());
+            // A split waits for the votes of all replicas, and cannot be cancelled.
+            let busy = busy.filter(|_| shard.nodes().all(|node| is_sound(survey, node, shard)));
             due.extend(busy.and_then(|it| {
                 Some((u64::from(it.load), shard.group(), leader, it.dividing_slot?))
             }));
@@ -157,6 +159,11 @@ impl BusyShards {
 fn split_load(directory: &Directory, settings: &LoadSettings) -> u32 {
     let chosen = directory.placement().and_then(|it| it.split_load).filter(|load| *load > 0);
     chosen.unwrap_or(settings.split_load)
+}
+
+fn is_sound(survey: &Survey<'_>, node: NodeId, shard: &ShardEntry) -> bool {
+    let Some(NodeReport::Replicas(replicas)) = survey.nodes.get(&node) else { return false };
+    replicas.iter().any(|it| it.group == shard.group().0 && it.is_sound)
 }
 
 fn load_in(loads: &SortedMap<GroupId, u32>, shard: &ShardEntry) -> u64 {

@@ -83,6 +83,17 @@ struct Sums {
     recorded: u128,
 }
 
+/// How the load of each data model compares with the recorded one.
+type Trends = SortedMap<u8, Trend>;
+
+/// Whether some member is busy, whether a busy one leads far more than the directory says, and whether any leads far less.
+#[derive(Clone, Copy, Default)]
+struct Trend {
+    is_busy: bool,
+    has_risen: bool,
+    has_fallen: bool,
+}
+
 impl Default for LoadSettings {
     fn default() -> Self {
         LoadSettings {
@@ -125,23 +136,27 @@ impl LoadMeter {
             return None;
         }
         let loads = self.start.replace(WindowStart::of(nodes, now))?.loads_until(nodes, now);
-        let (has_risen, has_fallen) = self.compare(directory, &loads);
+        let trends = self.compare(directory, &loads);
+        let has_risen = trends.values().any(|it| it.has_risen);
+        let has_fallen = trends.values().any(|it| it.has_fallen);
         self.rises = if has_risen { self.rises + 1 } else { 0 };
         self.falls = if has_fallen { self.falls + 1 } else { 0 };
         let mut change = LoadChange { disks: new_disks(directory, disks), ..LoadChange::default() };
         self.busy.update(directory, survey, &loads, &self.settings);
         self.hot = self.busy.hot(directory, &loads);
         if self.rises >= RISE_WINDOWS || self.falls >= self.settings.fall_windows {
-            (self.rises, self.falls) = (0, 0);
-            change.loads = self.new_loads(directory, &loads);
+            let takes_falls = self.falls >= self.settings.fall_windows;
+            (self.rises, self.falls) = (0, if takes_falls { 0 } else { self.falls });
+            let mut due = trends;
+            due.retain(|_, it| it.has_risen || (it.has_fallen && takes_falls));
+            change.loads = self.new_loads(directory, &loads, &due);
         } else if !has_risen && directory.splits_by_load() {
             change.splits = self.busy.take_splits(directory, survey, &loads, &self.settings);
         }
         Some(change)
     }
 
-    /// Whether a member leads far more load of a model than the directory says, and whether one leads far less.
-    fn compare(&self, directory: &Directory, loads: &SortedMap<GroupId, u32>) -> (bool, bool) {
+    fn compare(&self, directory: &Directory, loads: &SortedMap<GroupId, u32>) -> Trends {
         // The sums over all members have no node.
         let mut sums = SortedMap::<(u8, Option<NodeId>), Sums>::new();
         for keyspace in directory.keyspaces() {
@@ -159,25 +174,33 @@ impl LoadMeter {
                 }
             }
         }
-        let (mut has_risen, mut has_fallen) = (false, false);
+        let mut trends = Trends::new();
         for ((model, _), own) in sums.iter().filter(|((_, node), _)| node.is_some()) {
             let all = sums.get(&(*model, None)).copied().unwrap_or_default();
             let has_more = 8 * own.measured > 9 * own.recorded
                 || 8 * own.measured * all.recorded > 9 * own.recorded * all.measured;
-            has_risen |= has_more && own.measured >= self.settings.busy_load.into();
-            has_fallen |= 2 * own.measured < own.recorded;
+            let is_busy = own.measured >= self.settings.busy_load.into();
+            let trend = trends.entry(*model).or_default();
+            trend.is_busy |= is_busy;
+            trend.has_risen |= has_more && is_busy;
+            trend.has_fallen |= 2 * own.measured < own.recorded;
         }
-        (has_risen, has_fallen)
+        trends
     }
 
-    /// The loads that differ from the recorded ones. All are renewed together, so that they are of one moment.
+    /// The loads that differ from the recorded ones. All of a model are renewed together, so that they are of one moment.
+    /// The balancer compares loads only with each other, so a model without a busy member gets none.
     fn new_loads(
         &self,
         directory: &Directory,
         loads: &SortedMap<GroupId, u32>,
+        due: &Trends,
     ) -> Vec<(GroupId, u32)> {
-        let changed = directory.placed().filter_map(|shard| {
-            let load = self.unless_quiet(*loads.get(&shard.group())?);
+        let models = directory.keyspaces().filter_map(|it| Some((due.get(&it.kind.0)?, it.shards)));
+        let shards = models.flat_map(|(trend, shards)| shards.iter().map(move |it| (trend, it)));
+        let changed = shards.filter_map(|(trend, shard)| {
+            let load = *loads.get(&shard.group())?;
+            let load = if trend.is_busy { self.unless_quiet(load) } else { 0 };
             let gap = load.abs_diff(shard.load());
             (gap > shard.load() / 32).then_some((gap, shard.group(), load))
         });

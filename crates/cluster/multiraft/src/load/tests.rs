@@ -68,6 +68,7 @@ impl Cluster {
                 let mut report = ReplicaReport::default();
                 (report.group, report.is_serving, report.work) =
                     (shard.group().0, is_serving, *work);
+                report.is_sound = true;
                 let (first, last) = shard.slots().into_inner();
                 match self.has_hot_slots {
                     true => report.hot_slot = Some(first.into()),
@@ -230,6 +231,28 @@ fn a_hot_slot_does_not_split_and_is_named_while_it_lasts() {
     });
     assert_eq!(named, [None, None, Some((50_000, Some(0))), Some((50_000, Some(0))), None]);
     assert_eq!(cluster.directory.shards().len(), 1);
+}
+
+#[test]
+fn no_shard_splits_while_a_replica_is_silent() {
+    let mut cluster = Cluster::new(3, 1);
+    let leader = cluster.directory.shards()[0].preferred_leader();
+    cluster.silent = cluster.root.nodes().into_iter().find(|node| Some(*node) != leader);
+    cluster.changes(10, &by_slots(900_000));
+    assert_eq!(cluster.directory.shards().len(), 1);
+}
+
+#[test]
+fn the_rise_of_one_model_records_no_trickle_and_no_pause_of_another() -> Result<(), &'static str> {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.directory =
+        cluster.directory.create_keyspace(("topic/t", Kind::TOPIC), 1, 3, &cluster.root)?;
+    cluster.balance();
+    for (slots, topic, recorded) in [(1_000, 20, [1_000, 0]), (0, 2_000, [1_000, 2_000])] {
+        cluster.changes(4, &|shard| if shard.group().0 == 1024 { slots } else { topic });
+        assert_eq!(cluster.loads(), recorded);
+    }
+    Ok(())
 }
 
 #[test]

@@ -63,13 +63,13 @@ impl SkewedLoad {
         let known =
             clients.cluster().live().map(|(_, it)| it.directory()).max_by_key(|it| it.version);
         if let Some(next) = known.filter(|it| it.version > self.newest.version) {
-            if !clients.is_healed() && load_of(&next) > load_of(&self.newest) {
+            if !clients.is_healed() && load_of(next) > load_of(&self.newest) {
                 duties.count("loads recorded under faults");
             }
-            if !clients.is_healed() && automatic_splits(&next) > automatic_splits(&self.newest) {
+            if !clients.is_healed() && automatic_splits(next) > automatic_splits(&self.newest) {
                 duties.count("splits beside a skewed load under faults");
             }
-            self.newest = Directory::clone(&next);
+            self.newest = next.clone();
         }
         let is_busy = load_of(&self.newest) >= SETTINGS.busy_load;
         match self.stage {

@@ -229,6 +229,17 @@ fn shards_in_three_zones_go_from_three_replicas_to_five_and_back_without_having_
 }
 
 #[test]
+fn two_leaving_replicas_stay_if_the_others_lose_their_majority() {
+    let mut cluster = Cluster::in_zones(&[2, 2, 1], 1, 5).following_load();
+    cluster.shards[0].replicas = 3;
+    let [Step::RemoveTwo(leaving)] = cluster.begin()[..] else { panic!("two do not leave") };
+    for node in cluster.shards[0].nodes.clone().into_iter().take(2) {
+        cluster.member(node.0).health = Health::Down;
+    }
+    assert_eq!(cluster.begin(), [Step::AddTwo(leaving)]);
+}
+
+#[test]
 fn two_joining_replicas_are_cancelled_together() {
     let mut cluster = Cluster::in_zones(&[1, 1, 1], 1, 5).following_load();
     (0..2).for_each(|zone| cluster.join_zone(Some(Zone(zone))));
