@@ -324,7 +324,8 @@ fn peers_may_show_certificates_that_are_good_for_no_host_if_all_are_told_not_to_
 fn hello(cluster: u64, from: NodeId, to: NodeId) -> Vec<u8> {
     let mut body = b"QUORATE\x01".to_vec();
     [cluster, from.0, to.0].iter().for_each(|id| body.extend(id.to_le_bytes()));
-    body.extend(0_u32.to_le_bytes());
+    // An empty address, and a feature level that no cluster is beyond.
+    [0, u32::MAX].iter().for_each(|number| body.extend(number.to_le_bytes()));
     frames::frame(1, &body)
 }
 
