@@ -81,7 +81,7 @@ async fn is_ready(member: &Member, node: &NodeClient, cluster: &ClusterView) -> 
     !is_recovering && answer.await.is_some_and(|it| it.is_ok())
 }
 
-/// How many shards the balancer wants to be led elsewhere. An assignment may name a member that cannot lead, and so does not count.
+/// How many shards the balancer wants to be led elsewhere. An assignment does not count: its first member may be unable to lead.
 async fn misplaced_leaders(
     node: &NodeClient,
     cluster: &ClusterView,

@@ -214,8 +214,8 @@ impl Output {
         Ok(())
     }
 
-    /// The same, and fails if the client reads nothing for too long. Meanwhile it takes the rest of the client's pipeline, because
-    /// most clients read only when they have sent all of it.
+    /// The same, and fails if the client reads nothing for too long. Meanwhile it takes the rest of the client's pipeline,
+    /// because most clients read only when they have sent all of it.
     pub(crate) async fn write_in_time(&mut self) -> io::Result<()> {
         let is_normal = self.client.as_ref().is_some_and(|it| it.class() == ClientClass::Normal);
         let (patience, socket) = (self.patience, self.writer.clone());

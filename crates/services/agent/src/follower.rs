@@ -4,8 +4,8 @@
 //!
 //! - after a round without a change of the registry it pauses, unless a request waits;
 //! - it takes the changes from the store's memory, where they are apart from the others;
-//! - if the keys are in shards, it asks a shard only after a change of the registry. Until the registry has had a key, it reads no
-//!   changes there, but only the empty range.
+//! - if the keys are in shards, it asks a shard only after a change of the registry. Until the registry has had a key, it reads
+//!   no changes there, but only the empty range.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! The latest changes of [reserved keys](crate::reserved), in memory.
 //!
-//! The service registry follows these changes all the time. The store's past has them too, but among all other changes, and behind
-//! a view of the engine. A view makes the engine sort its new changes, and later writes must copy what the view shares. So a busy
-//! store would pay for a quiet registry.
+//! The service registry follows these changes all the time. The store's past has them too, but among all other changes, and
+//! behind a view of the engine. A view makes the engine sort its new changes, and later writes must copy what the view shares.
+//! So a busy store would pay for a quiet registry.
 
 use bytes::Bytes;
 
@@ -33,8 +33,8 @@ impl ReservedTail {
 }
 
 impl Store {
-    /// All changes of reserved keys after a revision, without previous values; none unless they are in memory. From this call on the
-    /// store keeps them there, and drops those up to `after`. So this serves one reader, which asks often.
+    /// All changes of reserved keys after a revision, without previous values; none unless they are in memory. From this call on
+    /// the store keeps them there, and drops those up to `after`. So this serves one reader, which asks often.
     pub fn reserved_changes(&mut self, after: Revision) -> Option<Vec<Event>> {
         if self.ledger.is_some() {
             self.reserved_tail = None;
