@@ -67,6 +67,7 @@ impl Memtables {
         self.sorted.get_or_init(|| {
             let mut written = lock(&self.written);
             written.sort(self.sealed);
+            written.list = Vec::new();
             std::mem::take(&mut written.memtables)
         })
     }
@@ -124,13 +125,15 @@ impl Memtables {
         }
     }
 
-    /// Sorts the list if it is full. This is called after each batch, so a long batch makes only one memtable.
+    /// Sorts the list if it is full. This is called after each batch, so a long batch makes only one memtable. The list
+    /// keeps its usual memory for the next changes, until a read or a flush sorts it.
     pub(super) fn sort_if_full(&mut self) {
         let sealed = self.sealed;
         let written = self.written();
         let has_room = written.memtables.len() - sealed < ACTIVE_MAX;
         if written.list.len() >= if has_room { UNSORTED_MAX } else { OWN_MEMTABLE_MIN } {
             written.sort(sealed);
+            written.list.shrink_to(2 * UNSORTED_MAX);
         }
     }
 
@@ -169,7 +172,7 @@ impl Written {
     fn sort(&mut self, sealed: usize) {
         self.list_usage = Usage::default();
         if self.list.len() >= OWN_MEMTABLE_MIN && self.memtables.len() - sealed < ACTIVE_MAX {
-            let memtable = Arc::new(Memtable::of_unsorted(std::mem::take(&mut self.list)));
+            let memtable = Arc::new(Memtable::of_unsorted(&mut self.list));
             match self.memtables[0].entries() {
                 0 => self.memtables[0] = memtable,
                 _ => self.memtables.insert(0, memtable),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::keys::{Fences, Keys};
+use super::prefetch::{GROUP, touch};
 use super::{Change, INNER_KEYS_MAX, Inner, LEAF_KEYS_MAX, Leaf, Memtable, Node, Usage};
 
 /// How many bytes of a key are sorted as one number. The other four bytes of the number are the change's place in its list.
@@ -13,13 +14,17 @@ const DIGIT_BYTES: usize = 12;
 const DEPTH_MAX: usize = 20 * DIGIT_BYTES;
 
 impl Memtable {
-    /// The memtable of some changes, of which there is at least one. Of two changes to one key the later counts.
-    pub(in crate::lsm) fn of_unsorted(mut list: Vec<Change>) -> Self {
+    /// The memtable of some changes, of which there is at least one. Of two changes to one key the later counts. The list is
+    /// left empty, with its memory.
+    pub(in crate::lsm) fn of_unsorted(list: &mut Vec<Change>) -> Self {
         let count = u32::try_from(list.len()).expect("a batch has fewer than 2^32 changes");
         let mut order: Vec<u128> = (0..count).map(u128::from).collect();
-        sort(&mut order, &list, 0);
+        sort(&mut order, list, 0);
         let (mut sorted, mut usage) = (Vec::<Change>::with_capacity(list.len()), Usage::default());
-        for number in order {
+        for (at, &number) in order.iter().enumerate() {
+            if at.is_multiple_of(GROUP) {
+                order[at..].iter().take(GROUP).for_each(|next| touch(&list[place(*next)].0));
+            }
             let (key, value) = std::mem::take(&mut list[place(number)]);
             let value_bytes = value.as_ref().map(Bytes::len);
             if let Some((_, earlier)) = sorted.last_mut().filter(|last| last.0 == key) {
@@ -30,7 +35,7 @@ impl Memtable {
                 sorted.push((key, value));
             }
         }
-        drop(list);
+        list.clear();
         let mut nodes = level(sorted, LEAF_KEYS_MAX, |entries, fences| {
             let mut leaf = Leaf { keys: Keys::between(fences), ..Leaf::default() };
             for (key, value) in entries {

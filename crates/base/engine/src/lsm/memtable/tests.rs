@@ -92,9 +92,9 @@ proptest! {
         range in (any_bound(), any_bound()),
     ) {
         let prefixed = |(key, value): Change| ([&vec![0; shared_bytes], &key[..]].concat().into(), value);
-        let before: Vec<Change> = before.into_iter().map(prefixed).collect();
+        let mut before: Vec<Change> = before.into_iter().map(prefixed).collect();
         let mut model: Model = before.iter().cloned().collect();
-        let mut memtable = Memtable::of_unsorted(before);
+        let mut memtable = Memtable::of_unsorted(&mut before);
         write(&mut memtable, &mut model, &after);
         assert_same(&memtable, &model, &range);
     }
@@ -107,14 +107,14 @@ fn keys_that_rise_fall_or_are_scattered_make_a_tree_of_several_levels() {
         [|number| number, |number| u32::MAX - number, |number| number.wrapping_mul(0x9e37_79b9)];
     for order in orders {
         let (mut memtable, mut model) = (Memtable::default(), Model::new());
-        let changes: Vec<Change> = (0..40_000)
+        let mut changes: Vec<Change> = (0..40_000)
             .map(|number| (Bytes::from(order(number).to_be_bytes().to_vec()), None))
             .collect();
         write(&mut memtable, &mut model, &changes);
         let Node::Inner(root) = &memtable.root else { panic!("the root is a leaf") };
         assert!(matches!(&root.children[0], Node::Inner(_)), "the tree has two levels");
         assert_same(&memtable, &model, &everything);
-        assert_same(&Memtable::of_unsorted(changes), &model, &everything);
+        assert_same(&Memtable::of_unsorted(&mut changes), &model, &everything);
     }
 }
 
