@@ -371,8 +371,7 @@ impl<V: Vfs> Log<V> {
             let outcome = self.pool.give(&self.vfs, &self.names, released.index, released.capacity);
             self.note_failure(outcome)?;
             // Only now, because a segment without its blobs is corrupt.
-            let outcome =
-                self.blobs.remove(&self.vfs, &self.dir, |it| it.segment <= released.index);
+            let outcome = self.blobs.release(&self.vfs, &self.dir, released.index);
             self.note_failure(outcome)?;
         }
         Ok(())

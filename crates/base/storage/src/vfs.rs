@@ -19,7 +19,7 @@ pub use disk::{DiskDir, DiskFile, DiskVfs};
 pub use memory::{Harm, MemoryDir, MemoryFile, MemoryVfs};
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The unit in which a disk either takes a write or does not.
 pub const SECTOR_BYTES: u64 = 512;
@@ -57,6 +57,19 @@ pub trait Vfs: Clone {
 
     /// Removes a file's name. Handles that are open stay usable.
     fn remove(&self, path: &Path) -> io::Result<()>;
+
+    /// As [`Vfs::remove`], but the file's space may be freed a little later, so that the caller does not wait for that.
+    fn remove_lazily(&self, path: &Path) -> io::Result<()> {
+        self.remove(path)
+    }
+
+    /// Removes files that nothing needs, perhaps only after this has returned. A file may then stay without an error.
+    fn discard(&self, paths: Vec<PathBuf>) -> io::Result<()> {
+        paths.iter().try_for_each(|path| match self.remove(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        })
+    }
 
     /// The names of what is in a directory, sorted bytewise so that no caller can come to depend on
     /// an order that differs between runs.

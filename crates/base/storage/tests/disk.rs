@@ -204,3 +204,20 @@ fn a_crash_gives_up_the_lock_and_ends_the_handles() {
     assert!(matches!(error, DataDirError::Locked { .. }), "{error}");
     drop(again);
 }
+
+#[test]
+fn files_that_are_removed_aside_go_away_and_others_stay() {
+    let root = tempfile::tempdir().expect("there is a place for temporary files");
+    let [segment, blob, missing, kept] = ["a", "b", "c", "d"].map(|name| root.path().join(name));
+    for path in [&segment, &blob, &kept] {
+        fs::write(path, b"bytes").expect("the disk is healthy");
+    }
+    DiskVfs.remove_lazily(&segment).expect("the file is there");
+    assert!(!segment.exists(), "a segment's name must be gone before the next is released");
+    assert!(DiskVfs.remove_lazily(&missing).is_err());
+    DiskVfs.discard(vec![missing, blob.clone()]).expect("a missing file is no error");
+    while blob.exists() {
+        std::thread::yield_now();
+    }
+    assert!(kept.exists());
+}

@@ -152,6 +152,13 @@ impl Blobs {
         Ok(())
     }
 
+    /// Gives up the files of a released segment, without waiting for their removal. The next start removes any that have stayed.
+    pub(super) fn release<V: Vfs>(&mut self, vfs: &V, dir: &Path, segment: Index) -> Result<()> {
+        let released = self.files.extract_if(.., |it| it.segment <= segment);
+        vfs.discard(released.map(|it| dir.join(it.name())).collect())
+            .attempt("remove blobs in", dir)
+    }
+
     fn next_to_inline(&self) -> Option<Blob> {
         self.files.iter().copied().find(|it| Some(*it) > self.unreadable)
     }

@@ -141,8 +141,10 @@ impl<F: VfsFile> Pool<F> {
             let target = index.free_path(&self.dir);
             vfs.rename(&path, &target).attempt("rename", &path)?;
             self.free.push_back((file, target));
-        } else {
+        } else if self.is_full {
             vfs.remove(&path).attempt("remove", &path)?;
+        } else {
+            vfs.remove_lazily(&path).attempt("remove", &path)?;
         }
         self.is_full = false;
         names.sync().attempt("sync directory", &self.dir)

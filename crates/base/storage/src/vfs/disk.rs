@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -82,6 +82,21 @@ impl Vfs for DiskVfs {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
+    }
+
+    /// Freeing a large file can take a tenth of a second. The system does that when the file's last handle is closed.
+    fn remove_lazily(&self, path: &Path) -> io::Result<()> {
+        let handle = File::open(path);
+        self.remove(path)?;
+        drop_aside(handle);
+        Ok(())
+    }
+
+    fn discard(&self, paths: Vec<PathBuf>) -> io::Result<()> {
+        if !paths.is_empty() {
+            drop_aside(Discarded(paths));
+        }
+        Ok(())
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
@@ -186,6 +201,20 @@ impl VfsFile for DiskFile {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// Files that are removed when this is dropped.
+struct Discarded(Vec<PathBuf>);
+
+impl Drop for Discarded {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|path| drop(fs::remove_file(path)));
+    }
+}
+
+/// Drops something on another thread, or here if the system gives no thread.
+fn drop_aside(slow: impl Send + 'static) {
+    drop(thread::Builder::new().name("log-free".into()).spawn(move || drop(slow)));
 }
 
 /// The parent of a bare name is the empty path, which the operating system does not know.
