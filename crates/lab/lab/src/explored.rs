@@ -1,11 +1,10 @@
 //! A harness in the explorer: its model, and the run that a counterexample shows.
 
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_core::{NodeId, lock};
+use quorate_core::{NodeId, SortedMap, lock};
 use quorate_explore::{
     Action, Bounds, Counterexample, Ending, Eventually, Goal, Interruption, Letter, Model, Options,
     Progress, Report, Snapshot, Step, Syncs, UNBOUNDED, Verdict, explore,
@@ -293,7 +292,7 @@ fn log(
     describe: Describe<AnyProtocol>,
 ) -> StepLog {
     let log = StepLog::in_order(setup.ids());
-    let mut drawing = Drawing { log, describe, under_way: BTreeMap::new() };
+    let mut drawing = Drawing { log, describe, under_way: SortedMap::new() };
     for node in setup.ids() {
         drawing.log.boot(node, 0);
     }
@@ -307,7 +306,7 @@ fn log(
 struct Drawing {
     log: StepLog,
     describe: Describe<AnyProtocol>,
-    under_way: BTreeMap<(NodeId, NodeId, String), Vec<MessageId>>,
+    under_way: SortedMap<(NodeId, NodeId, String), Vec<MessageId>>,
 }
 
 impl Drawing {

@@ -5,13 +5,12 @@
 //! claims judge simulations and explorations. A check that returns no error has not yet made its claim hold: it also has to
 //! report that it had something to judge (`check.rs`).
 
-use std::collections::BTreeSet;
 use std::fmt::{self, Debug};
 use std::hash::Hash;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, Protocol, RequestId};
+use quorate_core::{LabMutants, NodeId, Protocol, RequestId, SortedSet};
 use quorate_explore::{Bounds, Explored, Snapshot, Syncs};
 use quorate_sim::Rng;
 use quorate_trace::StepLog;
@@ -413,7 +412,7 @@ pub trait Harness: Sized + Send + Sync + 'static {
     }
 
     /// A node has crashed, and these requests will not be answered. Only simulations tell.
-    fn crashed(&self, _node: NodeId, _orphans: &BTreeSet<RequestId>, _facts: &mut Self::Facts) {}
+    fn crashed(&self, _node: NodeId, _orphans: &SortedSet<RequestId>, _facts: &mut Self::Facts) {}
 
     /// Checks the claims of liveness, once all faults are over and every request was sent. An error says what is still missing. A
     /// run waits for that, and fails if it never comes. By default nothing is required.

@@ -1,9 +1,8 @@
 //! Warnings for the faults of a setup that are outside a protocol's model. There, a broken claim is no bug of the protocol.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedSet};
 use quorate_sim::Fault;
 
 use crate::drawn::{Allowed, Crashes, DELAY_MAX_MS};
@@ -55,7 +54,7 @@ impl Allowed {
             _ => None,
         });
         let outages: Vec<_> = outages.collect();
-        let crashed: BTreeSet<NodeId> = outages.iter().map(|(node, _)| *node).collect();
+        let crashed: SortedSet<NodeId> = outages.iter().map(|(node, _)| *node).collect();
         let (first, nodes) = (crashed.first()?, setup.nodes);
         match self.crashes {
             Crashes::All => None,
@@ -67,7 +66,7 @@ impl Allowed {
             Crashes::Minority => {
                 let down_at = |at: &Duration| {
                     let down = outages.iter().filter(|(_, outage)| outage.contains(at));
-                    down.map(|(node, _)| node).collect::<BTreeSet<_>>().len() as u64
+                    down.map(|(node, _)| node).collect::<SortedSet<_>>().len() as u64
                 };
                 let most = outages.iter().map(|(_, outage)| down_at(outage.start())).max()?;
                 (2 * most >= nodes).then(|| format!("{most} of {nodes} nodes are down together"))

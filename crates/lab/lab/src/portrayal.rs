@@ -3,10 +3,9 @@
 //! Until a new row has its [`Portrayal`], its steps are told by sentences that fit any protocol ([`quorate_trace::sentence`]),
 //! and its nodes are drawn by their views.
 
-use std::collections::BTreeSet;
 use std::fmt::Debug;
 
-use quorate_core::{Input, NodeId, Protocol};
+use quorate_core::{Input, NodeId, Protocol, SortedSet};
 use quorate_explore::Explored;
 use quorate_sim::Describe;
 use quorate_trace::{Fact, Shape, named};
@@ -58,7 +57,7 @@ pub struct Pictured<'a, P: Protocol> {
 
 impl<'a, P: Protocol> Pictured<'a, P> {
     /// The things that its state has now, and did not have before the step.
-    pub fn fresh<T: Ord>(&self, things: impl Fn(&'a P) -> BTreeSet<T>) -> BTreeSet<T> {
+    pub fn fresh<T: Ord>(&self, things: impl Fn(&'a P) -> SortedSet<T>) -> SortedSet<T> {
         let mut fresh = things(self.state);
         if let Some((before, _)) = self.step {
             let old = things(before);

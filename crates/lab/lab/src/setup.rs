@@ -3,11 +3,10 @@
 //! `nodes=3&seed=7&loss=20&faults=pause:n1@2000+3000,cut:n3@0+500` is one: words joined by `&`, each a name and a value. The
 //! same setup gives the same run, on every machine.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_sim::{Bounds, Fault, NetworkMix, Plan, Ppm, Rng, Scheduled, Time};
 
 use crate::about::About;
@@ -65,7 +64,7 @@ pub struct Setup {
     /// The deliberate bug that is switched on.
     pub mutant: Option<String>,
     /// The row's own numbers, those that are not as usual.
-    pub parameters: BTreeMap<String, i64>,
+    pub parameters: SortedMap<String, i64>,
 }
 
 impl Default for Setup {
@@ -92,7 +91,7 @@ impl Default for Setup {
             fires: Vec::new(),
             until_ms: 0,
             mutant: None,
-            parameters: BTreeMap::new(),
+            parameters: SortedMap::new(),
         }
     }
 }

@@ -1,10 +1,10 @@
 //! A harness in the simulator: its clients, its checks, and a run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Explored;
 use quorate_sim::{Clients, Cluster, Counters, Describe, RecordDisk, Rule, Simulation, Workload};
 use quorate_trace::{Label, StepLog};
@@ -79,8 +79,8 @@ pub(crate) fn run(
         facts: harness.blank_facts(),
         harness,
         asked: 0,
-        deferred: BTreeSet::new(),
-        open: BTreeMap::new(),
+        deferred: SortedSet::new(),
+        open: SortedMap::new(),
         has_answered: false,
         has_patience: setup.patience_ms > 0,
         kept_down: Vec::new(),
@@ -202,9 +202,9 @@ struct Runner<'a> {
     facts: AnyValue,
     asked: u32,
     /// The tokens of the requests that have found their node down, and are tried again.
-    deferred: BTreeSet<u64>,
+    deferred: SortedSet<u64>,
     /// The requests that wait for an answer.
-    open: BTreeMap<(NodeId, RequestId), AnyValue>,
+    open: SortedMap<(NodeId, RequestId), AnyValue>,
     has_answered: bool,
     /// Whether the run goes on after its faults.
     has_patience: bool,
@@ -412,7 +412,7 @@ impl Workload<AnyProtocol> for Runner<'_> {
         _: &mut Clients<'_, AnyProtocol>,
     ) {
         self.open.retain(|(at, _), _| *at != node);
-        self.harness.crashed(node, orphans, &mut self.facts);
+        self.harness.crashed(node, &orphans.iter().copied().collect(), &mut self.facts);
     }
 
     fn stepped(&mut self, _: NodeId, clients: &mut Clients<'_, AnyProtocol>) {

@@ -12,9 +12,7 @@
 //! | `1d4` | n1 deleted the letter after 4 others |
 //! | `2m7` | n2 merged the state that n1 had after the first 7 events |
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_protocols::crdt::Merge;
 use quorate_protocols::crdt::text::Text;
 
@@ -64,8 +62,8 @@ pub fn replay(events: &str) -> Result<[Vec<Letter>; 2], Refusal> {
     }
 
     // A state is kept only if it arrives later, and only until then.
-    let arriving: BTreeSet<(usize, usize)> = merges.collect();
-    let mut under_way: BTreeMap<(usize, usize), Text> = BTreeMap::new();
+    let arriving: SortedSet<(usize, usize)> = merges.collect();
+    let mut under_way: SortedMap<(usize, usize), Text> = SortedMap::new();
     let mut copies = [Text::default(), Text::default()];
     for (before, (side, event)) in events.into_iter().enumerate() {
         for sender in (0..2).filter(|sender| arriving.contains(&(*sender, before))) {

@@ -6,12 +6,12 @@
 //! Its journal is a sequence of *frames*: the start of a run, the notes of an adapter, and the records of the protocol. The host
 //! decides when a message leaves. An answer to a client leaves when all frames before it are durable.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
-use quorate_core::{Host, Input, NodeId, Protocol, RequestId, Visible, World};
+use quorate_core::{Host, Input, NodeId, Protocol, RequestId, SortedMap, Visible, World};
 use quorate_maelstrom::Workload;
 use quorate_maelstrom::message::{Body, ErrorCode, Message, body, error_body, type_of};
 use quorate_sim::Rng;
@@ -82,7 +82,7 @@ struct Running<R: Adapter> {
     host: Host<R::Protocol>,
     effects: Effects<R>,
     /// The requests under way: who asked, and under which `msg_id`.
-    asked: BTreeMap<RequestId, (String, Value)>,
+    asked: SortedMap<RequestId, (String, Value)>,
     requests: u64,
     /// Answers to clients, each with how many frames must be durable first.
     held: VecDeque<(u64, Message)>,
@@ -99,7 +99,7 @@ struct Effects<R: Adapter> {
     frames: PendingRecords,
     /// How many frames there are in all.
     framed: u64,
-    timers: BTreeMap<<R::Protocol as Protocol>::Timer, (Duration, u64)>,
+    timers: SortedMap<<R::Protocol as Protocol>::Timer, (Duration, u64)>,
     armed: u64,
     visible: VecDeque<Visible<R::Protocol>>,
 }
@@ -134,7 +134,7 @@ where
             rng: Rng::for_purpose(self.options.seed, init.boot << 16 | init.me.0),
             frames: PendingRecords::default(),
             framed: 0,
-            timers: BTreeMap::new(),
+            timers: SortedMap::new(),
             armed: 0,
             visible: VecDeque::new(),
         };
@@ -164,7 +164,7 @@ where
             adapter,
             host,
             effects,
-            asked: BTreeMap::new(),
+            asked: SortedMap::new(),
             requests: 0,
             held: VecDeque::new(),
             durable: 0,

@@ -1,8 +1,7 @@
 //! The state machines on top of a replicated log: a small one for each workload, which maps the body of a request to the
 //! body of its answer.
 
-use std::collections::BTreeMap;
-
+use quorate_core::SortedMap;
 use quorate_maelstrom::Workload;
 use quorate_maelstrom::message::{Body, ErrorCode, body, error_body, type_of};
 use serde_json::{Map, Value, json};
@@ -15,9 +14,9 @@ pub(crate) struct Machine {
     elements: Vec<Value>,
     sum: i64,
     /// Registers and lists, by their keys in JSON.
-    held: BTreeMap<String, Value>,
-    logs: BTreeMap<String, Vec<Value>>,
-    committed: BTreeMap<String, u64>,
+    held: SortedMap<String, Value>,
+    logs: SortedMap<String, Vec<Value>>,
+    committed: SortedMap<String, u64>,
 }
 
 /// What is wrong with a request: the error that answers it.
@@ -30,9 +29,9 @@ impl Machine {
             ids: 0,
             elements: Vec::new(),
             sum: 0,
-            held: BTreeMap::new(),
-            logs: BTreeMap::new(),
-            committed: BTreeMap::new(),
+            held: SortedMap::new(),
+            logs: SortedMap::new(),
+            committed: SortedMap::new(),
         }
     }
 

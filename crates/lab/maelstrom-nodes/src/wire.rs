@@ -3,9 +3,7 @@
 //! The protocols themselves have no encoding, and need no dependency for it. This module has a list of fields for each type,
 //! which gives both the encoder and the decoder. Raft is the exception, since production has a codec for it.
 
-use std::collections::BTreeMap;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use serde_json::Value;
 
 /// What can be written as JSON, and read back.
@@ -82,7 +80,7 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
     }
 }
 
-impl<K: Wire + Ord, V: Wire> Wire for BTreeMap<K, V> {
+impl<K: Wire + Ord, V: Wire> Wire for SortedMap<K, V> {
     fn to_json(&self) -> Value {
         self.iter().map(|(key, value)| Value::Array(vec![key.to_json(), value.to_json()])).collect()
     }
@@ -180,7 +178,7 @@ mod tests {
     #[test]
     fn what_is_read_is_what_was_written_and_anything_else_is_nothing() {
         let ballot = Ballot { round: 3, of: NodeId(2) };
-        let accepted = BTreeMap::from([(Slot(1), (ballot, Command(7)))]);
+        let accepted = SortedMap::from([(Slot(1), (ballot, Command(7)))]);
         for (message, written) in [
             (Message::P1a(ballot), json!(["P1a", [3, 2]])),
             (Message::P1b(ballot, accepted), json!(["P1b", [3, 2], [[1, [[3, 2], 7]]]])),

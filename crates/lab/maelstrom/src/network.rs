@@ -8,10 +8,10 @@
 //! A partition cuts nodes from nodes. Services can be reached from both sides, but messages to them are delayed and lost
 //! like all others.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use quorate_core::{SortedMap, SortedSet};
 use quorate_sim::{Ppm, Rng};
 
 use crate::address::{Address, NodeIndex, Service};
@@ -51,7 +51,7 @@ pub struct Partition {
     /// From when to when, since the faults began.
     pub span: Range<Duration>,
     /// Those on one side.
-    pub side: BTreeSet<NodeIndex>,
+    pub side: SortedSet<NodeIndex>,
     /// Whether the side still hears the others, and only isn't heard.
     pub is_one_way: bool,
 }
@@ -84,7 +84,7 @@ pub struct Network {
     seed: u64,
     mix: NetworkMix,
     partitions: Vec<Partition>,
-    links: BTreeMap<(Address, Address), Rng>,
+    links: SortedMap<(Address, Address), Rng>,
     faults_began: Option<Duration>,
     is_healed: bool,
     tally: Tally,
@@ -108,7 +108,7 @@ impl Network {
             seed,
             mix,
             partitions,
-            links: BTreeMap::new(),
+            links: SortedMap::new(),
             faults_began: None,
             is_healed: false,
             tally: Tally::default(),
@@ -285,7 +285,7 @@ mod tests {
 
     #[test]
     fn a_one_way_partition_lets_the_side_hear() {
-        let side: BTreeSet<NodeIndex> = [NodeIndex(0)].into();
+        let side: SortedSet<NodeIndex> = [NodeIndex(0)].into();
         let partition = Partition { span: Duration::ZERO..SPAN.end, side, is_one_way: true };
         assert!(partition.cuts(NodeIndex(0), NodeIndex(1), Duration::ZERO));
         assert!(!partition.cuts(NodeIndex(1), NodeIndex(0), Duration::ZERO));

@@ -1,9 +1,9 @@
 //! The report of a run, as text and as JSON.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use quorate_core::SortedMap;
 use quorate_quoting::printable;
 use serde_json::{Value, json};
 
@@ -54,11 +54,11 @@ pub struct Report {
     /// Whether it held.
     pub verdict: Verdict,
     /// How often the judge has found each anomaly. The verdict has only the first findings of each.
-    pub counts: BTreeMap<&'static str, usize>,
+    pub counts: SortedMap<&'static str, usize>,
     /// The outcomes of the requests, by type.
-    pub kinds: BTreeMap<String, Kind>,
+    pub kinds: SortedMap<String, Kind>,
     /// How often each error was given, by its code, with the first text.
-    pub refusals: BTreeMap<u64, (u64, String)>,
+    pub refusals: SortedMap<u64, (u64, String)>,
     /// What the network did.
     pub tally: Tally,
     /// How many partitions there were.
@@ -222,7 +222,7 @@ fn write_findings(
     findings: &[Finding],
 ) -> fmt::Result {
     writeln!(f, "{}: it did NOT hold.", report.workload)?;
-    let mut by_name: BTreeMap<&str, Vec<&Finding>> = BTreeMap::new();
+    let mut by_name: SortedMap<&str, Vec<&Finding>> = SortedMap::new();
     for finding in findings {
         by_name.entry(finding.anomaly).or_default().push(finding);
     }

@@ -14,9 +14,9 @@ mod clients;
 mod kills;
 mod set_up;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_core::{SortedMap, SortedSet};
 use quorate_sim::Rng;
 
 use crate::address::{Address, ClientNumber, NodeIndex, Service};
@@ -135,17 +135,17 @@ struct Run<'r, S: Script> {
     clients: Vec<Client<S>>,
     next_client: u64,
     ops: Vec<Op<S::Request, S::Answer>>,
-    due: BTreeMap<(Duration, u64), Due>,
+    due: SortedMap<(Duration, u64), Due>,
     next_due: u64,
     /// The first requests to nodes (`init` and the like) that are not answered yet.
-    introductions: BTreeMap<NodeIndex, Introduction>,
+    introductions: SortedMap<NodeIndex, Introduction>,
     next_introduction: u64,
     /// The nodes that are killed, or have not answered their first requests since.
-    down: BTreeSet<NodeIndex>,
+    down: SortedSet<NodeIndex>,
     kills: u64,
     requests_end: Duration,
-    kinds: BTreeMap<String, Kind>,
-    refusals: BTreeMap<u64, (u64, String)>,
+    kinds: SortedMap<String, Kind>,
+    refusals: SortedMap<u64, (u64, String)>,
 }
 
 impl<'r, S: Script> Run<'r, S> {
@@ -172,15 +172,15 @@ impl<'r, S: Script> Run<'r, S> {
             clients: (0..count).map(client).collect(),
             next_client: count + 1,
             ops: Vec::new(),
-            due: BTreeMap::new(),
+            due: SortedMap::new(),
             next_due: 0,
-            introductions: BTreeMap::new(),
+            introductions: SortedMap::new(),
             next_introduction: 1,
-            down: BTreeSet::new(),
+            down: SortedSet::new(),
             kills: 0,
             requests_end: Duration::ZERO,
-            kinds: BTreeMap::new(),
-            refusals: BTreeMap::new(),
+            kinds: SortedMap::new(),
+            refusals: SortedMap::new(),
         }
     }
 
@@ -197,7 +197,7 @@ impl<'r, S: Script> Run<'r, S> {
             seed: self.options.seed,
             nodes: self.options.nodes,
             verdict,
-            counts,
+            counts: counts.into_iter().collect(),
             kinds: self.kinds,
             refusals: self.refusals,
             tally: self.network.tally(),

@@ -13,9 +13,10 @@
 //! Departures: a write to `seq-kv` always applies to the newest state, and its caller sees that state from then on.
 //! Maelstrom's service may apply a write to an older state if no client can notice.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use quorate_core::SortedMap;
 use quorate_sim::Rng;
 use serde_json::{Value, json};
 
@@ -83,7 +84,7 @@ impl Services {
 }
 
 /// Keys and values may be any JSON; a key is kept as its text.
-type Store = BTreeMap<String, Value>;
+type Store = SortedMap<String, Value>;
 
 /// A request to a store, understood.
 enum KvRequest {
@@ -161,7 +162,7 @@ struct SeqKv {
     states: VecDeque<Store>,
     /// How many states there were before these.
     forgotten: usize,
-    callers: BTreeMap<Address, Caller>,
+    callers: SortedMap<Address, Caller>,
 }
 
 #[derive(Debug)]
@@ -173,7 +174,7 @@ struct Caller {
 impl SeqKv {
     fn new(seed: u64) -> Self {
         let states = VecDeque::from([Store::new()]);
-        SeqKv { seed, states, forgotten: 0, callers: BTreeMap::new() }
+        SeqKv { seed, states, forgotten: 0, callers: SortedMap::new() }
     }
 
     fn apply(&mut self, caller: Address, request: &KvRequest) -> Result<Body, ErrorCode> {
@@ -218,7 +219,7 @@ struct Stamped {
 #[derive(Debug)]
 struct LwwKv {
     rng: Rng,
-    replicas: [BTreeMap<String, Stamped>; REPLICAS],
+    replicas: [SortedMap<String, Stamped>; REPLICAS],
     skews_ms: [u64; REPLICAS],
     gossiped: Duration,
 }
@@ -249,7 +250,7 @@ impl LwwKv {
     }
 
     fn gossip(&mut self) {
-        let mut merged: BTreeMap<String, Stamped> = BTreeMap::new();
+        let mut merged: SortedMap<String, Stamped> = SortedMap::new();
         for (key, stamped) in self.replicas.iter().flatten() {
             match merged.get(key) {
                 Some(other) if other.written >= stamped.written => {}

@@ -1,9 +1,8 @@
 //! Restores the keys with one prefix from the states of a backup into a running cluster.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use quorate_command::counted;
+use quorate_core::SortedSet;
 use quorate_engine::{AnyEngine, Engine};
 use quorate_eventual::{LiveElement, Type, visit_live};
 use quorate_rdb::Element;
@@ -270,7 +269,7 @@ impl ValuePart {
 
 /// Applies the prepared writes of each transaction that some shard has decided, as a restored cluster would.
 fn commit_decided(stores: &mut [Store]) -> Result<(), MigrateError> {
-    let mut decided = BTreeSet::new();
+    let mut decided = SortedSet::new();
     decided.extend(stores.iter().flat_map(|it| it.journal().decisions()).map(|(id, _)| id));
     for store in stores {
         let Some(locked_since) = store.journal().prepared().map(|it| it.at).min() else { continue };

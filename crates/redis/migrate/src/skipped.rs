@@ -1,9 +1,9 @@
 //! The keys that the cluster can't take. Each key of the source is either copied exactly, or it is missing and listed here.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
+use quorate_core::SortedMap;
 use quorate_quoting as quoting;
 use quorate_redis::command::KEY_BYTES_MAX;
 use quorate_redis::database::Database;
@@ -20,7 +20,7 @@ const ENTRY_BYTES: usize = 128;
 /// The skipped keys by their databases in the cluster, each with its reason.
 #[derive(Default)]
 pub(crate) struct Skipped {
-    keys: BTreeMap<Database, BTreeMap<Bytes, String>>,
+    keys: SortedMap<Database, SortedMap<Bytes, String>>,
     bytes: usize,
 }
 
@@ -79,7 +79,7 @@ impl Skipped {
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.keys.values().map(BTreeMap::len).sum()
+        self.keys.values().map(SortedMap::len).sum()
     }
 
     pub(crate) fn lines(&self) -> impl Iterator<Item = Line<'_>> {

@@ -1,12 +1,12 @@
 //! Checks an RDB file, and turns its keys into commands. The file is read twice, and never held in memory.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
 use std::io::{BufReader, Seek};
 
 use bytes::Bytes;
 use clap::Args;
+use quorate_core::SortedMap;
 use quorate_rdb::read::{Key, Reader, Record, Visit};
 use quorate_rdb::{Element, Kind, write};
 use quorate_redis::command::{BITMAP_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -60,7 +60,7 @@ pub struct Choice {
 #[derive(Default)]
 pub struct Contents {
     /// How many keys of each type the chosen databases have.
-    keys: BTreeMap<Kind, u64>,
+    keys: SortedMap<Kind, u64>,
     /// How many the others have.
     other_keys: u64,
     /// The highest database of the cluster that gets keys.

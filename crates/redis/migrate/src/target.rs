@@ -3,11 +3,12 @@
 //! The commands of a slot are numbered, and are sent within `IMPORT`. The slot counts those that it has carried out, and skips
 //! them when they come again. So a request can be repeated after any failure, also if it may have happened.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_api_redis::{is_about_size, slot_of_imported};
+use quorate_core::SortedMap;
 use quorate_quoting as quoting;
 use quorate_redis::Slot;
 use quorate_redis::command::KEY_BYTES_MAX;
@@ -46,9 +47,9 @@ pub struct Target {
     /// The time of a node when the import began, in microseconds. It is the number of the import.
     run: u64,
     /// How many commands each slot has carried out.
-    counts: BTreeMap<Slot, u64>,
+    counts: SortedMap<Slot, u64>,
     /// The commands that follow those.
-    queues: BTreeMap<Slot, VecDeque<(Database, Words)>>,
+    queues: SortedMap<Slot, VecDeque<(Database, Words)>>,
     /// The database of the commands and requests that are given next.
     pub(crate) database: Database,
     queued_bytes: usize,
@@ -83,8 +84,8 @@ impl Target {
                         servers,
                         link: Some(link),
                         run,
-                        counts: BTreeMap::new(),
-                        queues: BTreeMap::new(),
+                        counts: SortedMap::new(),
+                        queues: SortedMap::new(),
                         database: Database::FIRST,
                         queued_bytes: 0,
                         queued_commands: 0,
@@ -207,8 +208,8 @@ impl Target {
     }
 
     /// The number of keys in each database that has some.
-    pub(crate) fn sizes(&mut self) -> Result<BTreeMap<Database, i64>, MigrateError> {
-        let (mut sizes, request) = (BTreeMap::new(), words(&["DBSIZE"]));
+    pub(crate) fn sizes(&mut self) -> Result<SortedMap<Database, i64>, MigrateError> {
+        let (mut sizes, request) = (SortedMap::new(), words(&["DBSIZE"]));
         for database in Database::all() {
             match self.ask_in(database, vec![request.clone()])?.remove(0) {
                 RespValue::Integer(keys) => sizes.extend((keys > 0).then_some((database, keys))),

@@ -5,7 +5,6 @@
 //! ([`revisions::audit`])? And could a store that does one thing at a time have given all these answers
 //! ([`kv_model::check`])? The last look at each node is part of the history, so that the same rules hold for it.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
 use etcd_client::{Client, ConnectOptions, GetOptions};
@@ -13,6 +12,7 @@ use quorate_check::kv_model::{
     self, Contents, KeyValue, KvInput, KvOutput, KvReply, Reply, Revision, Span,
 };
 use quorate_check::{ClientId, revisions};
+use quorate_core::SortedMap;
 
 use crate::cluster::DEADLINE;
 use crate::error::TortureError;
@@ -129,7 +129,7 @@ async fn connect(endpoint: &str) -> Result<Client, TortureError> {
 
 /// The first key that is not the same on both sides.
 fn difference(one: &[KeyValue], other: &[KeyValue]) -> Option<String> {
-    let by_key = |entries| -> BTreeMap<_, _> {
+    let by_key = |entries| -> SortedMap<_, _> {
         let entries: &[KeyValue] = entries;
         entries.iter().map(|entry| (&entry.key, entry)).collect()
     };

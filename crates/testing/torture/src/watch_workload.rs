@@ -7,7 +7,6 @@
 //! The expected changes do not come from a watch: the check reads the store at each of its revisions, and compares
 //! successive results.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_client::{
@@ -16,6 +15,7 @@ use etcd_client::{
 };
 use quorate_check::kv_model::Revision;
 use quorate_check::watch::{self, Asked, Change, Past, Response, Told};
+use quorate_core::SortedMap;
 use tokio::sync::watch as signal;
 use tokio::task::JoinSet;
 
@@ -238,7 +238,7 @@ fn told(event: &Event) -> Told {
 
 /// What a key holds, and when it was created.
 type Held = (Vec<u8>, Revision);
-type Contents = BTreeMap<Vec<u8>, Held>;
+type Contents = SortedMap<Vec<u8>, Held>;
 
 /// Everything that changed since the store began, and its newest revision.
 async fn read_past(endpoint: &str) -> Result<(Past, Revision), TortureError> {

@@ -1,10 +1,9 @@
 //! The step log: everything that happened in a run, typed, in order.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_quoting::printable;
 
 use crate::label::Label;
@@ -259,7 +258,7 @@ pub struct StepLog {
     events: Vec<Event>,
     messages: Vec<Message>,
     /// The number of the newest record of each node.
-    records: BTreeMap<NodeId, u64>,
+    records: SortedMap<NodeId, u64>,
     failing: Option<Failing>,
 }
 
@@ -281,7 +280,7 @@ impl StepLog {
             now: Duration::ZERO,
             events: Vec::new(),
             messages: Vec::new(),
-            records: BTreeMap::new(),
+            records: SortedMap::new(),
             failing: None,
         }
     }

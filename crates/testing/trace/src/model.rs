@@ -1,9 +1,8 @@
 //! The content of a diagram: rows, arrows, marks and spans, without positions.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 
 use crate::label::Label;
 use crate::log::{Clock, Event, MessageId, Reach, StepLog, What, Why};
@@ -189,14 +188,14 @@ impl Model {
             }
         }
         // Of each lane, the last state before the first row is what it begins with.
-        let mut begins: BTreeMap<usize, State> = BTreeMap::new();
+        let mut begins: SortedMap<usize, State> = SortedMap::new();
         for state in self.states.iter().filter(|state| state.row < first && !state.is_detail) {
             begins.insert(state.lane, state.clone());
         }
         self.states.retain(|state| is_inside(state.row, state.row));
         self.states.splice(0..0, begins.into_values());
         self.states.iter_mut().for_each(|state| state.row = shift(state.row));
-        let mut begins: BTreeMap<usize, Portrait> = BTreeMap::new();
+        let mut begins: SortedMap<usize, Portrait> = SortedMap::new();
         for portrait in self.portraits.iter().filter(|portrait| portrait.row < first) {
             begins.insert(portrait.lane, portrait.clone());
         }
@@ -223,9 +222,9 @@ impl Model {
 
 struct Builder<'a> {
     log: &'a StepLog,
-    lanes: BTreeMap<NodeId, usize>,
+    lanes: SortedMap<NodeId, usize>,
     model: Model,
-    kinds: BTreeMap<(bool, String, bool), usize>,
+    kinds: SortedMap<(bool, String, bool), usize>,
     /// By message: the arrow it is drawn as.
     arrows: Vec<Option<usize>>,
     /// By message: whether it is routine.
@@ -239,7 +238,7 @@ struct Builder<'a> {
     down_since: Vec<Option<RowIndex>>,
     paused_since: Vec<Option<RowIndex>>,
     /// By fault that lasts: its span.
-    faults: BTreeMap<u32, usize>,
+    faults: SortedMap<u32, usize>,
     delays: Vec<u64>,
     sent_at: Vec<u64>,
 }
@@ -272,7 +271,7 @@ impl<'a> Builder<'a> {
                 delay: 1,
             },
             lanes: nodes.into_iter().zip(0..).collect(),
-            kinds: BTreeMap::new(),
+            kinds: SortedMap::new(),
             arrows: vec![None; log.messages()],
             routine: vec![false; log.messages()],
             views: vec![String::new(); count],
@@ -282,7 +281,7 @@ impl<'a> Builder<'a> {
             // A node that has not booted yet is down.
             down_since: vec![Some(-1); count],
             paused_since: vec![None; count],
-            faults: BTreeMap::new(),
+            faults: SortedMap::new(),
             delays: Vec::new(),
             sent_at: vec![0; log.messages()],
         }

@@ -3,10 +3,9 @@
 //! A protocol's own sentence comes first, if it has one ([`crate::portrait`]). All others are made here, from what the log
 //! knows of any protocol: who got what from whom, what was sent, and what the node's view says.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 
 use crate::label::plain;
 use crate::log::{Clock, MessageId, Reach, StepLog, What, Why};
@@ -28,11 +27,11 @@ pub struct Told {
 /// Tells the steps of one log, from the first on.
 #[derive(Clone, Debug, Default)]
 pub struct Teller {
-    views: BTreeMap<NodeId, String>,
+    views: SortedMap<NodeId, String>,
     /// By number: the sentence of the end of a fault.
-    faults: BTreeMap<u32, String>,
-    routine: BTreeSet<MessageId>,
-    down: BTreeSet<NodeId>,
+    faults: SortedMap<u32, String>,
+    routine: SortedSet<MessageId>,
+    down: SortedSet<NodeId>,
 }
 
 impl Teller {

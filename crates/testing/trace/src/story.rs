@@ -1,10 +1,9 @@
 //! A log as a short story: the visible actions of each node, and the faults. The golden traces of protocols are such
 //! stories.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 
 use crate::log::{Event, MessageId, StepLog, What};
 use crate::steps::Step;
@@ -22,16 +21,16 @@ const REPEATED_MIN: usize = 3;
 /// faults, crashes with what they lost, boots with what they found, pauses.
 #[derive(Clone, Debug, Default)]
 pub struct Story {
-    views: BTreeMap<NodeId, String>,
+    views: SortedMap<NodeId, String>,
     /// By node: what it wrote that isn't durable yet, each record with its number.
-    unsynced: BTreeMap<NodeId, Vec<(u64, String)>>,
+    unsynced: SortedMap<NodeId, Vec<(u64, String)>>,
     /// By node: the number of the first record that its disk may not forget.
-    kept_from: BTreeMap<NodeId, u64>,
+    kept_from: SortedMap<NodeId, u64>,
     /// By number: what the faults are.
-    faults: BTreeMap<u32, String>,
+    faults: SortedMap<u32, String>,
     leaves_out_routine: bool,
     /// Messages that are answers to routine, and as little worth telling.
-    passed_on: BTreeSet<MessageId>,
+    passed_on: SortedSet<MessageId>,
     next: usize,
 }
 
@@ -119,7 +118,7 @@ impl Story {
         &mut self,
         log: &StepLog,
         events: &[Event],
-        durable: &BTreeMap<NodeId, u64>,
+        durable: &SortedMap<NodeId, u64>,
     ) -> Option<String> {
         let what = &events[0].what;
         let next = events.get(1).map(|event| &event.what);
@@ -244,8 +243,8 @@ pub fn folded(story: &str) -> String {
 }
 
 /// The number of the newest durable record of each node that is up, as of the end of the log.
-fn durable(log: &StepLog) -> BTreeMap<NodeId, u64> {
-    let mut durable = BTreeMap::new();
+fn durable(log: &StepLog) -> SortedMap<NodeId, u64> {
+    let mut durable = SortedMap::new();
     for event in log.events() {
         match event.what {
             What::Boot { node, records } => durable.insert(node, records),

@@ -1,8 +1,9 @@
 //! The diagram as one SVG image. `page.js` draws the same for the page.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
+
+use quorate_core::SortedMap;
 
 use crate::diagram::{Sheet, escape};
 use crate::layout::{AXIS, Layout};
@@ -28,7 +29,7 @@ const BAND: f64 = 32.0;
 const STYLE: &str = include_str!("svg.css");
 
 pub(crate) fn render(sheet: &Sheet<'_>) -> String {
-    let mut canvas = Canvas { text: String::new(), boxes: BTreeMap::new() };
+    let mut canvas = Canvas { text: String::new(), boxes: SortedMap::new() };
     let top = canvas.heading(sheet);
     let model = &sheet.model;
     let layout = Layout::new(model, top + 34.0, WIDTH);
@@ -58,7 +59,7 @@ pub(crate) fn render(sheet: &Sheet<'_>) -> String {
 struct Canvas {
     text: String,
     /// By band of the page: what was written there.
-    boxes: BTreeMap<i64, Vec<[f64; 4]>>,
+    boxes: SortedMap<i64, Vec<[f64; 4]>>,
 }
 
 impl Canvas {

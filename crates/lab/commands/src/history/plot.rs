@@ -1,9 +1,8 @@
 //! The two pictures of a report, as SVG: latency over time, and a counterexample.
 
-use std::collections::BTreeSet;
-
 use quorate_check::file::{Ending, FaultEvent, Timing};
 use quorate_check::judge::{Arrow, Bar, Picture};
+use quorate_core::SortedSet;
 use quorate_trace::diagram::escape;
 
 const WIDTH: f64 = 960.0;
@@ -70,7 +69,7 @@ pub(super) fn latencies(timings: &[Timing], faults: &[FaultEvent]) -> String {
             let decades = ((it.completed_ns - it.invoked_ns).max(1) as f64 / 1e5).log10();
             (x(it.invoked_ns) as u16 & !1, y(decades) as u16 & !1)
         });
-        let mut distinct = BTreeSet::new();
+        let mut distinct = SortedSet::new();
         distinct.extend(dots);
         let path = String::from_iter(distinct.iter().map(|(x, y)| format!("M{x} {y}h0")));
         svg += &format!("<path class=\"dots {class}\" d=\"{path}\"/>");
@@ -80,7 +79,7 @@ pub(super) fn latencies(timings: &[Timing], faults: &[FaultEvent]) -> String {
 
 /// A row for each operation. Only the order of the times counts, so that short operations stay visible beside long ones.
 pub(super) fn counterexample(picture: &Picture, has_times: bool) -> String {
-    let times = BTreeSet::from_iter(
+    let times = SortedSet::from_iter(
         picture.bars.iter().flat_map(|bar| bar.to.into_iter().chain([bar.from])),
     );
     let x = |time| {

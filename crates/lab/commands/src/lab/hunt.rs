@@ -1,13 +1,12 @@
 //! `quorate lab hunt`: tries new random runs until time is up. Each has any fault that the protocol's model allows.
 
-use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_core::lock;
+use quorate_core::{SortedSet, lock};
 use quorate_lab::{Broken, Refusal, Row, Setup, Shrunk, catalogue};
 use quorate_sim::Counters;
 use quorate_terminal::{CommandError, print, units};
@@ -87,7 +86,7 @@ struct Hunt<'a> {
     /// How many were ended because they took too long or grew too large, and so were not judged.
     unfinished: AtomicU64,
     /// The claims that are known to be broken, by protocol.
-    known: Mutex<BTreeSet<(&'static str, String)>>,
+    known: Mutex<SortedSet<(&'static str, String)>>,
 }
 
 /// `quorate lab hunt`

@@ -1,8 +1,6 @@
 //! A harness behind one type.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{Input, NodeId, RequestId};
+use quorate_core::{Input, NodeId, RequestId, SortedSet};
 use quorate_explore::{Bounds, Eventually, Goal, Happened, Snapshot, Syncs};
 use quorate_sim::{Describe, Explain, Explanation};
 use quorate_trace::{Explained, Label};
@@ -51,7 +49,7 @@ pub(crate) trait AnyHarness: Send + Sync {
     ) -> Result<(), Broken>;
     fn vouch(&self, answer: &Answer<'_, AnyProtocol>, facts: &AnyValue) -> Result<(), Broken>;
     fn tolerates(&self, down: &[NodeId], members: &Members<'_, AnyProtocol>) -> bool;
-    fn crashed(&self, node: NodeId, orphans: &BTreeSet<RequestId>, facts: &mut AnyValue);
+    fn crashed(&self, node: NodeId, orphans: &SortedSet<RequestId>, facts: &mut AnyValue);
     fn settled(&self, members: &Members<'_, AnyProtocol>, facts: &AnyValue) -> Result<(), Broken>;
     fn counts_records(&self) -> bool;
     fn prelude(&self) -> Vec<(usize, AnyTimer)>;
@@ -201,7 +199,7 @@ impl<E: Harness> AnyHarness for E {
         })
     }
 
-    fn crashed(&self, node: NodeId, orphans: &BTreeSet<RequestId>, facts: &mut AnyValue) {
+    fn crashed(&self, node: NodeId, orphans: &SortedSet<RequestId>, facts: &mut AnyValue) {
         Harness::crashed(self, node, orphans, facts.get_mut());
     }
 

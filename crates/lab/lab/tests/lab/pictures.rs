@@ -1,8 +1,6 @@
 //! What a reader sees first: each row's normal case, the pictures of whole clusters, and the names that find a row.
 
-use std::collections::BTreeSet;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedSet};
 use quorate_lab::{Row, TO_THE_END, catalogue, names};
 use quorate_trace::log::What;
 use quorate_trace::{Fact, Shape, StepLog};
@@ -52,7 +50,7 @@ fn the_votes_show_what_an_equivocating_primary_told_whom() {
         }
         _ => None,
     };
-    let told: BTreeSet<String> = shapes(&log).into_iter().filter_map(told).collect();
+    let told: SortedSet<String> = shapes(&log).into_iter().filter_map(told).collect();
     assert_eq!(Vec::from_iter(told), ["n1 to n2: c1.1", "n1 to n3: c1.1", "n1 to n4: null"]);
 }
 
@@ -70,7 +68,7 @@ fn a_quorum_is_drawn_whole_although_its_node_forgets_the_votes() {
             }
             _ => None,
         };
-        let votes: BTreeSet<_> = shapes(&log).into_iter().filter_map(voter).collect();
+        let votes: SortedSet<_> = shapes(&log).into_iter().filter_map(voter).collect();
         let (first, _) = votes.first().expect("n1 counts votes");
         assert_eq!(
             votes.iter().filter(|(order, _)| order == first).count(),

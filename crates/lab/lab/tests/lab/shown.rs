@@ -4,11 +4,11 @@
 //! so each claim that they show was tested. `QUORATE_RECORD=1` writes it again, and `QUORATE_RECORD=traces` the traces alone,
 //! within seconds. Unless that variable or `QUORATE_SEEDS=all` is set, only a [sample](crate::sample) of the searches runs.
 
-use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_core::SortedSet;
 use quorate_lab::plot::points;
 use quorate_lab::{
     About, Broken, Count, Curve, Expected, Limits, Mutant, Row, Scenario, Setup, TO_THE_END, Tally,
@@ -132,7 +132,7 @@ shown! {
 
 #[test]
 fn every_row_is_shown() {
-    let rows: BTreeSet<&str> = catalogue::rows().map(|row| row.about().name).collect();
+    let rows: SortedSet<&str> = catalogue::rows().map(|row| row.about().name).collect();
     assert_eq!(rows, SHOWN.iter().copied().collect());
 }
 
@@ -166,7 +166,7 @@ fn everything(row: &dyn Row) {
         note(explored(row, scope));
     }
     // The usual setup was tried above.
-    let mut held = BTreeSet::from([""]);
+    let mut held = SortedSet::from([""]);
     for mutant in about.mutants {
         // The same without the bug holds: it is the bug that is caught.
         if held.insert(mutant.setup) {

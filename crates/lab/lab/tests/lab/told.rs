@@ -1,9 +1,7 @@
 //! What people read on the page: plain sentences for the steps of every row, plain facts for its nodes, and nothing as Rust
 //! prints it. And that they find a run for every deliberate bug.
 
-use std::collections::BTreeMap;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 use quorate_lab::{Row, Setup, TO_THE_END, catalogue};
 use quorate_trace::log::What;
 use quorate_trace::{Fact, StepLog, Teller};
@@ -32,7 +30,7 @@ fn logs(row: &dyn Row) -> impl Iterator<Item = StepLog> {
 
 /// What people read of each row as Rust prints it: one example for each word.
 #[derive(Default)]
-struct Signs(BTreeMap<(&'static str, &'static str), String>);
+struct Signs(SortedMap<(&'static str, &'static str), String>);
 
 impl Signs {
     fn look(&mut self, row: &dyn Row, text: &str) {
@@ -88,7 +86,7 @@ fn every_row_draws_its_nodes_by_plain_facts() {
 
 #[test]
 fn every_row_tells_its_steps_in_plain_sentences_of_its_own() {
-    let (mut signs, mut silent) = (Signs::default(), BTreeMap::new());
+    let (mut signs, mut silent) = (Signs::default(), SortedMap::new());
     for row in catalogue::rows() {
         let name = row.about().name;
         let (mut told, mut untold) = (0, Vec::new());

@@ -1,7 +1,6 @@
 //! Headers and names of rows, and input from users: setups, faults and misspelt names.
 
-use std::collections::BTreeSet;
-
+use quorate_core::SortedSet;
 use quorate_lab::about::PARTS;
 use quorate_lab::catalogue::{self, FAMILIES, row};
 use quorate_lab::setup::NUMBERS;
@@ -9,7 +8,7 @@ use quorate_lab::{Header, Setup};
 
 #[test]
 fn names_are_given_once_and_every_header_is_complete() {
-    let mut names = BTreeSet::new();
+    let mut names = SortedSet::new();
     for (family, rows) in FAMILIES {
         for row in *rows {
             let about = row.about();

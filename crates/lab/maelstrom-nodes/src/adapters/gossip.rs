@@ -3,11 +3,10 @@
 //! Rumours are pushed, because a node learns of an instance by its first message and cannot ask for an instance that it does
 //! not know.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{Effect, Gate, Input, Out, Protocol, RequestId};
+use quorate_core::{Effect, Gate, Input, Out, Protocol, RequestId, SortedMap};
 use quorate_maelstrom::Workload;
 use quorate_maelstrom::message::{Body, error_body};
 use quorate_protocols::broadcast::gossip::{Config, Gossip, Message, Round, Rumour, Way};
@@ -19,7 +18,7 @@ use crate::machine::malformed;
 use crate::wire::{Wire, wire_enum, wire_tuple};
 
 /// All rumours that a node knows.
-pub(crate) struct Rumours(BTreeMap<u64, Gossip>);
+pub(crate) struct Rumours(SortedMap<u64, Gossip>);
 
 impl Rumours {
     /// Gives an input to the instance of a rumour, which begins if need be.

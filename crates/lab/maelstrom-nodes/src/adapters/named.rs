@@ -5,11 +5,10 @@
 //! records, its journal holds the command further ahead, and a command that a majority has accepted is known to each node
 //! that knows its name.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{Protocol, RequestId};
+use quorate_core::{Protocol, RequestId, SortedMap};
 use quorate_maelstrom::message::Body;
 use quorate_protocols::consensus::{multi_paxos, viewstamped_replication as vsr, zab};
 use serde_json::Value;
@@ -37,7 +36,7 @@ pub(crate) struct Named<P> {
     applied: usize,
     /// The node and its run, where a name begins.
     mine: u64,
-    contents: BTreeMap<u64, Value>,
+    contents: SortedMap<u64, Value>,
     protocol: std::marker::PhantomData<P>,
 }
 
@@ -66,7 +65,7 @@ impl<P: Names> Adapter for Named<P> {
             machine: Machine::new(init.workload),
             applied: 0,
             mine: init.me.0 << NODE_AT | init.boot << RUN_AT,
-            contents: BTreeMap::new(),
+            contents: SortedMap::new(),
             protocol: std::marker::PhantomData,
         }
     }
@@ -120,13 +119,13 @@ impl<P: Names> Adapter for Named<P> {
 
     fn enclose(&self, message: &P::Message) -> Option<Value> {
         let content = |name| Some((name, self.contents.get(&name)?.clone()));
-        let enclosed: BTreeMap<u64, Value> =
+        let enclosed: SortedMap<u64, Value> =
             P::spoken_of(message).into_iter().filter_map(content).collect();
         (!enclosed.is_empty()).then(|| enclosed.to_json())
     }
 
     fn take_enclosed(&mut self, enclosed: &Value, notes: &mut Vec<Vec<u8>>) {
-        for (name, content) in BTreeMap::<u64, Value>::of_json(enclosed).unwrap_or_default() {
+        for (name, content) in SortedMap::<u64, Value>::of_json(enclosed).unwrap_or_default() {
             self.note(name, &content, notes);
         }
     }

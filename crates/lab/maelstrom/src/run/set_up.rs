@@ -118,7 +118,7 @@ fn neighbours(node: NodeIndex, nodes: u16) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use quorate_core::SortedSet;
 
     use super::*;
     use crate::address::Address;
@@ -128,7 +128,7 @@ mod tests {
         assert_eq!(neighbours(NodeIndex(4), 9), ["n2", "n4", "n6", "n8"]);
         assert_eq!(neighbours(NodeIndex(0), 1), [""; 0]);
         for nodes in 2..30 {
-            let mut reached = BTreeSet::from(["n1".to_string()]);
+            let mut reached = SortedSet::from(["n1".to_string()]);
             let mut open = vec![NodeIndex(0)];
             while let Some(here) = open.pop() {
                 for name in neighbours(here, nodes) {

@@ -1,8 +1,7 @@
 //! `lin-kv`: reads, writes and compare-and-sets of a few keys, which give way to new ones as the run goes on.
 
-use std::collections::BTreeMap;
-
 use quorate_check::register::{RegisterInput, RegisterOutput};
+use quorate_core::SortedMap;
 use quorate_sim::Rng;
 use serde_json::json;
 
@@ -24,7 +23,7 @@ pub(crate) struct LinKv {
     rng: Rng,
     asked: u64,
     /// What each key held when this client looked last.
-    seen: BTreeMap<u64, u64>,
+    seen: SortedMap<u64, u64>,
 }
 
 impl Script for LinKv {
@@ -32,7 +31,7 @@ impl Script for LinKv {
     type Answer = KvAnswer;
 
     fn new(numbers: Numbers, rng: Rng) -> Self {
-        LinKv { numbers, rng, asked: 0, seen: BTreeMap::new() }
+        LinKv { numbers, rng, asked: 0, seen: SortedMap::new() }
     }
 
     fn draw(&mut self) -> KvRequest {

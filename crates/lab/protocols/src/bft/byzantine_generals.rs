@@ -19,11 +19,10 @@
 //! Fewer than m + 1 rounds are not enough, even if the m faulty generals only crash (the trace `f_rounds_are_too_few`).
 //! Read next: `General::majority`, then `General::close_round`, then the trace `traitor_commander`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap, SortedSet};
 
 /// The general that gives the order. All others are lieutenants.
 pub const COMMANDER: NodeId = NodeId(1);
@@ -134,15 +133,15 @@ pub struct General {
     /// How many deadlines have passed.
     deadlines: usize,
     /// The first message of each general for each round that is still open.
-    inbox: BTreeMap<(usize, NodeId), Vec<Report>>,
+    inbox: SortedMap<(usize, NodeId), Vec<Report>>,
     /// The reports that it has accepted.
-    heard: BTreeSet<(Path, Order)>,
+    heard: SortedSet<(Path, Order)>,
     decided: Option<Order>,
 }
 
 impl General {
     /// Each report that it has accepted: the generals that have passed it on, and the order.
-    pub fn reports(&self) -> &BTreeSet<(Vec<NodeId>, Order)> {
+    pub fn reports(&self) -> &SortedSet<(Vec<NodeId>, Order)> {
         &self.heard
     }
 
@@ -199,10 +198,10 @@ impl General {
             }
             self.send(config, round + 1, &news, out);
         } else if !self.is_traitor {
-            let orders: BTreeSet<Order> = self.heard().collect();
+            let orders: SortedSet<Order> = self.heard().collect();
             self.decided = Some(match config.is_signed {
                 false => self.majority(config, &[COMMANDER]),
-                true if orders == BTreeSet::from([Order::Attack]) => Order::Attack,
+                true if orders == SortedSet::from([Order::Attack]) => Order::Attack,
                 // Retreat is also the choice if there is no order, or two.
                 true => Order::Retreat,
             });
@@ -303,7 +302,7 @@ impl Report {
     }
 
     fn is_valid(&self, config: &Config, round: usize, from: NodeId) -> bool {
-        let names: BTreeSet<&NodeId> = self.path.iter().collect();
+        let names: SortedSet<&NodeId> = self.path.iter().collect();
         // An order that arrives in the last round cannot be relayed. Its m + 1 signatures show that a loyal general has done so.
         let is_on_time = self.path.len() == round || config.mutants.has("accepts_late_orders");
         is_on_time

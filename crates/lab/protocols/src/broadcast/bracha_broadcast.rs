@@ -18,12 +18,11 @@
 //! (the trace `two_liars_among_four`).
 //! Read next: `Bracha::count`, then the trace `equivocating_sender`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 /// What is broadcast.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -108,11 +107,11 @@ pub struct Durable {
 pub struct Bracha {
     said: Durable,
     /// Who echoes what, until this node is ready. The first word of each node counts.
-    echoes: BTreeMap<NodeId, Value>,
+    echoes: SortedMap<NodeId, Value>,
     /// The nodes that are ready for each value, until this node delivers.
-    readies: BTreeMap<NodeId, Value>,
+    readies: SortedMap<NodeId, Value>,
     /// Of a Byzantine node: what it tells whom, once it has begun to lie.
-    lies: Option<BTreeMap<NodeId, BTreeSet<Message>>>,
+    lies: Option<SortedMap<NodeId, SortedSet<Message>>>,
     waiting: Option<RequestId>,
 }
 
@@ -160,7 +159,7 @@ impl Bracha {
 
     /// Goes as far as what was heard allows.
     fn count(&mut self, config: &Config, out: &mut Out<'_, Self>) {
-        let of = |heard: &BTreeMap<NodeId, Value>, enough: usize| {
+        let of = |heard: &SortedMap<NodeId, Value>, enough: usize| {
             let count = |value: &Value| heard.values().filter(|it| *it == value).count();
             heard.values().copied().find(|value| count(value) >= enough)
         };
@@ -214,7 +213,7 @@ impl Bracha {
         if self.lies.is_some() {
             return;
         }
-        let mut lies: BTreeMap<NodeId, BTreeSet<Message>> = BTreeMap::new();
+        let mut lies: SortedMap<NodeId, SortedSet<Message>> = SortedMap::new();
         let last = config.others().last();
         for to in config.others() {
             let told = lies.entry(to).or_default();
@@ -234,7 +233,7 @@ impl Bracha {
     }
 }
 
-fn tell_lies(lies: &BTreeMap<NodeId, BTreeSet<Message>>, out: &mut Out<'_, Bracha>) {
+fn tell_lies(lies: &SortedMap<NodeId, SortedSet<Message>>, out: &mut Out<'_, Bracha>) {
     for (to, messages) in lies {
         for message in messages {
             out.send(*to, *message);

@@ -12,17 +12,16 @@
 //! Boundary: different nodes may deliver concurrent parcels in different orders; only total-order broadcast prevents that.
 //! Read next: `CausalBroadcast::is_due`, then the trace `a_reply_waits_for_its_question`.
 
-use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 
-use quorate_core::{Input, NodeId, Out, Protocol};
+use quorate_core::{Input, NodeId, Out, Protocol, SortedMap};
 
 use super::reliable_broadcast::{Config, Message, ReliableBroadcast, Resend};
 use super::{Parcel, ParcelId, hand_on, in_words};
 
 /// How many parcels of each origin.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct Vector(pub BTreeMap<NodeId, u64>);
+pub struct Vector(pub SortedMap<NodeId, u64>);
 
 /// What is broadcast, with what was delivered before.
 #[derive(Clone, PartialEq, Eq, Hash)]

@@ -17,12 +17,11 @@
 //! if d keys differ: the bytes are proportional to the difference times the logarithm of the size.
 //! Read next: `MerkleReplica::on_compare`, then the trace `one_key_of_many_differs`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap, SortedSet};
 
 /// A key: a leaf of the tree, counted from the left.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -155,7 +154,7 @@ pub struct MerkleReplica {
     /// The digest of each place; the first is of none.
     tree: Vec<Digest>,
     /// The keys that were written.
-    written: BTreeSet<Key>,
+    written: SortedSet<Key>,
     /// The newest that it has seen.
     clock: u64,
     /// For the judges: the bytes that it has sent.
@@ -171,7 +170,7 @@ impl MerkleReplica {
     }
 
     /// The keys that were written, as far as it knows.
-    pub fn written(&self) -> &BTreeSet<Key> {
+    pub fn written(&self) -> &SortedSet<Key> {
         &self.written
     }
 
@@ -185,7 +184,7 @@ impl MerkleReplica {
         self.longest
     }
 
-    fn new(config: &Config, known: &BTreeMap<Key, Entry>) -> Self {
+    fn new(config: &Config, known: &SortedMap<Key, Entry>) -> Self {
         let keys = config.keys();
         let at_start = |key| if key < config.stored { STORED } else { Entry::default() };
         let entry = |key| known.get(&Key(key)).copied().unwrap_or_else(|| at_start(key));
@@ -318,17 +317,17 @@ impl Protocol for MerkleReplica {
     type Message = Message;
     type Timer = Round;
     type Record = (Key, Entry);
-    type Durable = BTreeMap<Key, Entry>;
+    type Durable = SortedMap<Key, Entry>;
     /// Write this under each of these keys.
     type Request = (Vec<Key>, u64);
     /// When it was written.
     type Response = Vec<(Key, Stamp)>;
 
-    fn fold(durable: &mut BTreeMap<Key, Entry>, _: u64, (key, entry): (Key, Entry)) {
+    fn fold(durable: &mut SortedMap<Key, Entry>, _: u64, (key, entry): (Key, Entry)) {
         durable.insert(key, entry);
     }
 
-    fn recover(config: &Config, known: BTreeMap<Key, Entry>, out: &mut Out<'_, Self>) -> Self {
+    fn recover(config: &Config, known: SortedMap<Key, Entry>, out: &mut Out<'_, Self>) -> Self {
         out.arm(Round, config.period.clone());
         MerkleReplica::new(config, &known)
     }

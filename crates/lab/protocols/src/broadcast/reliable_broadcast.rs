@@ -15,12 +15,11 @@
 //! Cost: 1 message delay until all have delivered, 2 until all know that all have; n(n − 1) messages without faults.
 //! Read next: `ReliableBroadcast::deliver`, then the trace `the_sender_dies_half_way`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap, SortedSet};
 
 use super::{Parcel, ParcelId, in_words};
 
@@ -64,7 +63,7 @@ pub struct ReliableBroadcast<T> {
     /// What was delivered here, in that order.
     delivered: Vec<Parcel<T>>,
     /// For each parcel that some node may lack, the nodes that are known to have it.
-    holders: BTreeMap<ParcelId, BTreeSet<NodeId>>,
+    holders: SortedMap<ParcelId, SortedSet<NodeId>>,
 }
 
 impl<T: Clone + Debug> ReliableBroadcast<T> {
@@ -97,7 +96,7 @@ impl<T: Clone + Debug> ReliableBroadcast<T> {
         let id = parcel.id;
         self.delivered.push(parcel.clone());
         out.persist(parcel.clone());
-        let holders = BTreeSet::from([config.me, id.origin, from]);
+        let holders = SortedSet::from([config.me, id.origin, from]);
         // Agreement: a node that has delivered the parcel relays it like its origin, which may be gone for good.
         let is_relaying = id.origin == config.me || !config.mutants.has("does_not_relay");
         for to in config.others() {
@@ -117,7 +116,7 @@ impl<T: Clone + Debug> ReliableBroadcast<T> {
         &mut self,
         config: &Config,
         id: ParcelId,
-        holders: BTreeSet<NodeId>,
+        holders: SortedSet<NodeId>,
         out: &mut Out<'_, Self>,
     ) {
         if holders.len() < config.nodes.len() && !config.mutants.has("never_sends_again") {
@@ -187,10 +186,10 @@ impl<T: Clone + Debug> Protocol for ReliableBroadcast<T> {
 
     fn recover(config: &Config, delivered: Vec<Parcel<T>>, out: &mut Out<'_, Self>) -> Self {
         let names: Vec<ParcelId> = delivered.iter().map(|parcel| parcel.id).collect();
-        let mut node = ReliableBroadcast { delivered, holders: BTreeMap::new() };
+        let mut node = ReliableBroadcast { delivered, holders: SortedMap::new() };
         // The set of holders was not persisted: each holder confirms again.
         for id in names {
-            node.watch(config, id, BTreeSet::from([config.me, id.origin]), out);
+            node.watch(config, id, SortedSet::from([config.me, id.origin]), out);
         }
         node
     }

@@ -20,12 +20,11 @@
 //! error is half of it, and no algorithm does better (the trace `asymmetric_delay`).
 //! Read next: `Clock::on_told`, then the trace `a_server_is_asked`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap};
 
 /// A time or a difference of times, in microseconds.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -148,9 +147,9 @@ pub struct Clock {
     samples: Vec<Sample>,
     applied: Option<Sample>,
     /// At the master: how far the clocks of the nodes that have answered are ahead of its own.
-    ahead: BTreeMap<NodeId, Micros>,
+    ahead: SortedMap<NodeId, Micros>,
     /// At the master: how many rounds in a row each silent node has missed.
-    missed: BTreeMap<NodeId, u8>,
+    missed: SortedMap<NodeId, u8>,
     /// The master's newest question.
     heard: u64,
     /// Whether the adjustment that follows it is still to come.
@@ -286,8 +285,8 @@ impl Protocol for Clock {
             unanswered: Vec::new(),
             samples: Vec::new(),
             applied: None,
-            ahead: BTreeMap::new(),
-            missed: BTreeMap::new(),
+            ahead: SortedMap::new(),
+            missed: SortedMap::new(),
             heard: 0,
             awaits_adjustment: false,
             times_set: 0,

@@ -8,9 +8,7 @@
 //! Cost: no messages of its own; one number in each message.
 //! Read next: `Lamport::tick`, then the trace `transfers_in_order`.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap};
 
 /// A moment of logical time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -27,7 +25,7 @@ pub struct Config {
 
 /// How many events of each node are known to have happened: what the judges go by, and no part of the protocol, whose whole
 /// point is to do with one number.
-pub type Past = BTreeMap<NodeId, u64>;
+pub type Past = SortedMap<NodeId, u64>;
 
 /// A message, which is the event of its sending.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -15,13 +15,12 @@
 //! smaller timestamp than another that had already committed (the traces `commit_wait_left_out` and `one_bad_oscillator`).
 //! Read next: `TrueTime::begin` and `TrueTime::commit_what_may`, then the trace `one_after_the_other`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::quorum::majority;
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 /// A moment, in milliseconds: what a clock shows, a bound of the true time, or a timestamp.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -113,7 +112,7 @@ pub struct Transaction {
     /// What the clock showed when it began.
     began: Moment,
     /// The others that have a copy.
-    copies: BTreeSet<NodeId>,
+    copies: SortedSet<NodeId>,
     asked: RequestId,
 }
 
@@ -123,7 +122,7 @@ pub struct TrueTime {
     /// What the clock shows.
     clock: Moment,
     /// The transactions that this node coordinates, by number.
-    transactions: BTreeMap<u64, Transaction>,
+    transactions: SortedMap<u64, Transaction>,
 }
 
 impl TrueTime {
@@ -133,7 +132,7 @@ impl TrueTime {
     }
 
     /// The transactions that began here, by number.
-    pub fn transactions(&self) -> &BTreeMap<u64, Transaction> {
+    pub fn transactions(&self) -> &SortedMap<u64, Transaction> {
         &self.transactions
     }
 
@@ -155,7 +154,7 @@ impl TrueTime {
             timestamp,
             took_ms: None,
             began: self.clock,
-            copies: BTreeSet::new(),
+            copies: SortedSet::new(),
             asked,
         };
         self.transactions.insert(number, transaction);
@@ -203,7 +202,7 @@ impl Protocol for TrueTime {
 
     fn recover(config: &Config, (): (), out: &mut Out<'_, Self>) -> Self {
         out.arm(Timer::Tick, config.tick.clone());
-        TrueTime { clock: config.starts_at, transactions: BTreeMap::new() }
+        TrueTime { clock: config.starts_at, transactions: SortedMap::new() }
     }
 
     fn step(&mut self, config: &Config, input: Input<Self>, out: &mut Out<'_, Self>) {

@@ -15,15 +15,14 @@
 //! Read next: `VectorClock::tick`, then the traces `chat_with_concurrent_lines` and `a_number_cannot_tell`.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap};
 
 /// How many events of each node are known; none of those that are not named. One vector is less than another if it is in no
 /// entry greater and in some entry less.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct Vector(BTreeMap<NodeId, u64>);
+pub struct Vector(SortedMap<NodeId, u64>);
 
 impl Vector {
     /// The number in an entry.
@@ -169,7 +168,7 @@ impl VectorClock {
     }
 
     /// The lines that are known here, each with when it was said.
-    pub fn lines(&self) -> BTreeMap<ChatLine, &Vector> {
+    pub fn lines(&self) -> SortedMap<ChatLine, &Vector> {
         self.events.iter().map(|event| (event.line, &event.said)).collect()
     }
 

@@ -17,12 +17,11 @@
 //! first". It implies that the client knew the second too, so the second is lost (the trace `lost_by_a_plain_vector`).
 //! Read next: `Replica::put`, then the trace `two_clients_through_one_replica`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 use super::vector_clock::Vector;
 
@@ -101,7 +100,7 @@ pub struct Version {
     /// What was written.
     pub value: Value,
     /// For the judges: all that its writer had read, and what the writers of that had.
-    pub seen: BTreeSet<Value>,
+    pub seen: SortedSet<Value>,
 }
 
 impl fmt::Debug for Version {
@@ -121,7 +120,7 @@ pub enum Wish {
         /// What the client knows.
         context: Vector,
         /// For the judges: the same, by value.
-        seen: BTreeSet<Value>,
+        seen: SortedSet<Value>,
     },
 }
 
@@ -178,9 +177,9 @@ pub struct Replica {
     /// Versions of which none was made in knowledge of another, by their dots.
     versions: Vec<Version>,
     /// The newest write of each client that was taken.
-    taken: BTreeMap<NodeId, u64>,
+    taken: SortedMap<NodeId, u64>,
     /// For the judges: all values that were ever kept here.
-    known: BTreeSet<Value>,
+    known: SortedSet<Value>,
 }
 
 impl Replica {
@@ -190,7 +189,7 @@ impl Replica {
     }
 
     /// For the judges: all values that it ever kept.
-    pub fn known(&self) -> &BTreeSet<Value> {
+    pub fn known(&self) -> &SortedSet<Value> {
         &self.known
     }
 
@@ -200,7 +199,7 @@ impl Replica {
         config: &Config,
         value: Value,
         context: Vector,
-        seen: BTreeSet<Value>,
+        seen: SortedSet<Value>,
     ) -> bool {
         let newest = self.taken.entry(value.by).or_default();
         if value.number <= *newest && !config.mutants.has("takes_a_write_twice") {
@@ -277,7 +276,7 @@ pub struct Client {
     /// What it has read, its own writes included.
     context: Vector,
     /// For the judges: the same, by value.
-    seen: BTreeSet<Value>,
+    seen: SortedSet<Value>,
     /// Its requests so far.
     number: u64,
     errand: Option<Errand>,

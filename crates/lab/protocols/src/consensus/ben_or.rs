@@ -17,12 +17,11 @@
 //! majority down, it never decides (the trace `a_majority_is_down`).
 //! Read next: `BenOr::close`, then the trace `the_schedule_that_blocks_flp`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 /// What is agreed on.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -176,8 +175,8 @@ impl Durable {
 pub struct BenOr {
     durable: Durable,
     /// The votes of this stage and of later ones.
-    heard: BTreeMap<Stage, BTreeMap<NodeId, Option<Bit>>>,
-    waiting: BTreeSet<RequestId>,
+    heard: SortedMap<Stage, SortedMap<NodeId, Option<Bit>>>,
+    waiting: SortedSet<RequestId>,
 }
 
 impl BenOr {
@@ -360,9 +359,9 @@ impl Protocol for BenOr {
     }
 
     fn recover(config: &Config, durable: Durable, out: &mut Out<'_, Self>) -> Self {
-        let mut node = BenOr { durable, heard: BTreeMap::new(), waiting: BTreeSet::new() };
+        let mut node = BenOr { durable, heard: SortedMap::new(), waiting: SortedSet::new() };
         if let Some(stage) = node.stage() {
-            node.heard.insert(stage, BTreeMap::from([(config.me, node.vote())]));
+            node.heard.insert(stage, SortedMap::from([(config.me, node.vote())]));
             out.arm(Remind, config.impatience.clone());
         }
         node

@@ -24,10 +24,9 @@
 //! start, the scheduler has no choice, and two nodes with different inputs never decide (`one_is_down`).
 //! Read next: `Scheduled::worst`, then the trace `the_scheduler_as_adversary`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{Effect, Gate, Input, NodeId, Out, Protocol};
+use quorate_core::{Effect, Gate, Input, NodeId, Out, Protocol, SortedMap, SortedSet};
 
 use super::ben_or::{self, BenOr, Bit, Message, Phase, Record, Stage};
 
@@ -65,11 +64,11 @@ pub enum Timer {
 pub struct Scheduled {
     process: BenOr,
     /// The votes that are held back.
-    held: BTreeMap<Stage, BTreeMap<NodeId, Option<Bit>>>,
+    held: SortedMap<Stage, SortedMap<NodeId, Option<Bit>>>,
     /// Whose votes were last let go, in that order.
     let_go: Vec<NodeId>,
     /// For the judges: the votes that were delivered.
-    delivered: BTreeSet<(Stage, NodeId)>,
+    delivered: SortedSet<(Stage, NodeId)>,
 }
 
 impl Scheduled {
@@ -154,7 +153,7 @@ impl Scheduled {
     fn worst(
         &self,
         stage: Stage,
-        mut votes: BTreeMap<NodeId, Option<Bit>>,
+        mut votes: SortedMap<NodeId, Option<Bit>>,
     ) -> Vec<(NodeId, Option<Bit>)> {
         let mut heard = vec![self.process.vote()];
         let mut order = Vec::new();
@@ -235,7 +234,12 @@ impl Protocol for Scheduled {
             |effect, out| lift(config, effect, out),
             |out| BenOr::recover(&config.process, durable, out),
         );
-        Scheduled { process, held: BTreeMap::new(), let_go: Vec::new(), delivered: BTreeSet::new() }
+        Scheduled {
+            process,
+            held: SortedMap::new(),
+            let_go: Vec::new(),
+            delivered: SortedSet::new(),
+        }
     }
 
     fn step(&mut self, config: &Config, input: Input<Self>, out: &mut Out<'_, Self>) {

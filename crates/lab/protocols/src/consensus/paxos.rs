@@ -15,12 +15,11 @@
 //! their lengths.
 //! Read next: `Paxos::on_promise`, then the trace `two_proposers_one_value`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 use super::flexible_paxos::Quorums;
 
@@ -150,10 +149,10 @@ pub struct Durable {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Attempt {
     ballot: Ballot,
-    promises: BTreeMap<NodeId, Option<(Ballot, Value)>>,
+    promises: SortedMap<NodeId, Option<(Ballot, Value)>>,
     /// What is proposed in phase 2, once there.
     value: Option<Value>,
-    accepted: BTreeSet<NodeId>,
+    accepted: SortedSet<NodeId>,
 }
 
 /// A node of Paxos.
@@ -206,8 +205,8 @@ impl Paxos {
         }
         self.newest_round = config.next(self.newest_round);
         let ballot = Ballot { round: self.newest_round, of: config.me };
-        let promises = BTreeMap::from([(config.me, self.durable.acceptor.accepted)]);
-        self.attempt = Some(Attempt { ballot, promises, value: None, accepted: BTreeSet::new() });
+        let promises = SortedMap::from([(config.me, self.durable.acceptor.accepted)]);
+        self.attempt = Some(Attempt { ballot, promises, value: None, accepted: SortedSet::new() });
         self.durable.acceptor.promised = Some(ballot);
         out.persist(Record::Acceptor(self.durable.acceptor));
         broadcast(config, Message::Prepare(ballot), out);

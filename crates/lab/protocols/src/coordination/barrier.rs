@@ -15,12 +15,12 @@
 //! With one, a slow member is taken for dead, and a broken door stays broken.
 //! Read next: `Barrier::on_arrive`, then the trace `all_come`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap};
 
 /// One of the two doors of a round.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -97,7 +97,7 @@ pub enum Record {
 /// What a node knows after a crash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Durable {
-    decided: BTreeMap<Door, Verdict>,
+    decided: SortedMap<Door, Verdict>,
     round: u64,
 }
 
@@ -117,7 +117,7 @@ pub enum Phase {
 pub struct Barrier {
     durable: Durable,
     /// At the counter: the members that have arrived at each undecided door. Who comes twice is there once.
-    arrived: BTreeMap<Door, Vec<NodeId>>,
+    arrived: SortedMap<Door, Vec<NodeId>>,
     place: Phase,
     /// Of a member: the last that it was told.
     told: Option<(Door, Verdict)>,
@@ -259,7 +259,7 @@ impl Protocol for Barrier {
     fn recover(_: &Config, durable: Durable, _: &mut Out<'_, Self>) -> Self {
         Barrier {
             durable,
-            arrived: BTreeMap::new(),
+            arrived: SortedMap::new(),
             place: Phase::Outside,
             told: None,
             wanted: VecDeque::new(),

@@ -18,13 +18,13 @@
 //! time.
 //! Read next: `Redlock::on_locked`, then the trace `a_client_stands_still`.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::quorum::majority;
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedSet};
 
 /// An attempt to get the lock, of which no two are the same.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -99,7 +99,7 @@ pub struct Started;
 enum Phase {
     Idle,
     /// Servers are asked; these have locked for it.
-    Asks(BTreeSet<NodeId>),
+    Asks(SortedSet<NodeId>),
     /// It waits before it tries again.
     Waits,
     Inside,
@@ -172,7 +172,7 @@ impl Redlock {
 
     fn try_to_lock(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         self.attempts += 1;
-        self.phase = Phase::Asks(BTreeSet::new());
+        self.phase = Phase::Asks(SortedSet::new());
         // Counted from before the first server can have counted, so that it is over here before it is there.
         out.arm(Timer::Invalid, config.is_valid..config.is_valid);
         out.arm(Timer::GiveUp, config.reply_timeout.clone());

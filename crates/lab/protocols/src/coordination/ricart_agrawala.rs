@@ -12,12 +12,12 @@
 //! `a_silent_node_stops_all`).
 //! Read next: `RicartAgrawala::on_request`, then the trace `two_at_one_time`.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 /// A moment of logical time.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -60,7 +60,7 @@ pub struct Leave;
 struct Wish {
     stamp: Stamp,
     /// The nodes that have not agreed yet. The node is inside once this is empty.
-    missing: BTreeSet<NodeId>,
+    missing: SortedSet<NodeId>,
 }
 
 /// A node.
@@ -70,7 +70,7 @@ pub struct RicartAgrawala {
     clock: Stamp,
     wish: Option<Wish>,
     /// Whom it will answer when it leaves.
-    deferred: BTreeMap<NodeId, Stamp>,
+    deferred: SortedMap<NodeId, Stamp>,
     /// The requests of its clients; the wish is for the first.
     wanted: VecDeque<RequestId>,
 }
@@ -163,7 +163,7 @@ impl Protocol for RicartAgrawala {
         RicartAgrawala {
             clock: Stamp(0),
             wish: None,
-            deferred: BTreeMap::new(),
+            deferred: SortedMap::new(),
             wanted: VecDeque::new(),
         }
     }

@@ -10,11 +10,10 @@
 //! A number for each replica is enough, because what it has seen of another has no gaps: a message has all of the sender's
 //! state or, with deltas, begins where the receiver has acknowledged.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::hash::Hash;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 
 use super::Merge;
 use crate::clock::vector_clock::Vector;
@@ -32,7 +31,7 @@ impl Seen for Vector {
     }
 }
 
-impl Seen for BTreeSet<Dot> {
+impl Seen for SortedSet<Dot> {
     fn has(&self, dot: Dot) -> bool {
         self.contains(&dot)
     }
@@ -49,11 +48,11 @@ pub trait Dots: Clone + Default {
 
 /// Values, each with the dot of its write.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Versions<V>(pub(super) BTreeMap<Dot, V>);
+pub struct Versions<V>(pub(super) SortedMap<Dot, V>);
 
 /// Things with dots of their own, each under a key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Keyed<K, D>(pub(super) BTreeMap<K, D>);
+pub struct Keyed<K, D>(pub(super) SortedMap<K, D>);
 
 /// A copy of something with dots, and all dots that this copy has ever seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -64,13 +63,13 @@ pub struct Causal<D> {
 
 impl<V> Default for Versions<V> {
     fn default() -> Self {
-        Versions(BTreeMap::new())
+        Versions(SortedMap::new())
     }
 }
 
 impl<K, D> Default for Keyed<K, D> {
     fn default() -> Self {
-        Keyed(BTreeMap::new())
+        Keyed(SortedMap::new())
     }
 }
 
@@ -92,7 +91,7 @@ impl<V> Versions<V> {
 
     /// Replaces all values by one, under the dot of its write.
     pub fn replace(&mut self, dot: Dot, value: V) {
-        self.0 = BTreeMap::from([(dot, value)]);
+        self.0 = SortedMap::from([(dot, value)]);
     }
 }
 

@@ -15,20 +15,19 @@
 //! `the_last_ticket_is_sold_twice`).
 //! Read next: `GCounter::merge`, then the trace `likes_at_three_sites`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedMap};
 
 use super::{Merge, Object};
 
 /// A counter that only grows.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct GCounter(BTreeMap<NodeId, u64>);
+pub struct GCounter(SortedMap<NodeId, u64>);
 
 impl GCounter {
     /// What each replica has added.
-    pub fn shares(&self) -> &BTreeMap<NodeId, u64> {
+    pub fn shares(&self) -> &SortedMap<NodeId, u64> {
         &self.0
     }
 

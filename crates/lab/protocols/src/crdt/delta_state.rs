@@ -19,10 +19,9 @@
 //! state, so replicas with frequent updates may keep sending whole states until the updates pause.
 //! Read next: `DeltaReplica::send_news`, then the trace `a_lost_delta_is_in_the_next`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug};
 
-use quorate_core::{Input, NodeId, Out, Protocol};
+use quorate_core::{Input, NodeId, Out, Protocol, SortedMap, SortedSet};
 
 use super::Merge;
 use super::causal::{Dots, Keyed, Versions};
@@ -40,7 +39,7 @@ pub struct Delta {
     /// What is there now.
     elements: Elements,
     /// Which dots it speaks of. Those of them that are not there were removed.
-    covers: BTreeSet<Dot>,
+    covers: SortedSet<Dot>,
 }
 
 impl Delta {
@@ -83,7 +82,7 @@ impl Debug for News {
         match self {
             News::Whole(set) => write!(f, "all: {}", in_words(set.get())),
             News::Changed(delta) => {
-                let there: BTreeSet<Dot> =
+                let there: SortedSet<Dot> =
                     delta.elements.iter().flat_map(|(_, dots)| dots.dots()).collect();
                 let gone: Vec<String> =
                     delta.covers.difference(&there).map(|dot| format!("{dot:?}")).collect();
@@ -153,9 +152,9 @@ impl Debug for Kept {
 pub struct DeltaReplica {
     kept: Kept,
     /// The newest changes, by their numbers and without a gap. A crash forgets them.
-    deltas: BTreeMap<u64, Delta>,
+    deltas: SortedMap<u64, Delta>,
     /// Up to which change each other replica has all. A crash forgets it.
-    acknowledged: BTreeMap<NodeId, u64>,
+    acknowledged: SortedMap<NodeId, u64>,
     /// For the judges: of how many elements and removals its longest message spoke.
     longest: u64,
 }
@@ -292,7 +291,7 @@ impl Protocol for DeltaReplica {
 
     fn recover(config: &Config, kept: Kept, out: &mut Out<'_, Self>) -> Self {
         out.arm(Share, config.share_interval.clone());
-        DeltaReplica { kept, deltas: BTreeMap::new(), acknowledged: BTreeMap::new(), longest: 0 }
+        DeltaReplica { kept, deltas: SortedMap::new(), acknowledged: SortedMap::new(), longest: 0 }
     }
 
     fn step(&mut self, config: &Config, input: Input<Self>, out: &mut Out<'_, Self>) {

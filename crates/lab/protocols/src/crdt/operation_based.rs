@@ -14,10 +14,9 @@
 //! message has one operation, however large the state is. In turn, none may be lost or done twice, so each replica keeps a log.
 //! Read next: `OperationReplica::perform`, then the trace `a_removal_waits_for_its_addition`.
 
-use std::collections::BTreeSet;
 use std::fmt::{self, Debug};
 
-use quorate_core::{Input, Out, Protocol};
+use quorate_core::{Input, Out, Protocol, SortedSet};
 
 use super::replica::Update;
 use super::sets::Change;
@@ -32,7 +31,7 @@ pub enum Operation {
     /// Add an element, with the name of the parcel as its tag.
     Add(char),
     /// Remove the tags of an element that the replica of the client saw.
-    Remove(char, BTreeSet<ParcelId>),
+    Remove(char, SortedSet<ParcelId>),
 }
 
 impl Operation {
@@ -64,7 +63,7 @@ impl Debug for Operation {
 pub struct OperationReplica {
     below: CausalBroadcast<Operation>,
     /// The elements, each as often as it has tags.
-    elements: BTreeSet<(char, ParcelId)>,
+    elements: SortedSet<(char, ParcelId)>,
     /// How many operations of each replica were performed.
     known: Vector,
     /// For the judges: this replica's own operations, in their order.
@@ -73,7 +72,7 @@ pub struct OperationReplica {
 
 impl OperationReplica {
     /// The elements, each with its tags.
-    pub fn elements(&self) -> &BTreeSet<(char, ParcelId)> {
+    pub fn elements(&self) -> &SortedSet<(char, ParcelId)> {
         &self.elements
     }
 
@@ -155,7 +154,7 @@ impl Protocol for OperationReplica {
         let below = out.nest(hand_on, |out| CausalBroadcast::recover(config, durable, out));
         let mut replica = OperationReplica {
             below,
-            elements: BTreeSet::new(),
+            elements: SortedSet::new(),
             known: Vector::default(),
             updates: Vec::new(),
         };

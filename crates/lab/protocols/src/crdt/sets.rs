@@ -19,10 +19,9 @@
 //! Boundary: an element that was removed from a two-phase set never comes back (the trace `removed_for_good`).
 //! Read next: `OrSet::add`, then the trace `added_and_removed_at_one_time`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug};
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedMap, SortedSet};
 
 use super::causal::Versions;
 use super::or_map::OrMap;
@@ -31,11 +30,11 @@ use super::{Merge, Object};
 
 /// A set that only grows.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct GSet<E>(BTreeSet<E>);
+pub struct GSet<E>(SortedSet<E>);
 
 impl<E> Default for GSet<E> {
     fn default() -> Self {
-        GSet(BTreeSet::new())
+        GSet(SortedSet::new())
     }
 }
 
@@ -108,17 +107,17 @@ impl<E: Clone + Ord> Merge for TwoPhaseSet<E> {
 
 /// A set in which the last update of an element wins.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct LwwSet<E>(BTreeMap<E, LwwRegister<bool>>);
+pub struct LwwSet<E>(SortedMap<E, LwwRegister<bool>>);
 
 impl<E> Default for LwwSet<E> {
     fn default() -> Self {
-        LwwSet(BTreeMap::new())
+        LwwSet(SortedMap::new())
     }
 }
 
 impl<E: Clone + Ord> LwwSet<E> {
     /// For each element that was ever added or removed, the register that says whether it is there.
-    pub fn registers(&self) -> &BTreeMap<E, LwwRegister<bool>> {
+    pub fn registers(&self) -> &SortedMap<E, LwwRegister<bool>> {
         &self.0
     }
 

@@ -22,10 +22,9 @@
 //! `one_slip_corrected_twice`).
 //! Read next: `Text::insert_with`, then the trace `two_words_at_one_place`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug};
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedMap, SortedSet};
 
 use super::{Merge, Object};
 use crate::broadcast::merkle_anti_entropy::Stamp;
@@ -54,7 +53,7 @@ pub struct Text {
     /// All letters in their order, the deleted ones among them.
     letters: Vec<Letter>,
     /// The letters at each place of the tree, in their order.
-    branches: BTreeMap<Anchor, Vec<Stamp>>,
+    branches: SortedMap<Anchor, Vec<Stamp>>,
     /// The greatest count of a stamp.
     clock: u64,
 }
@@ -186,12 +185,12 @@ impl Text {
 
     fn merge_with(&mut self, other: &Self, mutants: LabMutants) {
         let is_deleted = |letter: &&Letter| letter.char.is_none();
-        let deleted: BTreeSet<Stamp> =
+        let deleted: SortedSet<Stamp> =
             other.letters.iter().filter(is_deleted).map(|letter| letter.id).collect();
         for letter in self.letters.iter_mut().filter(|letter| deleted.contains(&letter.id)) {
             letter.char = None;
         }
-        let known: BTreeSet<Stamp> = self.letters.iter().map(|letter| letter.id).collect();
+        let known: SortedSet<Stamp> = self.letters.iter().map(|letter| letter.id).collect();
         let is_new = |letter: &&Letter| !known.contains(&letter.id);
         let mut new: Vec<Letter> = other.letters.iter().filter(is_new).copied().collect();
         // A letter has a greater stamp than the one that it is below.

@@ -18,10 +18,9 @@
 //! time, finds one.
 //! Read next: `Heartbeat::on_tick`, then the trace `delay_spike`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap};
 
 /// What a node knows before it starts. Times are in ticks.
 #[derive(Clone, Debug)]
@@ -67,7 +66,7 @@ pub struct Heartbeat {
     now: u64,
     /// Ticks until the next heartbeat.
     until_beat: u64,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: SortedMap<NodeId, Peer>,
 }
 
 impl Heartbeat {

@@ -15,11 +15,11 @@
 //! trace `noon_comes_too_suddenly`).
 //! Read next: `phi`, then `Window`, then the trace `slow_network_at_noon`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap};
 
 /// The longest silence that is learnt, in intervals. Without a bound, a few outages in a row would teach a node to wait ever
 /// longer: each may last as long as the silences before it made credible.
@@ -144,7 +144,7 @@ pub struct PhiAccrual {
     beats: u64,
     /// Ticks since the start.
     now: u64,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: SortedMap<NodeId, Peer>,
 }
 
 impl PhiAccrual {

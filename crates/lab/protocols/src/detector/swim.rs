@@ -19,11 +19,10 @@
 //! is up (the trace `too_slow_to_refute`). The exploration, in which messages take any time, finds the same.
 //! Read next: `Swim::on_period`, then `Swim::learn`, then the trace `slow_member`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap, SortedSet};
 
 /// How often a node has refuted reports that it is down.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -132,7 +131,7 @@ struct Known {
     /// The period in which we came to hold so.
     since: u64,
     /// Who suspects it.
-    accusers: BTreeSet<NodeId>,
+    accusers: SortedSet<NodeId>,
 }
 
 /// The probe of a period.
@@ -164,9 +163,9 @@ pub struct Swim {
     probes: u64,
     /// The nodes that are still to be probed in this round.
     round: Vec<NodeId>,
-    known: BTreeMap<NodeId, Known>,
+    known: SortedMap<NodeId, Known>,
     /// What rides on the next messages, and on how many it has.
-    news: BTreeMap<NodeId, (u32, Update)>,
+    news: SortedMap<NodeId, (u32, Update)>,
     errands: Vec<Errand>,
     /// For the judges: messages sent, and suspicions that came up here.
     sent: u64,
@@ -372,7 +371,7 @@ impl Swim {
                 opinion: update.opinion,
                 incarnation: update.incarnation,
                 since: self.period,
-                accusers: BTreeSet::from([update.by]),
+                accusers: SortedSet::from([update.by]),
             };
             self.known.insert(update.node, known);
             self.news.insert(update.node, (0, update));
@@ -459,8 +458,8 @@ impl Protocol for Swim {
             probe: None,
             probes: 0,
             round: Vec::new(),
-            known: BTreeMap::new(),
-            news: BTreeMap::new(),
+            known: SortedMap::new(),
+            news: SortedMap::new(),
             errands: Vec::new(),
             sent: 0,
             suspicions: 0,

@@ -19,12 +19,11 @@
 //! step is made to merge rings (`a_partition_makes_two_rings`). While the ring changes, a lookup may name an old owner.
 //! Read next: `Chord::on_state`, then the trace `two_leave_in_a_row`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{iter, mem};
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap};
 
 use super::ticket::Ticket;
 
@@ -177,20 +176,20 @@ pub struct Chord {
     /// Nearest first. Empty if the node is no member.
     successors: Vec<NodeId>,
     predecessor: NodeId,
-    fingers: BTreeMap<u32, NodeId>,
+    fingers: SortedMap<u32, NodeId>,
     next_finger: u32,
     query: Option<Query>,
     /// The query to the predecessor, and the node that replaces it if it has failed.
     probe: Option<(Ticket, NodeId)>,
     /// The clients that wait, with their keys.
-    lookups: BTreeMap<Ticket, (RequestId, u64)>,
+    lookups: SortedMap<Ticket, (RequestId, u64)>,
     join_attempts: u64,
     has_left: bool,
 }
 
 impl Chord {
     /// Its fingers, each with the power of two by which it reaches ahead.
-    pub fn finger_table(&self) -> &BTreeMap<u32, NodeId> {
+    pub fn finger_table(&self) -> &SortedMap<u32, NodeId> {
         &self.fingers
     }
 
@@ -502,11 +501,11 @@ impl Protocol for Chord {
             tickets: Ticket::at_start(starts + 1),
             successors: Vec::new(),
             predecessor: config.me,
-            fingers: BTreeMap::new(),
+            fingers: SortedMap::new(),
             next_finger: LONGEST_FINGER,
             query: None,
             probe: None,
-            lookups: BTreeMap::new(),
+            lookups: SortedMap::new(),
             join_attempts: 0,
             has_left: false,
         };

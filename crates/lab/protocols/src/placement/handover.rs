@@ -5,9 +5,7 @@
 //! item on disk. A receiver accepts each parcel once, however often it arrives. A node sends its parcels to another one at a
 //! time: the next is sent when the last has arrived. So one number is enough to distinguish a new parcel from an old one.
 
-use std::collections::BTreeMap;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 
 /// The last parcel for a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -20,14 +18,14 @@ struct Sent<T> {
 /// What a node remembers of its parcels. It must survive a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Handover<T> {
-    sent: BTreeMap<NodeId, Sent<T>>,
+    sent: SortedMap<NodeId, Sent<T>>,
     /// The number of the last parcel from each node.
-    taken: BTreeMap<NodeId, u64>,
+    taken: SortedMap<NodeId, u64>,
 }
 
 impl<T> Default for Handover<T> {
     fn default() -> Self {
-        Handover { sent: BTreeMap::new(), taken: BTreeMap::new() }
+        Handover { sent: SortedMap::new(), taken: SortedMap::new() }
     }
 }
 

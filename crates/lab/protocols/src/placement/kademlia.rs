@@ -17,11 +17,10 @@
 //! `a_partition_hides_the_closest`).
 //! Read next: `Kademlia::advance`, then the trace `a_lookup_closes_in`.
 
-use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap};
 
 use super::hash;
 use super::ticket::Ticket;
@@ -110,7 +109,7 @@ struct Lookup {
     key: u64,
     purpose: Purpose,
     /// All nodes that it has heard of, by their distance from the key.
-    candidates: BTreeMap<u64, Candidate>,
+    candidates: SortedMap<u64, Candidate>,
 }
 
 impl Lookup {
@@ -137,9 +136,9 @@ enum Call {
 pub struct Kademlia {
     tickets: Ticket,
     /// In each bucket, the contact that was heard from last is the last.
-    buckets: BTreeMap<u32, Vec<NodeId>>,
-    lookups: BTreeMap<Ticket, Lookup>,
-    calls: BTreeMap<Ticket, Call>,
+    buckets: SortedMap<u32, Vec<NodeId>>,
+    lookups: SortedMap<Ticket, Lookup>,
+    calls: SortedMap<Ticket, Call>,
     has_left: bool,
 }
 
@@ -199,7 +198,7 @@ impl Kademlia {
     // Lookups.
 
     fn look_up(&mut self, config: &Config, key: u64, purpose: Purpose, out: &mut Out<'_, Self>) {
-        let mut lookup = Lookup { key, purpose, candidates: BTreeMap::new() };
+        let mut lookup = Lookup { key, purpose, candidates: SortedMap::new() };
         match purpose {
             Purpose::Join(contact) => lookup.hear_of(contact, 1, Progress::New),
             // With an empty bucket, this node is closer to the key than all of its contacts. With k = 1 it would ask none.
@@ -372,9 +371,9 @@ impl Protocol for Kademlia {
         out.persist(starts + 1);
         let mut node = Kademlia {
             tickets: Ticket::at_start(starts + 1),
-            buckets: BTreeMap::new(),
-            lookups: BTreeMap::new(),
-            calls: BTreeMap::new(),
+            buckets: SortedMap::new(),
+            lookups: SortedMap::new(),
+            calls: SortedMap::new(),
             has_left: false,
         };
         if starts > 0 || config.me.0 > config.founders {

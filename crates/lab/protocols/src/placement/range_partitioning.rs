@@ -18,12 +18,11 @@
 //! trace `the_receiver_is_down`).
 //! Read next: `Ranges::carry_out`, then the trace `a_split_and_a_move_during_writes`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap};
 
 use super::handover::Handover;
 
@@ -47,7 +46,7 @@ pub struct Part {
     /// How often it has moved; of what was merged, the highest.
     pub moves: u64,
     /// How often each key was written. Those that never were are not there.
-    pub writes: BTreeMap<Key, u64>,
+    pub writes: SortedMap<Key, u64>,
 }
 
 impl fmt::Debug for Part {
@@ -170,10 +169,10 @@ pub enum Record {
 pub struct Durable {
     is_founded: bool,
     /// The ranges that it has, by their first keys.
-    parts: BTreeMap<Key, Part>,
+    parts: SortedMap<Key, Part>,
     handover: Handover<Part>,
     /// Where keys went that it had.
-    gone: BTreeMap<Key, Hint>,
+    gone: SortedMap<Key, Hint>,
 }
 
 impl Durable {
@@ -232,11 +231,11 @@ impl Durable {
 pub struct Ranges {
     durable: Durable,
     /// Where other nodes said that keys are.
-    hints: BTreeMap<Key, Hint>,
+    hints: SortedMap<Key, Hint>,
     /// Drawn at each start, so that an answer to a request of an earlier one is told apart.
     run: u32,
     /// The requests of clients that are not answered.
-    waiting: BTreeMap<RequestId, Request>,
+    waiting: SortedMap<RequestId, Request>,
     is_armed: bool,
 }
 
@@ -474,14 +473,14 @@ impl Protocol for Ranges {
     fn recover(config: &Config, durable: Durable, out: &mut Out<'_, Self>) -> Self {
         let mut node = Ranges {
             durable,
-            hints: BTreeMap::new(),
+            hints: SortedMap::new(),
             run: out.choose(u32::MAX),
-            waiting: BTreeMap::new(),
+            waiting: SortedMap::new(),
             is_armed: false,
         };
         if !node.durable.is_founded {
             let (start, end) = (Key(0), Key(config.keys));
-            let all = Part { start, end, moves: 0, writes: BTreeMap::new() };
+            let all = Part { start, end, moves: 0, writes: SortedMap::new() };
             node.persist(Record::Founded((config.me == config.first).then_some(all)), out);
         }
         node.arm(config, out);

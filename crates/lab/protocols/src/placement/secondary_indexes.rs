@@ -18,11 +18,10 @@
 //! return a set of rows that never existed (`scatter_is_no_snapshot`). A transactional one blocks while a row's owner is down.
 //! Read next: `SecondaryIndexes::write`, then the trace `a_query_waits_for_the_lock`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use std::{fmt, mem};
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 use super::ticket::Ticket;
 
@@ -184,11 +183,11 @@ pub enum Record {
 pub struct Durable {
     starts: u64,
     /// Each with its version.
-    rows: BTreeMap<Key, (Colour, u64)>,
-    intents: BTreeMap<Key, Colour>,
+    rows: SortedMap<Key, (Colour, u64)>,
+    intents: SortedMap<Key, Colour>,
     /// What the index is to say of this node's rows.
-    outbox: BTreeMap<IndexKey, Entry>,
-    index: BTreeMap<IndexKey, Entry>,
+    outbox: SortedMap<IndexKey, Entry>,
+    index: SortedMap<IndexKey, Entry>,
 }
 
 impl Durable {
@@ -227,8 +226,8 @@ impl Durable {
 struct Query {
     client: RequestId,
     colour: Colour,
-    awaited: BTreeSet<NodeId>,
-    keys: BTreeSet<Key>,
+    awaited: SortedSet<NodeId>,
+    keys: SortedSet<Key>,
 }
 
 /// A node: it owns some rows, and holds a part of the index.
@@ -237,12 +236,12 @@ pub struct SecondaryIndexes {
     durable: Durable,
     tickets: Ticket,
     /// The entries of the outbox that are not known to be stored. After a crash, all.
-    unconfirmed: BTreeSet<IndexKey>,
+    unconfirmed: SortedSet<IndexKey>,
     /// The clients of transactions.
-    writers: BTreeMap<Key, RequestId>,
-    queries: BTreeMap<Ticket, Query>,
+    writers: SortedMap<Key, RequestId>,
+    queries: SortedMap<Ticket, Query>,
     /// The scans that wait for a lock.
-    blocked: BTreeSet<(NodeId, Ticket, Colour)>,
+    blocked: SortedSet<(NodeId, Ticket, Colour)>,
     is_retry_armed: bool,
 }
 
@@ -391,10 +390,10 @@ impl SecondaryIndexes {
     ) {
         let awaited = match config.kind {
             Kind::Local => (1..=config.nodes).map(NodeId).collect(),
-            Kind::Asynchronous | Kind::Transactional => BTreeSet::from([config.indexer(colour)]),
+            Kind::Asynchronous | Kind::Transactional => SortedSet::from([config.indexer(colour)]),
         };
         let ticket = self.tickets.draw();
-        self.queries.insert(ticket, Query { client, colour, awaited, keys: BTreeSet::new() });
+        self.queries.insert(ticket, Query { client, colour, awaited, keys: SortedSet::new() });
         self.scatter(config, ticket, out);
     }
 
@@ -476,9 +475,9 @@ impl Protocol for SecondaryIndexes {
             tickets: Ticket::at_start(durable.starts + 1),
             unconfirmed: durable.outbox.keys().copied().collect(),
             durable,
-            writers: BTreeMap::new(),
-            queries: BTreeMap::new(),
-            blocked: BTreeSet::new(),
+            writers: SortedMap::new(),
+            queries: SortedMap::new(),
+            blocked: SortedSet::new(),
             is_retry_armed: false,
         };
         node.persist(Record::Started, out);

@@ -5,12 +5,11 @@
 //! should have a slot. This only determines where a slot has to go: the node that has it alone decides whether to serve it.
 //! So two nodes never serve the same slot, even if they know different lists.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 use super::consistent_hashing::{Member, Rules, place};
 use super::handover::Handover;
@@ -28,7 +27,7 @@ impl fmt::Debug for Slot {
 
 /// Slots with what is in them: the number of writes.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct Parcel(pub BTreeMap<Slot, u64>);
+pub struct Parcel(pub SortedMap<Slot, u64>);
 
 impl fmt::Debug for Parcel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -55,7 +54,7 @@ pub enum Scheme {
 
 impl Scheme {
     /// The node of each slot, in order.
-    pub fn owners(&self, members: &BTreeSet<NodeId>, slots: u32) -> Vec<NodeId> {
+    pub fn owners(&self, members: &SortedSet<NodeId>, slots: u32) -> Vec<NodeId> {
         let places: Vec<NodeId> = members.iter().copied().collect();
         let count = places.len() as u32;
         let each = 0..slots;
@@ -79,7 +78,7 @@ pub struct View {
     /// Later views have higher numbers.
     pub number: u64,
     /// The members.
-    pub members: BTreeSet<NodeId>,
+    pub members: SortedSet<NodeId>,
 }
 
 impl fmt::Debug for View {
@@ -99,7 +98,7 @@ pub struct Config {
     /// Who decides on the members.
     pub root: NodeId,
     /// The first members. At least one.
-    pub founders: BTreeSet<NodeId>,
+    pub founders: SortedSet<NodeId>,
     /// How many slots there are.
     pub slots: u32,
     /// How a node is found for a slot.
@@ -231,9 +230,9 @@ pub struct Slots {
     /// Drawn at each start, so that an answer to a request of an earlier one is told apart.
     run: u32,
     /// The writes of clients that are not answered.
-    waiting: BTreeMap<RequestId, Slot>,
+    waiting: SortedMap<RequestId, Slot>,
     /// Of the root: the nodes that know the members.
-    informed: BTreeSet<NodeId>,
+    informed: SortedSet<NodeId>,
     is_armed: bool,
 }
 
@@ -292,7 +291,7 @@ impl Slots {
         if !is_changed {
             return Response::InView(number);
         }
-        self.informed = BTreeSet::from([config.me]);
+        self.informed = SortedSet::from([config.me]);
         self.adopt(config, View { number: number + 1, members }, out);
         self.inform(config, out);
         Response::InView(number + 1)
@@ -317,7 +316,7 @@ impl Slots {
 
     /// Sends away the slots that other nodes are to have. From then on this node does not serve them.
     fn hand_over(&mut self, config: &Config, out: &mut Out<'_, Self>) {
-        let mut parcels: BTreeMap<NodeId, Parcel> = BTreeMap::new();
+        let mut parcels: SortedMap<NodeId, Parcel> = SortedMap::new();
         for (slot, writes) in &self.held().0 {
             let owner = self.owners[slot.0 as usize];
             if owner != config.me && self.durable.handover.is_free(owner) {
@@ -455,8 +454,8 @@ impl Protocol for Slots {
             owners: config.owners(if is_new { &founded } else { &durable.view }),
             durable,
             run: out.choose(u32::MAX),
-            waiting: BTreeMap::new(),
-            informed: BTreeSet::from([config.me]),
+            waiting: SortedMap::new(),
+            informed: SortedSet::from([config.me]),
             is_armed: false,
         };
         if is_new {

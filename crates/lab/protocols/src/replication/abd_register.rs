@@ -19,12 +19,11 @@
 //! `quorums_that_do_not_meet`).
 //! Read next: `AbdRegister::advance`, then the trace `a_reader_finishes_the_write`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 use super::{Request, Response, Value, held};
 
@@ -135,7 +134,7 @@ struct Operation {
     version: Version,
     is_storing: bool,
     /// The nodes that have answered in this phase.
-    answered: BTreeSet<NodeId>,
+    answered: SortedSet<NodeId>,
 }
 
 /// A node: a copy of the register, and the operations of its clients.
@@ -144,7 +143,7 @@ pub struct AbdRegister {
     durable: Durable,
     begun: u64,
     /// By their numbers.
-    operations: BTreeMap<u64, Operation>,
+    operations: SortedMap<u64, Operation>,
 }
 
 impl AbdRegister {
@@ -189,7 +188,7 @@ impl AbdRegister {
             request,
             version: self.durable.version,
             is_storing: false,
-            answered: BTreeSet::from([config.me]),
+            answered: SortedSet::from([config.me]),
         };
         self.operations.insert(self.begun, operation);
         if matches!(request, Request::Write(_)) && config.mutants.has("writes_without_asking") {
@@ -240,7 +239,7 @@ impl AbdRegister {
         }
         operation.version = version;
         operation.is_storing = true;
-        operation.answered = BTreeSet::from([config.me]);
+        operation.answered = SortedSet::from([config.me]);
         if config.mutants.has("sends_before_durable") {
             let message = Message::Store(OperationId { run: self.durable.run, number }, version);
             let others = config.nodes.iter().filter(|node| **node != config.me);
@@ -306,7 +305,7 @@ impl Protocol for AbdRegister {
     fn recover(_: &Config, mut durable: Durable, out: &mut Out<'_, Self>) -> Self {
         durable.run += 1;
         out.persist(Record::Started(durable.run));
-        AbdRegister { durable, begun: 0, operations: BTreeMap::new() }
+        AbdRegister { durable, begun: 0, operations: SortedMap::new() }
     }
 
     fn step(&mut self, config: &Config, input: Input<Self>, out: &mut Out<'_, Self>) {

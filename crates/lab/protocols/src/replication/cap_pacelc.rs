@@ -17,11 +17,10 @@
 //! trace `ap_in_a_partition`). Without a partition, a quick answer has the same price (the trace `quick_and_stale`).
 //! Read next: `CapPacelc::on_request`, then the traces `cp_in_a_partition` and `ap_in_a_partition`.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap};
 
 pub use super::abd_register::{Tag, Version};
 use super::{Request, Response};
@@ -74,7 +73,7 @@ pub struct CapPacelc {
     /// The other node is known to have this, or a newer one. That stays true, so old messages do no harm.
     confirmed: Tag,
     begun: u64,
-    held: BTreeMap<u64, Held>,
+    held: SortedMap<u64, Held>,
 }
 
 impl CapPacelc {
@@ -176,7 +175,7 @@ impl Protocol for CapPacelc {
 
     fn recover(config: &Config, version: Version, out: &mut Out<'_, Self>) -> Self {
         let node =
-            CapPacelc { version, confirmed: Tag::default(), begun: 0, held: BTreeMap::new() };
+            CapPacelc { version, confirmed: Tag::default(), begun: 0, held: SortedMap::new() };
         node.replicate(config, out);
         node
     }

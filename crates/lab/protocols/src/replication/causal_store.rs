@@ -15,12 +15,11 @@
 //! `a_stale_read`).
 //! Read next: `Replica::is_ready`, then the trace `an_answer_waits_for_its_question`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap};
 
 use super::session_guarantees::Stamp;
 use super::{Request, Response, Value, held};
@@ -78,11 +77,11 @@ pub struct Poll;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Replica {
     /// The applied writes. A key's value is that of its last write here.
-    log: BTreeMap<Stamp, Write>,
+    log: SortedMap<Stamp, Write>,
     /// How many writes of each replica are applied.
     applied: Vector,
     /// The writes that wait for their dependencies. A crash loses them, and a poll brings them back.
-    pending: BTreeMap<Stamp, Write>,
+    pending: SortedMap<Stamp, Write>,
 }
 
 impl Write {

@@ -17,20 +17,19 @@
 //! item back (the trace `a_removed_item_comes_back`).
 //! Read next: `MultiPrimary::resolve`, then the trace `a_cart_at_two_sites`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 use super::Value;
 
 /// The items in a cart.
-pub type Cart = BTreeSet<Value>;
+pub type Cart = SortedSet<Value>;
 
 /// A version vector: how many changes of each node.
-pub type Vector = BTreeMap<NodeId, u64>;
+pub type Vector = SortedMap<NodeId, u64>;
 
 /// What becomes of concurrent changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

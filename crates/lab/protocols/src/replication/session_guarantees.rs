@@ -20,12 +20,12 @@
 //! guarantees are about one client: two clients may still learn of writes in different orders.
 //! Read next: `Replica::serve`, then the trace `a_replica_that_lags`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap};
 
 use super::{Request, Value, held};
 use crate::clock::vector_clock::Vector;
@@ -76,7 +76,7 @@ impl fmt::Debug for Stamp {
 }
 
 /// Writes in their order.
-pub type Log = BTreeMap<Stamp, Value>;
+pub type Log = SortedMap<Stamp, Value>;
 
 /// What nodes send each other.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -117,7 +117,7 @@ pub struct Replica {
     log: Log,
     /// The last request of each client that was a write, and the write that came of it, unless it was refused. A copy of
     /// the request that arrives later must not be served again.
-    last: BTreeMap<NodeId, (u64, Option<Stamp>)>,
+    last: SortedMap<NodeId, (u64, Option<Stamp>)>,
 }
 
 /// What there is in a log, by the replicas that took it.

@@ -16,10 +16,9 @@
 //! `a_payment_overtakes_the_marker`). And the system may never have been in the recorded state (`a_state_that_never_was`).
 //! Read next: `ChandyLamport::on_marker`, then the trace `money_in_flight_is_counted`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap, SortedSet};
 
 use super::bank::{Account, Booking, Payment};
 
@@ -97,7 +96,7 @@ pub struct Part {
     /// The state of the channels that lead to it.
     pub in_flight: Vec<Payment>,
     /// The senders whose marker has not come. Their channels are still being recorded.
-    pub awaited: BTreeSet<NodeId>,
+    pub awaited: SortedSet<NodeId>,
 }
 
 impl Part {
@@ -118,7 +117,7 @@ struct Channels {
     sent: u64,
     delivered: u64,
     /// Items that have overtaken an earlier one, by their places.
-    early: BTreeMap<u64, Item>,
+    early: SortedMap<u64, Item>,
 }
 
 /// The messages that a step sends, each with its receiver.
@@ -128,8 +127,8 @@ pub(super) type Outbox = Vec<(NodeId, Message)>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ChandyLamport {
     account: Account,
-    channels: BTreeMap<NodeId, Channels>,
-    parts: BTreeMap<u64, Part>,
+    channels: SortedMap<NodeId, Channels>,
+    parts: SortedMap<u64, Part>,
 }
 
 impl ChandyLamport {
@@ -144,7 +143,7 @@ impl ChandyLamport {
     }
 
     /// Its parts, by the numbers of their snapshots.
-    pub fn parts(&self) -> &BTreeMap<u64, Part> {
+    pub fn parts(&self) -> &SortedMap<u64, Part> {
         &self.parts
     }
 

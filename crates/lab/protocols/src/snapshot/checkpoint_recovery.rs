@@ -16,11 +16,10 @@
 //! trace `answered_before_the_checkpoint`).
 //! Read next: `CheckpointRecovery::enter`, then the trace `a_restart_from_the_cut`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use std::{fmt, mem};
 
-use quorate_core::{Input, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 use super::bank::{Account, Booking, Payment};
 use super::chandy_lamport::{self, ChandyLamport, Outbox, Part};
@@ -141,7 +140,7 @@ pub enum Record {
 pub struct Durable {
     epoch: Epoch,
     /// At most two.
-    parts: BTreeMap<Checkpoint, Part>,
+    parts: SortedMap<Checkpoint, Part>,
     committed: Checkpoint,
 }
 
@@ -173,7 +172,7 @@ impl Durable {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Round {
     number: u64,
-    saved: BTreeSet<NodeId>,
+    saved: SortedSet<NodeId>,
     client: Option<RequestId>,
 }
 
@@ -200,7 +199,7 @@ impl CheckpointRecovery {
     }
 
     /// The parts on its disk.
-    pub fn saved(&self) -> &BTreeMap<Checkpoint, Part> {
+    pub fn saved(&self) -> &SortedMap<Checkpoint, Part> {
         &self.durable.parts
     }
 
@@ -327,7 +326,7 @@ impl CheckpointRecovery {
         let Some(running) = &mut self.running else { return };
         let mut outbox = Outbox::new();
         let number = running.begin(&config.node, &mut outbox);
-        self.round = Some(Round { number, saved: BTreeSet::new(), client });
+        self.round = Some(Round { number, saved: SortedSet::new(), client });
         self.send_all(outbox, out);
         out.arm(Interval, config.interval..config.interval);
     }

@@ -18,11 +18,10 @@
 //! cache-aside, a writer that dies before its delete leaves a stale entry until it expires (the trace `the_writer_dies`).
 //! Read next: `Cache::on_get`, then the trace `a_thundering_herd`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap};
 
 /// A request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -161,7 +160,7 @@ enum Phase {
 /// An application server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Server {
-    open: BTreeMap<Op, (RequestId, Phase)>,
+    open: SortedMap<Op, (RequestId, Phase)>,
     loads: u32,
 }
 

@@ -18,10 +18,10 @@
 //! Boundary: a call that is retried may be executed twice (the trace `a_retry_is_executed_twice`).
 //! Read next: `Resilience::attempt` and `Breaker::after`, then the trace `the_breaker_opens`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap};
 
 use crate::placement::hash;
 
@@ -149,9 +149,9 @@ pub struct Call {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Resilience {
     /// Of a caller, by their numbers.
-    calls: BTreeMap<u32, Call>,
+    calls: SortedMap<u32, Call>,
     /// Of a caller: one for each server.
-    breakers: BTreeMap<NodeId, Breaker>,
+    breakers: SortedMap<NodeId, Breaker>,
     /// Of a caller: the server that it picked last.
     last: NodeId,
     /// Of a server: the caller, the call and the attempt of all that waits.
@@ -182,12 +182,12 @@ impl Breaker {
 
 impl Resilience {
     /// The calls of a caller that have not ended, by their numbers.
-    pub fn calls(&self) -> &BTreeMap<u32, Call> {
+    pub fn calls(&self) -> &SortedMap<u32, Call> {
         &self.calls
     }
 
     /// The breakers of a caller. A server has none.
-    pub fn breakers(&self) -> &BTreeMap<NodeId, Breaker> {
+    pub fn breakers(&self) -> &SortedMap<NodeId, Breaker> {
         &self.breakers
     }
 

@@ -20,12 +20,12 @@
 //! the procedure runs again, and repeats anything that it does outside the log (the trace `it_runs_twice_for_one_effect`).
 //! Read next: `Server::on_call`, then the trace `reply_lost_and_server_restarts`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap};
 
 use super::numbered::numbered;
 
@@ -120,7 +120,7 @@ pub enum Record {
 pub struct Durable {
     incarnation: Incarnation,
     list: Vec<Argument>,
-    table: BTreeMap<NodeId, (CallId, Position)>,
+    table: SortedMap<NodeId, (CallId, Position)>,
 }
 
 /// The server.
@@ -131,7 +131,7 @@ pub struct Server {
     /// The state of the application: the argument of each execution.
     pub list: Vec<Argument>,
     /// The duplicate table: the last call of each client, with its result.
-    pub table: BTreeMap<NodeId, (CallId, Position)>,
+    pub table: SortedMap<NodeId, (CallId, Position)>,
     /// Whether the incarnation is durable. Until then a crash would give the next incarnation the same number.
     pub is_open: bool,
 }

@@ -18,10 +18,9 @@
 //! longer than its lease may never end (`a_lease_shorter_than_the_work`).
 //! Read next: `Store::on_message`, then the trace `a_worker_pauses`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap};
 
 use super::numbered::numbered;
 
@@ -120,14 +119,14 @@ pub enum Stage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Scheduler {
     /// The tasks that it has accepted.
-    pub tasks: BTreeMap<Task, Status>,
+    pub tasks: SortedMap<Task, Status>,
 }
 
 /// The store. All of its state is on its disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Store {
     /// The highest token that it has seen of each task.
-    pub fences: BTreeMap<Task, Token>,
+    pub fences: SortedMap<Task, Token>,
     /// The writes that it has accepted.
     pub effects: Vec<Effect>,
 }
@@ -136,7 +135,7 @@ pub struct Store {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Worker {
     /// The attempts that it is making.
-    pub attempts: BTreeMap<Task, (Token, Stage)>,
+    pub attempts: SortedMap<Task, (Token, Stage)>,
 }
 
 /// A node.

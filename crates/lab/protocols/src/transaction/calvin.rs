@@ -20,12 +20,11 @@
 //! `a_silent_partition_stops_all`).
 //! Read next: `Calvin::carry_out`, then the trace `a_slow_partition`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 pub use super::two_phase_commit::Key;
 
@@ -144,7 +143,7 @@ pub enum Timer {
 /// The input: what must survive a crash. All else follows from it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Log {
-    batches: BTreeMap<(u64, usize), Vec<Transfer>>,
+    batches: SortedMap<(u64, usize), Vec<Transfer>>,
 }
 
 impl Log {
@@ -200,15 +199,15 @@ pub struct Calvin {
     log: Log,
     /// What the sequencer has taken in this epoch, and who waits for it.
     collected: Vec<(Transfer, RequestId)>,
-    clients: BTreeMap<Position, RequestId>,
+    clients: SortedMap<Position, RequestId>,
     /// Of this sequencer's batches: the nodes that may not have them.
-    missing: BTreeMap<u64, BTreeSet<NodeId>>,
+    missing: SortedMap<u64, SortedSet<NodeId>>,
     /// What is in those of this node's accounts that have ever changed.
-    balances: BTreeMap<Key, u64>,
+    balances: SortedMap<Key, u64>,
     /// The transactions in which this node has done its part, each with whether there was a unit to move.
-    results: BTreeMap<Position, bool>,
+    results: SortedMap<Position, bool>,
     /// What other partitions have read for transactions in which this node has yet to do its part.
-    reads: BTreeMap<Position, bool>,
+    reads: SortedMap<Position, bool>,
 }
 
 impl Calvin {
@@ -223,12 +222,12 @@ impl Calvin {
     }
 
     /// What it has come to in the transactions that concern it.
-    pub fn results(&self) -> &BTreeMap<Position, bool> {
+    pub fn results(&self) -> &SortedMap<Position, bool> {
         &self.results
     }
 
     /// What is in its accounts, as far as that has ever changed.
-    pub fn balances(&self) -> &BTreeMap<Key, u64> {
+    pub fn balances(&self) -> &SortedMap<Key, u64> {
         &self.balances
     }
 
@@ -336,7 +335,7 @@ impl Calvin {
     fn carry_out(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         let me = config.partition();
         // Locks are granted in the order of all transactions: one that waits keeps its keys from those after it.
-        let mut locked = BTreeSet::new();
+        let mut locked = SortedSet::new();
         for (position, Transfer { from, to }) in self.open(config) {
             let mine = [from, to].map(|account| (account.0 == me).then_some(account.1));
             let keys = || mine.iter().copied().flatten();
@@ -434,11 +433,11 @@ impl Protocol for Calvin {
         let mut node = Calvin {
             log,
             collected: Vec::new(),
-            clients: BTreeMap::new(),
+            clients: SortedMap::new(),
             missing,
-            balances: BTreeMap::new(),
-            results: BTreeMap::new(),
-            reads: BTreeMap::new(),
+            balances: SortedMap::new(),
+            results: SortedMap::new(),
+            reads: SortedMap::new(),
         };
         node.missing.keys().for_each(|epoch| node.send_batch(config, *epoch, out));
         node.carry_out(config, out);

@@ -20,12 +20,11 @@
 //! trace `refused_for_a_seat_that_comes_back`).
 //! Read next: `Saga::compensate`, then the trace `payment_fails_at_step_3`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap};
 
 use super::Name;
 
@@ -123,8 +122,8 @@ pub struct Course {
 /// What a node knows after a crash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Durable {
-    sagas: BTreeMap<u64, Course>,
-    steps: BTreeMap<Step, Status>,
+    sagas: SortedMap<u64, Course>,
+    steps: SortedMap<Step, Status>,
     taken: u64,
 }
 
@@ -161,17 +160,17 @@ pub struct Saga {
     /// As on the disk. Only of compensations the disk may know fewer, and then they are asked for again.
     durable: Durable,
     /// The sagas of this node that have not ended.
-    open: BTreeMap<u64, Waiting>,
+    open: SortedMap<u64, Waiting>,
 }
 
 impl Saga {
     /// The sagas of this node, by number.
-    pub fn sagas(&self) -> &BTreeMap<u64, Course> {
+    pub fn sagas(&self) -> &SortedMap<u64, Course> {
         &self.durable.sagas
     }
 
     /// What has become of the steps that this node was asked for.
-    pub fn steps(&self) -> &BTreeMap<Step, Status> {
+    pub fn steps(&self) -> &SortedMap<Step, Status> {
         &self.durable.steps
     }
 
@@ -374,7 +373,7 @@ impl Protocol for Saga {
     fn recover(config: &Config, durable: Durable, out: &mut Out<'_, Self>) -> Self {
         let has_ended = |saga: &Course| matches!(saga.phase, Phase::Ended(_));
         let open = durable.sagas.iter().filter(|(_, saga)| !has_ended(saga));
-        let open: BTreeMap<u64, Waiting> =
+        let open: SortedMap<u64, Waiting> =
             open.map(|(number, _)| (*number, Waiting::default())).collect();
         let mut node = Saga { durable, open };
         if config.mutants.has("leaves_sagas_half_done") {

@@ -23,11 +23,10 @@
 //! Boundary: clocks that are worse than ε (the trace `a_clock_beyond_its_bound`).
 //! Read next: `Spanner::choose_timestamp` and `Spanner::is_safe`, then the trace `a_read_waits_for_a_prepared_write`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 use super::Name;
 pub use super::two_phase_commit::Key;
@@ -56,9 +55,9 @@ pub struct Config {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Request {
     /// Read and write them.
-    Write(BTreeMap<NodeId, Key>),
+    Write(SortedMap<NodeId, Key>),
     /// Read them as they are now.
-    Read(BTreeMap<NodeId, Key>),
+    Read(SortedMap<NodeId, Key>),
 }
 
 /// A transaction that has committed, or a read.
@@ -69,7 +68,7 @@ pub struct Done {
     /// Whether it has written its keys.
     pub is_write: bool,
     /// The timestamp of each version that it has seen; 0 if there was none.
-    pub seen: BTreeMap<(NodeId, Key), Moment>,
+    pub seen: SortedMap<(NodeId, Key), Moment>,
 }
 
 /// A vote to commit.
@@ -111,20 +110,20 @@ pub enum Timer {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Stage {
     /// A transaction that arrived no later than this, and the votes for it.
-    Preparing(Moment, BTreeMap<NodeId, Vote>),
+    Preparing(Moment, SortedMap<NodeId, Vote>),
     /// The commit wait: it has this timestamp, which may not be past yet.
-    Waiting(Moment, BTreeMap<NodeId, Vote>),
+    Waiting(Moment, SortedMap<NodeId, Vote>),
     /// It has ended, and these participants may not know.
-    Telling(Option<Moment>, BTreeSet<NodeId>),
+    Telling(Option<Moment>, SortedSet<NodeId>),
     /// A read at this timestamp, and the versions that were found.
-    Reading(Moment, BTreeMap<NodeId, Moment>),
+    Reading(Moment, SortedMap<NodeId, Moment>),
 }
 
 /// A request at the node that was asked.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Course {
     client: RequestId,
-    keys: BTreeMap<NodeId, Key>,
+    keys: SortedMap<NodeId, Key>,
     /// How far it is.
     pub stage: Stage,
 }
@@ -148,13 +147,13 @@ pub struct Spanner {
     clock: Moment,
     /// The latest time at which this group has written or was read. It prepares nothing up to then.
     closed: Moment,
-    versions: BTreeMap<Key, BTreeSet<Moment>>,
-    prepared: BTreeMap<Name, (Key, Vote)>,
+    versions: SortedMap<Key, SortedSet<Moment>>,
+    prepared: SortedMap<Name, (Key, Vote)>,
     /// The transactions of which it knows that they have ended.
-    ended: BTreeSet<Name>,
-    readers: BTreeSet<Reader>,
+    ended: SortedSet<Name>,
+    readers: SortedSet<Reader>,
     begun: u64,
-    courses: BTreeMap<u64, Course>,
+    courses: SortedMap<u64, Course>,
 }
 
 impl Spanner {
@@ -164,22 +163,22 @@ impl Spanner {
     }
 
     /// The timestamps at which each key was written.
-    pub fn versions(&self) -> &BTreeMap<Key, BTreeSet<Moment>> {
+    pub fn versions(&self) -> &SortedMap<Key, SortedSet<Moment>> {
         &self.versions
     }
 
     /// The transactions that have locked a key here.
-    pub fn prepared(&self) -> &BTreeMap<Name, (Key, Vote)> {
+    pub fn prepared(&self) -> &SortedMap<Name, (Key, Vote)> {
         &self.prepared
     }
 
     /// The reads that wait here.
-    pub fn readers(&self) -> &BTreeSet<Reader> {
+    pub fn readers(&self) -> &SortedSet<Reader> {
         &self.readers
     }
 
     /// The requests of this node's clients, by number.
-    pub fn courses(&self) -> &BTreeMap<u64, Course> {
+    pub fn courses(&self) -> &SortedMap<u64, Course> {
         &self.courses
     }
 
@@ -276,8 +275,8 @@ impl Spanner {
         }
         let latest = Interval::around(self.clock, config.epsilon_ms).latest;
         let stage = match is_write {
-            true => Stage::Preparing(latest, BTreeMap::new()),
-            false => Stage::Reading(latest, BTreeMap::new()),
+            true => Stage::Preparing(latest, SortedMap::new()),
+            false => Stage::Reading(latest, SortedMap::new()),
         };
         if self.courses.is_empty() {
             out.arm(Timer::Retry, config.reply_timeout.clone());
@@ -335,7 +334,11 @@ impl Spanner {
     }
 
     /// Section 4.2.1: no earlier than any prepare timestamp, and than the time at which the request arrived.
-    fn choose_timestamp(config: &Config, latest: Moment, votes: &BTreeMap<NodeId, Vote>) -> Moment {
+    fn choose_timestamp(
+        config: &Config,
+        latest: Moment,
+        votes: &SortedMap<NodeId, Vote>,
+    ) -> Moment {
         let prepared = votes.values().map(|vote| vote.prepared_at).max();
         match prepared {
             Some(prepared) if !config.mutants.has("ignores_prepare_timestamps") => {
@@ -450,12 +453,12 @@ impl Protocol for Spanner {
         Spanner {
             clock: config.starts_at,
             closed: Moment(0),
-            versions: BTreeMap::new(),
-            prepared: BTreeMap::new(),
-            ended: BTreeSet::new(),
-            readers: BTreeSet::new(),
+            versions: SortedMap::new(),
+            prepared: SortedMap::new(),
+            ended: SortedSet::new(),
+            readers: SortedSet::new(),
             begun: 0,
-            courses: BTreeMap::new(),
+            courses: SortedMap::new(),
         }
     }
 

@@ -19,11 +19,10 @@
 //! `partition_after_pre_commit`).
 //! Read next: `ThreePhaseCommit::conclude`, then the trace `the_coordinator_dies`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 pub use super::two_phase_commit::TransactionId;
 
@@ -125,8 +124,8 @@ pub enum Record {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Durable {
     run: u64,
-    voted: BTreeSet<TransactionId>,
-    ended: BTreeMap<TransactionId, Outcome>,
+    voted: SortedSet<TransactionId>,
+    ended: SortedMap<TransactionId, Outcome>,
 }
 
 impl Durable {
@@ -147,11 +146,11 @@ impl Durable {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Collecting {
     /// Votes, of these nodes so far.
-    Votes(BTreeSet<NodeId>),
+    Votes(SortedSet<NodeId>),
     /// How far the live nodes are.
-    States(BTreeMap<NodeId, State>),
+    States(SortedMap<NodeId, State>),
     /// Acknowledgements: these nodes have not sent theirs.
-    Acknowledgements(BTreeSet<NodeId>),
+    Acknowledgements(SortedSet<NodeId>),
 }
 
 /// A transaction in which a node takes part.
@@ -162,7 +161,7 @@ pub struct Part {
     /// The latest round that it knows of.
     pub round: usize,
     /// The nodes that it has taken for dead.
-    pub dead: BTreeSet<NodeId>,
+    pub dead: SortedSet<NodeId>,
     /// If it is the coordinator.
     collecting: Option<Collecting>,
     client: Option<RequestId>,
@@ -174,12 +173,12 @@ pub struct ThreePhaseCommit {
     durable: Durable,
     begun: u64,
     /// The transactions in which it takes part or would have to, since it started.
-    parts: BTreeMap<TransactionId, Part>,
+    parts: SortedMap<TransactionId, Part>,
 }
 
 impl ThreePhaseCommit {
     /// The transactions of which it has heard since it started, and those that it must ask about.
-    pub fn parts(&self) -> &BTreeMap<TransactionId, Part> {
+    pub fn parts(&self) -> &SortedMap<TransactionId, Part> {
         &self.parts
     }
 
@@ -189,7 +188,7 @@ impl ThreePhaseCommit {
     }
 
     /// The outcomes that it knows.
-    pub fn ended(&self) -> &BTreeMap<TransactionId, Outcome> {
+    pub fn ended(&self) -> &SortedMap<TransactionId, Outcome> {
         &self.durable.ended
     }
 
@@ -217,7 +216,7 @@ impl ThreePhaseCommit {
 
     fn vote(&mut self, id: TransactionId, client: Option<RequestId>, out: &mut Out<'_, Self>) {
         self.persist(Record::Voted(id), out);
-        let (state, dead) = (State::Uncertain, BTreeSet::new());
+        let (state, dead) = (State::Uncertain, SortedSet::new());
         self.parts.insert(id, Part { state, round: 0, dead, collecting: None, client });
     }
 
@@ -251,7 +250,7 @@ impl ThreePhaseCommit {
             return out.reply(client, (id, Outcome::Aborted));
         }
         self.vote(id, Some(client), out);
-        self.collect(config, id, Collecting::Votes(BTreeSet::new()), out);
+        self.collect(config, id, Collecting::Votes(SortedSet::new()), out);
         config.others().for_each(|node| out.send(node, Message::CanCommit(id, unable)));
     }
 
@@ -284,7 +283,7 @@ impl ThreePhaseCommit {
         &mut self,
         config: &Config,
         id: TransactionId,
-        live: BTreeSet<NodeId>,
+        live: SortedSet<NodeId>,
         out: &mut Out<'_, Self>,
     ) {
         let Some(part) = self.parts.get_mut(&id) else { return };
@@ -370,7 +369,7 @@ impl ThreePhaseCommit {
         let Some(part) = self.parts.get_mut(&id) else { return };
         part.round = round;
         out.disarm(Timer::Silence(id));
-        self.collect(config, id, Collecting::States(BTreeMap::new()), out);
+        self.collect(config, id, Collecting::States(SortedMap::new()), out);
         config.others().for_each(|node| out.send(node, Message::AskState(id, round)));
     }
 
@@ -398,7 +397,7 @@ impl ThreePhaseCommit {
         &mut self,
         config: &Config,
         id: TransactionId,
-        states: BTreeMap<NodeId, State>,
+        states: SortedMap<NodeId, State>,
         out: &mut Out<'_, Self>,
     ) {
         let Some(mine) = self.parts.get(&id).map(|part| part.state) else { return };
@@ -566,7 +565,7 @@ impl Protocol for ThreePhaseCommit {
         let in_doubt = durable.voted.iter().filter(|id| !durable.ended.contains_key(id));
         let is_flawed = config.mutants.has("takes_part_after_a_crash");
         let state = if is_flawed { State::Uncertain } else { State::Recovering };
-        let part = Part { state, round: 0, dead: BTreeSet::new(), collecting: None, client: None };
+        let part = Part { state, round: 0, dead: SortedSet::new(), collecting: None, client: None };
         let parts = in_doubt.map(|id| (*id, part.clone())).collect();
         let mut node = ThreePhaseCommit { durable, begun: 0, parts };
         node.persist(Record::Started(node.durable.run + 1), out);

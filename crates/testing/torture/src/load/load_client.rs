@@ -1,6 +1,5 @@
 //! One client: it chooses the next request, and converts between the model's operations and etcd's requests.
 
-use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use etcd_client::{
@@ -12,6 +11,7 @@ use quorate_check::ClientId;
 use quorate_check::kv_model::{
     Action, Compare, KeyValue, KvInput, KvOutput, KvReply, Relation, Reply, Revision, Span, Target,
 };
+use quorate_core::SortedMap;
 
 /// A client that asks one thing after another.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(crate) struct LoadClient {
     /// How many questions it has asked. No two puts of one run have the same value.
     asked: u64,
     /// What it last saw of a key, to compare with.
-    seen: BTreeMap<Vec<u8>, Vec<u8>>,
+    seen: SortedMap<Vec<u8>, Vec<u8>>,
 }
 
 /// The stock client has no `Debug`.
@@ -36,7 +36,7 @@ impl std::fmt::Debug for ClientOfOneNode {
 
 impl LoadClient {
     pub(crate) fn new(id: ClientId, client: Client, keys: u64) -> Self {
-        LoadClient { id, client: ClientOfOneNode(client), keys, asked: 0, seen: BTreeMap::new() }
+        LoadClient { id, client: ClientOfOneNode(client), keys, asked: 0, seen: SortedMap::new() }
     }
 
     pub(crate) fn id(&self) -> ClientId {
@@ -233,7 +233,7 @@ pub(crate) fn entry(kv: &EtcdKeyValue) -> KeyValue {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use quorate_core::SortedSet;
 
     use super::*;
 
@@ -241,7 +241,7 @@ mod tests {
     async fn a_client_asks_everything_there_is_and_never_puts_a_value_twice() {
         let client = Client::connect(["http://127.0.0.1:1"], None).await.expect("it is lazy");
         let mut client = LoadClient::new(ClientId(1), client, 5);
-        let (mut values, mut kinds) = (BTreeSet::new(), BTreeSet::new());
+        let (mut values, mut kinds) = (SortedSet::new(), SortedSet::new());
         for _ in 0..200 {
             let kind = match client.next_question() {
                 KvInput::One(Action::Put { value, .. }) => {
@@ -259,6 +259,6 @@ mod tests {
             };
             kinds.insert(kind);
         }
-        assert_eq!(kinds, BTreeSet::from(["delete", "get", "put", "range", "swap"]));
+        assert_eq!(kinds, SortedSet::from(["delete", "get", "put", "range", "swap"]));
     }
 }

@@ -1,18 +1,17 @@
 //! Tells which node has opened a connection to a relay, for systems whose nodes do not say. All come from 127.0.0.1, so
 //! this asks Linux, which takes milliseconds.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use quorate_core::lock;
+use quorate_core::{SortedMap, lock};
 
 use crate::NodeIndex;
 
 /// The node of each of our processes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Callers(Arc<Mutex<BTreeMap<NodeIndex, Vec<u32>>>>);
+pub(super) struct Callers(Arc<Mutex<SortedMap<NodeIndex, Vec<u32>>>>);
 
 impl Callers {
     pub(super) fn set(&self, node: NodeIndex, pids: Vec<u32>) {

@@ -1,10 +1,10 @@
 //! What clients ask, whatever the API. The events are those that `quorate check history` reads.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use quorate_core::SortedMap;
 use quorate_sim::Rng;
 use serde_json::{Value, json};
 
@@ -103,7 +103,7 @@ pub(super) struct Shared {
     numbers: Cell<u64>,
     requests: Cell<u64>,
     /// The value that was last seen in each register that is in use.
-    seen: RefCell<BTreeMap<u64, u64>>,
+    seen: RefCell<SortedMap<u64, u64>>,
 }
 
 /// What one client does.

@@ -1,9 +1,8 @@
 //! The parts that the rows of broadcasts share: the clients, which hold a conversation, and the claims that all of them make.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedMap, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::broadcast::causal_broadcast::CausalBroadcast;
 use quorate_protocols::broadcast::fifo_broadcast::FifoBroadcast;
@@ -128,11 +127,11 @@ pub(crate) struct Conversation {
 pub(crate) struct Said {
     /// The content of each parcel. If an origin lost a parcel in a crash before any node received it, the next parcel gets
     /// the same id.
-    lines: BTreeMap<ParcelId, Line>,
+    lines: SortedMap<ParcelId, Line>,
     /// What was delivered at the origin of each parcel before it.
-    before: BTreeMap<ParcelId, BTreeSet<ParcelId>>,
+    before: SortedMap<ParcelId, SortedSet<ParcelId>>,
     /// What clients were told is broadcast.
-    promised: BTreeSet<ParcelId>,
+    promised: SortedSet<ParcelId>,
 }
 
 impl Said {
@@ -190,7 +189,7 @@ pub(crate) fn integrity(
     checked_if(INTEGRITY.name, || !delivered.is_empty());
     let own = come.filter(|parcel| parcel.id.origin == node);
     said.lines.extend(own.map(|Parcel { id, content }| (id, content)));
-    let mut before = BTreeSet::new();
+    let mut before = SortedSet::new();
     for Parcel { id, content } in delivered {
         if said.lines.get(id) != Some(content) {
             let what = format!("{node} delivered {content:?} as {id:?}, which its origin did not");
@@ -209,7 +208,7 @@ pub(crate) fn fifo_order(
     node: NodeId,
     delivered: &[Parcel<Line>],
 ) -> Result<(), Broken> {
-    let mut counts: BTreeMap<NodeId, u64> = BTreeMap::new();
+    let mut counts: SortedMap<NodeId, u64> = SortedMap::new();
     for Parcel { id, .. } in delivered {
         let count = counts.entry(id.origin).or_default();
         *count += 1;
@@ -230,7 +229,7 @@ pub(crate) fn causal_order(
     delivered: &[Parcel<Line>],
     said: &mut Said,
 ) -> Result<(), Broken> {
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     for Parcel { id, .. } in delivered {
         if id.origin == node {
             said.before.insert(*id, seen.clone());
@@ -272,7 +271,7 @@ pub(crate) fn total_order<'a>(
 /// Checks whether every node has delivered each parcel that any node has delivered or that a client was told is broadcast,
 /// and whether no node still waits for another to have a parcel.
 pub(crate) fn agreement<P: Hears>(members: &Members<'_, P>, said: &Said) -> Result<(), Broken> {
-    let names = |node: &P| -> BTreeSet<ParcelId> {
+    let names = |node: &P| -> SortedSet<ParcelId> {
         node.delivered().iter().map(|parcel| parcel.id).collect()
     };
     // A parcel may be only at its origin.

@@ -3,11 +3,11 @@
 //! A row adds what its type means ([`Kind::judge`]): what a replica shows is a function of the updates that it knows, and of
 //! which of them knew of which. The judges compute it from the history, and never merge anything.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::marker::PhantomData;
 
-use quorate_core::{Input, LabMutants, NodeId, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::clock::vector_clock::Vector;
 use quorate_protocols::clock::version_vector::Dot;
@@ -100,16 +100,16 @@ impl<'a, D> Known<'a, D> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Observed<D, O = D> {
     /// Every update, by its replica and its number there.
-    updates: BTreeMap<Dot, Update<D>>,
+    updates: SortedMap<Dot, Update<D>>,
     /// How many updates of each replica its clients were told are done.
-    answered: BTreeMap<NodeId, u64>,
+    answered: SortedMap<NodeId, u64>,
     /// What clients have asked of each replica, and it has not done yet. Only simulations tell.
-    asked: BTreeMap<NodeId, VecDeque<O>>,
+    asked: SortedMap<NodeId, VecDeque<O>>,
 }
 
 impl<D, O> Default for Observed<D, O> {
     fn default() -> Self {
-        Observed { updates: BTreeMap::new(), answered: BTreeMap::new(), asked: BTreeMap::new() }
+        Observed { updates: SortedMap::new(), answered: SortedMap::new(), asked: SortedMap::new() }
     }
 }
 
@@ -330,7 +330,7 @@ impl<T: Kind> Harness for Replicated<T> {
         history.ask(node, operation.clone());
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, history: &mut Self::Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, history: &mut Self::Facts) {
         history.crash(node);
     }
 

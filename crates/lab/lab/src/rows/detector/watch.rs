@@ -1,9 +1,7 @@
 //! The judge of all failure detectors: it knows which nodes are really down, and compares. Also the parts that the detectors of
 //! heartbeats share.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{NodeId, Protocol};
+use quorate_core::{NodeId, Protocol, SortedMap, SortedSet};
 
 use crate::about::{Mutant, Parameter};
 use crate::check::{applies, checked_if};
@@ -63,7 +61,7 @@ pub(super) trait Detector: Protocol {
     fn now(&self) -> u64;
 
     /// Whom it holds to be down.
-    fn suspects(&self) -> BTreeSet<NodeId>;
+    fn suspects(&self) -> SortedSet<NodeId>;
 }
 
 /// What a detector must keep to. Times are the detectors' own.
@@ -84,13 +82,13 @@ pub(super) struct Demands<'a, P> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Watch {
     /// The nodes that are down: since when, by the clock of the node that is to notice.
-    down: BTreeMap<(NodeId, NodeId), u64>,
+    down: SortedMap<(NodeId, NodeId), u64>,
     /// The nodes that were found down at some time.
-    returned: BTreeSet<NodeId>,
-    suspects: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    returned: SortedSet<NodeId>,
+    suspects: SortedMap<NodeId, SortedSet<NodeId>>,
     mistakes: u64,
     /// When a node last made a mistake, by its own time.
-    mistaken_at: BTreeMap<NodeId, u64>,
+    mistaken_at: SortedMap<NodeId, u64>,
     /// How long it took to notice that nodes were down: the sum, and how often.
     noticed: (u64, u64),
 }

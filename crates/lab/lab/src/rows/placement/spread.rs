@@ -1,9 +1,8 @@
 //! What the rows of hashing share: slots that are spread over nodes while these join and leave, and clients write.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::placement::slots::{
     Config, Request, Response, Retry, Scheme, Slot, Slots, View,
@@ -60,14 +59,14 @@ pub(crate) trait Hashing: Sized + Send + Sync + 'static {
 /// The members at some time, with the node of each slot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Spread {
-    pub(crate) members: BTreeSet<NodeId>,
+    pub(crate) members: SortedSet<NodeId>,
     pub(crate) owners: Vec<NodeId>,
 }
 
 impl Spread {
     /// The most slots that a node has.
     pub(crate) fn fullest(&self) -> usize {
-        let mut loads: BTreeMap<NodeId, usize> = BTreeMap::new();
+        let mut loads: SortedMap<NodeId, usize> = SortedMap::new();
         self.owners.iter().for_each(|node| *loads.entry(*node).or_default() += 1);
         loads.into_values().max().unwrap_or(0)
     }
@@ -81,7 +80,7 @@ impl Spread {
 
 pub(crate) struct Hashed<H> {
     nodes: Vec<NodeId>,
-    founders: BTreeSet<NodeId>,
+    founders: SortedSet<NodeId>,
     slots: u32,
     scheme: Scheme,
     has_writes: bool,
@@ -95,9 +94,9 @@ pub(crate) struct Hashed<H> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// The last write to each slot that a client was told of.
-    answered: BTreeMap<Slot, u64>,
+    answered: SortedMap<Slot, u64>,
     /// Each view of the root. A crash may take the last ones.
-    views: BTreeMap<u64, Spread>,
+    views: SortedMap<u64, Spread>,
 }
 
 impl<H: Hashing> Hashed<H> {

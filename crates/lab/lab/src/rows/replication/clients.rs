@@ -1,10 +1,8 @@
 //! The clients of a replicated register: what they ask, what they saw, and whether a single copy could have answered like that.
 
-use std::collections::BTreeSet;
-
 use quorate_check::register::{Register, RegisterInput, RegisterOutput};
 use quorate_check::{ClientId, History, check_within};
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedSet};
 use quorate_protocols::replication::{Request, Response, Value};
 
 use crate::about::Claim;
@@ -36,7 +34,7 @@ macro_rules! heard {
             facts.answered(node, id, *response)
         }
 
-        fn crashed(&self, node: NodeId, orphans: &BTreeSet<RequestId>, facts: &mut Clients) {
+        fn crashed(&self, node: NodeId, orphans: &SortedSet<RequestId>, facts: &mut Clients) {
             facts.crashed(node, orphans);
         }
 
@@ -140,7 +138,7 @@ impl Clients {
         Err(Broken::new(LINEARIZABILITY.name, what))
     }
 
-    pub(crate) fn crashed(&mut self, node: NodeId, orphans: &BTreeSet<RequestId>) {
+    pub(crate) fn crashed(&mut self, node: NodeId, orphans: &SortedSet<RequestId>) {
         self.give_up(|(asked, id)| asked == node && orphans.contains(&id));
     }
 

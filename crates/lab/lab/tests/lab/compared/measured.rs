@@ -1,9 +1,9 @@
 //! The one load and the faults of all comparisons. Waits and messages are read from the trace, so no row measures itself.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use quorate_core::SortedMap;
 use quorate_lab::{Crashes, Row, TO_THE_END, catalogue};
 use quorate_trace::log::{StepLog, What};
 
@@ -65,7 +65,7 @@ impl Measured {
 
     fn add(&mut self, log: &StepLog, done: &str) {
         let window = Duration::from_millis(WINDOW_MS.start)..Duration::from_millis(WINDOW_MS.end);
-        let mut asked = BTreeMap::new();
+        let mut asked = SortedMap::new();
         for event in log.events() {
             match &event.what {
                 What::Send { .. } if window.contains(&event.at) => self.messages += 1,

@@ -1,8 +1,6 @@
 //! The Byzantine validators. The first of them signs for all, with their keys and no others.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{Input, NodeId, Out};
+use quorate_core::{Input, NodeId, Out, SortedSet};
 
 use super::{Casper, Checkpoint, Config, Message, Timer, Vote};
 use crate::bft::choice::{any, one_in};
@@ -27,9 +25,9 @@ pub enum Tactic {
 /// What a Byzantine node has learnt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Liar {
-    heard: BTreeSet<Vote>,
+    heard: SortedSet<Vote>,
     /// The heights of the targets that it has seconded.
-    heights: BTreeSet<u64>,
+    heights: SortedSet<u64>,
 }
 
 impl Liar {

@@ -21,12 +21,11 @@
 mod liar;
 mod tally;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 use super::chain::Chain;
 pub use liar::{Liar, Tactic};
@@ -81,7 +80,7 @@ pub struct Config {
     /// This node.
     pub me: NodeId,
     /// The deposit of each validator.
-    pub stakes: BTreeMap<NodeId, u64>,
+    pub stakes: SortedMap<NodeId, u64>,
     /// The time between two checkpoints of this node.
     pub propose_interval: Range<Duration>,
     /// The time between two rounds of gossip.
@@ -97,7 +96,7 @@ pub struct Config {
 /// What survives a crash. The votes are the evidence for slashing, and tell a validator what it must not sign.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Durable {
-    votes: BTreeSet<Vote>,
+    votes: SortedSet<Vote>,
     finalised: Checkpoint,
 }
 
@@ -105,7 +104,7 @@ pub struct Durable {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Validator {
     tally: Tally,
-    checkpoints: BTreeSet<Checkpoint>,
+    checkpoints: SortedSet<Checkpoint>,
     /// It never reverts this checkpoint (section 4.1).
     finalised: Checkpoint,
     /// Each client waits until a checkpoint above this height is final.
@@ -195,7 +194,7 @@ impl Validator {
         new.extend(vote.clone());
         if !new.is_empty() {
             out.persist(Durable {
-                votes: BTreeSet::from_iter(new),
+                votes: SortedSet::from_iter(new),
                 finalised: self.finalised.clone(),
             });
         }

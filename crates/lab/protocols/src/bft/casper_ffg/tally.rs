@@ -1,8 +1,6 @@
 //! The votes that a node has, and what follows from them: justified and final checkpoints, and slashable validators.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 
 use super::{Checkpoint, Config, Vote};
 
@@ -18,22 +16,22 @@ pub enum Offence {
 /// Votes. All else in it is a function of them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Tally {
-    votes: BTreeSet<Vote>,
+    votes: SortedSet<Vote>,
     /// The stake behind each link from a source to a target.
-    links: BTreeMap<(Checkpoint, Checkpoint), u64>,
-    justified: BTreeSet<Checkpoint>,
-    finalised: BTreeSet<Checkpoint>,
-    offences: BTreeSet<(NodeId, Offence)>,
+    links: SortedMap<(Checkpoint, Checkpoint), u64>,
+    justified: SortedSet<Checkpoint>,
+    finalised: SortedSet<Checkpoint>,
+    offences: SortedSet<(NodeId, Offence)>,
 }
 
 impl Default for Tally {
     fn default() -> Self {
         Tally {
-            votes: BTreeSet::new(),
-            links: BTreeMap::new(),
-            justified: BTreeSet::from([Checkpoint::default()]),
-            finalised: BTreeSet::new(),
-            offences: BTreeSet::new(),
+            votes: SortedSet::new(),
+            links: SortedMap::new(),
+            justified: SortedSet::from([Checkpoint::default()]),
+            finalised: SortedSet::new(),
+            offences: SortedSet::new(),
         }
     }
 }
@@ -86,12 +84,12 @@ impl Tally {
     }
 
     /// Each offence that the votes prove, with its validator.
-    pub fn offences(&self) -> &BTreeSet<(NodeId, Offence)> {
+    pub fn offences(&self) -> &SortedSet<(NodeId, Offence)> {
         &self.offences
     }
 
     /// The validators that would lose their deposits.
-    pub fn slashable(&self) -> BTreeSet<NodeId> {
+    pub fn slashable(&self) -> SortedSet<NodeId> {
         self.offences.iter().map(|(validator, _)| *validator).collect()
     }
 

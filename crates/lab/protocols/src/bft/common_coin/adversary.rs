@@ -4,9 +4,7 @@
 //! vote 1, so both see both bits, reveal their shares, and take the coin. Meanwhile n3 hears nothing. Then it shows n3 only the
 //! bit that the coin is not, and n3 keeps that bit. The next round begins as this one did.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{Input, NodeId, Out};
+use quorate_core::{Input, NodeId, Out, SortedSet};
 
 use super::{BITS, Bit, CommonCoin, Config, Message, Seen, Timer, Voter, Word};
 
@@ -67,7 +65,7 @@ impl Liar {
 /// The scheduler at one correct node: it delays messages that have reached the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Scheduler {
-    held: BTreeSet<(NodeId, Message)>,
+    held: SortedSet<(NodeId, Message)>,
     /// It holds back nothing up to this round. Every message has to arrive in the end.
     relented: u32,
 }

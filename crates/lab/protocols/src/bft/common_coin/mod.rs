@@ -24,12 +24,11 @@
 mod adversary;
 mod voter;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedSet};
 
 pub use crate::consensus::ben_or::Bit;
 pub use adversary::Tactic;
@@ -148,15 +147,15 @@ impl Protocol for CommonCoin {
     type Timer = Timer;
     /// Something that the node has said.
     type Record = Message;
-    type Durable = BTreeSet<Message>;
+    type Durable = SortedSet<Message>;
     type Request = ();
     type Response = ();
 
-    fn fold(said: &mut BTreeSet<Message>, _: u64, message: Message) {
+    fn fold(said: &mut SortedSet<Message>, _: u64, message: Message) {
         said.insert(message);
     }
 
-    fn recover(config: &Config, said: BTreeSet<Message>, out: &mut Out<'_, Self>) -> Self {
+    fn recover(config: &Config, said: SortedSet<Message>, out: &mut Out<'_, Self>) -> Self {
         out.arm(Timer::Resend, config.resend_interval.clone());
         CommonCoin(match config.proposal {
             Some(proposal) => Role::Correct(

@@ -1,8 +1,6 @@
 //! A correct node.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{NodeId, Out};
+use quorate_core::{NodeId, Out, SortedMap, SortedSet};
 
 use super::{BITS, Bit, CommonCoin, Config, Message, Seen, Word};
 
@@ -10,9 +8,9 @@ use super::{BITS, Bit, CommonCoin, Config, Message, Seen, Word};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Voter {
     /// All that it has said. This is on disk.
-    said: BTreeSet<Message>,
+    said: SortedSet<Message>,
     /// The senders of each message, this node included.
-    heard: BTreeMap<Message, BTreeSet<NodeId>>,
+    heard: SortedMap<Message, SortedSet<NodeId>>,
     round: u32,
     /// The coin of the last round that it has finished, and what it had seen there.
     last: Option<(Bit, Seen)>,
@@ -21,7 +19,7 @@ pub struct Voter {
 
 impl Voter {
     /// The nodes that it has heard say each message, itself included.
-    pub fn heard(&self) -> &BTreeMap<Message, BTreeSet<NodeId>> {
+    pub fn heard(&self) -> &SortedMap<Message, SortedSet<NodeId>> {
         &self.heard
     }
 
@@ -41,7 +39,7 @@ impl Voter {
     }
 
     /// All that it has said.
-    pub fn said(&self) -> &BTreeSet<Message> {
+    pub fn said(&self) -> &SortedSet<Message> {
         &self.said
     }
 
@@ -53,7 +51,7 @@ impl Voter {
     pub(super) fn recover(
         config: &Config,
         proposal: Bit,
-        said: BTreeSet<Message>,
+        said: SortedSet<Message>,
         out: &mut Out<'_, CommonCoin>,
     ) -> Self {
         let rounds = said.iter().filter_map(|message| match message {
@@ -61,7 +59,7 @@ impl Voter {
             Message::Decided(_) => None,
         });
         let round = rounds.max().unwrap_or(1);
-        let heard = said.iter().map(|message| (*message, BTreeSet::from([config.me]))).collect();
+        let heard = said.iter().map(|message| (*message, SortedSet::from([config.me]))).collect();
         let mut voter = Voter { said, heard, round, ..Voter::default() };
         voter.say(config, Message::Round(1, Word::Estimate(proposal)), out);
         voter
@@ -166,7 +164,7 @@ impl Voter {
             return None;
         }
         let words = backed().map(only).chain(both);
-        let senders: BTreeSet<&NodeId> =
+        let senders: SortedSet<&NodeId> =
             words.filter_map(|word| self.heard.get(&message(word))).flatten().collect();
         (senders.len() >= needed).then_some(Seen::Both)
     }
@@ -191,7 +189,7 @@ impl Voter {
     }
 
     fn count(&self, message: Message) -> usize {
-        self.heard.get(&message).map_or(0, BTreeSet::len)
+        self.heard.get(&message).map_or(0, SortedSet::len)
     }
 
     fn decide(&mut self, config: &Config, bit: Bit, out: &mut Out<'_, CommonCoin>) {

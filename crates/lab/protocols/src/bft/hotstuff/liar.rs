@@ -3,9 +3,7 @@
 //! It votes for every block. As a leader it proposes two blocks in each view, each on any certificate. Out of turn it sends
 //! any kind of message, for any view up to two tenures ahead. It may withhold each message. It cannot forge a certificate.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{Input, NodeId, Out};
+use quorate_core::{Input, NodeId, Out, SortedMap, SortedSet};
 
 use super::{
     Block, Branch, Certificate, Command, Config, HotStuff, Message, Timer, View, reached_by,
@@ -16,18 +14,18 @@ use crate::bft::choice::{any, one_in};
 /// What a Byzantine node has learnt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Liar {
-    certificates: BTreeSet<Certificate>,
+    certificates: SortedSet<Certificate>,
     /// Every block that it has seen, with the correct nodes that voted for it.
-    blocks: BTreeMap<Branch, BTreeSet<NodeId>>,
+    blocks: SortedMap<Branch, SortedSet<NodeId>>,
     /// The highest view that each correct node has asked for.
-    asked: BTreeMap<NodeId, View>,
-    commands: BTreeSet<Command>,
+    asked: SortedMap<NodeId, View>,
+    commands: SortedSet<Command>,
     proposed: View,
 }
 
 impl Liar {
     pub(super) fn new() -> Self {
-        Liar { certificates: BTreeSet::from([Certificate::default()]), ..Liar::default() }
+        Liar { certificates: SortedSet::from([Certificate::default()]), ..Liar::default() }
     }
 
     /// The certificates that it holds, whether it has shown them or not.

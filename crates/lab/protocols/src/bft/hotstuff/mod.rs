@@ -24,12 +24,11 @@
 mod liar;
 mod replica;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap};
 
 use super::chain::Chain;
 pub use liar::Liar;
@@ -234,7 +233,7 @@ pub fn view_of(branch: &Branch) -> View {
 }
 
 /// The highest view that `count` nodes have asked for or passed; 0 if there is none.
-fn reached_by(count: usize, asked: &BTreeMap<NodeId, View>) -> View {
+fn reached_by(count: usize, asked: &SortedMap<NodeId, View>) -> View {
     let mut views: Vec<View> = asked.values().copied().collect();
     views.sort_unstable_by(|a, b| b.cmp(a));
     views.get(count.saturating_sub(1)).copied().unwrap_or(0)

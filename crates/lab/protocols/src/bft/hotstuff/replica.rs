@@ -1,8 +1,6 @@
 //! A correct node: the rules for voting, locking and committing, and the pacemaker.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{Input, NodeId, Out, RequestId};
+use quorate_core::{Input, NodeId, Out, RequestId, SortedMap, SortedSet};
 
 use super::{
     Block, Branch, Certificate, Command, Config, HotStuff, Message, Timer, View, reached_by,
@@ -33,12 +31,12 @@ pub struct Durable {
 pub struct Replica {
     durable: Durable,
     /// The latest vote of each node, for a leader.
-    votes: BTreeMap<NodeId, Branch>,
+    votes: SortedMap<NodeId, Branch>,
     /// The highest view that each node has asked for.
-    asked: BTreeMap<NodeId, View>,
+    asked: SortedMap<NodeId, View>,
     /// The highest view with a timeout certificate.
     timeout_certified: View,
-    pending: BTreeSet<Command>,
+    pending: SortedSet<Command>,
     executed: Vec<Command>,
     waiting: Vec<(RequestId, Command)>,
     /// The messages of this step. They leave after its record.
@@ -47,7 +45,7 @@ pub struct Replica {
 
 impl Replica {
     /// The newest vote of each node, until its block has a certificate.
-    pub fn votes(&self) -> &BTreeMap<NodeId, Branch> {
+    pub fn votes(&self) -> &SortedMap<NodeId, Branch> {
         &self.votes
     }
 

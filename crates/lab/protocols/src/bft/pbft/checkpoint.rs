@@ -1,9 +1,8 @@
 //! Execution, the client table, and checkpoints (sections 4.1 and 4.3).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_core::Out;
+use quorate_core::{Out, SortedMap};
 
 use super::{Config, OpNumber, Operation, Pbft, Record, Replica, Response, Signed, Vote};
 
@@ -14,7 +13,7 @@ pub struct State {
     pub(super) seq: u64,
     pub(super) executed: Vec<Operation>,
     /// The client table: the last request of each client, and its result. A checkpoint without it would allow replays.
-    clients: BTreeMap<u64, (u64, OpNumber)>,
+    clients: SortedMap<u64, (u64, OpNumber)>,
 }
 
 impl State {

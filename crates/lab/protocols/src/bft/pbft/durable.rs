@@ -1,7 +1,8 @@
 //! What a correct replica keeps on disk. A replica that forgot a vote could contradict it, and would count as Byzantine.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use quorate_core::SortedMap;
 
 use super::{NewView, Proposal, Signed, View, Vote};
 
@@ -28,11 +29,11 @@ pub struct Durable {
     /// The certificate of its stable checkpoint.
     pub(super) stable: Option<Signed<Vote>>,
     /// The proposals of this view.
-    pub(super) accepted: BTreeMap<u64, Proposal>,
+    pub(super) accepted: SortedMap<u64, Proposal>,
     /// The prepared certificates, each of the latest view that had one.
-    pub(super) prepared: BTreeMap<u64, Signed<Vote>>,
+    pub(super) prepared: SortedMap<u64, Signed<Vote>>,
     /// The commit certificates.
-    pub(super) committed: BTreeMap<u64, Signed<Vote>>,
+    pub(super) committed: SortedMap<u64, Signed<Vote>>,
 }
 
 impl Durable {

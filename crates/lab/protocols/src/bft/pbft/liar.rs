@@ -3,10 +3,9 @@
 //! Random messages alone would hardly ever form a quorum. So it also takes part: it votes for what it hears of, proposes when
 //! it is the primary, and joins view changes, each time differently towards each replica.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_core::{Input, NodeId, Out};
+use quorate_core::{Input, NodeId, Out, SortedMap, SortedSet};
 
 use super::signed::Votes;
 use super::{
@@ -32,10 +31,10 @@ pub enum Tactic {
 /// What a Byzantine replica has learnt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Liar {
-    requests: BTreeSet<Request>,
+    requests: SortedSet<Request>,
     votes: Votes,
-    changes: BTreeMap<(View, NodeId), Arc<Signed<ViewChange>>>,
-    new_views: BTreeMap<View, Arc<Signed<NewView>>>,
+    changes: SortedMap<(View, NodeId), Arc<Signed<ViewChange>>>,
+    new_views: SortedMap<View, Arc<Signed<NewView>>>,
     /// The latest view that a correct replica has spoken of.
     view: View,
     /// The highest sequence number that is in use.
@@ -251,7 +250,7 @@ impl Liar {
 
     /// A new-view with any choice of view-changes. Some may be missing, of another view, or not by the replica that it names.
     fn any_new_view(&self, config: &Config, view: View, out: &mut Out<'_, Pbft>) -> Message {
-        let mut changes = BTreeMap::new();
+        let mut changes = SortedMap::new();
         for node in config.nodes.iter().copied() {
             let change = if config.accomplices.contains(&node) || one_in(16, out) {
                 Some(self.any_view_change(config, view, out))

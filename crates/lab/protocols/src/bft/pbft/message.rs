@@ -1,10 +1,9 @@
 //! What replicas say to each other.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 
 use super::{Operation, Signed, State, View};
 
@@ -50,7 +49,7 @@ pub struct NewView {
     /// The view.
     pub view: View,
     /// The view-changes of a quorum.
-    pub changes: BTreeMap<NodeId, Arc<Signed<ViewChange>>>,
+    pub changes: SortedMap<NodeId, Arc<Signed<ViewChange>>>,
 }
 
 /// How far a replica has come.

@@ -1,9 +1,8 @@
 //! A correct replica: its state, what it does with each input, and how it makes up for lost messages.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_core::{Input, NodeId, Out, RequestId};
+use quorate_core::{Input, NodeId, Out, RequestId, SortedMap};
 
 use super::signed::Votes;
 use super::{
@@ -18,11 +17,11 @@ pub struct Replica {
     pub(super) state: State,
     pub(super) votes: Votes,
     /// The latest view-change of each replica.
-    pub(super) changes: BTreeMap<NodeId, Arc<Signed<ViewChange>>>,
+    pub(super) changes: SortedMap<NodeId, Arc<Signed<ViewChange>>>,
     /// The latest request of each client, until it is executed. The oldest comes first.
     pub(super) pending: Vec<Request>,
     /// What this replica's own clients wait for.
-    pub(super) waiting: BTreeMap<RequestId, Operation>,
+    pub(super) waiting: SortedMap<RequestId, Operation>,
     /// The view changes since a request was last executed.
     pub(super) failed_views: u32,
     /// While the timer runs: the view, and the request that it waits for, or none if it waits for the view to begin.

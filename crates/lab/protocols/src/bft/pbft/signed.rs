@@ -1,10 +1,9 @@
 //! The model of signatures. The fields are private to this file, so a genuine signature comes from the signer's configuration
 //! or is copied from a message.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 
 use super::{Config, Vote};
 
@@ -71,7 +70,7 @@ impl<T: fmt::Debug> fmt::Debug for Signed<T> {
 
 /// The genuine signatures that a node has collected, by vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Votes(BTreeMap<Vote, u64>);
+pub(super) struct Votes(SortedMap<Vote, u64>);
 
 impl Votes {
     /// Adds the signatures of a vote, and returns the vote with all that are known.

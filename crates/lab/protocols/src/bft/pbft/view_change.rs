@@ -1,9 +1,8 @@
 //! The view change (section 4.4), and its timer (section 4.5.2).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_core::Out;
+use quorate_core::{Out, SortedMap};
 
 use super::{
     Config, Message, NewView, Pbft, Proposal, Record, Replica, Signed, Timer, View, ViewChange,
@@ -53,7 +52,7 @@ impl NewView {
         if config.mutants.has("drops_prepared") {
             return Vec::new();
         }
-        let mut latest: BTreeMap<u64, Proposal> = BTreeMap::new();
+        let mut latest: SortedMap<u64, Proposal> = SortedMap::new();
         let reported = self.changes.values().flat_map(|change| &change.what().prepared);
         for proposal in reported.filter_map(|vote| vote.what().proposal()) {
             let known = latest.entry(proposal.seq).or_insert(proposal);

@@ -1,9 +1,8 @@
 //! A miner that does not follow the protocol. It gets a valid block only when its own hashing finds one.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{Input, Out};
+use quorate_core::{Input, Out, SortedSet};
 
 use super::{Chain, Config, ProofOfWork, Timer};
 use crate::bft::choice::{any, one_in};
@@ -34,7 +33,7 @@ pub struct Attacker {
     /// The longest chain that it has received.
     public: Chain,
     /// Every chain that it has made or received, if it may say anything.
-    known: BTreeSet<Chain>,
+    known: SortedSet<Chain>,
 }
 
 impl Attacker {
@@ -52,7 +51,7 @@ impl Attacker {
             }
             Attack::DoubleSpend { .. } | Attack::Selfish => {}
         }
-        let known = BTreeSet::from([secret.clone()]);
+        let known = SortedSet::from([secret.clone()]);
         Attacker { attack: Some(attack), secret, public: Chain::default(), known }
     }
 

@@ -1,8 +1,6 @@
 //! The Byzantine nodes. The first of them signs for all, with their keys and no others.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{Input, NodeId, Out};
+use quorate_core::{Input, NodeId, Out, SortedSet};
 
 use super::{Config, Message, Round, Signed, Statement, Tendermint, Timer, Value};
 use crate::bft::choice::{any, one_in};
@@ -24,7 +22,7 @@ pub enum Tactic {
 /// What a Byzantine node has learnt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Liar {
-    heard: BTreeSet<Signed>,
+    heard: SortedSet<Signed>,
     /// The first round in which it has not voted.
     round: Round,
 }

@@ -1,8 +1,6 @@
 //! The signed statements that a node has, and what follows from them: polkas, and proof of misbehaviour.
 
-use std::collections::BTreeSet;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedSet};
 
 use super::{Config, Round, Signed, Statement, Value};
 
@@ -18,9 +16,9 @@ pub enum Offence {
 /// Signed statements. All else in it is a function of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Log {
-    signed: BTreeSet<Signed>,
-    polkas: BTreeSet<(Round, Value)>,
-    offences: BTreeSet<(NodeId, Offence)>,
+    signed: SortedSet<Signed>,
+    polkas: SortedSet<(Round, Value)>,
+    offences: SortedSet<(NodeId, Offence)>,
 }
 
 impl Log {
@@ -62,12 +60,12 @@ impl Log {
     }
 
     /// Each offence that the statements prove, with its signer.
-    pub fn offences(&self) -> &BTreeSet<(NodeId, Offence)> {
+    pub fn offences(&self) -> &SortedSet<(NodeId, Offence)> {
         &self.offences
     }
 
     /// The nodes that are proved guilty.
-    pub fn culprits(&self) -> BTreeSet<NodeId> {
+    pub fn culprits(&self) -> SortedSet<NodeId> {
         self.offences.iter().map(|(node, _)| *node).collect()
     }
 

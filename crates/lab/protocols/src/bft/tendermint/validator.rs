@@ -1,8 +1,6 @@
 //! A correct node: the rules of algorithm 1.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{Input, Out};
+use quorate_core::{Input, Out, SortedSet};
 
 use super::{Config, Log, Message, Round, Signed, Statement, Tendermint, Timer, Value};
 
@@ -30,7 +28,7 @@ struct State {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Durable {
     state: State,
-    signed: BTreeSet<Signed>,
+    signed: SortedSet<Signed>,
 }
 
 /// A correct node.
@@ -39,7 +37,7 @@ pub struct Validator {
     state: State,
     log: Log,
     /// The timers that were set in this round.
-    scheduled: BTreeSet<Timer>,
+    scheduled: SortedSet<Timer>,
 }
 
 impl Durable {
@@ -148,7 +146,7 @@ impl Validator {
             self.log.add(config, signed);
             said.push(signed);
         }
-        let signed: BTreeSet<Signed> = heard.into_iter().chain(said.iter().copied()).collect();
+        let signed: SortedSet<Signed> = heard.into_iter().chain(said.iter().copied()).collect();
         if self.state != before || !signed.is_empty() {
             out.persist(Durable { state: self.state, signed });
         }

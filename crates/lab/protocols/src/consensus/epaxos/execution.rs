@@ -1,9 +1,8 @@
 //! Execution (section 4.3.2): dependencies come before dependents; commands that depend on each other are ordered by
 //! sequence number.
 
-use std::collections::{BTreeMap, BTreeSet, btree_set};
-
-use quorate_core::Out;
+use quorate_core::sorted::Keys;
+use quorate_core::{Out, SortedMap, SortedSet};
 
 use super::{Command, Config, EPaxos, Instance};
 
@@ -46,7 +45,7 @@ impl EPaxos {
                 self.executed.extend(command);
             }
         }
-        let executed: BTreeSet<Command> = self.executed[before..].iter().copied().collect();
+        let executed: SortedSet<Command> = self.executed[before..].iter().copied().collect();
         self.waiting.retain(|id, command| {
             let is_executed = executed.contains(command);
             if is_executed {
@@ -60,10 +59,10 @@ impl EPaxos {
     /// (Tarjan, "Depth-first search and linear graph algorithms", 1972). Takes time in proportion to what is not executed yet.
     fn ready(&self) -> Vec<Vec<Instance>> {
         let mut ready = Vec::new();
-        let mut visits: BTreeMap<Instance, Visit> = BTreeMap::new();
+        let mut visits: SortedMap<Instance, Visit> = SortedMap::new();
         let mut open: Vec<Instance> = Vec::new();
         for (root, _) in self.committed().filter(|(instance, _)| !self.done.contains(instance)) {
-            let mut path: Vec<(Instance, btree_set::Iter<'_, Instance>)> = Vec::new();
+            let mut path: Vec<(Instance, Keys<'_, Instance>)> = Vec::new();
             let mut next = (!visits.contains_key(&root)).then_some(root);
             loop {
                 if let Some((instance, attributes)) =

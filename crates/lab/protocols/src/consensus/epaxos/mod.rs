@@ -28,13 +28,13 @@ mod phase_1;
 mod recovery;
 mod words;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::quorum::majority;
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 /// A command. Those of one key interfere.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -71,7 +71,7 @@ pub struct Attributes {
     /// Greater than that of every dependency known when it was given; it orders those that depend on each other.
     pub seq: u64,
     /// The instances with commands that interfere. Shared, as every message about an instance carries them.
-    pub deps: Arc<BTreeSet<Instance>>,
+    pub deps: Arc<SortedSet<Instance>>,
 }
 
 /// How far an instance has come at a replica.
@@ -156,7 +156,7 @@ pub enum Message {
     /// Refused, since a later ballot is promised.
     Refused(Instance, Ballot),
     /// What the sender knows to be committed.
-    Have(BTreeSet<Instance>),
+    Have(SortedSet<Instance>),
 }
 
 /// The timers of a replica.
@@ -182,18 +182,18 @@ struct Slot {
 /// What a replica knows after a crash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Durable {
-    slots: BTreeMap<Instance, Slot>,
+    slots: SortedMap<Instance, Slot>,
 }
 
 /// What a replica that leads an instance waits for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Phase {
     /// Promises, with the votes of those that gave them.
-    Preparing(BTreeMap<NodeId, Option<Vote>>),
+    Preparing(SortedMap<NodeId, Option<Vote>>),
     /// What others have added.
-    PreAccepting(BTreeMap<NodeId, Attributes>),
+    PreAccepting(SortedMap<NodeId, Attributes>),
     /// Acceptance of just these attributes.
-    Accepting(BTreeSet<NodeId>, Attributes),
+    Accepting(SortedSet<NodeId>, Attributes),
 }
 
 /// A replica's leadership of an instance.
@@ -206,16 +206,16 @@ struct Attempt {
 /// A replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct EPaxos {
-    slots: BTreeMap<Instance, Slot>,
-    attempts: BTreeMap<Instance, Attempt>,
+    slots: SortedMap<Instance, Slot>,
+    attempts: SortedMap<Instance, Attempt>,
     /// The instances that are executed.
-    done: BTreeSet<Instance>,
+    done: SortedSet<Instance>,
     executed: Vec<Command>,
-    waiting: BTreeMap<RequestId, Command>,
+    waiting: SortedMap<RequestId, Command>,
     /// Commands that are not proposed yet, since one that interferes was proposed here and is not executed.
     queue: VecDeque<Command>,
     /// What clients have asked here, by the instance in which it was proposed, until that is committed.
-    proposed: BTreeMap<Instance, Command>,
+    proposed: SortedMap<Instance, Command>,
     is_waiting_to_recover: bool,
 }
 
@@ -235,7 +235,7 @@ impl EPaxos {
     }
 
     /// The instances that it knows of and doesn't know to be committed.
-    pub fn open(&self) -> BTreeSet<Instance> {
+    pub fn open(&self) -> SortedSet<Instance> {
         // All that an executed instance depends on is executed.
         let waiting = self.committed().filter(|(instance, _)| !self.done.contains(instance));
         let named = waiting.flat_map(|(_, attributes)| attributes.deps.iter());
@@ -319,7 +319,7 @@ impl EPaxos {
         let vote = Vote { ballot, status: Status::Accepted, attributes: attributes.clone() };
         self.vote(instance, vote, out);
         broadcast(config, &Message::Accept(instance, ballot, attributes.clone()), out);
-        let phase = Phase::Accepting(BTreeSet::from([config.me]), attributes);
+        let phase = Phase::Accepting(SortedSet::from([config.me]), attributes);
         self.attempts.insert(instance, Attempt { ballot, phase });
     }
 
@@ -453,12 +453,12 @@ impl Protocol for EPaxos {
     fn recover(config: &Config, durable: Durable, out: &mut Out<'_, Self>) -> Self {
         let mut replica = EPaxos {
             slots: durable.slots,
-            attempts: BTreeMap::new(),
-            done: BTreeSet::new(),
+            attempts: SortedMap::new(),
+            done: SortedSet::new(),
             executed: Vec::new(),
-            waiting: BTreeMap::new(),
+            waiting: SortedMap::new(),
             queue: VecDeque::new(),
-            proposed: BTreeMap::new(),
+            proposed: SortedMap::new(),
             is_waiting_to_recover: false,
         };
         out.arm(Timer::Compare, config.announce_interval.clone());
@@ -496,7 +496,7 @@ impl Protocol for EPaxos {
 }
 
 /// Adds instances to a set that is shared, unless it has them.
-fn add(deps: &mut Arc<BTreeSet<Instance>>, more: impl IntoIterator<Item = Instance>) {
+fn add(deps: &mut Arc<SortedSet<Instance>>, more: impl IntoIterator<Item = Instance>) {
     for instance in more {
         if !deps.contains(&instance) {
             Arc::make_mut(deps).insert(instance);

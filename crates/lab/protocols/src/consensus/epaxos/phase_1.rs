@@ -1,9 +1,8 @@
 //! Phase 1 (figure 2, steps 1 to 14): a replica proposes a command, and others add the interfering commands that they know.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_core::{NodeId, Out};
+use quorate_core::{NodeId, Out, SortedMap, SortedSet};
 
 use super::{
     Attempt, Attributes, Ballot, Command, Config, EPaxos, Instance, Message, Phase, Status, Vote,
@@ -21,7 +20,7 @@ impl EPaxos {
         let ends = [0, u64::MAX].map(|number| Instance { of: config.me, number });
         let own = self.slots.range(ends[0]..=ends[1]);
         let open = own.filter(|(instance, _)| !self.done.contains(instance));
-        let mut busy = BTreeSet::new();
+        let mut busy = SortedSet::new();
         for (_, slot) in open {
             match slot.vote.as_ref().and_then(|vote| vote.attributes.command) {
                 Some(command) => busy.insert(command.key),
@@ -61,7 +60,7 @@ impl EPaxos {
         let attributes = self.with_what_interferes(instance, bare);
         let vote = Vote { ballot, status: Status::PreAccepted, attributes: attributes.clone() };
         self.vote(instance, vote, out);
-        let phase = Phase::PreAccepting(BTreeMap::new());
+        let phase = Phase::PreAccepting(SortedMap::new());
         self.attempts.insert(instance, Attempt { ballot, phase });
         let peers =
             if ballot.round == 0 { config.fast_peers(config.me) } else { config.nodes.clone() };

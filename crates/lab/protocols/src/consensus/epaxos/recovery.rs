@@ -1,9 +1,7 @@
 //! Recovery (figure 3, explicit prepare): a replica that has waited too long for an instance finds out which command it may
 //! contain, and finishes it.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{NodeId, Out};
+use quorate_core::{NodeId, Out, SortedMap};
 
 use super::{
     Attempt, Attributes, Ballot, Config, EPaxos, Instance, Message, Phase, Record, Status, Timer,
@@ -55,7 +53,7 @@ impl EPaxos {
         let ballot = Ballot { round: slot.promised.round + 1, of: config.me };
         slot.promised = ballot;
         let slot = slot.clone();
-        let phase = Phase::Preparing(BTreeMap::from([(config.me, slot.vote.clone())]));
+        let phase = Phase::Preparing(SortedMap::from([(config.me, slot.vote.clone())]));
         out.persist(Record(instance, slot));
         self.attempts.insert(instance, Attempt { ballot, phase });
         broadcast(config, &Message::Prepare(instance, ballot), out);
@@ -108,7 +106,7 @@ impl EPaxos {
         config: &Config,
         instance: Instance,
         ballot: Ballot,
-        votes: &BTreeMap<NodeId, Option<Vote>>,
+        votes: &SortedMap<NodeId, Option<Vote>>,
         out: &mut Out<'_, Self>,
     ) {
         let cast = votes.values().flatten();
@@ -160,7 +158,7 @@ impl EPaxos {
 fn maybe_committed(
     config: &Config,
     instance: Instance,
-    votes: &BTreeMap<NodeId, Option<Vote>>,
+    votes: &SortedMap<NodeId, Option<Vote>>,
 ) -> Option<Attributes> {
     let said: Vec<&Attributes> = config
         .fast_peers(instance.of)

@@ -1,10 +1,8 @@
 //! The leader, and its helpers: a scout for phase 1 of a ballot, a commander for phase 2 of each slot.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::NodeId;
 use quorate_core::quorum::majority;
+use quorate_core::sorted::Entry;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 
 use super::{Accepted, Ballot, Command, Config, Mail, Message, Slot, everybody};
 
@@ -14,7 +12,7 @@ pub(super) struct Leader {
     ballot: Ballot,
     phase: Phase,
     /// What it is to have chosen, and doesn't know to be chosen yet.
-    proposals: BTreeMap<Slot, Command>,
+    proposals: SortedMap<Slot, Command>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -24,13 +22,13 @@ enum Phase {
     /// It has acceptors adopt its ballot.
     Scouting(Scout),
     /// A majority has adopted its ballot. Of the commanders, those that have not finished.
-    Active(BTreeMap<Slot, Commander>),
+    Active(SortedMap<Slot, Commander>),
 }
 
 /// Phase 1 for all slots together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Scout {
-    adopted_by: BTreeSet<NodeId>,
+    adopted_by: SortedSet<NodeId>,
     /// Of what those have accepted, the newest for each slot: pmax of the paper.
     accepted: Accepted,
 }
@@ -39,7 +37,7 @@ struct Scout {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Commander {
     command: Command,
-    accepted_by: BTreeSet<NodeId>,
+    accepted_by: SortedSet<NodeId>,
 }
 
 impl Leader {
@@ -48,7 +46,7 @@ impl Leader {
         // Its own acceptor adopts each of its ballots before any other hears of it, so this one is new even after a crash.
         let round = adopted.map_or(0, |ballot| ballot.round) + 1;
         let ballot = Ballot { round, of: config.me };
-        Leader { ballot, phase: Phase::Passive, proposals: BTreeMap::new() }
+        Leader { ballot, phase: Phase::Passive, proposals: SortedMap::new() }
     }
 
     pub(super) fn leads(&self) -> Option<Ballot> {
@@ -95,7 +93,7 @@ impl Leader {
     /// Spawns a commander, if it is active.
     fn command(&mut self, config: &Config, slot: Slot, command: Command, mail: &mut Mail) {
         if let Phase::Active(commanders) = &mut self.phase {
-            commanders.insert(slot, Commander { command, accepted_by: BTreeSet::new() });
+            commanders.insert(slot, Commander { command, accepted_by: SortedSet::new() });
             mail.extend(everybody(config).map(|to| (to, Message::P2a(self.ballot, slot, command))));
         }
     }
@@ -107,7 +105,7 @@ impl Leader {
         from: NodeId,
         ballot: Ballot,
         accepted: Accepted,
-        decisions: &BTreeMap<Slot, Command>,
+        decisions: &SortedMap<Slot, Command>,
         mail: &mut Mail,
     ) {
         self.on_ballot(config, ballot);
@@ -137,7 +135,7 @@ impl Leader {
         &mut self,
         config: &Config,
         adopted: Accepted,
-        decisions: &BTreeMap<Slot, Command>,
+        decisions: &SortedMap<Slot, Command>,
         mail: &mut Mail,
     ) {
         // §2, an acceptor's accepted pvalues bind later ballots: what an earlier ballot may have chosen for a slot goes
@@ -146,7 +144,7 @@ impl Leader {
             self.proposals.extend(adopted.iter().map(|(slot, (_, command))| (*slot, *command)));
         }
         self.proposals.retain(|slot, _| !decisions.contains_key(slot));
-        self.phase = Phase::Active(BTreeMap::new());
+        self.phase = Phase::Active(SortedMap::new());
         for (slot, command) in self.proposals.clone() {
             self.command(config, slot, command, mail);
         }

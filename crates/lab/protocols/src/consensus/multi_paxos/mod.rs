@@ -21,12 +21,12 @@ mod acceptor;
 mod leader;
 mod replica;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap};
 
 pub use super::paxos::Ballot;
 use acceptor::Acceptor;
@@ -54,7 +54,7 @@ impl fmt::Debug for Slot {
 }
 
 /// For each slot the newest ballot in which a command was accepted, and the command: the pvalues of the paper.
-pub type Accepted = BTreeMap<Slot, (Ballot, Command)>;
+pub type Accepted = SortedMap<Slot, (Ballot, Command)>;
 
 /// What a node knows before it starts.
 #[derive(Clone, Debug)]
@@ -119,7 +119,7 @@ pub enum Record {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Durable {
     acceptor: Acceptor,
-    decisions: BTreeMap<Slot, Command>,
+    decisions: SortedMap<Slot, Command>,
 }
 
 /// A node: a replica, a leader and an acceptor.

@@ -1,8 +1,8 @@
 //! The replica: it proposes the commands of clients, and performs the chosen ones, slot by slot.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use quorate_core::{Out, RequestId};
+use quorate_core::{Out, RequestId, SortedMap};
 
 use super::{Command, Config, Mail, Message, MultiPaxos, Record, Slot, everybody};
 
@@ -19,8 +19,8 @@ pub struct Replica {
     /// What it has proposed for no slot yet.
     requests: VecDeque<Command>,
     /// What it has proposed, for slots for which it knows no decision.
-    proposals: BTreeMap<Slot, Command>,
-    decisions: BTreeMap<Slot, Command>,
+    proposals: SortedMap<Slot, Command>,
+    decisions: SortedMap<Slot, Command>,
     /// The state: every command that was performed, in order.
     performed: Vec<Command>,
     /// The requests to be answered once their command is performed.
@@ -28,12 +28,12 @@ pub struct Replica {
 }
 
 impl Replica {
-    pub(super) fn new(config: &Config, decisions: BTreeMap<Slot, Command>) -> Self {
+    pub(super) fn new(config: &Config, decisions: SortedMap<Slot, Command>) -> Self {
         let mut replica = Replica {
             slot_in: Slot(1),
             slot_out: Slot(1),
             requests: VecDeque::new(),
-            proposals: BTreeMap::new(),
+            proposals: SortedMap::new(),
             decisions,
             performed: Vec::new(),
             waiting: Vec::new(),
@@ -46,7 +46,7 @@ impl Replica {
     }
 
     /// Which command is chosen for a slot, as far as this replica knows.
-    pub fn decisions(&self) -> &BTreeMap<Slot, Command> {
+    pub fn decisions(&self) -> &SortedMap<Slot, Command> {
         &self.decisions
     }
 

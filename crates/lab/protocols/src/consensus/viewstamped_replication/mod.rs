@@ -23,13 +23,12 @@ mod normal;
 mod recovery;
 mod view_change;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::quorum::majority;
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap};
 
 use recovery::Recovery;
 use view_change::Votes;
@@ -243,13 +242,13 @@ pub struct Replica {
     last_normal: View,
     log: Vec<Operation>,
     commit: OpNumber,
-    client_table: BTreeMap<u64, Entry>,
+    client_table: SortedMap<u64, Entry>,
     /// How far each backup's log is complete, at a primary.
-    prepared: BTreeMap<NodeId, OpNumber>,
+    prepared: SortedMap<NodeId, OpNumber>,
     votes: Votes,
     recovery: Recovery,
     /// What clients have asked here and wait for.
-    waiting: BTreeMap<RequestId, Operation>,
+    waiting: SortedMap<RequestId, Operation>,
 }
 
 impl Replica {
@@ -304,10 +303,10 @@ impl Replica {
         self.last_normal = view;
         self.votes = Votes::default();
         self.recovery = Recovery::default();
-        self.prepared = BTreeMap::new();
+        self.prepared = SortedMap::new();
         self.log = known.log;
         self.commit = self.commit.min(self.op_number());
-        self.client_table = BTreeMap::new();
+        self.client_table = SortedMap::new();
         if !config.mutants.has("forgets_the_client_table") {
             self.rebuild_the_client_table();
         }
@@ -385,11 +384,11 @@ impl Protocol for Replica {
             last_normal: View(0),
             log: Vec::new(),
             commit: OpNumber(0),
-            client_table: BTreeMap::new(),
-            prepared: BTreeMap::new(),
+            client_table: SortedMap::new(),
+            prepared: SortedMap::new(),
             votes: Votes::default(),
             recovery: Recovery::default(),
-            waiting: BTreeMap::new(),
+            waiting: SortedMap::new(),
         };
         // No message leaves a replica before its first boot is durable. So a replica that finds no boot has never sent a
         // message.

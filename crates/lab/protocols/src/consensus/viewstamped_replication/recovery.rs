@@ -1,8 +1,6 @@
 //! Recovery (section 4.3): f + 1 other replicas together still know what a replica has forgotten.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{NodeId, Out};
+use quorate_core::{NodeId, Out, SortedMap};
 
 use super::{Config, Known, Message, Nonce, Replica, Status, Timer, View, broadcast};
 
@@ -13,14 +11,14 @@ type Answer = (View, Option<Known>);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Recovery {
     nonce: Nonce,
-    answers: BTreeMap<NodeId, Answer>,
+    answers: SortedMap<NodeId, Answer>,
 }
 
 impl Replica {
     /// Step 1.
     pub(super) fn recover_with(&mut self, config: &Config, nonce: Nonce, out: &mut Out<'_, Self>) {
         self.status = Status::Recovering;
-        self.recovery = Recovery { nonce, answers: BTreeMap::new() };
+        self.recovery = Recovery { nonce, answers: SortedMap::new() };
         self.plead(config, out);
     }
 

@@ -1,9 +1,7 @@
 //! View changes (section 4.2): f + 1 replicas send their state to the next primary, which begins with the newest log of
 //! them.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{NodeId, Out};
+use quorate_core::{NodeId, Out, SortedMap, SortedSet};
 
 use super::{Config, Known, Message, Replica, Status, Timer, View, Vote, broadcast};
 
@@ -11,9 +9,9 @@ use super::{Config, Known, Message, Replica, Status, Timer, View, Vote, broadcas
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Votes {
     /// Who else is on its way.
-    on_the_way: BTreeSet<NodeId>,
+    on_the_way: SortedSet<NodeId>,
     /// At its primary: what others know.
-    told: BTreeMap<NodeId, Vote>,
+    told: SortedMap<NodeId, Vote>,
     has_told: bool,
 }
 

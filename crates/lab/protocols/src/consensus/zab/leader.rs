@@ -1,9 +1,7 @@
 //! The leader's part of all three phases.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use quorate_core::quorum::{majority, reached_by_majority};
-use quorate_core::{NodeId, Out};
+use quorate_core::{NodeId, Out, SortedMap, SortedSet};
 
 use super::{
     Change, Config, Epoch, Message, Record, Role, Timer, Transaction, Zab, Zxid, broadcast,
@@ -13,7 +11,7 @@ impl Zab {
     /// No word from a leader for too long: stands.
     pub(super) fn stand(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         let promised = self.durable.promised;
-        self.role = Role::Standing(BTreeMap::from([(config.me, promised)]));
+        self.role = Role::Standing(SortedMap::from([(config.me, promised)]));
         broadcast(config, &Message::Stand(promised), out);
         out.arm(Timer::LeaderTimeout, config.leader_timeout.clone());
     }
@@ -50,7 +48,7 @@ impl Zab {
         self.durable.promised = epoch;
         out.persist(Record::Promised(epoch));
         let own = (self.durable.acknowledged, self.durable.history.clone());
-        self.role = Role::Discovering(BTreeMap::from([(config.me, own)]));
+        self.role = Role::Discovering(SortedMap::from([(config.me, own)]));
         broadcast(config, &Message::NewEpoch(epoch), out);
     }
 
@@ -99,7 +97,7 @@ impl Zab {
         self.durable.acknowledged = epoch;
         let history = self.durable.history.clone();
         out.persist(Record::Acknowledged(epoch, history.clone()));
-        self.role = Role::Synchronising(BTreeSet::from([config.me]));
+        self.role = Role::Synchronising(SortedSet::from([config.me]));
         for follower in followers {
             out.send(follower, Message::NewLeader(epoch, history.clone()));
         }

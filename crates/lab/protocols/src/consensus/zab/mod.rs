@@ -27,12 +27,11 @@
 mod follower;
 mod leader;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 /// The time of one leader; 0 before the first.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -158,13 +157,13 @@ enum Role {
     /// It follows a leader, prospective or not.
     Following(NodeId),
     /// It is a prospective leader, and knows the last promises of these nodes.
-    Standing(BTreeMap<NodeId, Epoch>),
+    Standing(SortedMap<NodeId, Epoch>),
     /// A majority has sent its promises: phase 1, with the histories of the nodes that have promised the new epoch.
-    Discovering(BTreeMap<NodeId, (Epoch, Vec<Transaction>)>),
+    Discovering(SortedMap<NodeId, (Epoch, Vec<Transaction>)>),
     /// It has chosen a history: phase 2, with the nodes that have acknowledged it.
-    Synchronising(BTreeSet<NodeId>),
+    Synchronising(SortedSet<NodeId>),
     /// Phase 3, with the last transaction that each node in the epoch has acknowledged.
-    Broadcasting(BTreeMap<NodeId, Zxid>),
+    Broadcasting(SortedMap<NodeId, Zxid>),
 }
 
 /// A node of ZAB.
@@ -177,7 +176,7 @@ pub struct Zab {
     /// What it has delivered since it started, in order.
     delivered: Vec<Transaction>,
     /// The requests to be answered when their change is delivered.
-    waiting: BTreeMap<Change, RequestId>,
+    waiting: SortedMap<Change, RequestId>,
 }
 
 impl Zab {
@@ -283,7 +282,7 @@ impl Protocol for Zab {
             role: Role::Looking,
             committed: Zxid::default(),
             delivered: Vec::new(),
-            waiting: BTreeMap::new(),
+            waiting: SortedMap::new(),
         }
     }
 

@@ -1,8 +1,6 @@
 //! The master: it decides who is in the chain, and tells all.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{Input, NodeId, Out};
+use quorate_core::{Input, NodeId, Out, SortedMap, SortedSet};
 
 use super::{Chain, Config, Message, Node, Timer};
 use crate::replication::Server;
@@ -12,11 +10,11 @@ use crate::replication::Server;
 pub struct Master {
     chain: Chain,
     /// The last run of each node that was in the chain. A server that has left it does not return as the same.
-    runs: BTreeMap<NodeId, u64>,
+    runs: SortedMap<NodeId, u64>,
     /// Who has sent a heartbeat since the last look.
-    heard: BTreeSet<NodeId>,
+    heard: SortedSet<NodeId>,
     /// The nodes that have ever sent one. Their first start is on their disks.
-    started: BTreeSet<NodeId>,
+    started: SortedSet<NodeId>,
 }
 
 impl Master {
@@ -25,8 +23,8 @@ impl Master {
         Master {
             chain: Chain::first(config),
             runs,
-            heard: BTreeSet::new(),
-            started: BTreeSet::new(),
+            heard: SortedSet::new(),
+            started: SortedSet::new(),
         }
     }
 

@@ -1,8 +1,6 @@
 //! A server of the chain.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{Input, Out, RequestId};
+use quorate_core::{Input, Out, RequestId, SortedMap};
 
 use super::{Chain, Config, Message, Node, Part, Timer, Update};
 use crate::replication::{Name, Request, Response, Server, Value, held};
@@ -22,7 +20,7 @@ pub struct Replica {
     has_next_confirmed: bool,
     begun: u64,
     /// What its clients wait for.
-    waiting: BTreeMap<Name, (RequestId, Request)>,
+    waiting: SortedMap<Name, (RequestId, Request)>,
 }
 
 impl Replica {
@@ -37,7 +35,7 @@ impl Replica {
             committed: 0,
             has_next_confirmed: is_first,
             begun: 0,
-            waiting: BTreeMap::new(),
+            waiting: SortedMap::new(),
         };
         // Held back until the run is durable.
         out.send(config.master, Message::Alive(run, replica.chain.number));

@@ -1,8 +1,6 @@
 //! The requests of a node's clients: it asks the home nodes of the key, and others if those do not answer.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{NodeId, Out, RequestId};
+use quorate_core::{NodeId, Out, RequestId, SortedMap};
 
 use super::{Config, Dynamo, Key, Message, Request, Response, Siblings, Timer, Version};
 use crate::replication::Name;
@@ -15,9 +13,9 @@ pub(super) struct Operation {
     /// What is to be kept, if it is a write.
     write: Option<Siblings>,
     /// The nodes that were asked, each with the home node that it stands for.
-    asked: BTreeMap<NodeId, NodeId>,
+    asked: SortedMap<NodeId, NodeId>,
     /// What those had that have answered.
-    answers: BTreeMap<NodeId, Siblings>,
+    answers: SortedMap<NodeId, Siblings>,
 }
 
 impl Operation {
@@ -50,7 +48,7 @@ impl Dynamo {
             }
         };
         let asked = config.home(key).iter().map(|node| (*node, *node)).collect();
-        let operation = Operation { id, key, write, asked, answers: BTreeMap::new() };
+        let operation = Operation { id, key, write, asked, answers: SortedMap::new() };
         if self.operations.is_empty() {
             out.arm(Timer::Retry, config.reply_timeout.clone());
         }

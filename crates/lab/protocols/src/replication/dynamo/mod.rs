@@ -24,12 +24,11 @@
 mod coordinator;
 mod siblings;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap, SortedSet};
 
 use super::{Name, Server, Value};
 
@@ -157,9 +156,9 @@ pub enum Record {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Durable {
     run: u64,
-    data: BTreeMap<Key, Siblings>,
+    data: SortedMap<Key, Siblings>,
     /// What it keeps for others.
-    hints: BTreeMap<(NodeId, Key), Siblings>,
+    hints: SortedMap<(NodeId, Key), Siblings>,
 }
 
 impl Durable {
@@ -178,9 +177,9 @@ impl Durable {
 pub struct Dynamo {
     durable: Durable,
     begun: u64,
-    operations: BTreeMap<Name, Operation>,
+    operations: SortedMap<Name, Operation>,
     /// The writes that its clients have read or made, key by key.
-    contexts: BTreeMap<Key, BTreeSet<Name>>,
+    contexts: SortedMap<Key, SortedSet<Name>>,
 }
 
 impl Dynamo {
@@ -190,12 +189,12 @@ impl Dynamo {
     }
 
     /// All that it has as a home node.
-    pub fn data(&self) -> &BTreeMap<Key, Siblings> {
+    pub fn data(&self) -> &SortedMap<Key, Siblings> {
         &self.durable.data
     }
 
     /// For whom it keeps what.
-    pub fn hints(&self) -> &BTreeMap<(NodeId, Key), Siblings> {
+    pub fn hints(&self) -> &SortedMap<(NodeId, Key), Siblings> {
         &self.durable.hints
     }
 
@@ -341,7 +340,7 @@ impl Protocol for Dynamo {
 
     fn recover(config: &Config, durable: Durable, out: &mut Out<'_, Self>) -> Self {
         let run = durable.run + 1;
-        let (operations, contexts) = (BTreeMap::new(), BTreeMap::new());
+        let (operations, contexts) = (SortedMap::new(), SortedMap::new());
         let mut node = Dynamo { durable, begun: 0, operations, contexts };
         node.persist(Record::Started(run), out);
         out.arm(Timer::Upkeep, config.pause.clone());

@@ -1,7 +1,8 @@
 //! The versions of a value that were written concurrently.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+
+use quorate_core::{SortedMap, SortedSet};
 
 use super::{Config, Digest};
 use crate::placement::hash;
@@ -13,12 +14,12 @@ pub struct Version {
     /// What was written.
     pub value: Value,
     /// All writes that its writer knew, and those that their writers knew.
-    pub past: BTreeSet<Name>,
+    pub past: SortedSet<Name>,
 }
 
 /// Versions of which none was written in knowledge of another, by the names of their writes.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct Siblings(BTreeMap<Name, Version>);
+pub struct Siblings(SortedMap<Name, Version>);
 
 impl fmt::Debug for Siblings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -29,7 +30,7 @@ impl fmt::Debug for Siblings {
 
 impl Siblings {
     pub(super) fn one(name: Name, version: Version) -> Self {
-        Siblings(BTreeMap::from([(name, version)]))
+        Siblings(SortedMap::from([(name, version)]))
     }
 
     /// The values, side by side.
@@ -38,7 +39,7 @@ impl Siblings {
     }
 
     /// All writes that are here, or were replaced by one that is.
-    pub fn known(&self) -> BTreeSet<Name> {
+    pub fn known(&self) -> SortedSet<Name> {
         let past = self.0.values().flat_map(|version| version.past.iter().copied());
         self.0.keys().copied().chain(past).collect()
     }
@@ -47,7 +48,7 @@ impl Siblings {
     pub(super) fn merge(&mut self, config: &Config, others: &Siblings) -> bool {
         let before: Vec<Name> = self.0.keys().copied().collect();
         self.0.extend(others.0.iter().map(|(name, version)| (*name, version.clone())));
-        let replaced: BTreeSet<Name> =
+        let replaced: SortedSet<Name> =
             self.0.values().flat_map(|version| version.past.iter().copied()).collect();
         self.0.retain(|name, _| !replaced.contains(name));
         if config.mutants.has("the_last_write_wins") {

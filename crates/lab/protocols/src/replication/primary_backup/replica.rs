@@ -1,8 +1,6 @@
 //! A server: the primary, the backup, or a spare one.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{Input, NodeId, Out, RequestId};
+use quorate_core::{Input, NodeId, Out, RequestId, SortedMap};
 
 use super::{Config, Entry, Message, Node, Part, Record, Timer, View};
 use crate::replication::{Name, Request, Response, Server, Value, held};
@@ -37,13 +35,13 @@ pub struct Replica {
     confirmed: usize,
     begun: u64,
     /// What its clients wait for.
-    waiting: BTreeMap<Name, (RequestId, Request)>,
+    waiting: SortedMap<Name, (RequestId, Request)>,
 }
 
 impl Replica {
     pub(super) fn new(config: &Config, mut stored: Stored, out: &mut Out<'_, Node>) -> Self {
         stored.run += 1;
-        let mut replica = Replica { stored, confirmed: 0, begun: 0, waiting: BTreeMap::new() };
+        let mut replica = Replica { stored, confirmed: 0, begun: 0, waiting: SortedMap::new() };
         replica.store(out);
         if replica.is_alone(config.me) {
             replica.confirmed = replica.stored.history.len();

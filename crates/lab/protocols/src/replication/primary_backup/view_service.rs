@@ -1,8 +1,6 @@
 //! The view service: it decides which server is the primary, and which one the backup.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{Input, NodeId, Out};
+use quorate_core::{Input, NodeId, Out, SortedSet};
 
 use super::{Config, Message, Node, Record, Timer, View};
 
@@ -13,13 +11,13 @@ pub struct ViewService {
     /// Whether the primary has said that its backup has everything.
     is_backup_ready: bool,
     /// Who has sent a heartbeat since the last look.
-    heard: BTreeSet<NodeId>,
+    heard: SortedSet<NodeId>,
 }
 
 impl ViewService {
     pub(super) fn new(config: &Config, view: View, out: &mut Out<'_, Node>) -> Self {
         out.arm(Timer::Look, config.failure_timeout.clone());
-        ViewService { view, is_backup_ready: false, heard: BTreeSet::new() }
+        ViewService { view, is_backup_ready: false, heard: SortedSet::new() }
     }
 
     /// The present view.

@@ -3,9 +3,7 @@
 //! An operation is a plain function that reads and writes base registers. It is run from its start after each answer of the
 //! memory. Accesses that were answered return what they returned before. The first new one stops the function, through `?`.
 
-use std::collections::BTreeSet;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedSet};
 
 use super::{Config, Level, Message, Register, Response, WRITER, Word};
 use crate::replication::abd_register::Tag;
@@ -231,7 +229,7 @@ impl<'a> Run<'a> {
     }
 
     fn scan(&mut self) -> Step<Vec<u64>> {
-        let mut moved = BTreeSet::new();
+        let mut moved = SortedSet::new();
         let mut old = self.collect()?;
         while !self.has("collects_once") {
             let new = self.collect()?;

@@ -1,9 +1,8 @@
 //! The base registers, which behave as badly as their level allows.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap};
 
 use super::Message;
 use crate::replication::abd_register::Tag;
@@ -69,9 +68,9 @@ impl fmt::Debug for Word {
 /// All base registers. One that was never written holds 0.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Memory {
-    words: BTreeMap<Register, Word>,
+    words: SortedMap<Register, Word>,
     /// The writes that have begun and not ended.
-    writing: BTreeMap<Register, Word>,
+    writing: SortedMap<Register, Word>,
 }
 
 impl Memory {
@@ -87,7 +86,7 @@ impl Memory {
 
     pub(super) fn new(set: Option<Register>) -> Self {
         let words = set.into_iter().map(|register| (register, Word::bit(true))).collect();
-        Memory { words, writing: BTreeMap::new() }
+        Memory { words, writing: SortedMap::new() }
     }
 
     /// A read takes one step here. That hides nothing: whatever a longer read may return, it may return at one of its moments.

@@ -1,8 +1,6 @@
 //! A client: it caches where tablets are, and looks them up again when a server does not answer.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{Input, NodeId, Out, RequestId};
+use quorate_core::{Input, NodeId, Out, RequestId, SortedMap};
 
 use super::{Bigtable, Config, Message, Request, Tablet, Timer};
 
@@ -10,9 +8,9 @@ use super::{Bigtable, Config, Message, Request, Tablet, Timer};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Client {
     /// The requests that have no answer.
-    pub waiting: BTreeMap<Request, RequestId>,
+    pub waiting: SortedMap<Request, RequestId>,
     /// The server of each tablet, as the root last said.
-    pub locations: BTreeMap<Tablet, NodeId>,
+    pub locations: SortedMap<Tablet, NodeId>,
 }
 
 impl Client {

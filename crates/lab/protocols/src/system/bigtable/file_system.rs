@@ -1,9 +1,8 @@
 //! The file system: the commit log and the SSTables of each tablet. It outlives the servers that write them.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_core::{Input, Out};
+use quorate_core::{Input, Out, SortedMap};
 
 use super::{Bigtable, Config, Epoch, Message, Record, Row, Stamp, Table, Tablet};
 
@@ -48,7 +47,7 @@ impl fmt::Debug for Files {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct FileSystem {
     /// The files of each tablet that has been opened.
-    pub tablets: BTreeMap<Tablet, Files>,
+    pub tablets: SortedMap<Tablet, Files>,
 }
 
 impl FileSystem {

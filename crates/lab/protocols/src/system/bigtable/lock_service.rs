@@ -1,8 +1,6 @@
 //! The lock service, with the master inside: a server is alive while it has its lock, and only then has tablets.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{Input, NodeId, Out};
+use quorate_core::{Input, NodeId, Out, SortedMap};
 
 use super::{Bigtable, Config, Epoch, Message, Record, Session, Tablet, Timer};
 
@@ -10,9 +8,9 @@ use super::{Bigtable, Config, Epoch, Message, Record, Session, Tablet, Timer};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LockService {
     /// The newest session of each server, and whether it has its lock.
-    pub locks: BTreeMap<NodeId, (Session, bool)>,
+    pub locks: SortedMap<NodeId, (Session, bool)>,
     /// The newest assignment of each tablet. It ends with the lock of its session.
-    pub root: BTreeMap<Tablet, (Epoch, NodeId, Session)>,
+    pub root: SortedMap<Tablet, (Epoch, NodeId, Session)>,
 }
 
 impl LockService {

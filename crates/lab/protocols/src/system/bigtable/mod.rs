@@ -27,11 +27,10 @@ mod file_system;
 mod lock_service;
 mod tablet_server;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap};
 
 use super::numbered::numbered;
 pub use client::Client;
@@ -71,7 +70,7 @@ impl Row {
 }
 
 /// Rows in their order, each with its newest write: a memtable, or an SSTable.
-pub type Table = BTreeMap<Row, Stamp>;
+pub type Table = SortedMap<Row, Stamp>;
 
 /// What a client asks. Different requests have different timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

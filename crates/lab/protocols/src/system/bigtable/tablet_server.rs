@@ -1,9 +1,9 @@
 //! A tablet server: it keeps its lock alive, loads the tablets that it is given, and serves their rows.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::mem::take;
 
-use quorate_core::{Input, NodeId, Out};
+use quorate_core::{Input, NodeId, Out, SortedMap};
 
 use super::{
     Bigtable, Change, Config, Epoch, Files, Message, Record, Request, Row, Session, Stamp, Table,
@@ -34,9 +34,9 @@ pub struct TabletServer {
     /// Its session with the lock service.
     pub session: Session,
     /// The tablets whose files it waits for.
-    pub loading: BTreeMap<Tablet, Epoch>,
+    pub loading: SortedMap<Tablet, Epoch>,
     /// The tablets that it has in memory.
-    pub loaded: BTreeMap<Tablet, Loaded>,
+    pub loaded: SortedMap<Tablet, Loaded>,
     /// The last attempt to renew the lock that was made, that has succeeded, and whose time is over.
     attempted: u64,
     renewed: u64,

@@ -1,8 +1,6 @@
 //! A chunkserver: it keeps a replica, and while it has the lease it chooses the offsets of records.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{Input, NodeId, Out};
+use quorate_core::{Input, NodeId, Out, SortedMap, SortedSet};
 
 use super::{Config, Data, Durable, Gfs, Message, Offset, Record, Timer, Version};
 
@@ -12,7 +10,7 @@ struct Pending {
     client: NodeId,
     data: Data,
     /// The secondaries that have not answered.
-    silent: BTreeSet<NodeId>,
+    silent: SortedSet<NodeId>,
 }
 
 /// A chunkserver. Its version and its replica are on its disk.
@@ -21,17 +19,17 @@ pub struct Chunkserver {
     /// The version of its replica.
     pub version: Version,
     /// Its replica. An offset without a record is padding.
-    pub chunk: BTreeMap<Offset, Data>,
+    pub chunk: SortedMap<Offset, Data>,
     /// The secondaries, while it has the lease.
     secondaries: Option<Vec<NodeId>>,
-    pending: BTreeMap<Offset, Pending>,
+    pending: SortedMap<Offset, Pending>,
 }
 
 impl Chunkserver {
     pub(super) fn recover(config: &Config, durable: Durable) -> Self {
         let is_first = config.chunkservers.iter().take(config.replicas).any(|it| *it == config.me);
         let version = durable.version.max(Version(is_first.into()));
-        Chunkserver { version, chunk: durable.chunk, secondaries: None, pending: BTreeMap::new() }
+        Chunkserver { version, chunk: durable.chunk, secondaries: None, pending: SortedMap::new() }
     }
 
     /// Whether it believes that it has the lease.

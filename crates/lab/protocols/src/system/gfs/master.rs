@@ -1,9 +1,8 @@
 //! The master: it raises the version of the chunk, has missing replicas copied, and grants the lease.
 
-use std::collections::BTreeSet;
 use std::mem::take;
 
-use quorate_core::{Input, NodeId, Out};
+use quorate_core::{Input, NodeId, Out, SortedSet};
 
 use super::{Config, Durable, Gfs, Message, Record, Timer, Version};
 
@@ -11,9 +10,9 @@ use super::{Config, Durable, Gfs, Message, Record, Timer, Version};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Round {
     /// The chunkservers that have taken the version.
-    pub taken: BTreeSet<NodeId>,
+    pub taken: SortedSet<NodeId>,
     /// Those that were offered it and have not answered.
-    pub silent: BTreeSet<NodeId>,
+    pub silent: SortedSet<NodeId>,
     /// The last that was to get a copy, if any.
     recruit: Option<NodeId>,
     /// False after a copy has failed, so that a dead spare does not delay the lease again.
@@ -41,11 +40,11 @@ pub struct Master {
     /// The highest version that it has offered.
     pub offered: Version,
     /// The chunkservers that it knows to have the version.
-    pub holders: BTreeSet<NodeId>,
+    pub holders: SortedSet<NodeId>,
     /// What it is doing.
     pub phase: Phase,
     /// The clients that wait for a primary.
-    asking: BTreeSet<NodeId>,
+    asking: SortedSet<NodeId>,
     /// The last chunkserver that did not answer. The search for a spare begins after it.
     suspect: NodeId,
 }
@@ -55,9 +54,9 @@ impl Master {
         let mut master = Master {
             version: durable.version.max(Version(1)),
             offered: durable.offered.max(Version(1)),
-            holders: BTreeSet::new(),
+            holders: SortedSet::new(),
             phase: Phase::Idle,
-            asking: BTreeSet::new(),
+            asking: SortedSet::new(),
             suspect: config.master,
         };
         if durable.offered == Version(0) {
@@ -100,7 +99,7 @@ impl Master {
     fn raise(
         &mut self,
         config: &Config,
-        mut servers: BTreeSet<NodeId>,
+        mut servers: SortedSet<NodeId>,
         may_copy: bool,
         out: &mut Out<'_, Gfs>,
     ) {
@@ -112,7 +111,7 @@ impl Master {
         }
         out.persist(Record::Offered(self.offered));
         servers.iter().for_each(|to| out.send(*to, Message::Raise(self.version, self.offered)));
-        let round = Round { taken: BTreeSet::new(), silent: servers, recruit: None, may_copy };
+        let round = Round { taken: SortedSet::new(), silent: servers, recruit: None, may_copy };
         self.phase = Phase::Raising(round);
         out.arm(Timer::Round, config.round_timeout..config.round_timeout);
     }
@@ -156,7 +155,7 @@ impl Master {
         self.raise(config, taken, may_copy, out);
     }
 
-    fn grant(&mut self, config: &Config, holders: BTreeSet<NodeId>, out: &mut Out<'_, Gfs>) {
+    fn grant(&mut self, config: &Config, holders: SortedSet<NodeId>, out: &mut Out<'_, Gfs>) {
         let Some(&primary) = holders.first() else { return };
         self.version = self.offered;
         // Section 4.5: the version is durable everywhere before a client can write.

@@ -26,11 +26,10 @@
 mod chunkserver;
 mod master;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap};
 
 use super::numbered::numbered;
 pub use chunkserver::Chunkserver;
@@ -128,7 +127,7 @@ pub enum Record {
 pub struct Durable {
     offered: Version,
     version: Version,
-    chunk: BTreeMap<Offset, Data>,
+    chunk: SortedMap<Offset, Data>,
 }
 
 /// A client. It has no disk.
@@ -137,7 +136,7 @@ pub struct Client {
     /// The primary, as the master last said.
     pub primary: Option<NodeId>,
     /// The appends that have not succeeded.
-    pub waiting: BTreeMap<Data, RequestId>,
+    pub waiting: SortedMap<Data, RequestId>,
 }
 
 /// A node.

@@ -1,9 +1,8 @@
 //! The master: it hands out tasks, pings the workers, and has tasks run again.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{discriminant, replace};
 
-use quorate_core::{NodeId, Out, RequestId};
+use quorate_core::{NodeId, Out, RequestId, SortedMap, SortedSet};
 
 use super::{Config, Job, MapReduce, Message, Record, Task, Timer};
 
@@ -22,13 +21,13 @@ pub struct Master {
     /// How far the job is.
     pub job: Job,
     /// The tasks, while the job runs.
-    pub tasks: BTreeMap<Task, Status>,
+    pub tasks: SortedMap<Task, Status>,
     /// The workers that have been silent from one ping to the next, and since then.
-    pub dead: BTreeSet<NodeId>,
+    pub dead: SortedSet<NodeId>,
     /// The workers that have said nothing since the last ping.
-    silent: BTreeSet<NodeId>,
+    silent: SortedSet<NodeId>,
     /// The tasks that were running at the last ping.
-    old: BTreeSet<Task>,
+    old: SortedSet<Task>,
     clients: Vec<RequestId>,
 }
 
@@ -145,7 +144,7 @@ impl Master {
     /// Gives a task to a worker that has none of its kind. So reduce tasks cannot keep a lost map task from running again.
     fn assign(&mut self, config: &Config, task: Task, out: &mut Out<'_, MapReduce>) {
         let same_kind = self.running().filter(|(it, _)| discriminant(it) == discriminant(&task));
-        let busy: BTreeSet<NodeId> = same_kind.map(|(_, worker)| worker).collect();
+        let busy: SortedSet<NodeId> = same_kind.map(|(_, worker)| worker).collect();
         let free = config.workers.iter().find(|it| !busy.contains(it) && !self.dead.contains(it));
         if let (Some(worker), Some(Status::Open(workers))) = (free, self.tasks.get_mut(&task)) {
             workers.push(*worker);

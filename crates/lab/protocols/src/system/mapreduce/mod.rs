@@ -22,11 +22,10 @@
 mod master;
 mod worker;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedMap};
 
 pub use master::{Master, Status};
 pub use worker::{Reducing, Worker};
@@ -51,7 +50,7 @@ impl fmt::Debug for Task {
 
 /// How often each of some words occurs.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct Counts(pub BTreeMap<&'static str, u64>);
+pub struct Counts(pub SortedMap<&'static str, u64>);
 
 impl Counts {
     /// The reduce function: adds the counts of equal words.
@@ -150,7 +149,7 @@ pub enum Record {
 }
 
 /// The output files, by the reduce tasks that write them.
-pub type Files = BTreeMap<Task, Counts>;
+pub type Files = SortedMap<Task, Counts>;
 
 /// A node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

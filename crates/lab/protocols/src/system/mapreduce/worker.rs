@@ -1,8 +1,6 @@
 //! A worker: it runs tasks, and keeps the output of its map tasks for the reduce tasks to fetch.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{NodeId, Out};
+use quorate_core::{NodeId, Out, SortedMap, SortedSet};
 
 use super::{Config, Counts, MapReduce, Message, Task, Timer, partition};
 
@@ -10,7 +8,7 @@ use super::{Config, Counts, MapReduce, Message, Task, Timer, partition};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Reducing {
     /// It has the regions of these map tasks, and needs more.
-    Fetching(BTreeMap<Task, Counts>),
+    Fetching(SortedMap<Task, Counts>),
     /// It has all regions, and will have this output.
     Running(Counts),
     /// It has sent this output to the file system.
@@ -21,11 +19,11 @@ pub enum Reducing {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Worker {
     /// The map tasks that run.
-    pub mapping: BTreeSet<Task>,
+    pub mapping: SortedSet<Task>,
     /// The output of each map task that it has finished, with one region for each reduce task that gets any words.
-    pub output: BTreeMap<Task, BTreeMap<Task, Counts>>,
+    pub output: SortedMap<Task, SortedMap<Task, Counts>>,
     /// The reduce tasks that it has begun.
-    pub reducing: BTreeMap<Task, Reducing>,
+    pub reducing: SortedMap<Task, Reducing>,
 }
 
 impl Worker {
@@ -89,7 +87,7 @@ impl Worker {
         out: &mut Out<'_, MapReduce>,
     ) {
         let missing: Vec<&(Task, NodeId)> =
-            match self.reducing.entry(task).or_insert(Reducing::Fetching(BTreeMap::new())) {
+            match self.reducing.entry(task).or_insert(Reducing::Fetching(SortedMap::new())) {
                 Reducing::Fetching(regions) => {
                     maps.iter().filter(|(map, _)| !regions.contains_key(map)).collect()
                 }
@@ -148,8 +146,8 @@ impl Worker {
 }
 
 /// The map function, with a combiner (section 4.3): the words of a split, counted and partitioned.
-fn map(text: &'static str, partitions: usize) -> BTreeMap<Task, Counts> {
-    let mut regions: BTreeMap<Task, Counts> = BTreeMap::new();
+fn map(text: &'static str, partitions: usize) -> SortedMap<Task, Counts> {
+    let mut regions: SortedMap<Task, Counts> = SortedMap::new();
     for word in text.split_whitespace() {
         *regions.entry(partition(word, partitions)).or_default().0.entry(word).or_default() += 1;
     }

@@ -1,8 +1,6 @@
 //! A broker: the leader appends and commits records, and the followers fetch them.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{Input, NodeId};
+use quorate_core::{Input, NodeId, SortedMap, SortedSet};
 
 use super::{
     Config, Durable, Effects, End, Entry, Epoch, Message, Partition, Record, ReplicatedLog,
@@ -18,13 +16,13 @@ pub struct Broker {
     /// The records before this offset are committed.
     high_watermark: usize,
     /// Of the leader: the in-sync replicas that it has proposed. The controller may have accepted them already.
-    proposed: Option<BTreeSet<NodeId>>,
+    proposed: Option<SortedSet<NodeId>>,
     /// Of the leader: how much of its log each follower has, by the fetches of this epoch.
-    fetched: BTreeMap<NodeId, usize>,
+    fetched: SortedMap<NodeId, usize>,
     /// Of the leader: the followers whose fetches wait for the next record.
-    waiting: BTreeSet<NodeId>,
+    waiting: SortedSet<NodeId>,
     /// Of the leader: the client that waits for each offset.
-    unacknowledged: BTreeMap<usize, NodeId>,
+    unacknowledged: SortedMap<usize, NodeId>,
 }
 
 impl Broker {
@@ -40,9 +38,9 @@ impl Broker {
             log: durable.log,
             high_watermark: durable.high_watermark,
             proposed: durable.proposed,
-            fetched: BTreeMap::new(),
-            waiting: BTreeSet::new(),
-            unacknowledged: BTreeMap::new(),
+            fetched: SortedMap::new(),
+            waiting: SortedSet::new(),
+            unacknowledged: SortedMap::new(),
         };
         out.arm(Timer::Tick, config.tick..config.tick);
         broker.take_role(config, out);
@@ -70,7 +68,7 @@ impl Broker {
     }
 
     /// The in-sync replicas that it has proposed, until it hears of the outcome.
-    pub fn proposed(&self) -> Option<&BTreeSet<NodeId>> {
+    pub fn proposed(&self) -> Option<&SortedSet<NodeId>> {
         self.proposed.as_ref()
     }
 
@@ -214,7 +212,7 @@ impl Broker {
         let has_caught_up = end.offset >= self.high_watermark.max(inherited)
             || config.mutants.has("lets_any_follower_join");
         if has_caught_up && !self.partition.isr.contains(&from) {
-            self.propose(config, &self.partition.isr | &BTreeSet::from([from]), out);
+            self.propose(config, &self.partition.isr | &SortedSet::from([from]), out);
         }
         self.advance(config, out);
     }
@@ -260,7 +258,7 @@ impl Broker {
     }
 
     /// There is one proposal for each version, also across a crash: the controller may accept it at any later time.
-    fn propose(&mut self, config: &Config, isr: BTreeSet<NodeId>, out: &mut Effects<'_>) {
+    fn propose(&mut self, config: &Config, isr: SortedSet<NodeId>, out: &mut Effects<'_>) {
         if self.proposed.is_none() {
             out.persist(Record::Proposed(isr.clone()));
             self.proposed = Some(isr);

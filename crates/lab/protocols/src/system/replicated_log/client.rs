@@ -1,8 +1,6 @@
 //! A client: an idempotent producer, and a member of the consumer group.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{Input, RequestId};
+use quorate_core::{Input, RequestId, SortedMap};
 
 use super::{
     Config, Effects, Message, Partition, ReplicatedLog, Request, Response, Sequence, Timer, Value,
@@ -15,7 +13,7 @@ pub struct Client {
     /// The name of the last record that it has produced.
     last: Option<Sequence>,
     /// The records that are not acknowledged, by their numbers.
-    pending: BTreeMap<usize, (RequestId, Value)>,
+    pending: SortedMap<usize, (RequestId, Value)>,
     is_subscribed: bool,
     /// The latest generation of the group that it knows.
     generation: u32,
@@ -31,7 +29,7 @@ impl Client {
         Client {
             partition,
             last: None,
-            pending: BTreeMap::new(),
+            pending: SortedMap::new(),
             is_subscribed: false,
             generation: 0,
             position: None,

@@ -1,8 +1,6 @@
 //! The controller: it elects leaders, decides on the in-sync replicas, and coordinates the consumer group.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{Input, NodeId};
+use quorate_core::{Input, NodeId, SortedSet};
 
 use super::{Config, Effects, Epoch, Group, Message, Partition, Record, ReplicatedLog, Timer};
 
@@ -12,7 +10,7 @@ pub struct Controller {
     partition: Partition,
     group: Group,
     /// The brokers whose sessions have expired.
-    silent: BTreeSet<NodeId>,
+    silent: SortedSet<NodeId>,
 }
 
 impl Controller {
@@ -25,7 +23,7 @@ impl Controller {
         for node in config.brokers.iter().chain(&group.owner) {
             renew_session(config, *node, out);
         }
-        Controller { partition, group, silent: BTreeSet::new() }
+        Controller { partition, group, silent: SortedSet::new() }
     }
 
     /// The partition, as it has decided.

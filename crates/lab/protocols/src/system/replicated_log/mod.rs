@@ -27,11 +27,10 @@ mod broker;
 mod client;
 mod controller;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, SortedSet};
 
 pub use broker::Broker;
 pub use client::Client;
@@ -84,7 +83,7 @@ pub struct Partition {
     /// The leader.
     pub leader: NodeId,
     /// The in-sync replicas, including the leader.
-    pub isr: BTreeSet<NodeId>,
+    pub isr: SortedSet<NodeId>,
 }
 
 /// What the coordinator knows of the consumer group.
@@ -129,7 +128,7 @@ pub enum Message {
     /// From the controller: the partition.
     Metadata(Partition),
     /// From the leader: make these the in-sync replicas, if the partition still has this version.
-    AlterIsr(u32, BTreeSet<NodeId>),
+    AlterIsr(u32, SortedSet<NodeId>),
     /// To the leader: append this.
     Produce(Sequence, Value),
     /// From the leader: that record is committed, at this offset.
@@ -169,7 +168,7 @@ pub enum Record {
     /// The partition has changed. That ends a proposal.
     Partition(Partition),
     /// The leader has proposed these in-sync replicas.
-    Proposed(BTreeSet<NodeId>),
+    Proposed(SortedSet<NodeId>),
     /// The log has one more record.
     Append(Entry),
     /// The log keeps only so many records.
@@ -185,7 +184,7 @@ pub enum Record {
 pub struct Durable {
     /// None until it first changes.
     partition: Option<Partition>,
-    proposed: Option<BTreeSet<NodeId>>,
+    proposed: Option<SortedSet<NodeId>>,
     log: Vec<Entry>,
     high_watermark: usize,
     group: Group,

@@ -22,12 +22,12 @@
 mod row;
 mod worker;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 pub use super::two_phase_commit::Key;
 pub use row::{Lock, Row};
@@ -79,9 +79,9 @@ impl fmt::Debug for Cell {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Request {
     /// The keys that it only reads.
-    pub reads: BTreeSet<Cell>,
+    pub reads: SortedSet<Cell>,
     /// The keys that it reads and writes. The first is its primary.
-    pub writes: BTreeSet<Cell>,
+    pub writes: SortedSet<Cell>,
 }
 
 /// What a client is answered.
@@ -92,9 +92,9 @@ pub struct Done {
     /// How it has ended.
     pub outcome: Outcome,
     /// Of each key, the transaction whose value it has read; 0 if there was none.
-    pub seen: BTreeMap<Cell, Timestamp>,
+    pub seen: SortedMap<Cell, Timestamp>,
     /// The keys that it was to write.
-    pub writes: BTreeSet<Cell>,
+    pub writes: SortedSet<Cell>,
 }
 
 impl fmt::Debug for Done {
@@ -169,7 +169,7 @@ pub enum Record {
 pub struct Durable {
     run: u64,
     issued: Timestamp,
-    rows: BTreeMap<Key, Row>,
+    rows: SortedMap<Key, Row>,
 }
 
 /// The messages that a step has yet to send, or to handle if they are for this node.
@@ -185,7 +185,7 @@ pub struct Percolator {
 
 impl Percolator {
     /// The rows that were ever locked or rolled back here.
-    pub fn rows(&self) -> &BTreeMap<Key, Row> {
+    pub fn rows(&self) -> &SortedMap<Key, Row> {
         &self.durable.rows
     }
 

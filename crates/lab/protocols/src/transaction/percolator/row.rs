@@ -1,9 +1,8 @@
 //! A row, with the paper's columns `lock` and `write`. The column `data` is left out: a value is its writer's start timestamp.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_core::LabMutants;
+use quorate_core::{LabMutants, SortedMap};
 
 use super::{Cell, Outcome, Timestamp};
 
@@ -26,11 +25,11 @@ impl fmt::Debug for Lock {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Row {
     lock: Option<Lock>,
-    ended: BTreeMap<Timestamp, Outcome>,
+    ended: SortedMap<Timestamp, Outcome>,
 }
 
 impl Row {
-    pub(super) const BLANK: Row = Row { lock: None, ended: BTreeMap::new() };
+    pub(super) const BLANK: Row = Row { lock: None, ended: SortedMap::new() };
 
     /// The lock, if there is one.
     pub fn lock(&self) -> Option<Lock> {
@@ -38,7 +37,7 @@ impl Row {
     }
 
     /// The transactions that have ended here, by their start timestamps.
-    pub fn ended(&self) -> &BTreeMap<Timestamp, Outcome> {
+    pub fn ended(&self) -> &SortedMap<Timestamp, Outcome> {
         &self.ended
     }
 

@@ -1,8 +1,6 @@
 //! A transaction, as the client library runs it. None of this is on a disk.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 
 use super::{Cell, Config, Done, Lock, Message, Outbox, Outcome, Request, Ticket, Timestamp};
 
@@ -46,10 +44,10 @@ pub struct Transaction {
     start: Timestamp,
     stage: Stage,
     /// The rows that have yet to answer in this stage.
-    missing: BTreeSet<Cell>,
-    seen: BTreeMap<Cell, Timestamp>,
+    missing: SortedSet<Cell>,
+    seen: SortedMap<Cell, Timestamp>,
     /// The locks that keep it from reading, and whether each has been there since before a timeout.
-    blocked: BTreeMap<Cell, (Lock, bool)>,
+    blocked: SortedMap<Cell, (Lock, bool)>,
 }
 
 impl Transaction {
@@ -79,9 +77,9 @@ impl Transaction {
             request,
             start: Timestamp(0),
             stage: Stage::Starting,
-            missing: BTreeSet::new(),
-            seen: BTreeMap::new(),
-            blocked: BTreeMap::new(),
+            missing: SortedSet::new(),
+            seen: SortedMap::new(),
+            blocked: SortedMap::new(),
         };
         transaction.ask(config, outbox);
         transaction
@@ -144,7 +142,7 @@ impl Transaction {
                 Stage::LockingPrimary => (Stage::LockingSecondaries, writes.skip(1).collect()),
                 Stage::LockingSecondaries => {
                     self.ticket.is_commit = true;
-                    (Stage::Stamping, BTreeSet::new())
+                    (Stage::Stamping, SortedSet::new())
                 }
                 Stage::Starting | Stage::Stamping | Stage::Committing(_) => break,
             };

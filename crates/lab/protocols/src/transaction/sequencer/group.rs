@@ -1,10 +1,9 @@
 //! A replicated log in small, in the place of Raft: terms, an opening entry, commits and rounds, each by a majority.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use quorate_core::NodeId;
 use quorate_core::quorum::{majority, reached_by_majority};
+use quorate_core::{NodeId, SortedMap, SortedSet};
 
 use super::{Event, Revision, Round, Term, Write};
 
@@ -71,25 +70,25 @@ impl Voter {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Replication {
     /// While it campaigns: the votes, and the term in which the newest of their logs was stored.
-    election: Option<(BTreeSet<NodeId>, Term)>,
+    election: Option<(SortedSet<NodeId>, Term)>,
     log: Vec<Entry>,
     /// How many entries are committed. None until a majority has stored the log in this term.
     committed: Option<usize>,
-    stored: BTreeMap<NodeId, usize>,
+    stored: SortedMap<NodeId, usize>,
     /// The round that is under way, with the voters that have answered it.
-    round: Option<(Round, BTreeSet<NodeId>)>,
+    round: Option<(Round, SortedSet<NodeId>)>,
 }
 
 impl Replication {
     pub(super) fn candidate() -> Self {
-        let election = Some((BTreeSet::new(), Term::default()));
+        let election = Some((SortedSet::new(), Term::default()));
         Replication { election, committed: None, ..Replication::founder(Vec::new()) }
     }
 
     /// The leader of term 0, whose log all voters have from the start.
     pub(super) fn founder(log: Vec<Entry>) -> Self {
         let committed = Some(log.len());
-        Replication { election: None, log, committed, stored: BTreeMap::new(), round: None }
+        Replication { election: None, log, committed, stored: SortedMap::new(), round: None }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -111,7 +110,7 @@ impl Replication {
 
     /// Begins a round, and returns the message for the voters.
     pub(super) fn begin(&mut self, round: Round) -> Replicate {
-        self.round = Some((round, BTreeSet::new()));
+        self.round = Some((round, SortedSet::new()));
         Replicate::Confirm(round)
     }
 
@@ -163,7 +162,7 @@ impl Replication {
 
     /// Counts an answer to a round. Returns whether it is the one that makes `needed` of them.
     pub(super) fn on_confirmed(&mut self, needed: usize, from: NodeId, round: Round) -> bool {
-        let is_complete = |(open, answers): &mut (Round, BTreeSet<NodeId>)| {
+        let is_complete = |(open, answers): &mut (Round, SortedSet<NodeId>)| {
             *open == round && answers.insert(from) && answers.len() >= needed
         };
         self.round.take_if(is_complete).is_some()

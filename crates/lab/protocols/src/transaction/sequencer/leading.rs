@@ -1,9 +1,7 @@
 //! A node as the leader of a group: it hosts the [`Sequencer`] or a [`ShardLeader`] on top of the group's log.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::NodeId;
 use quorate_core::quorum::majority;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 
 use super::group::Replication;
 use super::node::Outbox;
@@ -20,9 +18,9 @@ pub(super) struct Leading {
     pub(super) replication: Replication,
     pub(super) role: Role,
     /// The writes that it has taken and not answered, each with the node that sent it.
-    writers: BTreeMap<Write, NodeId>,
+    writers: SortedMap<Write, NodeId>,
     /// The nodes that wait for writes: after which revision, and to which the shard must be settled first.
-    readers: BTreeSet<(NodeId, Revision, Revision)>,
+    readers: SortedSet<(NodeId, Revision, Revision)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -43,8 +41,8 @@ impl Leading {
             term,
             replication,
             role,
-            writers: BTreeMap::new(),
-            readers: BTreeSet::new(),
+            writers: SortedMap::new(),
+            readers: SortedSet::new(),
         }
     }
 
@@ -190,7 +188,7 @@ impl Leading {
             }
         }
         let served = self.readers.extract_if(.., |(_, _, upto)| *upto <= settled);
-        let served: BTreeSet<_> = served.map(|(node, after, _)| (node, after)).collect();
+        let served: SortedSet<_> = served.map(|(node, after, _)| (node, after)).collect();
         for (node, after) in served {
             let events = events().filter(|event| event.0 > after).collect();
             outbox.send(node, Message::Settled(self.group, after, settled, events));

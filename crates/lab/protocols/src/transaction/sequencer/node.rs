@@ -1,8 +1,8 @@
 //! A node: a voter in some groups, the leader of some, and the place where clients write, read and watch.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
-use quorate_core::{Input, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 use super::leading::{Leading, Role};
 use super::reader::Reader;
@@ -24,7 +24,7 @@ pub enum Record {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Disk {
     starts: u64,
-    groups: BTreeMap<Group, Voter>,
+    groups: SortedMap<Group, Voter>,
 }
 
 /// A node.
@@ -34,12 +34,12 @@ pub struct Node {
     /// One for each group.
     voters: Vec<Voter>,
     /// Each is of the newest term that the node knows of its group.
-    leading: BTreeMap<Group, Leading>,
-    writes: BTreeMap<RequestId, (Group, Write)>,
+    leading: SortedMap<Group, Leading>,
+    writes: SortedMap<RequestId, (Group, Write)>,
     reader: Reader,
     /// What the reader has last asked of each shard.
-    asked: BTreeMap<Group, Message>,
-    armed: BTreeSet<Timer>,
+    asked: SortedMap<Group, Message>,
+    armed: SortedSet<Timer>,
 }
 
 /// The effects of one step. A node takes its messages to itself within the step, before anything leaves it.
@@ -102,7 +102,7 @@ impl Node {
     }
 
     /// For each shard, the revision up to which the node has its writes.
-    pub fn positions(&self) -> &BTreeMap<Group, Revision> {
+    pub fn positions(&self) -> &SortedMap<Group, Revision> {
         self.reader.positions()
     }
 
@@ -281,7 +281,7 @@ impl Node {
 
     /// Has those timers run that the node needs now. One that runs already keeps its time.
     fn set_timers(&mut self, outbox: &mut Outbox<'_, '_>) {
-        let mut needed = BTreeSet::new();
+        let mut needed = SortedSet::new();
         for request in self.unanswered() {
             let group = addressee(&request);
             // A leader that is followed may have nothing to say.
@@ -332,7 +332,7 @@ impl Protocol for Node {
     fn recover(config: &Config, mut disk: Disk, out: &mut Out<'_, Self>) -> Self {
         out.persist(Record::Started);
         let groups = (0..config.groups.len()).map(Group);
-        let (mut voters, mut leading) = (Vec::new(), BTreeMap::new());
+        let (mut voters, mut leading) = (Vec::new(), SortedMap::new());
         for group in groups.clone() {
             let first_reserve = Entry(Revision::EMPTY.plus(config.reserve), None);
             let log = Vec::from_iter((group == Group::ROOT).then_some(first_reserve));
@@ -346,10 +346,10 @@ impl Protocol for Node {
             incarnation: disk.starts,
             voters,
             leading,
-            writes: BTreeMap::new(),
+            writes: SortedMap::new(),
             reader: Reader::new(groups.skip(1)),
-            asked: BTreeMap::new(),
-            armed: BTreeSet::new(),
+            asked: SortedMap::new(),
+            armed: SortedSet::new(),
         }
     }
 

@@ -1,8 +1,8 @@
 //! A node's reads and its watch: they merge the writes of all shards, as far as every shard is settled.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
-use quorate_core::{LabMutants, RequestId};
+use quorate_core::{LabMutants, RequestId, SortedMap, SortedSet};
 
 use super::{Event, Group, Message, Response, Revision};
 
@@ -18,9 +18,9 @@ enum Read {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Reader {
     /// For each shard: the node has all its writes up to this revision.
-    positions: BTreeMap<Group, Revision>,
-    events: BTreeSet<Event>,
-    reads: BTreeMap<RequestId, Read>,
+    positions: SortedMap<Group, Revision>,
+    events: SortedSet<Event>,
+    reads: SortedMap<RequestId, Read>,
     /// The requests that wait for the watch.
     watchers: VecDeque<RequestId>,
     /// The watch has delivered all writes up to this revision.
@@ -36,7 +36,7 @@ impl Reader {
         Reader { positions, ..Reader::default() }
     }
 
-    pub(super) fn positions(&self) -> &BTreeMap<Group, Revision> {
+    pub(super) fn positions(&self) -> &SortedMap<Group, Revision> {
         &self.positions
     }
 

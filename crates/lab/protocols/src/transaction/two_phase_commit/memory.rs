@@ -14,10 +14,9 @@
 //!   finished ([`BranchRecord::OpenFrom`]) only when the deciding groups confirm that they are.
 //! - [`Commits::acknowledge`] is not a record, so replicas differ in it. They must ignore it when they compare their states.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 
 /// The name of a transaction. Of one coordinator, a later transaction has a greater name, also after a crash.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -73,16 +72,20 @@ pub enum Status<'a, W, V, D> {
 /// The memory of a participant. `W` is what it is to do, `V` what it votes with, and `D` what is decided with a commit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Branches<W, V, D> {
-    prepared: BTreeMap<TransactionId, (W, V)>,
+    prepared: SortedMap<TransactionId, (W, V)>,
     /// A participant that forgets an outcome too early takes a late copy of the request to prepare for a new one.
-    ended: BTreeMap<TransactionId, Outcome<D>>,
+    ended: SortedMap<TransactionId, Outcome<D>>,
     /// Of each coordinator, the first transaction that may not be over.
-    open_from: BTreeMap<NodeId, TransactionId>,
+    open_from: SortedMap<NodeId, TransactionId>,
 }
 
 impl<W, V, D> Default for Branches<W, V, D> {
     fn default() -> Self {
-        Branches { prepared: BTreeMap::new(), ended: BTreeMap::new(), open_from: BTreeMap::new() }
+        Branches {
+            prepared: SortedMap::new(),
+            ended: SortedMap::new(),
+            open_from: SortedMap::new(),
+        }
     }
 }
 
@@ -146,7 +149,7 @@ impl<W, V, D> Branches<W, V, D> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum CommitRecord<P, D> {
     /// The transaction is committed: this record is the commit point. Its participants have to hear of it.
-    Committed(TransactionId, D, BTreeSet<P>),
+    Committed(TransactionId, D, SortedSet<P>),
     /// They all have.
     Forgotten(TransactionId),
 }
@@ -157,19 +160,19 @@ pub struct Commit<P, D> {
     /// What was decided.
     pub decision: D,
     /// The participants that have not acknowledged it.
-    pub unacknowledged: BTreeSet<P>,
+    pub unacknowledged: SortedSet<P>,
 }
 
 /// The memory of a coordinator, whose participants are named by `P`. What it neither finds here nor is still collecting votes for
 /// was aborted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Commits<P, D> {
-    commits: BTreeMap<TransactionId, Commit<P, D>>,
+    commits: SortedMap<TransactionId, Commit<P, D>>,
 }
 
 impl<P, D> Default for Commits<P, D> {
     fn default() -> Self {
-        Commits { commits: BTreeMap::new() }
+        Commits { commits: SortedMap::new() }
     }
 }
 
@@ -222,7 +225,7 @@ mod tests {
         /// A commit counts only if the group has no earlier abort.
         fn commit(&mut self, id: TransactionId, decision: u64) {
             if let Status::Prepared(..) = self.branches.status(id) {
-                let others = BTreeSet::from([GroupId(2), GroupId(3)]);
+                let others = SortedSet::from([GroupId(2), GroupId(3)]);
                 self.commits.apply(CommitRecord::Committed(id, decision, others));
                 self.end(id, Outcome::Committed(decision));
             }
@@ -277,7 +280,7 @@ mod tests {
     #[test]
     fn a_commit_is_forgotten_when_the_last_participant_has_acknowledged_it() {
         let mut commits = Commits::default();
-        commits.apply(CommitRecord::Committed(id(1), 7, BTreeSet::from([GroupId(2), GroupId(3)])));
+        commits.apply(CommitRecord::Committed(id(1), 7, SortedSet::from([GroupId(2), GroupId(3)])));
         let acknowledged = [2, 2, 3, 3].map(|group| commits.acknowledge(id(1), &GroupId(group)));
         assert_eq!(acknowledged, [false, false, true, false]);
     }

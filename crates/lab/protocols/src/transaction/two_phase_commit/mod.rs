@@ -22,12 +22,11 @@
 
 mod memory;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, Out, Protocol, RequestId, SortedMap, SortedSet};
 
 pub use memory::{
     BranchRecord, Branches, Commit, CommitRecord, Commits, Outcome, Status, TransactionId,
@@ -119,7 +118,7 @@ pub struct Durable {
     branches: Branches<Work, Revision, Revision>,
     commits: Commits<NodeId, Revision>,
     /// The last commit that has written each key.
-    written: BTreeMap<Key, (Revision, TransactionId)>,
+    written: SortedMap<Key, (Revision, TransactionId)>,
 }
 
 impl Durable {
@@ -143,8 +142,8 @@ impl Durable {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Attempt {
     request: RequestId,
-    writes: BTreeMap<NodeId, Key>,
-    votes: BTreeMap<NodeId, Revision>,
+    writes: SortedMap<NodeId, Key>,
+    votes: SortedMap<NodeId, Revision>,
     /// Whether those that have not voted were asked again.
     is_repeated: bool,
 }
@@ -155,7 +154,7 @@ pub struct TwoPhaseCommit {
     durable: Durable,
     /// How many transactions it has begun since it started.
     begun: u64,
-    attempts: BTreeMap<TransactionId, Attempt>,
+    attempts: SortedMap<TransactionId, Attempt>,
 }
 
 impl TwoPhaseCommit {
@@ -194,7 +193,7 @@ impl TwoPhaseCommit {
         &mut self,
         config: &Config,
         request: RequestId,
-        writes: BTreeMap<NodeId, Key>,
+        writes: SortedMap<NodeId, Key>,
         out: &mut Out<'_, Self>,
     ) {
         let id = self.next_id(config);
@@ -206,7 +205,7 @@ impl TwoPhaseCommit {
         if self.has_nothing_open() {
             out.arm(Timer::Retry, config.reply_timeout.clone());
         }
-        let attempt = Attempt { request, writes, votes: BTreeMap::new(), is_repeated: false };
+        let attempt = Attempt { request, writes, votes: SortedMap::new(), is_repeated: false };
         self.attempts.insert(id, attempt);
         self.ask_for_votes(config, id, out);
     }
@@ -266,7 +265,7 @@ impl TwoPhaseCommit {
         if config.mutants.has("tells_before_durable") {
             writes.keys().for_each(|node| out.send_early(*node, Message::Ended(id, outcome)));
         }
-        let participants: BTreeSet<NodeId> = writes.into_keys().collect();
+        let participants: SortedSet<NodeId> = writes.into_keys().collect();
         // The commit point: what leaves after this waits until the record is durable.
         let record = CommitRecord::Committed(id, revision, participants.clone());
         self.persist(Record::Commit(record), out);
@@ -454,7 +453,7 @@ impl Protocol for TwoPhaseCommit {
     type Record = Record;
     type Durable = Durable;
     /// Write each of these keys at its node, or none.
-    type Request = BTreeMap<NodeId, Key>;
+    type Request = SortedMap<NodeId, Key>;
     type Response = (TransactionId, Outcome<Revision>);
 
     fn fold(durable: &mut Durable, _: u64, record: Record) {
@@ -462,7 +461,7 @@ impl Protocol for TwoPhaseCommit {
     }
 
     fn recover(config: &Config, durable: Durable, out: &mut Out<'_, Self>) -> Self {
-        let mut node = TwoPhaseCommit { durable, begun: 0, attempts: BTreeMap::new() };
+        let mut node = TwoPhaseCommit { durable, begun: 0, attempts: SortedMap::new() };
         node.persist(Record::Started(node.durable.run + 1), out);
         if !node.has_nothing_open() {
             out.arm(Timer::Retry, config.reply_timeout.clone());

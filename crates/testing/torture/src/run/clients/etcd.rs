@@ -1,11 +1,11 @@
 //! The workloads in etcd's API. A transaction that depends on what it reads is optimistic: it reads, and then writes if
 //! nothing of that has changed.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use quorate_core::{SortedMap, SortedSet};
 use quorate_etcd_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_etcd_proto::etcdserverpb::kv_client::KvClient;
 use quorate_etcd_proto::etcdserverpb::lease_client::LeaseClient;
@@ -37,7 +37,7 @@ const READS_IN_FLIGHT: usize = 32;
 pub(in crate::run) struct Connection(Channel);
 
 /// Keys as one transaction has read them. An absent key has no value, and revision 0.
-type Snapshot = BTreeMap<u64, KeyValue>;
+type Snapshot = SortedMap<u64, KeyValue>;
 
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
@@ -133,7 +133,7 @@ impl Connection {
     }
 
     async fn read(&self, keys: impl IntoIterator<Item = u64>) -> Result<Snapshot, Failure> {
-        let keys = BTreeSet::from_iter(keys);
+        let keys = SortedSet::from_iter(keys);
         let reads = keys
             .iter()
             .map(|key| RequestOp { request: Some(request_op::Request::RequestRange(get(*key))) });
@@ -191,7 +191,7 @@ impl Connection {
         value: &mut Value,
     ) -> Result<(), Failure> {
         let read = self.read(steps.iter().map(|(key, _)| *key)).await?;
-        let mut written = BTreeMap::new();
+        let mut written = SortedMap::new();
         for (step, (key, element)) in steps.iter().enumerate() {
             let list = written.get(key).cloned();
             let list =
@@ -271,10 +271,10 @@ impl Connection {
         let reads = stream::iter(1..=newest)
             .map(async |at| self.all(at, 0).await.map(|found| (at, found.kvs)));
         let mut reads = std::pin::pin!(reads.buffered(READS_IN_FLIGHT));
-        let (mut before, mut changes) = (BTreeMap::new(), Vec::new());
+        let (mut before, mut changes) = (SortedMap::new(), Vec::new());
         while let Some((at, kvs)) = reads.try_next().await? {
-            let now = BTreeMap::from_iter(kvs.into_iter().map(|kv| (kv.key.clone(), kv)));
-            let keys = BTreeSet::from_iter(before.keys().chain(now.keys()));
+            let now = SortedMap::from_iter(kvs.into_iter().map(|kv| (kv.key.clone(), kv)));
+            let keys = SortedSet::from_iter(before.keys().chain(now.keys()));
             let changed = keys.into_iter().filter(|key| before.get(*key) != now.get(*key));
             changes.extend(changed.map(|key| change(at, key, now.get(key), None)));
             before = now;

@@ -1,10 +1,10 @@
 //! The queue in Kafka's API: a producer with `acks=all` that never retries, and a consumer without a group.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use quorate_core::SortedMap;
+use quorate_core::sorted::Entry;
 use quorate_kafka_client::{BrokerConnection, BrokerOptions};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::batch::{self, BatchError, Builder, Compression, Records};
@@ -26,14 +26,14 @@ const POLL_BYTES: i32 = 64 << 10;
 pub(in crate::run) struct Connection {
     own: u16,
     /// By port.
-    streams: BTreeMap<u16, BrokerConnection>,
-    leaders: BTreeMap<i32, u16>,
+    streams: SortedMap<u16, BrokerConnection>,
+    leaders: SortedMap<i32, u16>,
 }
 
 impl Connection {
     pub(in crate::run) async fn open(address: SocketAddr) -> Result<Self, Failure> {
         let streams = [(address.port(), dial(address.port()).await?)].into();
-        Ok(Connection { own: address.port(), streams, leaders: BTreeMap::new() })
+        Ok(Connection { own: address.port(), streams, leaders: SortedMap::new() })
     }
 
     pub(in crate::run) async fn metadata(&mut self) -> Result<MetadataResponse, Failure> {
@@ -140,7 +140,7 @@ impl Connection {
             // The answer also lists internal topics, whose partitions have the same numbers.
             let topics = cluster.topics.iter().filter(|topic| topic.name.as_deref() == Some(TOPIC));
             let partitions = topics.flat_map(|topic| &topic.partitions);
-            self.leaders = BTreeMap::from_iter(partitions.filter_map(|it| {
+            self.leaders = SortedMap::from_iter(partitions.filter_map(|it| {
                 let leader =
                     cluster.brokers.iter().find(|broker| broker.node_id == it.leader_id)?;
                 Some((it.partition_index, leader.port.try_into().ok()?))

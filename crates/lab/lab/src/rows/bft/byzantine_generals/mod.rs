@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::bft::byzantine_generals::{
     COMMANDER, Config, General, Order, Tactic, Timer,
@@ -26,7 +25,7 @@ pub(crate) struct Generals {
 }
 
 /// The generals that have crashed. They count as traitors from then on.
-type Crashed = BTreeSet<NodeId>;
+type Crashed = SortedSet<NodeId>;
 
 /// Oral messages grow as n to the power of m + 1.
 const GENERALS_MAX: u64 = 10;
@@ -233,7 +232,7 @@ impl Harness for Generals {
         config
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, crashed: &mut Crashed) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, crashed: &mut Crashed) {
         crashed.insert(node);
     }
 

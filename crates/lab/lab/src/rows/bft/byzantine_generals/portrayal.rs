@@ -1,8 +1,6 @@
 //! The Byzantine generals in plain sentences, and as they are drawn.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{Input, NodeId};
+use quorate_core::{Input, NodeId, SortedSet};
 use quorate_protocols::bft::byzantine_generals::{General, Order, Report, Timer};
 use quorate_sim::Describe;
 use quorate_trace::{Fact, Shape, named};
@@ -16,7 +14,7 @@ pub(super) const PORTRAYAL: Portrayal<General> =
 fn describe() -> Describe<General> {
     Describe {
         message: |message| {
-            let orders: BTreeSet<Order> = message.reports.iter().map(Report::order).collect();
+            let orders: SortedSet<Order> = message.reports.iter().map(Report::order).collect();
             let value = if orders.is_empty() { String::new() } else { listed(orders) };
             (printed::<General>().message)(message).carrying(&value)
         },

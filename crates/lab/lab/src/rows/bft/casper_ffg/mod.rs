@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::BTreeMap;
-
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedMap};
 use quorate_explore::Bounds;
 use quorate_protocols::bft::casper_ffg::{
     Casper, Checkpoint, Config, Message, Tactic, Tally, Timer, Validator,
@@ -21,7 +19,7 @@ use crate::setup::{Setup, ms};
 
 pub(crate) struct Gadget {
     coalition: Coalition,
-    stakes: BTreeMap<NodeId, u64>,
+    stakes: SortedMap<NodeId, u64>,
     tactic: Tactic,
     /// Whether a third of the stake is Byzantine, and only the slashing is judged.
     may_fork: bool,

@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::bft::hotstuff::{
     Branch, Certificate, Command, Config, HotStuff, Message, Replica, Timer, View,
@@ -39,9 +38,9 @@ pub(crate) struct Facts {
     /// The longest branch that a correct node has committed, and the longest log.
     committed: Branch,
     executed: Vec<Command>,
-    certified: BTreeMap<View, Certificate>,
+    certified: SortedMap<View, Certificate>,
     /// The requests to correct nodes that have no answer yet.
-    waiting: BTreeSet<(NodeId, RequestId)>,
+    waiting: SortedSet<(NodeId, RequestId)>,
 }
 
 const CERTIFIED: &[Goal<Chained>] =
@@ -339,7 +338,7 @@ impl Harness for Chained {
         Ok(())
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, facts: &mut Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, facts: &mut Facts) {
         facts.waiting.retain(|(asked, _)| *asked != node);
     }
 

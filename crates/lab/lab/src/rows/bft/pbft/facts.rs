@@ -1,8 +1,6 @@
 //! The judge of PBFT's safety. It looks at correct replicas alone, and checks no signature.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap, SortedSet};
 use quorate_protocols::bft::pbft::{Operation, Proposal, Replica};
 
 use crate::check::{checked, checked_if};
@@ -12,19 +10,19 @@ use crate::harness::Broken;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// What clients have asked of any replica.
-    pub(super) asked: BTreeSet<Operation>,
+    pub(super) asked: SortedSet<Operation>,
     /// The requests to correct replicas that have no answer yet. A crash ends them.
-    pub(super) open: BTreeMap<(NodeId, RequestId), Operation>,
+    pub(super) open: SortedMap<(NodeId, RequestId), Operation>,
     /// The requests that a correct replica has answered.
-    pub(super) due: BTreeSet<Operation>,
+    pub(super) due: SortedSet<Operation>,
     /// What was executed, or said to be, by its position; the first is 1.
-    executed: BTreeMap<u64, Operation>,
+    executed: SortedMap<u64, Operation>,
     /// What was committed, by sequence number.
-    committed: BTreeMap<u64, Option<Operation>>,
+    committed: SortedMap<u64, Option<Operation>>,
     /// The correct replicas that have sent a commit for each proposal.
-    prepared: BTreeMap<Proposal, BTreeSet<NodeId>>,
+    prepared: SortedMap<Proposal, SortedSet<NodeId>>,
     /// The first proposal of each sequence number for which the Byzantine replicas could complete a quorum of commits.
-    pub(super) chosen: BTreeMap<u64, Proposal>,
+    pub(super) chosen: SortedMap<u64, Proposal>,
 }
 
 impl Facts {

@@ -3,9 +3,7 @@
 mod facts;
 mod portrayal;
 
-use std::collections::BTreeSet;
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::bft::pbft::{
     Config, Message, Operation, Pbft, REPLICAS_MAX, Replica, Response, Tactic, Timer, View, Vote,
@@ -252,7 +250,7 @@ impl Harness for Practical {
         }
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, facts: &mut Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, facts: &mut Facts) {
         facts.open.retain(|(at, _), _| *at != node);
     }
 

@@ -1,8 +1,6 @@
 //! PBFT in plain sentences, and its replicas as they are drawn.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{Input, NodeId};
+use quorate_core::{Input, NodeId, SortedSet};
 use quorate_protocols::bft::pbft::{Message, Pbft, Proposal, Replica, Response, Timer, Vote};
 use quorate_sim::Describe;
 use quorate_trace::{Entry, Fact, Label, Shape};
@@ -64,7 +62,7 @@ fn picture(node: &Pictured<'_, Pbft>) -> Vec<Shape> {
         Shape::vote(step, [view, seq, phase], value(proposal), voter, needed)
     };
     let counted = node.fresh(|state| {
-        let mut counted = BTreeSet::new();
+        let mut counted = SortedSet::new();
         for vote in state.correct().into_iter().flat_map(Replica::votes) {
             let Some(proposal) = vote.what().proposal() else { continue };
             let phase = if matches!(vote.what(), Vote::Commit(_)) { 2 } else { 1 };

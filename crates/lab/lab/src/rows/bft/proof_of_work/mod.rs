@@ -3,9 +3,7 @@
 mod curves;
 mod portrayal;
 
-use std::collections::BTreeMap;
-
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedMap};
 use quorate_explore::Bounds;
 use quorate_protocols::bft::proof_of_work::{Attack, Chain, Config, ProofOfWork, Timer};
 
@@ -37,7 +35,7 @@ pub(crate) struct Nakamoto {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// The chain of each correct node before its step.
-    chains: BTreeMap<NodeId, Chain>,
+    chains: SortedMap<NodeId, Chain>,
     /// Whether a correct node has dropped a confirmed block.
     is_reversed: bool,
 }

@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedMap};
 use quorate_explore::Bounds;
 use quorate_protocols::bft::tendermint::{
     Config, Log, Offence, Tactic, Tendermint, Timer, Validator, Value,
@@ -33,7 +32,7 @@ pub(crate) struct OneHeight {
 /// The first decision of each correct node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
-    decided: BTreeMap<NodeId, Value>,
+    decided: SortedMap<NodeId, Value>,
     /// Whether the logs were examined after a fork.
     is_audited: bool,
 }

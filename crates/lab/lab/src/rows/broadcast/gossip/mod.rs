@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::broadcast::gossip::{self, Config, Round, Rumour, Way};
 
@@ -29,7 +28,7 @@ pub(crate) struct Gossip {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// The nodes that know the rumour.
-    informed: BTreeSet<NodeId>,
+    informed: SortedSet<NodeId>,
     /// The last round in which a node learnt it.
     last_round: u64,
 }

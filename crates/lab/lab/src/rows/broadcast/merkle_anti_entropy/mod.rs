@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::broadcast::merkle_anti_entropy::{Config, Key, MerkleReplica, Round, Stamp};
 
@@ -31,9 +29,9 @@ pub(crate) struct Merkle {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// Every key that a client may have written.
-    keys: BTreeSet<Key>,
+    keys: SortedSet<Key>,
     /// The newest that clients were told is written.
-    promised: BTreeMap<Key, Stamp>,
+    promised: SortedMap<Key, Stamp>,
 }
 
 const GOALS: &[Goal<Merkle>] = &[

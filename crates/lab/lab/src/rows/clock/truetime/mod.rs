@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::clock::truetime::{self, Begin, Config, Moment, Timer};
 
@@ -61,13 +60,13 @@ pub(crate) struct Facts {
     /// The transaction with the greatest timestamp of those that have committed.
     newest: Option<(Moment, NodeId)>,
     /// How many transactions have begun at each node.
-    begun: BTreeMap<NodeId, u64>,
+    begun: SortedMap<NodeId, u64>,
     /// Clocks have been further apart than the model allows.
     is_off: bool,
     /// The greatest timestamp that a client was told. Only simulations tell.
     told: Option<Moment>,
     /// What that was when each open request began.
-    open: BTreeMap<(NodeId, RequestId), Option<Moment>>,
+    open: SortedMap<(NodeId, RequestId), Option<Moment>>,
 }
 
 const GOALS: &[Goal<TrueTime>] = &[

@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::epaxos::{Attributes, Command, Config, EPaxos, Instance, Timer};
 
@@ -30,13 +29,13 @@ pub(crate) struct Egalitarian {
 pub(crate) struct Facts {
     /// What was committed where, as far as two have known it at one time, so that one had told the other. What one alone
     /// knows it may have learnt a moment ago, and forget in a crash before it could tell.
-    committed: BTreeMap<Instance, Attributes>,
+    committed: SortedMap<Instance, Attributes>,
     /// The commands of each key in the order in which they were executed, as far as two have come.
-    order: BTreeMap<u64, Vec<Command>>,
+    order: SortedMap<u64, Vec<Command>>,
     /// When clients asked for each command, as a number: the first is 1. Only simulations tell.
-    asked: BTreeMap<Command, usize>,
+    asked: SortedMap<Command, usize>,
     /// How much had been asked when two first knew a command to be committed.
-    committed_after: BTreeMap<Command, usize>,
+    committed_after: SortedMap<Command, usize>,
 }
 
 impl Facts {
@@ -266,7 +265,7 @@ impl Harness for Egalitarian {
                 facts.committed_after.extend(attributes.command.map(|command| (command, asked)));
             }
         }
-        let keys: BTreeSet<u64> = replica.executed().iter().map(|command| command.key).collect();
+        let keys: SortedSet<u64> = replica.executed().iter().map(|command| command.key).collect();
         for key in keys {
             let own = order(replica, key);
             facts.is_linear(moved, &own)?;
@@ -296,7 +295,7 @@ impl Harness for Egalitarian {
 
     fn settled(&self, members: &Members<'_, EPaxos>, _: &Facts) -> Result<(), Broken> {
         let lacks = |what: String| Err(Broken::new("termination", what));
-        let mut all: BTreeSet<Command> = BTreeSet::new();
+        let mut all: SortedSet<Command> = SortedSet::new();
         for (node, replica) in members.live() {
             all.extend(replica.executed());
             if replica.waiting() > 0 {

@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::BTreeMap;
-
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedMap};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::multi_paxos::{
     Command, Config, Message, MultiPaxos, Replica, Slot, Timer,
@@ -37,7 +35,7 @@ const BALLOTS_MAX: u64 = 1_000;
 /// What nodes may forget: what any of them has learnt to be chosen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
-    chosen: BTreeMap<Slot, Command>,
+    chosen: SortedMap<Slot, Command>,
 }
 
 const GOALS: &[Goal<Commands>] = &[

@@ -2,9 +2,7 @@
 
 pub(crate) mod portrayal;
 
-use std::collections::BTreeSet;
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::flexible_paxos::Quorums;
 use quorate_protocols::consensus::paxos::{Config, Paxos, Timer, Value};
@@ -28,9 +26,9 @@ pub(crate) struct SingleDecree {
 /// What nodes may forget.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
-    proposed: BTreeSet<Value>,
+    proposed: SortedSet<Value>,
     /// The values that clients have sent. Only simulations tell, and then only these count as proposed.
-    pub(super) asked: BTreeSet<Value>,
+    pub(super) asked: SortedSet<Value>,
     decided: Option<Value>,
 }
 

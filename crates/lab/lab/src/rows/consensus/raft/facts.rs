@@ -1,9 +1,8 @@
 //! What the claims about Raft need to remember, and the judges.
 
-use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_explore::raft as model;
 use quorate_flawed::raft::{Index, Raft, Response, Term};
 
@@ -15,7 +14,7 @@ use crate::harness::{Broken, Members};
 pub(crate) struct Facts {
     of_raft: model::History,
     /// Who leads, in which term, and the terms along its log.
-    leading: BTreeMap<NodeId, (Term, Vec<Term>)>,
+    leading: SortedMap<NodeId, (Term, Vec<Term>)>,
     /// Whether any member has ever led.
     was_led: bool,
     /// The newest index that an answer has named.
@@ -23,7 +22,7 @@ pub(crate) struct Facts {
     /// The newest that a read was answered with.
     read: Index,
     /// The requests that are not answered, each with what was known when it was put.
-    open: BTreeMap<(NodeId, RequestId), Index>,
+    open: SortedMap<(NodeId, RequestId), Index>,
 }
 
 impl Hash for Facts {

@@ -8,9 +8,7 @@ mod portrayal;
 mod scenarios;
 mod scopes;
 
-use std::collections::BTreeSet;
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedSet};
 use quorate_flawed::raft::{self, Config, Lease, Membership, Message, Request, Response, Timer};
 
 use crate::about::{About, Claim, Parameter, about};
@@ -189,7 +187,7 @@ impl Harness for Raft {
         facts.answered(node, id, response)
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, facts: &mut Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, facts: &mut Facts) {
         facts.crashed(node);
     }
 

@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::viewstamped_replication::{
     Config, Operation, Replica, Response, Status, Timer, View,
@@ -33,11 +31,11 @@ pub(crate) struct Facts {
     /// What was committed, in order, each with the view of the replica that executed it first.
     committed: Vec<(Operation, View)>,
     /// How far each replica had come when it last took part: its view, and how much of its log.
-    known: BTreeMap<NodeId, (View, usize)>,
+    known: SortedMap<NodeId, (View, usize)>,
     /// The replicas that have had to recover.
-    crashed: BTreeSet<NodeId>,
+    crashed: SortedSet<NodeId>,
     /// What clients were told, by op-number. Only simulations show it.
-    told: BTreeMap<usize, Operation>,
+    told: SortedMap<usize, Operation>,
 }
 
 const GOALS: &[Goal<ViewstampedReplication>] =
@@ -228,7 +226,7 @@ impl Harness for ViewstampedReplication {
         checked_if("agreement", || {
             members.live().filter(|(_, it)| !it.executed().is_empty()).count() > 1
         });
-        let mut once = BTreeSet::new();
+        let mut once = SortedSet::new();
         for (at, operation) in executed.iter().enumerate() {
             if !once.insert(operation) {
                 let what = format!("{moved} has executed {operation:?} twice");
@@ -279,7 +277,7 @@ impl Harness for ViewstampedReplication {
 
     fn settled(&self, members: &Members<'_, Replica>, _: &Facts) -> Result<(), Broken> {
         let lacks = |what: String| Err(Broken::new("termination", what));
-        let mut views = BTreeSet::new();
+        let mut views = SortedSet::new();
         let longest = members.live().map(|(_, replica)| replica.log().len()).max().unwrap_or(0);
         for (node, replica) in members.live() {
             views.insert(replica.view_number());

@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedMap, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::coordination::barrier::{self, Config, Door, Phase, Timer, Verdict};
 
@@ -31,9 +30,9 @@ pub(crate) struct Barrier {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// The members that have ever arrived at each door.
-    came: BTreeMap<Door, BTreeSet<NodeId>>,
+    came: SortedMap<Door, SortedSet<NodeId>>,
     /// The verdict that some member was told.
-    told: BTreeMap<Door, Verdict>,
+    told: SortedMap<Door, Verdict>,
 }
 
 const GOALS: &[Goal<Barrier>] = &[
@@ -161,7 +160,7 @@ impl Harness for Barrier {
             facts.came.entry(door).or_default().insert(moved);
         }
         let Some((door, verdict)) = member.told() else { return Ok(()) };
-        let came = facts.came.get(&door).map_or(0, BTreeSet::len);
+        let came = facts.came.get(&door).map_or(0, SortedSet::len);
         checked_if("all_have_come", || verdict == Verdict::Open);
         checked("one_verdict");
         if verdict == Verdict::Open && came < self.members.len() {

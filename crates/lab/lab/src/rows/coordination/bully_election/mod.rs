@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::coordination::bully_election::{self, Config, Role, Timer};
 
@@ -29,7 +27,7 @@ pub(crate) struct Bully {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// Of each node that asks, the higher ones that have been up ever since it began.
-    up_since: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    up_since: SortedMap<NodeId, SortedSet<NodeId>>,
 }
 
 const GOALS: &[Goal<Bully>] = &[
@@ -203,7 +201,7 @@ impl Harness for Bully {
         }
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, facts: &mut Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, facts: &mut Facts) {
         facts.up_since.remove(&node);
         for up in facts.up_since.values_mut() {
             up.remove(&node);

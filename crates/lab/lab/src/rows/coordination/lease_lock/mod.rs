@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedMap};
 use quorate_explore::Bounds;
 use quorate_protocols::coordination::lease_lock::{self, Config, Stored, Timer, Token, Value};
 
@@ -32,7 +31,7 @@ pub(crate) struct Facts {
     /// The lease of each write that the store has accepted. A crash removes writes that were not durable, and the store has told
     /// no node of them.
     writes: Vec<Token>,
-    holders: BTreeMap<Token, NodeId>,
+    holders: SortedMap<Token, NodeId>,
 }
 
 const GOALS: &[Goal<LeaseLock>] = &[

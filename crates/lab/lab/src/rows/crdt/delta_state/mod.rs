@@ -1,8 +1,6 @@
 //! Delta-state replication on show.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{Input, LabMutants, NodeId, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, RequestId, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::clock::vector_clock::Vector;
 use quorate_protocols::crdt::delta_state::{DeltaReplica, Message, News};
@@ -129,7 +127,7 @@ impl Harness for DeltaState {
         history.ask(node, *operation);
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, history: &mut Self::Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, history: &mut Self::Facts) {
         history.crash(node);
     }
 

@@ -1,8 +1,6 @@
 //! Operation-based replication on show.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{Input, LabMutants, NodeId, RequestId};
+use quorate_core::{Input, LabMutants, NodeId, RequestId, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::broadcast::ParcelId;
 use quorate_protocols::broadcast::reliable_broadcast::{Config, Message, Resend};
@@ -31,10 +29,10 @@ pub(crate) struct OperationBased {
 }
 
 impl Carries for OperationReplica {
-    type Object = BTreeSet<(char, ParcelId)>;
+    type Object = SortedSet<(char, ParcelId)>;
     type Done = Change;
 
-    fn object(&self) -> &BTreeSet<(char, ParcelId)> {
+    fn object(&self) -> &SortedSet<(char, ParcelId)> {
         self.elements()
     }
 
@@ -119,7 +117,7 @@ impl Harness for OperationBased {
         history.ask(node, *operation);
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, history: &mut Self::Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, history: &mut Self::Facts) {
         history.crash(node);
     }
 
@@ -169,7 +167,8 @@ impl Harness for OperationBased {
 }
 
 fn draw(replica: &OperationReplica) -> Vec<Fact> {
-    let elements: BTreeSet<char> = replica.elements().iter().map(|(element, _)| *element).collect();
+    let elements: SortedSet<char> =
+        replica.elements().iter().map(|(element, _)| *element).collect();
     let mut facts = vec![
         Fact::Role("replica".to_owned()),
         Fact::Value { name: "set", value: elements.iter().collect() },

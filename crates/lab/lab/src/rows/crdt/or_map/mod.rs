@@ -1,8 +1,6 @@
 //! The observed-remove map on show.
 
-use std::collections::BTreeSet;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedSet};
 use quorate_protocols::crdt::or_map::{Edit, Lists};
 use quorate_protocols::crdt::replica::{Replica, Update};
 
@@ -83,7 +81,7 @@ impl Kind for Lists {
             Edit::Write(l, i, _) | Edit::RemoveItem(l, i) => (l, i) == (list, item),
             Edit::RemoveList(l) => l == list,
         };
-        let mut due = BTreeSet::new();
+        let mut due = SortedSet::new();
         for (dot, edit) in known.iter() {
             if let Edit::Write(list, item, amount) = *edit
                 && !known.is_followed(dot, |later| covers(later, list, item))
@@ -97,7 +95,7 @@ impl Kind for Lists {
         let items = self.0.get().iter().flat_map(|(list, items)| {
             items.iter().map(move |(item, amounts)| (*list, *item, amounts))
         });
-        let there: BTreeSet<(char, char, u32)> = items
+        let there: SortedSet<(char, char, u32)> = items
             .flat_map(|(list, item, amounts)| amounts.values().map(move |it| (list, item, *it)))
             .collect();
         if let Some((list, item, amount)) = due.difference(&there).next() {

@@ -1,8 +1,6 @@
 //! Sets on show.
 
-use std::collections::BTreeSet;
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedSet};
 use quorate_protocols::clock::version_vector::Dot;
 use quorate_protocols::crdt::causal::Versions;
 use quorate_protocols::crdt::replica::{Replica, Update};
@@ -94,7 +92,7 @@ impl Kind for Sets {
 
     fn judge(&self, known: &Known<'_, Change>, is_beyond: bool) -> Result<(), Broken> {
         applies("back_again", is_beyond, NOT_PROMISED);
-        let elements: BTreeSet<char> = known.iter().map(|(_, change)| *change.element()).collect();
+        let elements: SortedSet<char> = known.iter().map(|(_, change)| *change.element()).collect();
         for element in elements {
             judge_element(self, element, known, is_beyond)?;
         }
@@ -170,18 +168,18 @@ where
 }
 
 /// Checks that a set has the elements whose addition no known removal knew of, and no others.
-pub(super) fn add_wins(known: &Known<'_, Change>, there: &BTreeSet<char>) -> Result<(), Broken> {
+pub(super) fn add_wins(known: &Known<'_, Change>, there: &SortedSet<char>) -> Result<(), Broken> {
     checked_if(ADD_WINS.name, || known.iter().next().is_some());
     let additions = known.iter().filter_map(|(dot, change)| match change {
         Change::Add(element) => Some((dot, *element)),
         Change::Remove(_) => None,
     });
     let due = additions.filter(|(dot, element)| !is_removed(known, *dot, *element));
-    let due: BTreeSet<char> = due.map(|(_, element)| element).collect();
+    let due: SortedSet<char> = due.map(|(_, element)| element).collect();
     if *there == due {
         return Ok(());
     }
-    let words = |elements: &BTreeSet<char>| elements.iter().collect::<String>();
+    let words = |elements: &SortedSet<char>| elements.iter().collect::<String>();
     let what = format!("has ‘{}’, and of what was added ‘{}’ is left", words(there), words(&due));
     Err(Broken::new(ADD_WINS.name, what))
 }

@@ -1,8 +1,6 @@
 //! A text in which several people type, on show.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_protocols::broadcast::merkle_anti_entropy::Stamp;
 use quorate_protocols::crdt::replica::Replica;
 use quorate_protocols::crdt::text::{Edit, Edited, Text};
@@ -113,8 +111,8 @@ impl Kind for Text {
 
     fn judge(&self, known: &Known<'_, Edited>, _: bool) -> Result<(), Broken> {
         let letters: Vec<(Stamp, bool)> = self.letters().collect();
-        let places: BTreeMap<Stamp, usize> = letters.iter().map(|(id, _)| *id).zip(0..).collect();
-        let deleted: BTreeSet<Stamp> = known.iter().filter_map(|(_, it)| it.deleted()).collect();
+        let places: SortedMap<Stamp, usize> = letters.iter().map(|(id, _)| *id).zip(0..).collect();
+        let deleted: SortedSet<Stamp> = known.iter().filter_map(|(_, it)| it.deleted()).collect();
         let typed: Vec<Typed> = known.iter().filter_map(|(_, it)| Typed::read(it)).collect();
         checked_if("in_place", || !typed.is_empty());
         let in_place = |id: Stamp, why: &str| Err(Broken::new("in_place", format!("{why} {id:?}")));
@@ -164,7 +162,7 @@ impl Typed {
 /// the same place. They stand together if nothing else was typed there. An error names the two.
 fn do_runs_stay_whole(
     typed: &[Typed],
-    places: &BTreeMap<Stamp, usize>,
+    places: &SortedMap<Stamp, usize>,
 ) -> Result<(), (Stamp, Stamp)> {
     let is_alone =
         |is_such: &dyn Fn(&Typed) -> bool| typed.iter().filter(|it| is_such(it)).count() == 1;

@@ -1,9 +1,8 @@
 //! The heartbeat failure detector on show.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::detector::heartbeat::{Config, Heartbeat, Tick};
 
@@ -37,7 +36,7 @@ impl Detector for Heartbeat {
         Heartbeat::now(self)
     }
 
-    fn suspects(&self) -> BTreeSet<NodeId> {
+    fn suspects(&self) -> SortedSet<NodeId> {
         self.suspected().collect()
     }
 }

@@ -1,9 +1,8 @@
 //! The phi accrual failure detector on show.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::detector::phi_accrual::{Config, PhiAccrual, Tick};
 
@@ -39,7 +38,7 @@ impl Detector for PhiAccrual {
         PhiAccrual::now(self)
     }
 
-    fn suspects(&self) -> BTreeSet<NodeId> {
+    fn suspects(&self) -> SortedSet<NodeId> {
         self.suspected().collect()
     }
 }

@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::detector::swim::{self, Config, Incarnation, Opinion, Timer};
 use quorate_sim::Fault;
@@ -36,9 +35,9 @@ pub(crate) struct Swim {
 pub(crate) struct Facts {
     watch: Watch,
     /// Incarnations, which outlive a crash.
-    incarnations: BTreeMap<NodeId, Incarnation>,
+    incarnations: SortedMap<NodeId, Incarnation>,
     /// The latest incarnation that the first node knows of the second, if that is not its first.
-    heard: BTreeMap<(NodeId, NodeId), Incarnation>,
+    heard: SortedMap<(NodeId, NodeId), Incarnation>,
 }
 
 impl Facts {
@@ -46,7 +45,7 @@ impl Facts {
     /// detection starts again. A node that is down has no further incarnations, so that cannot go on.
     fn note_news(&mut self, observer: NodeId, state: &swim::Swim) {
         let row = (observer, NodeId(0))..=(observer, NodeId(u64::MAX));
-        let before: BTreeMap<_, _> = self.heard.extract_if(row, |_, _| true).collect();
+        let before: SortedMap<_, _> = self.heard.extract_if(row, |_, _| true).collect();
         for (node, _, incarnation) in state.known().filter(|known| known.2 > Incarnation(0)) {
             if before.get(&(observer, node)).is_none_or(|before| *before < incarnation) {
                 self.watch.start_again(observer, node);
@@ -70,7 +69,7 @@ impl Detector for swim::Swim {
         self.period()
     }
 
-    fn suspects(&self) -> BTreeSet<NodeId> {
+    fn suspects(&self) -> SortedSet<NodeId> {
         let confirmed = self.known().filter(|(_, opinion, _)| *opinion == Opinion::Confirmed);
         confirmed.map(|(node, ..)| node).collect()
     }

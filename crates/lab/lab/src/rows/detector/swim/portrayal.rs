@@ -1,8 +1,6 @@
 //! SWIM in plain sentences, and its members as they are drawn.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{Input, NodeId};
+use quorate_core::{Input, NodeId, SortedMap};
 use quorate_protocols::detector::swim::{Message, Opinion, Purpose, Swim, Timer};
 use quorate_trace::Fact;
 
@@ -67,7 +65,7 @@ fn heard(me: NodeId, from: NodeId, message: &Message) -> String {
 /// What a member has come to believe of others, and of itself.
 fn news(moved: &Moved<'_, Swim>) -> String {
     let me = moved.node;
-    let opinions = |swim: &Swim| -> BTreeMap<NodeId, Opinion> {
+    let opinions = |swim: &Swim| -> SortedMap<NodeId, Opinion> {
         swim.known().map(|(node, opinion, _)| (node, opinion)).collect()
     };
     let (before, after) = (opinions(moved.before), opinions(moved.after));

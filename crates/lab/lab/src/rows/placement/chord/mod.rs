@@ -7,12 +7,11 @@
 mod portrayal;
 mod ring;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{iter, mem};
 
-use quorate_core::{LabMutants, NodeId, Protocol, RequestId};
+use quorate_core::{LabMutants, NodeId, Protocol, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::placement::chord::{self, Config, Query, Request, Response, Step, Timer};
 use quorate_protocols::placement::hash;
@@ -44,10 +43,10 @@ pub(crate) struct Facts {
     lists: ring::Lists,
     is_ideal: bool,
     /// Of each query without an answer, all lists that the answer may install.
-    pending: BTreeMap<NodeId, (Ticket, BTreeSet<Vec<NodeId>>)>,
+    pending: SortedMap<NodeId, (Ticket, SortedSet<Vec<NodeId>>)>,
     failures: u64,
     /// The nodes that have crashed and not started again.
-    down: BTreeSet<NodeId>,
+    down: SortedSet<NodeId>,
     /// Whether a failure is still to be checked against the assumption.
     has_new_failure: bool,
     /// Whether a failure has violated it, and the invariant has not held since.
@@ -55,7 +54,7 @@ pub(crate) struct Facts {
     /// Whether that has ever been so.
     was_outside_the_model: bool,
     /// The open lookups, each with its key if the ring has been ideal since it began.
-    lookups: BTreeMap<(NodeId, RequestId), Option<u64>>,
+    lookups: SortedMap<(NodeId, RequestId), Option<u64>>,
     answers: u64,
     hops: u64,
 }
@@ -206,9 +205,9 @@ impl Chord {
             facts.pending.remove(&node);
             return;
         };
-        let pending = facts.pending.entry(node).or_insert((query.ticket, BTreeSet::new()));
+        let pending = facts.pending.entry(node).or_insert((query.ticket, SortedSet::new()));
         if pending.0 != query.ticket {
-            *pending = (query.ticket, BTreeSet::new());
+            *pending = (query.ticket, SortedSet::new());
         }
         pending.1.extend(self.installed_by(node, query, &facts.lists));
     }
@@ -418,7 +417,7 @@ impl Harness for Chord {
         }
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, facts: &mut Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, facts: &mut Facts) {
         facts.lookups.retain(|(asked, _), _| *asked != node);
         facts.down.insert(node);
         facts.note_failure(node);

@@ -1,8 +1,6 @@
 //! The steps of Chord in plain sentences, and the pointers of each node.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{Input, NodeId};
+use quorate_core::{Input, NodeId, SortedSet};
 use quorate_protocols::placement::chord::{
     Chord, Message, Purpose, Request, Response, Step, Timer,
 };
@@ -55,7 +53,7 @@ fn draw(node: &Chord) -> Vec<Fact> {
         Fact::role("member"),
         Fact::value("predecessor", node.predecessor()),
         Fact::nodes("successors", node.successors().iter().copied()),
-        Fact::nodes("fingers", node.fingers().collect::<BTreeSet<NodeId>>()),
+        Fact::nodes("fingers", node.fingers().collect::<SortedSet<NodeId>>()),
     ]
 }
 

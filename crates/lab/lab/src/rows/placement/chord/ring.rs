@@ -2,15 +2,14 @@
 //!
 //! The harness gives identifiers in the order of the nodes' names. So names alone tell the order of the ring.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 
 use crate::harness::Broken;
 
 /// The successor list of each member.
-pub(super) type Lists = BTreeMap<NodeId, Vec<NodeId>>;
+pub(super) type Lists = SortedMap<NodeId, Vec<NodeId>>;
 
 /// Whether `node` lies strictly inside the arc from `first` to `last`.
 pub(super) fn is_between(first: NodeId, node: NodeId, last: NodeId) -> bool {
@@ -51,7 +50,7 @@ pub(super) fn has_invariant(
 
 /// Whether the first live successors form one ring, in order, to which every member leads.
 pub(super) fn is_one_ring(members: &Lists) -> Result<(), Broken> {
-    let mut best = BTreeMap::new();
+    let mut best = SortedMap::new();
     for (node, list) in members {
         let Some(successor) = list.iter().find(|it| members.contains_key(it)) else {
             return Err(Broken::new("one_ring", format!("{node} does not lead to the ring")));
@@ -60,7 +59,7 @@ pub(super) fn is_one_ring(members: &Lists) -> Result<(), Broken> {
     }
     // Drops the members that no other points to, until only cycles are left.
     loop {
-        let pointed_to: BTreeSet<NodeId> = best.values().copied().collect();
+        let pointed_to: SortedSet<NodeId> = best.values().copied().collect();
         if pointed_to.len() == best.len() {
             break;
         }

@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::placement::hash;
 use quorate_protocols::placement::kademlia::{
@@ -36,13 +35,13 @@ pub(crate) struct Kademlia {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// The nodes that have left or are down.
-    gone: BTreeSet<NodeId>,
+    gone: SortedSet<NodeId>,
     /// The nodes that have ever been so.
-    failed: BTreeSet<NodeId>,
+    failed: SortedSet<NodeId>,
     /// The contacts of each node after its last step, sorted.
-    contacts: BTreeMap<NodeId, Vec<NodeId>>,
+    contacts: SortedMap<NodeId, Vec<NodeId>>,
     /// The open lookups, each with its key and the nodes that have been gone since it began.
-    lookups: BTreeMap<(NodeId, RequestId), (u64, BTreeSet<NodeId>)>,
+    lookups: SortedMap<(NodeId, RequestId), (u64, SortedSet<NodeId>)>,
     answers: u64,
     /// How many answers began with the closest node that was there.
     hits: u64,
@@ -169,7 +168,7 @@ fn has_joined<'a>(nodes: u64, state: &dyn Fn(NodeId) -> Option<&'a Node>) -> boo
         return false;
     };
     let bucket = |node| distance(node).leading_zeros();
-    let buckets: BTreeSet<u32> = (1..nodes).map(NodeId).map(bucket).collect();
+    let buckets: SortedSet<u32> = (1..nodes).map(NodeId).map(bucket).collect();
     state(nearest).is_some_and(|it| it.contacts().any(|contact| contact == last))
         && state(last).is_some_and(|it| buckets == it.contacts().map(bucket).collect())
 }
@@ -317,7 +316,7 @@ impl Harness for Kademlia {
         Ok(())
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, facts: &mut Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, facts: &mut Facts) {
         facts.lookups.retain(|(origin, _), _| *origin != node);
         facts.contacts.remove(&node);
         facts.gone.insert(node);

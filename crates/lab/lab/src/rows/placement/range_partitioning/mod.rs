@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::BTreeMap;
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::placement::range_partitioning::{
     Config, Key, Ranges, Request, Response, Retry,
@@ -30,7 +28,7 @@ pub(crate) struct RangePartitioning {
 
 /// The last write to each key that a client was told of.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Answered(BTreeMap<Key, u64>);
+pub(crate) struct Answered(SortedMap<Key, u64>);
 
 const CLAIMS: &[Claim] = &[
     Claim::new(

@@ -2,11 +2,10 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::placement::secondary_indexes::{
     self, Colour, Config, Key, Kind, Mark, Request, Response, Retry,
@@ -39,16 +38,16 @@ enum Level {
 }
 
 /// Each set of rows that has had a query's colour at some moment of the query.
-type Truths = BTreeSet<Vec<Key>>;
+type Truths = SortedSet<Vec<Key>>;
 
 /// What the rows were while queries ran. The judge looks at the rows, never at the index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
-    rows: BTreeMap<Key, Colour>,
-    writes: BTreeMap<(NodeId, RequestId), (Key, Colour)>,
+    rows: SortedMap<Key, Colour>,
+    writes: SortedMap<(NodeId, RequestId), (Key, Colour)>,
     /// Of each row with a confirmed write, the colours of the last such write and of all that were asked for since.
-    written: BTreeMap<Key, BTreeSet<Colour>>,
-    queries: BTreeMap<(NodeId, RequestId), (Colour, Truths)>,
+    written: SortedMap<Key, SortedSet<Colour>>,
+    queries: SortedMap<(NodeId, RequestId), (Colour, Truths)>,
     /// Answers are judged after the step that gave them, since that step may also have changed a row.
     answers: Vec<((NodeId, RequestId), Vec<Key>)>,
     has_found_a_row: bool,
@@ -118,7 +117,7 @@ const SCENARIOS: &[Scenario] = scenarios! {
 const GOALS: &[Goal<SecondaryIndexes>] =
     &[("a query finds a row", |cluster| cluster.facts().has_found_a_row)];
 
-fn with_colour(rows: &BTreeMap<Key, Colour>, colour: Colour) -> Vec<Key> {
+fn with_colour(rows: &SortedMap<Key, Colour>, colour: Colour) -> Vec<Key> {
     rows.iter().filter(|(_, it)| **it == colour).map(|(key, _)| *key).collect()
 }
 
@@ -300,7 +299,7 @@ impl Harness for SecondaryIndexes {
         Ok(())
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, facts: &mut Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, facts: &mut Facts) {
         facts.writes.retain(|(owner, _), _| *owner != node);
         facts.queries.retain(|(origin, _), _| *origin != node);
     }

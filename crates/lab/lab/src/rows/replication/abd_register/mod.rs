@@ -2,10 +2,8 @@
 
 mod portrayal;
 
-use std::collections::BTreeSet;
-
 use quorate_core::quorum::majority;
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::replication::abd_register::{self, Config, Retry};
 use quorate_protocols::replication::{Request, Response, Value};

@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::replication::cap_pacelc::{self, Config, Timer};
 use quorate_protocols::replication::{Request, Response, Value};
@@ -224,7 +223,7 @@ impl Harness for CapPacelc {
         Ok(())
     }
 
-    fn crashed(&self, node: NodeId, orphans: &BTreeSet<RequestId>, clients: &mut Clients) {
+    fn crashed(&self, node: NodeId, orphans: &SortedSet<RequestId>, clients: &mut Clients) {
         clients.crashed(node, orphans);
     }
 

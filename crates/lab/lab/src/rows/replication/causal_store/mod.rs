@@ -3,13 +3,12 @@
 mod portrayal;
 mod sessions;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_check::Limits;
 use quorate_check::judge::causal::{self, Variant};
 use quorate_check::judge::{Findings, sequential};
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap};
 use quorate_explore::Bounds;
 use quorate_protocols::replication::causal_store::{Command, Config, KEYS, Poll, Replica};
 use quorate_protocols::replication::{Request, Response, Value};
@@ -36,7 +35,7 @@ pub(crate) struct CausalStore {
 pub(crate) struct Facts {
     sessions: Sessions,
     /// The operations on each key in real time, if linearizability is checked. Only that model can be checked key by key.
-    registers: BTreeMap<char, Clients>,
+    registers: SortedMap<char, Clients>,
 }
 
 const CAUSAL: &str = "causal_consistency";

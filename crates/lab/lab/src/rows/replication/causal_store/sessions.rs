@@ -1,12 +1,11 @@
 //! What the clients of the causal store saw, as a history for the checkers. Each replica has one client.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_check::judge::lin_kv::{KvAnswer, KvOp};
 use quorate_check::judge::{ClientNumber, Outcome};
 use quorate_check::register::{RegisterInput, RegisterOutput};
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_protocols::replication::causal_store::Command;
 use quorate_protocols::replication::{Request, Response};
 
@@ -20,7 +19,7 @@ struct Operation {
 /// The operations of each client. Its requests may overlap, so the order of the answers counts as the client's order.
 /// There are no times: neither causal nor sequential consistency depends on them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Sessions(BTreeMap<NodeId, Vec<Operation>>);
+pub(super) struct Sessions(SortedMap<NodeId, Vec<Operation>>);
 
 impl Sessions {
     pub(super) fn asked(&mut self, node: NodeId, id: RequestId, command: Command) {

@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::BTreeSet;
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::replication::chain_replication::{
     Config, Message, Node, Replica, Timer, Update,

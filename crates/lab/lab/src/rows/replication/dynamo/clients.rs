@@ -1,8 +1,6 @@
 //! What Dynamo's clients have written and read. A version's own account of what its writer knew counts for nothing here.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap, SortedSet};
 use quorate_protocols::replication::Value;
 use quorate_protocols::replication::dynamo::{Key, Request, Response};
 
@@ -15,27 +13,27 @@ struct Write {
     node: NodeId,
     key: Key,
     /// What the clients of its node had read or written before. It may replace these.
-    knew: BTreeSet<Value>,
+    knew: SortedSet<Value>,
     /// The earlier reads of its key at its node that have no answer yet. The node may know their results already.
-    reads: BTreeSet<RequestId>,
+    reads: SortedSet<RequestId>,
     is_answered: bool,
 }
 
 /// What all clients saw. The clients of one node count as one writer, until the node crashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Clients {
-    writes: BTreeMap<Value, Write>,
+    writes: SortedMap<Value, Write>,
     /// What the clients of each node have read or written under each key.
-    contexts: BTreeMap<(NodeId, Key), BTreeSet<Value>>,
+    contexts: SortedMap<(NodeId, Key), SortedSet<Value>>,
     /// The requests without an answer. A read that must be fresh has the writes that were answered before it.
-    open: BTreeMap<(NodeId, RequestId), (Request, BTreeSet<Value>)>,
+    open: SortedMap<(NodeId, RequestId), (Request, SortedSet<Value>)>,
     /// The values at each node when it last moved.
-    stored: BTreeMap<NodeId, BTreeSet<Value>>,
+    stored: SortedMap<NodeId, SortedSet<Value>>,
 }
 
 impl Clients {
     pub(super) fn ask(&mut self, node: NodeId, id: RequestId, request: Request, is_fresh: bool) {
-        let mut due = BTreeSet::new();
+        let mut due = SortedSet::new();
         match request {
             Request::Get(key) if is_fresh => due.extend(self.answered(Some(key))),
             Request::Get(_) => {}
@@ -85,7 +83,7 @@ impl Clients {
     }
 
     /// Notes the values at a node. Returns whether one of the last time is gone.
-    pub(super) fn note_stored(&mut self, node: NodeId, values: BTreeSet<Value>) -> bool {
+    pub(super) fn note_stored(&mut self, node: NodeId, values: SortedSet<Value>) -> bool {
         let before = self.stored.entry(node).or_default();
         let has_dropped = !before.is_subset(&values);
         *before = values;
@@ -106,8 +104,8 @@ impl Clients {
         &mut self,
         (node, id): (NodeId, RequestId),
         key: Key,
-        found: &BTreeSet<Value>,
-        due: &BTreeSet<Value>,
+        found: &SortedSet<Value>,
+        due: &SortedSet<Value>,
     ) -> Result<(), Broken> {
         if let Some(value) =
             found.iter().find(|it| self.writes.get(it).is_none_or(|it| it.key != key))
@@ -140,8 +138,8 @@ impl Clients {
     }
 
     /// These values, and all that their writers may have known.
-    fn covered(&self, values: impl Iterator<Item = Value>) -> BTreeSet<Value> {
-        let mut covered: BTreeSet<Value> = values.collect();
+    fn covered(&self, values: impl Iterator<Item = Value>) -> SortedSet<Value> {
+        let mut covered: SortedSet<Value> = values.collect();
         // A writer knows only smaller values, so one pass downwards finds all.
         for (value, write) in self.writes.iter().rev() {
             if !covered.contains(value) {

@@ -3,10 +3,8 @@
 mod clients;
 mod portrayal;
 
-use std::collections::BTreeSet;
-
 use quorate_core::quorum::majority;
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::placement::consistent_hashing::{Member, Rules, place};
 use quorate_protocols::replication::Value;
@@ -273,7 +271,7 @@ impl Harness for Dynamo {
         clients.hear(node, id, response)
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, clients: &mut Clients) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, clients: &mut Clients) {
         clients.forget(node);
     }
 

@@ -3,11 +3,9 @@
 mod portrayal;
 mod server;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
 use quorate_core::quorum::majority;
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_flawed::eventual::{Config, Member, Prefix, PrefixId, Quorums, Topology};
 
 use self::server::{CART, Item, Request, Response, Server, VISITS};
@@ -27,12 +25,12 @@ pub(crate) struct EventualKeys {
 /// What clients have asked and heard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Clients {
-    open: BTreeMap<(NodeId, RequestId), Request>,
+    open: SortedMap<(NodeId, RequestId), Request>,
     /// The items whose addition was acknowledged.
-    added: BTreeSet<Item>,
+    added: SortedSet<Item>,
     /// The items that a client has asked to remove, and those that an answer said were removed.
-    unwanted: BTreeSet<Item>,
-    removed: BTreeSet<Item>,
+    unwanted: SortedSet<Item>,
+    removed: SortedSet<Item>,
     /// The visits that were asked for and not refused, and those that were acknowledged.
     visits_possible: u32,
     visits_certain: u32,
@@ -226,7 +224,7 @@ impl Harness for EventualKeys {
 }
 
 /// The cart and the counter that all homes have, or what is still missing.
-fn converged(members: &Members<'_, Server>) -> Result<(BTreeSet<Item>, u32), String> {
+fn converged(members: &Members<'_, Server>) -> Result<(SortedSet<Item>, u32), String> {
     for (node, server) in members.live() {
         let stats = server.0.stats();
         if stats.hints + stats.tombstones > 0 {

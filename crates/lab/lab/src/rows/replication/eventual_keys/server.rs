@@ -1,12 +1,11 @@
 //! The database's machine of eventual keys as a protocol of the lab: with one set and one counter, and an engine that is a value.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::{Effect, Gate, Input, Out, Protocol, UnixMillis};
+use quorate_core::{Effect, Gate, Input, Out, Protocol, SortedMap, SortedSet, UnixMillis};
 use quorate_engine::{Batch, BatchNumber, Engine, Import, Result, Size, View};
 use quorate_flawed::eventual::{
     self, Command, Config, Durable, Element, Error, Eventual, Log, Message, Record, Reply, Timer,
@@ -48,7 +47,7 @@ pub(crate) struct Server(pub(super) Eventual<Table>);
 /// An engine that makes nothing durable. So the log is never released, and has everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Table {
-    pairs: Arc<BTreeMap<Bytes, Bytes>>,
+    pairs: Arc<SortedMap<Bytes, Bytes>>,
 }
 
 impl fmt::Debug for Item {
@@ -73,7 +72,7 @@ impl Server {
         export(self.0.engine(), None).flatten().filter(|element| element.key() == key).collect()
     }
 
-    pub(super) fn cart(&self) -> BTreeSet<Item> {
+    pub(super) fn cart(&self) -> SortedSet<Item> {
         let live = self.elements(CART).into_iter().filter(Element::is_live);
         live.filter_map(|element| Item::named(&element.member())).collect()
     }

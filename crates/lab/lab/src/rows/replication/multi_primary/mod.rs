@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::replication::Value;
 use quorate_protocols::replication::multi_primary::{
@@ -33,12 +32,12 @@ pub(crate) struct MultiPrimary {
 /// What clients know of the items.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
-    added: BTreeSet<Value>,
-    removed: BTreeSet<Value>,
+    added: SortedSet<Value>,
+    removed: SortedSet<Value>,
     /// How many removals of an item have no answer. Each may have taken effect.
-    in_doubt: BTreeMap<Value, u32>,
+    in_doubt: SortedMap<Value, u32>,
     /// The requests that wait for an answer.
-    open: BTreeSet<(NodeId, RequestId)>,
+    open: SortedSet<(NodeId, RequestId)>,
 }
 
 const CLAIMS: &[Claim] = &[
@@ -259,7 +258,7 @@ impl Harness for MultiPrimary {
         Ok(())
     }
 
-    fn crashed(&self, node: NodeId, orphans: &BTreeSet<RequestId>, facts: &mut Facts) {
+    fn crashed(&self, node: NodeId, orphans: &SortedSet<RequestId>, facts: &mut Facts) {
         facts.open.retain(|(at, id)| *at != node || !orphans.contains(id));
     }
 

@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::BTreeSet;
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::replication::primary_backup::{Config, Message, Node, Replica, Timer};
 use quorate_protocols::replication::{Request, Response, Value};

@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::replication::session_guarantees::{
     Client, Config, Errand, Guarantees, Log, Message, Node, Replica, Response, Timer,
@@ -33,18 +31,18 @@ pub(crate) struct SessionGuarantees {
 /// What a client has done so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Session {
-    read: BTreeSet<Value>,
-    written: BTreeSet<Value>,
+    read: SortedSet<Value>,
+    written: SortedSet<Value>,
 }
 
 /// What the protocol expresses by vectors, in full.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
-    sessions: BTreeMap<NodeId, Session>,
+    sessions: SortedMap<NodeId, Session>,
     /// What the writer of each value had done before.
-    before: BTreeMap<Value, Session>,
+    before: SortedMap<Value, Session>,
     /// Of each replica: how many writes were judged, and how many of all were known then.
-    judged: BTreeMap<NodeId, (usize, usize)>,
+    judged: SortedMap<NodeId, (usize, usize)>,
 }
 
 const CLAIMS: &[Claim] = &[
@@ -119,7 +117,7 @@ const GOALS: &[Goal<SessionGuarantees>] = &[
 
 /// Whether a replica has all that the writers of its values had seen, in that order.
 fn judge(node: NodeId, log: &Log, facts: &Facts) -> Result<(), Broken> {
-    let places: BTreeMap<Value, usize> = log.values().copied().zip(0..).collect();
+    let places: SortedMap<Value, usize> = log.values().copied().zip(0..).collect();
     checked_if("once", || !places.is_empty());
     if places.len() < log.len() {
         return Err(Broken::new("once", format!("{node} has a write twice")));
@@ -267,7 +265,7 @@ impl Harness for SessionGuarantees {
                 session.written.insert(*value);
             }
             Response::Holds(values) => {
-                let found: BTreeSet<Value> = values.iter().copied().collect();
+                let found: SortedSet<Value> = values.iter().copied().collect();
                 let of_session =
                     [("read_your_writes", &session.written), ("monotonic_reads", &session.read)];
                 for (claim, values) in of_session {

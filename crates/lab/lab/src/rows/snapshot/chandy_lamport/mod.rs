@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::BTreeMap;
-
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, SortedMap};
 use quorate_explore::Bounds;
 use quorate_protocols::snapshot::bank::{OPENING_BALANCE, Payment};
 use quorate_protocols::snapshot::chandy_lamport::{self, Config, Part, Request};
@@ -36,7 +34,7 @@ pub(crate) struct Facts {
     /// The last snapshot that has begun.
     begun: u64,
     /// Of each snapshot under way, the state in which it began. If `occurred` is judged, also all states since.
-    open: BTreeMap<u64, Vec<Cut>>,
+    open: SortedMap<u64, Vec<Cut>>,
 }
 
 const CLAIMS: &[Claim] = &[

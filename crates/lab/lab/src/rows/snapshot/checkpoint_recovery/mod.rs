@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::snapshot::bank::{Account, OPENING_BALANCE, Payment};
 use quorate_protocols::snapshot::chandy_lamport;
@@ -36,11 +35,11 @@ pub(crate) struct CheckpointRecovery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// The requests without an answer.
-    waiting: BTreeMap<(NodeId, RequestId), Request>,
+    waiting: SortedMap<(NodeId, RequestId), Request>,
     /// The payments that were confirmed, each with the epoch of its checkpoint.
-    kept: BTreeMap<Payment, u64>,
+    kept: SortedMap<Payment, u64>,
     /// The payments that were said to be undone.
-    undone: BTreeSet<Payment>,
+    undone: SortedSet<Payment>,
 }
 
 const CLAIMS: &[Claim] = &[
@@ -236,7 +235,7 @@ impl Harness for CheckpointRecovery {
         Ok(())
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, facts: &mut Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, facts: &mut Facts) {
         facts.waiting.retain(|(asked, _), _| *asked != node);
     }
 

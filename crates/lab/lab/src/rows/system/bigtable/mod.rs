@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::system::bigtable::{
     Bigtable as Node, Config, Epoch, Request, Row, Stamp, TABLET_ROWS, Table, Tablet, Timer,
@@ -37,9 +35,9 @@ pub(crate) struct Bigtable {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// Each open request, with the newest write of its row that was acknowledged before it.
-    waiting: BTreeMap<(NodeId, RequestId), (Request, Stamp)>,
+    waiting: SortedMap<(NodeId, RequestId), (Request, Stamp)>,
     /// The writes that were asked for.
-    written: BTreeSet<(Row, Stamp)>,
+    written: SortedSet<(Row, Stamp)>,
     /// The newest write of each row that was acknowledged.
     acknowledged: Table,
 }
@@ -143,7 +141,7 @@ fn is_nothing_lost(members: &Members<'_, Node>, facts: &Facts) -> Result<(), Bro
 }
 
 fn is_served_once(members: &Members<'_, Node>) -> Result<(), Broken> {
-    let mut served: BTreeMap<Tablet, NodeId> = BTreeMap::new();
+    let mut served: SortedMap<Tablet, NodeId> = SortedMap::new();
     for (node, state) in members.live() {
         let Node::Server(server) = state else { continue };
         for tablet in server.loaded.keys().filter(|_| server.has_lock()) {
@@ -308,7 +306,7 @@ impl Harness for Bigtable {
         Ok(())
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, facts: &mut Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, facts: &mut Facts) {
         facts.waiting.retain(|(client, _), _| *client != node);
     }
 

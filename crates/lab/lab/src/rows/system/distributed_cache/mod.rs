@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::system::distributed_cache::{
     Config, DistributedCache as Node, Op, Policy, Request, Slot, Timer, Value,
@@ -37,11 +36,11 @@ pub(crate) struct DistributedCache {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// The values that writes were asked for.
-    written: BTreeSet<Value>,
+    written: SortedSet<Value>,
     /// The newest write that was acknowledged.
     acknowledged: Value,
     /// The open requests. For a read, what had been acknowledged when it began.
-    open: BTreeMap<(NodeId, RequestId), Option<Value>>,
+    open: SortedMap<(NodeId, RequestId), Option<Value>>,
     /// The incarnation of the cache, and whether it was empty, when it was last seen.
     cache: (u32, bool),
     /// How often the cache has become empty.
@@ -49,7 +48,7 @@ pub(crate) struct Facts {
     /// How many reads have gone to the database.
     loaders: u32,
     /// How many of those each node had counted when it was last seen.
-    counted: BTreeMap<NodeId, u32>,
+    counted: SortedMap<NodeId, u32>,
 }
 
 const CLAIMS: &[Claim] = &[

@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::system::gfs::{
     Chunkserver, Config, Data, Gfs as Node, Offset, Timer, Version,
@@ -30,10 +28,10 @@ pub(crate) struct Gfs {
 /// What nodes may forget.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
-    waiting: BTreeMap<(NodeId, RequestId), Data>,
+    waiting: SortedMap<(NodeId, RequestId), Data>,
     /// What clients were told.
-    appended: BTreeMap<Data, Offset>,
-    primaries: BTreeMap<Version, NodeId>,
+    appended: SortedMap<Data, Offset>,
+    primaries: SortedMap<Version, NodeId>,
 }
 
 const CLAIMS: &[Claim] = &[
@@ -189,7 +187,7 @@ impl Harness for Gfs {
                 let what = format!("{moved} is the second primary in {:?}", server.version);
                 return Err(Broken::new("one_primary", what));
             }
-            let mut seen = BTreeSet::new();
+            let mut seen = SortedSet::new();
             if applies("once", self.judges_beyond, "It is not promised, and checked with beyond=1.")
                 && let Some(data) = server.chunk.values().find(|data| !seen.insert(**data))
             {
@@ -229,7 +227,7 @@ impl Harness for Gfs {
         Ok(())
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, facts: &mut Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, facts: &mut Facts) {
         facts.waiting.retain(|(client, _), _| *client != node);
     }
 

@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::system::mapreduce::{
     Config, Counts, Files, MapReduce as Node, Message, Task, Timer, partition,
@@ -44,7 +43,7 @@ pub(crate) struct Facts {
     /// Whether a worker has begun a task.
     has_begun: bool,
     /// The requests that have no answer.
-    waiting: BTreeSet<RequestId>,
+    waiting: SortedSet<RequestId>,
 }
 
 const CLAIMS: &[Claim] = &[
@@ -269,7 +268,7 @@ impl Harness for MapReduce {
         Ok(())
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, facts: &mut Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, facts: &mut Facts) {
         if node == MASTER {
             facts.waiting.clear();
         }

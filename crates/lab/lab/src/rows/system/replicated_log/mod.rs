@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::system::replicated_log::{
     Config, Entry, Epoch, Group, ReplicatedLog as Node, Request, Response, Timer, Value,
@@ -34,9 +33,9 @@ pub(crate) struct ReplicatedLog {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// The records that were acknowledged or consumed, with their offsets.
-    visible: BTreeSet<(usize, Value)>,
+    visible: SortedSet<(usize, Value)>,
     /// The offsets that each consumer has processed.
-    processed: BTreeSet<(usize, NodeId)>,
+    processed: SortedSet<(usize, NodeId)>,
     /// The offset of the group when it was last seen.
     offset: usize,
 }

@@ -1,8 +1,6 @@
 //! A replicated log in plain sentences, and its nodes as they are drawn: the controller, the brokers and the clients.
 
-use std::collections::BTreeSet;
-
-use quorate_core::{Input, NodeId};
+use quorate_core::{Input, NodeId, SortedSet};
 use quorate_protocols::system::replicated_log::{
     Broker, Client, Controller, Message, ReplicatedLog, Request, Response, Timer,
 };
@@ -83,7 +81,7 @@ fn tell(moved: &Step<'_>) -> Option<String> {
     }
 }
 
-fn in_sync(nodes: &BTreeSet<NodeId>) -> String {
+fn in_sync(nodes: &SortedSet<NodeId>) -> String {
     named(&nodes.iter().copied().collect::<Vec<_>>())
 }
 

@@ -1,9 +1,8 @@
 //! The judge of a caller. It follows inputs and effects, and keeps its own account of loads and failures.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_protocols::system::resilience::{Balancer, Config, Message, Outcome, Timer};
 
 use crate::check::{applies, checked_if};
@@ -35,15 +34,15 @@ pub(super) enum Act {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Account {
     /// How many attempts each open call has had.
-    attempts: BTreeMap<u32, u32>,
+    attempts: SortedMap<u32, u32>,
     /// The server of each call that has an attempt under way.
-    under_way: BTreeMap<u32, NodeId>,
+    under_way: SortedMap<u32, NodeId>,
     /// The failures in a row of each server that has any.
-    failures: BTreeMap<NodeId, u32>,
+    failures: SortedMap<NodeId, u32>,
     /// The servers with too many failures whose cool-down is over.
-    cooled: BTreeSet<NodeId>,
+    cooled: SortedSet<NodeId>,
     /// The call that probes each of those.
-    probes: BTreeMap<NodeId, u32>,
+    probes: SortedMap<NodeId, u32>,
     /// The server of the last attempt.
     last: NodeId,
     /// The last pause before a first retry, and how many in a row were as long.

@@ -4,10 +4,9 @@ mod judge;
 mod portrayal;
 mod watched;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap};
 use quorate_explore::Bounds;
 use quorate_protocols::system::resilience::{Balancer, Breaker, Config, Outcome, Request, Timer};
 
@@ -38,7 +37,7 @@ pub(crate) struct Resilience {
 pub(crate) struct Facts {
     successes: u32,
     /// The attempt by which each call was executed. Only if that is judged.
-    executed: BTreeMap<u32, u32>,
+    executed: SortedMap<u32, u32>,
 }
 
 const CLAIMS: &[Claim] = &[

@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::system::rpc::{self, Argument, Config, Outcome, Position, Retry, Semantics};
 
@@ -28,16 +27,16 @@ pub(crate) struct Rpc {
 /// What nodes may forget. Calls are known by their arguments, which differ, and not by the names that the protocol gives them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
-    waiting: BTreeMap<(NodeId, RequestId), Argument>,
-    ended: BTreeMap<Argument, Outcome>,
+    waiting: SortedMap<(NodeId, RequestId), Argument>,
+    ended: SortedMap<Argument, Outcome>,
     /// The length of the server's list when it was last seen.
     seen: usize,
     /// The calls that have run, also those whose effect a crash has undone.
-    ran: BTreeSet<Argument>,
+    ran: SortedSet<Argument>,
     /// How often each node has crashed. Only simulations count this.
-    crashes: BTreeMap<NodeId, u32>,
+    crashes: SortedMap<NodeId, u32>,
     /// How many calls of each client have ended without a result.
-    refusals: BTreeMap<NodeId, u32>,
+    refusals: SortedMap<NodeId, u32>,
 }
 
 const CLAIMS: &[Claim] = &[
@@ -221,7 +220,7 @@ impl Harness for Rpc {
         Ok(())
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, facts: &mut Facts) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, facts: &mut Facts) {
         facts.waiting.retain(|(client, _), _| *client != node);
         *facts.crashes.entry(node).or_default() += 1;
     }

@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::system::task_scheduler::{
     Config, Effect, Stage, Status, Task, TaskScheduler as Node, Timer, Token,
@@ -34,9 +33,9 @@ pub(crate) struct TaskScheduler {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// The tasks of which a client was told that they are accepted.
-    accepted: BTreeSet<Task>,
+    accepted: SortedSet<Task>,
     /// The attempt in which each task first ran. Only if executions are counted.
-    first_runs: BTreeMap<Task, Token>,
+    first_runs: SortedMap<Task, Token>,
 }
 
 const CLAIMS: &[Claim] = &[

@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::BTreeMap;
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap};
 use quorate_explore::Bounds;
 use quorate_protocols::transaction::calvin::{
     self, Account, Config, Key, Position, Timer, Transfer,
@@ -32,11 +30,11 @@ pub(crate) struct Facts {
     /// The last place in the order of a transaction that was answered.
     newest: Option<Position>,
     /// The open requests, each with what that was when it was put.
-    begun: BTreeMap<(NodeId, RequestId), (Transfer, Option<Position>)>,
+    begun: SortedMap<(NodeId, RequestId), (Transfer, Option<Position>)>,
     /// How often clients have asked for each transfer.
-    asked: BTreeMap<Transfer, usize>,
+    asked: SortedMap<Transfer, usize>,
     /// What clients were told: the place of their transfer, and whether it moved a unit.
-    told: BTreeMap<Position, (Transfer, bool)>,
+    told: SortedMap<Position, (Transfer, bool)>,
 }
 
 const CLAIMS: &[Claim] = &[
@@ -128,9 +126,9 @@ impl Calvin {
         node: NodeId,
         state: &calvin::Calvin,
         facts: &Facts,
-    ) -> Result<BTreeMap<Account, u64>, Broken> {
+    ) -> Result<SortedMap<Account, u64>, Broken> {
         let broken = |what: String| Err(Broken::new("serializability", what));
-        let mut balances: BTreeMap<Account, u64> = BTreeMap::new();
+        let mut balances: SortedMap<Account, u64> = SortedMap::new();
         let mut unused = facts.asked.clone();
         for (position, transfer @ Transfer { from, to }) in state.log().order(self.partitions) {
             match unused.get_mut(&transfer) {

@@ -1,8 +1,6 @@
 //! The judge of snapshot isolation: what clients were told, beside all that any row has ever had on its disk.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap, SortedSet};
 use quorate_protocols::transaction::percolator::{Cell, Done, Outcome, Percolator, Timestamp};
 
 use crate::check::{checked, checked_if};
@@ -14,11 +12,11 @@ pub(crate) struct History {
     /// The greatest commit timestamp that a writer was told.
     newest: Timestamp,
     /// What that was when each open request began.
-    open: BTreeMap<(NodeId, RequestId), Timestamp>,
-    answers: BTreeSet<Done>,
-    outcomes: BTreeMap<Timestamp, Outcome>,
+    open: SortedMap<(NodeId, RequestId), Timestamp>,
+    answers: SortedSet<Done>,
+    outcomes: SortedMap<Timestamp, Outcome>,
     /// The transactions that have tried to write each row. One that commits has a version there, even while the row is locked.
-    writers: BTreeMap<Cell, BTreeSet<Timestamp>>,
+    writers: SortedMap<Cell, SortedSet<Timestamp>>,
 }
 
 impl History {
@@ -30,7 +28,7 @@ impl History {
         self.open.insert((node, id), self.newest);
     }
 
-    pub(super) fn crashed(&mut self, node: NodeId, orphans: &BTreeSet<RequestId>) {
+    pub(super) fn crashed(&mut self, node: NodeId, orphans: &SortedSet<RequestId>) {
         self.open.retain(|(at, id), _| *at != node || !orphans.contains(id));
     }
 

@@ -3,10 +3,9 @@
 mod history;
 mod portrayal;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::transaction::percolator::{
     self, Cell, Config, Done, Key, Outcome, Request, Retry,
@@ -102,18 +101,18 @@ const ABORTS: &[Goal<Percolator>] = &[("a transaction aborts", |cluster| {
 
 impl Percolator {
     /// The first key of each node that is such.
-    fn cells(&self, is_in: impl Fn(NodeId) -> bool) -> BTreeSet<Cell> {
+    fn cells(&self, is_in: impl Fn(NodeId) -> bool) -> SortedSet<Cell> {
         let nodes = (1..=self.nodes).map(NodeId).filter(|node| is_in(*node));
         nodes.map(|node| Cell(node, Key(1))).collect()
     }
 }
 
-fn writing(writes: BTreeSet<Cell>) -> Request {
-    Request { reads: BTreeSet::new(), writes }
+fn writing(writes: SortedSet<Cell>) -> Request {
+    Request { reads: SortedSet::new(), writes }
 }
 
-fn reading(reads: BTreeSet<Cell>) -> Request {
-    Request { reads, writes: BTreeSet::new() }
+fn reading(reads: SortedSet<Cell>) -> Request {
+    Request { reads, writes: SortedSet::new() }
 }
 
 impl Harness for Percolator {
@@ -184,7 +183,7 @@ impl Harness for Percolator {
         let (cells, other) = ((0..count).map(|_| cell()).collect(), cell());
         let request = match asking.rng.below(4) {
             0 => writing(cells),
-            1 => Request { reads: BTreeSet::from([other]), writes: cells },
+            1 => Request { reads: SortedSet::from([other]), writes: cells },
             _ => reading(cells),
         };
         Some((node, request))
@@ -234,7 +233,7 @@ impl Harness for Percolator {
         if self.is_serial { history.is_serializable() } else { Ok(()) }
     }
 
-    fn crashed(&self, node: NodeId, orphans: &BTreeSet<RequestId>, history: &mut History) {
+    fn crashed(&self, node: NodeId, orphans: &SortedSet<RequestId>, history: &mut History) {
         history.crashed(node, orphans);
     }
 

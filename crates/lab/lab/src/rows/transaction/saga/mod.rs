@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::transaction::Name;
 use quorate_protocols::transaction::saga::{self, Config, Outcome, Phase, Retry, Status, Step};
@@ -34,9 +33,9 @@ pub(crate) struct Saga {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// What clients were told.
-    told: BTreeMap<Name, Outcome>,
+    told: SortedMap<Name, Outcome>,
     /// Of each refused saga, those that had the units. Only if isolation is judged.
-    refused_for: BTreeMap<Name, BTreeSet<Name>>,
+    refused_for: SortedMap<Name, SortedSet<Name>>,
 }
 
 const CLAIMS: &[Claim] = &[
@@ -139,7 +138,7 @@ fn are_as_it_ended(
 /// Whether what made a node refuse a saga stays. Takes note of what it has refused.
 fn is_refused_for_good(
     state: &saga::Saga,
-    refused_for: &mut BTreeMap<Name, BTreeSet<Name>>,
+    refused_for: &mut SortedMap<Name, SortedSet<Name>>,
 ) -> Result<(), Broken> {
     let with = |wanted| {
         let steps = state.steps().iter().filter(move |(_, status)| **status == wanted);

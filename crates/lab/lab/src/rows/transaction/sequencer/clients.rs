@@ -1,8 +1,6 @@
 //! What the clients have asked and were answered. The claims are judged by this alone, and never by the state of a node.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_protocols::transaction::sequencer::{Event, Request, Response, Revision, Write};
 
 use crate::check::{checked, checked_if};
@@ -13,21 +11,21 @@ pub(crate) struct Clients {
     /// The greatest revision in any answer.
     newest: Revision,
     /// The requests without an answer, each with what `newest` was when it began.
-    open: BTreeMap<(NodeId, RequestId), (Request, Revision)>,
+    open: SortedMap<(NodeId, RequestId), (Request, Revision)>,
     /// The writes that no answer has shown yet, with the same. A write may take effect although its node has crashed.
-    unseen: BTreeMap<Write, Revision>,
+    unseen: SortedMap<Write, Revision>,
     /// The writes that some answer has shown.
-    seen: BTreeMap<Revision, Write>,
+    seen: SortedMap<Revision, Write>,
     /// The greatest revision of a read, and the greatest progress of a watch. Each answer had all writes up to it that were seen
     /// before. So a write up to it that is seen later was missing there.
     read_upto: Revision,
     watched_upto: Revision,
     /// Of each node's watch: the revision of its last event, and its progress.
-    watches: BTreeMap<NodeId, (Revision, Revision)>,
+    watches: SortedMap<NodeId, (Revision, Revision)>,
 }
 
 impl Clients {
-    pub(super) fn seen(&self) -> &BTreeMap<Revision, Write> {
+    pub(super) fn seen(&self) -> &SortedMap<Revision, Write> {
         &self.seen
     }
 

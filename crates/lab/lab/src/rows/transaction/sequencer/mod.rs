@@ -4,10 +4,9 @@ mod clients;
 mod portrayal;
 mod scopes;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedSet};
 use quorate_protocols::transaction::sequencer::{
     Config, Group, Node, Placement, Request, Response, Revision, Write,
 };
@@ -300,7 +299,7 @@ impl Harness for Sequencer {
         clients.hear(node, id, response)
     }
 
-    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, clients: &mut Clients) {
+    fn crashed(&self, node: NodeId, _: &SortedSet<RequestId>, clients: &mut Clients) {
         clients.forget(node);
     }
 

@@ -2,10 +2,9 @@
 
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap, SortedSet};
 use quorate_explore::Bounds;
 use quorate_protocols::transaction::spanner::{self, Config, Done, Key, Moment, Request, Timer};
 
@@ -38,9 +37,9 @@ pub(crate) struct Facts {
     /// The greatest timestamp of a transaction that has committed for its client.
     newest: Moment,
     /// What that was when a request began that is still open.
-    begun: BTreeMap<(NodeId, RequestId), Moment>,
+    begun: SortedMap<(NodeId, RequestId), Moment>,
     /// What they were answered.
-    done: BTreeSet<Done>,
+    done: SortedSet<Done>,
     /// Clocks have been further apart than the model allows.
     is_off: bool,
 }
@@ -212,7 +211,7 @@ impl Harness for Spanner {
             return Vec::new();
         }
         let all = (1..=self.starts.len() as u64).map(|node| (NodeId(node), Key(1)));
-        let all: BTreeMap<NodeId, Key> = all.collect();
+        let all: SortedMap<NodeId, Key> = all.collect();
         let mut others = all.clone();
         others.remove(&node);
         let requests = [
@@ -234,7 +233,7 @@ impl Harness for Spanner {
             let others = others.map(|other| (other, Key(1))).collect();
             return Some((node, Request::Write(others)));
         }
-        let mut keys = BTreeMap::new();
+        let mut keys = SortedMap::new();
         for _ in 0..=asking.rng.below(asking.nodes) {
             keys.insert(asking.any_node(), Key(asking.rng.below(self.keys) + 1));
         }

@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::BTreeMap;
-
-use quorate_core::{LabMutants, NodeId, Protocol, RequestId};
+use quorate_core::{LabMutants, NodeId, Protocol, RequestId, SortedMap};
 use quorate_explore::Bounds;
 use quorate_protocols::transaction::three_phase_commit::{
     self, Config, Outcome, State, Timer, TransactionId,
@@ -30,7 +28,7 @@ pub(crate) struct ThreePhaseCommit {
 /// What clients were told.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
-    told: BTreeMap<TransactionId, Outcome>,
+    told: SortedMap<TransactionId, Outcome>,
 }
 
 const CLAIMS: &[Claim] = &[

@@ -2,9 +2,7 @@
 
 mod portrayal;
 
-use std::collections::BTreeMap;
-
-use quorate_core::{LabMutants, NodeId, RequestId};
+use quorate_core::{LabMutants, NodeId, RequestId, SortedMap};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::transaction::two_phase_commit::{
     self, Config, Key, Outcome, Revision, Status, Timer, TransactionId,
@@ -32,9 +30,9 @@ pub(crate) struct TwoPhaseCommit {
 pub(crate) struct Facts {
     /// Of transactions that a participant knows to be committed, and of those that a client was told of. What else a node has
     /// decided may be undone by a crash, as long as it is not on its disk.
-    outcomes: BTreeMap<TransactionId, Outcome<Revision>>,
+    outcomes: SortedMap<TransactionId, Outcome<Revision>>,
     /// The commits that have written a key of a node.
-    written: BTreeMap<(NodeId, Key), BTreeMap<Revision, TransactionId>>,
+    written: SortedMap<(NodeId, Key), SortedMap<Revision, TransactionId>>,
 }
 
 impl Facts {
@@ -226,7 +224,7 @@ impl Harness for TwoPhaseCommit {
     }
 
     /// One that writes the same key at all other nodes.
-    fn requests(&self, _: u32, node: NodeId) -> Vec<BTreeMap<NodeId, Key>> {
+    fn requests(&self, _: u32, node: NodeId) -> Vec<SortedMap<NodeId, Key>> {
         if node > self.last_coordinator {
             return Vec::new();
         }
@@ -235,7 +233,7 @@ impl Harness for TwoPhaseCommit {
     }
 
     /// One that writes some key at some other nodes.
-    fn ask(&self, asking: &mut Asking<'_>) -> Option<(NodeId, BTreeMap<NodeId, Key>)> {
+    fn ask(&self, asking: &mut Asking<'_>) -> Option<(NodeId, SortedMap<NodeId, Key>)> {
         let node = NodeId(asking.rng.below(self.last_coordinator.0) + 1);
         let mut others: Vec<NodeId> =
             self.nodes.iter().copied().filter(|other| *other != node).collect();

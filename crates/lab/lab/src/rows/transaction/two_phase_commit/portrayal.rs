@@ -1,8 +1,6 @@
 //! Two-phase commit in plain sentences, and its nodes as they are drawn.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{Input, NodeId};
+use quorate_core::{Input, NodeId, SortedMap};
 use quorate_protocols::transaction::two_phase_commit::{
     Key, Message, Outcome, Revision, Status, Timer, TransactionId, TwoPhaseCommit,
 };
@@ -23,7 +21,7 @@ fn describe() -> Describe<TwoPhaseCommit> {
     }
 }
 
-fn written(writes: &BTreeMap<NodeId, Key>) -> String {
+fn written(writes: &SortedMap<NodeId, Key>) -> String {
     let each: Vec<String> = writes.iter().map(|(node, key)| format!("{key:?} at {node}")).collect();
     each.join(" and ")
 }
