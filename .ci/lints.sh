@@ -92,6 +92,16 @@ javascript_lints() {
     "$modules/.bin/eslint" -c "$modules/../eslint.config.mjs" benches/*.cjs crates tests
 }
 
+# The library's JavaScript is checked in, so that npm installs it without a compiler. QUORATE_RECORD=1 renews it.
+typescript_lints() {
+  local modules copy
+  modules=$(installed node_modules_with typescript typescript@6.0.3 @types/node@20.19.25 eslint@10.17.0 typescript-eslint@8.80.0) &&
+    copy=$modules/../library && rm -rf "$copy" && cp -r sdk/typescript "$copy" && rm -rf "$copy/generated" &&
+    (cd "$copy" && ../node_modules/.bin/tsc && ../node_modules/.bin/eslint src) || return 1
+  [ -z "${QUORATE_RECORD-}" ] || cp -r "$copy/generated" sdk/typescript
+  diff -r "$copy/generated" sdk/typescript/generated
+}
+
 # Lanes
 
 quick_lints() {
@@ -100,6 +110,7 @@ quick_lints() {
   run "types of Python" script_lints mypy
   run "lints of shell scripts" script_lints shellcheck
   run "lints of JavaScript" javascript_lints
+  run "types and lints of TypeScript" typescript_lints
   run "licences and bans" cargo_deny --workspace --locked check licenses bans sources
 }
 

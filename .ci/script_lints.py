@@ -77,7 +77,9 @@ def mypy() -> int:
 
 def folder_of(script: Path) -> Path:
     """The folder that a script imports from. The folders inside an area of the tests are packages."""
-    return Path(*script.parent.parts[:2]) if script.parts[0] == "tests" else script.parent
+    if script.parts[0] == "tests":
+        return Path(*script.parent.parts[:2])
+    return script.parent.parent if (script.parent / "__init__.py").exists() else script.parent
 
 
 def runs(folders: Iterable[Path], shared: list[Path]) -> list[list[Path]]:

@@ -5,5 +5,6 @@ import globals from 'globals';
 export default [
   js.configs.recommended,
   { files: ['**/*.js'], languageOptions: { sourceType: 'module', globals: globals.browser } },
+  { files: ['**/*.mjs'], languageOptions: { globals: globals.node } },
   { files: ['**/*.cjs'], languageOptions: { sourceType: 'commonjs', globals: { ...globals.node, ...globals.browser } } },
 ];

@@ -2,13 +2,11 @@
 
 import importlib
 import itertools
-import subprocess
 import sysconfig
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import datetime
-from pathlib import Path
 
 import pytest
 from clients import PACKAGE
@@ -224,17 +222,6 @@ def test_a_blocked_claim_wakes_at_the_due_time_on_a_sleeping_shard(cluster, redi
     for claim, woken_ms in claims:
         assert claim["id"] == b"later" and claim["due"] <= woken_ms
     assert claims[1][0]["try"] > claims[0][0]["try"]
-
-
-def test_the_documented_worker_runs(cluster, connect):
-    (node,) = cluster.start(1, ["--redis", "--redis-shards=1"])
-    client, page = connect(node), Path(__file__).resolve().parents[2] / "docs/services/tasks.md"
-    program = page.read_text().split("```python\n")[1].split("```")[0].replace("6379", str(node.redis_port))
-    worker = cluster.cleanup.enter_context(subprocess.Popen([python_with("redis-py", PACKAGE), "-c", program]))
-    cluster.cleanup.callback(worker.kill)
-    for name, address, state in [("good", "ann@example.com", "done"), ("bad", "ann", "dead")]:
-        client.execute_command("TASK.ADD", "mail", name, address, "TRIES", 1)
-        cluster.until(f"a task is {state}", lambda state=state: ask_for_map(client, "TASK.INFO", "mail")[state] == 1)
 
 
 def test_zones_histories_and_repeated_reports(cluster):

@@ -5,7 +5,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use quorate_client::events::{Event, Expected, Position};
+use quorate_client::events::{Event, EventLog, Expected, Position};
 use quorate_client::tasks::Task;
 use quorate_client::{RedisClient, RedisOptions, ServiceError};
 
@@ -33,13 +33,23 @@ pub(crate) async fn tasks(redis: &RedisClient) -> Result<(), ServiceError> {
     Ok(())
 }
 
-pub(crate) async fn events(redis: &RedisClient) -> Result<(), ServiceError> {
-    let log = redis.event_log(b"bank");
-    let ann = log.load(b"ann", b"snapshot:ann").await?;
-    let deposit = Event::new(format!("deposit-{}", ann.version + 1), "deposited", "10");
-    let last = log.append(b"ann", Expected::Version(ann.version), &[deposit]).await?;
+pub(crate) async fn deposit(log: &EventLog, request_id: &str) -> Result<(), ServiceError> {
+    let deposit = [Event::new(request_id.to_owned(), "deposited", "10")];
+    let last = loop {
+        let ann = log.load(b"ann", b"snapshot:ann").await?;
+        match log.append(b"ann", Expected::Version(ann.version), &deposit).await {
+            Err(ServiceError::WrongVersion { .. }) => continue, // Another writer was first.
+            appended => break appended?,
+        }
+    };
     let balance = (10 * last.version).to_string();
     log.save_snapshot(b"snapshot:ann", last, balance.as_bytes()).await?;
+    Ok(())
+}
+
+pub(crate) async fn events(redis: &RedisClient) -> Result<(), ServiceError> {
+    let log = redis.event_log(b"bank");
+    deposit(&log, "request-17").await?;
 
     let mut subscription = log.subscribe(Position::default());
     println!("{:?}", subscription.next().await?);

@@ -27,6 +27,12 @@ async fn the_examples_run() {
     in_time(keys::redis(&redis_endpoints(&cluster))).await.expect("it runs");
     in_time(services::tasks(&first_port(&cluster))).await.expect("it runs");
     in_time(services::events(&first_port(&cluster))).await.expect("it runs");
+    let log = first_port(&cluster).event_log(b"bank");
+    let (one, other) = (services::deposit(&log, "one"), services::deposit(&log, "other"));
+    in_time(async { tokio::try_join!(one, other) }).await.expect("both run");
+    in_time(services::deposit(&log, "one")).await.expect("a repeat runs");
+    let ann = in_time(log.load(b"ann", b"no snapshot")).await.expect("it loads");
+    assert_eq!(ann.version, 3, "each of three requests counts once");
     in_time(coordination::run(&etcd)).await.expect("it runs");
 }
 

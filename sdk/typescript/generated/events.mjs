@@ -1,0 +1,62 @@
+// Aggregates: states that are built from the events of one stream.
+import { randomUUID } from 'node:crypto';
+import { PATIENCE_MS, Refused, checked, pause } from './requests.mjs';
+const PAGE_EVENTS = 1000;
+/** The second code means that another attempt of the same request has come first, and has decided otherwise. */
+const CONFLICTS = ['WRONGVERSION', 'EVENTCONFLICT'];
+/** The state that `apply` builds from the events of a stream. */
+export class Aggregate {
+    nodes;
+    stream;
+    initial;
+    apply;
+    constructor(nodes, stream, initial, apply) {
+        this.nodes = nodes;
+        this.stream = stream;
+        this.initial = initial;
+        this.apply = apply;
+    }
+    async load() {
+        return (await this.#read()).state;
+    }
+    /**
+     * Appends the events that `decide` returns, and returns the new state. After a conflict it decides again. A call with the
+     * `request` of an earlier one appends nothing.
+     */
+    async update(decide, request) {
+        if (request === '')
+            throw new RangeError('the id of a request must not be empty');
+        request ??= randomUUID();
+        const until = performance.now() + PATIENCE_MS;
+        for (;;) {
+            const { state, version, ids } = await this.#read();
+            const events = ids.has(`${request}/0`) ? [] : [...(await decide(state))];
+            if (!events.length)
+                return state;
+            // The ids come from the request, never from the version. Equal events of two writers then both count.
+            const words = events.flatMap(({ type, data }, at) => [`${request}/${at}`, type, checked(data)]);
+            try {
+                await this.nodes.ask(['EVENT.APPEND', ...this.stream, version, ...words]);
+                return events.reduce((before, event) => this.apply(before, event), state);
+            }
+            catch (error) {
+                if (!(error instanceof Refused && CONFLICTS.includes(error.code)) || performance.now() >= until)
+                    throw error;
+            }
+            await pause();
+        }
+    }
+    async #read() {
+        const read = { state: this.initial(), version: 0, ids: new Set() };
+        for (;;) {
+            const page = await this.nodes.ask(['EVENT.READ', ...this.stream, read.version + 1, 'COUNT', PAGE_EVENTS]);
+            if (!page.length)
+                return read;
+            for (const [version, , id, type, data] of page) {
+                read.state = this.apply(read.state, { type, data });
+                read.version = version;
+                read.ids.add(id);
+            }
+        }
+    }
+}

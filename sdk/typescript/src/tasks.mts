@@ -1,0 +1,185 @@
+// Tasks and sagas, for producers and workers.
+import { createHash } from 'node:crypto';
+import { type Lease, keeping, throwIfLasting } from './leases.mjs';
+import { type Nodes, type Word, PATIENCE_MS, QuorateError, Refused, Unavailable, checked, fields, pause, withinPatience } from './requests.mjs';
+
+/** A worker notices within this time that it is to stop. */
+const CLAIM_WAIT_MS = 1000;
+/** An id that is kept for less may be forgotten between two attempts to add its task. */
+const KEEP_OF_REPEATS_MIN_MS = 600_000;
+const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
+const WORDS: Record<string, string> = {
+  delayMs: 'IN', atMs: 'AT', everyMs: 'EVERY', cron: 'CRON', timeZone: 'TZ',
+  tries: 'TRIES', backoffMs: 'BACKOFF', keepMs: 'KEEP', priority: 'PRIORITY',
+};
+
+/** One try of a task, or of a saga's step or undo. */
+export interface Job extends Lease {
+  readonly queue: string;
+  readonly id: string;
+  readonly payload: string;
+  readonly step: string;
+  readonly isUndo: boolean;
+  /** The results of the saga's steps that are done, by their names. */
+  readonly results: Record<string, string>;
+  readonly attempt: number;
+  readonly dueMs: number;
+  /** An idempotency key. It is the same in each try, and differs between steps, their undos and periods. */
+  readonly key: string;
+}
+
+export type Handler = (job: Job) => string | void | Promise<string | void>;
+
+/** A step of a saga. Its undo also runs if the step has failed, so it must accept that the step never happened. */
+export interface Step {
+  name: string;
+  do: Handler;
+  undo?: Handler;
+}
+
+/** The options of `TASK.ADD`. */
+export interface TaskOptions {
+  steps?: readonly (Step | string)[];
+  delayMs?: number;
+  atMs?: number;
+  everyMs?: number;
+  cron?: string;
+  timeZone?: string;
+  tries?: number;
+  backoffMs?: number;
+  keepMs?: number;
+  priority?: number;
+  replace?: boolean;
+}
+
+export interface WorkOptions {
+  concurrency?: number;
+  leaseMs?: number;
+  /** Without it, the first SIGINT or SIGTERM stops the worker. */
+  stop?: AbortSignal;
+}
+
+/** A handler throws this to fail without a further try. */
+export class Final extends Error {}
+
+/** A task has ended without a result. `state` is `dead`, `undone`, `stuck` or `cancelled`. */
+export class TaskFailed extends QuorateError {
+  constructor(readonly state: string, readonly reason: string | null) {
+    super(`the task is ${state}${reason ? `: ${reason}` : ''}`);
+  }
+}
+
+interface Claim { id: string; step: string | null; action: string; payload: string; results: unknown; token: number; try: number; due: number }
+interface Info { state: string; result: string; reason: string | null; 'undo-reason': string | null }
+
+export class Queue {
+  constructor(private readonly nodes: Nodes, readonly key: string) {}
+
+  /** Adds a task. Returns false if its id is known, perhaps from an earlier attempt of this call. */
+  async add(id: string, payload = '', options: TaskOptions = {}): Promise<boolean> {
+    const isRepeatable = !options.replace && (options.keepMs ?? Infinity) >= KEEP_OF_REPEATS_MIN_MS;
+    return Boolean(await this.nodes.ask(['TASK.ADD', ...this.#addition(id, payload, options)], { isRepeatable }));
+  }
+
+  /** Adds a task when a transaction of ioredis is executed. */
+  addTo(transaction: { call(name: string, ...words: Word[]): unknown }, id: string, payload = '', options: TaskOptions = {}): void {
+    transaction.call('TASK.ADD', ...this.#addition(id, payload, options));
+  }
+
+  /** Waits for a task's result, or throws `TaskFailed`. */
+  async result(id: string, { timeoutMs = Infinity } = {}): Promise<string> {
+    const until = performance.now() + timeoutMs;
+    for (;;) {
+      const task = fields<Info | null>(await this.nodes.ask(['TASK.INFO', this.key, id], { until: withinPatience(until) }));
+      if (!task) throw new RangeError(`the queue ${this.key} has no task ${id}`);
+      if (task.state === 'done') return task.result;
+      if (task.state !== 'waiting' && task.state !== 'running') {
+        throw new TaskFailed(task.state, task.state === 'undone' ? task['undo-reason'] : task.reason);
+      }
+      if (performance.now() >= until) throw new DOMException(`the task ${id} is still ${task.state}`, 'TimeoutError');
+      await pause();
+    }
+  }
+
+  /** Runs jobs until it is stopped, and waits for those that have begun. */
+  async work(handler: Handler | readonly Step[], { concurrency = 1, leaseMs = 30_000, stop }: WorkOptions = {}): Promise<void> {
+    if (!(concurrency >= 1)) throw new RangeError('the concurrency must be at least 1');
+    let isEnding = false;
+    // A second signal finds no listener, and ends the process.
+    const end = () => {
+      isEnding = true;
+      SIGNALS.forEach(name => process.off(name, end));
+    };
+    if (!stop) SIGNALS.forEach(name => process.on(name, end));
+    const loop = async () => {
+      while (!isEnding && !stop?.aborted) await this.#runNext(handler, leaseMs);
+    };
+    const loops = Array.from({ length: concurrency }, () => loop().finally(end));
+    await Promise.allSettled(loops);
+    await Promise.all(loops);
+  }
+
+  #addition(id: string, payload: string, { steps = [], replace, ...others }: TaskOptions): Word[] {
+    const words = Object.entries(others).flatMap(([name, value]) => {
+      if (!Object.hasOwn(WORDS, name)) throw new TypeError(`a task has no option ${name}`);
+      return value === undefined ? [] : [WORDS[name], value];
+    });
+    const names = steps.map(step => (typeof step === 'string' ? step : step.name));
+    return [this.key, id, checked(payload), ...words, ...(replace ? ['REPLACE'] : []), ...(names.length ? ['STEPS', ...names] : [])];
+  }
+
+  /** Waits a moment for a job, and runs it. A claim whose reply is lost costs no try, because only its first renewal confirms it. */
+  async #runNext(handler: Handler | readonly Step[], leaseMs: number): Promise<void> {
+    const reply = await this.nodes.send(['TASK.CLAIM', this.key, leaseMs, 'BLOCK', CLAIM_WAIT_MS, 'CONFIRM']).catch(error => {
+      if (!(error instanceof Unavailable)) throw error;
+      console.warn('quorate: cannot claim a task of %j, and will try again: %s', this.key, error.message);
+      return pause(5);
+    });
+    if (!reply) return;
+    const claim = fields<Claim>(reply);
+    await keeping(this.nodes, ['TASK.EXTEND', this.key, claim.id], claim.token, leaseMs, async lease => {
+      const [job, patienceMs] = [jobOf(this.key, claim, lease), Math.max(leaseMs, PATIENCE_MS)];
+      // The report is sent with a lost lease too, since a cancelled saga waits for it.
+      await run(handler, job).then(result => this.#succeed(job, result, patienceMs), error => this.#fail(job, error, patienceMs)).catch(error => {
+        throwIfLasting(error);
+        console.warn('quorate: try %d of task %j was not recorded: %s', job.attempt, job.id, error.message);
+      });
+    });
+  }
+
+  async #succeed(job: Job, result: unknown, patienceMs: number): Promise<void> {
+    try {
+      await this.nodes.ask(['TASK.DONE', this.key, job.id, job.token, checked(result ?? '')], { until: performance.now() + patienceMs });
+    } catch (error) {
+      if (error instanceof Unavailable || (error instanceof Refused && error.code !== 'ERR')) throw error;
+      await this.#fail(job, new Final(`the result was refused: ${(error as Error).message}`), patienceMs);
+    }
+  }
+
+  async #fail(job: Job, error: unknown, patienceMs: number): Promise<void> {
+    console.warn('quorate: try %d of task %j has failed:', job.attempt, job.id, error);
+    const reason = error instanceof Error ? error.message || error.name : String(error);
+    const command = ['TASK.FAIL', this.key, job.id, job.token, ...(error instanceof Final ? ['FINAL'] : []), 'REASON', reason];
+    await this.nodes.ask(command, { until: performance.now() + patienceMs });
+  }
+}
+
+function jobOf(queue: string, claim: Claim, lease: Lease): Job {
+  const { id, payload, due } = claim;
+  const step = claim.step ?? '';
+  const parts = [queue, id, step, claim.action, String(due)].map(part => Buffer.from(part).toString('hex'));
+  const key = createHash('sha256').update(parts.join('/')).digest('hex').slice(0, 32);
+  const results = fields<Job['results']>(claim.results);
+  return Object.assign(lease, { queue, id, payload, step, isUndo: claim.action === 'undo', results, attempt: claim.try, dueMs: due, key });
+}
+
+async function run(handler: Handler | readonly Step[], job: Job): Promise<unknown> {
+  job.signal.throwIfAborted();
+  if (typeof handler === 'function') {
+    if (job.step) throw new RangeError('this worker runs no sagas');
+    return handler(job);
+  }
+  const step = handler.find(({ name }) => name === job.step);
+  if (!step) throw new RangeError(`this worker has no step ${job.step}`);
+  return job.isUndo ? step.undo?.(job) : step.do(job);
+}
