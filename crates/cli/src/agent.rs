@@ -1,6 +1,6 @@
 //! `quorate agent`: the agent of one host, in the foreground.
 
-use clap::Args;
+use clap::{Args, Command};
 use quorate_host::AgentFlags;
 
 use crate::error::CliError;
@@ -22,7 +22,18 @@ pub(crate) struct AgentArgs {
     log: LogArgs,
 }
 
+/// The command line with no other command. Describing them all loads pages of the whole binary, which an agent would keep.
+pub(crate) fn alone() -> Command {
+    let agent = AgentArgs::augment_args(Command::new("agent"));
+    Command::new("quorate").args_override_self(true).subcommand(agent)
+}
+
 pub(crate) fn run(args: AgentArgs) -> Result<(), CliError> {
     args.log.start()?;
+    // A burst of watches must not keep its memory on an application's host.
+    quorate_allocator::return_freed_memory(
+        quorate_host::MEMORY_BYTES,
+        quorate_frontend::process_stats::resident_bytes,
+    );
     quorate_host::run(args.flags)
 }

@@ -14,9 +14,9 @@ use crate::output::print_json;
 use crate::serve::{Purpose, flags, redis_server};
 use crate::{config_file, counted, print, quoting};
 
-const KINDS: [&str; 3] = ["etcd", "redis", PROPERTIES_KIND];
+const KINDS: [&str; 4] = ["etcd", "redis", PROPERTIES_KIND, "consul"];
 
-/// Check a redis.conf, etcd's YAML or a server.properties without starting a node
+/// Check a redis.conf, etcd's YAML, a server.properties or consul.d without starting a node
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  quorate config check /etc/redis/redis.conf")]
 pub(crate) struct ConfigArgs {
@@ -36,7 +36,7 @@ Examples:\n  quorate config check server.properties --variables\n  quorate confi
 
 #[derive(Debug, Args)]
 struct CheckArgs {
-    /// The file; leave it out to check only variables or flags
+    /// The file, or Consul's directory; leave it out to check only variables or flags
     #[arg(value_name = "FILE", required_unless_present = "kind")]
     file: Option<PathBuf>,
 
@@ -104,6 +104,13 @@ pub(crate) fn run(args: &ConfigArgs) -> Result<(), CliError> {
 
 /// Fills the report as far as it gets.
 fn check(kind: &str, args: &CheckArgs, report: &mut Report) -> Result<(), CliError> {
+    if kind == "consul" {
+        let path = args.file.as_ref().filter(|_| args.flags.is_empty() && !args.variables);
+        let path = path.ok_or_else(|| {
+            CliError::misuse("for Consul, give a file or a directory, and no flags or variables")
+        })?;
+        return quorate_host::check_files(path, &mut report.review).map_err(CliError::Misuse);
+    }
     let purpose = Purpose::Check { reads_variables: args.variables };
     // The name of the file must not pass for a flag.
     let file = args.file.as_ref().map(|it| match it.as_os_str().as_encoded_bytes() {
@@ -134,6 +141,8 @@ fn guess(path: &Path) -> Result<&'static str, CliError> {
     let fault = |fault: String| CliError::ConfigFile { path: path.into(), fault };
     let unknown = |why: &str| fault(format!("{why}; name its kind with --kind"));
     match path.extension().and_then(|it| it.to_str()) {
+        _ if path.is_dir() => return Ok("consul"),
+        Some("hcl") => return Ok("consul"),
         Some("yaml" | "yml" | "toml" | "json") => return Ok("etcd"),
         Some("properties") => return Ok(PROPERTIES_KIND),
         _ => {}

@@ -297,13 +297,15 @@ fn parse(args: Vec<OsString>) -> Result<Cli, CliError> {
     if args.get(1).is_some_and(|name| name == "serve") {
         return serve::flags::read(&args);
     }
-    let mut command = help::laid_out(home::expanding(Cli::command()));
+    let is_agent = args.get(1).is_some_and(|name| name == "agent");
+    let commands = || home::expanding(if is_agent { agent::alone() } else { Cli::command() });
+    let mut command = help::laid_out(commands());
     let args = arguments::in_our_form(&command, args);
     let mut matches = command.try_get_matches_from_mut(args.clone());
     if let Ok(first) = &matches
         && let Some(choice) = context::ClusterChoice::of(first, &command)?
     {
-        command = choice.apply(home::expanding(Cli::command()));
+        command = choice.apply(commands());
         matches = command.try_get_matches_from_mut(args);
     }
     let read = matches.and_then(|matches| Cli::from_arg_matches(&matches));

@@ -96,6 +96,8 @@ fn node() -> Vec<Row> {
         "unread replies and events, of all APIs together", "a share of the memory budget, and at most 512 MiB", "`--memory`",
             "large replies wait, and clients that read nothing for 2 s are cut off";
         "connections of each API", "one for each 64 KiB of the memory budget", "`--memory`", "the connection is closed";
+        "connections of the client port with `--consul`", "7/8 for etcd; 3/4 for Consul, or 7/8 with agents", "`--memory`",
+            "the request gets 429, and the connection is closed";
         "writes and linearizable reads under way; reads and lease renewals may use twice as many", number(raft.requests_max), "",
             "`etcdserver: too many requests`";
         "writes under way, together", format!("3/16 of the memory budget, up to {}", bytes(raft.proposal_bytes_max)), "`--memory`", "`etcdserver: too many requests`";

@@ -57,14 +57,7 @@ impl Connection {
         within: Duration,
     ) -> BoxFuture<'a, io::Result<Self>> {
         Box::pin(async move {
-            let tcp = timeout(within, TcpStream::connect(address)).await??;
-            tcp.set_nodelay(true)?;
-            let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-            let stream = match dialer {
-                Some(dialer) => timeout(within, dialer.connect(host, tcp)).await??,
-                None => Stream::Plain(tcp),
-            };
-            Self::over(stream, HeadOptions::default()).await
+            Self::over(dial(address, dialer, within).await?, HeadOptions::default()).await
         })
     }
 
@@ -162,6 +155,20 @@ pub fn tunnel(
             status if !status.is_success() => Err(status),
             _ => Ok(rest.map_err(io::Error::other)?.io.into_inner().into_tcp()),
         })
+    })
+}
+
+pub(crate) async fn dial(
+    address: &str,
+    dialer: Option<&Dialer>,
+    within: Duration,
+) -> io::Result<Stream> {
+    let tcp = timeout(within, TcpStream::connect(address)).await??;
+    tcp.set_nodelay(true)?;
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    Ok(match dialer {
+        Some(dialer) => timeout(within, dialer.connect(host, tcp)).await??,
+        None => Stream::Plain(tcp),
     })
 }
 

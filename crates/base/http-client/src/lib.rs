@@ -1,10 +1,11 @@
-//! The client side of HTTP/1.1, on hyper.
+//! The client side of HTTP/1.1, on hyper, and of HTTP/2, on h2.
 //!
 //! | to | use |
 //! |---|---|
 //! | send one request, and get its answer as text | [`TextClient`] |
 //! | choose the headers, or read a body in pieces | [`Connection`] |
 //! | use a connection again | [`IdleConnections`] |
+//! | send many requests at a time on one connection | [`Multiplexed`] |
 //! | reach a server through a proxy | [`tunnel`] |
 //!
 //! hyper's client is generic over the stream and the body, and is compiled again for each pair. Here the stream is always
@@ -17,10 +18,12 @@
 
 mod connection;
 mod idle;
+mod multiplexed;
 #[cfg(test)]
 mod tests;
 mod text;
 
 pub use connection::{Connection, HeadOptions, SendError, tunnel};
 pub use idle::IdleConnections;
+pub use multiplexed::{Multiplexed, StreamError, StreamedBody};
 pub use text::{Answer, TextClient};

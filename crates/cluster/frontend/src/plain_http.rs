@@ -25,6 +25,9 @@ pub trait HttpApi: Debug + Send + Sync {
     /// The longest body of a request, in bytes.
     fn body_bytes_max(&self) -> usize;
 
+    /// Whether a request keeps something alive. Its connection may take one of the last places on a full port.
+    fn is_urgent(&self, head: &Parts) -> bool;
+
     /// Answers a request, or one whose body was refused with this status and reason. The future is dropped if the client leaves.
     fn respond(&self, request: Result<HttpRequest, (StatusCode, String)>) -> Responding<'_>;
 }

@@ -5,6 +5,7 @@
 //! | `router.rs` | chooses the API for a request |
 //! | `serve.rs` | accepts connections, and lets calls finish when the node stops |
 //! | `port.rs` | has the settings and limits that all listeners share |
+//! | `shares.rs` | keeps the clients of one API from taking all connections |
 //! | `evictable.rs` | cuts off a client that does not read while memory is short |
 //! | `http2` | serves HTTP/2, with one task for each connection |
 //! | [`pages`] | checks the host and the origin of a request |
@@ -23,6 +24,7 @@ mod plain_api;
 mod port;
 mod router;
 mod serve;
+mod shares;
 pub mod status;
 
 pub use body::{BoxedStream, HttpBody, MessageStream, ResponseBody, ResponseBodyOf, next_piece};

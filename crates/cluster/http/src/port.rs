@@ -13,6 +13,7 @@ use quorate_frontend::memory::{
 use quorate_tls::LogThrottle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
+use crate::shares::{Place, Share, Shares};
 use crate::{HttpBody, next_piece};
 
 /// The settings of the HTTP port.
@@ -48,6 +49,7 @@ pub struct HttpPort {
     pub replies: Arc<MemoryPool>,
     /// A permit for each connection that clients may have.
     pub(crate) permits: Arc<Semaphore>,
+    pub(crate) shares: Arc<Shares>,
     /// Limits the log lines about refused hosts.
     pub(crate) log_throttle: LogThrottle,
     pub(crate) is_stopping: watch::Sender<bool>,
@@ -59,6 +61,7 @@ pub struct HttpPort {
 pub struct CountedConnection {
     port: Arc<HttpPort>,
     _permit: OwnedSemaphorePermit,
+    place: Option<Place>,
 }
 
 impl Default for HttpConfig {
@@ -83,6 +86,7 @@ impl HttpPort {
             requests: config.memory.requests.for_api(),
             replies: config.memory.replies.for_api(),
             permits: Arc::new(Semaphore::new(config.connections_max.min(Semaphore::MAX_PERMITS))),
+            shares: Shares::new(config.connections_max),
             log_throttle: LogThrottle::default(),
             is_stopping: watch::Sender::new(false),
             connections: AtomicI64::new(0),
@@ -97,7 +101,9 @@ impl HttpPort {
 
     /// Counts one more connection; none if clients have all that they may have.
     pub fn try_open_connection(self: &Arc<Self>) -> Option<CountedConnection> {
-        Some(self.open_connection(self.permits.clone().try_acquire_owned().ok()?))
+        let mut open = self.open_connection(self.permits.clone().try_acquire_owned().ok()?);
+        open.place.replace(self.shares.force(Share::Grpc));
+        Some(open)
     }
 
     /// Ends once the node has been told to stop.
@@ -141,7 +147,7 @@ impl HttpPort {
         permit: OwnedSemaphorePermit,
     ) -> CountedConnection {
         self.connections.fetch_add(1, Relaxed);
-        CountedConnection { port: self.clone(), _permit: permit }
+        CountedConnection { port: self.clone(), _permit: permit, place: None }
     }
 }
 

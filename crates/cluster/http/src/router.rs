@@ -13,6 +13,7 @@ use quorate_frontend::head_timeout::UnderWay;
 use quorate_frontend::listener::Caller;
 use quorate_frontend::plain_http::HttpApi;
 
+use crate::shares::Share;
 use crate::{HttpBody, HttpPort, RequestHead, ResponseBody, ResponseFuture, pages, plain_api};
 
 /// The APIs of a port. A request goes to the first one that takes it, in the order of these fields.
@@ -80,14 +81,26 @@ impl HttpRouter {
             .caller
             .certified_user()
             .filter(|_| !pages::is_from_unlisted_origin(&port.config, head));
-        let api = self.apis.iter().find(|api| head.uri.path().starts_with(api.prefix()));
-        if let Some(api) = api {
+        if let Some(api) = self.api_for(head) {
             return plain_api::respond(port, api.as_ref(), request).await;
         }
         let route = self.routes.iter().find(|route| route.takes(head)).unwrap_or(&self.fallback);
         let mut response = route.clone().handle(request).await;
         pages::label(&port.config, &mut response, allowed);
         response
+    }
+
+    /// The share of the port's connections that a request belongs to.
+    pub(crate) fn share_of(&self, head: &Parts) -> Share {
+        match self.api_for(head) {
+            Some(api) if api.is_urgent(head) => Share::Urgent,
+            Some(_) => Share::PlainApi,
+            None => Share::Grpc,
+        }
+    }
+
+    fn api_for(&self, head: &Parts) -> Option<&Arc<dyn HttpApi>> {
+        self.apis.iter().find(|api| head.uri.path().starts_with(api.prefix()))
     }
 }
 

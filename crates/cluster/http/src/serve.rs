@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 
 use crate::evictable::EvictableStream;
 use crate::http2::{self, Http2Limits, Http2Reply, RequestHead, ResponseFuture};
+use crate::shares::{Admission, Share};
 use crate::{HttpBody, HttpRouter, ResponseBody, RouteRequest, is_grpc, pages};
 
 /// How long a client may take to send the preface of HTTP/2, or the head of an HTTP/1.1 request.
@@ -34,6 +35,8 @@ const FREE_HEAD_BYTES: usize = 4 << 10;
 const NOT_TLS: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
 this port speaks TLS only; write https:// for it\n";
+const NO_PLACE: &str =
+    "nothing was changed: this API has all the connections that it may have on this node";
 
 /// How many connections a port for metrics may have. They are not counted among those of clients, so that a node can be
 /// monitored when clients use all of theirs.
@@ -117,7 +120,9 @@ async fn accept_all(
                 tracing::debug!(%address, common_name, "a client shook hands");
             }
             let revoked = caller.standing.revoked();
-            let client = Arc::new(Client { router, caller, is_for_metrics });
+            let is_shared = !is_for_metrics && !router.apis.is_empty();
+            let admission = is_shared.then(|| Admission::new(router.port.shares.clone()));
+            let client = Arc::new(Client { router, caller, is_for_metrics, admission });
             let closing = async move {
                 // The wait fails only if this task is being cut off.
                 let _ = is_closing.wait_for(|is_closing| *is_closing).await;
@@ -125,7 +130,8 @@ async fn accept_all(
             let served = tokio::select! {
                 biased;
                 () = revoked => return,
-                served = client.serve(stream, limits, closing) => served,
+                served = client.clone().serve(stream, limits, closing) => served,
+                () = client.refused() => return,
             };
             if let Err(error) = served {
                 tracing::debug!(error, "a connection broke");
@@ -152,6 +158,8 @@ struct Client {
     router: Arc<HttpRouter>,
     caller: Caller,
     is_for_metrics: bool,
+    /// None if the port has only one API.
+    admission: Option<Admission>,
 }
 
 impl Client {
@@ -172,6 +180,8 @@ impl Client {
             () = &mut closing => return Ok(()),
         };
         if is_http2 {
+            // A client of gRPC connects long before its first call.
+            self.enter(Share::Grpc, false);
             let at_gate = self.caller.connection.requests.clone();
             let service = Box::new(move |head: &RequestHead<'_>, body| {
                 self.reply(head, HttpBody::Http2(body))
@@ -220,7 +230,35 @@ impl Client {
                 })
             });
         }
+        if !self.enter(Share::Grpc, true) {
+            return Box::pin(std::future::ready(other(self.refuse(true))));
+        }
         self.router.grpc.clone().call(head, &self.caller, body)
+    }
+
+    fn enter(&self, share: Share, is_final: bool) -> bool {
+        self.admission.as_ref().is_none_or(|it| it.enter(share, is_final))
+    }
+
+    /// Returns when the connection is to be closed, because its API has no place for it.
+    async fn refused(&self) {
+        match &self.admission {
+            Some(admission) => admission.refused().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// The response on a connection without a place. A client of gRPC takes its status for UNAVAILABLE.
+    fn refuse(&self, is_http2: bool) -> Response<ResponseBody> {
+        if self.router.port.log_throttle.is_news("no place") {
+            tracing::warn!(address = %self.caller.address, "refused a client's connection: its API has its share of the port's \
+                connections; if clients need more, raise --memory or the limit on open files");
+        }
+        let mut response = refusal(StatusCode::TOO_MANY_REQUESTS, &NO_PLACE);
+        if !is_http2 {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
     }
 
     /// Answers a request other than gRPC over HTTP/2. Only HTTP/1.1 has an `upgrade` to a WebSocket.
@@ -230,6 +268,10 @@ impl Client {
         upgrade: Option<(OnUpgrade, UnderWay)>,
     ) -> Response<ResponseBody> {
         let (head, body) = request.into_parts();
+        let is_http2 = matches!(body, HttpBody::Http2(_));
+        if !self.enter(self.router.share_of(&head), is_http2) {
+            return self.refuse(is_http2);
+        }
         let request =
             RouteRequest { head, body, caller: &self.caller, certified_user: None, upgrade };
         match self.is_for_metrics {
@@ -270,7 +312,7 @@ impl Body for Answer {
     }
 }
 
-fn refusal(status: StatusCode, error: &dyn std::error::Error) -> Response<ResponseBody> {
+fn refusal(status: StatusCode, error: &dyn std::fmt::Display) -> Response<ResponseBody> {
     let mut response = Response::new(ResponseBody::plain(format!("{error}\n")));
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));

@@ -22,13 +22,31 @@ pub enum Call {
     /// A write.
     Write(Write),
     /// An agent's sign of life. It is a write only if the node is new, has changed, or has lost its lease.
-    Heartbeat(Box<Heartbeat>),
+    Heartbeat {
+        /// The host.
+        heartbeat: Box<Heartbeat>,
+        /// Whether the reply also describes the cluster. An earlier agent would sync after each change of that part.
+        describes_cluster: bool,
+    },
+    /// An agent's question for the rights of a program on the node with this key.
+    Rights(String),
+    /// The removal of the dead host with this key.
+    ForceLeave(String),
     /// A DNS message from an agent's cache.
-    Dns(Vec<u8>),
+    Dns(DnsQuery),
     /// A read of policies or tokens.
     AclRead(AclQuery, ReadOptions),
     /// A change of a policy, a role or a token.
     AclWrite(Box<AclWrite>),
+}
+
+/// The question of a [`Call::Dns`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DnsQuery {
+    pub(crate) message: Vec<u8>,
+    /// Whether a caller that may not read all records gets a part of them. Otherwise it is denied.
+    pub(crate) is_filtered: bool,
+    pub(crate) only_passing: bool,
 }
 
 /// The question of a [`Call::Lookup`].
@@ -216,6 +234,8 @@ pub enum Query {
     WithFilter(Box<Query>, String),
     /// A query with `node-meta`: only the nodes with all these pairs count.
     WithNodeMeta(Box<Query>, Vec<(String, String)>),
+    /// A query with `near`: the records of this node come first.
+    Near(Box<Query>, String),
 }
 
 /// A read that needs no majority.
@@ -279,7 +299,9 @@ impl Query {
     /// What its answer depends on.
     pub fn topic(&self) -> Topic {
         match self {
-            Query::WithNodeMeta(query, _) | Query::WithFilter(query, _) => query.topic(),
+            Query::WithNodeMeta(query, _) | Query::WithFilter(query, _) | Query::Near(query, _) => {
+                query.topic()
+            }
             Query::AllPrepared | Query::Prepared(_) => Topic::Queries,
             Query::Nodes => Topic::Nodes,
             Query::AgentServices(_) | Query::Node(_) | Query::NodeServices(_) | Query::Services => {

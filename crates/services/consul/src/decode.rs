@@ -23,6 +23,7 @@ use quorate_registry::write::Write;
 
 use crate::call::{Call, ClusterQuery, Instances, Lookup, Query};
 use crate::failure::ConsulError;
+pub(crate) use acl::is_uuid;
 pub use fields::{is_blank, remove_field};
 use params::Params;
 pub use scanner::Scanner;
@@ -92,7 +93,7 @@ pub fn decode(request: Request<'_>) -> Result<Call, ConsulError> {
     };
     let expected = match call {
         Call::AclWrite(_) => return Ok(call),
-        Call::Write(_) | Call::Heartbeat(_) | Call::Dns(_) => Method::PUT,
+        Call::Write(_) | Call::Heartbeat { .. } | Call::Dns(_) | Call::ForceLeave(_) => Method::PUT,
         _ => Method::GET,
     };
     if *request.method == expected {
@@ -124,8 +125,16 @@ fn agent(request: Request<'_>, path: &str, params: &Params) -> Result<Option<Cal
         }
         ("services", "") => return params.read(Query::AgentServices(node.into())).map(Some),
         ("checks", "") => return params.read(Query::AgentChecks(node.into())).map(Some),
-        ("heartbeat", "") => return hosts::heartbeat(request).map(|it| Some(Call::Heartbeat(it))),
-        ("dns", "") => return hosts::dns_query(request).map(|it| Some(Call::Dns(it))),
+        ("heartbeat", "") => {
+            let (heartbeat, describes_cluster) =
+                (hosts::heartbeat(request)?, params.has("cluster"));
+            return Ok(Some(Call::Heartbeat { heartbeat, describes_cluster }));
+        }
+        ("dns", "") => return hosts::dns_query(request, params).map(|it| Some(Call::Dns(it))),
+        ("rights", "") => return Ok(Some(Call::Rights(node.into()))),
+        ("force-leave", _) => {
+            return Ok(Some(Call::ForceLeave(nodes::key(&name(rest, "node name")?))));
+        }
         ("maintenance", "") => catalog::maintenance(nodes::id(node, ""), params)?,
         ("service", "register") if id.is_empty() => {
             catalog::register(request, params.switch("replace-existing-checks")?)?
@@ -206,6 +215,11 @@ fn discovery(
     };
     let meta = params.node_meta();
     let query = if meta.is_empty() { query } else { Query::WithNodeMeta(Box::new(query), meta) };
+    let query = match params.get("near") {
+        None | Some("") => query,
+        Some("_agent" | "_ip") => Query::Near(Box::new(query), request.node.into()),
+        Some(node) => Query::Near(Box::new(query), nodes::key(limited(node)?)),
+    };
     params.read(query).map(Some)
 }
 

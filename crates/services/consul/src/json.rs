@@ -171,7 +171,7 @@ pub(crate) struct Check<'a> {
     service_name: &'a str,
     service_tags: &'a [String],
     #[serde(rename = "Type")]
-    kind: &'static str,
+    pub(crate) kind: &'static str,
     definition: Map<String, Value>,
     #[serde(flatten)]
     indexes: Indexes,

@@ -11,7 +11,8 @@
 //! | `acl` | reads and changes policies and tokens |
 //! | `filter` | parses and evaluates filter expressions |
 //! | `lookup` | executes prepared queries, and answers `agent/health/service` |
-//! | `heartbeat`, `dns` | renew the lease of a host, and fill its agent's DNS cache |
+//! | `heartbeat`, `dns` | renew and end the lease of a host, and tell its agent of rights and DNS answers |
+//! | [`own_host`] | encodes the answers that an agent gives from its own records |
 //! | `roster` | keeps the service `consul`, which lists the members that are up |
 //! | `answers` | shares one encoded answer between the requests with the same query |
 //! | `select`, `json`, `members` | take a query's records from the view, and encode them |
@@ -40,6 +41,7 @@ mod listing;
 mod lookup;
 mod members;
 mod metrics;
+pub mod own_host;
 mod permissions;
 pub mod plugin;
 mod quota;
@@ -51,5 +53,6 @@ mod span;
 
 pub use access::token;
 pub use caller::ANONYMOUS_SECRET;
+pub use dns::DNS_HEADER;
 pub use failure::{ConsulError, MAY_HAVE_HAPPENED, NO_LEADER};
 pub use service::{BODY_BYTES_MAX, Config, Service};

@@ -22,6 +22,7 @@ use crate::{json, permissions};
 
 /// Marks a response whose status tells the health of instances.
 pub(crate) const HEALTH_HEADER: &str = "x-consul-reason";
+pub(crate) const NO_INSTANCE: &str = "this agent has no such instance";
 
 impl Service {
     pub(crate) async fn look_up(
@@ -42,28 +43,16 @@ impl Service {
             };
             Ok::<_, ConsulError>((view.revision(), health, selection))
         })?;
-        let status = match health {
-            None | Some(Health::Checked(Status::Passing)) => StatusCode::OK,
-            Some(Health::Checked(Status::Warning)) => StatusCode::TOO_MANY_REQUESTS,
-            Some(_) => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        let mut response: Response<Bytes> = match (lookup, health) {
-            (Lookup::AgentHealth { is_text: true, .. }, Some(health)) => {
-                text(status, "text/plain", health.word())
-            }
-            _ => {
-                let body = self.answers.encode(selection).await?;
-                text(status, JSON, if options.is_pretty { pretty(body) } else { body })
-            }
-        };
-        match health {
-            Some(health) => {
-                _ = response
-                    .headers_mut()
-                    .insert(HEALTH_HEADER, HeaderValue::from_static(health.word()))
-            }
-            None => self.add_read_headers(&mut response, revision.0.cast_unsigned(), options),
+        if let (Lookup::AgentHealth { is_text: true, .. }, Some(health)) = (lookup, health) {
+            return Ok(health_response(health, None));
         }
+        let body = self.answers.encode(selection).await?;
+        let body = if options.is_pretty { pretty(body) } else { body };
+        if let Some(health) = health {
+            return Ok(health_response(health, Some(body)));
+        }
+        let mut response = text(StatusCode::OK, JSON, body);
+        self.add_read_headers(&mut response, revision.0.cast_unsigned(), options);
         Ok(response)
     }
 
@@ -91,9 +80,7 @@ impl Service {
                 catalog.agent_health(&Vec::from_iter(own), true)
             }
         };
-        found.ok_or_else(|| {
-            ConsulError::new(StatusCode::NOT_FOUND, "this agent has no such instance")
-        })
+        found.ok_or_else(|| ConsulError::new(StatusCode::NOT_FOUND, NO_INSTANCE))
     }
 
     fn execute(
@@ -130,6 +117,21 @@ impl Service {
             ])
         }))
     }
+}
+
+/// The response to `agent/health/service`. Without JSON, its body is one word.
+pub(crate) fn health_response(health: Health, json: Option<Bytes>) -> Response<Bytes> {
+    let status = match health {
+        Health::Checked(Status::Passing) => StatusCode::OK,
+        Health::Checked(Status::Warning) => StatusCode::TOO_MANY_REQUESTS,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    let mut response: Response<Bytes> = match json {
+        Some(body) => text(status, JSON, body),
+        None => text(status, "text/plain", health.word()),
+    };
+    response.headers_mut().insert(HEALTH_HEADER, HeaderValue::from_static(health.word()));
+    response
 }
 
 fn explain(view: &View, name: &str, rights: &Rights) -> Result<Selection, ConsulError> {

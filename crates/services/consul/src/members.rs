@@ -6,10 +6,10 @@ use quorate_agent::WriteError;
 use quorate_duties::service::Member;
 use quorate_frontend::plain_http::text;
 use quorate_kv::auth::Access;
-use quorate_registry::NODE;
 use quorate_registry::rights::Rights;
 use quorate_registry::view::View;
 use quorate_registry::write::Refusal;
+use quorate_registry::{NODE, nodes};
 use serde_json::{Value, json};
 
 use crate::call::ClusterQuery;
@@ -62,20 +62,42 @@ impl Service {
                 let selection = self.participants(&members, has_hosts, rights.as_ref());
                 return Ok(text(StatusCode::OK, JSON, self.answers.encode(selection).await?));
             }
-            ClusterQuery::Agent(node) if node.is_empty() => {
-                // Clients take the member's name for that of their node in the catalog.
-                let me = members.iter().find(|member| member.node == self.agent.me());
-                agent(&self.answers.node, &Participant::of_member(NODE, me, true), datacenter)
-            }
-            ClusterQuery::Agent(node) => {
-                let found = self.agent.read(|view| {
-                    view.node(&node)
-                        .map(|it| agent(it, &Participant::of_host(view, it), datacenter))
-                });
-                found.ok_or(WriteError::Refused(Refusal::UnknownNode(node)))?
-            }
+            ClusterQuery::Agent(node) => self.describe_agent(node, &members).await?,
         };
         Ok(text(StatusCode::OK, JSON, json::encode(&answer)))
+    }
+
+    /// `agent/self`, with the figures that `consul info` prints.
+    async fn describe_agent(&self, node: String, members: &[Member]) -> Result<Value, ConsulError> {
+        let (status, datacenter) = (self.agent.node().status().await?, self.agent.datacenter());
+        let found = self.agent.read(|view| {
+            let checks = view.checks_on(&node).filter(|it| !nodes::is_agent_check(&it.id));
+            let (instances, checks) = (view.instances_on(&node).count(), checks.count());
+            if node.is_empty() {
+                // Clients take the member's name for that of their node in the catalog.
+                let me = members.iter().find(|member| member.node == self.agent.me());
+                let me = Participant::of_member(NODE, me, true);
+                return Some(agent(&self.answers.node, &me, (instances, checks), datacenter));
+            }
+            let host = view.node(&node)?;
+            Some(agent(host, &Participant::of_host(view, host), (instances, checks), datacenter))
+        });
+        let is_member = node.is_empty();
+        let mut described = found.ok_or(WriteError::Refused(Refusal::UnknownNode(node)))?;
+        let leader =
+            members.iter().find(|it| Some(it.node) == status.leader).and_then(peer_address);
+        let consul = &mut described["Stats"]["consul"];
+        consul["acl"] = if self.agent.table().is_enabled() { "enabled" } else { "disabled" }.into();
+        consul["known_servers"] = members.len().to_string().into();
+        consul["leader_addr"] =
+            leader.map(|(host, port)| format!("{host}:{port}")).unwrap_or_default().into();
+        if is_member {
+            let leads = status.leader == Some(self.agent.me());
+            consul["leader"] = leads.to_string().into();
+            let state = if leads { "Leader" } else { "Follower" };
+            described["Stats"]["raft"] = json!({ "state": state, "term": status.term.to_string() });
+        }
+        Ok(described)
     }
 
     fn participants(
@@ -90,7 +112,12 @@ impl Service {
             }));
         self.agent.read(|view| {
             let hosts = view.nodes().filter(|it| has_hosts && view.agent_check(&it.id).is_some());
-            all.extend(hosts.map(|it| Participant::of_host(view, it)));
+            // Clients take the name as a key, so a member hides the agent on its own machine.
+            let is_member =
+                |name: &str| members.iter().any(|it| it.info.name.eq_ignore_ascii_case(name));
+            all.extend(
+                hosts.filter(|it| !is_member(&it.name)).map(|it| Participant::of_host(view, it)),
+            );
         });
         all.retain(|it| rights.is_none_or(|rights| rights.may_node(Access::Read, &it.name)));
         let datacenter = self.agent.datacenter();
@@ -107,14 +134,12 @@ impl Participant {
     }
 
     fn of_host(view: &View, node: &StoredNode) -> Self {
-        let is_alive = view.lease_of(&node.id).is_some();
-        Participant {
-            name: node.name.clone(),
-            address: node.address.clone(),
-            port: 0,
-            role: "node",
-            is_alive,
-        }
+        Participant { is_alive: view.lease_of(&node.id).is_some(), ..Participant::of_running(node) }
+    }
+
+    fn of_running(node: &StoredNode) -> Self {
+        let (name, address) = (node.name.clone(), node.address.clone());
+        Participant { name, address, port: 0, role: "node", is_alive: true }
     }
 
     fn json(&self, datacenter: &str) -> Value {
@@ -136,7 +161,22 @@ impl Participant {
     }
 }
 
-fn agent(node: &StoredNode, participant: &Participant, datacenter: &str) -> Value {
+/// The part of `agent/self` that a host's agent knows by itself.
+pub(crate) fn describe_host(
+    node: &StoredNode,
+    instances: usize,
+    checks: usize,
+    datacenter: &str,
+) -> Value {
+    agent(node, &Participant::of_running(node), (instances, checks), datacenter)
+}
+
+fn agent(
+    node: &StoredNode,
+    participant: &Participant,
+    (instances, checks): (usize, usize),
+    datacenter: &str,
+) -> Value {
     let meta = Value::from_iter(node.meta.iter().map(|it| (it.name.as_str(), it.value.as_str())));
     json!({
         "Config": {
@@ -150,7 +190,11 @@ fn agent(node: &StoredNode, participant: &Participant, datacenter: &str) -> Valu
         "DebugConfig": { "ConnectEnabled": false, "GRPCPort": -1 },
         "Coord": {},
         "Member": participant.json(datacenter),
-        "Stats": {},
+        "Stats": {
+            "agent": { "services": instances.to_string(), "checks": checks.to_string() },
+            "build": { "version": CONSUL_VERSION, "revision": "quorate", "prerelease": "" },
+            "consul": { "server": node.id.is_empty().to_string() },
+        },
         "Meta": meta,
     })
 }

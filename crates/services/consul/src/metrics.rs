@@ -19,7 +19,9 @@ use crate::failure::ConsulError;
 use crate::service::Service;
 
 /// One HTTP/2 connection can bring that many, so the limit on connections does not bound them.
-const BLOCKED_MAX: i64 = 65_536;
+const BLOCKED_MAX: usize = 65_536;
+/// A node holds one blocking query for so many bytes of its memory budget.
+const BUDGET_BYTES_PER_BLOCKED: usize = 16 << 10;
 
 /// Every status that the API answers with.
 const CODES: [u16; 12] = [200, 400, 401, 403, 404, 405, 409, 413, 429, 500, 501, 507];
@@ -38,6 +40,7 @@ pub(crate) struct Stats {
     pub(crate) durations: Durations,
     pub(crate) wakeups: AtomicU64,
     blocked: AtomicI64,
+    blocked_max: i64,
 }
 
 /// The families of this node's probes.
@@ -48,12 +51,13 @@ pub(crate) struct Probes(pub(crate) Arc<ProbeMetrics>);
 pub(crate) struct Blocked<'a>(&'a Stats);
 
 impl Stats {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(budget_bytes: usize) -> Self {
         Stats {
             responses: Default::default(),
             durations: Durations::new(&BUCKETS),
             wakeups: AtomicU64::new(0),
             blocked: AtomicI64::new(0),
+            blocked_max: (budget_bytes / BUDGET_BYTES_PER_BLOCKED).min(BLOCKED_MAX) as i64,
         }
     }
 
@@ -65,8 +69,8 @@ impl Stats {
 
     pub(crate) fn block(&self) -> Result<Blocked<'_>, ConsulError> {
         let (before, blocked) = (self.blocked.fetch_add(1, Relaxed), Blocked(self));
-        let why = || format!("a node holds at most {BLOCKED_MAX} blocking queries");
-        (before < BLOCKED_MAX)
+        let why = || format!("this node holds at most {} blocking queries", self.blocked_max);
+        (before < self.blocked_max)
             .then_some(blocked)
             .ok_or_else(|| ConsulError::new(StatusCode::TOO_MANY_REQUESTS, why()))
     }
@@ -84,7 +88,7 @@ impl ApiMetrics for Service {
     }
 
     fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let Stats { responses, durations, wakeups, blocked } = &self.stats;
+        let Stats { responses, durations, wakeups, blocked, .. } = &self.stats;
         let (name, help) =
             ("quorate_consul_requests", "Requests that were answered, by their status");
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;

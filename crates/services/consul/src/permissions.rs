@@ -43,7 +43,7 @@ pub(crate) fn authorize_read(
 ) -> Result<(), MissingRight> {
     let sees_catalog = || rights.has_any(Resource::Service) || rights.has_any(Resource::Node);
     let (is_allowed, kind, name) = match query {
-        Query::WithNodeMeta(query, _) | Query::WithFilter(query, _) => {
+        Query::WithNodeMeta(query, _) | Query::WithFilter(query, _) | Query::Near(query, _) => {
             return authorize_read(rights, view, query);
         }
         Query::Nodes | Query::AllPrepared => return Ok(()),
@@ -84,7 +84,9 @@ pub(crate) fn authorize_read(
 pub(crate) fn sees_all(rights: &Rights, query: &Query) -> bool {
     let all = |resource, prefix: &str| rights.may_all(Read, resource, prefix);
     match query {
-        Query::WithNodeMeta(query, _) | Query::WithFilter(query, _) => sees_all(rights, query),
+        Query::WithNodeMeta(query, _) | Query::WithFilter(query, _) | Query::Near(query, _) => {
+            sees_all(rights, query)
+        }
         Query::AllPrepared | Query::Prepared(_) => !rights.table().is_enabled(),
         Query::Key(_) | Query::RawKey(_) => true,
         Query::Tree(prefix) | Query::Keys { prefix, .. } => all(Resource::Key, prefix),

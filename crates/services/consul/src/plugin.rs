@@ -7,13 +7,14 @@ use std::sync::Arc;
 use quorate_admin::metrics::requests::RequestMetrics;
 use quorate_admin::security::{OpenWhile, Risk};
 use quorate_agent::{Agent, ViewRunner, compare_datacenters, start_probes};
-use quorate_dns::{Server, Sockets};
+use quorate_dns::{RightsSource, Server, Sockets};
 use quorate_frontend::dual_stack::Families;
 use quorate_frontend::ports::{NodeSockets, PortError};
 use quorate_plugin::{KeyspacePlugin, NodeParts, PluginHost, PluginNeeds};
 use quorate_registry::layout::Section;
 use quorate_root::levels;
 
+use crate::dns::DnsToken;
 use crate::grants::RegistryGrants;
 use crate::listing::RegistryAdmin;
 use crate::metrics::Probes;
@@ -39,7 +40,9 @@ impl RegistryPlugin {
     }
 
     fn serve_dns(&mut self, agent: Arc<Agent>, node: &PluginHost, parts: &mut NodeParts) {
-        let server = Server::new(agent, node.connections_max / 2);
+        let token =
+            self.config.dns_token.clone().map(|it| Arc::new(DnsToken(it)) as Arc<dyn RightsSource>);
+        let server = Server::new(agent, token, node.connections_max / 2);
         for sockets in self.dns.drain(..) {
             let (server, stopping) = (server.clone(), node.stopping());
             parts.listeners.spawn(async move {
@@ -49,7 +52,7 @@ impl RegistryPlugin {
                 }
             });
         }
-        for address in &self.config.listen_dns {
+        for address in self.config.listen_dns.iter().filter(|_| self.config.dns_token.is_none()) {
             parts.security.add(OPEN_DNS, *address, OpenWhile::Running);
         }
         let metrics = RequestMetrics { api: "dns", stats: server.stats().clone() };

@@ -34,7 +34,7 @@ impl QuotaUsage {
         if load_samples::is_due() {
             load_samples::record("consul", &caller.name(), &[], 0);
         }
-        let is_free = matches!(call, Call::Cluster(_) | Call::Heartbeat(_))
+        let is_free = matches!(call, Call::Cluster(_) | Call::Heartbeat { .. } | Call::Rights(_))
             || matches!(call, Call::Write(write) if write.is_renewal());
         if is_free || !service.quotas.is_active() {
             return Ok(());

@@ -38,6 +38,8 @@ pub(crate) struct Roster {
     answered: Mutex<BTreeMap<NodeId, bool>>,
     /// Whether a blocking query has ever asked this member for the service.
     is_watched: AtomicBool,
+    /// The client URLs of each member that agents may use.
+    client_urls: Mutex<Vec<Vec<String>>>,
 }
 
 impl Roster {
@@ -48,6 +50,7 @@ impl Roster {
             received: Mutex::default(),
             answered: Mutex::default(),
             is_watched: AtomicBool::new(false),
+            client_urls: Mutex::default(),
         });
         quorate_frontend::tasks::spawn("registry members", roster.clone().run());
         quorate_frontend::tasks::spawn("registry learners", roster.clone().call_learners());
@@ -63,6 +66,10 @@ impl Roster {
             .is_some_and(|(_, rounds)| *rounds >= SILENT_ROUNDS_MAX);
         member == self.agent.me()
             || (!has_stalled && self.traffic.peer(member).calls_from().is_some())
+    }
+
+    pub(crate) fn client_urls(&self) -> Vec<Vec<String>> {
+        lock(&self.client_urls).clone()
     }
 
     pub(crate) fn note_blocking_query(&self, topic: &Topic) {
@@ -118,6 +125,9 @@ impl Roster {
 
     /// Returns whether the service has changed.
     fn update(&self, members: &[Member]) -> bool {
+        // Any other learner may be far behind.
+        let serving = members.iter().filter(|it| !it.is_learner || it.info.is_data_node);
+        *lock(&self.client_urls) = serving.map(|it| it.info.client_urls.clone()).collect();
         for (peer, traffic) in self.traffic.peers() {
             let (mut received, bytes) = (lock(&self.received), traffic.received.load(Relaxed));
             let known = received.entry(peer).or_default();

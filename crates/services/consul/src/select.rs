@@ -58,6 +58,7 @@ fn select_in<'a>(catalog: Catalog<'a>, query: &'a Query) -> Option<Selection> {
         Query::WithNodeMeta(query, node_meta) => {
             select_in(Catalog { node_meta, ..catalog }, query)?
         }
+        Query::Near(query, node) => select_in(Catalog { near: Some(node), ..catalog }, query)?,
         Query::WithFilter(query, text) => {
             let filter = Filter::parse(text, schema::of(query)?).ok()?;
             Selection {

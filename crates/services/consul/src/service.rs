@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use http::{HeaderValue, Response, StatusCode, header};
+use http::request::Parts;
+use http::{HeaderValue, Response, StatusCode, Version, header};
 use quorate_access::level::{await_level, demand_level};
 use quorate_access::logins::{Identity, sleep_until};
 use quorate_access::quotas::NodeQuotas;
@@ -91,7 +92,7 @@ impl Service {
         let node = json::shared_node(decode::uuid(config.cluster_id.into()), config.host.clone());
         Service {
             answers: Answers::new(agent.clone(), client.clone(), node),
-            stats: Stats::new(),
+            stats: Stats::new(client.memory().bytes()),
             roster: Roster::start(agent.clone(), traffic),
             config,
             logins: Logins::new(users, random().unwrap_or_default()),
@@ -182,9 +183,9 @@ impl Service {
         path: &str,
         usage: &mut QuotaUsage,
     ) -> Result<Response<Bytes>, ConsulError> {
-        // Load balancers and start scripts ask for the leader without a token.
-        if matches!(call, Call::Cluster(ClusterQuery::Leader)) {
-            return self.describe(ClusterQuery::Leader, None).await;
+        // Load balancers and start scripts ask for the leader and the peers without a token.
+        if let Call::Cluster(query @ (ClusterQuery::Leader | ClusterQuery::Peers)) = call {
+            return self.describe(query, None).await;
         }
         let has_credentials = credentials.token.is_some() || credentials.certificate.is_some();
         let login = match self.catch_up(&call, has_credentials).await {
@@ -232,9 +233,11 @@ impl Service {
                     has_succeeded = !matches!(outcome, Outcome::Failed(_));
                     Ok(reply.with(outcome))
                 }
-                Call::Heartbeat(heartbeat) => {
-                    Box::pin(self.heartbeat(&heartbeat, &caller, &origin)).await
+                Call::Heartbeat { heartbeat, describes_cluster } => {
+                    Box::pin(self.heartbeat(&heartbeat, describes_cluster, &caller, &origin)).await
                 }
+                Call::Rights(node) => self.rights_on(&node, &caller),
+                Call::ForceLeave(node) => Box::pin(self.force_leave(&node, &caller, &origin)).await,
                 Call::Dns(query) => {
                     gated.await_read().await;
                     self.resolve(&query, &caller, is_synced)
@@ -294,7 +297,8 @@ impl Service {
     async fn catch_up(&self, call: &Call, has_credentials: bool) -> Result<bool, ConsulError> {
         self.agent.loaded().await?;
         let needs_sync = match call {
-            Call::Cluster(_) | Call::Heartbeat(_) => false,
+            Call::Cluster(_) | Call::Heartbeat { .. } => false,
+            Call::Rights(_) | Call::ForceLeave(_) => true,
             // Without a majority, DNS answers from the view.
             Call::Dns(_) => self.agent.leadership().borrow().leader.is_some(),
             // These calls may raise the feature level, which only a caller with current rights may do.
@@ -436,6 +440,12 @@ impl HttpApi for Service {
 
     fn body_bytes_max(&self) -> usize {
         self.config.body_bytes_max
+    }
+
+    /// An agent sends its heartbeats on the connection of its other calls, or else on a connection of their own.
+    fn is_urgent(&self, head: &Parts) -> bool {
+        head.headers.contains_key(NODE_HEADER)
+            && (head.version == Version::HTTP_2 || head.uri.path() == "/v1/agent/heartbeat")
     }
 
     fn respond(&self, request: Result<HttpRequest, (StatusCode, String)>) -> Responding<'_> {

@@ -15,6 +15,7 @@ use quorate_frontend::tasks;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
+use crate::host::HostDns;
 use crate::records::{Answer, shuffled};
 
 const FRESH_FOR: Duration = Duration::from_secs(1);
@@ -29,6 +30,9 @@ const REFRESHES_MAX: usize = 256;
 pub trait Upstream: Debug + Send + Sync {
     /// Returns the response that a DNS message would get over TCP.
     fn ask(&self, query: Vec<u8>) -> UpstreamReply<'_>;
+
+    /// The host's settings now.
+    fn settings(&self) -> Arc<HostDns>;
 }
 
 /// The future of [`Upstream::ask`].
@@ -46,7 +50,7 @@ pub enum UpstreamError {
 
 #[derive(Debug)]
 pub(crate) struct Cache {
-    upstream: Arc<dyn Upstream>,
+    pub(crate) upstream: Arc<dyn Upstream>,
     entries: Mutex<BTreeMap<Vec<u8>, watch::Sender<Entry>>>,
     refreshes: Arc<Semaphore>,
 }

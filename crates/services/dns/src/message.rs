@@ -11,7 +11,7 @@ use crate::records::{self, Answer, Source};
 /// The longest query that is read. A name has at most 255 bytes; the rest is for EDNS options.
 pub const QUERY_BYTES_MAX: usize = 4096;
 /// The longest response over UDP. HAProxy asks for this size, and does not retry over TCP.
-const DATAGRAM_BYTES_MAX: u16 = 8192;
+pub(crate) const DATAGRAM_BYTES_MAX: u16 = 8192;
 /// The size that every client accepts (RFC 1035, section 4.2.1).
 const DATAGRAM_BYTES_MIN: u16 = 512;
 /// The shortest record: an A record with a compressed name.

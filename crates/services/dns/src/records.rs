@@ -9,8 +9,10 @@ use hickory_proto::op::{Query, ResponseCode};
 use hickory_proto::rr::rdata::{CNAME, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use quorate_frontend::duration;
+use quorate_kv::auth::Access::Read;
 use quorate_registry::layout::Section;
 use quorate_registry::records::{Instance, Pair, Status};
+use quorate_registry::rights::Rights;
 use quorate_registry::view::{Stored, View, ip_of};
 use quorate_registry::{NODE, nodes};
 
@@ -20,7 +22,7 @@ use crate::name::{self, Lookup};
 const ALIASES_MAX: usize = 3;
 
 /// RFC 2181, section 8.
-const TTL_SECONDS_MAX: u64 = (1 << 31) - 1;
+pub(crate) const TTL_SECONDS_MAX: u64 = (1 << 31) - 1;
 
 /// What a node knows of the registry.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +32,17 @@ pub struct Source<'a> {
     /// Whether the view has been up to date since the node started. Until then it may be that of an empty or an old disk, so a
     /// service that it lacks may exist.
     pub has_synced: bool,
+    /// The records that the client is shown.
+    pub sight: Sight<'a>,
+}
+
+/// Limits the records of answers. The default shows all nodes, and all instances that are not critical.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sight<'a> {
+    /// Only the nodes and instances that these rights may read.
+    pub rights: Option<&'a Rights>,
+    /// Whether the name of a service leaves out the instances with a warning.
+    pub only_passing: bool,
 }
 
 /// The sections of a response.
@@ -59,6 +72,19 @@ impl Answer {
 
     fn of(records: impl IntoIterator<Item = Record>) -> Self {
         Answer { records: Vec::from_iter(records), ..Answer::error(ResponseCode::NoError) }
+    }
+}
+
+impl Sight<'_> {
+    fn has_node(self, node: &str) -> bool {
+        self.rights.is_none_or(|it| it.may_node(Read, node))
+    }
+
+    fn has_instance(self, instance: &Stored<Instance>) -> bool {
+        self.has_node(nodes::node_of(&instance.id))
+            && self
+                .rights
+                .is_none_or(|it| it.may_instance(Read, &instance.id, Some(&instance.service)))
     }
 }
 
@@ -125,7 +151,7 @@ fn look_up(owner: &Name, kind: RecordType, source: Source, records_max: usize) -
         Lookup::Interior => Answer::of(None),
         Lookup::Address(ip) => Answer::of(is_asked(kind, ip).then(|| address_record(owner, ip))),
         Lookup::Node(name) => node(owner, kind, source, &nodes::key(&name), records_max),
-        Lookup::Reverse(ip) => match name_at(source.view, ip) {
+        Lookup::Reverse(ip) => match name_at(source, ip) {
             // Another server may know the address.
             None => Answer::error(ResponseCode::Refused),
             Some(name) => {
@@ -133,12 +159,14 @@ fn look_up(owner: &Name, kind: RecordType, source: Source, records_max: usize) -
                 Answer::of(matches!(kind, RecordType::PTR | RecordType::ANY).then_some(record))
             }
         },
-        Lookup::Service { name, tag } => of_instances(healthy(view, &name, tag.as_deref())),
+        Lookup::Service { name, tag } => of_instances(healthy(source, &name, tag.as_deref())),
         Lookup::Prepared(name) => {
             let Some(query) = view.resolve_query(&name) else { return absent(source) };
             let found = view.instances_of(&query.service).filter(|it| query.finds(view, it));
             let mut answer = of_instances(
-                found.filter_map(|it| endpoint(view, it, query.status_of(view, &it.id))).collect(),
+                found
+                    .filter_map(|it| endpoint(source, it, query.status_of(view, &it.id)))
+                    .collect(),
             );
             let ttl_seconds =
                 duration::parse(&query.dns_ttl).unwrap_or_default().as_secs().min(TTL_SECONDS_MAX);
@@ -157,6 +185,9 @@ fn absent(source: Source) -> Answer {
 
 /// A node's address and metadata, whatever its health. The shared node has the addresses of the members.
 fn node(owner: &Name, kind: RecordType, source: Source, key: &str, records_max: usize) -> Answer {
+    if !source.sight.has_node(key) {
+        return absent(source);
+    }
     if key.is_empty() {
         let members = source
             .view
@@ -178,18 +209,16 @@ fn node(owner: &Name, kind: RecordType, source: Source, key: &str, records_max: 
 }
 
 /// The name of a node with an address, or else of a service.
-fn name_at(view: &View, ip: IpAddr) -> Option<Name> {
-    if let Some(node) = view.first_at(Section::Node, ip) {
+fn name_at(Source { view, sight, .. }: Source, ip: IpAddr) -> Option<Name> {
+    if let Some(node) = view.first_at(Section::Node, ip).filter(|it| sight.has_node(it)) {
         return name::of_record(&view.node(node)?.name, "node", view.datacenter());
     }
-    if view.members().iter().any(|it| ip_of(&it.address) == Some(ip)) {
+    if sight.has_node("") && view.members().iter().any(|it| ip_of(&it.address) == Some(ip)) {
         return name::of_record(NODE, "node", view.datacenter());
     }
-    name::of_record(
-        &view.instance(view.first_at(Section::Instance, ip)?)?.service,
-        "service",
-        view.datacenter(),
-    )
+    let instance = view.instance(view.first_at(Section::Instance, ip)?)?;
+    name::of_record(&instance.service, "service", view.datacenter())
+        .filter(|_| sight.has_instance(instance))
 }
 
 /// As in Consul, a name with the prefix `rfc1035-` is left out. One string of a record has at most 255 bytes.
@@ -203,16 +232,19 @@ fn text_record(owner: &Name, Pair { name, value }: &Pair) -> Option<Record> {
     Some(Record::from_rdata(owner.clone(), 0, RData::TXT(strings)))
 }
 
-fn healthy<'a>(view: &'a View, service: &'a str, tag: Option<&str>) -> Vec<Endpoint<'a>> {
+fn healthy<'a>(source: Source<'a>, service: &'a str, tag: Option<&str>) -> Vec<Endpoint<'a>> {
+    let Source { view, sight, .. } = source;
     let is_tagged =
         |tags: &[String]| tag.is_none_or(|tag| tags.iter().any(|it| it.eq_ignore_ascii_case(tag)));
     let tagged = view.instances_of(service).filter(|instance| is_tagged(&instance.tags));
-    tagged.filter_map(|it| endpoint(view, it, view.status_of(&it.id))).collect()
+    let checked = tagged.map(|it| (it, view.status_of(&it.id)));
+    let wanted = checked.filter(|(_, status)| !sight.only_passing || *status == Status::Passing);
+    wanted.filter_map(|(it, status)| endpoint(source, it, status)).collect()
 }
 
-/// None for an instance that is critical.
+/// None for an instance that is critical or hidden.
 fn endpoint<'a>(
-    view: &'a View,
+    Source { view, sight, .. }: Source<'a>,
     instance: &'a Stored<Instance>,
     status: Status,
 ) -> Option<Endpoint<'a>> {
@@ -224,7 +256,7 @@ fn endpoint<'a>(
     let (port, weight) = (instance.port.try_into().ok()?, weight.try_into().unwrap_or(u16::MAX));
     let key = nodes::node_of(&instance.id);
     let node = view.node(key).filter(|_| instance.address.is_empty()).map(|it| it.name.as_str());
-    view.has_node(key).then_some(Endpoint {
+    (view.has_node(key) && sight.has_instance(instance)).then_some(Endpoint {
         address: view.address_of(instance),
         node,
         port,

@@ -1,5 +1,6 @@
 //! The sockets.
 
+use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use quorate_frontend::ports::{PortError, cannot_listen, listen};
 use quorate_frontend::request_stats::RequestStats;
 use quorate_frontend::tasks;
 use quorate_kv::request::{Command, LeaseId};
+use quorate_registry::rights::Rights;
 use quorate_registry::topic::Topic;
 use quorate_root::error::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -25,7 +27,7 @@ use tokio::time::{sleep, timeout};
 use crate::cache::{Cache, Upstream};
 use crate::datagrams::{Datagrams, Route};
 use crate::message::{QUERY_BYTES_MAX, Request, Transport, respond};
-use crate::records::{Answer, Source};
+use crate::records::{Answer, Sight, Source};
 
 /// The most TCP connections. Each may hold a response of 64 KiB.
 const CONNECTIONS_MAX: u64 = 512;
@@ -47,6 +49,12 @@ const ERRORS: [(ResponseCode, &str); 6] = [
     (ResponseCode::BADVERS, "BADVERS"),
 ];
 
+/// Limits a member's answers to what one caller may read.
+pub trait RightsSource: Debug + Send + Sync {
+    /// The caller's rights now; none if its login has ended.
+    fn rights(&self, agent: &Agent) -> Option<Rights>;
+}
+
 /// The two sockets of one address.
 #[derive(Debug)]
 pub struct Sockets {
@@ -64,7 +72,7 @@ pub struct Server {
 
 #[derive(Clone, Debug)]
 enum Backend {
-    View { agent: Arc<Agent>, has_synced: Arc<AtomicBool> },
+    View { agent: Arc<Agent>, has_synced: Arc<AtomicBool>, caller: Option<Arc<dyn RightsSource>> },
     Cache(Arc<Cache>),
 }
 
@@ -80,11 +88,11 @@ impl Sockets {
 
 impl Server {
     /// A server that answers from the agent's view, and whose connections take at most `files_max` files.
-    pub fn new(agent: Arc<Agent>, files_max: usize) -> Self {
+    pub fn new(agent: Arc<Agent>, caller: Option<Arc<dyn RightsSource>>, files_max: usize) -> Self {
         let has_synced = Arc::<AtomicBool>::default();
         tasks::spawn("DNS synchronization", await_sync(agent.clone(), has_synced.clone()));
         tasks::spawn("DNS commits", record_commits(agent.clone()));
-        Server::with(Backend::View { agent, has_synced }, files_max)
+        Server::with(Backend::View { agent, has_synced, caller }, files_max)
     }
 
     /// A server that answers from a cache of the members' responses.
@@ -180,17 +188,23 @@ impl Server {
     async fn respond(&self, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let began = Instant::now();
         let response = match &self.backend {
-            Backend::View { agent, has_synced } => {
-                let has_synced = has_synced.load(Relaxed);
-                agent.read(|view| respond(packet, transport, Source { view, has_synced }))?
-            }
+            Backend::View { agent, has_synced, caller } => agent.read(|view| {
+                let rights = caller.as_ref().map(|it| it.rights(agent));
+                // Before the view is loaded, the users seem not to be enabled.
+                if rights.as_ref().is_some_and(|it| it.is_none() || !view.is_loaded()) {
+                    return Request::read(packet, transport)?
+                        .respond(&Answer::error(ResponseCode::ServFail));
+                }
+                let rights = rights.flatten();
+                let sight = Sight { rights: rights.as_ref(), only_passing: false };
+                respond(
+                    packet,
+                    transport,
+                    Source { view, has_synced: has_synced.load(Relaxed), sight },
+                )
+            })?,
             Backend::Cache(cache) => {
-                let request = Request::read(packet, transport)?;
-                let answer = match request.query() {
-                    Ok(query) => cache.answer(query).await,
-                    Err(code) => Answer::error(code),
-                };
-                request.respond(&answer)?
+                Box::pin(cache.upstream.settings().respond(cache, packet, transport)).await?
             }
         };
         self.stats.commands.fetch_add(1, Relaxed);

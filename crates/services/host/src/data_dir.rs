@@ -1,58 +1,133 @@
-//! The agent's directory: its UUID, and the definitions that programs have made. Those hold tokens, so the files are private.
+//! The agent's directory. Its files hold tokens, so they are private. `docs/internals/formats.md` describes them.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use quorate_api_consul::decode::uuid;
+use serde_json::Value;
 
 use crate::definitions::Definitions;
+use crate::local::LocalState;
+use crate::reports::{Absence, Reports};
 
 const UUID: &str = "node-id";
-const DEFINITIONS: &str = "registrations.json";
+/// An empty file. Without it, the keys that earlier releases ignored wait.
+const ADOPTED: &str = "settings-adopted";
+pub(crate) const DEFINITIONS: &str = "registrations.json";
+pub(crate) const QUEUE: &str = "queued.json";
+pub(crate) const REPORTS: &str = "checks.json";
+pub(crate) const CLUSTER: &str = "cluster.json";
 
 pub(crate) struct DataDir {
     path: PathBuf,
     /// The directory itself, which this process has locked.
     directory: File,
+    /// The last text of each file that this process has written, and whether it is durable.
+    written: BTreeMap<&'static str, (String, bool)>,
+}
+
+/// What an agent finds at its start.
+pub(crate) struct Stored {
+    pub(crate) uuid: String,
+    pub(crate) local: LocalState,
+    /// Why a check may lack its report.
+    pub(crate) absence: Absence,
+    /// Null if nothing is known.
+    pub(crate) cluster: Value,
 }
 
 impl DataDir {
-    /// Returns the directory with the UUID and the definitions in it.
-    pub(crate) fn open(path: &Path) -> io::Result<(Self, String, Definitions)> {
+    /// Whether an agent of an earlier release has made the directory, and its operator has not adopted the settings yet.
+    pub(crate) fn is_waiting(path: &Path) -> bool {
+        path.join(DEFINITIONS).exists() && !path.join(ADOPTED).exists()
+    }
+
+    /// Creates the directory if there is none. Unless the agent `is_waiting`, the settings count as adopted from now on.
+    pub(crate) fn open(path: &Path, is_waiting: bool, now_ms: u64) -> io::Result<(Self, Stored)> {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-        let data = DataDir { path: path.into(), directory: File::open(path)? };
+        let mut data =
+            DataDir { path: path.into(), directory: File::open(path)?, written: BTreeMap::new() };
         data.directory.try_lock().map_err(|_| io::Error::other("another agent uses it"))?;
-        let id = data.read_or_create(UUID, &uuid(rand::random()))?.trim().to_owned();
-        let definitions = Definitions::decode(data.read_or_create(DEFINITIONS, "[]")?.as_bytes())
-            .map_err(|why| {
-            io::Error::other(format!(
-                "{DEFINITIONS}: {why}; delete the file to start without the programs' registrations"
-            ))
-        })?;
-        Ok((data, id, definitions))
-    }
-
-    /// Stores [encoded](Definitions::encode) definitions durably.
-    pub(crate) fn save(&self, definitions: &str) -> io::Result<()> {
-        self.replace(DEFINITIONS, definitions)
-    }
-
-    fn read_or_create(&self, name: &str, initial: &str) -> io::Result<String> {
-        if !self.path.join(name).try_exists()? {
-            self.replace(name, initial)?;
+        let is_new = data.read(DEFINITIONS)?.is_none();
+        if !is_waiting {
+            data.read_or_create(ADOPTED, "")?;
         }
-        fs::read_to_string(self.path.join(name))
+        if is_new {
+            data.read_or_create(REPORTS, "{}")?;
+        }
+        let uuid = data.read_or_create(UUID, &uuid(rand::random()))?.trim().to_owned();
+        let unreadable = |name, why| {
+            io::Error::other(format!(
+                "{name}: {why}; delete the file to start without its registrations"
+            ))
+        };
+        let definitions = data.read_or_create(DEFINITIONS, "[]")?;
+        let definitions = Definitions::decode(definitions.as_bytes())
+            .map_err(|why| unreadable(DEFINITIONS, why))?;
+        let queue = LocalState::decode_queue(&json(&data.read_or_create(QUEUE, "[]")?))
+            .map_err(|why| unreadable(QUEUE, why))?;
+        let (reports, absence) =
+            match data.read(REPORTS)?.map(|text| Reports::decode(&json(&text), now_ms)) {
+                None => (Reports::default(), Absence::Upgrade),
+                Some(None) => (Reports::default(), Absence::Damage),
+                Some(Some(reports)) => (reports, Absence::New),
+            };
+        let cluster = json(&data.read(CLUSTER)?.unwrap_or_default());
+        Ok((
+            data,
+            Stored { uuid, local: LocalState { definitions, reports, queue }, absence, cluster },
+        ))
     }
 
-    fn replace(&self, name: &str, text: &str) -> io::Result<()> {
+    /// Replaces a file, unless it has this text. After a power cut, a file that `is_durable` has it still.
+    pub(crate) fn save(
+        &mut self,
+        name: &'static str,
+        text: String,
+        is_durable: bool,
+    ) -> io::Result<()> {
+        if self
+            .written
+            .get(name)
+            .is_some_and(|(old, was_durable)| *old == text && (*was_durable || !is_durable))
+        {
+            return Ok(());
+        }
+        self.written.remove(name);
         let draft = self.path.join(format!("{name}.new"));
         let mut file =
             File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
         file.write_all(text.as_bytes())?;
-        file.sync_all()?;
+        if is_durable {
+            file.sync_all()?;
+        }
         fs::rename(draft, self.path.join(name))?;
-        self.directory.sync_all()
+        if is_durable {
+            self.directory.sync_all()?;
+        }
+        self.written.insert(name, (text, is_durable));
+        Ok(())
     }
+
+    fn read(&self, name: &str) -> io::Result<Option<String>> {
+        match fs::read(self.path.join(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => Ok(Some(String::from_utf8_lossy(&read?).into())),
+        }
+    }
+
+    fn read_or_create(&mut self, name: &'static str, initial: &str) -> io::Result<String> {
+        match self.read(name)? {
+            Some(text) => Ok(text),
+            None => self.save(name, initial.into(), true).map(|()| initial.into()),
+        }
+    }
+}
+
+/// Null if the text is no JSON.
+fn json(text: &str) -> Value {
+    serde_json::from_slice(text.as_bytes()).unwrap_or_default()
 }

@@ -7,15 +7,18 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use http::{Method, Uri};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use quorate_agent::Networks;
+use quorate_api_consul::ConsulError;
 use quorate_api_consul::call::Call;
 use quorate_api_consul::decode::{PREFIX, Request, decode, is_blank, remove_field};
 use quorate_registry::layout::{MAINTENANCE, NODE_MAINTENANCE};
 use quorate_registry::nodes::local_id;
-use quorate_registry::records::{Check, Instance, Probe};
+use quorate_registry::records::{Check, Instance, Status};
 use quorate_registry::write::Write;
 use serde_json::{Map, Value, json};
+
+use crate::local_check::{LocalCheck, for_members};
 
 pub(crate) const REGISTER_SERVICE: &str = "agent/service/register";
 pub(crate) const REGISTER_CHECK: &str = "agent/check/register";
@@ -29,10 +32,17 @@ pub(crate) struct Source {
 }
 
 /// A decoded call that changes an instance or a check.
+#[derive(Clone)]
 pub(crate) struct Change {
     pub(crate) write: Write,
+    /// The path behind `/v1/`, with its query.
+    pub(crate) path: String,
     body: Map<String, Value>,
-    source: Source,
+    /// For each check that the call registers, its kind if only agents have that.
+    locals: Vec<Option<LocalCheck>>,
+    pub(crate) source: Source,
+    /// About the memory that the call takes.
+    pub(crate) bytes: usize,
 }
 
 /// An instance, a check, or a maintenance, which the catalog shows as a check.
@@ -46,6 +56,7 @@ pub(crate) struct Definition {
     pub(crate) instance: Option<Box<Instance>>,
     /// The default for an instance. Its field `instance` is a local id.
     pub(crate) check: Check,
+    pub(crate) local: Option<LocalCheck>,
     /// Whether a member has acknowledged this version.
     pub(crate) is_sent: bool,
 }
@@ -57,24 +68,117 @@ pub(crate) struct Definitions {
 }
 
 impl Change {
-    pub(crate) fn read(path: &str, body: &[u8], source: Source) -> Result<Self, String> {
-        let Call::Write(write) = decode_put(path, body)? else {
+    pub(crate) fn read(path: &str, bytes: &[u8], source: Source) -> Result<Self, String> {
+        // The decoder checks the body of each call that needs one.
+        let body =
+            serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes));
+        let (body, mut locals): (Map<String, Value>, _) = (body.unwrap_or_default(), Vec::new());
+        let plain = map_checks(path, body.clone(), &mut |mut check| {
+            locals.push(LocalCheck::take(&mut check, source.is_file)?);
+            Ok(check)
+        });
+        let plain = Value::Object(plain?).to_string();
+        let decoded = if locals.iter().any(Option::is_some) { plain.as_bytes() } else { bytes };
+        let Call::Write(mut write) =
+            decode_call(&Method::PUT, path, decoded).map_err(|it| it.text)?
+        else {
             return Err("the call is no write".into());
         };
-        // The decoder has checked the body of each call that needs one.
-        let body = serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body));
-        Ok(Change { write, body: body.unwrap_or_default(), source })
+        let checks = match &mut write {
+            Write::Register { checks, .. } => checks.iter_mut().map(|(_, check)| check).collect(),
+            Write::RegisterCheck(_, check) => vec![&mut **check],
+            _ => Vec::new(),
+        };
+        // Drops what has stood in for a script or an alias.
+        for (check, local) in checks.into_iter().zip(&mut locals) {
+            match local {
+                Some(LocalCheck::Script { timing, .. }) => {
+                    *timing = check.probe.take().unwrap_or_default()
+                }
+                Some(LocalCheck::Alias { .. }) => check.ttl_ms = 0,
+                None => {}
+            }
+        }
+        let bytes = path.len() + bytes.len() + source.token.len();
+        Ok(Change { write, path: path.into(), body, locals, source, bytes })
+    }
+
+    /// The inverse of [`Change::encode`].
+    pub(crate) fn decode(call: &Value) -> Result<Self, String> {
+        let [path, token] = ["Path", "Token"].map(|name| call[name].as_str().unwrap_or_default());
+        Change::read(
+            path,
+            call["Body"].to_string().as_bytes(),
+            Source { token: token.into(), is_file: false },
+        )
+    }
+
+    pub(crate) fn encode(&self) -> Value {
+        json!({ "Path": self.path, "Body": self.body, "Token": self.source.token })
+    }
+
+    pub(crate) fn body_for_members(&self) -> Value {
+        let body = map_checks(&self.path, self.body.clone(), &mut |check| Ok(for_members(check)));
+        body.map_or(Value::Null, Value::Object)
     }
 
     /// Validates the probes. The members leave that to the agent.
     pub(crate) fn admit(&self, networks: &Networks) -> Result<(), String> {
-        let admit = |check: &Check| {
-            check.probe.as_ref().map_or(Ok(()), |probe| networks.admit_probe(probe))
+        self.checks()
+            .into_iter()
+            .filter_map(|(_, it)| it.probe.as_ref())
+            .try_for_each(|it| networks.admit_probe(it))
+    }
+
+    pub(crate) fn has_script(&self) -> bool {
+        self.locals.iter().any(|it| matches!(it, Some(LocalCheck::Script { .. })))
+    }
+
+    /// The local ids of the checks that the call registers.
+    pub(crate) fn check_ids(&self) -> Vec<&str> {
+        self.checks().into_iter().map(|(id, _)| local_id(id)).collect()
+    }
+
+    /// Whether this call registers the record that a `later` one concerns.
+    pub(crate) fn defines_target_of(&self, later: &Change) -> bool {
+        let instance = match &later.write {
+            Write::DeregisterCheck(id) | Write::UpdateCheck { id, .. } => {
+                return self.check_ids().contains(&local_id(id));
+            }
+            Write::Deregister(id) | Write::Maintenance(id, _) => id,
+            Write::RegisterCheck(_, check) => &check.instance,
+            _ => return false,
         };
+        matches!(&self.write, Write::Register { id, .. } if id == instance)
+    }
+
+    /// Whether a `later` call replaces this one's effect.
+    pub(crate) fn is_undone_by(&self, later: &Change) -> bool {
+        match (&self.write, &later.write) {
+            (
+                Write::Register { id, .. } | Write::Deregister(id),
+                Write::Register { id: other, .. } | Write::Deregister(other),
+            )
+            | (
+                Write::RegisterCheck(id, _) | Write::DeregisterCheck(id),
+                Write::RegisterCheck(other, _) | Write::DeregisterCheck(other),
+            )
+            | (
+                Write::Maintenance(id, _),
+                Write::Maintenance(other, _) | Write::Deregister(other),
+            )
+            | (Write::UpdateCheck { id, .. }, Write::UpdateCheck { id: other, .. }) => id == other,
+            _ => false,
+        }
+    }
+
+    fn checks(&self) -> Vec<(&String, &Check)> {
         match &self.write {
-            Write::Register { checks, .. } => checks.iter().try_for_each(|(_, check)| admit(check)),
-            Write::RegisterCheck(_, check) => admit(check),
-            _ => Ok(()),
+            Write::Register { checks, .. } => {
+                checks.iter().map(|(id, check)| (id, check)).collect()
+            }
+            Write::RegisterCheck(id, check) => vec![(id, &**check)],
+            _ => Vec::new(),
         }
     }
 }
@@ -91,11 +195,7 @@ impl Definitions {
         let calls: Value = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         let mut definitions = Definitions::default();
         for call in calls.as_array().ok_or("the file has no list")? {
-            let [path, token] =
-                ["Path", "Token"].map(|name| call[name].as_str().unwrap_or_default());
-            let source = Source { token: token.into(), is_file: false };
-            definitions
-                .apply(Change::read(path, call["Body"].to_string().as_bytes(), source)?, false);
+            definitions.apply(Change::decode(call)?, false);
         }
         Ok(definitions)
     }
@@ -133,7 +233,7 @@ impl Definitions {
             new.apply(change, true);
         }
         new.drop_orphans();
-        // A registration restarts the TTLs of checks, so an unchanged definition is not sent again.
+        // An unchanged definition is not sent again.
         for (all, old) in [(&mut new.instances, &self.instances), (&mut new.checks, &self.checks)] {
             for (id, definition) in all {
                 let is_unchanged = old.get(id) == Some(&*definition);
@@ -143,9 +243,21 @@ impl Definitions {
         Ok(new)
     }
 
-    pub(crate) fn apply(&mut self, Change { write, mut body, source }: Change, is_sent: bool) {
+    pub(crate) fn apply(
+        &mut self,
+        Change { write, mut body, mut locals, source, .. }: Change,
+        is_sent: bool,
+    ) {
         let (path, check) = (REGISTER_CHECK.to_owned(), Check::default());
-        let usual = Definition { path, body: Value::Null, source, instance: None, check, is_sent };
+        let usual = Definition {
+            path,
+            body: Value::Null,
+            source,
+            instance: None,
+            check,
+            local: None,
+            is_sent,
+        };
         match write {
             Write::Register { id, instance, checks, replaces_checks } => {
                 let id = local_id(&id);
@@ -153,12 +265,13 @@ impl Definitions {
                     !replaces_checks || it.check.instance != id || it.is_maintenance()
                 });
                 let bodies = objects(&mut body, &["Check", "Checks"]).unwrap_or_default();
-                for ((check_id, check), body) in checks.into_iter().zip(bodies) {
+                for (((check_id, check), body), local) in checks.into_iter().zip(bodies).zip(locals)
+                {
                     let check = Check { instance: id.into(), ..check };
                     self.define_check(
                         local_id(&check_id),
                         body,
-                        Definition { check, ..usual.clone() },
+                        Definition { check, local, ..usual.clone() },
                     );
                 }
                 let (path, body) = (REGISTER_SERVICE.to_owned(), Value::Object(body));
@@ -169,7 +282,11 @@ impl Definitions {
             }
             Write::RegisterCheck(id, mut check) => {
                 check.instance = local_id(&check.instance).to_owned();
-                self.define_check(local_id(&id), body, Definition { check: *check, ..usual });
+                self.define_check(
+                    local_id(&id),
+                    body,
+                    Definition { check: *check, local: locals.pop().flatten(), ..usual },
+                );
             }
             Write::Deregister(id) => self.remove_instance(local_id(&id)),
             Write::DeregisterCheck(id) => {
@@ -185,7 +302,19 @@ impl Definitions {
                     "" => format!("agent/maintenance?{query}"),
                     id => format!("agent/service/maintenance/{}?{query}", escaped(id)),
                 };
-                let check = Check { instance: id.into(), ..Check::default() };
+                let name = if id.is_empty() {
+                    "Node Maintenance Mode"
+                } else {
+                    "Service Maintenance Mode"
+                };
+                let status = Status::Critical.into();
+                let check = Check {
+                    name: name.into(),
+                    instance: id.into(),
+                    notes: reason,
+                    status,
+                    ..Check::default()
+                };
                 self.checks.entry(maintenance_id(id)).or_insert(Definition {
                     path,
                     check,
@@ -193,15 +322,6 @@ impl Definitions {
                 });
             }
             _ => {}
-        }
-    }
-
-    /// Whether a write deregisters one of these definitions.
-    pub(crate) fn is_removed_by(&self, write: &Write) -> bool {
-        match write {
-            Write::Deregister(id) => self.instances.contains_key(local_id(id)),
-            Write::DeregisterCheck(id) => self.checks.contains_key(local_id(id)),
-            _ => false,
         }
     }
 
@@ -217,8 +337,12 @@ impl Definitions {
         }
     }
 
-    pub(crate) fn probe(&self, id: &str) -> Option<&Probe> {
-        self.checks.get(id)?.check.probe.as_deref()
+    /// Notes whether a member has taken an instance and some checks.
+    pub(crate) fn mark(&mut self, instance: Option<&str>, checks: &[String], is_sent: bool) {
+        let checks = self.checks.iter_mut().filter(|(id, _)| checks.contains(id)).map(|(_, it)| it);
+        for definition in checks.chain(instance.and_then(|id| self.instances.get_mut(id))) {
+            definition.is_sent = is_sent;
+        }
     }
 
     /// Writes the defaults into a check's body, so that it means the same alone and within its service.
@@ -243,12 +367,13 @@ impl Definitions {
     }
 }
 
-/// Decodes a PUT as a member does for some host. The path begins behind `/v1/`.
-pub(crate) fn decode_put(path: &str, body: &[u8]) -> Result<Call, String> {
-    let uri: Uri = format!("{PREFIX}{path}").parse().map_err(|_| "the path is invalid")?;
+/// Decodes a call as a member does for some host. The path begins behind `/v1/`.
+pub(crate) fn decode_call(method: &Method, path: &str, body: &[u8]) -> Result<Call, ConsulError> {
+    // The decoder refuses the empty path by name.
+    let uri: Uri = format!("{PREFIX}{path}").parse().unwrap_or_default();
     let caller = Ipv4Addr::LOCALHOST.into();
     decode(Request {
-        method: &Method::PUT,
+        method,
         uri: &uri,
         body,
         node: "host",
@@ -256,7 +381,27 @@ pub(crate) fn decode_put(path: &str, body: &[u8]) -> Result<Call, String> {
         datacenter: None,
         random: || Ok(0),
     })
-    .map_err(|error| error.text)
+}
+
+/// Replaces the body of each check that a call registers.
+fn map_checks(
+    path: &str,
+    mut body: Map<String, Value>,
+    map: &mut dyn FnMut(Map<String, Value>) -> Result<Map<String, Value>, String>,
+) -> Result<Map<String, Value>, String> {
+    match percent_decode_str(path.split('?').next().unwrap_or(path))
+        .decode_utf8_lossy()
+        .trim_end_matches('/')
+    {
+        REGISTER_CHECK => map(body),
+        REGISTER_SERVICE => {
+            let checks: Result<Vec<_>, _> =
+                objects(&mut body, &["Check", "Checks"])?.into_iter().map(map).collect();
+            body.insert("Checks".into(), checks?.into());
+            Ok(body)
+        }
+        _ => Ok(body),
+    }
 }
 
 /// Removes fields that each hold an object or a list of objects. Returns the objects that say anything.
@@ -290,29 +435,56 @@ fn maintenance_id(instance: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     const WEB: &str = r#"{"name": "web", "check": {}, "checks": [null, {"ttl": "1s"}, {"check_id": "b", "ttl": "2s"}]}"#;
 
-    fn change(path: &str, body: &str, is_file: bool) -> Change {
-        Change::read(path, body.as_bytes(), Source { token: "t".into(), is_file }).unwrap()
+    /// A program's call.
+    pub(crate) fn change(path: &str, body: &str, token: &str) -> Change {
+        Change::read(path, body.as_bytes(), Source { token: token.into(), is_file: false }).unwrap()
+    }
+
+    fn of_file(service: &str) -> Change {
+        Change::read(
+            REGISTER_SERVICE,
+            service.as_bytes(),
+            Source { token: "t".into(), is_file: true },
+        )
+        .unwrap()
+    }
+
+    #[test]
+    fn only_a_file_has_a_script_and_the_members_never_see_it() {
+        let body = r#"{"name": "web", "checks": [{"ttl": "1s"}, {"args": ["/bin/check"], "interval": "5s"}]}"#;
+        let sent = of_file(body).body_for_members();
+        assert_eq!(sent["Checks"], json!([{ "TTL": "8760h" }, { "TTL": "8760h" }]));
+        for (path, body) in [
+            (REGISTER_SERVICE, body),
+            (
+                "agent/check/%72egister/",
+                r#"{"Name": "c", "script_args": ["/bin/check"], "Interval": "5s"}"#,
+            ),
+        ] {
+            let stored = json!({ "Path": path, "Body": serde_json::from_slice::<Value>(body.as_bytes()).unwrap() });
+            assert!(
+                Change::decode(&stored)
+                    .is_err_and(|why| why.contains("only from the agent's files"))
+            );
+        }
     }
 
     #[test]
     fn stored_definitions_keep_their_ids_when_other_checks_are_removed() {
         let mut all = Definitions::default();
-        all.apply(change(REGISTER_SERVICE, WEB, false), false);
-        all.apply(change("agent/check/deregister/b", "", false), false);
-        all.apply(
-            change("agent/service/maintenance/web?enable=true&reason=a%26b", "", false),
-            false,
-        );
+        all.apply(change(REGISTER_SERVICE, WEB, "t"), false);
+        all.apply(change("agent/check/deregister/b", "", "t"), false);
+        all.apply(change("agent/service/maintenance/web?enable=true&reason=a%26b", "", "t"), false);
         let mut stored = Definitions::decode(all.encode().as_bytes()).unwrap();
         assert!(stored.instances == all.instances && stored.checks == all.checks);
         assert_eq!(stored.checks["service:web:1"].check.ttl_ms, 1000);
         stored.apply(
-            change("agent/service/register?replace-existing-checks", r#"{"Name": "web"}"#, false),
+            change("agent/service/register?replace-existing-checks", r#"{"Name": "web"}"#, "t"),
             true,
         );
         assert_eq!(Vec::from_iter(stored.checks.into_keys()), [maintenance_id("web")]);
@@ -321,9 +493,9 @@ mod tests {
     #[test]
     fn a_reload_sends_only_changes_and_keeps_the_definitions_of_programs() {
         let mut all = Definitions::default();
-        all.apply(change(REGISTER_SERVICE, WEB, true), true);
-        all.apply(change(REGISTER_SERVICE, r#"{"Name": "db"}"#, false), true);
-        let edited = change(REGISTER_SERVICE, &WEB.replace("2s", "3s"), true);
+        all.apply(of_file(WEB), true);
+        all.apply(change(REGISTER_SERVICE, r#"{"Name": "db"}"#, "t"), true);
+        let edited = of_file(&WEB.replace("2s", "3s"));
         let all = all.with_files(vec![edited], Vec::new()).unwrap();
         assert!(
             all.instances["web"].is_sent

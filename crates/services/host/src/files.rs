@@ -1,71 +1,121 @@
-//! Reads Consul's definition files.
+//! Reads Consul's files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_agent::Networks;
-use quorate_api_consul::decode::remove_field;
+use quorate_api_consul::decode::{is_blank, remove_field};
+use quorate_settings::{Review, Verdict};
 use serde_json::{Map, Value};
 
-use crate::definitions::{Change, REGISTER_CHECK, REGISTER_SERVICE, Source, objects};
+use crate::definitions::{Change, Definitions, REGISTER_CHECK, REGISTER_SERVICE, Source, objects};
+use crate::file_keys::FileKeys;
+use crate::flags::ALL_NETWORKS;
 use crate::hcl;
+use crate::ports::Ports;
+use crate::settings::FileSettings;
 
-/// The contents of all files. A later file overrides an earlier one.
-#[derive(Default)]
+/// The contents of all files.
 pub(crate) struct Files {
-    pub(crate) node_name: Option<String>,
-    pub(crate) advertise_addr: Option<String>,
-    pub(crate) node_meta: Map<String, Value>,
+    pub(crate) keys: FileKeys,
     pub(crate) services: Vec<Change>,
     pub(crate) checks: Vec<Change>,
+    pub(crate) settings: FileSettings,
+}
+
+/// Judges a file or a directory of Consul's as a new agent does. The findings are added to `review`.
+///
+/// # Errors
+/// If a file or the value of an honoured key is invalid. Addresses are evaluated for this machine.
+pub fn check_files(path: &Path, review: &mut Review) -> Result<(), String> {
+    let keys = judge(&[path.into()], false)?;
+    review.include(&keys.review);
+    let networks = Networks::parse(&ALL_NETWORKS.map(String::from)).unwrap_or_default().of_host();
+    let files = Files::of(keys, &networks)?;
+    Ports::of_files(&files.keys, None)?;
+    crate::settings::address(&files.keys)?;
+    Definitions::default().with_files(files.services, files.checks).map(drop)
 }
 
 impl Files {
-    /// Reads files, and the files in directories in the order of their names.
-    pub(crate) fn read(paths: &[PathBuf], networks: &Networks) -> Result<Self, String> {
-        let mut files = Files::default();
-        for path in paths {
-            for file in list(path).map_err(|error| format!("{}: {error}", path.display()))? {
-                files.add(&file, networks).map_err(|why| format!("{}: {why}", file.display()))?;
+    /// Reads files, and the files in directories in the order of their names. See [`FileKeys::new`] for `is_waiting`.
+    pub(crate) fn read(
+        paths: &[PathBuf],
+        networks: &Networks,
+        is_waiting: bool,
+    ) -> Result<Self, String> {
+        let keys = judge(paths, is_waiting)?;
+        if let Some(refusal) = keys.review.refusal() {
+            return Err(refusal);
+        }
+        for finding in keys.review.findings() {
+            if finding.was_ignored && is_waiting {
+                let verdict = finding.verdict.word();
+                tracing::warn!(
+                    "{} has no effect until a start with --adopt-settings; then it is {verdict}: {}",
+                    finding.origin,
+                    finding.reason
+                );
+            } else if finding.verdict == Verdict::Harmless {
+                tracing::info!("this key is ignored: {finding}");
             }
         }
-        Ok(files)
+        Files::of(keys, networks)
     }
 
-    fn add(&mut self, file: &Path, networks: &Networks) -> Result<(), String> {
-        let text = fs::read_to_string(file).map_err(|error| error.to_string())?;
-        let text = text.trim_start_matches('\u{feff}');
-        let mut fields: Map<String, Value> = if text.trim_start().starts_with('{') {
-            serde_json::from_slice(text.as_bytes()).map_err(|error| error.to_string())?
-        } else {
-            hcl::to_json(text)?
+    fn of(keys: FileKeys, networks: &Networks) -> Result<Self, String> {
+        let allows = |name| keys.flag(&[name]) == Ok(Some(true));
+        let allows_scripts = allows("enable_local_script_checks") || allows("enable_script_checks");
+        let definitions = |names: &[&str]| {
+            let mut all = keys.objects(names)?;
+            all.retain(|(fields, _)| !fields.values().all(is_blank));
+            Ok::<_, String>(all)
         };
-        self.node_name = take_text(&mut fields, "NodeName")?.or(self.node_name.take());
-        self.advertise_addr =
-            take_text(&mut fields, "AdvertiseAddr")?.or(self.advertise_addr.take());
-        for mut pairs in objects(&mut fields, &["NodeMeta"])? {
-            self.node_meta.append(&mut pairs);
+        let (mut services, mut checks) = (Vec::new(), Vec::new());
+        for (fields, origin) in definitions(&["service", "services"])? {
+            let read = with_own_checks(fields)
+                .and_then(|it| change(REGISTER_SERVICE, it, networks, allows_scripts));
+            services.push(read.map_err(|why| format!("{origin}: {why}"))?);
         }
-        for mut service in objects(&mut fields, &["Service", "Services"])? {
-            let mut checks = objects(&mut service, &["Check", "Checks"])?;
-            for check in &mut checks {
-                // One call registers the service with its checks, so only the service's token counts.
-                remove_field(check, "Token");
-            }
-            service.insert("Checks".into(), checks.into());
-            self.services.push(change(REGISTER_SERVICE, service, networks)?);
+        for (mut fields, origin) in definitions(&["check", "checks"])? {
+            let name = remove_field(&mut fields, "Name")
+                .or_else(|| remove_field(&mut fields.clone(), "ID"));
+            fields.insert("Name".into(), name.unwrap_or_default());
+            checks.push(
+                change(REGISTER_CHECK, fields, networks, allows_scripts)
+                    .map_err(|why| format!("{origin}: {why}"))?,
+            );
         }
-        for mut check in objects(&mut fields, &["Check", "Checks"])? {
-            let name =
-                remove_field(&mut check, "Name").or_else(|| remove_field(&mut check.clone(), "ID"));
-            check.insert("Name".into(), name.unwrap_or_default());
-            self.checks.push(change(REGISTER_CHECK, check, networks)?);
-        }
-        for setting in fields.keys() {
-            tracing::warn!(file = %file.display(), %setting, "this setting has no effect; see `quorate agent --help`");
-        }
-        Ok(())
+        Ok(Files { settings: FileSettings::read(&keys, networks)?, keys, services, checks })
     }
+}
+
+pub(crate) fn take_text(
+    fields: &mut Map<String, Value>,
+    name: &str,
+) -> Result<Option<String>, String> {
+    match remove_field(fields, name) {
+        None => Ok(None),
+        Some(Value::String(text)) => Ok(Some(text)),
+        Some(_) => Err(format!("{name}: write a text in quotes")),
+    }
+}
+
+fn judge(paths: &[PathBuf], is_waiting: bool) -> Result<FileKeys, String> {
+    let mut keys = FileKeys::new(is_waiting);
+    for path in paths {
+        for file in list(path).map_err(|error| format!("{}: {error}", path.display()))? {
+            let name = file.display().to_string();
+            let text = fs::read_to_string(&file).map_err(|error| format!("{name}: {error}"))?;
+            let text = text.trim_start_matches('\u{feff}');
+            let fields = match text.trim_start().starts_with('{') {
+                true => serde_json::from_slice(text.as_bytes()).map_err(|error| error.to_string()),
+                false => hcl::to_json(text),
+            };
+            keys.add(&name, text, fields.map_err(|why| format!("{name}: {why}"))?);
+        }
+    }
+    Ok(keys)
 }
 
 fn list(path: &Path) -> std::io::Result<Vec<PathBuf>> {
@@ -82,22 +132,28 @@ fn list(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
+/// One call registers a service with its checks, so only the service's token counts.
+fn with_own_checks(mut service: Map<String, Value>) -> Result<Map<String, Value>, String> {
+    let mut checks = objects(&mut service, &["Check", "Checks"])?;
+    for check in &mut checks {
+        remove_field(check, "Token");
+    }
+    service.insert("Checks".into(), checks.into());
+    Ok(service)
+}
+
 fn change(
     path: &str,
     mut fields: Map<String, Value>,
     networks: &Networks,
+    allows_scripts: bool,
 ) -> Result<Change, String> {
     let source =
         Source { token: take_text(&mut fields, "Token")?.unwrap_or_default(), is_file: true };
     let change = Change::read(path, Value::Object(fields).to_string().as_bytes(), source)?;
     change.admit(networks)?;
-    Ok(change)
-}
-
-fn take_text(fields: &mut Map<String, Value>, name: &str) -> Result<Option<String>, String> {
-    match remove_field(fields, name) {
-        None => Ok(None),
-        Some(Value::String(text)) => Ok(Some(text)),
-        Some(_) => Err(format!("{name}: write a text in quotes")),
+    if change.has_script() && !allows_scripts {
+        return Err("a script check needs `enable_local_script_checks = true`".into());
     }
+    Ok(change)
 }

@@ -1,15 +1,17 @@
-//! Holds the host's lease. `docs/internals/registry.md` describes the protocol.
+//! Holds the host's lease. `docs/internals/agent.md` describes the protocol.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use http::{Response, StatusCode};
+use quorate_client::Endpoint;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::definitions::escaped;
 use crate::host::HostAgent;
-use crate::members::{MemberCall, json_of};
+use crate::members::{MemberCall, Outcome, json_of};
 
 const BEATS_PER_TTL: u32 = 5;
 /// Heartbeats also find dead members and lost records, so a long TTL does not make them rarer than this.
@@ -17,10 +19,13 @@ const INTERVAL_MAX: Duration = Duration::from_secs(3);
 /// The time for a member's answer while no lease is at stake. A join is a write, and may raise the feature level.
 const JOIN_WITHIN: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+const NO_ANSWER_YET: &str = "no member has answered yet";
 const HAS_LEFT: &str = "this host has left the catalog";
 
 #[derive(Clone, PartialEq)]
 pub(crate) enum Membership {
+    /// The first heartbeat is in flight.
+    Starting,
     /// The agent must not act for the node, for this reason.
     Outside(String),
     /// The last successful heartbeat was sent at this time.
@@ -38,9 +43,11 @@ impl HostAgent {
                 Ok(reply) => {
                     if reply["Lease"] != last["Lease"] {
                         tracing::info!("this host has joined the catalog");
-                        self.state().definitions.mark_unsent();
+                        self.state().local.definitions.mark_unsent();
                     }
-                    if reply != last || !self.state().is_synced {
+                    let has_changed =
+                        reply["Lease"] != last["Lease"] || reply["Version"] != last["Version"];
+                    if has_changed || !self.state().is_synced {
                         self.needs_sync.notify_one();
                     }
                     last = reply;
@@ -64,31 +71,68 @@ impl HostAgent {
         matches!(*self.membership.borrow(), Membership::Joined(at) if at.elapsed() < self.flags.ttl)
     }
 
-    /// Waits a while for the first heartbeat, because programs start together with their agent.
+    /// Whether no member has answered the last heartbeat.
+    pub(crate) fn is_away(&self) -> bool {
+        self.absence.borrow().is_some()
+    }
+
+    /// Returns the reason once the members are [away](HostAgent::is_away).
+    pub(crate) async fn away(&self) -> String {
+        let mut absence = self.absence.subscribe();
+        let why = absence.wait_for(Option::is_some).await;
+        why.ok().and_then(|it| it.clone()).unwrap_or_default()
+    }
+
+    /// Waits a while for the first successful heartbeat, because programs start together with their agent.
     pub(crate) async fn joined(&self) -> Result<(), String> {
         let mut membership = self.membership.subscribe();
         drop(
-            timeout(JOIN_WITHIN, membership.wait_for(|it| !matches!(it, Membership::Outside(_))))
-                .await,
+            timeout(
+                JOIN_WITHIN,
+                membership.wait_for(|it| matches!(it, Membership::Joined(_) | Membership::Left)),
+            )
+            .await,
         );
-        match &*self.membership.borrow() {
-            Membership::Outside(why) => {
-                Err(format!("nothing was changed, because this host has not joined ({why})"))
-            }
-            Membership::Joined(_) => Ok(()),
-            Membership::Left => Err(HAS_LEFT.into()),
+        let why = match &*self.membership.borrow() {
+            Membership::Starting => NO_ANSWER_YET.into(),
+            Membership::Outside(why) => why.clone(),
+            Membership::Joined(_) => return Ok(()),
+            Membership::Left => return Err(HAS_LEFT.into()),
+        };
+        Err(format!("nothing was changed, because this host has not joined ({why})"))
+    }
+
+    /// Waits until the host has joined, or the members are away. It fails if they refuse the host.
+    pub(crate) async fn settled(&self) -> Result<(), String> {
+        let joined = tokio::select! {
+            biased;
+            joined = self.joined() => joined,
+            _ = self.away() => Ok(()),
+        };
+        if *self.membership.borrow() != Membership::Starting {
+            return joined;
+        }
+        self.absence.send_replace(Some(NO_ANSWER_YET.into()));
+        Ok(())
+    }
+
+    /// A heartbeat. It succeeds only with a token that may write the node.
+    pub(crate) fn heartbeat(&self, token: String) -> MemberCall {
+        let within = if self.has_lease() { self.interval() } else { JOIN_WITHIN };
+        let settings = &self.state().settings;
+        let datacenter = escaped(settings.files.datacenter.as_deref().unwrap_or_default());
+        MemberCall {
+            within,
+            ..MemberCall::put(
+                &format!("agent/heartbeat?cluster&dc={datacenter}"),
+                &settings.heartbeat,
+                token,
+            )
         }
     }
 
-    /// Sends one heartbeat. It succeeds only with a token that may write the node.
-    pub(crate) async fn send_heartbeat(&self, token: String) -> Result<Response<Bytes>, String> {
-        let mut call = MemberCall::put("agent/heartbeat", &self.state().settings.heartbeat, token);
-        call.within = if self.has_lease() { self.interval() } else { JOIN_WITHIN };
-        self.members.send_and_follow(&call).await
-    }
-
     /// Removes the host from the catalog. If that succeeds, the agent stops. The caller holds `changing`.
-    pub(crate) async fn leave(&self, token: String) -> Result<Response<Bytes>, String> {
+    pub(crate) async fn leave(&self, token: String) -> Outcome {
         self.joined().await?;
         let call =
             MemberCall::put("catalog/deregister", &json!({ "Node": self.identity.name }), token);
@@ -107,26 +151,56 @@ impl HostAgent {
         if before == Membership::Left {
             return Err(HAS_LEFT.into());
         }
-        let response = self.send_heartbeat(self.agent_token()).await;
-        let status = response.as_ref().ok().map(Response::status);
+        let response =
+            self.members.beat(&self.heartbeat(self.agent_token()), self.clock.now_ms()).await;
+        let (status, absence) =
+            (response.as_ref().ok().map(Response::status), response.as_ref().err().cloned());
         let reply = response.and_then(|it| json_of(&it));
+        if status.is_some_and(|it| !it.is_server_error()) {
+            self.note_cluster(reply.as_ref().unwrap_or(&Value::Null));
+        }
         // After a conflict, the node's records belong to another agent.
         let is_outside =
-            status == Some(StatusCode::CONFLICT) || matches!(before, Membership::Outside(_));
+            status == Some(StatusCode::CONFLICT) || !matches!(before, Membership::Joined(_));
         self.membership.send_replace(match &reply {
             Ok(_) => Membership::Joined(began),
             Err(why) if is_outside => Membership::Outside(why.clone()),
             Err(_) => before,
         });
-        if status == Some(StatusCode::FORBIDDEN) {
+        self.absence.send_replace(absence);
+        if reply.is_ok() {
+            self.members.try_better(&self.heartbeat(self.agent_token()), self.clock.now_ms()).await;
+        } else if status == Some(StatusCode::FORBIDDEN) {
             self.on_disk(HostAgent::read_token_again).await?;
         }
         reply
     }
 
+    /// Takes what a heartbeat's reply says about the cluster. A refusal or a member of 0.4.0 says nothing.
+    fn note_cluster(&self, reply: &Value) {
+        let urls =
+            reply["Members"].as_array().into_iter().flatten().filter_map(Value::as_array).flatten();
+        let urls = Vec::from_iter(urls.filter_map(|it| usable_url(it.as_str()?)));
+        if !self.flags.only_endpoints && self.members.roster().learn(urls) {
+            tracing::info!(members = ?self.members.roster().learned(), "learned the members' addresses");
+            self.needs_save.notify_one();
+        }
+        let (version, mut state) = (reply["UsersVersion"].as_u64(), self.state());
+        state.rights.note_users(version, reply["UsersEnabled"] == false);
+        if let Some(name) = reply["Datacenter"].as_str() {
+            state.datacenter = Some(name.into());
+        }
+        if self.users_version.send_if_modified(|known| std::mem::replace(known, version) != version)
+            || version.is_none()
+        {
+            self.needs_save.notify_one();
+        }
+    }
+
     /// A token may have expired, and its file may hold the next one.
     fn read_token_again(&self) -> Result<(), String> {
-        let token = self.flags.agent_token(&self.identity)?;
+        let of_files = self.state().settings.files.agent_token.clone();
+        let token = self.flags.agent_token(&self.identity, of_files)?;
         self.state().settings.agent_token = token;
         Ok(())
     }
@@ -134,4 +208,11 @@ impl HostAgent {
     fn interval(&self) -> Duration {
         (self.flags.ttl / BEATS_PER_TTL).min(INTERVAL_MAX)
     }
+}
+
+/// A member's client URL as the roster has it; none if no other machine could connect to it.
+fn usable_url(url: &str) -> Option<String> {
+    let (scheme, address) = (url.split_once("://")?.0, url.parse::<Endpoint>().ok()?.to_string());
+    let is_any = address.parse().is_ok_and(|it: SocketAddr| it.ip().is_unspecified());
+    (matches!(scheme, "http" | "https") && !is_any).then(|| format!("{scheme}://{address}"))
 }

@@ -13,7 +13,7 @@ use quorate_registry::records::Value;
 use quorate_registry::write::REGISTRY_BYTES_MAX;
 use tokio::task::JoinSet;
 
-use crate::members::{Member, MemberCall, Members, json_of, login_of};
+use crate::members::{MemberCall, Members, json_of, login_of};
 
 const WRITES_IN_FLIGHT_MAX: usize = 16;
 const RETRY_FOR: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ impl KeyWriter {
     pub fn new(cluster: &EndpointArgs) -> Result<Self, CliError> {
         let nodes = cluster.nodes()?;
         let replies = MemoryPool::new("replies", REGISTRY_BYTES_MAX, REGISTRY_BYTES_MAX);
-        let members = Members::new(Member::all(&nodes, &cluster.tls())?, String::new(), replies);
+        let members = Members::new(&nodes, &cluster.tls(), String::new(), "", replies)?;
         Ok(KeyWriter { members: Arc::new(members), login: login_of(&nodes) })
     }
 

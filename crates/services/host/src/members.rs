@@ -1,35 +1,47 @@
-//! Sends calls to the members, over HTTP/1.1.
+//! Sends calls to the members, over HTTP/2.
 //!
-//! A call goes first to the *current* member, which has taken the last heartbeat. It goes on to the next member if it certainly
-//! has not happened, or if it can be repeated.
+//! A call goes first to the member that has taken the last heartbeat. It goes on to the next member if it certainly has not
+//! happened, or if it can be repeated. A call cannot tell a slow member from a dead one, but the heartbeats can. So a call that
+//! waits moves when they move.
 
-use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::response::Parts;
-use http::{HeaderMap, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 use quorate_api_consul::decode::{NODE_HEADER, PREFIX};
 use quorate_api_consul::{MAY_HAVE_HAPPENED, NO_LEADER};
 use quorate_command::endpoints::{Nodes, TlsChoice};
 use quorate_command::error::CliError;
 use quorate_core::lock;
 use quorate_frontend::memory::{MemoryPool, SMALL_BYTES, guarded};
-use quorate_http_client::{Connection, IdleConnections};
+use quorate_frontend::plain_http::{TEXT, text};
+use quorate_http_client::StreamedBody;
 use quorate_tls::Dialer;
 use serde_json::Value;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::link::Link;
+use crate::roster::{Roster, is_tls};
 
 /// A member may keep a call waiting for memory for a minute.
 const ANSWER_WITHIN: Duration = Duration::from_secs(75);
-/// A member closes an idle connection after 30 s. A write that crossed that close would have an unknown outcome.
-const IDLE_FOR_MAX: Duration = Duration::from_secs(20);
-const IDLE_CONNECTIONS_MAX: usize = 4;
+/// A member ends a blocking query after 10 minutes.
+pub(crate) const BLOCKS_FOR_MAX: Duration = Duration::from_secs(11 * 60);
 /// The least time for a call while the members are silent. They may be back already.
 const GRACE: Duration = Duration::from_secs(1);
+/// One host must not take all blocking queries of a member.
+const BLOCKING_MAX: usize = 8192;
+/// The bodies in flight. They must leave room for a heartbeat in the window of the connection.
+const BODY_BYTES_MAX: usize = 8 << 20;
+const NOTHING_CHANGED: &str = "nothing was changed";
 
+/// A member's response, which may be a refusal. An error is a text that says whether the call may have happened.
+pub(crate) type Outcome = Result<Response<Bytes>, String>;
+
+#[derive(Clone)]
 pub(crate) struct MemberCall {
     pub(crate) method: Method,
     /// The path behind `/v1/`, with its query.
@@ -42,80 +54,198 @@ pub(crate) struct MemberCall {
     pub(crate) is_repeatable: bool,
     /// The time for each member.
     pub(crate) within: Duration,
-}
-
-pub(crate) struct Member {
-    /// `HOST:PORT`
-    address: String,
-    dialer: Option<Dialer>,
-    connect_within: Duration,
-    idle: IdleConnections,
+    /// A header by which a member shows that it has understood the call.
+    pub(crate) needs_header: Option<&'static str>,
 }
 
 pub(crate) struct Members {
-    all: Vec<Member>,
-    current: watch::Sender<usize>,
+    roster: Mutex<Roster>,
+    dialer: Option<Dialer>,
+    connect_within: Duration,
+    links: Mutex<Vec<Arc<Link>>>,
+    /// The link that has taken the last heartbeat. It is announced again if calls have strayed to other links.
+    followed: watch::Sender<Option<Arc<Link>>>,
     /// When the last heartbeat was sent that a member has answered.
     answered_at: Mutex<Instant>,
     node: String,
     replies: Arc<MemoryPool>,
+    blocking: Semaphore,
+    body_bytes: Semaphore,
 }
 
 /// Why a member has not served a call.
-enum Failure {
-    DidNotHappen(String),
-    MayHaveHappened(String),
+struct Failure {
+    why: String,
+    may_have_happened: bool,
 }
 
 impl MemberCall {
     /// A repeatable call without a body.
     pub(crate) fn new(method: Method, path: &str, token: String) -> Self {
-        let (path, headers, body) = (path.to_owned(), HeaderMap::new(), Bytes::new());
         MemberCall {
             method,
-            path,
-            headers,
+            path: path.into(),
+            headers: HeaderMap::new(),
             token,
-            body,
+            body: Bytes::new(),
             is_repeatable: true,
             within: ANSWER_WITHIN,
+            needs_header: None,
         }
     }
 
     pub(crate) fn put(path: &str, body: &Value, token: String) -> Self {
         MemberCall { body: body.to_string().into(), ..MemberCall::new(Method::PUT, path, token) }
     }
+
+    pub(crate) fn has_param(&self, name: &str) -> bool {
+        let query = self.path.split_once('?').unwrap_or_default().1;
+        query.split('&').any(|it| it.split('=').next() == Some(name))
+    }
+
+    /// The same read without `index` and `wait`, which is answered immediately.
+    pub(crate) fn unblocked(&self) -> Self {
+        let (path, query) = self.path.split_once('?').unwrap_or((&self.path, ""));
+        let kept =
+            query.split('&').filter(|it| !matches!(it.split('=').next(), Some("index" | "wait")));
+        let path = format!("{path}?{}", Vec::from_iter(kept).join("&"));
+        MemberCall { path, within: ANSWER_WITHIN, ..self.clone() }
+    }
+
+    /// An [unblocked](MemberCall::unblocked) read as a blocking query for a greater index.
+    pub(crate) fn after(&self, index: u64) -> Self {
+        MemberCall {
+            path: format!("{}&index={index}", self.path),
+            within: BLOCKS_FOR_MAX,
+            ..self.clone()
+        }
+    }
+}
+
+impl Failure {
+    fn unsent(why: impl ToString) -> Self {
+        Failure { why: why.to_string(), may_have_happened: false }
+    }
+
+    fn unknown(why: impl ToString) -> Self {
+        Failure { why: why.to_string(), may_have_happened: true }
+    }
 }
 
 impl Members {
-    /// `all` must not be empty. The first current member is random, so that a fleet spreads over the members.
-    pub(crate) fn new(all: Vec<Member>, node: String, replies: Arc<MemoryPool>) -> Self {
-        Members {
-            current: watch::Sender::new(rand::random_range(0..all.len())),
-            all,
+    /// The members that a command's flags name. `id` decides which of them is tried first.
+    pub(crate) fn new(
+        nodes: &Nodes,
+        tls: &TlsChoice,
+        node: String,
+        id: &str,
+        replies: Arc<MemoryPool>,
+    ) -> Result<Self, CliError> {
+        if nodes.endpoints.iter().any(|it| it.to_string().starts_with("unix://")) {
+            return Err(CliError::misuse(
+                "--endpoints: this command needs HOST:PORT, and no Unix socket",
+            ));
+        }
+        let urls = nodes
+            .endpoints
+            .iter()
+            .map(|it| format!("{}://{it}", if it.has_tls() { "https" } else { "http" }));
+        Ok(Members {
+            roster: Mutex::new(Roster::new(id, urls.collect())),
+            dialer: tls.dialer(nodes.dialer.is_some(), &["h2"])?,
+            connect_within: nodes.options.connect_timeout,
+            links: Mutex::default(),
+            followed: watch::Sender::new(None),
             answered_at: Mutex::new(Instant::now()),
             node,
             replies,
+            blocking: Semaphore::new(BLOCKING_MAX),
+            body_bytes: Semaphore::new(BODY_BYTES_MAX),
+        })
+    }
+
+    pub(crate) fn roster(&self) -> MutexGuard<'_, Roster> {
+        lock(&self.roster)
+    }
+
+    pub(crate) async fn send(&self, call: &MemberCall) -> Outcome {
+        let Ok(_place) = self.blocking.try_acquire_many(u32::from(call.within == BLOCKS_FOR_MAX))
+        else {
+            let why = format!("an agent holds at most {BLOCKING_MAX} different blocking queries");
+            return Ok(text(StatusCode::TOO_MANY_REQUESTS, TEXT, why));
+        };
+        let _bytes = self.body_bytes.acquire_many(call.body.len().min(BODY_BYTES_MAX) as u32).await;
+        let (mut tried, mut reasons, mut outcome) = (Vec::new(), String::new(), NOTHING_CHANGED);
+        let mut followed = self.followed.subscribe();
+        while let Some(link) = self.next_link(&tried) {
+            let is_left = async {
+                while followed.changed().await.is_ok() {
+                    let is_elsewhere =
+                        followed.borrow().as_ref().is_some_and(|it| !Arc::ptr_eq(it, &link));
+                    if is_elsewhere && (call.is_repeatable || link.is_silent.load(Relaxed)) {
+                        return;
+                    }
+                }
+            };
+            let failure = tokio::select! {
+                result = timeout(call.within, self.exchange(&link, call, false)) => match result {
+                    Ok(Ok(response)) => return Ok(response),
+                    Ok(Err(failure)) => failure,
+                    Err(_) => Failure::unknown("no answer in time"),
+                },
+                () = is_left => {
+                    if call.is_repeatable {
+                        (tried, reasons, outcome) = (Vec::new(), String::new(), MAY_HAVE_HAPPENED);
+                        continue;
+                    }
+                    Failure::unknown("it answers no heartbeat")
+                }
+            };
+            tried.push(link.url.clone());
+            reasons += &format!("{}: {}; ", link.address(), failure.why);
+            if failure.may_have_happened {
+                outcome = MAY_HAVE_HAPPENED;
+                if !call.is_repeatable {
+                    break;
+                }
+            }
+        }
+        Err(format!("no member has served the call: {reasons}{outcome}"))
+    }
+
+    /// Sends a heartbeat to one member after the other. Calls follow it to the member that answers.
+    pub(crate) async fn beat(&self, call: &MemberCall, now_ms: u64) -> Outcome {
+        let (order, mut reasons, mut refusal) = (self.roster().order(), String::new(), None);
+        for url in order {
+            let (link, began) = (self.link(&url), Instant::now());
+            match self.beat_at(&link, call).await {
+                Ok(response) if response.status().is_server_error() => refusal = Some(response),
+                Ok(response) => {
+                    self.follow(link, began);
+                    return Ok(response);
+                }
+                Err(why) => reasons += &format!("{}: {why}; ", link.address()),
+            }
+            self.roster().failed(&url, now_ms);
+        }
+        refusal.ok_or_else(|| {
+            format!("no member has served the call: {}", reasons.trim_end_matches("; "))
+        })
+    }
+
+    /// Sends a further heartbeat to a member that the roster prefers, and stays there if that works.
+    pub(crate) async fn try_better(&self, call: &MemberCall, now_ms: u64) {
+        let Some(url) = self.roster().better(now_ms) else { return };
+        let (link, began) = (self.link(&url), Instant::now());
+        match self.beat_at(&link, call).await {
+            Ok(response) if response.status() == StatusCode::OK => self.follow(link, began),
+            _ => self.roster().failed(&url, now_ms),
         }
     }
 
-    /// Returns a member's response, which may be a refusal. An error says whether the call may have happened.
-    pub(crate) async fn send(&self, call: &MemberCall) -> Result<Response<Bytes>, String> {
-        Ok(self.try_in_turn(call).await?.1)
-    }
-
-    /// Sends a call, and makes the member that answers the current one.
-    pub(crate) async fn send_and_follow(
-        &self,
-        call: &MemberCall,
-    ) -> Result<Response<Bytes>, String> {
-        let began = Instant::now();
-        let (place, response) = self.try_in_turn(call).await?;
-        *lock(&self.answered_at) = began;
-        if self.current.send_if_modified(|current| std::mem::replace(current, place) != place) {
-            tracing::info!(member = %self.all[place].address, "switched to another member");
-        }
-        Ok(response)
+    /// The time since a member has answered a heartbeat.
+    pub(crate) fn silence(&self) -> Duration {
+        lock(&self.answered_at).elapsed()
     }
 
     /// Returns when no member has answered a heartbeat for so long.
@@ -127,88 +257,100 @@ impl Members {
         }
     }
 
-    async fn try_in_turn(&self, call: &MemberCall) -> Result<(usize, Response<Bytes>), String> {
-        let mut current = self.current.subscribe();
-        let mut untried = Vec::from_iter(0..self.all.len());
-        untried.rotate_left(*current.borrow());
-        let (mut reasons, mut outcome) = (String::new(), "nothing was changed");
-        while !untried.is_empty() {
-            let preferred = *current.borrow_and_update();
-            let place = untried.remove(untried.iter().position(|it| *it == preferred).unwrap_or(0));
-            let member = &self.all[place];
-            // A blocking query cannot tell a silent member from a dead one, but the heartbeats can.
-            let is_replaced = async { current.wait_for(|it| untried.contains(it)).await.is_ok() };
-            let result = tokio::select! {
-                result = timeout(call.within, self.try_member(member, call)) => result.ok(),
-                _ = is_replaced, if call.is_repeatable => None,
-            };
-            let why = match result
-                .unwrap_or_else(|| Err(Failure::MayHaveHappened("no answer in time".into())))
-            {
-                Ok(response) => return Ok((place, response)),
-                Err(Failure::DidNotHappen(why)) => why,
-                Err(Failure::MayHaveHappened(why)) => {
-                    outcome = MAY_HAVE_HAPPENED;
-                    if !call.is_repeatable {
-                        untried.clear();
-                    }
-                    why
-                }
-            };
-            reasons += &format!("{}: {why}; ", member.address);
-        }
-        Err(format!("no member has served the call: {reasons}{outcome}"))
+    async fn beat_at(&self, link: &Arc<Link>, call: &MemberCall) -> Outcome {
+        let Ok(result) = timeout(call.within, self.exchange(link, call, true)).await else {
+            // The connection may be lost without a word, while the member works.
+            link.is_silent.store(true, Relaxed);
+            lock(&self.links).retain(|it| !Arc::ptr_eq(it, link));
+            return Err("no answer in time".into());
+        };
+        result.map_err(|it| it.why)
     }
 
-    async fn try_member(
+    /// The other links close with their last calls.
+    fn follow(&self, link: Arc<Link>, began: Instant) {
+        *lock(&self.answered_at) = began;
+        self.roster().served(&link.url);
+        let has_strays = std::mem::replace(&mut *lock(&self.links), vec![link.clone()]).len() > 1;
+        self.followed.send_if_modified(|followed| {
+            let earlier = followed.replace(link.clone());
+            if earlier.as_ref().is_some_and(|it| it.url != link.url) {
+                tracing::info!(member = %link.address(), "switched to another member");
+            }
+            has_strays || earlier.is_none_or(|it| !Arc::ptr_eq(&it, &link))
+        });
+    }
+
+    fn next_link(&self, tried: &[String]) -> Option<Arc<Link>> {
+        let order = self.roster().order();
+        order.iter().find(|it| !tried.contains(it)).map(|url| self.link(url))
+    }
+
+    fn link(&self, url: &str) -> Arc<Link> {
+        let mut links = lock(&self.links);
+        if let Some(link) = links.iter().find(|it| it.url == url) {
+            return link.clone();
+        }
+        let dialer = self.dialer.clone().filter(|_| is_tls(url));
+        let link = Arc::new(Link::new(url, dialer, self.connect_within));
+        links.push(link.clone());
+        link
+    }
+
+    async fn exchange(
         &self,
-        member: &Member,
+        link: &Link,
         call: &MemberCall,
+        is_heartbeat: bool,
     ) -> Result<Response<Bytes>, Failure> {
-        let request =
-            self.request(member, call).map_err(|error| Failure::DidNotHappen(error.to_string()))?;
-        let (mut connection, mut head) = member.exchange(&request).await?;
-        let body = self.read(&mut connection).await.map_err(Failure::MayHaveHappened)?;
-        member.idle.keep(&member.address, connection);
-        head.headers.remove(header::CONNECTION);
-        let knows_hosts = head.headers.remove(NODE_HEADER).is_some();
-        // Programs would read this 404 as "there is none".
-        if head.status == StatusCode::NOT_FOUND && !knows_hosts {
-            return Err(Failure::DidNotHappen(
-                "it runs without --consul, or is of an earlier version".into(),
-            ));
-        }
-        if head.status.is_server_error() {
-            let text = String::from_utf8_lossy(&body);
-            if text == NO_LEADER {
-                return Err(Failure::DidNotHappen(NO_LEADER.into()));
+        let request = self.request(link, call).map_err(Failure::unsent)?;
+        let connection = link.connection(is_heartbeat).await.map_err(Failure::unsent)?;
+        let (mut head, body) = connection.send(request).await.map_err(|error| Failure {
+            why: error.cause.to_string(),
+            may_have_happened: error.may_have_happened,
+        })?;
+        let body = self.read(body).await.map_err(Failure::unknown)?;
+        let is_from_registry = head.headers.remove(NODE_HEADER).is_some();
+        let text = || String::from_utf8_lossy(&body);
+        match head.status {
+            // Programs would read this 404 as "there is none".
+            StatusCode::NOT_FOUND if !is_from_registry => {
+                Err(Failure::unsent("it runs without --consul, or is of an earlier version"))
             }
-            if let Some(why) = text.strip_suffix(MAY_HAVE_HAPPENED) {
-                return Err(Failure::MayHaveHappened(why.trim_end_matches("; ").into()));
+            StatusCode::TOO_MANY_REQUESTS if !is_from_registry => {
+                Err(Failure::unsent(text().trim_end()))
             }
+            StatusCode::OK
+                if call.needs_header.is_some_and(|it| !head.headers.contains_key(it)) =>
+            {
+                Err(Failure::unsent(
+                    "it is of an earlier version, which ignores a setting of this agent",
+                ))
+            }
+            status if !status.is_server_error() => Ok(Response::from_parts(head, body)),
+            _ if text() == NO_LEADER => Err(Failure::unsent(NO_LEADER)),
+            _ => match text().strip_suffix(MAY_HAVE_HAPPENED) {
+                Some(why) => Err(Failure::unknown(why.trim_end_matches("; "))),
+                None => Ok(Response::from_parts(head, body.clone())),
+            },
         }
-        Ok(Response::from_parts(head, body))
     }
 
-    fn request(&self, member: &Member, call: &MemberCall) -> http::Result<Request<Bytes>> {
+    fn request(&self, link: &Link, call: &MemberCall) -> http::Result<Request<Bytes>> {
         let mut request = Request::new(call.body.clone());
         *request.method_mut() = call.method.clone();
-        *request.uri_mut() = format!("{PREFIX}{}", call.path).parse()?;
+        *request.uri_mut() = format!("{}{PREFIX}{}", link.url, call.path).parse()?;
         *request.headers_mut() = call.headers.clone();
-        for (name, value) in
-            [("host", &member.address), (NODE_HEADER, &self.node), ("x-consul-token", &call.token)]
-        {
+        for (name, value) in [(NODE_HEADER, &self.node), ("x-consul-token", &call.token)] {
             request.headers_mut().insert(name, value.parse()?);
         }
         Ok(request)
     }
 
     /// A short body needs no reservation, so that programs which do not read cannot stop the heartbeats.
-    async fn read(&self, connection: &mut Connection) -> Result<Bytes, String> {
+    async fn read(&self, mut body: StreamedBody) -> Result<Bytes, String> {
         let (mut whole, mut reservation) = (Vec::new(), self.replies.reservation());
-        while let Some(piece) =
-            connection.next_piece().await.map_err(|_| "the response is incomplete")?
-        {
+        while let Some(piece) = body.next_piece().await.map_err(|_| "the response is incomplete")? {
             whole.extend_from_slice(&piece);
             if whole.len() > SMALL_BYTES {
                 reservation
@@ -217,49 +359,6 @@ impl Members {
             }
         }
         Ok(guarded(whole.into(), Box::new(reservation)))
-    }
-}
-
-impl Member {
-    /// The members that a command's flags name.
-    pub(crate) fn all(nodes: &Nodes, tls: &TlsChoice) -> Result<Vec<Member>, CliError> {
-        let dialer = tls.dialer(nodes.dialer.is_some(), &["http/1.1"])?;
-        let members = Vec::from_iter(nodes.endpoints.iter().map(|endpoint| {
-            let dialer = dialer.clone().filter(|_| endpoint.has_tls());
-            let connect_within = nodes.options.connect_timeout;
-            let idle = IdleConnections::new(IDLE_FOR_MAX, IDLE_CONNECTIONS_MAX);
-            Member { address: endpoint.to_string(), dialer, connect_within, idle }
-        }));
-        match members.iter().any(|it| it.address.starts_with("unix://")) {
-            true => Err(CliError::misuse(
-                "--endpoints: this command needs HOST:PORT, and no Unix socket",
-            )),
-            false => Ok(members),
-        }
-    }
-
-    /// The member may have closed an idle connection. A request that was not written to it goes to the next connection.
-    async fn exchange(&self, request: &Request<Bytes>) -> Result<(Connection, Parts), Failure> {
-        loop {
-            let idle = self.idle.take(&self.address).await;
-            let is_new = idle.is_none();
-            let mut connection = match idle {
-                Some(connection) => connection,
-                None => Connection::open(&self.address, self.dialer.as_ref(), self.connect_within)
-                    .await
-                    .map_err(|error| Failure::DidNotHappen(error.to_string()))?,
-            };
-            match connection.send(request.clone()).await {
-                Ok(head) => return Ok((connection, head)),
-                Err(error) if error.may_have_happened => {
-                    return Err(Failure::MayHaveHappened(io::Error::from(error).to_string()));
-                }
-                Err(_) if is_new => {
-                    return Err(Failure::DidNotHappen("it has closed the connection".into()));
-                }
-                Err(_) => {}
-            }
-        }
     }
 }
 
@@ -274,4 +373,9 @@ pub(crate) fn json_of(response: &Response<Bytes>) -> Result<Value, String> {
         return Err(format!("{}: {}", response.status(), String::from_utf8_lossy(response.body())));
     }
     Ok(serde_json::from_slice(response.body()).unwrap_or_default())
+}
+
+/// The index of a read's result; none if the read has failed.
+pub(crate) fn index_of(response: &Response<Bytes>) -> Option<u64> {
+    response.headers().get("x-consul-index")?.to_str().ok()?.parse().ok()
 }

@@ -1,5 +1,6 @@
-//! Answers the host's programs. A member decides each call, and the agent remembers the registrations that it has allowed.
+//! Answers the host's programs. Calls about the host go to `own_calls.rs`, and the others to a member.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,9 +8,10 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{Method, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
+use quorate_api_consul::call::{Call, Consistency, Seen};
 use quorate_api_consul::decode::PREFIX;
-use quorate_api_consul::{BODY_BYTES_MAX, token};
-use quorate_dns::{Upstream, UpstreamError, UpstreamReply};
+use quorate_api_consul::{BODY_BYTES_MAX, DNS_HEADER, token};
+use quorate_dns::{HostDns, Upstream, UpstreamError, UpstreamReply};
 use quorate_frontend::listener::Caller;
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_frontend::tasks;
@@ -17,67 +19,60 @@ use quorate_http::{
     GrpcService, Http2Reply, HttpBody, HttpRoute, RequestHead, ResponseBody, ResponseFuture,
     RouteRequest, RouteResponse,
 };
-use quorate_registry::nodes::local_id;
-use quorate_registry::records::Status;
-use quorate_registry::write::{Refusal, Write};
 use tokio::sync::oneshot;
 
-use crate::definitions::{Change, Source};
+use crate::definitions::{Change, Source, decode_call};
 use crate::host::HostAgent;
-use crate::members::{MemberCall, json_of};
+use crate::members::{BLOCKS_FOR_MAX, MemberCall, Outcome, json_of};
+use crate::own_calls::denied;
+use crate::settings::HttpRules;
 
-/// A member ends a blocking query after 10 minutes.
-const BLOCKS_FOR_MAX: Duration = Duration::from_secs(11 * 60);
 const DNS_WITHIN: Duration = Duration::from_secs(10);
 const FORWARDED_HEADERS: [&str; 3] = ["accept", "traceparent", "tracestate"];
 
-/// An error is the text of a response with the status 500.
-type Outcome = Result<Response<Bytes>, String>;
-
 /// A call that changes the agent itself.
 enum Operation {
-    Define(Box<Change>),
+    Change(Box<Change>),
     Reload,
     Leave,
 }
 
 impl HostAgent {
+    /// An error is the text of a response with the status 500.
     async fn answer(self: Arc<Self>, head: Parts, body: Bytes) -> Outcome {
         let Some(path) = head.uri.path().strip_prefix(PREFIX) else {
             return Ok(self.describe(head.uri.path()));
         };
-        let is_from_page = head.headers.contains_key(header::ORIGIN)
-            || head.headers.contains_key("sec-fetch-site");
-        if is_from_page && !head.method.is_safe() {
-            return Ok(text(
-                StatusCode::FORBIDDEN,
-                TEXT,
-                "Permission denied: a web page has sent this request",
-            ));
-        }
         let source = Source { token: token(&head).unwrap_or_default(), is_file: false };
         let mut call = forwarded(&head, path, body, self.token_for(&source));
         let decoded = percent_decode_str(path).decode_utf8_lossy();
         let segments = Vec::from_iter(decoded.splitn(3, '/'));
-        if matches!(segments[..], ["agent", ..] | ["session", "create", ..]) {
-            self.joined().await?;
-        }
-        let operation = match (head.method == Method::PUT, &segments[..]) {
-            (true, ["agent", "reload"]) => Operation::Reload,
-            (true, ["agent", "leave"]) => Operation::Leave,
-            (true, ["agent", "service" | "check" | "maintenance", ..]) => {
-                match self.change_of(&call, source) {
-                    Ok(Change { write: Write::UpdateCheck { id, status, .. }, .. }) => {
-                        return self.update_check(local_id(&id), status, call).await;
-                    }
-                    Ok(change) => Operation::Define(Box::new(change)),
+        let operation = match (&head.method, &segments[..]) {
+            (&Method::PUT, ["agent", "reload"]) => Operation::Reload,
+            (&Method::PUT, ["agent", "leave"]) => Operation::Leave,
+            (&Method::PUT, ["agent", "service" | "check" | "maintenance", ..]) => {
+                let change = Change::read(&call.path, &call.body, source);
+                match change.and_then(|it| it.admit(&self.networks).map(|()| it)) {
+                    Ok(change) => match self.renew(change).await? {
+                        Some(change) => Operation::Change(Box::new(change)),
+                        None => return Ok(Response::default()),
+                    },
                     Err(why) => return Ok(text(StatusCode::BAD_REQUEST, TEXT, why)),
                 }
             }
+            (
+                &Method::GET,
+                ["agent", "self" | "services" | "service" | "checks" | "health", ..],
+            ) => {
+                return Box::pin(self.read_own(&call)).await;
+            }
             _ => {
+                if matches!(segments[..], ["agent", ..] | ["session", "create", ..]) {
+                    self.joined().await?;
+                }
                 call.is_repeatable = head.method.is_safe()
                     || matches!(segments[..], ["session", "renew" | "destroy", _]);
-                return self.forward(&call).await;
+                return self.forward(&call, matches!(segments[0], "catalog" | "health")).await;
             }
         };
         // The operation has its own task, so that it ends also if the program hangs up.
@@ -92,64 +87,62 @@ impl HostAgent {
 
     /// The holder of a lock watches its key with a blocking query. On a host that is cut off, that query must fail when the
     /// lease ends, or the holder would go on beside the next one.
-    async fn forward(&self, call: &MemberCall) -> Outcome {
-        let query = call.path.split_once('?').unwrap_or_default().1;
-        let is_stale =
-            query.split('&').any(|it| matches!(it.split('=').next(), Some("stale" | "cached")));
+    async fn forward(self: &Arc<Self>, call: &MemberCall, is_cacheable: bool) -> Outcome {
+        let options = match (call.method == Method::GET)
+            .then(|| decode_call(&Method::GET, &call.path, &[]))
+        {
+            Some(Ok(Call::Read(_, options))) => Some(options),
+            _ => None,
+        };
+        if let Some(options) = options.filter(|it| it.consistency == Consistency::Stale)
+            && is_cacheable
+            && call.has_param("cached")
+            && let Some(outcome) = self.read_cached(call, options).await
+        {
+            return outcome;
+        }
+        let sending = async {
+            match options.filter(|it| matches!(it.seen, Some(Seen::Index(_)))) {
+                Some(options) => self.flights.watch(call, options).await,
+                None => Box::pin(self.members.send(call)).await,
+            }
+        };
+        let is_stale = call.has_param("stale") || call.has_param("cached");
         tokio::select! {
-            outcome = self.members.send(call) => outcome,
+            outcome = sending => outcome,
             () = self.members.silent_for(self.flags.ttl), if call.method.is_safe() && !is_stale => {
                 Err("no member has answered a heartbeat within --ttl; this host's sessions may have ended".into())
             }
         }
     }
 
-    fn change_of(&self, call: &MemberCall, source: Source) -> Result<Change, String> {
-        let change = Change::read(&call.path, &call.body, source)?;
-        change.admit(&self.networks)?;
-        Ok(change)
-    }
-
-    async fn update_check(&self, id: &str, status: Status, call: MemberCall) -> Outcome {
-        if self.state().definitions.probe(id).is_some() {
-            return Err(Refusal::NoTtl(id.into()).to_string());
-        }
-        let response = self.members.send(&call).await?;
-        if response.status() == StatusCode::OK {
-            self.state().checks.note(id, status, String::new());
-        }
-        Ok(response)
-    }
-
     async fn operate(self: &Arc<Self>, operation: Operation, call: MemberCall) -> Outcome {
-        self.joined().await?;
-        if let Operation::Define(change) = operation {
-            return self.define(*change, call).await;
+        if let Operation::Change(change) = operation {
+            return self.change(*change, call).await;
         }
+        self.settled().await?;
         // A heartbeat with the program's token asks the members whether that program may write this node.
-        let verdict = self.send_heartbeat(call.token.clone()).await?;
+        match self.send_while_present(self.heartbeat(call.token.clone())).await {
+            Ok(verdict) if verdict.status() != StatusCode::OK => return Ok(verdict),
+            Ok(_) => {}
+            Err(why) => match self
+                .rights_of(&call.token)
+                .await
+                .filter(|_| matches!(operation, Operation::Reload))
+            {
+                Some(rights) if rights.writes_node => {}
+                Some(_) => return Ok(denied()),
+                None => {
+                    return Err(format!(
+                        "nothing was changed, because the members are away ({why})"
+                    ));
+                }
+            },
+        }
         match operation {
-            _ if verdict.status() != StatusCode::OK => Ok(verdict),
             Operation::Leave => self.leave(call.token).await,
             _ => self.reload().await.map(|()| Response::default()),
         }
-    }
-
-    async fn define(self: &Arc<Self>, change: Change, call: MemberCall) -> Outcome {
-        // If the call has happened without an answer, the next sync undoes it.
-        let response = self
-            .members
-            .send(&call)
-            .await
-            .inspect_err(|_| self.state().definitions.mark_unsent())?;
-        // The catalog may have lost the record, or an earlier attempt may have removed it.
-        let is_gone = response.status() == StatusCode::NOT_FOUND
-            && self.state().definitions.is_removed_by(&change.write);
-        if response.status() != StatusCode::OK && !is_gone {
-            return Ok(response);
-        }
-        self.state().definitions.apply(change, true);
-        self.commit().await.map(|()| Response::default())
     }
 
     /// Answers the paths outside Consul's API.
@@ -180,16 +173,26 @@ impl HttpRoute for HostAgent {
     }
 
     fn handle(self: Arc<Self>, request: RouteRequest<'_>) -> RouteResponse<'_> {
-        let RouteRequest { head, body, .. } = request;
+        let RouteRequest { head, body, caller, .. } = request;
         Box::pin(async move {
             let body = self.port.read_body(body, BODY_BYTES_MAX).await;
-            let outcome = match body {
-                Ok(body) => self.answer(head, body).await,
-                Err((status, why)) => Ok(text(status, TEXT, why)),
+            let rules = self.state().settings.files.http.clone();
+            let outcome = match (body, refusal(&rules, &head, caller.address.ip().to_canonical())) {
+                (_, Some(why)) => {
+                    Ok(text(StatusCode::FORBIDDEN, TEXT, format!("Permission denied: {why}")))
+                }
+                (Ok(body), None) => self.answer(head, body).await,
+                (Err((status, why)), None) => Ok(text(status, TEXT, why)),
             };
-            outcome
-                .unwrap_or_else(|why| text(StatusCode::INTERNAL_SERVER_ERROR, TEXT, why))
-                .map(ResponseBody::plain)
+            let mut response =
+                outcome.unwrap_or_else(|why| text(StatusCode::INTERNAL_SERVER_ERROR, TEXT, why));
+            // Values and names come from users, so a browser must not take them for a page.
+            response.headers_mut().insert(
+                header::X_CONTENT_TYPE_OPTIONS,
+                header::HeaderValue::from_static("nosniff"),
+            );
+            response.headers_mut().extend(rules.response_headers.clone());
+            response.map(ResponseBody::plain)
         })
     }
 }
@@ -203,11 +206,28 @@ impl GrpcService for HostAgent {
 
 impl Upstream for HostAgent {
     fn ask(&self, query: Vec<u8>) -> UpstreamReply<'_> {
-        let usual = MemberCall::new(Method::PUT, "agent/dns", self.agent_token());
-        let call = MemberCall { body: query.into(), within: DNS_WITHIN, ..usual };
+        let call = {
+            let settings = &self.state().settings;
+            let (is_filtered, only_passing) =
+                (settings.dns_token.is_some(), settings.files.dns_only_passing);
+            let token = settings.dns_token.as_ref().unwrap_or(&settings.agent_token).clone();
+            let usual = MemberCall::new(
+                Method::PUT,
+                &format!("agent/dns?filtered={is_filtered}&passing={only_passing}"),
+                token,
+            );
+            MemberCall {
+                body: query.into(),
+                within: DNS_WITHIN,
+                needs_header: only_passing.then_some(DNS_HEADER),
+                ..usual
+            }
+        };
         Box::pin(async move {
-            let response =
-                self.members.send(&call).await.map_err(|_| UpstreamError::Unavailable)?;
+            let response = self.members.send(&call).await.map_err(|why| {
+                self.warn("no member answers a DNS query", &why);
+                UpstreamError::Unavailable
+            })?;
             let Err(why) = json_of(&response) else { return Ok(response.body().to_vec()) };
             self.warn("the members refuse a DNS query", &why);
             Err(if response.status() == StatusCode::FORBIDDEN {
@@ -216,6 +236,29 @@ impl Upstream for HostAgent {
                 UpstreamError::Unavailable
             })
         })
+    }
+
+    fn settings(&self) -> Arc<HostDns> {
+        self.state().settings.files.dns.clone()
+    }
+}
+
+/// Why a request is refused, whatever its token is.
+fn refusal(rules: &HttpRules, head: &Parts, client: IpAddr) -> Option<&'static str> {
+    let is_from_page =
+        head.headers.contains_key(header::ORIGIN) || head.headers.contains_key("sec-fetch-site");
+    let path = percent_decode_str(head.uri.path()).decode_utf8_lossy();
+    if rules.blocked_paths.iter().any(|it| path.starts_with(it)) {
+        Some("block_endpoints in the agent's files names this path")
+    } else if head.method.is_safe() {
+        None
+    } else if is_from_page {
+        Some("a web page has sent this request")
+    } else {
+        let may_write =
+            rules.writers.is_empty() || rules.writers.iter().any(|it| it.contains(&client));
+        (!may_write)
+            .then_some("allow_write_http_from in the agent's files lacks this client's address")
     }
 }
 

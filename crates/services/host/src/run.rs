@@ -1,10 +1,11 @@
 //! Starts the agent, and stops it.
 
+use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_admin::service_manager::ServiceManager;
-use quorate_agent::Networks;
+use quorate_agent::{Connector, Networks};
 use quorate_command::error::CliError;
 use quorate_command::waiting_runtime;
 use quorate_dns::{Server, Sockets};
@@ -12,23 +13,28 @@ use quorate_frontend::dual_stack::Families;
 use quorate_frontend::listener::ClientListener;
 use quorate_frontend::memory::NodeMemory;
 use quorate_frontend::{ports, tasks};
-use quorate_http::{HttpConfig, HttpPort, HttpRouter};
+use quorate_http::{HttpConfig, HttpPort, HttpRouter, ServeFuture};
 use quorate_runtime::open_files;
 use quorate_terminal::Stop;
+use serde_json::Value;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::checks::Checks;
 use crate::data_dir::DataDir;
 use crate::files::Files;
-use crate::flags::{AgentFlags, Identity, Settings};
+use crate::flags::{AgentFlags, Identity};
 use crate::heartbeat::Membership;
-use crate::host::{HostAgent, State};
-use crate::members::{Member, Members, json_of, login_of};
+use crate::host::{Clock, HostAgent, State};
+use crate::local_check::texts;
+use crate::members::{Members, json_of, login_of};
+use crate::merge::Flights;
+use crate::ports::Ports;
+use crate::rights::KnownRights;
 
-/// Requests and unread responses each get three sixteenths of this.
-const MEMORY_BYTES: usize = 1 << 30;
+/// The memory budget of an agent. Requests and unread responses each get three sixteenths of this.
+pub const MEMORY_BYTES: usize = 1 << 30;
 const CONNECTIONS_MAX: usize = 4096;
 const LEAVE_WITHIN: Duration = Duration::from_secs(30);
 
@@ -38,31 +44,38 @@ const LEAVE_WITHIN: Duration = Duration::from_secs(30);
 /// If a flag or a file is invalid, or a port cannot be opened. Members that do not answer are no error.
 pub fn run(flags: AgentFlags) -> Result<(), CliError> {
     let runtime = waiting_runtime()?;
-    let outcome = runtime.block_on(async { serve(Arc::new(open(flags)?)).await });
+    let outcome = runtime.block_on(async {
+        let (host, ports) = open(flags)?;
+        serve(Arc::new(host), ports).await
+    });
     // A name lookup cannot be cancelled.
     runtime.shutdown_background();
     outcome
 }
 
-fn open(mut flags: AgentFlags) -> Result<HostAgent, CliError> {
+fn open(mut flags: AgentFlags) -> Result<(HostAgent, Ports), CliError> {
     flags.cluster.ignore_etcdctl();
-    let (nodes, tls) = (flags.cluster.nodes()?, flags.cluster.tls());
-    let members = Member::all(&nodes, &tls)?;
-    let addresses = Vec::from_iter(nodes.endpoints.iter().map(ToString::to_string));
+    let nodes = flags.cluster.nodes()?;
     let networks =
         Networks::parse(&flags.probe_networks).map(Networks::of_host).map_err(|value| {
             CliError::Misuse(format!(
                 "--probe-networks {value:?}: write a network as in 10.0.1.0/24"
             ))
         })?;
-    let files = Files::read(&flags.config_dir, &networks).map_err(CliError::Misuse)?;
-    let name = flags.name(&files).map_err(CliError::Misuse)?;
-    let address = flags.address(&files, &addresses).map_err(CliError::Misuse)?;
-    let login = login_of(&nodes);
-    let (data_dir, uuid, definitions) = DataDir::open(&flags.data_dir)
+    let is_waiting = DataDir::is_waiting(&flags.data_dir) && !flags.adopt_settings;
+    let files = Files::read(&flags.config_dir, &networks, is_waiting).map_err(CliError::Misuse)?;
+    let tls = flags.tls(&nodes, &files.keys).map_err(CliError::Misuse)?;
+    let ports = flags.ports(&files.keys).map_err(CliError::Misuse)?;
+    let mut identity =
+        Identity::of(&flags, &files.keys, &nodes, login_of(&nodes)).map_err(CliError::Misuse)?;
+    let clock = Clock::start();
+    let (data_dir, stored) = DataDir::open(&flags.data_dir, is_waiting, clock.now_ms())
         .map_err(|error| CliError::File { action: "use", path: flags.data_dir.clone(), error })?;
-    // A forwarded call takes two files. The rest is for DNS and probes.
-    let connections_max = (open_files::raise_limit() / 4).min(CONNECTIONS_MAX);
+    if identity.uuid.is_empty() {
+        identity.uuid = stored.uuid;
+    }
+    // The other files are for DNS, checks and the members.
+    let connections_max = (open_files::raise_limit() / 2).min(CONNECTIONS_MAX);
     let port = HttpPort::new(HttpConfig {
         memory: NodeMemory::new(MEMORY_BYTES),
         connections_max,
@@ -71,62 +84,111 @@ fn open(mut flags: AgentFlags) -> Result<HostAgent, CliError> {
         cors: vec!["none".into()],
         ..HttpConfig::default()
     });
-    let checks = Checks::new(networks.clone());
+    let members = Arc::new(Members::new(
+        &nodes,
+        &tls,
+        identity.name.clone(),
+        &identity.uuid,
+        port.replies.clone(),
+    )?);
     let host = HostAgent {
-        members: Members::new(members, name.clone(), port.replies.clone()),
-        identity: Identity { name, uuid, address, login },
         flags,
+        identity,
+        clock,
+        connector: Connector::new(networks.clone()),
         networks,
-        data_dir,
+        data_dir: Mutex::new(data_dir),
+        is_waiting,
+        flights: Flights::new(members.clone()),
+        members,
+        cache: Default::default(),
         port,
         has_certificate: tls.cert.is_some(),
-        state: Mutex::new(State {
-            settings: Settings::default(),
-            definitions,
-            checks,
-            is_synced: false,
-        }),
-        membership: watch::Sender::new(Membership::Outside("no member has answered yet".into())),
+        state: Mutex::new(State { local: stored.local, is_behind: true, ..State::default() }),
+        membership: watch::Sender::new(Membership::Starting),
+        absence: Default::default(),
+        users_version: Default::default(),
+        changes: Default::default(),
         changing: Default::default(),
         beating: Default::default(),
         needs_sync: Default::default(),
+        needs_tick: Default::default(),
+        needs_save: Default::default(),
         log_throttle: Default::default(),
     };
-    host.load(files).map_err(CliError::Misuse)?;
-    Ok(host)
+    recall(&host, &stored.cluster);
+    host.load(files, stored.absence).map_err(CliError::Misuse)?;
+    // The TTLs of the files' checks have begun, and the next start must not begin them again.
+    host.needs_save.notify_one();
+    Ok((host, ports))
 }
 
-async fn serve(host: Arc<HostAgent>) -> Result<(), CliError> {
-    let (stop, hangups) =
-        (Stop::listen()?, signal(SignalKind::hangup()).map_err(CliError::Runtime)?);
-    let (http, dns) = (host.flags.listen, host.flags.listen_dns);
-    let listener =
-        ports::listen("programs", "listen", http, Families::Both).map_err(CliError::not_done)?;
-    let listener =
-        ClientListener::with_tls(listener, host.flags.acceptor().map_err(CliError::Misuse)?);
-    let sockets = (dns.port() != 0)
-        .then(|| Sockets::bind(dns, Families::Both))
-        .transpose()
-        .map_err(CliError::not_done)?;
-    tracing::info!(node = %host.identity.name, address = %host.identity.address, %http, %dns, "the agent is listening");
-    if !http.ip().is_loopback() {
-        tracing::warn!(
-            "other hosts can use the default token and register checks here; to stop that, give --listen 127.0.0.1:8500"
-        );
+/// Takes what an earlier run has learned, unless other `--endpoints` may name another cluster.
+fn recall(host: &HostAgent, cluster: &Value) {
+    let mut roster = host.members.roster();
+    if texts(&cluster["Endpoints"]).as_deref() != Some(roster.given()) {
+        return;
     }
-    host.update_probes();
+    if !host.flags.only_endpoints {
+        roster.learn(texts(&cluster["Members"]).unwrap_or_default());
+    }
+    let mut state = host.state();
+    state.rights = KnownRights::decode(&cluster["Rights"]);
+    state.datacenter = cluster["Datacenter"].as_str().map(String::from);
+}
+
+async fn serve(host: Arc<HostAgent>, ports: Ports) -> Result<(), CliError> {
+    let (mut stop, hangups) =
+        (Stop::listen()?, signal(SignalKind::hangup()).map_err(CliError::Runtime)?);
+    let is_stopping = watch::Sender::new(false);
+    let mut listeners = listen(&host, ports, &is_stopping)?;
+    if let Some(path) = &host.identity.pid_file {
+        let written = std::fs::write(path, std::process::id().to_string());
+        written.map_err(|error| CliError::File { action: "write", path: path.clone(), error })?;
+    }
+    host.tick();
+    host.update_jobs();
+    host.update_watches();
     tasks::spawn("heartbeats", host.clone().hold_lease());
     tasks::spawn("sync", host.clone().keep_synced());
+    tasks::spawn("TTLs", host.clone().keep_time());
+    tasks::spawn("saving", host.clone().keep_saving());
+    tasks::spawn("rights", host.clone().keep_rights_current());
     tasks::spawn("reloads", reload_on(hangups, host.clone()));
     if let Some(manager) = ServiceManager::of_environment() {
         manager.tell("READY=1");
     }
-    let dns_server = Server::caching(host.clone(), host.port.config.connections_max);
-    let serving_dns = async {
-        match sockets {
-            Some(sockets) => dns_server.serve(sockets).await,
-            None => std::future::pending().await,
+    let mut membership = host.membership.subscribe();
+    let has_left = async { membership.wait_for(|it| *it == Membership::Left).await.is_ok() };
+    let leaves = tokio::select! {
+        signal = stop.asked() => {
+            tracing::info!("told to stop");
+            let files = &host.state().settings.files;
+            let is_terminated = signal == rustix::process::Signal::TERM;
+            host.flags.leave_on_stop || if is_terminated { files.leaves_on_terminate } else { files.leaves_on_interrupt }
         }
+        _ = has_left => false,
+        Some(Ok(Err(error))) = listeners.join_next() => return Err(CliError::not_done(error)),
+    };
+    is_stopping.send_replace(true);
+    while listeners.join_next().await.is_some() {}
+    let left = if leaves && host.has_lease() { leave(&host).await } else { Ok(()) };
+    if let Some(path) = &host.identity.pid_file {
+        // A file that stays names a process that is gone, as it does after a crash.
+        let _ = std::fs::remove_file(path);
+    }
+    host.on_disk(|host| host.save(true)).await.and(left).map_err(CliError::NotDone)
+}
+
+/// Opens all ports. Each is served until `is_stopping`.
+fn listen(
+    host: &Arc<HostAgent>,
+    ports: Ports,
+    is_stopping: &watch::Sender<bool>,
+) -> Result<JoinSet<io::Result<()>>, CliError> {
+    let stopping = || {
+        let mut is_stopping = is_stopping.subscribe();
+        async move { drop(is_stopping.wait_for(|it| *it).await) }
     };
     let router = HttpRouter {
         port: host.port.clone(),
@@ -135,13 +197,37 @@ async fn serve(host: Arc<HostAgent>) -> Result<(), CliError> {
         routes: Vec::new(),
         fallback: host.clone(),
     };
-    tokio::select! {
-        served = router.serve(listener, stopping(stop, host.clone())) => served.map_err(CliError::not_done)?,
-        error = serving_dns => return Err(CliError::not_done(error)),
+    let (mut listeners, http) =
+        (JoinSet::new(), Vec::from_iter(ports.http.iter().map(|(address, _)| *address)));
+    for (address, acceptor) in ports.http {
+        let listener =
+            ports::listen("programs", "listen", address, Families::among(address, &http))
+                .map_err(CliError::not_done)?;
+        listeners.spawn(router.serve(ClientListener::with_tls(listener, acceptor), stopping()));
     }
-    if !host.flags.leave_on_stop || !host.has_lease() {
-        return Ok(());
+    let server = Server::caching(host.clone(), host.port.config.connections_max / 2);
+    for address in &ports.dns {
+        let sockets = Sockets::bind(*address, Families::among(*address, &ports.dns))
+            .map_err(CliError::not_done)?;
+        let (server, stopping) = (server.clone(), stopping());
+        let serving: ServeFuture = Box::pin(async move {
+            tokio::select! {
+                error = server.serve(sockets) => Err(error),
+                () = stopping => Ok(()),
+            }
+        });
+        listeners.spawn(serving);
     }
+    tracing::info!(node = %host.identity.name, address = %host.identity.address, ?http, dns = ?ports.dns, "the agent is listening");
+    if http.iter().any(|it| !it.ip().is_loopback()) {
+        tracing::warn!(
+            "other hosts can use the default token and register checks here; to stop that, give --listen 127.0.0.1:8500"
+        );
+    }
+    Ok(listeners)
+}
+
+async fn leave(host: &HostAgent) -> Result<(), String> {
     let leaving = async {
         let _changing = host.changing.lock().await;
         host.leave(host.agent_token()).await.and_then(|response| json_of(&response))
@@ -149,17 +235,7 @@ async fn serve(host: Arc<HostAgent>) -> Result<(), CliError> {
     let left = timeout(LEAVE_WITHIN, leaving)
         .await
         .unwrap_or_else(|_| Err("no member has answered".into()));
-    left.map(drop)
-        .map_err(|why| CliError::NotDone(format!("this host may still be in the catalog: {why}")))
-}
-
-async fn stopping(mut stop: Stop, host: Arc<HostAgent>) {
-    let mut membership = host.membership.subscribe();
-    let has_left = async { membership.wait_for(|it| *it == Membership::Left).await.is_ok() };
-    tokio::select! {
-        _ = stop.asked() => tracing::info!("told to stop"),
-        _ = has_left => {}
-    }
+    left.map(drop).map_err(|why| format!("this host may still be in the catalog: {why}"))
 }
 
 async fn reload_on(mut hangups: Signal, host: Arc<HostAgent>) {

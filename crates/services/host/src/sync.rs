@@ -1,72 +1,154 @@
-//! Anti-entropy: makes the host's records in the catalog agree with its definitions and its probes.
+//! Compares the catalog with the agent's records, and executes the [plan](crate::plan).
 //!
-//! A sync runs when a heartbeat shows that the records have changed, when a probe has news, and after a reload.
+//! A sync runs when a heartbeat shows that the catalog has changed, when the agent's records have changed, and periodically.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Method, StatusCode};
-use quorate_api_consul::decode::remove_field;
-use quorate_registry::records::{Instance, Status};
-use serde_json::{Map, Value, json};
-use tokio::time::Instant;
+use quorate_registry::records::Status;
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
 
-use crate::definitions::{Definition, Definitions, escaped};
+use crate::definitions::{Change, escaped};
 use crate::host::HostAgent;
-use crate::members::{MemberCall, json_of};
+use crate::members::{MemberCall, Outcome, json_of};
+use crate::plan::{Depth, Listed, Step};
 
-/// The time since which the catalog has shown each check as critical.
-type CriticalSince = BTreeMap<String, Instant>;
-
-/// One sync. An error means that no member serves, and ends it.
-struct SyncPass<'a> {
-    host: &'a Arc<HostAgent>,
-    /// The catalog's records by their local ids.
-    instances: Value,
-    checks: Value,
-    /// Whether no write was refused.
-    is_complete: bool,
-}
+/// The longest time between two syncs.
+pub(crate) const SYNC_EVERY: Duration = Duration::from_secs(5 * 60);
+const REPORT_ALL_EVERY: Duration = Duration::from_secs(24 * 3600);
+/// The time for each member. Programs' changes wait for a sync.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 impl HostAgent {
     /// Never returns. The next heartbeat repeats a sync that has failed.
     pub(crate) async fn keep_synced(self: Arc<Self>) {
-        let mut critical = CriticalSince::new();
+        // The agents of a fleet start together, and should not sync together.
+        let mut outputs_at = Instant::now() + self.sync_interval().mul_f64(rand::random());
+        let mut everything_at = outputs_at + REPORT_ALL_EVERY;
         loop {
-            self.needs_sync.notified().await;
-            let _changing = self.changing.lock().await;
-            // Without the lease, the node's name may belong to another agent.
-            let result = if self.has_lease() { self.sync(&mut critical).await } else { Ok(false) };
-            if let Err(why) = &result {
-                self.warn("cannot bring the catalog up to date", why);
+            drop(timeout_at(outputs_at, self.needs_sync.notified()).await);
+            let (now, mut depth) = (Instant::now(), Depth::Statuses);
+            if now >= outputs_at {
+                (outputs_at, depth) = (now + self.sync_interval(), Depth::Outputs);
             }
-            self.state().is_synced = result == Ok(true);
+            if now >= everything_at {
+                (everything_at, depth) = (now + REPORT_ALL_EVERY, Depth::Everything);
+            }
+            let _changing = self.changing.lock().await;
+            self.sync(depth).await;
         }
     }
 
-    async fn sync(self: &Arc<Self>, critical: &mut CriticalSince) -> Result<bool, String> {
-        // In the other order, an instance that is reaped between the reads would seem to have lost only its checks.
-        let checks = self.list("agent/checks").await?;
-        let instances = self.list("agent/services").await?;
-        let mut pass = SyncPass { host: self, instances, checks, is_complete: true };
-        pass.forget_reaped(critical).await?;
-        let definitions = self.state().definitions.clone();
-        // The node's own checks come first, so that no instance is healthy for lack of them.
-        pass.register_checks(&definitions, "", false).await?;
-        for (id, instance) in &definitions.instances {
-            let has_sent_checks = pass.register_instance(&definitions, id, instance).await?;
-            pass.register_checks(&definitions, id, has_sent_checks).await?;
-        }
-        pass.report_probes(&definitions).await?;
-        pass.remove_undefined(&definitions).await?;
-        Ok(pass.is_complete)
+    /// The caller holds `changing`.
+    pub(crate) async fn sync(self: &Arc<Self>, depth: Depth) {
+        // Without the lease, the node's name may belong to another agent.
+        let result = match self.has_lease() && !self.is_away() {
+            true => self
+                .sync_once(depth)
+                .await
+                .inspect_err(|why| self.warn("cannot bring the catalog up to date", why))
+                .ok(),
+            false => None,
+        };
+        let mut state = self.state();
+        state.is_synced = result == Some(true);
+        state.is_behind = result.is_none();
     }
 
-    /// An agent that may not read its records still reports its probes.
+    /// Sends a call about the host's own records. It ends early when the heartbeats find the members away.
+    pub(crate) async fn send_while_present(&self, call: MemberCall) -> Outcome {
+        let call = MemberCall { within: ANSWER_WITHIN, ..call };
+        tokio::select! {
+            biased;
+            why = self.away() => Err(why),
+            outcome = self.members.send(&call) => outcome,
+        }
+    }
+
+    /// Has a member execute a program's change, with the program's token.
+    pub(crate) async fn send_change(&self, change: &Change, headers: http::HeaderMap) -> Outcome {
+        let call = MemberCall::put(
+            &change.path,
+            &change.body_for_members(),
+            self.token_for(&change.source),
+        );
+        self.send_while_present(MemberCall { headers, ..call }).await
+    }
+
+    fn sync_interval(&self) -> Duration {
+        let every = self.state().settings.files.outputs_every;
+        if every.is_zero() { SYNC_EVERY } else { every.clamp(Duration::from_secs(1), SYNC_EVERY) }
+    }
+
+    /// Returns whether no write was refused. An error means that no member serves.
+    async fn sync_once(self: &Arc<Self>, depth: Depth) -> Result<bool, String> {
+        let mut is_complete = self.compare(depth).await?;
+        if !self.state().local.queue.is_empty() {
+            is_complete &= self.submit_queue().await?;
+            // A queued TTL may have ended.
+            self.tick();
+            is_complete &= self.compare(depth).await?;
+        }
+        Ok(is_complete)
+    }
+
+    async fn compare(&self, depth: Depth) -> Result<bool, String> {
+        let listed = Listed {
+            checks: self.list("agent/checks").await?,
+            instances: self.list("agent/services").await?,
+        };
+        let steps = {
+            let mut state = self.state();
+            state.local.adopt(&listed, self.clock.now_ms());
+            let sends_outputs =
+                state.settings.files.outputs_every.is_zero() && depth < Depth::Outputs;
+            state.local.plan(&listed, if sends_outputs { Depth::Outputs } else { depth })
+        };
+        self.needs_tick.notify_one();
+        let mut is_complete = true;
+        for step in steps {
+            is_complete &= self.execute(step).await?;
+        }
+        Ok(is_complete)
+    }
+
+    /// Lets the members check the changes of tokens that the agent did not know. Returns whether the queue is empty now.
+    async fn submit_queue(self: &Arc<Self>) -> Result<bool, String> {
+        loop {
+            let Some(change) = self.state().local.next_queued(self.clock.now_ms()) else {
+                return self.commit().await.map(|()| true);
+            };
+            let is_valid = self.state().local.validate(&change).is_ok();
+            let response = if is_valid {
+                Some(self.send_change(&change, Default::default()).await?)
+            } else {
+                None
+            };
+            let status = response.as_ref().map(http::Response::status);
+            if let Some(Err(why)) = response.as_ref().map(json_of) {
+                self.warn(
+                    "the members refuse a call that a program has made while they were away",
+                    &why,
+                );
+            }
+            if status.is_some_and(|it| it.is_server_error() || it == StatusCode::TOO_MANY_REQUESTS)
+            {
+                return Ok(false);
+            }
+            let (change, at_ms) = self.state().local.queue.remove(0);
+            if status == Some(StatusCode::OK) {
+                self.state().local.apply(change, true, at_ms);
+                self.commit().await?;
+            }
+        }
+    }
+
+    /// An agent that may not read its records still reports its checks.
     async fn list(&self, path: &str) -> Result<Value, String> {
         let response =
-            self.members.send(&MemberCall::new(Method::GET, path, self.agent_token())).await?;
+            self.send_while_present(MemberCall::new(Method::GET, path, self.agent_token())).await?;
         if response.status() == StatusCode::FORBIDDEN {
             self.warn(
                 "cannot compare the catalog with the definitions",
@@ -76,156 +158,54 @@ impl HostAgent {
         }
         json_of(&response)
     }
-}
-
-impl SyncPass<'_> {
-    /// The members remove an instance after its `DeregisterCriticalServiceAfter`, and it must not come back. The agent has seen
-    /// the failure later than they have, so half of that time counts.
-    async fn forget_reaped(&self, critical: &mut CriticalSince) -> Result<(), String> {
-        let (earlier, mut reaped) = (std::mem::take(critical), Vec::new());
-        for (id, Definition { check, .. }) in &self.host.state().definitions.checks {
-            if check.deregister_after_ms == 0 || check.instance.is_empty() {
-                continue;
-            }
-            let since = earlier.get(id).copied().unwrap_or_else(Instant::now);
-            let is_due = since.elapsed() >= Duration::from_millis(check.deregister_after_ms / 2);
-            if is_due && self.instances.is_object() && self.instances[&check.instance].is_null() {
-                reaped.push(check.instance.clone());
-            } else if self.checks[id]["Status"] == Status::Critical.word() {
-                critical.insert(id.clone(), since);
-            }
-        }
-        for id in reaped {
-            tracing::info!(instance = %id, "an instance was critical for too long, and is deregistered");
-            self.host.state().definitions.remove_instance(&id);
-            self.host.commit().await?;
-        }
-        Ok(())
-    }
-
-    /// Registers an instance if the catalog needs it, in one call with its checks. Returns whether it has done so.
-    async fn register_instance(
-        &mut self,
-        all: &Definitions,
-        id: &str,
-        definition: &Definition,
-    ) -> Result<bool, String> {
-        let (Some(instance), Value::Object(mut body)) =
-            (&definition.instance, definition.body.clone())
-        else {
-            return Ok(false);
-        };
-        let listed = &self.instances[id];
-        if definition.is_sent && is_listed_as(instance, listed) {
-            return Ok(false);
-        }
-        if instance.enable_tag_override && !listed.is_null() {
-            remove_field(&mut body, "Tags");
-            body.insert("Tags".into(), listed["Tags"].clone());
-        }
-        let checks =
-            all.checks.iter().filter(|(_, it)| it.check.instance == id && !it.is_maintenance());
-        body.insert("Checks".into(), checks.map(|(id, it)| self.check_body(id, it)).collect());
-        let call = MemberCall::put(
-            &definition.path,
-            &Value::Object(body),
-            self.host.token_for(&definition.source),
-        );
-        let is_sent = self.write(id, call).await?;
-        if let Some(stored) = self.host.state().definitions.instances.get_mut(id) {
-            stored.is_sent = is_sent;
-        }
-        Ok(is_sent)
-    }
-
-    /// Registers the checks and the maintenance of an instance, or of the node, as far as the catalog needs them.
-    async fn register_checks(
-        &mut self,
-        all: &Definitions,
-        instance: &str,
-        has_sent_checks: bool,
-    ) -> Result<(), String> {
-        for (id, definition) in &all.checks {
-            if definition.check.instance != instance
-                || (definition.is_sent && self.checks[id]["ServiceID"] == instance)
-            {
-                continue;
-            }
-            let call = MemberCall::put(
-                &definition.path,
-                &self.check_body(id, definition),
-                self.host.token_for(&definition.source),
-            );
-            let is_sent =
-                (has_sent_checks && !definition.is_maintenance()) || self.write(id, call).await?;
-            if let Some(stored) = self.host.state().definitions.checks.get_mut(id) {
-                stored.is_sent = is_sent;
-            }
-        }
-        Ok(())
-    }
-
-    /// The agent's own token reports, so a failure is seen also after the token of the registration has expired.
-    async fn report_probes(&mut self, all: &Definitions) -> Result<(), String> {
-        for id in all.checks.keys() {
-            let report = self.host.state().checks.reports.get(id).cloned();
-            let Some(report) = all.probe(id).and(report) else { continue };
-            if self.checks[id]["Status"] != report.status.word() || self.checks[id]["Output"] == ""
-            {
-                let body = json!({ "Status": report.status.word(), "Output": report.output });
-                let call = MemberCall::put(
-                    &format!("agent/check/update/{}", escaped(id)),
-                    &body,
-                    self.host.agent_token(),
-                );
-                self.write(id, call).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn remove_undefined(&mut self, all: &Definitions) -> Result<(), String> {
-        let kinds = [
-            ("ServiceID", self.instances.take(), &all.instances),
-            ("CheckID", self.checks.take(), &all.checks),
-        ];
-        for (field, listed, defined) in kinds {
-            let listed = if let Value::Object(records) = listed { records } else { Map::new() };
-            for id in listed.keys() {
-                if !defined.contains_key(id) {
-                    let body = json!({ "Node": self.host.identity.name, field: id });
-                    let call =
-                        MemberCall::put("catalog/deregister", &body, self.host.agent_token());
-                    self.write(id, call).await?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn check_body(&self, id: &str, definition: &Definition) -> Value {
-        let mut body = definition.body.clone();
-        body["Status"] = self.host.state().checks.status(id, &definition.check).word().into();
-        body
-    }
 
     /// Returns whether the write has happened. One refused record does not hold up the others.
-    async fn write(&mut self, id: &str, call: MemberCall) -> Result<bool, String> {
-        let Err(why) = json_of(&self.host.members.send(&call).await?) else { return Ok(true) };
-        self.host.warn(&format!("the members refuse a change of {id:?}"), &why);
-        self.is_complete = false;
+    async fn execute(&self, step: Step) -> Result<bool, String> {
+        let (id, response) = match step {
+            Step::Register { instance, checks, path, body, source } => {
+                let response = self
+                    .send_while_present(MemberCall::put(&path, &body, self.token_for(&source)))
+                    .await?;
+                let is_sent = response.status() == StatusCode::OK;
+                self.state().local.definitions.mark(instance.as_deref(), &checks, is_sent);
+                (instance.unwrap_or_else(|| checks.concat()), response)
+            }
+            Step::Report { check, status, output, instance, source } => {
+                // The agent's own token reports, so a failure is seen also after the token of the registration has expired.
+                let (path, body) = (
+                    format!("agent/check/update/{}", escaped(&check)),
+                    json!({ "Status": status.word(), "Output": output }),
+                );
+                let mut response = self
+                    .send_while_present(MemberCall::put(&path, &body, self.agent_token()))
+                    .await?;
+                // A member of an earlier release demands the right on the service for a check with a TTL.
+                if response.status() == StatusCode::FORBIDDEN {
+                    response = self
+                        .send_while_present(MemberCall::put(&path, &body, self.token_for(&source)))
+                        .await?;
+                }
+                if response.status() == StatusCode::FORBIDDEN
+                    && status == Status::Critical
+                    && !instance.is_empty()
+                {
+                    self.remove("ServiceID", &instance).await?;
+                }
+                (check, response)
+            }
+            Step::Remove { field, id } => {
+                let response = self.remove(field, &id).await?;
+                (id, response)
+            }
+        };
+        let Err(why) = json_of(&response) else { return Ok(true) };
+        self.warn(&format!("the members refuse a change of {id:?}"), &why);
         Ok(false)
     }
-}
 
-fn is_listed_as(instance: &Instance, listed: &Value) -> bool {
-    let is_tagged = listed["Tags"].as_array().is_some_and(|tags| *tags == instance.tags);
-    listed["Service"] == instance.service
-        && listed["Address"] == instance.address
-        && listed["Port"] == instance.port
-        && listed["Weights"]["Passing"] == instance.passing_weight
-        && listed["Weights"]["Warning"] == instance.warning_weight
-        && (is_tagged || instance.enable_tag_override)
-        && listed["Meta"].as_object().map_or(0, Map::len) == instance.meta.len()
-        && instance.meta.iter().all(|pair| listed["Meta"][&pair.name] == pair.value)
+    async fn remove(&self, field: &str, id: &str) -> Outcome {
+        let body = json!({ "Node": self.identity.name, field: id });
+        self.send_while_present(MemberCall::put("catalog/deregister", &body, self.agent_token()))
+            .await
+    }
 }

@@ -10,6 +10,7 @@
 //! A token is no user, so it has no right in another API.
 
 pub mod builtin;
+mod host;
 pub mod rules;
 mod writes;
 
@@ -24,6 +25,7 @@ use crate::layout::{self, Section};
 use crate::nodes::{self, local_id, node_of};
 use crate::records::Check;
 use crate::topic::fold;
+pub use host::HostRights;
 
 /// The rights of one caller, by one version of the users. An `access` is always `Read` or `Write`.
 #[derive(Clone, Debug)]

@@ -103,11 +103,13 @@ fn write_of(bytes: &[u8]) -> Option<Write> {
     .ok()?
     {
         Call::Write(write) => Some(write),
-        Call::Heartbeat(heartbeat) => Some(Write::Join(heartbeat)),
+        Call::Heartbeat { heartbeat, .. } => Some(Write::Join(heartbeat)),
         Call::Read(..)
         | Call::Lookup(..)
         | Call::Cluster(_)
         | Call::Dns(_)
+        | Call::Rights(_)
+        | Call::ForceLeave(_)
         | Call::AclRead(..)
         | Call::AclWrite(_) => None,
     }

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use quorate_dns::{Source, Transport, respond};
+use quorate_dns::{Sight, Source, Transport, respond};
 use quorate_kv::request::{KeyValue, LeaseId, Revision};
 use quorate_registry::layout::Section;
 use quorate_registry::records::{self, Instance};
@@ -52,7 +52,7 @@ pub(crate) fn queries() -> Vec<Vec<u8>> {
 
 /// Each packet with the header of a query gets a response with its id, of a size that it accepts. A response gets none.
 pub(crate) fn query(bytes: &[u8]) {
-    let source = Source { view: &VIEW, has_synced: true };
+    let source = Source { view: &VIEW, has_synced: true, sight: Sight::default() };
     let is_query = bytes.len() >= 12 && bytes[2] < 0x80;
     for transport in [Transport::Udp, Transport::Tcp] {
         let response = respond(bytes, transport, source);

@@ -185,7 +185,7 @@ fn with_new_ids(request: Request<'_>, mut new: TokenRequest) -> Result<TokenRequ
     Ok(new)
 }
 
-pub(super) fn is_uuid(text: &str) -> bool {
+pub(crate) fn is_uuid(text: &str) -> bool {
     u128::from_str_radix(&text.replace('-', ""), 16)
         .is_ok_and(|bits| uuid(bits).eq_ignore_ascii_case(text))
 }

@@ -12,8 +12,9 @@ use serde_json::{Map, Value};
 use super::acl::is_uuid;
 use super::catalog::{self, or_else};
 use super::fields::{Fields, malformed};
-use super::params::check_datacenter;
+use super::params::{Params, check_datacenter};
 use super::{Request, id_on, name, required_id};
+use crate::call::DnsQuery;
 use crate::failure::ConsulError;
 use crate::json;
 
@@ -42,9 +43,12 @@ pub(super) fn heartbeat(request: Request<'_>) -> Result<Box<Heartbeat>, ConsulEr
     Ok(Box::new(Heartbeat { node: json::with_agent_defaults(node), ttl_ms, reap_after_ms }))
 }
 
-pub(super) fn dns_query(request: Request<'_>) -> Result<Vec<u8>, ConsulError> {
+pub(super) fn dns_query(request: Request<'_>, params: &Params) -> Result<DnsQuery, ConsulError> {
+    let (is_filtered, only_passing) = (params.switch("filtered")?, params.switch("passing")?);
     match request.put_body()? {
-        query if query.len() <= quorate_dns::QUERY_BYTES_MAX => Ok(query.to_vec()),
+        query if query.len() <= quorate_dns::QUERY_BYTES_MAX => {
+            Ok(DnsQuery { message: query.to_vec(), is_filtered, only_passing })
+        }
         _ => Err(malformed("the DNS query is too long")),
     }
 }

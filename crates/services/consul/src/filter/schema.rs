@@ -81,7 +81,7 @@ const HEALTH: Kind = Object(&[("Node", NODE), ("Service", INSTANCE), ("Checks", 
 /// The type of a query's records; none if the query ignores `filter`, as it does in Consul.
 pub(crate) fn of(query: &Query) -> Option<Kind> {
     match query {
-        Query::WithNodeMeta(query, _) => of(query),
+        Query::WithNodeMeta(query, _) | Query::Near(query, _) => of(query),
         Query::Nodes => Some(NODE),
         Query::AgentServices(_) | Query::Node(_) | Query::NodeServices(_) => Some(INSTANCE),
         Query::Services | Query::Catalog { .. } => Some(CATALOG_ENTRY),

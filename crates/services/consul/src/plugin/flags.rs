@@ -8,6 +8,8 @@ use quorate_kv::request::TXN_OPERATIONS_MAX;
 use quorate_registry::DEFAULT_DATACENTER;
 use thiserror::Error;
 
+use crate::decode::is_uuid;
+
 /// The labels that stand where a DNS name may have its datacenter.
 const DNS_KINDS: [&str; 5] = ["service", "node", "query", "addr", "connect"];
 
@@ -23,6 +25,10 @@ pub struct RegistryFlags {
     /// With --consul, where to answer DNS queries for services, over UDP and TCP; Consul's port is 8600
     #[arg(long, value_name = "IP:PORT", value_delimiter = ',', env = "QUORATE_LISTEN_DNS")]
     pub listen_dns: Vec<String>,
+
+    /// With --listen-dns and users enabled, answer only with what the Consul token with this AccessorID may read
+    #[arg(long, value_name = "ACCESSOR", env = "QUORATE_DNS_TOKEN")]
+    pub dns_token: Option<String>,
 
     /// With --consul, the networks that HTTP and TCP checks may connect to, as in 10.0.1.0/24; none refuses such checks
     #[arg(long, value_name = "CIDRS", value_delimiter = ',', env = "QUORATE_PROBE_NETWORKS")]
@@ -54,6 +60,9 @@ pub enum RegistryFlagError {
         /// The value as it was written.
         value: String,
     },
+    /// `--dns-token` without DNS, or with a value that no token has.
+    #[error("--dns-token needs --listen-dns, and a token's AccessorID, which is a UUID")]
+    DnsToken,
     /// A datacenter's name that DNS could not tell from other labels.
     #[error("--datacenter {value:?}: write 1 to 63 letters, digits, _ and -, and none of the words {}", DNS_KINDS.join(", "))]
     Datacenter {
@@ -77,6 +86,8 @@ pub struct RegistryConfig {
     pub is_served: bool,
     /// The addresses of the DNS server.
     pub listen_dns: Vec<SocketAddr>,
+    /// The accessor of the token whose rights limit the answers of the DNS server.
+    pub dns_token: Option<String>,
     /// The networks that HTTP and TCP checks may connect to.
     pub probe_networks: Networks,
     /// The datacenter's name, in lower case.
@@ -95,6 +106,9 @@ impl RegistryFlags {
         if self.consul && max_txn_ops < TXN_OPERATIONS_MAX {
             return Err(RegistryFlagError::ConsulOperations { needed: TXN_OPERATIONS_MAX });
         }
+        if self.dns_token.as_ref().is_some_and(|it| listen_dns.is_empty() || !is_uuid(it)) {
+            return Err(RegistryFlagError::DnsToken);
+        }
         let address = |value: &String| {
             let address = value.parse().ok().filter(|address: &SocketAddr| address.port() != 0);
             address.ok_or_else(|| RegistryFlagError::DnsAddress { value: value.clone() })
@@ -108,6 +122,7 @@ impl RegistryFlags {
         Ok(RegistryConfig {
             datacenter,
             is_served: self.consul,
+            dns_token: self.dns_token.as_deref().map(str::to_ascii_lowercase),
             listen_dns: listen_dns.iter().map(address).collect::<Result<_, _>>()?,
             probe_networks: Networks::parse(probe_networks)
                 .map_err(|value| RegistryFlagError::ProbeNetwork { value: value.into() })?,

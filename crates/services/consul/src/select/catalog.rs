@@ -23,6 +23,8 @@ pub(crate) struct Catalog<'a> {
     pub(super) node_meta: &'a [(String, String)],
     /// It is applied while the answer is encoded, so that it does not hold up the view.
     pub(super) filter: Option<&'a Filter>,
+    /// The node whose records come first.
+    pub(super) near: Option<&'a str>,
 }
 
 /// An instance's health as its agent reports it. A worse one is greater.
@@ -54,7 +56,7 @@ impl<'a> Catalog<'a> {
         shared_node: &'a Shared<Node>,
         rights: Option<&'a Rights>,
     ) -> Self {
-        Catalog { view, shared_node, rights, node_meta: &[], filter: None }
+        Catalog { view, shared_node, rights, node_meta: &[], filter: None, near: None }
     }
 
     /// The worst health among some instances, and their records; none without instances. Only a list has more than the first.
@@ -126,7 +128,8 @@ impl<'a> Catalog<'a> {
     pub(super) fn nodes(self) -> Selection {
         let (filter, datacenter) = (self.filter(), self.view.datacenter());
         let all = std::iter::once(self.shared_node).chain(self.view.nodes());
-        let all = Vec::from_iter(all.filter_map(|it| self.visible_node(&it.id)).cloned());
+        let mut all = Vec::from_iter(all.filter_map(|it| self.visible_node(&it.id)).cloned());
+        self.bring_near(&mut all, |it| &it.id);
         Selection::new(all.iter().map(size).sum(), move || {
             json::list(
                 all.iter().map(|it| json::Node::of(it, datacenter)).filter(|it| filter.keeps(it)),
@@ -244,26 +247,29 @@ impl<'a> Catalog<'a> {
         self.checks(&mut self.view.checks().filter(|it| has(it.status())), has(Status::Passing))
     }
 
-    /// With `adds_shared`, the shared node's own check comes first.
+    /// With `adds_shared`, the shared node's own check comes before those of all but the nearest node.
     pub(super) fn checks(
         self,
         all: &mut dyn Iterator<Item = &Shared<Check>>,
         adds_shared: bool,
     ) -> Selection {
         let seen = all.filter(|it| self.sees_check(it));
-        let rows = Vec::from_iter(
+        let mut rows = Vec::from_iter(
             seen.filter_map(|it| Some(self.row(self.visible_node(node_of(&it.id))?, it))),
         );
+        let near_count = self.bring_near(&mut rows, |it| &it.node.id);
+        let shared_at = if self.near == Some("") { 0 } else { near_count };
         let filter = self.filter();
         let adds_shared = adds_shared && self.visible_node("").is_some();
         Selection::new(RECORD_BYTES + rows.iter().map(CheckRow::size).sum::<usize>(), move || {
-            let first = adds_shared.then(json::Check::of_shared_node);
-            json::list(
-                first
-                    .into_iter()
-                    .chain(rows.iter().map(CheckRow::json))
-                    .filter(|it| filter.keeps(it)),
-            )
+            let (before, after) = rows.split_at(shared_at);
+            let shared = adds_shared.then(json::Check::of_shared_node);
+            let all = before
+                .iter()
+                .map(CheckRow::json)
+                .chain(shared)
+                .chain(after.iter().map(CheckRow::json));
+            json::list(all.filter(|it| filter.keeps(it)))
         })
     }
 
@@ -304,9 +310,23 @@ impl<'a> Catalog<'a> {
                     .iter()
                     .all(|wanted| it.tags.iter().any(|tag| tag.eq_ignore_ascii_case(wanted)))
         });
+        let mut found = Vec::from_iter(
+            found.filter_map(|it| Some((self.visible_node(node_of(&it.id))?.clone(), it.clone()))),
+        );
+        self.bring_near(&mut found, |(node, _)| &node.id);
         found
-            .filter_map(|it| Some((self.visible_node(node_of(&it.id))?.clone(), it.clone())))
-            .collect()
+    }
+
+    /// Moves the records of the nearest node to the front, and returns their number. No distance between other nodes is known.
+    fn bring_near<T>(self, records: &mut [T], node_of: fn(&T) -> &str) -> usize {
+        let mut count = 0;
+        for place in 0..self.near.map_or(0, |_| records.len()) {
+            if self.near == Some(node_of(&records[place])) {
+                records[count..=place].rotate_right(1);
+                count += 1;
+            }
+        }
+        count
     }
 
     fn filter(self) -> Filter {

@@ -31,11 +31,9 @@ impl Rights {
             {
                 Ok(())
             }
-            // A host's agent reports the results of its probes.
+            // A host's agent runs its checks, and reports their results.
             Write::UpdateCheck { id, .. }
-                if is_on_host(id)
-                    && view.check(id).is_some_and(|it| it.probe.is_some())
-                    && self.may_node(Access::Write, node_of(id)) =>
+                if is_on_host(id) && self.may_node(Access::Write, node_of(id)) =>
             {
                 Ok(())
             }

@@ -1,0 +1,173 @@
+//! The answers of a host's agent: those of its cache, with the host's own settings, and those of its recursors.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::rdata::CNAME;
+use hickory_proto::rr::{Name, RData, RecordType};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::time::timeout;
+
+use crate::cache::Cache;
+use crate::message::{DATAGRAM_BYTES_MAX, Request, Response, Transport};
+use crate::name::Lookup;
+use crate::records::{Answer, TTL_SECONDS_MAX};
+
+/// The byte of the header that says that a server has recursion, and that bit.
+const RECURSION: (usize, u8) = (3, 0x80);
+
+/// One host's settings for DNS. The default changes no answer.
+#[derive(Debug, Default)]
+pub struct HostDns {
+    /// The time to live of each service's records, by its name in lower case. A name that ends with `*` is a prefix.
+    pub service_ttls: Vec<(String, Duration)>,
+    /// The time to live of a node's records.
+    pub node_ttl: Duration,
+    /// The most A and AAAA records of an answer; 0 for no limit.
+    pub addresses_max: usize,
+    /// The servers that are asked for other domains, in this order.
+    pub recursors: Vec<SocketAddr>,
+    /// The time for each of them.
+    pub recursor_timeout: Duration,
+}
+
+impl HostDns {
+    pub(crate) async fn respond(
+        &self,
+        cache: &Cache,
+        packet: &[u8],
+        transport: Transport,
+    ) -> Option<Response> {
+        let request = Request::read(packet, transport)?;
+        let query = match request.query() {
+            Ok(query) => query,
+            Err(code) => return request.respond(&Answer::error(code)),
+        };
+        let mut answer = cache.answer(query).await;
+        self.adjust(&query.name, &mut answer);
+        if self.recursors.is_empty() {
+            return request.respond(&answer);
+        }
+        // An outage of the members must not stop the reverse lookups of other machines.
+        let is_unknown = matches!(answer.code, ResponseCode::Refused | ResponseCode::ServFail);
+        if is_unknown && !is_own(&query.name) {
+            if let Some((bytes, message)) = self.forward(packet, transport).await {
+                let code = message.metadata.response_code;
+                if answer.code == ResponseCode::Refused || code == ResponseCode::NoError {
+                    return Some(Response { bytes, code });
+                }
+            }
+            answer.code = ResponseCode::ServFail;
+        }
+        self.follow_alias(query, &mut answer).await;
+        let mut response = request.respond(&answer)?;
+        response.bytes[RECURSION.0] |= RECURSION.1;
+        Some(response)
+    }
+
+    fn adjust(&self, name: &Name, answer: &mut Answer) {
+        // A name with records has the right datacenter, if it has one.
+        let label = name.iter().rev().nth(1).map(String::from_utf8_lossy).unwrap_or_default();
+        let lookup = match Lookup::of(name, "") {
+            Lookup::Missing => Lookup::of(name, &label.to_ascii_lowercase()),
+            lookup => lookup,
+        };
+        if self.addresses_max > 0 && answer.records.iter().all(|it| it.record_type().is_ip_addr()) {
+            answer.records.truncate(self.addresses_max);
+        }
+        let ttl = match lookup {
+            Lookup::Service { name, .. } => self.ttl_of(&name),
+            Lookup::Node(_) | Lookup::Address(_) => self.node_ttl,
+            _ => return,
+        };
+        for record in answer.records.iter_mut().chain(&mut answer.additional) {
+            record.ttl = ttl.as_secs().min(TTL_SECONDS_MAX) as u32;
+        }
+    }
+
+    /// The exact name counts first, and then the longest prefix.
+    fn ttl_of(&self, service: &str) -> Duration {
+        let fitting = self.service_ttls.iter().filter(|(name, _)| {
+            name == service || name.strip_suffix('*').is_some_and(|it| service.starts_with(it))
+        });
+        let best = fitting.max_by_key(|(name, _)| (name == service, name.len()));
+        best.map_or(Duration::ZERO, |(_, ttl)| *ttl)
+    }
+
+    /// Adds the addresses of an instance that has a host name in another domain. A stub resolver does not ask for them itself.
+    async fn follow_alias(&self, query: &Query, answer: &mut Answer) -> Option<()> {
+        let RData::CNAME(CNAME(target)) = &answer.records.last()?.data else { return None };
+        if is_own(target) || !matches!(query.query_type, RecordType::A | RecordType::AAAA) {
+            return None;
+        }
+        let mut message = Message::new(rand::random(), MessageType::Query, OpCode::Query);
+        let mut query = query.clone();
+        query.name = target.clone();
+        message.metadata.recursion_desired = true;
+        message.queries.push(query);
+        let (_, found) = self.forward(&message.to_vec().ok()?, Transport::Udp).await?;
+        answer.records.extend(found.answers);
+        Some(())
+    }
+
+    /// The response of the first recursor that knows whether the name exists.
+    async fn forward(&self, packet: &[u8], transport: Transport) -> Option<(Vec<u8>, Message)> {
+        for recursor in &self.recursors {
+            let asked = timeout(self.recursor_timeout, exchange(*recursor, packet, transport));
+            if let Ok(Ok(bytes)) = asked.await
+                && let Ok(message) = Message::from_vec(&bytes)
+                && let ResponseCode::NoError | ResponseCode::NXDomain =
+                    message.metadata.response_code
+            {
+                return Some((bytes, message));
+            }
+        }
+        None
+    }
+}
+
+fn is_own(name: &Name) -> bool {
+    !matches!(Lookup::of(name, ""), Lookup::Foreign | Lookup::Reverse(_))
+}
+
+/// Each query has its own socket, and so a random port (RFC 5452).
+async fn exchange(server: SocketAddr, packet: &[u8], transport: Transport) -> io::Result<Vec<u8>> {
+    if transport == Transport::Tcp {
+        let mut stream = TcpStream::connect(server).await?;
+        stream.write_all(&[&(packet.len() as u16).to_be_bytes(), packet].concat()).await?;
+        let mut response = vec![0; stream.read_u16().await?.into()];
+        stream.read_exact(&mut response).await?;
+        return Ok(response);
+    }
+    let any =
+        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
+    socket.connect(server).await?;
+    socket.send(packet).await?;
+    let mut response = vec![0; DATAGRAM_BYTES_MAX.into()];
+    loop {
+        let length = socket.recv(&mut response).await?;
+        // The first two bytes are the query's id.
+        if response[..length].get(..2) == packet.get(..2) {
+            response.truncate(length);
+            return Ok(response);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_most_exact_name_gives_the_time_to_live() {
+        let ttls = [("*", 1), ("web*", 2), ("web-a*", 3), ("web-a", 4)];
+        let service_ttls = ttls.map(|(name, it)| (name.into(), Duration::from_secs(it))).into();
+        let settings = HostDns { service_ttls, ..HostDns::default() };
+        let found = ["db", "web", "web-ab", "web-a"].map(|it| settings.ttl_of(it).as_secs());
+        assert_eq!(found, [1, 2, 3, 4]);
+    }
+}

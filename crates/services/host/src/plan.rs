@@ -1,0 +1,234 @@
+//! Anti-entropy: the writes that make the host's records in the catalog agree with the agent's. This file does no I/O.
+
+use quorate_api_consul::decode::remove_field;
+use quorate_registry::records::{Instance, Status};
+use serde_json::{Map, Value};
+
+use crate::definitions::{Definition, Source};
+use crate::local::LocalState;
+use crate::local_check::{for_members, texts};
+
+/// The catalog's records by their local ids. Each is null if the agent may not read them.
+pub(crate) struct Listed {
+    pub(crate) instances: Value,
+    pub(crate) checks: Value,
+}
+
+/// Which reports a sync sends. Each depth includes those before it.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+pub(crate) enum Depth {
+    Statuses,
+    /// Also the reports that differ only in their output.
+    Outputs,
+    /// All reports, so that the long TTLs at the members never end.
+    Everything,
+}
+
+pub(crate) enum Step {
+    /// Sends the definitions of an instance with its checks, or of one check.
+    Register {
+        instance: Option<String>,
+        checks: Vec<String>,
+        path: String,
+        body: Value,
+        source: Source,
+    },
+    Report {
+        check: String,
+        status: Status,
+        output: String,
+        instance: String,
+        source: Source,
+    },
+    /// `field` is `ServiceID` or `CheckID`.
+    Remove {
+        field: &'static str,
+        id: String,
+    },
+}
+
+impl LocalState {
+    /// Takes what the catalog knows better: tags that others may change, and the statuses of an agent of an earlier release.
+    pub(crate) fn adopt(&mut self, listed: &Listed, now_ms: u64) {
+        for (id, definition) in &mut self.definitions.instances {
+            if let Some(instance) = definition.instance.as_mut().filter(|it| it.enable_tag_override)
+                && let Some(tags) = texts(&listed.instances[id]["Tags"])
+            {
+                instance.tags = tags;
+            }
+        }
+        for (id, definition) in &self.definitions.checks {
+            let Some(guess) = self.reports.get(id).filter(|it| it.is_guess) else { continue };
+            let text = |name| listed.checks[id][name].as_str().unwrap_or_default();
+            let status = Status::of_word(text("Status")).unwrap_or(guess.status);
+            self.reports.note(id, &definition.check, status, text("Output"), now_ms);
+        }
+    }
+
+    pub(crate) fn plan(&self, listed: &Listed, depth: Depth) -> Vec<Step> {
+        // The node's own checks come first, so that no instance is healthy for lack of them.
+        let mut steps = self.register_checks("", listed, false);
+        for (id, definition) in &self.definitions.instances {
+            let registration = self.register_instance(id, definition, &listed.instances[id]);
+            let has_sent_checks = registration.is_some();
+            steps.extend(registration);
+            steps.extend(self.register_checks(id, listed, has_sent_checks));
+        }
+        for (id, definition) in
+            self.definitions.checks.iter().filter(|(_, it)| !it.is_maintenance())
+        {
+            let (Some(report), listed) = (self.reports.get(id), &listed.checks[id]) else {
+                continue;
+            };
+            let needs_output = listed["Output"] != report.output
+                && (depth >= Depth::Outputs || listed["Output"] == "");
+            if listed["Status"] != report.status.word()
+                || needs_output
+                || depth == Depth::Everything
+            {
+                steps.push(Step::Report {
+                    check: id.clone(),
+                    status: report.status,
+                    output: report.output.clone(),
+                    instance: definition.check.instance.clone(),
+                    source: definition.source.clone(),
+                });
+            }
+        }
+        for (field, listed, defined) in [
+            ("ServiceID", &listed.instances, &self.definitions.instances),
+            ("CheckID", &listed.checks, &self.definitions.checks),
+        ] {
+            let undefined = listed
+                .as_object()
+                .into_iter()
+                .flat_map(Map::keys)
+                .filter(|id| !defined.contains_key(*id));
+            steps.extend(undefined.map(|id| Step::Remove { field, id: id.clone() }));
+        }
+        steps
+    }
+
+    /// An instance is registered in one call with its checks, so that it is never healthy for lack of them.
+    fn register_instance(&self, id: &str, definition: &Definition, listed: &Value) -> Option<Step> {
+        let (instance, mut body) =
+            (definition.instance.as_ref()?, definition.body.as_object()?.clone());
+        if definition.is_sent && is_listed_as(instance, listed) {
+            return None;
+        }
+        remove_field(&mut body, "Tags");
+        body.insert("Tags".into(), instance.tags.clone().into());
+        let checks = self
+            .definitions
+            .checks
+            .iter()
+            .filter(|(_, it)| it.check.instance == id && !it.is_maintenance());
+        let (checks, bodies): (Vec<_>, Vec<_>) =
+            checks.map(|(id, it)| (id.clone(), self.check_body(id, it))).unzip();
+        body.insert("Checks".into(), bodies.into());
+        let (path, source) = (definition.path.clone(), definition.source.clone());
+        Some(Step::Register { instance: Some(id.into()), checks, path, body: body.into(), source })
+    }
+
+    /// Registers the checks and the maintenance of an instance, or of the node, as far as the catalog needs them.
+    fn register_checks(&self, instance: &str, listed: &Listed, has_sent_checks: bool) -> Vec<Step> {
+        let needed = self.definitions.checks.iter().filter(|(id, it)| {
+            let is_listed = it.is_sent && listed.checks[*id]["ServiceID"] == instance;
+            it.check.instance == instance && !is_listed && (!has_sent_checks || it.is_maintenance())
+        });
+        let step = |(id, it): (&String, &Definition)| {
+            let (path, body, source) =
+                (it.path.clone(), self.check_body(id, it), it.source.clone());
+            Step::Register { instance: None, checks: vec![id.clone()], path, body, source }
+        };
+        needed.map(step).collect()
+    }
+
+    fn check_body(&self, id: &str, definition: &Definition) -> Value {
+        let Value::Object(mut body) = definition.body.clone() else { return Value::Null };
+        body.insert("Status".into(), self.reports.status(id).word().into());
+        for_members(body).into()
+    }
+}
+
+fn is_listed_as(instance: &Instance, listed: &Value) -> bool {
+    listed["Service"] == instance.service
+        && listed["Address"] == instance.address
+        && listed["Port"] == instance.port
+        && listed["Weights"]["Passing"] == instance.passing_weight
+        && listed["Weights"]["Warning"] == instance.warning_weight
+        && listed["Tags"].as_array().is_some_and(|tags| *tags == instance.tags)
+        && listed["Meta"].as_object().map_or(0, Map::len) == instance.meta.len()
+        && instance.meta.iter().all(|pair| listed["Meta"][&pair.name] == pair.value)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::definitions::tests::change;
+    use crate::local::tests::with_web;
+    use crate::reports::{Absence, Reports};
+
+    /// The catalog that agrees with [`with_web`], but for the check's status and output.
+    fn catalog(status: &str, output: &str) -> Listed {
+        let web = json!({ "Service": "web", "Address": "", "Port": 1, "Tags": [], "Weights": { "Passing": 1, "Warning": 1 } });
+        let check = json!({ "ServiceID": "web", "Status": status, "Output": output });
+        Listed { instances: json!({ "web": web }), checks: json!({ "service:web": check }) }
+    }
+
+    fn words(steps: Vec<Step>) -> Vec<String> {
+        let word = |step| match step {
+            Step::Register { path, .. } => path,
+            Step::Report { status, .. } => status.word().to_owned(),
+            Step::Remove { id, .. } => format!("remove {id}"),
+        };
+        steps.into_iter().map(word).collect()
+    }
+
+    #[test]
+    fn a_renewal_needs_no_write_and_a_new_output_waits_for_the_periodic_sync() {
+        let (mut state, listed) = (with_web(), catalog("passing", "first"));
+        let renewal = change("agent/check/pass/service:web?note=second", "", "t");
+        assert!(state.is_renewal(&renewal, false) && !state.is_renewal(&renewal, true));
+        state.apply(renewal, false, 9000);
+        assert!(state.plan(&listed, Depth::Statuses).is_empty());
+        assert_eq!(words(state.plan(&listed, Depth::Outputs)), ["passing"]);
+        state.tick(19_000);
+        assert_eq!(words(state.plan(&listed, Depth::Statuses)), ["critical"]);
+    }
+
+    #[test]
+    fn a_lost_instance_returns_with_its_status_and_without_its_ttl() {
+        let mut state = with_web();
+        state.apply(change("agent/maintenance?enable=true", "", "t"), false, 0);
+        state.tick(10_000);
+        let steps = state.plan(
+            &Listed { instances: json!({ "stray": {} }), checks: json!({}) },
+            Depth::Statuses,
+        );
+        let Step::Register { body, .. } = &steps[1] else { panic!("the instance comes second") };
+        assert_eq!(
+            [&body["Checks"][0]["Status"], &body["Checks"][0]["TTL"]],
+            ["critical", "8760h"]
+        );
+        let words = words(steps);
+        assert!(
+            words[0].starts_with("agent/maintenance") && words[2..] == ["critical", "remove stray"]
+        );
+    }
+
+    #[test]
+    fn only_an_upgraded_agent_takes_a_status_from_the_catalog() {
+        for (absence, expected) in
+            [(Absence::Upgrade, Status::Warning), (Absence::New, Status::Passing)]
+        {
+            let mut state = LocalState { reports: Reports::default(), ..with_web() };
+            state.reports.align(&state.definitions, absence, 0);
+            state.adopt(&catalog("warning", ""), 0);
+            state.adopt(&catalog("critical", ""), 0);
+            assert_eq!(state.reports.status("service:web"), expected);
+        }
+    }
+}
