@@ -131,6 +131,8 @@ if __name__ == "__main__":
     if os.getpid() != 1:
         sys.exit("run this through test_fleet.py, which gives it its own namespaces")
     subprocess.run(["mount", "-t", "tmpfs", "none", "/sys/fs/cgroup"], check=True)
-    ip([], "link set lo up", "link add hosts type bridge", f"address add {MEMBERS_ADDRESS}/24 dev hosts", "link set hosts up")
+    # A bridge without its own address takes that of a host. When that host dies, the others lose the members for half a minute.
+    ip([], "link set lo up", "link add hosts address 02:00:00:00:00:01 type bridge")
+    ip([], f"address add {MEMBERS_ADDRESS}/24 dev hosts", "link set hosts up")
     with temporary_cluster(sys.argv[1]) as own:
         run(own, sys.argv[2])
