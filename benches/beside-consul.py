@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Measures Quorate's registry beside Consul, on this machine: benches/beside-consul.py [BINARY]
 
-Each system has three servers with disks, and Consul also has client agents. One generator registers instances with TTL checks,
-and keeps blocking queries waiting for the health of their services. Then it renews the checks, and then it changes their status.
-docs/services/performance.md has the method.
+Each system has three servers with disks, and Consul also has client agents. So has Quorate with --quorate-agents.
+One generator registers instances with TTL checks, and keeps blocking queries waiting for the health of their services. Then it
+renews the checks, and then it changes their status. docs/services/performance.md has the method.
 
 What to read: the ratios, and above all the servers' CPU time, which a busy machine disturbs least. Figures of different runs do
 not compare. The table is also written to target/beside-consul.md.
@@ -31,6 +31,7 @@ FOLDERS = ("tools", "tests/services", "tests/harness", "tests/kafka", "tests/red
 sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in FOLDERS]
 from clusters import Cluster
 from consul_programs import consul_program, go_clients
+from host_agents import HostAgent
 from local_cluster import TARGET, ClusterError, stop_when_terminated
 from registries import Agent, start_consul, start_quorate
 
@@ -74,9 +75,9 @@ class Generator:
         used = [cpu_s(pid) - earlier for pid, earlier in zip(self.pids, before)]
         return json.loads(line) | {"servers_s": sum(used[:NODES]), "all_s": sum(used)}
 
-    def memory_mib(self, field: str) -> float:
-        """The mean of a field of the servers' `/proc/PID/status`."""
-        texts = (Path(f"/proc/{pid}/status").read_text() for pid in self.pids[:NODES])
+    def memory_mib(self, field: str, of_agents: bool = False) -> float:
+        """The mean of a field in `/proc/PID/status` of the servers, or of the agents."""
+        texts = (Path(f"/proc/{pid}/status").read_text() for pid in (self.pids[NODES:] if of_agents else self.pids[:NODES]))
         return statistics.mean(int(text.partition(f"{field}:")[2].split()[0]) for text in texts) / 1024
 
     def close(self) -> None:
@@ -93,7 +94,7 @@ def cpu_ms(name: str, found: Figures, count: float) -> Figure:
     return name, 1e3 * found["servers_s"] / count, 1e3 * found["all_s"] / count
 
 
-def measure(generator: Generator, instances: int) -> Iterator[Figure]:
+def measure(generator: Generator, instances: int, shows_agents: bool) -> Iterator[Figure]:
     found = generator.run("register")
     yield "registering: time, s", found["seconds"], None
     yield cpu_ms("registering: CPU, ms for an instance", found, instances)
@@ -109,6 +110,9 @@ def measure(generator: Generator, instances: int) -> Iterator[Figure]:
     yield "changing: queries that woke needlessly", found["needless"], None
     yield "memory of a server: peak, MiB", generator.memory_mib("VmHWM"), None
     yield "memory of a server: at the end, without mapped files, MiB", generator.memory_mib("RssAnon"), None
+    if shows_agents and generator.pids[NODES:]:
+        yield "memory of an agent: at the end, MiB", generator.memory_mib("VmRSS", of_agents=True), None
+        yield "memory of an agent: at the end, without mapped files, MiB", generator.memory_mib("RssAnon", of_agents=True), None
 
 
 def run(system: str, instances: int, args: argparse.Namespace) -> Iterator[Figure]:
@@ -119,8 +123,11 @@ def run(system: str, instances: int, args: argparse.Namespace) -> Iterator[Figur
     cluster = Cluster(args.binary, directory)
     with cluster.cleanup:
         agents = start_quorate(cluster, NODES) if system == QUORATE else start_consul(cluster, NODES, args.agents)
+        if system == QUORATE:
+            hosts = [HostAgent(cluster, f"host-{number}", "--ttl=15s").start() for number in range(args.quorate_agents)]
+            agents += [it.api._replace(process=it.process) for it in hosts]
         with closing(Generator(agents, instances, args)) as generator:
-            yield from measure(generator, instances)
+            yield from measure(generator, instances, args.quorate_agents > 0)
     shutil.rmtree(directory)
 
 
@@ -145,8 +152,8 @@ def setting(args: argparse.Namespace) -> str:
     versions = (subprocess.check_output(command, text=True).splitlines()[0] for command in commands)
     return (f"{' beside '.join(versions)}, {time.strftime('%Y-%m-%d')}, {platform.system()} {platform.release()}, "
             f"{os.cpu_count()} cores, which the generator shares; load before the start {os.getloadavg()[0]:.2f}. "
-            f"{args.queries:,} blocking queries, phases of {args.seconds} s, {args.agents} agents of Consul. "
-            "CPU is that of all servers together.\n")
+            f"{args.queries:,} blocking queries, phases of {args.seconds} s, {args.agents} agents of Consul, "
+            f"{args.quorate_agents} of Quorate. CPU is that of all servers together.\n")
 
 
 def arguments() -> argparse.Namespace:
@@ -157,13 +164,14 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--instances", nargs="+", type=int, default=[1000, 10_000], help="[default: 1000 10000]")
     parser.add_argument("--instances-per-service", type=int, default=10, help="[default: 10]")
     parser.add_argument("--agents", type=int, default=20, help="Consul's client agents; 0 for none [default: 20]")
+    parser.add_argument("--quorate-agents", type=int, default=0, help="the same for Quorate [default: 0]")
     parser.add_argument("--queries", type=int, default=1000, help="spread evenly over the services [default: 1000]")
     parser.add_argument("--renewal", type=int, default=10, help="seconds between the renewals of a check [default: 10]")
     parser.add_argument("--rate", type=int, default=20, help="changes a second [default: 20]")
     parser.add_argument("--seconds", type=int, default=10, help="how long renewing and changing each take [default: 10]")
     args = parser.parse_args()
-    if min(args.instances_per_service, args.renewal, args.rate, args.seconds) < 1 or args.agents < 0:
-        parser.error("--instances-per-service, --renewal, --rate and --seconds must be at least 1, and --agents at least 0")
+    if min(args.instances_per_service, args.renewal, args.rate, args.seconds) < 1 or min(args.agents, args.quorate_agents) < 0:
+        parser.error("--instances-per-service, --renewal, --rate and --seconds must be at least 1, and the agents at least 0")
     if any(instances % args.instances_per_service for instances in args.instances):
         parser.error("--instances must be multiples of --instances-per-service")
     if not all(1 <= instances // args.instances_per_service <= args.queries for instances in args.instances):

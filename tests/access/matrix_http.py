@@ -34,9 +34,9 @@ ROUTERS = ("Console", "Endpoints", "EtcdService", "HostAgent", "Refuser", "Servi
 ENDPOINTS = ("health", "livez", "readyz", "version", "metrics")
 ANONYMOUS_TOKEN = "00000000-0000-0000-0000-000000000002"
 CONSUL = {
-    ANYONE: "GET status/leader",
+    ANYONE: "GET status/leader, GET status/peers",
     # The lists are filtered.
-    USERS: """GET status/peers, GET agent/self, GET agent/members, GET agent/services, GET agent/checks, GET catalog/services,
+    USERS: """GET agent/rights, GET agent/self, GET agent/members, GET agent/services, GET agent/checks, GET catalog/services,
         GET catalog/service/NAME, GET catalog/nodes, GET catalog/node/NODE, GET catalog/datacenters, GET health/service/NAME,
         GET health/checks/NAME, GET health/node/NODE, GET health/state/STATE, GET kv/?recurse, GET kv/?keys, PUT kv/own,
         GET catalog/node-services/NODE, GET query, GET query/ID, GET query/NAME/execute, GET query/NAME/explain""",
@@ -46,7 +46,8 @@ CONSUL = {
         PUT agent/service/maintenance/ID?enable=true, PUT agent/service/deregister/ID, GET kv/KEY, GET kv/KEY?raw&stale,
         PUT kv/KEY, PUT txn, DELETE kv/KEY, DELETE kv/?recurse, GET session/info/SESSION, GET session/list,
         GET session/node/NODE, PUT session/create, PUT session/renew/SESSION, PUT session/destroy/SESSION,
-        PUT agent/dns, PUT agent/heartbeat, PUT agent/maintenance?enable=false, PUT catalog/register, PUT catalog/deregister""",
+        PUT agent/dns, PUT agent/heartbeat, PUT agent/maintenance?enable=false, PUT catalog/register, PUT catalog/deregister,
+        PUT agent/force-leave/NODE""",
     # These are refused before `auth enable` too.
     REDIS_OWNER: """PUT acl/bootstrap, PUT acl/policy, GET acl/policies, GET acl/policy/name/NAME, GET acl/policy/ID,
         PUT acl/policy/ID, DELETE acl/policy/ID, PUT acl/token, PUT acl/token/ID/clone, GET acl/token/ID, PUT acl/token/ID,

@@ -76,6 +76,10 @@ def nomad_program() -> str:
     return conda_program("nomad", "nomad", "1.11.3")
 
 
+def vault_program() -> str:
+    return conda_program("vault", "vault", "1.21.4")
+
+
 def case_clients() -> Path:
     """An interpreter for the cases in `tests/service-users`."""
     return python_with("service-users", "py-consul==1.8.0", "dnspython==2.7.0", "redis==8.2.1")

@@ -53,7 +53,7 @@ def test_no_call_is_served_without_a_token_or_without_a_role(anonymous):
         for token in (None, "root"):
             for option in ("", "?stale") if method == "GET" else ("",):
                 reply = anonymous._replace(token=token).call(method, target + option, BODIES.get(path))
-                status = 200 if path == "status/leader" else 403
+                status = 200 if path.startswith("status/") else 403
                 assert reply.status == status and b"secret" not in reply.body, (token, method, target + option, reply)
         reply = as_user(anonymous, "nobody").call(method, target, BODIES.get(path))
         # Each user may ask about the cluster itself.

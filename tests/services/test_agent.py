@@ -9,16 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from clusters import NO_ELECTIONS, http
 from consul_programs import consul_program, dig
-from host_agents import HostAgent
+from host_agents import HostAgent, healthy_hosts, statuses
 from nodes import WITHIN_S
 from probed import Probed
 from registries import PASSING, after, leader_of, patiently, start_quorate
 from restoring import at, run
-
-
-def healthy_hosts(api, service="web"):
-    reply = api.call("GET", f"health/service/{service}?passing")
-    return reply.status == 200 and [it["Node"]["Node"] for it in reply.json()]
 
 
 def resolve(agent, *options):
@@ -54,7 +49,7 @@ def test_two_hosts_have_their_own_files_checks_and_sessions(cluster):
     member.put("catalog/deregister", {"Node": "a", "ServiceID": "db"})
     a.start()
     cluster.until("the agent is ready", lambda: http(a, "/readyz")[0] == 200)
-    assert set(a.api.get("agent/checks")) == {"service:db", "_service_maintenance:db"}
+    assert set(statuses(member, "health/node/a")) == {"service:db", "_service_maintenance:db"}
 
     b.api.call("PUT", "agent/leave")
     assert b.process.wait(WITHIN_S) == 0 and member.get("catalog/node/b") is None
@@ -70,7 +65,7 @@ def test_an_invalid_definition_stops_the_start(cluster):
         (f'check {{ name = "c", tcp = "{agent.endpoints[0]}", interval = "1s" }}', "not in --probe-networks"),
     ):
         (agent.files / "bad.hcl").write_text(text)
-        assert agent.launch().process.wait(WITHIN_S) == 2 and expected in agent.log.read_text()
+        assert expected in agent.refusal()
 
 
 @pytest.mark.full
@@ -83,7 +78,7 @@ def test_the_agent_repairs_the_catalog_and_keeps_its_name(cluster):
     cluster.until("the host is back", lambda: healthy_hosts(member) == ["a"])
     for name in ("web", "stray"):
         member._replace(host="a").register(name, name, 2)
-    cluster.until("the edits are undone", lambda: [it["Port"] for it in agent.api.get("agent/services").values()] == [1])
+    cluster.until("the edits are undone", lambda: [it["Port"] for it in member.get("catalog/node/a")["Services"].values()] == [1])
 
     twin = HostAgent(cluster, "twin", "--node=a", "--leave-on-stop").launch()
     cluster.until("the name is refused", lambda: "another ID" in twin.log.read_text())
@@ -98,13 +93,13 @@ def test_a_reaped_instance_stays_away(cluster):
     agent = HostAgent(cluster, "a").start()
     agent.api.register("web", "web", Check={"TTL": "1s", "DeregisterCriticalServiceAfter": "1m"})
     cluster.until("the agent forgets it", lambda: (cluster.directory / "a/registrations.json").read_text() == "[]")
-    assert agent.api.get("agent/services") == {}
+    cluster.until("the catalog has lost it", lambda: agent.api.get("catalog/node/a")["Services"] == {})
 
 
 @pytest.mark.full
 def test_queries_outlast_a_hung_member_and_dns_outlasts_all(cluster):
     members = start_quorate(cluster, 3, NO_ELECTIONS)
-    leader, agent = leader_of(cluster, members), HostAgent(cluster, "a")
+    leader, agent = leader_of(cluster, members), HostAgent(cluster, "a", "--only-endpoints")
     followers = [it for it in members if it != leader]
     agent.endpoints = [it.address for it in followers]
     agent.start().api.register("web", "web")
@@ -135,18 +130,17 @@ def test_the_watch_of_a_lock_fails_when_the_host_is_cut_off(cluster):
 
 
 def test_a_write_without_an_answer_is_not_repeated(cluster):
-    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
-        listener.settimeout(WITHIN_S)
-        agent = HostAgent(cluster, "a")
-        agent.endpoints = [f"127.0.0.1:{listener.getsockname()[1]}"] * 2
-        agent.launch()
-        cluster.until("the agent listens", lambda: http(agent, "/readyz")[0] == 503)
-        reply, request = pool.submit(agent.api.call, "PUT", "kv/key?cas=0"), b""
-        while b"kv/key" not in request:
-            with listener.accept()[0] as connection:
-                request = connection.recv(4096)
-        text = reply.result().body.decode()
-        assert text.endswith("may have happened") and text.count(agent.endpoints[0]) == 1
+    (member,), agent = start_quorate(cluster), HostAgent(cluster, "a")
+    agent.endpoints *= 2
+    agent.behind_proxies().start()
+    used = next(it for it in agent.proxies if it.connections)
+    used.is_cut = True
+    reply = agent.api.call("PUT", "kv/key?cas=0")
+    # A heartbeat may have met the cut first. The write has then gone only to the other proxy.
+    if reply.status != 200:
+        text = reply.body.decode()
+        assert text.endswith("may have happened") and [it for it in agent.endpoints if it in text] == [used.address]
+        assert member.call("GET", "kv/key").status == 404
 
 
 @pytest.mark.full

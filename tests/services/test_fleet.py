@@ -43,7 +43,7 @@ def test_a_thousand_idle_agents_write_nothing_and_a_dead_one_is_seen(cluster):
         return [it["Node"] for it in patiently(cluster, members[0], "GET", "health/state/critical").json()]
 
     with fleet(1000, [it.port for it in members]) as agents:
-        cluster.until("all have joined", lambda: all(it.is_registered and it.beats > 1 for it in agents) and not dead())
+        cluster.until("all have joined", lambda: all(it.has_lock and it.beats > 1 for it in agents) and not dead())
         before = counts(agents)
         cluster.until("each has sent three more heartbeats", lambda: sum(it.beats for it in agents) >= before[1] + 3000)
         seconds, beats, sent, entries = (new - old for new, old in zip(counts(agents), before))

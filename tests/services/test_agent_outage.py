@@ -1,0 +1,133 @@
+"""The agent speaks for its host while the members are away, and keeps the TTLs of its checks."""
+
+import json
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from clusters import http
+from host_agents import HostAgent, enable_users, healthy_hosts, new_token, statuses
+from probed import Probed
+from registries import PASSING, await_registry, start_quorate
+
+AGENT_RULES = 'node_prefix "" { policy = "write" } service_prefix "" { policy = "read" }'
+
+
+def await_absence(cluster, agent):
+    cluster.until("the agent has noticed", lambda: "a heartbeat has failed" in agent.log.read_text())
+
+
+def test_without_a_majority_the_agent_answers_for_its_host_and_syncs_later(cluster):
+    members, site = start_quorate(cluster, 3), Probed(cluster)
+    agent = HostAgent(cluster, "a").configure(service={"name": "web", "check": site.check("/")}).start()
+    for name in ("queue", "old"):
+        agent.api.register(name, name, Check=PASSING)
+    cluster.until("the instance is healthy", lambda: healthy_hosts(members[0]) == ["a"])
+    for node in cluster.nodes[1:]:
+        node.kill()
+
+    # The first call comes before the agent has noticed.
+    agent.api.register("db", "db", Check={"TTL": "10m"})
+    assert agent.api.call("GET", "agent/health/service/name/web?format=text").body == b"passing"
+    for path in ("check/pass/service:db", "check/warn/service:queue?note=slow", "service/deregister/old", "service/maintenance/web?enable=true"):
+        agent.api.put(f"agent/{path}")
+    assert agent.api.call("PUT", "agent/check/pass/none").status == 404
+    agent.api.put("agent/reload")
+    agent.kill()
+    agent.start()
+    assert agent.api.call("GET", "agent/health/service/id/web").status == 503
+    assert list(agent.api.get("agent/services?filter=Service!=web")) == ["db", "queue"]
+    expected = {"service:db": "passing", "service:queue": "warning", "service:web": "passing", "_service_maintenance:web": "critical"}
+    assert statuses(agent.api) == expected and http(agent, "/readyz")[0] == 503
+
+    for node in cluster.nodes[1:]:
+        node.start()
+    await_registry(cluster, members)
+    cluster.until("the catalog agrees", lambda: statuses(members[0], "health/node/a?stale") == expected)
+
+
+def test_the_agents_own_answers_are_those_of_a_member(cluster):
+    (member,), site = start_quorate(cluster), Probed(cluster)
+    agent = HostAgent(cluster, "a").start()
+    agent.api.register("web", "w", Tags=["v1"], Meta={"k": "v"}, Checks=[PASSING, site.check("/")])
+    agent.api.put("agent/maintenance?enable=true&reason=why")
+
+    def answers(api):
+        paths = ("services", "checks", "service/w", "health/service/name/WEB", "health/service/id/w", "checks?filter=Type==ttl")
+        replies = [api.call("GET", f"agent/{it}") for it in paths]
+        plain = {"object_hook": lambda it: {key: it[key] for key in it if not key.endswith(("Index", "Hash"))}}
+        return [(it.status, json.loads(it.body, **plain)) for it in replies]
+
+    cluster.until("both answer alike", lambda: "critical" not in statuses(agent.api)["service:w:2"] and answers(agent.api) == answers(member._replace(host="a")))
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(agent.api.get, f"agent/service/w?hash={agent.api.get('agent/service/w')['ContentHash']}")
+        agent.api.register("web", "w", 2)
+        assert waiting.result()["Port"] == 2
+
+
+def test_a_renewal_costs_the_members_nothing_and_a_restart_extends_no_ttl(cluster):
+    (member,), (node,) = start_quorate(cluster), cluster.nodes
+    agent = HostAgent(cluster, "a").start()
+    agent.api.register("web", "web", Check=PASSING)
+    before = node.metric("quorate_consul_requests_total"), time.monotonic()
+    for _ in range(200):
+        agent.api.put("agent/check/pass/service:web")
+    # A heartbeat comes each 3 s, and a sync has two reads.
+    assert node.metric("quorate_consul_requests_total") - before[0] < 10 + time.monotonic() - before[1]
+
+    agent.api.register("db", "db", Check={"TTL": "10s", "Status": "passing"})
+    ends = time.monotonic() + 10
+    agent.kill()
+    cluster.until("the TTL has ended", lambda: time.monotonic() > ends)
+    assert healthy_hosts(member, "db") == ["a"], "the members have timed the check"
+    assert statuses(agent.start().api) == {"service:db": "critical", "service:web": "passing"}
+    cluster.until("the catalog has the failure", lambda: healthy_hosts(member, "db") == [])
+
+
+def test_the_last_rights_count_and_an_unknown_token_replaces_nothing(cluster):
+    start_quorate(cluster, 1, ("--bcrypt-cost", "4"))
+    root, (node,) = enable_users(cluster), cluster.nodes
+    tokens = {it: new_token(root, it, f'service_prefix "{it}" {{ policy = "write" }}') for it in ("web", "db", "old")}
+    own = new_token(root, "agent", AGENT_RULES)["SecretID"]
+    agent = HostAgent(cluster, "a").configure(acl={"tokens": {"agent": own}}).start()
+    web, db, old = (agent.api._replace(token=it["SecretID"]) for it in tokens.values())
+    for api, name in ((web, "web"), (old, "old")):
+        api.register(name, name, Check=PASSING)
+    assert list(web.get("agent/services")) == ["web"] and web.call("PUT", "agent/check/pass/service:old").status == 403
+    root.call("DELETE", f"acl/token/{tokens['old']['AccessorID']}").json()
+    cluster.until("the deleted token is refused", lambda: old.call("PUT", "agent/check/pass/service:old").status == 403)
+    cluster.until("the agent knows the new rights", lambda: web.call("GET", "agent/services").status == 200)
+    node.kill()
+    await_absence(cluster, agent)
+
+    web.register("web-2", "web-2")
+    for api, path in ((web, "service/register"), (web, "service/deregister/old"), (old, "check/pass/service:old")):
+        assert api.call("PUT", f"agent/{path}", {"Name": "db"}).status == 403, path
+    db.register("db", "db", Check={"TTL": "10m"})
+    db.put("agent/check/pass/service:db")
+    forged = agent.api._replace(token="7e57ab1e-0000-4000-8000-000000000000")
+    for api in (db, forged):
+        api.register("web", "web", 666)
+        assert api.call("PUT", "agent/service/deregister/web-2").status == api.call("GET", "agent/services").status == 500
+    agent.kill()
+    agent.launch()
+    cluster.until("the agent remembers the rights", lambda: web.call("GET", "agent/services").status == 200)
+    assert {name: it["Port"] for name, it in web.get("agent/services").items()} == {"web": 1, "web-2": 1}
+
+    node.start()
+    cluster.until("the queued instance is healthy", lambda: healthy_hosts(root, "db") == ["a"])
+    cluster.until("the queue is empty", lambda: (agent.data_dir / "queued.json").read_text() == "[]")
+    assert {name: it["Port"] for name, it in root.get("catalog/node/a")["Services"].items()} == dict.fromkeys(("db", "old", "web", "web-2"), 1)
+
+
+@pytest.mark.full
+def test_a_host_that_was_cut_off_returns_with_what_has_happened_meanwhile(cluster):
+    (member,) = start_quorate(cluster)
+    agent = HostAgent(cluster, "a", "--ttl=10s").behind_proxies().start()
+    agent.api.register("web", "web", Check=PASSING)
+    agent.cut_off()
+    agent.api.put("agent/check/fail/service:web")
+    agent.api.register("db", "db")
+    cluster.until("the host is dead", lambda: healthy_hosts(member) == [])
+    agent.cut_off(False)
+    cluster.until("the host is back", lambda: healthy_hosts(member, "db") == ["a"] and healthy_hosts(member) == [])
