@@ -1,5 +1,6 @@
 //! `quorate shards`: the shards of the Redis keyspace, of etcd's, and of the Kafka API.
 
+mod changes;
 mod placement;
 mod ranges;
 mod recover;
@@ -22,7 +23,7 @@ use crate::shard_health::ShardReport;
 use crate::table::Align;
 use crate::topology::{self, Topology, TopologyArgs};
 
-/// List, split, move, balance and recover shards, or create the Redis keyspace
+/// List, split, merge, move, balance and recover shards, or create the Redis keyspace
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  quorate shards list\n  quorate shards drain n4 --wait")]
 pub(crate) struct ShardsArgs {
@@ -51,6 +52,8 @@ quorate shards recover 1024 --yes")]
     Topology(TopologyArgs),
     #[command(after_help = "Example:\n  quorate shards wait --within 10m")]
     Wait(wait::WaitArgs),
+    #[command(flatten)]
+    Change(changes::ChangeCommand),
     #[command(flatten)]
     Placement(placement::PlacementCommand),
 }
@@ -145,6 +148,7 @@ pub(crate) fn run(args: &ShardsArgs) -> Result<(), CliError> {
             endpoints.call(async |client| client.create_hash_keyspace(*shards, replicas).await)?;
             print(&format!("The Redis keyspace begins with {shards} shards.\n"))
         }
+        ShardsCommand::Change(command) => changes::run(command),
         ShardsCommand::Split(args) => split(args),
         ShardsCommand::Move(MoveArgs { id, from, to, endpoints }) => endpoints.ask(async |nodes| {
             let client = nodes.client()?;
@@ -248,6 +252,7 @@ fn as_json(shard: &Shard) -> Value {
         "load": shard.load,
         "is_split_off_automatically": shard.is_split_off_automatically,
         "is_being_split": shard.is_being_split,
+        "is_being_merged": shard.is_being_merged,
         "is_moving": shard.is_moving,
         "leaving": shard.leaving,
         "is_catching_up": shard.is_catching_up,
@@ -260,6 +265,7 @@ fn as_table(shards: &[Shard], topology: &Topology, health: &ShardReport) -> Stri
     let row = |shard: &Shard| {
         let states = [
             (shard.is_being_split, "splitting"),
+            (shard.is_being_merged, "merging"),
             (shard.is_moving, "moving"),
             (shard.is_catching_up, "catching-up"),
             (shard.is_pinned, "pinned"),

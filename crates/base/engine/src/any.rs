@@ -97,9 +97,22 @@ impl AnyEngine {
     }
 
     /// Removes all keys of some ranges, as one batch whose cost does not depend on their number. No key of these ranges may be
-    /// written again, until another map is adopted. Versions before feature level 21 would misread the files from then on.
+    /// written until it is [reopened](AnyEngine::reopen_range). Versions before feature level 21 would misread the files.
     pub fn drop_ranges(&mut self, ranges: &[Range<Bytes>]) -> BatchNumber {
         with_writable!(self, |engine| engine.drop_ranges(ranges))
+    }
+
+    /// Lets a dropped range take keys again, as one batch. The range is empty then. It visits the dropped keys that no merge
+    /// has discarded yet.
+    ///
+    /// # Errors
+    /// If those could not be read. Then the range stays dropped.
+    pub fn reopen_range(&mut self, range: &Range<Bytes>) -> Result<BatchNumber> {
+        match self {
+            AnyEngine::Lsm(engine) => engine.reopen_range(range),
+            AnyEngine::Memory(engine) => Ok(engine.reopen_range(range)),
+            AnyEngine::ReadOnly(_) => panic!("a read-only engine is only read"),
+        }
     }
 
     /// Whether some keys of a range are [dropped](AnyEngine::drop_ranges).

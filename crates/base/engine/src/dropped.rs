@@ -1,4 +1,4 @@
-//! The ranges of keys that a map has given up for good, such as the other half of a split.
+//! The ranges of keys that a map has given up, such as the other half of a split.
 
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
@@ -31,6 +31,15 @@ impl Dropped {
             touches
         });
         Dropped((!all.is_empty()).then(|| all.into()))
+    }
+
+    /// These ranges without the keys of another.
+    pub(crate) fn without(&self, gap: &Range<Bytes>) -> Self {
+        let sides = |it: &Range<Bytes>| {
+            let below = it.start.clone()..(&it.end).min(&gap.start).clone();
+            [below, (&it.start).max(&gap.end).clone()..it.end.clone()]
+        };
+        Dropped::default().with(&Vec::from_iter(self.ranges().iter().flat_map(sides)))
     }
 
     #[inline]

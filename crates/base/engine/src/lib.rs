@@ -17,6 +17,7 @@
 //!
 //! *Life of a split.* [`AnyEngine::inherit`] begins an import with some ranges of a view, and shares the view's files.
 //! [`AnyEngine::drop_ranges`] removes those ranges from the old map. Neither visits the keys in files.
+//! [`AnyEngine::reopen_range`] takes a range back, for a merge of shards.
 //!
 //! The stores are not generic over the engine: they hold an [`AnyEngine`].
 //!

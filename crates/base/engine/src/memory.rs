@@ -229,6 +229,12 @@ impl MemoryEngine {
         self.write(&mut Batch::default())
     }
 
+    pub(crate) fn reopen_range(&mut self, range: &Range<Bytes>) -> BatchNumber {
+        self.drop_ranges(std::slice::from_ref(range));
+        self.dropped = self.dropped.without(range);
+        self.write(&mut Batch::default())
+    }
+
     pub(crate) fn dropped(&self) -> &Dropped {
         &self.dropped
     }

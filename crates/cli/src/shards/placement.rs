@@ -58,9 +58,14 @@ pub(super) struct PlacementArgs {
     #[arg(value_parser = units::whole(units::Unit::Mebibytes, 0..=u32::MAX))]
     split_mib: Option<u32>,
 
-    /// A Redis shard with so many commands a second splits, if another member can take a half; 0 for never
+    /// A Redis shard with so many commands a second splits, if another member or event loop can take a half; 0 for never
     #[arg(long, value_name = "LOAD")]
     split_load: Option<u32>,
+
+    /// For how long small Redis shards are quiet until they merge, as in 30m; 0 for never
+    #[arg(long, value_name = "TIME")]
+    #[arg(value_parser = units::whole(units::Unit::Seconds, 0..=u32::MAX))]
+    merge_after: Option<u32>,
 
     /// How fast each replica that moves is copied, unless it replaces one that is down; 0 for no bound
     #[arg(long, value_name = "MIB")]
@@ -198,6 +203,7 @@ fn placement(args: &PlacementArgs) -> Result<(), CliError> {
         args.replicas.filter(|_| args.keyspace.is_none()).map(Change::Replicas),
         args.split_mib.map(|mib| Change::SplitBytes(u64::from(mib) << 20)),
         args.split_load.map(Change::SplitLoad),
+        args.merge_after.map(Change::MergeAfterSeconds),
         args.move_mib_per_second.map(|mib| Change::MoveBytesPerSecond(u64::from(mib) << 20)),
     ];
     let (placement, topology) = args.endpoints.call(async |client| {
@@ -219,6 +225,7 @@ fn placement(args: &PlacementArgs) -> Result<(), CliError> {
             "is_balancing": placement.is_balancing,
             "split_bytes": placement.split_bytes,
             "split_load": placement.split_load,
+            "merge_after_seconds": placement.merge_after_seconds,
             "move_bytes_per_second": placement.move_bytes_per_second,
             "draining": placement.draining,
         }));
@@ -229,6 +236,13 @@ fn placement(args: &PlacementArgs) -> Result<(), CliError> {
     let split = match placement.split_bytes {
         0 => "never".into(),
         size => format!("above {}{by_load}", bytes(i64::try_from(size).unwrap_or(i64::MAX))),
+    };
+    let merge = match placement.merge_after_seconds {
+        None => String::new(),
+        Some(seconds @ 1..) if placement.is_balancing && placement.split_bytes > 0 => {
+            format!("merge     after {seconds} quiet seconds\n")
+        }
+        Some(_) => "merge     never\n".into(),
     };
     let moves = match placement.move_bytes_per_second {
         0 => String::new(),
@@ -248,6 +262,6 @@ fn placement(args: &PlacementArgs) -> Result<(), CliError> {
     let others = others.map(|it| format!(", {} in {}", it.replicas, printable(&it.name)));
     let replicas = format!("{}{}", placement.replicas, others.collect::<String>());
     print(&format!(
-        "replicas  {replicas}\nbalancer  {balancer}\nsplit     {split}\n{moves}draining  {draining}\n"
+        "replicas  {replicas}\nbalancer  {balancer}\nsplit     {split}\n{merge}{moves}draining  {draining}\n"
     ))
 }

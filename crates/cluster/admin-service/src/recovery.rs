@@ -139,6 +139,9 @@ fn reason(refusal: Refusal) -> String {
             let node = member(node.0);
             format!("member {node} counts as up, and has not reported its replicas; try again")
         }
+        Refusal::Merging => {
+            "it is merging into the shard before it; try again in a few seconds, or recover both with --all".into()
+        }
         Refusal::Divided => format!("each survivor has only a part of its slots; {SALVAGE}"),
         Refusal::NothingLeft => {
             "no replica is left; add --allow-empty to let it begin without its data".into()

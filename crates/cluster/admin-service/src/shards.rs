@@ -8,7 +8,7 @@ use quorate_duties::event_loops::GetLeaders;
 use quorate_frontend::node_client::NodeClient;
 use quorate_members::load::follows_load;
 use quorate_multiraft::directory::{Kind, PlacementChange};
-use quorate_multiraft::load::SPLIT_LOAD;
+use quorate_multiraft::load::{MERGE_AFTER, SPLIT_LOAD};
 use quorate_root::error::Error;
 
 /// Lists the shards of all keyspaces that are divided neither by slots nor by ranges.
@@ -69,6 +69,8 @@ pub(crate) async fn placement(
         split_bytes: placement.split_bytes,
         split_load: follows_load(node, &cluster)
             .then(|| placement.split_load.unwrap_or(SPLIT_LOAD)),
+        merge_after_seconds: follows_load(node, &cluster)
+            .then(|| placement.merge_after_seconds.unwrap_or(MERGE_AFTER.as_secs() as u32)),
         move_bytes_per_second: placement.move_bytes_per_second,
         draining: placement.draining,
     })
@@ -86,6 +88,10 @@ pub(crate) async fn placement_change(
         Change::SplitBytes(bytes) => PlacementChange::SplitBytes(bytes),
         Change::SplitLoad(load) => PlacementChange::SplitLoad(load),
         Change::MoveBytesPerSecond(bytes) => PlacementChange::MoveRate(bytes),
+        Change::MergeAfterSeconds(seconds) => PlacementChange::MergeAfter(seconds),
+        Change::Merge(group) => PlacementChange::Merge(GroupId(group)),
+        Change::Cancel(group) => PlacementChange::Cancel(GroupId(group)),
+        Change::MoveToLoop(it) => PlacementChange::MoveToLoop(GroupId(it.id), it.data_loop),
         Change::Drain(node) => PlacementChange::Drain(NodeId(node)),
         Change::Undrain(node) => PlacementChange::Undrain(NodeId(node)),
         Change::Unpin(group) => PlacementChange::Unpin(GroupId(group)),

@@ -115,12 +115,20 @@ impl<'a> Reports<'a> {
         let plan = wanted.shard.and_then(ShardEntry::plan);
         let may_be_split =
             plan.is_some_and(|it| state.applied < *commit || state.description.last_slot < it.at);
+        // The log of the lower shard may have taken the upper one's slots, and a frozen shard would answer no read.
+        let is_merging = |shard: &ShardEntry| {
+            let has_grown = state.description.last_slot > u32::from(*shard.slots().end());
+            shard.merge().is_some() && (state.applied < *commit || has_grown)
+        };
+        let may_be_merged = state.description.is_frozen || wanted.shard.is_some_and(is_merging);
         if !leader.was_paused {
             Err("could not be paused together with the others")
         } else if !is_confirmed && !mutants.has("cuts_at_a_deposed_leader") {
             Err("has no majority that answers")
         } else if may_be_split && !mutants.has("cuts_through_a_split") {
             Err("is being split")
+        } else if may_be_merged {
+            Err("is being merged, or moves to another event loop")
         } else {
             Ok(StateInfo { applied: *commit, applied_term: state.term, ..*state })
         }

@@ -167,11 +167,15 @@ impl Assessment {
         for shard in assessment.shards.values_mut() {
             let slot = u32::from(*shard.slots.start());
             let state = match shard.kind {
-                // A survivor may have missed a split. As in a restore, the latest group with the slot counts.
-                Kind::SLOTS => states.values().rfind(|(_, it)| {
-                    it.kind == u32::from(Kind::SLOTS.0)
-                        && (it.description.first_slot..=it.description.last_slot).contains(&slot)
-                }),
+                // A survivor may have missed a split. As in a restore, the latest state with the slot counts.
+                Kind::SLOTS => states
+                    .values()
+                    .filter(|(_, it)| {
+                        it.kind == u32::from(Kind::SLOTS.0)
+                            && (it.description.first_slot..=it.description.last_slot)
+                                .contains(&slot)
+                    })
+                    .max_by_key(|(_, it)| it.slots_since()),
                 _ => states.get(&shard.group),
             };
             shard.is_recovered = true;

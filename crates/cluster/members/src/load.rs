@@ -1,5 +1,5 @@
 //! Puts the [loads](quorate_multiraft::load) that the survey has measured into the directory, where the balancer reads them.
-//! The splits of busy shards go the same way.
+//! The splits of busy shards and the merges of quiet ones go the same way.
 //!
 //! Only the node that asks the members for their replicas has a meter. So the directory has one writer of loads, however many
 //! members there are. A second writer, as in a partition, does no harm: any load is only a hint.

@@ -50,6 +50,19 @@ pub struct Description {
     /// In a topic, the offset of the next record. An earlier version gives 0.
     #[prost(int64, tag = "7")]
     pub end_offset: i64,
+    /// The id of the last merge that has given it slots. Since level 21.
+    #[prost(uint32, tag = "18")]
+    pub merged: u32,
+    /// Whether it refuses commands, because another shard may have taken all its slots. Since level 21.
+    #[prost(bool, tag = "19")]
+    pub is_frozen: bool,
+}
+
+impl StateInfo {
+    /// Of two states with the same slot, the one with the higher number has got it later: by a split, a merge or a recovery.
+    pub fn slots_since(&self) -> u32 {
+        self.group.max(self.description.merged)
+    }
 }
 
 /// The state of one replica at one moment.

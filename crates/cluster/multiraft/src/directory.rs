@@ -12,12 +12,14 @@ mod assignments;
 mod catalog;
 mod keyspaces;
 mod loads;
+mod merges;
 mod placement;
 mod ranges;
 mod records;
 mod recoveries;
 mod restored;
 mod shared_map;
+mod splits;
 mod table;
 
 use std::ops::RangeInclusive;
@@ -37,6 +39,7 @@ use crate::wire::WireError;
 use assignments::ReplicaAssignment;
 pub use keyspaces::{Keyspace, KeyspaceRef};
 use loads::MemberDisk;
+pub use merges::MergePlan;
 pub use placement::{Placement, PlacementChange, REPLICAS};
 pub use ranges::{Halves, RANGE_GROUPS, RANGES_MAX};
 pub use records::DirectoryRecords;
@@ -44,6 +47,7 @@ use recoveries::Floor;
 pub use recoveries::Recovery;
 pub use restored::RestoredShard;
 pub use shared_map::SharedMap;
+pub use splits::Plan;
 use table::KeyspaceTable;
 
 /// The number of hash slots.
@@ -103,6 +107,12 @@ pub struct Directory {
     /// The members' disks, in the order of their nodes. There are none until their sizes differ. Since level 21.
     #[prost(message, repeated, tag = "102")]
     disks: Vec<MemberDisk>,
+    /// The shards whose slots a merge or a move to another loop has just taken. Since level 21.
+    #[prost(message, repeated, tag = "103")]
+    former: Vec<ShardEntry>,
+    /// The highest group of a range when a split of one was last cancelled. Since level 21.
+    #[prost(uint32, tag = "104")]
+    cancelled_range: u32,
     /// These fields belong to the data models.
     #[prost(oneof = "ClusterRecord", tags = "16, 38, 81, 91")]
     catalog: Option<ClusterRecord>,
@@ -180,20 +190,12 @@ pub struct ShardEntry {
     /// Whether an automatic split has made its first slot. Since level 21.
     #[prost(bool, tag = "75")]
     is_split_off_automatically: bool,
-}
-
-/// A split that is to be made.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
-pub struct Plan {
-    /// The first slot of the new shard.
-    #[prost(uint32, tag = "1")]
-    pub at: u32,
-    /// The group of the new shard.
-    #[prost(uint32, tag = "2")]
-    pub group: u32,
-    /// Whether the cluster has chosen it, and no operator. Since level 21.
-    #[prost(bool, tag = "13")]
-    is_automatic: bool,
+    /// The [data loop](ShardEntry::given_loop) of a shard with slots, if its first slot does not decide. Since level 21.
+    #[prost(uint32, optional, tag = "76")]
+    data_loop: Option<u32>,
+    /// The merge that it takes part in. Since level 21.
+    #[prost(message, optional, boxed, tag = "77")]
+    merge: Option<Box<MergePlan>>,
 }
 
 /// How an empty shard begins. This never changes, so that a replica that begins late begins in the same way.
@@ -349,7 +351,8 @@ impl Directory {
         let shard = self
             .shards_with(group)
             .map(|(_, shard)| shard)
-            .find(|shard| shard.groups().any(|it| it == group));
+            .find(|shard| shard.groups().any(|it| it == group))
+            .or_else(|| self.former_shard(group));
         shard.into_iter().flat_map(|shard| shard.nodes().chain(shard.leaving())).collect()
     }
 
@@ -359,7 +362,9 @@ impl Directory {
             true => self.ranges.iter().any(|shard| shard.group > group.0),
             false => (FIRST_GROUP..self.next_group).contains(&group.0),
         };
-        was_allocated && self.shards_with(group).next().is_none()
+        was_allocated
+            && self.shards_with(group).next().is_none()
+            && self.former_shard(group).is_none()
     }
 
     /// The first directory: so many empty shards of about the same size, each with so many replicas, or one at every voter of
@@ -412,11 +417,6 @@ impl Directory {
 }
 
 impl Directory {
-    /// The shards that are to be split.
-    pub fn planned(&self) -> impl Iterator<Item = GroupId> + '_ {
-        self.shards.iter().filter(|shard| shard.plan.is_some()).map(ShardEntry::group)
-    }
-
     /// A shard that is not being changed.
     fn idle_shard(&self, group: GroupId) -> Result<&ShardEntry, &'static str> {
         let shard = self.placed_shard(group);
@@ -424,34 +424,10 @@ impl Directory {
             shard.ok_or("a change of a shard that does not exist; see quorate shards list")?;
         if !shard.is_idle() {
             return Err(
-                "two changes of one shard at a time; try again when its split, move or recovery is over",
+                "two changes of one shard at a time; try again when its split, merge, move or recovery is over",
             );
         }
         Ok(shard)
-    }
-
-    /// The next directory, in which a shard is to be split: at a slot, or in the middle. The error says what is refused.
-    pub fn plan_split(&self, group: GroupId, at: Option<u16>) -> Result<Directory, &'static str> {
-        if self.shard(group).is_some() && self.shards.iter().all(|it| it.group() != group) {
-            return Err(
-                "a split of a shard without slots; name a key for etcd's, or add partitions with quorate topic alter",
-            );
-        }
-        let mut next = self.clone();
-        let child = next.allocate_groups(1);
-        let shard = self.idle_shard(group)?;
-        let middle = (shard.first_slot + shard.last_slot).div_ceil(2);
-        let at = at.map_or(middle, u32::from);
-        if at <= shard.first_slot || at > shard.last_slot {
-            return Err(
-                "a split that leaves a half without slots; choose a slot of the shard other than its first",
-            );
-        }
-        next.change_shard(group, &mut |shard| {
-            shard.plan = Some(Plan { at, group: child, is_automatic: false })
-        });
-        next.version += 1;
-        Ok(next)
     }
 
     /// The next directory, in which a replica is moved by hand. The error says what is refused.
@@ -500,39 +476,6 @@ impl Directory {
         next.version += 1;
         next
     }
-
-    /// The next directory, in which a split that was planned is made.
-    pub fn complete_split(&self, group: GroupId) -> Directory {
-        let mut next = self.clone();
-        let place = next.shards.iter().position(|shard| shard.group == group.0);
-        if let Some(place) = place
-            && let Some(Plan { at, group, is_automatic }) = next.shards[place].plan.take()
-        {
-            let old = &mut next.shards[place];
-            let last_slot = std::mem::replace(&mut old.last_slot, at - 1);
-            (old.bytes, old.load) = (old.bytes / 2, old.load / 2);
-            let (nodes, is_pinned, bytes) = (old.nodes.clone(), old.is_pinned, old.bytes);
-            // A repair may have begun after the entry of the split. The new shard has the members of that entry.
-            let (joining_node, leaving) = (old.joining_node, old.leaving.clone());
-            let new = ShardEntry {
-                group,
-                first_slot: at,
-                last_slot,
-                nodes,
-                joining_node,
-                second_joining_node: old.second_joining_node,
-                leaving,
-                is_pinned,
-                bytes,
-                load: old.load,
-                is_split_off_automatically: is_automatic,
-                ..ShardEntry::default()
-            };
-            next.shards.insert(place + 1, new);
-            next.version += 1;
-        }
-        next
-    }
 }
 
 impl ShardEntry {
@@ -543,11 +486,6 @@ impl ShardEntry {
             let slot = (1 + self.group % (loops - 1)) * u32::from(SLOTS) / loops;
             (self.first_slot, self.last_slot) = (slot, slot);
         }
-    }
-
-    /// How it is to be split, if it is.
-    pub fn plan(&self) -> Option<Plan> {
-        self.plan
     }
 
     /// Its group.

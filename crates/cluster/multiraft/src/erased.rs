@@ -101,6 +101,7 @@ pub(crate) trait AnyModel {
     fn held_for(&self, command: &AnyCommand) -> Duration;
     fn may_be_slow(&self, command: &AnyCommand) -> bool;
     fn locate(&self, caller: &Opaque, directory: &Directory, shards: &Shards) -> Option<GroupId>;
+    fn take_back(&self, caller: &mut Opaque, command: &AnyCommand);
     fn is_redirect(&self, caller: &mut Opaque, reply: &Opaque) -> bool;
 
     fn encode_command(&self, command: &AnyCommand) -> Bytes;

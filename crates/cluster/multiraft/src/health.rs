@@ -66,6 +66,15 @@ pub struct ReplicaReport {
     /// Otherwise, the slot that has most of that work.
     #[prost(uint32, optional, tag = "23")]
     pub hot_slot: Option<u32>,
+    /// For a leader of slots: the space that its state occupies.
+    #[prost(uint64, tag = "24")]
+    pub bytes: u64,
+    /// For a replica of slots on a node with several data loops: its loop among those, counted from 0.
+    #[prost(uint32, optional, tag = "25")]
+    pub data_loop: Option<u32>,
+    /// The number of those loops.
+    #[prost(uint32, tag = "26")]
+    pub data_loops: u32,
 }
 
 /// The replicas of one event loop, and what the loop knows of the cluster.

@@ -25,8 +25,8 @@ pub enum LoopLayout {
         ///
         /// A layout from before [`RANGE_LOOPS_LEVEL`] has none. Its data loops have the ranges that are not beside root.
         range_loops: u32,
-        /// The first hash slot of each data loop, ascending from 0. Each is the first slot of a shard, or else
-        /// [`SLOTS`] for a loop without slots. So both halves of a split stay in one loop.
+        /// The first hash slot of each data loop, ascending from 0. Each was the first slot of a shard, or else
+        /// [`SLOTS`] for a loop without slots. A shard goes by its first slot, unless the directory gives it a loop.
         ///
         /// All are 0 if the layout is older than the slot keyspace. The loops then share that keyspace's first shards evenly.
         first_slots: Arc<[u16]>,
@@ -88,8 +88,24 @@ impl LoopLayout {
         }
     }
 
-    /// The loop of a hash slot.
+    /// The loop of the shard that has a hash slot.
     pub fn of_slot(&self, directory: &Directory, slot: u16) -> EventLoop {
+        match directory.shard_of(slot) {
+            Some(shard) => self.of_shard(directory, Kind::SLOTS, shard),
+            None => self.of_first_slot(directory, slot, None),
+        }
+    }
+
+    /// The loop of a shard with this first slot and this [data loop](ShardEntry::given_loop).
+    pub fn of_first_slot(
+        &self,
+        directory: &Directory,
+        slot: u16,
+        data_loop: Option<u32>,
+    ) -> EventLoop {
+        if let (LoopLayout::Own { range_loops, first_slots }, Some(given)) = (self, data_loop) {
+            return EventLoop(1 + range_loops + given % first_slots.len() as u32);
+        }
         match self {
             LoopLayout::Uniform => EventLoop::of(slot, directory.event_loops()),
             LoopLayout::Own { range_loops, first_slots } if first_slots.last() == Some(&0) => {
@@ -107,11 +123,11 @@ impl LoopLayout {
     pub fn of_shard(&self, directory: &Directory, kind: Kind, shard: &ShardEntry) -> EventLoop {
         let slot = *shard.slots().start();
         let LoopLayout::Own { range_loops, first_slots } = self else {
-            return self.of_slot(directory, slot);
+            return self.of_first_slot(directory, slot, None);
         };
         let data_loops = first_slots.len() as u32;
         match kind {
-            Kind::SLOTS => self.of_slot(directory, slot),
+            Kind::SLOTS => self.of_first_slot(directory, slot, shard.given_loop()),
             // A range has a slot only for this purpose, and its halves inherit it.
             Kind::RANGES if slot == 0 => EventLoop::FIRST,
             Kind::RANGES if *range_loops > 0 => {
@@ -132,14 +148,25 @@ impl LoopLayout {
             _ if RANGE_GROUPS.contains(&group.0) => {
                 (Kind::RANGES, directory.ranges(), directory.retired())
             }
-            _ => (Kind::SLOTS, directory.shards(), &[][..]),
+            _ => (Kind::SLOTS, directory.shards(), directory.former()),
         };
         // Each message for a sibling loop comes here, so the indexes come before the scan.
         if let Some((keyspace, number)) = directory.partition_of(group) {
             return Some(self.of_partition(directory, keyspace.shards.get(number as usize)?));
         }
         let scan = || live.iter().chain(retired).find(|it| it.groups().any(|it| it == group));
-        Some(self.of_shard(directory, kind, directory.placed_shard(group).or_else(scan)?))
+        let shard = directory.placed_shard(group).or_else(scan)?;
+        Some(match shard.plan().filter(|plan| plan.group == group.0) {
+            Some(plan) => self.of_first_slot(directory, plan.at as u16, plan.data_loop),
+            None => self.of_shard(directory, kind, shard),
+        })
+    }
+
+    /// A data loop's place among the data loops, counted from 0, and their number. None unless there are several.
+    pub(crate) fn place_among_data_loops(&self, event_loop: EventLoop) -> Option<(u32, u32)> {
+        let LoopLayout::Own { range_loops, first_slots } = self else { return None };
+        let place = event_loop.0.checked_sub(1 + range_loops)?;
+        (first_slots.len() > 1).then_some((place, first_slots.len() as u32))
     }
 
     /// The loop of a shard of any keyspace with numbered partitions.

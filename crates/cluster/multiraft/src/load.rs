@@ -7,13 +7,16 @@
 //! A model with slots also takes [`KeySamples`]. They say where a busy shard splits, or that one slot has most of its load.
 
 mod busy;
+mod loops;
 mod meter;
+mod quiet;
 mod samples;
 #[cfg(test)]
 mod tests;
 
 pub use busy::{HotShard, SPLIT_LOAD};
 pub use meter::{LoadChange, LoadMeter, LoadSettings, Survey};
+pub use quiet::MERGE_AFTER;
 pub use samples::KeySamples;
 
 /// The feature level from which on the directory may have loads, the sizes of disks, and shards that two nodes join.

@@ -428,6 +428,10 @@ pub trait Model: StateMachine + Sized {
     /// The shard for a request. It is asked before each attempt. [`Shards::get_as`] gives the replicas here.
     fn locate(caller: &Self::Caller, directory: &Directory, shards: &Shards) -> Option<GroupId>;
 
+    /// Takes back a command that has not happened, because its shard is in another event loop now. The request then fails with
+    /// [`Failure::NoShard`](crate::Failure::NoShard). Only shards with slots change their loops.
+    fn take_back(_caller: &mut Self::Caller, _command: &Self::Command) {}
+
     /// Whether a reply says that the request is for another shard, and did not happen.
     fn is_redirect(_caller: &mut Self::Caller, _reply: &Self::Reply) -> bool {
         false

@@ -148,6 +148,8 @@ pub enum Refusal {
     Divided,
     /// No replica is left, and [`Request::allows_empty`] is not set.
     NothingLeft,
+    /// It may have merged into the shard before it, which has yet to say so.
+    Merging,
     /// No member can take it.
     NoMember,
 }
@@ -266,6 +268,11 @@ impl Leaderless<'_> {
     fn recency(&self) -> (GroupId, u64, u64) {
         (self.group, self.remains.last_term, self.remains.last_index)
     }
+
+    /// As [`Leaderless::recency`], among groups that may have merged.
+    fn rank(&self) -> (u32, (GroupId, u64, u64)) {
+        (self.group.0.max(self.remains.description.merged), self.recency())
+    }
 }
 
 impl<'a> Planner<'a> {
@@ -273,7 +280,8 @@ impl<'a> Planner<'a> {
     fn visit(&mut self, keyspace: KeyspaceRef<'_>, shard: &ShardEntry, is_named: bool) {
         let is_split = shard.plan().is_some_and(|plan| {
             self.survivors().any(|it| {
-                let has_split = it.remains.has_split || it.remains.description.last_slot < plan.at;
+                let Description { last_slot, is_frozen, .. } = it.remains.description;
+                let has_split = it.remains.has_split || last_slot < plan.at || is_frozen;
                 it.group.0 == plan.group || (it.group == shard.group() && has_split)
             })
         });
@@ -318,7 +326,12 @@ impl<'a> Planner<'a> {
 
     fn recover(&mut self, kind: Kind, shard: &ShardEntry) -> Result<Successor, Refusal> {
         self.check_lost(kind, shard)?;
-        let source = self.sources(kind, shard).max_by_key(Leaderless::recency);
+        // The recovery of the lower shard comes first, and cancels the merge.
+        let merge = self.next.shard(shard.group()).and_then(ShardEntry::merge);
+        if merge.is_some_and(|it| it.is_upper) {
+            return Err(Refusal::Merging);
+        }
+        let source = self.sources(kind, shard).max_by_key(Leaderless::rank);
         let node = match source {
             Some(source) => source.node,
             None => self.node_for_empty(shard)?,
@@ -328,6 +341,11 @@ impl<'a> Planner<'a> {
             (InitialMember { node: node.0, incarnation }, source.map(|it| it.group));
         let (group, last_token) =
             self.next.begin_recovery(shard.group(), member, from).ok_or(Refusal::NoSuchShard)?;
+        let other_group = source.filter(|it| it.group != shard.group());
+        let home = other_group.and_then(|it| self.report(it.group, it.node)?.data_loop);
+        if let Some(home) = home.filter(|_| self.request.level >= crate::load::LEVEL) {
+            self.next.recover_in_loop(group, home);
+        }
         let remains = source.map(|it| it.remains.clone());
         Ok(Successor { group, node, remains, source: from, last_token })
     }

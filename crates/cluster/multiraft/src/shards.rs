@@ -51,6 +51,8 @@ pub struct Shards {
     pub(crate) events: VecDeque<AnyEvent>,
     pub(crate) busy: SortedSet<GroupId>,
     leadership: SortedMap<GroupId, Leadership>,
+    /// This loop's place among the node's data loops and their number, if there are several.
+    place_among_loops: Option<(u32, u32)>,
     /// The halves of splits that have no leader yet.
     halves: SortedMap<GroupId, halves::Half>,
     /// The shards whose size is far from that in the directory, and for how many surveys it has been.
@@ -102,6 +104,7 @@ impl Shards {
             unstarted: SortedSet::new(),
             leadership: SortedMap::new(),
             halves: SortedMap::new(),
+            place_among_loops: None,
             resized: SortedMap::new(),
             unreported_damage: Vec::new(),
             rebuilds: SortedMap::new(),
@@ -376,7 +379,16 @@ impl Groups for Shards {
     }
 
     fn report_replicas(&self) -> Vec<ReplicaReport> {
-        self.replicas.values().map(|it| it.report_with_remains(self.kind)).collect()
+        let report = |replica: &Replica| {
+            let mut report = replica.report_with_remains(self.kind);
+            if self.kind == Kind::SLOTS {
+                report.bytes = if report.is_serving { replica.occupied_bytes() } else { 0 };
+                report.data_loop = self.place_among_loops.map(|(own, _)| own);
+                report.data_loops = self.place_among_loops.map_or(0, |(_, count)| count);
+            }
+            report
+        };
+        self.replicas.values().map(|it| report(it)).collect()
     }
 
     fn has_write_in_flight_to(&self, peer: NodeId) -> bool {

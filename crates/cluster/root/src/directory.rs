@@ -102,6 +102,22 @@ impl Root {
                 "a load for splits while shards do not follow the load; see quorate upgrade status",
             ));
         }
+        if matches!(change, PlacementChange::MergeAfter(_)) && !self.follows_load() {
+            return self.plan(Err(
+                "a time for merges while shards do not follow the load; see quorate upgrade status",
+            ));
+        }
+        let is_new = matches!(
+            change,
+            PlacementChange::Merge(_)
+                | PlacementChange::Cancel(_)
+                | PlacementChange::MoveToLoop(..)
+        );
+        if is_new && self.store().level().0 < load::LEVEL {
+            return self.plan(Err(
+                "this change of a shard below feature level 21; see quorate upgrade status",
+            ));
+        }
         self.plan(
             self.directory().change_placement(change, self.replica.raft.committed_membership()),
         )

@@ -4,6 +4,8 @@
 //! *cleared*: the shard before it is cleared itself, and has delivered all from before its last split. That shard is the old one,
 //! or was split off later than the new one.
 //!
+//! A shard merges only when it has delivered all. A later shard may begin with the same slot, so the relay then starts over.
+//!
 //! The task of an idle shard waits in a long poll. Its reply only says when to read again.
 
 use std::convert::Infallible;
@@ -14,11 +16,11 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quorate_changes::{ChangePage, ChangeRecord, ChangeSource, Rest};
-use quorate_core::{SortedSet, lock};
+use quorate_core::{GroupId, SortedMap, SortedSet, lock};
 use quorate_duties::until;
 use quorate_kafka_catalog::{FeedDirectory, FeedEntry};
 use quorate_kafka_keyspace::KafkaClient;
-use quorate_multiraft::directory::Directory;
+use quorate_multiraft::directory::{Directory, ShardEntry};
 use quorate_tls::LogThrottle;
 use tokio::sync::{Notify, Semaphore};
 
@@ -62,20 +64,13 @@ pub(crate) async fn run(
     may_read: &RedisCheck,
     throttle: &LogThrottle,
 ) -> Result<Infallible, Interruption> {
-    let (source, has_split) = (quorate_changes::source(node)?, Notify::new());
-    let (cleared, pages) = (Mutex::default(), Semaphore::new(PAGES_MAX));
-    let relay = Relay { node, source, feed, may_read, throttle, cleared, pages, has_split };
-    let (mut known, mut tasks) = (SortedSet::new(), FuturesUnordered::new());
+    let source = quorate_changes::source(node)?;
     loop {
-        for shard in source.shards(&node.cluster(false).await?.directory) {
-            if known.insert(shard) {
-                relay.has_split.notify_waiters();
-                tasks.push(relay.follow(shard));
-            }
-        }
-        if let Some(end) = node.timeout(LOOK_EVERY, tasks.next()).await {
-            return Err(end.unwrap_or(Interruption::Ended));
-        }
+        let (cleared, pages, has_split) =
+            (Mutex::default(), Semaphore::new(PAGES_MAX), Notify::new());
+        Relay { node, source, feed, may_read, throttle, cleared, pages, has_split }
+            .follow_all()
+            .await?;
     }
 }
 
@@ -92,12 +87,33 @@ pub(crate) async fn configure(
 }
 
 impl Relay<'_> {
+    /// Delivers the changes of all shards, until one of them is gone.
+    async fn follow_all(&self) -> Result<(), Interruption> {
+        let (mut known, mut tasks) = (SortedMap::new(), FuturesUnordered::new());
+        loop {
+            let directory = self.node.cluster(false).await?.directory;
+            if known.iter().any(|(shard, group)| group_at(&directory, *shard) != *group) {
+                return Ok(());
+            }
+            for shard in self.source.shards(&directory) {
+                let group = group_at(&directory, shard);
+                if known.insert(shard, group).is_none() {
+                    self.has_split.notify_waiters();
+                    tasks.push(self.follow(shard, group));
+                }
+            }
+            if let Some(end) = self.node.timeout(LOOK_EVERY, tasks.next()).await {
+                return Err(end.unwrap_or(Interruption::Ended));
+            }
+        }
+    }
+
     /// Delivers the changes of one shard. Other shards go on while it fails.
-    async fn follow(&self, shard: u16) -> Interruption {
+    async fn follow(&self, shard: u16, group: Option<GroupId>) -> Interruption {
         let (mut writer, mut pause) = (FeedWriter::new(self.feed, shard.into()), PAUSE_MIN);
         loop {
             let split = self.has_split.notified();
-            pause = match self.round(shard, &mut writer).await {
+            pause = match self.round((shard, group), &mut writer).await {
                 Ok(Round::Behind) => continue,
                 Ok(Round::CaughtUp) => PAUSE_MIN,
                 Ok(Round::Idle) if !self.node.mutants().has("reads_idle_shards") => {
@@ -119,12 +135,23 @@ impl Relay<'_> {
         }
     }
 
-    async fn round(&self, shard: u16, writer: &mut FeedWriter) -> Result<Round, Interruption> {
+    async fn round(
+        &self,
+        (shard, group): (u16, Option<GroupId>),
+        writer: &mut FeedWriter,
+    ) -> Result<Round, Interruption> {
         let (source, feed, _permit) = (self.source, self.feed.id, self.pages.acquire().await);
         let ChangePage { slots, first: number, changes, rest, has_predecessor, reaches_split } =
             source.read(self.node, shard, feed).await?;
         let (first, last) = slots.into_inner();
         if first != shard || (has_predecessor && !self.is_cleared(shard)) {
+            return Ok(Round::NotCleared);
+        }
+        // The page may be of a later shard than the one that was cleared.
+        if has_predecessor
+            && !changes.is_empty()
+            && group_at(&self.node.cluster(true).await?.directory, shard) != group
+        {
             return Ok(Round::NotCleared);
         }
         let delivered = number + changes.len() as u64;
@@ -157,6 +184,10 @@ impl Relay<'_> {
         lock(&self.cleared).contains(&shard)
             || self.node.mutants().has("delivers_a_new_shard_early")
     }
+}
+
+fn group_at(directory: &Directory, slot: u16) -> Option<GroupId> {
+    directory.shard_of(slot).map(ShardEntry::group)
 }
 
 /// The records for the changes from a number on.

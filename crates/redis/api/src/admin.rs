@@ -156,6 +156,7 @@ fn shard(status: &ShardStatus) -> wire::Shard {
         load: status.load,
         is_split_off_automatically: status.is_split_off_automatically,
         is_being_split: status.is_being_split,
+        is_being_merged: status.is_being_merged,
         is_moving: status.is_moving,
         leaving: status.leaving.iter().map(|node| node.0).collect(),
         is_catching_up: status.is_catching_up,

@@ -1,6 +1,6 @@
 //! Calls to the shards of the Redis keyspace, in the event loop of their slots.
 
-use quorate_core::{GroupId, StableSort, UnixMillis};
+use quorate_core::{GroupId, UnixMillis};
 use quorate_duties::event_loops::EventLoop;
 use quorate_duties::service::NodeResponse;
 use quorate_duties::{LocalNode, calls};
@@ -113,8 +113,8 @@ impl SlotsClient<'_> {
                 NodeResponse::OtherLoop(returned) => body = returned,
                 response => return response.into_reply::<SlotCommand>()?,
             }
-            // The first loop knows of the others before they run.
-            node.find_loops().await?;
+            // The first loop knows of the others before they run, and slots may change their loop.
+            node.follow_slots().await?;
         }
     }
 
@@ -152,16 +152,18 @@ impl SlotsClient<'_> {
         if all.is_empty() || self.0.loop_count() == 1 {
             return Ok(all);
         }
-        self.0.find_loops().await?;
-        // The other loops must know each change that the first has acknowledged.
-        self.0.cluster(false).await?;
+        // The other loops then know each change that the first has acknowledged.
+        self.0.follow_slots().await?;
         for other in self.0.loops().skip(1) {
             let shards = self.0.call_loop(other, ListSlotShards).await?;
-            let is_own = |shard: &ShardStatus| self.loop_of(shard.slots.first) == other;
-            all.retain(|shard| !is_own(shard));
-            all.extend(shards.into_iter().filter(is_own));
+            // The loops may have different directories, so the boundaries are all those of the first.
+            for own in shards.into_iter().filter(|it| self.loop_of(it.slots.first) == other) {
+                let place = all.binary_search_by_key(&own.slots.first, |it| it.slots.first);
+                if let Ok(place) = place {
+                    all[place] = ShardStatus { slots: all[place].slots, ..own };
+                }
+            }
         }
-        all.stable_sort_by_key(|shard| shard.slots.first);
         Ok(all)
     }
 

@@ -22,10 +22,11 @@ use quorate_multiraft::evidence::Evidence;
 use quorate_multiraft::{Context, Host, Notice, Timer};
 use quorate_redis::script::{Cancellation, Evaluator};
 use quorate_redis::{Command, Slot};
-use quorate_redis_keyspace::{Options, SlotState, Slots, Spawn};
+use quorate_redis_keyspace::{Options, SlotState, Slots, Spawn, Stray};
 use quorate_root::Root;
 
 use crate::key_counts::{AwaitQuestions, ReportCounts};
+use crate::merges::AskUpperShard;
 use crate::orphans::GetOrphans;
 use crate::{
     ClientCommand, CopyReplica, CreateSlots, ForkWhole, ListQueues, ListSlotShards, RedisBackup,
@@ -120,6 +121,9 @@ impl KeyspaceSpec for SlotSpec {
         calls.on(|it, ListSlotShards, step| Some(it.slots.status(step.cx.host)));
         calls.on(|it, ListQueues { limit }, _| Some(it.slots.queues(limit)));
         calls.on(|it, GetOrphans, _| Some(it.slots.orphans()));
+        calls.on(|it, AskUpperShard { merge, question }, step| {
+            Some(Parcel::new(it.slots.ask_upper_shard(merge, question, step.cx.host)))
+        });
         calls.on(|it, AwaitQuestions, step| {
             it.slots.poll_census(step.id);
             None
@@ -182,6 +186,19 @@ impl KeyspaceHost for SlotHost {
                 } else {
                     answers.give::<SlotCommand>(id, result.map_err(Into::into));
                 }
+            }
+            for Stray { id, slot, command, departure } in self.slots.strays.drain(..) {
+                if self.collections.remove(&id) {
+                    answers.give::<Care>(id, Answer::Unusable);
+                    continue;
+                }
+                // The host knows a later time than the request had.
+                let request = SlotCommand { slot, command, at: UnixMillis(0) };
+                let call = match departure {
+                    Some(departure) => ClientCommand { request, departure }.into(),
+                    None => request.into(),
+                };
+                answers.early.push((id, NodeResponse::OtherLoop(call)));
             }
             let Some((id, questions)) = self.slots.begin_census(cx) else { break };
             answers.give::<AwaitQuestions>(id, questions);

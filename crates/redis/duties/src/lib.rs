@@ -13,6 +13,7 @@ mod freeze;
 pub mod hosting;
 pub mod key_counts;
 mod member;
+pub mod merges;
 pub mod orphans;
 mod slow_replicas;
 pub mod waiting;
@@ -30,6 +31,7 @@ pub use quorate_redis_keyspace::{QueueStatus, ShardStatus};
 /// Starts the duties that each node runs for the Redis keyspace, also without Redis ports.
 pub fn start(node: &quorate_duties::LocalNode, quota_bytes: Option<u64>) {
     orphans::start(node);
+    merges::start(node);
     key_counts::start(node);
     slow_replicas::start(node, quota_bytes);
 }

@@ -174,6 +174,12 @@ impl Slots {
             Block::Poll(_) | Block::Proxy(_) if !self.has_time => {
                 answers.push((id, Err(Failure::Unavailable)))
             }
+            // The waiter takes this shard for two, and a waiter has only one place in a shard.
+            Block::Poll(poll) | Block::Proxy(poll)
+                if state.store.last_merge() > 0 && poll.slots.first > state.store.first_slot() =>
+            {
+                answers.push((id, Ok(Reply::Moved(state.store.first_slot()))))
+            }
             Block::SharedPoll(ids) => waiters.share_poll(id, ids),
             Block::Poll(poll) | Block::Proxy(poll) => {
                 joined = waiters.join(&poll, is_proxy, node, now).then_some(poll.id);

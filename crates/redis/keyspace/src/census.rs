@@ -15,6 +15,7 @@ use quorate_redis::store::eviction::{Census, Report, Urgency};
 use quorate_redis::{Command, Reply, Slot};
 
 use crate::requests::Purpose;
+use crate::split::slot_range;
 use crate::{Answer, Slots};
 
 /// For how many ticks a census waits for a shard. Later ones do not wait for it until it has answered.
@@ -69,6 +70,8 @@ impl Slots {
             return None;
         }
         let poll = self.census.poll.take()?;
+        let whole = cx.host.directory().shards().iter().filter(|it| it.plan().is_none());
+        whole.for_each(|it| self.census.latest.join(slot_range(it.slots())));
         let listed =
             cx.host.directory().shards().iter().filter_map(|it| Slot::new(*it.slots().start()));
         let mut slots: SortedSet<Slot> = listed.chain(self.census.latest.first_slots()).collect();

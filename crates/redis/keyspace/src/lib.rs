@@ -1,7 +1,7 @@
 //! The Redis keyspace, as a data model of `quorate-multiraft`: shards that each own a range of hash slots.
 //!
 //! What lives here: what a shard's leader does beside its store. It stamps commands with cluster time, evaluates scripts, keeps
-//! blocked clients and Pub/Sub listeners, takes part in transactions across shards, evicts, and splits the shard.
+//! blocked clients and Pub/Sub listeners, takes part in transactions across shards, evicts, and splits or merges the shard.
 //!
 //! What must never live here: what a command does to data (`quorate-redis`), how replicas are hosted and requests routed
 //! (`quorate-multiraft`), and reading a clock, a socket, a file or randomness.
@@ -20,6 +20,7 @@ mod jobs;
 mod levels;
 mod locks;
 mod machine;
+mod merge;
 mod participant;
 mod reads;
 mod receivers;
@@ -37,7 +38,7 @@ mod waits;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{GroupId, RequestId, SortedSet, UnixMillis};
+use quorate_core::{GroupId, RequestId, SortedMap, SortedSet, UnixMillis};
 use quorate_engine::AnyEngine;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::model::StateMachine;
@@ -50,6 +51,8 @@ use quorate_redis::{Reply, Slot};
 use census::Censuses;
 pub use jobs::Spawn;
 pub use machine::{SlotShard, SlotState};
+pub use merge::{MergeAnswer, MergeQuestion};
+pub use requests::Stray;
 use scripts::Pace;
 pub use series::SERIES_MUTANTS;
 pub use status::{QueueStatus, ShardStatus};
@@ -114,6 +117,18 @@ pub const REPLAY_MUTANTS: &[&str] =
 /// The names of the deliberate bugs that show where members come and go, and many replicas move.
 pub const PLACEMENT_MUTANTS: &[&str] =
     &["follows_old_directories", "never_cancels_a_copy", "removes_a_member_that_a_shard_needs"];
+
+/// The names of the deliberate bugs in merges, and in the cancellation of splits.
+pub const MERGE_MUTANTS: &[&str] = &[
+    "serves_while_frozen",
+    "copies_each_slot_once",
+    "keeps_outdated_pages",
+    "reuses_tokens_after_a_merge",
+    "thaws_without_the_lower_shard",
+    "merges_before_listeners_are_told",
+    "merges_undelivered_changes",
+    "numbers_changes_again_after_a_merge",
+];
 
 /// The names of the deliberate bugs in event logs.
 pub const EVENT_MUTANTS: &[&str] = &[
@@ -185,6 +200,10 @@ pub struct Slots {
     parents: SortedSet<GroupId>,
     /// The shards that were split off in another loop, and begin in this one.
     adopted: Vec<split::Child>,
+    /// The tick at which each former shard of the directory was first seen.
+    former_since: SortedMap<GroupId, u64>,
+    /// The requests whose slots have gone to another loop, for the node to give back to their senders.
+    pub strays: Vec<Stray>,
     census: Censuses,
     removals: removals::Removals,
     presence: audience::Presence,
@@ -211,6 +230,8 @@ impl Slots {
             working: SortedSet::new(),
             parents: SortedSet::new(),
             adopted: Vec::new(),
+            former_since: SortedMap::new(),
+            strays: Vec::new(),
             census: Censuses::default(),
             removals: removals::Removals::default(),
             presence: audience::Presence::default(),
@@ -226,10 +247,11 @@ impl Slots {
             || host.loop_of_slot(slot.number()) == Some(self.config.event_loop)
     }
 
-    /// The next directory, if a shard that is led from here was split or moved, or should be split.
+    /// The next directory, if a shard that is led from here was split, merged or moved, or should be split.
     pub fn due_directory(&self, host: &Host) -> Option<Directory> {
         let directory = host.directory();
-        self.completed_split(directory)
+        self.ended_split(host)
+            .or_else(|| self.ended_merge(directory))
             .or_else(|| self.shards.due_directory(host))
             .or_else(|| self.due_split(host))
     }
@@ -244,10 +266,12 @@ impl Slots {
                 Event::Wanted { group, initial_members } => self.create(group, initial_members, cx),
                 Event::Request { group, origin, command } => self.serve(group, origin, command, cx),
                 Event::Stepped(group) => self.after_step(group, cx),
-                Event::Finished(client, result) => {
+                Event::Finished(mut client, result) => {
                     self.polls -= usize::from(client.is_poll);
                     let id = client.id;
-                    if let Some(result) = self.end_publishing(client, result, cx) {
+                    if let Some(stray) = client.take_stray() {
+                        self.strays.push(stray);
+                    } else if let Some(result) = self.end_publishing(client, result, cx) {
                         return Some((id, result));
                     }
                 }
@@ -260,6 +284,7 @@ impl Slots {
     /// Does the regular work that concerns all shards.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.create_children(true, cx);
+        self.age_former_shards(cx.host);
         self.tick_census(cx);
         self.tick_series();
         if !self.orphans().is_empty() {
@@ -347,6 +372,7 @@ impl Slots {
         let has_waits = self.age_waits(group)
             | self.age_outbox_polls(group)
             | self.age_held(group, cx)
+            | self.tick_merge(group, cx)
             | self.tick_transfer(group, cx)
             | self.tick_audience(group, cx)
             | self.tick_transactions(group, cx)

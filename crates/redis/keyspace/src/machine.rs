@@ -12,10 +12,12 @@ use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
 use quorate_multiraft::model::{Codec, Committed, Digest, EngineState, StateMachine, Stop};
 use quorate_multiraft::router::Access;
+use quorate_multiraft::wire::encode_snapshot;
 use quorate_multiraft::{FIRST_INDEX, Model, Opened, Replica, Shards};
 use quorate_raft::{Index, Raft};
 use quorate_redis::blocking::Block;
 use quorate_redis::cross_shard::Record;
+use quorate_redis::merge::Merge;
 use quorate_redis::message::Message;
 use quorate_redis::store::eviction::Evictor;
 use quorate_redis::store::snapshot::{SnapshotContents, SnapshotError, SnapshotWriter};
@@ -28,6 +30,7 @@ use crate::expiry::Expiry;
 use crate::feeds::Feeds;
 use crate::glances;
 use crate::locks::Locks;
+use crate::merge::Merging;
 use crate::participant::Participant;
 use crate::reads::{LongReads, Read};
 use crate::receivers::Receivers;
@@ -66,8 +69,12 @@ pub struct SlotState {
 
     /// The last proposal towards a rewind.
     pub(crate) rewind: Option<RequestId>,
-    /// The last proposal of a split.
+    /// The last proposal that takes slots from the shard, and the last one that takes all.
     pub(crate) split: Option<RequestId>,
+    pub(crate) freeze: Option<RequestId>,
+    /// The last entry of a split or a merge that it has applied. A frozen shard has no later event.
+    pub(crate) frozen_at: u64,
+    pub(crate) merging: Merging,
     /// For how many ticks it has flushed for a planned split.
     pub(crate) ticks_before_split: u32,
     /// How many commands it has executed since the node started.
@@ -182,6 +189,22 @@ impl SlotState {
         };
     }
 
+    /// Ends the store's batch before an entry that reads or drops whole slots. A batch must say how far the log was applied.
+    pub(crate) fn commit_before(&mut self, index: Index, raft: &Raft) {
+        let Some(before) = raft.snapshot_at(index.previous()) else {
+            unreachable!("an entry was compacted before it was applied");
+        };
+        self.store.commit_with(&encode_snapshot(&before));
+        self.frozen_at = index.0;
+        self.blocking.waiters.note_split();
+    }
+
+    fn apply_merge(&mut self, merge: &Merge, index: Index, raft: &Raft) -> Result<Reply, Stop> {
+        self.commit_before(index, raft);
+        self.merging.ticks = 0;
+        Ok(self.store.apply_merge(merge)?)
+    }
+
     /// Applies a command, and notes what it means for blocked clients. `id` is the request that gets the reply, if that is here.
     fn apply_command(
         &mut self,
@@ -226,16 +249,17 @@ impl StateMachine for SlotState {
             entry,
             Entry::Command(_, Command::RaiseLevel(_), _)
                 | Entry::Record(_, Record::Prepare(_) | Record::Abort { .. } | Record::Forget(_))
-        ) || matches!(&entry, Entry::Command(_, command, _) if is_for_audience(command));
+        ) || matches!(&entry, Entry::Command(_, command, _) if is_for_audience(command) || command.as_merge().is_some());
         let mut reply = match entry {
             Entry::Command(_, _, Some(seen))
                 if seen != index.previous() && !self.mutants.has("applies_stale_scripts") =>
             {
                 Reply::Missing
             }
-            Entry::Command(at, command, _) => {
-                self.apply_command(at, locked_since, command, id.filter(|_| !is_round))?
-            }
+            Entry::Command(at, command, _) => match command.as_merge() {
+                Some(merge) => self.apply_merge(merge, index, raft)?,
+                None => self.apply_command(at, locked_since, command, id.filter(|_| !is_round))?,
+            },
             Entry::Record(at, record) => {
                 let applied = match &record {
                     Record::Decide { last, .. } => Some(last),
@@ -249,10 +273,7 @@ impl StateMachine for SlotState {
                 self.store.apply_record(at, locked_since, record)?
             }
             Entry::Rewind { from, to } => self.store.rewind(from, to).map(|_| Reply::Done)?,
-            Entry::Split(split) => {
-                self.blocking.waiters.note_split();
-                split.apply(self, raft, index).map(|()| Reply::Done)?
-            }
+            Entry::Split(split) => split.apply(self, raft, index).map(|()| Reply::Done)?,
         };
         if id.is_none() || !raft.is_leader() {
             receivers.fill_in(&mut reply);
@@ -301,6 +322,8 @@ impl StateMachine for SlotState {
             keys: self.store.keys(),
             last_token: self.store.last_token(),
             prepared: self.store.journal().prepared().count() as u64,
+            merged: self.store.last_merge(),
+            is_frozen: self.store.frozen_for().is_some(),
             ..Description::default()
         }
     }
@@ -308,6 +331,7 @@ impl StateMachine for SlotState {
     /// Prepared transactions stay. The new leader takes over their locks, and recovery ends them as after a crash.
     fn restored(&mut self, shard: &ShardEntry, last_token: u64) -> Result<(), EngineError> {
         self.store.skip_tokens(last_token);
+        self.store.restart_lineage(shard.group().0, shard.recovery().is_some());
         self.store.own(&[slot_range(shard.slots())])
     }
 
@@ -438,6 +462,9 @@ impl Model for SlotState {
             children: Vec::new(),
             rewind: None,
             split: None,
+            freeze: None,
+            frozen_at: 0,
+            merging: Merging::default(),
             ticks_before_split: 0,
             commands: 0,
             waits: Waits::default(),
@@ -506,9 +533,14 @@ impl Model for SlotState {
         };
         let plan = shard.plan().filter(|plan| {
             u32::from(client.slot.number()) >= plan.at
+                && !plan.is_cancelled
                 && (client.has_moved || shards.get_as(shard.group()).is_some_and(is_split))
         });
         Some(plan.map_or(shard.group(), |plan| GroupId(plan.group)))
+    }
+
+    fn take_back(client: &mut Client, command: &Command) {
+        client.returned = Some(Box::new(command.clone()));
     }
 
     fn is_redirect(client: &mut Client, reply: &Reply) -> bool {

@@ -40,9 +40,35 @@ pub struct Client {
     /// Cancelled when the client has left.
     departure: Option<Cancellation>,
     sent_at_tick: u64,
+    /// Its command, if the router has given that back.
+    pub(crate) returned: Option<Box<Command>>,
+}
+
+/// A request that has not happened, because its slot has gone to another event loop. The fields are those of [`Slots::ask`].
+pub struct Stray {
+    /// The request.
+    pub id: RequestId,
+    /// Its slot.
+    pub slot: Slot,
+    /// Its command.
+    pub command: Command,
+    /// Cancelled when its client has left.
+    pub departure: Option<Cancellation>,
 }
 
 impl Client {
+    /// The request, if it must be sent to another loop. One that has its reply was only waiting for listeners.
+    pub(crate) fn take_stray(&mut self) -> Option<Stray> {
+        let command = *self.returned.take()?;
+        let has_reply = matches!(self.publishing, Some(Publishing::Answered(_)));
+        (!has_reply).then(|| Stray {
+            id: self.id,
+            slot: self.slot,
+            command,
+            departure: self.departure.take(),
+        })
+    }
+
     /// Whether the request has waited for a leader, and its client has left.
     pub(crate) fn is_abandoned(&self, tick: u64) -> bool {
         tick >= self.sent_at_tick + LEADER_WAIT_TICKS
@@ -121,6 +147,7 @@ impl Slots {
             publishing: None,
             departure,
             sent_at_tick,
+            returned: None,
         };
         client.publishing = self.begin_publishing(&client, &command, cx.host);
         self.shards.send(
@@ -140,6 +167,7 @@ impl Slots {
         command: Command,
         cx: &mut Context<'_>,
     ) {
+        let Some(command) = self.pass_merge(group, origin, command, cx) else { return };
         if let Some(replica) = self.shards.get_mut(group) {
             // The request has counted as one command.
             replica.work.add_requests(command.commands().len().saturating_sub(1));

@@ -205,5 +205,5 @@ impl Slots {
 
 fn owns(replica: &SlotShard, slots: SlotRange) -> bool {
     let has_all = |own: &SlotRange| own.contains(slots.first) && own.contains(slots.last);
-    replica.state.store.slots().iter().any(has_all)
+    replica.state.store.slots().iter().any(has_all) && replica.state.store.frozen_for().is_none()
 }

@@ -18,8 +18,10 @@
 //! *Durability.* The copy is durable before the old shard's store is durable without these slots: until then, a restart applies
 //! the entry again. If there is no room for the copy, the old store is not made durable until there is.
 //!
-//! *Two loops.* A layout may put the halves of a completed split into different event loops, although the node's replica has yet
-//! to apply the entry. The new shard's loop then makes the copy, and the old shard waits for it as usual.
+//! *Two loops.* The new shard may belong to another event loop. That loop then makes the copy, and the old shard waits for it as
+//! usual. A split that takes all slots moves a shard to another loop. The old shard is then frozen, as in a merge (`merge.rs`).
+//!
+//! *Cancellation* is another entry of the shard's log. The first of the two entries counts.
 
 use std::any::Any;
 use std::ops::RangeInclusive;
@@ -29,15 +31,16 @@ use bytes::{BufMut, Bytes};
 use prost::Message as _;
 use quorate_core::{GroupId, NodeId};
 use quorate_engine::{AnyEngine, EngineError, Size};
-use quorate_multiraft::directory::{Directory, InitialMember, membership_of};
+use quorate_multiraft::directory::{Directory, InitialMember, ShardEntry, membership_of};
 use quorate_multiraft::router::{Origin, Replies};
-use quorate_multiraft::wire::{decode_snapshot, encode_snapshot};
+use quorate_multiraft::wire::decode_snapshot;
 use quorate_multiraft::{Context, EventLoop, FIRST_INDEX, Fill, Host, first_marker};
 use quorate_raft::{Index, Membership, Raft, Standing};
 use quorate_redis::store::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use quorate_redis::store::{SharedSlots, applied_in};
 use quorate_redis::{Slot, SlotRange, Store};
 
+use crate::levels::store_level;
 use crate::machine::SPLIT;
 use crate::requests::Purpose;
 use crate::{SlotShard, SlotState, Slots};
@@ -57,6 +60,9 @@ pub(crate) struct Split {
     /// Its first members: the voters of the old shard.
     #[prost(message, repeated, tag = "3")]
     members: Vec<InitialMember>,
+    /// Its [data loop](ShardEntry::given_loop). Since level 21.
+    #[prost(uint32, optional, tag = "4")]
+    data_loop: Option<u32>,
 }
 
 /// How many chunks are written at one tick into a replica that runs already. The node's other work goes on between two ticks.
@@ -74,8 +80,11 @@ pub(crate) struct Child {
     /// The same state, if the new shard may share the old one's files.
     shared: Option<SharedSlots>,
     copy: Option<PartialCopy>,
-    /// The first slots of the old shard and of the new one.
-    first_slots: [Slot; 2],
+    /// The old shard, if that is in another loop.
+    parent: Option<GroupId>,
+    /// What decides about its event loop.
+    first_slot: Slot,
+    data_loop: Option<u32>,
     /// Shared by two loops if one has handed the child to the other. It is set once the copy is no longer needed.
     handed_over: Option<Arc<OnceLock<()>>>,
 }
@@ -88,13 +97,20 @@ struct PartialCopy {
 
 impl Child {
     /// Has another loop copy the first state. Returns whether the copy is no longer needed.
-    fn is_copied_in(&mut self, home: EventLoop, host: &mut Host) -> bool {
+    fn is_copied_in(&mut self, home: EventLoop, parent: GroupId, host: &mut Host) -> bool {
         if let Some(done) = &self.handed_over {
             return done.get().is_some();
         }
         let done = Some(Arc::default());
         let (state, shared) = (self.state.clone(), self.shared.clone());
-        let twin = Child { state, shared, copy: None, handed_over: done.clone(), ..*self };
+        let twin = Child {
+            state,
+            shared,
+            parent: Some(parent),
+            copy: None,
+            handed_over: done.clone(),
+            ..*self
+        };
         if host.hand_to(home, Box::new(twin)) {
             self.handed_over = done;
         }
@@ -117,32 +133,30 @@ impl Split {
         raft: &Raft,
         index: Index,
     ) -> Result<(), EngineError> {
-        let Some((lower, upper)) = parts(&shard.store, self.at) else { return Ok(()) };
-        let before = raft.snapshot_at(index.previous());
-        let members = raft.snapshot_at(index).map(|snapshot| snapshot.membership);
-        let (Some(before), Some(members)) = (before, members) else {
+        let Some(members) = raft.snapshot_at(index).map(|snapshot| snapshot.membership) else {
             unreachable!("an entry was compacted before it was applied");
         };
-        if !self.is_of(&members) {
-            return Ok(());
-        }
-        // The copy begins a batch, which must say how far the log was applied.
-        shard.store.commit_with(&encode_snapshot(&before));
+        let parts = parts(&shard.store, self.at, self.group).filter(|_| self.is_of(&members));
+        let Some((lower, upper)) = parts else { return Ok(()) };
+        shard.commit_before(index, raft);
         let marker = first_marker(Arc::new(membership_of(&self.members)));
-        let shared = shard.store.may_share().then(|| shard.store.share(upper, &marker));
-        let state = shard.store.copy(&[upper], &marker, CHUNK_BYTES)?;
-        match shared {
-            _ if shard.mutants.has("keeps_slots_after_split") => {}
-            Some(_) => shard.store.keep_only(lower)?,
-            None => shard.store.own(&[lower])?,
+        let shared =
+            shard.store.may_share().then(|| shard.store.share(upper, (self.group, &marker)));
+        let state = shard.store.copy(&[upper], (self.group, &marker), CHUNK_BYTES)?;
+        match (lower.filter(|_| !shard.mutants.has("keeps_slots_after_split")), &shared) {
+            (Some(lower), Some(_)) => shard.store.keep_only(lower)?,
+            (Some(lower), None) => shard.store.own(&[lower])?,
+            (None, _) => {}
         }
-        let first_slots = [lower.first, upper.first];
+        shard.store.note_split_id(self.group, lower.is_none());
         shard.children.push(Child {
             group: GroupId(self.group),
             state,
             shared,
             copy: None,
-            first_slots,
+            parent: None,
+            first_slot: upper.first,
+            data_loop: self.data_loop,
             handed_over: None,
         });
         Ok(())
@@ -156,8 +170,10 @@ impl Split {
         members: &Membership,
         slots: SlotRange,
     ) -> Result<bool, EngineError> {
-        match parts(store, self.at).filter(|_| self.is_of(members)) {
-            Some((lower, _)) if lower.contains(slots.last) => store.own(&[lower]).map(|()| true),
+        match parts(store, self.at, self.group).filter(|_| self.is_of(members)) {
+            Some((Some(lower), _)) if lower.contains(slots.last) => {
+                store.own(&[lower]).map(|()| true)
+            }
             parts => Ok(parts.is_none()),
         }
     }
@@ -175,12 +191,18 @@ pub(crate) fn is_settled(membership: &Membership) -> bool {
     !membership.is_joint() && members.all(|member| member.standing == Standing::Voter)
 }
 
-/// The slots of a store below a slot, and those from there on; none if it does not own both.
-fn parts(store: &Store, at: u32) -> Option<(SlotRange, SlotRange)> {
-    let at = Slot::new(u16::try_from(at).ok()?)?;
+/// The slots of a store below a slot, and those from there on. None if the split with this id has happened, or was cancelled.
+fn parts(store: &Store, at: u32, id: u32) -> Option<(Option<SlotRange>, SlotRange)> {
+    let at = Slot::new(u16::try_from(at).ok()?).filter(|_| !store.has_ended(id))?;
     let range = store.slots().iter().find(|range| range.contains(at))?;
-    let below = Slot::new(at.number().checked_sub(1)?)?;
-    Some((SlotRange::new(range.first, below)?, SlotRange::new(at, range.last)?))
+    let below = at.number().checked_sub(1).and_then(Slot::new);
+    let lower = below.and_then(|below| SlotRange::new(range.first, below));
+    (lower.is_some() || store.may_share()).then_some((lower, SlotRange::new(at, range.last)?))
+}
+
+/// Whether a store has made the planned split that begins at a slot.
+fn is_split(store: &Store, at: u32) -> bool {
+    store.is_replaced() || store.slots().last().is_some_and(|it| u32::from(it.last.number()) < at)
 }
 
 /// Whether the new shard of a split would have little to write, or further flushes are unlikely to help.
@@ -199,7 +221,8 @@ impl Slots {
         let Some(replica) = self.shards.get_mut(group) else { return };
         let plan =
             host.directory().shard(group).filter(|it| !it.is_moving()).and_then(|it| it.plan());
-        let is_due = plan.is_some_and(|plan| parts(&replica.state.store, plan.at).is_some())
+        let is_due = plan
+            .is_some_and(|plan| parts(&replica.state.store, plan.at, plan.group).is_some())
             && is_settled(replica.raft().membership());
         let ticks = if is_due { replica.state.ticks_before_split.saturating_add(1) } else { 0 };
         replica.state.ticks_before_split = ticks;
@@ -222,8 +245,13 @@ impl Slots {
         let leader = self.shards.get(group).filter(|replica| replica.raft().is_leader());
         let Some(replica) = leader else { return false };
         let Some(shard) = cx.host.directory().shard(group) else { return false };
-        let Some(plan) = shard.plan() else { return false };
-        if parts(&replica.state.store, plan.at).is_none() {
+        let Some(plan) = shard.plan().filter(|it| !it.is_cancelled) else { return false };
+        let takes_all = plan.at == u32::from(*shard.slots().start());
+        if takes_all && !replica.state.store.may_share() {
+            self.raise_store(group, store_level(cx.host), true, cx);
+            return true;
+        }
+        if parts(&replica.state.store, plan.at, plan.group).is_none() {
             return false;
         }
         let membership = replica.raft().membership();
@@ -241,27 +269,36 @@ impl Slots {
         let members = membership.members.keys();
         let members =
             members.map(|node| InitialMember { node: node.0, incarnation: incarnation_of(*node) });
-        let split = Split { at: plan.at, group: plan.group, members: members.collect() };
+        let split = Split {
+            at: plan.at,
+            group: plan.group,
+            members: members.collect(),
+            data_loop: plan.data_loop,
+        };
         if !self.quiesce(group) {
             return true;
         }
         let id = self.shards.accept(group, Origin::Own(Purpose::Split));
         if let Some(replica) = self.shards.get_mut(group) {
-            replica.state.split = Some(id);
+            (replica.state.split, replica.state.freeze) = (Some(id), takes_all.then_some(id));
         }
         self.propose(group, id, split.entry(), Replies::Applied, cx);
         true
     }
 
-    /// The next directory, if a shard whose leader is here has been split and root does not know it yet.
-    pub(crate) fn completed_split(&self, directory: &Directory) -> Option<Directory> {
+    /// The next directory, if a shard whose leader is here has made or cancelled its split, and root does not know it yet.
+    pub(crate) fn ended_split(&self, host: &Host) -> Option<Directory> {
+        let directory = host.directory();
         directory.planned().find_map(|group| {
-            let replica = self.shards.get(group)?;
-            let plan = directory.shard(group)?.plan()?;
-            let is_split = replica.raft().is_leader()
-                && replica.applied() >= FIRST_INDEX
-                && parts(&replica.state.store, plan.at).is_none();
-            is_split.then(|| directory.complete_split(group))
+            let leads = |it: &&SlotShard| it.raft().is_leader() && it.applied() >= FIRST_INDEX;
+            let store = &self.shards.get(group).filter(leads)?.state.store;
+            let plan = directory.shard(group).and_then(ShardEntry::plan)?;
+            if !is_split(store, plan.at) {
+                return store.has_ended(plan.group).then(|| directory.drop_split(group));
+            }
+            // No listener reaches a replaced shard once the directory has the new one.
+            let is_over = !store.is_replaced() || self.has_told_listeners(group, host);
+            is_over.then(|| directory.complete_split(group))
         })
     }
 
@@ -304,6 +341,7 @@ impl Slots {
         // A replica needs the node's incarnation in root.
         if cx.host.members_version() > 0 {
             for mut child in std::mem::take(&mut self.adopted) {
+                child.parent.into_iter().for_each(|it| self.shards.await_half(child.group, it, cx));
                 if !self.is_copied(&mut child, &mut may_fill, cx) {
                     self.adopted.push(child);
                 } else if let Some(done) = child.handed_over {
@@ -315,8 +353,12 @@ impl Slots {
             let Some(replica) = self.shards.get_mut(parent) else { continue };
             let mut children = std::mem::take(&mut replica.state.children);
             children.retain_mut(|child| {
-                match child.first_slots.map(|it| cx.host.loop_of_slot(it.number())) {
-                    [old, Some(new)] if old != Some(new) => !child.is_copied_in(new, cx.host),
+                let (directory, slot) = (cx.host.directory(), child.first_slot.number());
+                match cx.host.layout().map(|it| it.of_first_slot(directory, slot, child.data_loop))
+                {
+                    Some(home) if home != self.config.event_loop => {
+                        !child.is_copied_in(home, parent, cx.host)
+                    }
                     _ => {
                         self.shards.await_half(child.group, parent, cx);
                         !self.is_copied(child, &mut may_fill, cx)
@@ -350,6 +392,9 @@ impl Slots {
         match self.shards.get(child.group) {
             // The entry is applied again, and the new shard's replica has left since.
             None if self.shards.has_tombstone(child.group) => Ok(true),
+            // The same, and the new shard has merged. Its tombstone is gone then, and only a current directory tells.
+            None if cx.host.directory().was_dropped(child.group) => Ok(true),
+            None if self.shards.is_behind(cx.host) => Ok(false),
             None => {
                 let (mut state, shared) = (child.state.clone(), child.shared.clone());
                 let copy = move |mut engine: AnyEngine| match (applied_in(&engine)?, shared) {
@@ -451,6 +496,7 @@ mod tests {
             at: 100,
             group: 1025,
             members: vec![InitialMember { node: 1, incarnation: 0 }],
+            data_loop: None,
         };
         // The split does nothing if the voters have changed.
         for (voter, slots, goes_on, owned) in [

@@ -41,6 +41,8 @@ pub struct ShardStatus {
     pub is_split_off_automatically: bool,
     /// Whether it is to be split.
     pub is_being_split: bool,
+    /// Whether it is to merge with a neighbour.
+    pub is_being_merged: bool,
     /// Whether a replica of it is being added, removed or moved.
     pub is_moving: bool,
     /// Whether a replica of it was moved by hand, so that the balancer moves none for the sake of balance.
@@ -86,6 +88,7 @@ impl Slots {
                 backlogs: replica.map_or(Vec::new(), |it| it.state.store.replica_backlogs()),
                 is_split_off_automatically: shard.is_split_off_automatically(),
                 is_being_split: shard.plan().is_some(),
+                is_being_merged: shard.merge().is_some(),
                 is_moving: shard.is_moving(),
                 leaving: shard.leaving().collect(),
                 is_catching_up: shard.nodes().any(|node| node == self.config.raft.me)

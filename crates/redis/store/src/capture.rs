@@ -351,15 +351,16 @@ impl Outbox {
 }
 
 impl Captures {
-    /// Those of a shard that is split off.
-    pub(crate) fn of_new_shard(&self) -> Captures {
-        let empty = |outbox: &Outbox| Outbox {
-            first: 0,
-            next: 0,
+    /// Those of a shard that is split off, whose feeds begin with a number.
+    pub(crate) fn of_new_shard(&self, first_change: u64) -> Captures {
+        let first = |outbox| if self.is_replica(outbox) { 0 } else { first_change };
+        let empty = |outbox| Outbox {
+            first: first(outbox),
+            next: first(outbox),
             bytes: 0,
             split_at: 0,
             has_predecessor: true,
-            ..outbox.clone()
+            ..Outbox::clone(outbox)
         };
         Captures { outboxes: self.outboxes.iter().map(empty).collect(), ..self.clone() }
     }

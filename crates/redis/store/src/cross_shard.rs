@@ -1,6 +1,7 @@
 //! The messages and log records of transactions across shards. `docs/internals/redis-transactions.md` has the protocol.
 //!
-//! A shard is named by its first slot, which no split takes from it.
+//! A shard is named by its first slot, which no split takes from it. After a merge, the lower shard
+//! ends the transactions that name the upper one.
 
 use bytes::Bytes;
 

@@ -13,6 +13,7 @@ use crate::eviction::Eviction;
 use crate::field_expiry::FieldExpiry;
 use crate::geo::Geo;
 use crate::lock::Lock;
+use crate::merge::Merge;
 use crate::message::Message;
 use crate::rate_limit::RateLimit;
 use crate::script::Script;
@@ -70,6 +71,8 @@ pub enum Extended {
     Geo(Geo),
     /// On locks and leases.
     Lock(Lock),
+    /// Of merges of shards.
+    Merge(Merge),
     /// On channels and notifications.
     Message(Message),
     /// On rate limits.
@@ -101,6 +104,7 @@ impl Extended {
             Extended::FieldExpiry(command) => command,
             Extended::Geo(command) => command,
             Extended::Lock(command) => command,
+            Extended::Merge(command) => command,
             Extended::Message(command) => command,
             Extended::RateLimit(command) => command,
             Extended::Script(command) => command,

@@ -20,8 +20,8 @@ use quorate_core::SortedMap;
 use crate::command::VALUE_BYTES_MAX;
 use crate::cross_shard::TransactionId;
 use crate::message::{
-    Audience, Cursor, Delivery, Event, Listen, Publication, Registration, TOPICS_BYTES_MAX, Topic,
-    TopicKind,
+    Audience, Cursor, Delivery, Event, Lineage, Listen, Publication, Registration,
+    TOPICS_BYTES_MAX, Topic, TopicKind,
 };
 use crate::slot::Slot;
 use backlog::Backlog;
@@ -287,7 +287,17 @@ impl Feed {
         let complete_upto =
             if events.len() == queue.len() && awaited.is_empty() { self.index } else { 0 };
         let (registration, has_missed) = (*registration, *has_missed);
-        Some(Delivery { registration, last, has_missed, notifies, complete_upto, events, progress })
+        let lineage = Lineage::default();
+        Some(Delivery {
+            registration,
+            last,
+            has_missed,
+            notifies,
+            complete_upto,
+            events,
+            progress,
+            lineage,
+        })
     }
 
     /// A feed with the same subscriptions, and no events.

@@ -333,6 +333,7 @@ fn extended(command: &Extended) -> StoreLevel {
         Extended::FieldExpiry(command) => field_expiry(command),
         Extended::Geo(command) => geo(command),
         Extended::Lock(command) => lock(command),
+        Extended::Merge(_) => StoreLevel::Unbounded,
         Extended::Message(command) => message(command),
         Extended::Script(command) => script(command),
         Extended::Sort(command) => sort(command),

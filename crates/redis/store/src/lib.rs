@@ -29,6 +29,7 @@ pub mod geo;
 pub mod large;
 pub mod level;
 pub mod lock;
+pub mod merge;
 pub mod message;
 pub mod notification;
 pub mod number;

@@ -7,6 +7,7 @@ use quorate_core::{NodeId, SortedMap};
 use crate::extended::{Extended, Family};
 use crate::notification::Setting;
 use crate::publish_order::Stamp;
+use crate::reply::Reply;
 use crate::slot::Slot;
 
 /// The most bytes of topics that the clients of one node subscribe to, as [`Topic::bytes`] counts them. They fit into a request.
@@ -123,6 +124,8 @@ pub struct Listen {
     pub complete_upto: Option<u64>,
     /// The place up to which it has had all events. A registration replays the later ones. None below feature level 21.
     pub cursor: Option<Cursor>,
+    /// The [origin](Lineage::origin) of the shard that those places belong to, once a delivery has named it.
+    pub origin: Option<u32>,
     /// How many events of this registration it has received.
     pub received: u64,
     /// How many clients subscribe to each topic: all topics when it registers, and later those that have changed.
@@ -147,6 +150,26 @@ pub struct Delivery {
     pub events: Vec<Event>,
     /// The place behind these events, and whether the registration began at the listener's cursor. None below feature level 21.
     pub progress: Option<(Cursor, bool)>,
+    /// Which shard it comes from. It is sent only with the progress.
+    pub lineage: Lineage,
+}
+
+/// What a delivery says of its shard. A change is named by its [id](crate::merge), and 0 stands for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lineage {
+    /// The split that has made the shard.
+    pub origin: u32,
+    /// The change for which the shard is frozen, if the listener now has all its events.
+    pub final_for: u32,
+}
+
+/// The answer to a listener whose shard is gone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Successor {
+    /// The slots belong to the shard before them, whose last merge was this one.
+    Lower(u32),
+    /// Another shard begins with the same slot, and this split has made it.
+    InPlace(u32),
 }
 
 /// What a listener is told.
@@ -233,6 +256,7 @@ impl Listen {
             registration: None,
             complete_upto,
             cursor: complete_upto.map(Cursor::behind),
+            origin: None,
             received: 0,
             topics: Vec::new(),
         }
@@ -245,6 +269,7 @@ impl Listen {
         self.received += delivery.events.len() as u64;
         self.complete_upto = self.complete_upto.max(Some(delivery.complete_upto));
         self.cursor = delivery.progress.map(|(cursor, _)| cursor);
+        self.origin = delivery.progress.map(|_| delivery.lineage.origin);
         let gap = match (delivery.has_missed, delivery.notifies, delivery.progress) {
             (true, ..) => Gap::Messages,
             (false, true, _) => Gap::Notifications,
@@ -257,6 +282,28 @@ impl Listen {
     /// Prepares the request that follows a failure.
     pub fn register_again(&mut self) {
         (self.registration, self.received) = (None, 0);
+    }
+}
+
+impl Successor {
+    /// The successor in a reply, if that is one.
+    pub fn from_reply(reply: &Reply) -> Option<Self> {
+        let Reply::Integer(number) = *reply else { return None };
+        let id = u32::try_from(number >> 1).ok()?;
+        Some(if number & 1 == 0 { Successor::Lower(id) } else { Successor::InPlace(id) })
+    }
+
+    pub(crate) fn to_reply(self) -> Reply {
+        Reply::Integer(match self {
+            Successor::Lower(id) => i64::from(id) << 1,
+            Successor::InPlace(id) => i64::from(id) << 1 | 1,
+        })
+    }
+
+    /// Whether a listener misses nothing if its last delivery had this lineage.
+    pub fn continues(self, last: Lineage) -> bool {
+        let (Successor::Lower(id) | Successor::InPlace(id)) = self;
+        id > 0 && id == last.final_for
     }
 }
 

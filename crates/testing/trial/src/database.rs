@@ -28,8 +28,8 @@ use crate::ranges::{self, RangeTrial};
 use crate::registry::Registry;
 use crate::slots::transactions::Profile;
 use crate::slots::{
-    self, Growth, PlannedStops, PubSub, Queues, Services, SlotTrial, Timed, Transactions,
-    WrongClocks,
+    self, Growth, PlannedStops, PubSub, Queues, Reshaping, Services, SlotTrial, Timed,
+    Transactions, WrongClocks,
 };
 use crate::testbed::Testbed;
 
@@ -38,6 +38,8 @@ const PURPOSE: u64 = 0x0077_686f_6c65;
 const REPLICAS: u32 = 3;
 /// The level of the earlier version in an upgrade. It has all features, and later levels change their formats.
 const UPGRADE_FROM: Level = Level(12);
+/// The first seed whose shards may merge. The runs of lower seeds are those that tests name.
+pub const RESHAPING_FROM: u64 = crate::reads::THRIFTY_READS_FROM + 1_000_000;
 /// The last level at which no replica keeps events for listeners.
 const WITHOUT_BACKLOGS: Level = Level(20);
 
@@ -85,6 +87,8 @@ struct Setting {
     upgrade_from: Option<Level>,
     /// Redis transactions across shards.
     has_transactions: bool,
+    /// Merges of Redis shards, and moves between loops.
+    has_reshaping: bool,
 }
 
 impl Setting {
@@ -115,6 +119,8 @@ impl Setting {
             has_timed: percent(30) && !has_wrong_clocks && !is_calm,
             upgrade_from: has_upgrade.then_some(if percent(70) { UPGRADE_FROM } else { LEVEL }),
             has_transactions: percent(40),
+            has_reshaping: seed >= RESHAPING_FROM
+                && Rng::for_purpose(seed, PURPOSE + 1).below(2) == 0,
         };
         if setting.loops > 1 && !has_upgrade && percent(50) {
             setting.loops = UNEQUAL_LOOPS;
@@ -211,6 +217,7 @@ fn describe_setting(seed: u64, setting: Setting) -> String {
         (setting.has_queues, ", queues"),
         (setting.has_timed, ", locks and expiry"),
         (setting.has_transactions, ", transactions"),
+        (setting.has_reshaping, ", merges"),
     ];
     text.extend(options.into_iter().filter_map(|(is_on, words)| is_on.then_some(words)));
     text.extend(setting.upgrade_from.map(|level| format!(", an upgrade from level {}", level.0)));
@@ -333,6 +340,11 @@ pub(crate) fn run(
             setting.upgrade_from.is_some(),
             RollingUpgrade::new(after_upgrade(level), testbed.versions.clone(), duties.is_some()),
         );
+    let parts = if setting.has_reshaping {
+        Reshaping::install(parts, mutants, duties.is_some())
+    } else {
+        parts
+    };
     let parts = addition.install(mutants, plan, &mut testbed, parts);
     let parts = duties.iter().fold(parts, |parts, it| it.install(&testbed, parts));
     testbed.run(parts, &|config| {

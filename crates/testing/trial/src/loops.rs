@@ -85,6 +85,7 @@ impl<W: Workload<Node>> InLoops<W> {
     fn answer(
         &mut self,
         (node, id): (NodeId, RequestId),
+        from: NodeId,
         mut response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
@@ -98,7 +99,9 @@ impl<W: Workload<Node>> InLoops<W> {
                 let state = clients.cluster().state(it).filter(|it| !it.directory().is_empty());
                 state?.host().loop_of_slot(slot.number())
             });
-            let right = home.map(|it| self.machines.node(machine, it.0 as usize));
+            // A loop that lags behind root may not know yet that it has got the slot.
+            let right =
+                home.map(|it| self.machines.node(machine, it.0 as usize)).filter(|it| *it != from);
             if let Some(next) =
                 right.and_then(|it| clients.ask(it, NodeRequest::new(DEFAULT_GROUP, body)))
             {
@@ -135,7 +138,7 @@ impl<W: Workload<Node>> Workload<Node> for InLoops<W> {
             return self.in_duties(clients, |it, clients| it.reply(node, id, response, clients));
         }
         let asked = self.passed_on.remove(&id).unwrap_or((node, id));
-        self.answer(asked, response, clients);
+        self.answer(asked, node, response, clients);
     }
 
     fn crashed(

@@ -10,6 +10,7 @@ mod clocks;
 mod growth;
 mod pubsub;
 mod queues;
+mod reshaping;
 mod scripts;
 pub mod services;
 mod stops;
@@ -61,6 +62,7 @@ pub(crate) use {
     growth::{Growth, unbalanced},
     pubsub::PubSub,
     queues::Queues,
+    reshaping::Reshaping,
     services::Services,
     stops::PlannedStops,
     timed::Timed,
@@ -120,6 +122,26 @@ pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
 pub fn judge_growth(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     let growth = Growth::new(plan.replay.seed, machines(plan));
     run(mutants, plan, Some(growth), Growth::configure, Ensemble::of)
+}
+
+/// Runs one plan in which shards merge, split and change their loops, and judges it. It has subscribers, and by turns
+/// transactions, blocked clients, or locks.
+pub fn judge_reshaping(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    let (seed, profile) = (plan.replay.seed, transactions::Profile::of(plan));
+    run(
+        mutants,
+        plan,
+        None,
+        |_| (),
+        |trial| {
+            let parts = Ensemble::of(trial)
+                .with(PubSub::new(plan.bounds.operations, machines(plan), false))
+                .with_if(seed % 4 < 2, Transactions::new(profile, mutants))
+                .with_if(seed % 4 == 2, Queues::new())
+                .with_if(seed % 4 == 3, Timed::new());
+            Reshaping::install(parts, mutants, false)
+        },
+    )
 }
 
 /// Runs the trial and another part.

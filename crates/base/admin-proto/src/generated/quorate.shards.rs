@@ -366,6 +366,9 @@ pub struct Shard {
     /// Whether the cluster has split it off its lower neighbour by itself. Any other boundary may be an operator's choice.
     #[prost(bool, tag = "26")]
     pub is_split_off_automatically: bool,
+    /// Whether it is to merge with a neighbour.
+    #[prost(bool, tag = "35")]
+    pub is_being_merged: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateRequest {
@@ -421,10 +424,16 @@ pub struct PlacementResponse {
     /// How fast each replica that moves is copied; 0 if only the nodes' limit for repairs holds.
     #[prost(uint64, tag = "16")]
     pub move_bytes_per_second: u64,
+    /// For how long small neighbours are quiet until they merge; 0 if none do. Missing if shards do not follow the load.
+    #[prost(uint32, optional, tag = "17")]
+    pub merge_after_seconds: ::core::option::Option<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigureRequest {
-    #[prost(oneof = "configure_request::Change", tags = "1, 2, 3, 4, 5, 6, 17, 18")]
+    #[prost(
+        oneof = "configure_request::Change",
+        tags = "1, 2, 3, 4, 5, 6, 17, 18, 19, 20, 21, 22"
+    )]
     pub change: ::core::option::Option<configure_request::Change>,
 }
 /// Nested message and enum types in `ConfigureRequest`.
@@ -450,7 +459,26 @@ pub mod configure_request {
         SplitLoad(u32),
         #[prost(uint64, tag = "18")]
         MoveBytesPerSecond(u64),
+        #[prost(uint32, tag = "19")]
+        MergeAfterSeconds(u32),
+        /// A Redis shard that is to merge into the one before it.
+        #[prost(uint32, tag = "20")]
+        Merge(u32),
+        /// A shard whose split or merge is to be cancelled. It may be decided already.
+        #[prost(uint32, tag = "21")]
+        Cancel(u32),
+        #[prost(message, tag = "22")]
+        MoveToLoop(super::LoopMove),
     }
+}
+/// A new Redis shard is to take the place of one, in another event loop.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoopMove {
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// The data loop, counted from 0. A node with fewer data loops counts round.
+    #[prost(uint32, tag = "2")]
+    pub data_loop: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigureResponse {}

@@ -456,13 +456,17 @@ impl Shared {
         let record = sealed.iter().rev().find_map(|it| it.memtable.get(RECORD_KEY)?.as_ref());
         if record.is_some() {
             spare_record::remove(&self.tree.tree_dir)?;
+            self.tree.orders.set_record_changing(true);
         }
-        self.write_tables(&sealed)?;
+        self.write_tables(&sealed, record.is_some())?;
         if let Some(record) = record {
             spare_record::write(&self.tree.tree_dir, record);
         }
         self.tree.observer.tell(began.elapsed());
         let mut state = self.publish();
+        if record.is_some_and(|it| *it == sharing::encode(state.tables.dropped())) {
+            self.tree.orders.set_record_changing(false);
+        }
         state.sealed.drain(..sealed.len());
         state.durable = upto;
         state.flushing.error = None;
@@ -470,7 +474,7 @@ impl Shared {
     }
 
     /// Writes memtables to one run of tables, which the tree adopts atomically and durably.
-    fn write_tables(&self, sealed: &[Sealed]) -> Result<()> {
+    fn write_tables(&self, sealed: &[Sealed], has_record: bool) -> Result<()> {
         let everything = (Bound::Unbounded, Bound::Unbounded);
         let sources = sealed.iter().rev().map(|sealed| -> Box<dyn Iterator<Item = _>> {
             Box::new(sealed.memtable.ascending(&everything).map(Ok))
@@ -497,10 +501,11 @@ impl Shared {
             })
         });
         // A flush that has failed may have left values on the disk that the tree does not know of.
-        let has_failed = lock(&self.state).flushing.error.is_some();
+        // The tombstones of a reopened range must outlast the older ones, which a merge may be discarding.
+        let keeps_all = has_record || lock(&self.state).flushing.error.is_some();
         let mut filter = TombstoneFilter::over(Tables::of(&self.tree), resources.steps.clone());
         let changes = changes.filter(move |change| match change {
-            Ok(change) if change.is_tombstone() => has_failed || filter.keeps(&change.key.user_key),
+            Ok(change) if change.is_tombstone() => keeps_all || filter.keeps(&change.key.user_key),
             _ => true,
         });
         let tables = write_tables(&self.tree, changes)?;

@@ -6,8 +6,12 @@
 //!
 //! *Dropping.* One record, under [`RECORD_KEY`], lists the dropped ranges. It is written as a batch, so it becomes durable in its
 //! turn and has the tables' checksums. Reads skip the ranges from that batch on. Merges discard their entries only once the
-//! record is in a table, because a crash before that must find all keys. No key may return to a dropped range, so a merge needs
-//! no tombstone to keep older values hidden. A file has a second copy of the record (`spare_record`).
+//! record is in a table, because a crash before that must find all keys. No key is written to a dropped range, so a merge
+//! needs no tombstone to keep older values hidden. A file has a second copy of the record (`spare_record`).
+//!
+//! *Reopening.* One batch takes a range out of the record, and has a tombstone for each key that is left there. That includes
+//! deleted keys, because a merge that is running may discard their earlier tombstones. While a new record is being flushed, no
+//! merge discards anything: it might meet the keys that were written after that record.
 //!
 //! *Space.* The bytes of dropped ranges do not count in [`Size::disk_bytes`](crate::Size::disk_bytes), so a shared table counts
 //! once in the sum of both engines. They are garbage, and a tree with a quarter of garbage is rewritten (`garbage`).
@@ -43,11 +47,32 @@ impl LsmEngine {
         // The rows now have a change that is newer than all views. So no view takes a removed row for a missing key.
         let written = self.write(&mut batch);
         self.rows.iter().for_each(|rows| rows.remove(dropped.clone()));
+        self.set_dropped(dropped);
+        written
+    }
+
+    /// See [`AnyEngine::reopen_range`](crate::AnyEngine::reopen_range).
+    pub(crate) fn reopen_range(&mut self, range: &Range<Bytes>) -> Result<BatchNumber> {
+        let bounds = (Bound::Included(range.start.clone()), Bound::Excluded(range.end.clone()));
+        let mut batch = Batch::default();
+        for change in Merge::new(self.now.all_sources(&bounds, true), true) {
+            batch.delete(Bytes::copy_from_slice(&change?.0));
+        }
+        let dropped = with_record(&self.now.dropped.without(range), &[]);
+        batch.put(RECORD_KEY, encode(&dropped));
+        // The removal of the range's rows may still be running, and would take the rows of new keys too.
+        self.rows = None;
+        let written = self.write(&mut batch);
+        self.set_dropped(dropped);
+        self.reopen_rows();
+        Ok(written)
+    }
+
+    fn set_dropped(&mut self, dropped: Dropped) {
         let cached = std::mem::replace(&mut self.now.ranges, self.share.open());
         self.background.retire(Retired { ranges: vec![cached], ..Retired::default() });
         self.kept_bytes = self.now.tables.disk_bytes() - bytes_in(&self.now.tables, &dropped);
         self.now.dropped = dropped;
-        written
     }
 
     /// See [`AnyEngine::inherit`](crate::AnyEngine::inherit).

@@ -49,6 +49,8 @@ pub(super) struct Orders {
     merged_from: AtomicU64,
     /// The ranges that the next merge discards.
     dropped: Mutex<Dropped>,
+    /// Whether the tables may have a newer record of those ranges, so that no merge may discard any.
+    is_record_changing: AtomicBool,
 }
 
 impl Orders {
@@ -87,6 +89,11 @@ impl Orders {
     /// Says which ranges are durably dropped.
     pub(super) fn discard(&self, dropped: &Dropped) {
         lock(&self.dropped).clone_from(dropped);
+    }
+
+    /// Says whether a flush is replacing the record of the dropped ranges.
+    pub(super) fn set_record_changing(&self, is_changing: bool) {
+        self.is_record_changing.store(is_changing, Ordering::SeqCst);
     }
 
     /// Notes how long it took to fill a memtable.
@@ -218,7 +225,10 @@ impl Factory for MergeInSteps {
         let orders = self.orders.clone();
         let first = orders.merged_from.load(Ordering::Relaxed);
         let steps = Steps::new(orders.rate(MERGE_SPEED), self.tables.clone(), first);
-        let dropped = lock(&orders.dropped).clone();
+        let dropped = match orders.is_record_changing.load(Ordering::SeqCst) {
+            true => Dropped::default(),
+            false => lock(&orders.dropped).clone(),
+        };
         Box::new(Merging { orders, mergers: self.mergers.clone(), steps, dropped })
     }
 }

@@ -1,13 +1,14 @@
 //! Finds the event loop for a request, and makes sure that the loop knows what the request's client has seen.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicU8, AtomicU64};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use quorate_multiraft::directory::SLOTS;
-use quorate_multiraft::{EventLoop, layout};
+use quorate_core::lock;
+use quorate_multiraft::directory::{Directory, Kind};
+use quorate_multiraft::{EventLoop, LoopLayout, layout};
 use quorate_root::error::Error;
 use tokio::sync::watch;
 
@@ -31,10 +32,29 @@ pub(crate) struct LoopState {
     /// The unread and the invalid messages of the loops beside the first.
     pub(crate) unusable: [AtomicU64; 2],
     pub(crate) changes: LoopChanges,
-    /// The loop of each slot. It never changes in a run.
-    of_slots: OnceLock<Box<[u8]>>,
+    /// The loop of each slot, and the version of the directory that says so.
+    of_slots: OnceLock<Box<[AtomicU8]>>,
+    slots_version: Mutex<u64>,
     of_guest: OnceLock<EventLoop>,
     shard_elections: OnceLock<Arc<AtomicU64>>,
+}
+
+impl LoopState {
+    fn place_slots(&self, layout: &LoopLayout, directory: &Directory) {
+        let mut version = lock(&self.slots_version);
+        if *version >= directory.version {
+            return;
+        }
+        *version = directory.version;
+        let mut homes = Vec::new();
+        for shard in directory.shards() {
+            let home = layout.of_shard(directory, Kind::SLOTS, shard);
+            homes.resize(usize::from(*shard.slots().end()) + 1, home.0 as u8);
+        }
+        let table =
+            self.of_slots.get_or_init(|| homes.iter().copied().map(AtomicU8::new).collect());
+        table.iter().zip(homes).for_each(|(known, home)| known.store(home, Relaxed));
+    }
 }
 
 impl LocalNode {
@@ -80,9 +100,22 @@ impl LocalNode {
                 .ok_or(Error::NoLeader)?;
             of_guest.get_or_init(|| layout.of_guest());
             if !directory.is_empty() {
-                of_slots.get_or_init(|| {
-                    (0..SLOTS).map(|it| layout.of_slot(&directory, it).0 as u8).collect()
-                });
+                self.loop_state().place_slots(&layout, &directory);
+            }
+            Ok(())
+        })
+    }
+
+    /// As [`LocalNode::find_loops`], and follows the slots that have gone to other loops since.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn follow_slots(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            self.find_loops().await?;
+            let ClusterView { directory, layout, .. } = self.cluster(false).await?;
+            if let Some(layout) = layout.filter(|_| !directory.is_empty()) {
+                self.loop_state().place_slots(&layout, &directory);
             }
             Ok(())
         })
@@ -92,7 +125,7 @@ impl LocalNode {
     #[inline]
     pub fn loop_of_slot(&self, slot: u16) -> EventLoop {
         let number = self.loop_state().of_slots.get().and_then(|it| it.get(usize::from(slot)));
-        number.map_or(EventLoop::FIRST, |it| EventLoop(u32::from(*it)))
+        number.map_or(EventLoop::FIRST, |it| EventLoop(it.load(Relaxed).into()))
     }
 
     /// The loop of the guest machine; the first loop until the others run.

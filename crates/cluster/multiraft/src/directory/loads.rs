@@ -24,19 +24,6 @@ impl Directory {
         members
     }
 
-    /// The next directory, in which a shard is to be split for its size or its load. See [`Directory::plan_split`].
-    pub fn plan_automatic_split(
-        &self,
-        group: GroupId,
-        at: Option<u16>,
-    ) -> Result<Directory, &'static str> {
-        let mut next = self.plan_split(group, at)?;
-        next.change_shard(group, &mut |shard| {
-            shard.plan.iter_mut().for_each(|it| it.is_automatic = true)
-        });
-        Ok(next)
-    }
-
     /// Whether the operator lets busy shards split.
     pub(crate) fn splits_by_load(&self) -> bool {
         self.placement()

@@ -39,6 +39,9 @@ pub struct Placement {
     /// How many bytes a second each copy for a move may take; 0 if only the node's limit holds. Since level 21.
     #[prost(uint64, tag = "16")]
     pub move_bytes_per_second: u64,
+    /// For how many seconds neighbours are quiet until they merge, if an operator has chosen it; 0 if none do. Since level 21.
+    #[prost(uint32, optional, tag = "17")]
+    pub merge_after_seconds: Option<u32>,
 }
 
 /// What an operator can change about placement.
@@ -60,6 +63,14 @@ pub enum PlacementChange {
     Undrain(NodeId),
     /// The balancer may again move the replicas of a shard that was moved by hand, or assigned.
     Unpin(GroupId),
+    /// Sets [`Placement::merge_after_seconds`].
+    MergeAfter(u32),
+    /// See [`Directory::plan_merge`].
+    Merge(GroupId),
+    /// See [`Directory::plan_cancellation`].
+    Cancel(GroupId),
+    /// See [`Directory::plan_loop_move`].
+    MoveToLoop(GroupId, u32),
 }
 
 impl Placement {
@@ -126,6 +137,10 @@ impl Directory {
             PlacementChange::SplitBytes(bytes) => placement.split_bytes = bytes,
             PlacementChange::SplitLoad(load) => placement.split_load = Some(load),
             PlacementChange::MoveRate(bytes) => placement.move_bytes_per_second = bytes,
+            PlacementChange::MergeAfter(seconds) => placement.merge_after_seconds = Some(seconds),
+            PlacementChange::Merge(group) => return self.plan_merge(group),
+            PlacementChange::Cancel(group) => return self.plan_cancellation(group),
+            PlacementChange::MoveToLoop(group, to) => return self.plan_loop_move(group, to),
             PlacementChange::Drain(node) => {
                 root.get(node).ok_or("draining a node that is no member")?;
                 placement.draining.retain(|other| *other != node.0);
@@ -351,6 +366,7 @@ impl ShardEntry {
             leader: self.preferred_leader(),
             is_pinned: self.is_pinned(),
             is_splitting: self.plan.is_some()
+                || self.merge.is_some()
                 || self.halves.is_some()
                 || self.parent != 0
                 || self.recovery.is_some()

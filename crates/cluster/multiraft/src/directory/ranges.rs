@@ -156,6 +156,13 @@ impl Directory {
         Some(next)
     }
 
+    /// The next directory, without the planned split of a range. Volumes of its halves may be left, so their groups stay used.
+    pub(super) fn without_halves(&self, group: GroupId) -> Directory {
+        let mut next = Directory { cancelled_range: self.youngest_range(), ..self.successor() };
+        next.change_shard(group, &mut |shard| shard.halves = None);
+        next
+    }
+
     /// The next directory, in which the planned split of a range is made.
     pub fn complete_range_split(
         &self,
@@ -247,8 +254,7 @@ impl Directory {
             .iter()
             .flat_map(ShardEntry::groups)
             .map(|group| group.0)
-            .max()
-            .unwrap_or(RANGE_GROUPS.start)
+            .fold(RANGE_GROUPS.start.max(self.cancelled_range), u32::max)
     }
 
     /// The next directory, without the parents whose children are all established; none if there is no such parent.
@@ -312,6 +318,7 @@ impl ShardEntry {
     /// Whether it is neither being split or recovered, nor beginning, nor moving.
     pub fn is_idle(&self) -> bool {
         self.plan.is_none()
+            && self.merge.is_none()
             && self.halves.is_none()
             && self.recovery.is_none()
             && self.parent == 0

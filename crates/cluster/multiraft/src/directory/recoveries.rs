@@ -102,7 +102,7 @@ impl Directory {
         Ok(Directory { recovered: Some(Floor { first_index, last_token }), ..self.clone() })
     }
 
-    /// Gives a shard a new group, and cancels its split or move. Returns the group, and the token above which its own begin.
+    /// Gives a shard a new group, and cancels its split, merge or move. Returns the group, and the token above which its own begin.
     pub(crate) fn begin_recovery(
         &mut self,
         old: GroupId,
@@ -117,6 +117,9 @@ impl Directory {
         let unnamed = if RANGE_GROUPS.contains(&old.0) { Kind::RANGES } else { Kind::SLOTS };
         let kind = self.partition_of(old).map_or(unnamed, |(it, _)| it.kind());
         self.note_recovery(old, kind);
+        if let Some(merge) = self.placed_shard(old)?.merge() {
+            self.forget_merge(merge.id);
+        }
         let shard = self.placed_shard(old)?;
         let kept: SortedSet<u32> = shard.ancestry().chain(source).map(|it| it.0).collect();
         let (kept, copied) = (kept.into_iter().collect(), source.map(|it| it.0));
@@ -129,6 +132,7 @@ impl Directory {
             nodes: vec![member.node],
             bytes: shard.bytes,
             is_split_off_automatically: shard.is_split_off_automatically,
+            data_loop: shard.data_loop,
             assignment: shard.assignment.clone(),
             epoch_base: shard.next_epoch_base(kind, 0),
             recovery: Some(Recovery { member, copied, kept, floor }),
@@ -136,6 +140,11 @@ impl Directory {
         };
         self.change_shard(old, &mut |shard| shard.clone_from(&new));
         Some((GroupId(group), floor.last_token))
+    }
+
+    /// Has a shard whose recovery has just begun run in the data loop of its source.
+    pub(crate) fn recover_in_loop(&mut self, group: GroupId, data_loop: u32) {
+        self.change_shard(group, &mut |shard| shard.data_loop = Some(data_loop));
     }
 
     /// The next directory, in which these shards are recovered. Their former groups are dropped.

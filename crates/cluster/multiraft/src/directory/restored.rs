@@ -1,7 +1,7 @@
 //! The directory of a cluster that begins with a backup.
 //!
 //! The states of a backup may be older or newer than its directory, and a state knows best which slots it has. So a new shard
-//! begins wherever the directory or a state has a boundary. It gets the state that covers it and was split off last.
+//! begins wherever the directory or a state has a boundary. It gets the state that covers it and has got its slots last.
 //!
 //! Ranges have no states: a backup has their keys in one piece. They keep the boundaries that the directory has.
 
@@ -84,6 +84,7 @@ impl Directory {
                 last_slot,
                 bootstrap: None,
                 is_split_off_automatically,
+                data_loop: old.and_then(|it| it.data_loop),
                 ..entry
             };
             next.shards.push(entry.clone());
@@ -199,8 +200,7 @@ impl Directory {
         let piece = |(start, end): (&u32, u32)| {
             let covering =
                 owned.clone().filter(|(first, last, _)| (*first..=*last).contains(start));
-            // A later group has come from an earlier one, by a split or a recovery.
-            let newest = covering.max_by_key(|(first, _, at)| (states[*at].group, *first));
+            let newest = covering.max_by_key(|(first, _, at)| (states[*at].slots_since(), *first));
             (*start..=end - 1, newest.map(|(.., at)| at))
         };
         starts.iter().zip(ends).map(piece).collect()

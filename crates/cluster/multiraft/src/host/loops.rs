@@ -1,5 +1,7 @@
 //! Which shards belong to this event loop, by the node's [layout](crate::layout).
 
+use quorate_core::GroupId;
+
 use super::{Context, Host, Owners, Signal};
 use crate::directory::{Kind, ShardEntry};
 use crate::{EventLoop, LoopLayout};
@@ -46,6 +48,12 @@ impl Host {
     /// Whether this loop routes a shard's requests, and hosts its replica if the node has one.
     pub fn is_home_of(&self, kind: Kind, shard: &ShardEntry) -> bool {
         self.loop_of(kind, shard) == Some(self.config.event_loop)
+    }
+
+    /// Whether the directory has a group, and it belongs to another loop.
+    pub(crate) fn is_in_other_loop(&self, group: GroupId) -> bool {
+        let home = self.layout().and_then(|it| it.of_group(&self.directory, group));
+        home.is_some_and(|home| home != self.config.event_loop)
     }
 
     /// Whether this loop runs the guest machine.

@@ -1,8 +1,8 @@
 //! Follows the shards whose load keeps an event loop busy. Those of slots split, and those that cannot be divided are named.
 //!
 //! A split costs its clients speed wherever a transaction then spans both halves. So a shard splits only if that lets another
-//! member relieve its leader, and a move of the whole shard would not. Both halves of a split stay in one event loop, so another
-//! loop of the same node is no reason for a split.
+//! member relieve its leader, and a move of the whole shard would not. `loops.rs` does the same for the event loops of one
+//! member.
 
 use quorate_core::{GroupId, NodeId, SortedMap};
 
@@ -14,7 +14,7 @@ use crate::health::{NodeReport, ReplicaReport};
 pub const SPLIT_LOAD: u32 = 20_000;
 
 /// For how many windows in a row a shard is busy until it may split, and until it may be named.
-const SPLIT_WINDOWS: u32 = 2;
+pub(super) const SPLIT_WINDOWS: u32 = 2;
 const HOT_WINDOWS: u32 = 3;
 /// The most splits that one window begins.
 const SPLITS_MAX: usize = 4;
@@ -126,7 +126,7 @@ impl BusyShards {
                 .0
                 .get(&shard.group())
                 .filter(|it| it.windows >= SPLIT_WINDOWS && !shard.is_pinned());
-            // A split waits for the votes of all replicas, and cannot be cancelled.
+            // A split waits for the votes of all replicas.
             let busy = busy.filter(|_| shard.nodes().all(|node| is_sound(survey, node, shard)));
             due.extend(busy.and_then(|it| {
                 Some((u64::from(it.load), shard.group(), leader, it.dividing_slot?))
@@ -156,14 +156,13 @@ impl BusyShards {
 }
 
 /// The load that makes a shard busy. An operator who forbids splits is still told of hot keys.
-fn split_load(directory: &Directory, settings: &LoadSettings) -> u32 {
+pub(super) fn split_load(directory: &Directory, settings: &LoadSettings) -> u32 {
     let chosen = directory.placement().and_then(|it| it.split_load).filter(|load| *load > 0);
     chosen.unwrap_or(settings.split_load)
 }
 
-fn is_sound(survey: &Survey<'_>, node: NodeId, shard: &ShardEntry) -> bool {
-    let Some(NodeReport::Replicas(replicas)) = survey.nodes.get(&node) else { return false };
-    replicas.iter().any(|it| it.group == shard.group().0 && it.is_sound)
+pub(super) fn is_sound(survey: &Survey<'_>, node: NodeId, shard: &ShardEntry) -> bool {
+    survey.report(node, shard.group()).is_some_and(|it| it.is_sound)
 }
 
 fn load_in(loads: &SortedMap<GroupId, u32>, shard: &ShardEntry) -> u64 {

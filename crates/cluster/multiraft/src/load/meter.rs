@@ -9,8 +9,10 @@ use std::time::Duration;
 use quorate_core::{GroupId, NodeId, SortedMap, SortedSet};
 
 use super::busy::{BusyShards, HotShard, SPLIT_LOAD};
+use super::loops::{BusyLoops, LoopMove};
+use super::quiet::QuietShards;
 use crate::directory::Directory;
-use crate::health::NodeReport;
+use crate::health::{NodeReport, ReplicaReport};
 
 /// For how many windows in a row a rise must have been seen.
 const RISE_WINDOWS: u32 = 2;
@@ -57,6 +59,8 @@ pub struct LoadMeter {
     falls: u32,
     busy: BusyShards,
     hot: Vec<HotShard>,
+    loops: BusyLoops,
+    quiet: QuietShards,
 }
 
 /// The counters at the beginning of a window.
@@ -74,6 +78,9 @@ pub struct LoadChange {
     loads: Vec<(GroupId, u32)>,
     disks: Vec<(NodeId, u64)>,
     splits: Vec<(GroupId, u16)>,
+    loop_moves: Vec<LoopMove>,
+    /// The upper shards.
+    merges: Vec<GroupId>,
 }
 
 /// The measured and the recorded load of some shards.
@@ -106,6 +113,14 @@ impl Default for LoadSettings {
     }
 }
 
+impl<'a> Survey<'a> {
+    /// What a node has reported of its replica of a shard.
+    pub(super) fn report(&self, node: NodeId, group: GroupId) -> Option<&'a ReplicaReport> {
+        let NodeReport::Replicas(replicas) = self.nodes.get(&node)? else { return None };
+        replicas.iter().find(|it| it.group == group.0)
+    }
+}
+
 impl LoadMeter {
     /// Its first window begins with the first survey that it sees.
     pub fn new(settings: LoadSettings) -> Self {
@@ -116,6 +131,8 @@ impl LoadMeter {
             falls: 0,
             busy: BusyShards::default(),
             hot: Vec::new(),
+            loops: BusyLoops::default(),
+            quiet: QuietShards::default(),
         }
     }
 
@@ -153,6 +170,11 @@ impl LoadMeter {
         } else if !has_risen && directory.splits_by_load() {
             change.splits = self.busy.take_splits(directory, survey, &loads, &self.settings);
         }
+        // Other members come first, because the balancer may be about to move leaders for these loads.
+        let may_move = !has_risen && change.is_empty() && directory.splits_by_load();
+        change.loop_moves =
+            self.loops.take_moves(directory, survey, &loads, (&self.settings, may_move));
+        change.merges = self.quiet.take_merges(directory, survey, &loads, (&self.settings, now));
         Some(change)
     }
 
@@ -265,6 +287,16 @@ impl LoadChange {
         for (group, at) in self.splits.iter().filter(|_| directory.splits_by_load()) {
             // The shard may have changed since the window.
             next = next.plan_automatic_split(*group, Some(*at)).unwrap_or(next);
+        }
+        for loop_move in self.loop_moves.iter().filter(|_| directory.splits_by_load()) {
+            next = loop_move.plan(&next).unwrap_or(next);
+        }
+        for upper in &self.merges {
+            let is_free = |it: &Directory| {
+                let mut merges = it.merges().filter(|(.., shard)| shard.group() == *upper);
+                merges.all(|(_, lower, upper)| !lower.is_pinned() && !upper.is_pinned())
+            };
+            next = next.plan_merge(*upper).ok().filter(is_free).unwrap_or(next);
         }
         next.version = directory.version;
         (next != *directory).then(|| next.successor())

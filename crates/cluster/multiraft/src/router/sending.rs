@@ -8,6 +8,7 @@ use quorate_raft::Index;
 
 use super::{Access, Forward, Inquiry, Outcome, Relay, Router, Sender};
 use crate::activity::Activity;
+use crate::directory::Kind;
 use crate::erased::{AnyCommand, AnyEvent, Opaque};
 use crate::host::Leader;
 use crate::{Context, Failure, Host, Shards, Timer};
@@ -152,9 +153,15 @@ impl Shards {
         let Some(group) = self.model.locate(&open.caller, cx.host.directory(), self) else {
             return self.events.push_back(AnyEvent::Finished(open.caller, Err(Failure::NoShard)));
         };
+        // A leader tells repeated writes by their ids, so only one loop of a node may send to a shard.
+        let is_elsewhere = self.kind == Kind::SLOTS && cx.host.is_in_other_loop(group);
+        if is_elsewhere && cx.host.directory().shard(group).is_some() {
+            self.model.take_back(&mut open.caller, &open.command);
+            return self.events.push_back(AnyEvent::Finished(open.caller, Err(Failure::NoShard)));
+        }
         self.router.last_open += 1;
         let (id, me) = (id.unwrap_or(self.router.last_open), self.config.raft.me);
-        open.attempt = self.choose(id, group, &open, cx.host).map(|to| {
+        open.attempt = self.choose(id, group, &open, cx.host).filter(|_| !is_elsewhere).map(|to| {
             open.hops += 1;
             open.guessed = Some(to.node).filter(|_| to.term == 0).or(open.guessed);
             let is_recorded =

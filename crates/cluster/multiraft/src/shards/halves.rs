@@ -75,7 +75,14 @@ impl Shards {
     fn is_first_candidate(&self, group: GroupId, parent: GroupId, host: &Host) -> bool {
         match host.directory().shard(group).and_then(ShardEntry::preferred_leader) {
             Some(node) => node == self.config.raft.me,
-            None => self.raft(parent).is_some_and(|raft| raft.is_leader()),
+            None => match self.raft(parent) {
+                Some(raft) => raft.is_leader(),
+                // The parent is in another event loop.
+                None => {
+                    host.directory().shard(parent).and_then(ShardEntry::preferred_leader)
+                        == Some(self.config.raft.me)
+                }
+            },
         }
     }
 }

@@ -133,6 +133,8 @@ impl Shards {
     pub(super) fn follow_directory(&mut self, cx: &mut Context<'_>) {
         let directory = cx.host.directory().clone();
         self.unread = None;
+        self.place_among_loops =
+            cx.host.layout().and_then(|it| it.place_among_data_loops(self.config.event_loop));
         self.follow_recoveries(&directory, cx);
         // The volume of a recovery may be half made, unless its replica has run.
         let is_whole = |shard: &ShardEntry, group| {

@@ -374,6 +374,10 @@ impl<M: Model> AnyModel for WithOptions<M> {
         M::locate(cast(&*caller.0), directory, shards)
     }
 
+    fn take_back(&self, caller: &mut Opaque, command: &AnyCommand) {
+        M::take_back(cast_mut(&mut *caller.0), cast(&**command));
+    }
+
     fn is_redirect(&self, caller: &mut Opaque, reply: &Opaque) -> bool {
         M::is_redirect(cast_mut(&mut *caller.0), cast(&*reply.0))
     }

@@ -32,7 +32,8 @@ impl Collector for SlotMetrics {
         let all = || self.shards.iter();
         let here = || all().filter(|shard| shard.nodes.contains(&self.member));
         let leads = |shard: &ShardStatus| shard.leader == Some(self.member);
-        let changing = all().filter(|shard| shard.is_moving || shard.is_being_split);
+        let changing =
+            all().filter(|shard| shard.is_moving || shard.is_being_split || shard.is_being_merged);
         let leaderless = here().filter(|shard| shard.leader.is_none());
         for (name, help, count) in [
             ("quorate_shards", "Shards of the Redis keyspace", all().count()),

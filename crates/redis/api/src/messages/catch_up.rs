@@ -37,6 +37,11 @@ impl CatchUps {
         self.finished.send_modify(|links| links.extend([(link, number)]));
     }
 
+    /// Stops waiting for a link that has ended.
+    pub(crate) fn forget(&self, link: Slot) {
+        self.finished.send_modify(|links| _ = links.remove(&link));
+    }
+
     /// Stops waiting for the links that have not finished a catch-up, until they finish one.
     pub(crate) fn give_up(&self, number: u64) {
         self.finished.send_modify(|links| links.retain(|_, finished| *finished >= number));

@@ -3,6 +3,8 @@
 //! Each shard has a link, which runs while a topic needs it. A change of the subscriptions gets a *version*. It is confirmed once
 //! every shard that it concerns has taken it in; only then is the client told that it has subscribed.
 //! A subscription gets no message that a shard had before that version, not even in a replay.
+//!
+//! Before a merge, the link of the lower shard subscribes to the sharded channels of the upper one too. The upper link then ends.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
@@ -37,6 +39,8 @@ const TOPIC_COPIES: usize = 4;
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 /// How long a reply waits for the invalidations of a shard.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
+/// How long the link of a frozen shard waits for the link before it. The shard waits for about as long.
+const PREPARED_WITHIN: Duration = Duration::from_secs(1);
 /// The channel on which clients of RESP2 get redirected invalidations. These do not come from a shard.
 pub(crate) const INVALIDATIONS: &str = "__redis__:invalidate";
 
@@ -85,6 +89,10 @@ struct Subscription {
 
 struct Link {
     slots: SlotRange,
+    /// It has the topics of the slots up to this one too, because their shard was about to merge into its own.
+    reach: Slot,
+    /// The oldest unconfirmed version of a link that it has taken over, until its next request has those topics.
+    adopted: Option<u64>,
     /// Tells its task of changes, while one runs.
     task: Option<Arc<Notify>>,
     /// The topics that have changed since its last request.
@@ -105,18 +113,27 @@ pub(crate) struct Update {
 
 impl Link {
     fn new(slots: SlotRange) -> Self {
-        Link { slots, task: None, changed: SortedSet::new(), unconfirmed: None, is_lost: false }
+        let (reach, changed) = (slots.last, SortedSet::new());
+        Link { slots, reach, adopted: None, task: None, changed, unconfirmed: None, is_lost: false }
     }
 
-    /// Removes the slots after `last` from the link, and returns them.
-    fn cut_after(&mut self, last: Slot) -> Option<SlotRange> {
+    /// Removes the slots after `last` from the link, and returns a link for them.
+    fn cut_after(&mut self, last: Slot) -> Option<Link> {
         let rest = SlotRange::new(last.next()?, self.slots.last)?;
         self.slots = SlotRange::new(self.slots.first, last)?;
-        Some(rest)
+        Some(Link { reach: std::mem::replace(&mut self.reach, last), ..Link::new(rest) })
+    }
+
+    fn reached_slots(&self) -> SlotRange {
+        SlotRange { first: self.slots.first, last: self.reach }
+    }
+
+    fn oldest_unconfirmed(&self) -> Option<u64> {
+        self.unconfirmed.into_iter().chain(self.adopted).min()
     }
 
     fn has(&self, topic: &Topic) -> bool {
-        topic.slot().is_none_or(|slot| self.slots.contains(slot))
+        topic.slot().is_none_or(|slot| self.reached_slots().contains(slot))
     }
 }
 
@@ -272,7 +289,11 @@ impl Hub {
 
     fn note_confirmed(&self, table: &Table) {
         let behind = |link: &Link| {
-            Some(Behind { slots: link.slots, oldest: link.unconfirmed?, is_lost: link.is_lost })
+            Some(Behind {
+                slots: link.reached_slots(),
+                oldest: link.oldest_unconfirmed()?,
+                is_lost: link.is_lost,
+            })
         };
         let now = table.links.values().filter_map(behind).collect();
         self.behind.send_if_modified(|known| std::mem::replace(known, now) != *known);
@@ -294,6 +315,7 @@ impl Hub {
         let Table { topics, links, version, .. } = &mut *guard;
         let link = links.get_mut(&first)?;
         let mut changed = std::mem::take(&mut link.changed);
+        (link.unconfirmed, link.adopted) = (link.oldest_unconfirmed(), None);
         let is_subscribed = topics.keys().any(|topic| link.has(topic));
         if (registers || changed.is_empty()) && !is_subscribed {
             *link = Link::new(link.slots);
@@ -324,19 +346,67 @@ impl Hub {
     ) {
         let mut table = lock(&self.table);
         let Some(link) = table.links.get_mut(&first) else { return };
-        let unconfirmed = link.unconfirmed;
+        let unconfirmed = link.oldest_unconfirmed();
         link.is_lost = false;
-        if unconfirmed.is_some_and(|oldest| oldest <= version) {
+        if link.unconfirmed.is_some_and(|oldest| oldest <= version) {
             link.unconfirmed = (!link.changed.is_empty()).then_some(version + 1);
         }
         if let Some(rest) = link.cut_after(last) {
-            let mut link = Link { unconfirmed, ..Link::new(rest) };
+            let mut link = Link { unconfirmed, ..rest };
             self.start(&mut link, served);
-            table.links.insert(rest.first, link);
+            table.links.insert(link.slots.first, link);
         }
         if unconfirmed.is_some() {
             self.note_confirmed(&table);
         }
+    }
+
+    /// A link's shard is frozen. Has the link before it subscribe to its sharded channels, and returns whether that is confirmed.
+    pub(crate) async fn prepare_merge(self: &Arc<Self>, first: Slot) -> bool {
+        let (version, topics) = {
+            let mut table = lock(&self.table);
+            let topics = self.extend_lower_link(&mut table, first);
+            let version = table.note_changes(&topics);
+            self.note_confirmed(&table);
+            (version, topics)
+        };
+        // Only the lower link can confirm now, because the caller is the task of the upper one.
+        let lags =
+            |it: &Behind| it.slots.first < first && it.slots.last >= first && it.oldest <= version;
+        let mut behind = self.behind.subscribe();
+        let confirmed = behind.wait_for(|all| topics.is_empty() || !all.iter().any(lags));
+        timeout(PREPARED_WITHIN, confirmed).await.is_ok()
+    }
+
+    /// A link's shard has merged. The link before it takes its slots and its unconfirmed subscriptions.
+    pub(crate) fn end_link(self: &Arc<Self>, first: Slot) {
+        let mut table = lock(&self.table);
+        let topics = self.extend_lower_link(&mut table, first);
+        let Some(upper) = table.links.remove(&first) else { return };
+        if let Some((_, lower)) = table.links.range_mut(..first).next_back() {
+            lower.slots.last = upper.slots.last;
+            if let Some(task) = lower.task.as_ref().filter(|_| !topics.is_empty()) {
+                lower.adopted = lower.adopted.into_iter().chain(upper.oldest_unconfirmed()).min();
+                lower.changed.extend(topics);
+                task.notify_one();
+            }
+        }
+        self.catch_ups.forget(first);
+        self.note_confirmed(&table);
+    }
+
+    /// Lets the link before another reach as far as that one. Returns the sharded channels of those slots.
+    fn extend_lower_link(self: &Arc<Self>, table: &mut Table, first: Slot) -> SortedSet<Topic> {
+        let mut links = table.links.range_mut(..=first).rev().map(|(_, link)| link);
+        let Some((upper, lower)) = links.next().zip(links.next()) else { return SortedSet::new() };
+        lower.reach = lower.reach.max(upper.reach);
+        let sharded = table.topics.range(Topic::first(TopicKind::ShardChannel)..);
+        let topics: SortedSet<Topic> =
+            sharded.map(|it| it.0).filter(|it| upper.has(it)).cloned().collect();
+        if !topics.is_empty() {
+            self.start(lower, None);
+        }
+        topics
     }
 
     /// Gives events to the clients that want them. Messages are only for the subscriptions up to a version.
@@ -429,7 +499,7 @@ impl Table {
                 && link.task.is_none()
                 && let Some(rest) = link.cut_after(last)
             {
-                self.links.insert(rest.first, Link::new(rest));
+                self.links.insert(rest.slots.first, rest);
             }
         }
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_frontend::tasks;
-use quorate_redis::message::{Delivery, Gap, Listen, Message};
+use quorate_redis::message::{Delivery, Gap, Lineage, Listen, Message, Successor};
 use quorate_redis::{Reply, Slot};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -44,6 +44,7 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, inherited: Option
     let (mut heard, mut flushed, mut failures) = (Instant::now(), Instant::now(), 0_u32);
     // The number of the last catch-up that has ended, and of the catch-up in flight.
     let (mut asked, mut caught_up, mut in_flight) = (hub.catch_ups.asked(), 0, None::<u64>);
+    let mut lineage = Lineage::default();
     loop {
         let (registers, wanted) = (request.registration.is_none(), *asked.borrow_and_update());
         // A new registration does not wait for prepared transactions, so a catch-up begins again after it.
@@ -71,6 +72,19 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, inherited: Option
             () = changes.notified(), if is_poll => continue,
             _ = asked.changed(), if is_poll && in_flight.is_none() => continue,
         };
+        if let Some(successor) =
+            reply.as_ref().ok().and_then(|it| Successor::from_reply(it.as_ref().ok()?))
+        {
+            let is_seamless = successor.continues(std::mem::take(&mut lineage));
+            if request.complete_upto.is_some() && !is_seamless {
+                hub.report(first, Gap::Messages);
+            }
+            if let Successor::Lower(_) = successor {
+                return hub.end_link(first);
+            }
+            request = Listen::new(hub.name, first, is_seamless.then_some(Listen::FIRST_ENTRY));
+            continue;
+        }
         let delivery = match reply {
             Ok(Ok(Reply::Value(bytes))) => Delivery::decode(bytes).ok(),
             Ok(Ok(Reply::Done)) if is_poll && Instant::now() < deadline => continue,
@@ -79,12 +93,16 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, inherited: Option
         if !is_subscribed {
             // Publishers do not wait for a link without topics, so its queued messages may be overtaken. A new subscriber must
             // not get them, and has missed nothing: it gets a new registration.
-            request = Listen::new(hub.name, first, None);
+            (request, lineage) = (Listen::new(hub.name, first, None), Lineage::default());
             continue;
         }
         if let Some(delivery) = delivery {
-            let is_complete = delivery.complete_upto > 0;
+            let (is_complete, latest) = (delivery.complete_upto > 0, delivery.lineage);
             take(&hub, &mut request, &mut served, version, delivery);
+            // The next request lets a merge go on.
+            let is_prepared =
+                latest.final_for == 0 || latest == lineage || hub.prepare_merge(first).await;
+            lineage = if is_prepared { latest } else { Lineage::default() };
             if let Some(number) = in_flight.take_if(|_| is_complete) {
                 caught_up = number;
                 hub.catch_ups.finish(first, number);

@@ -1,4 +1,4 @@
-//! Log lines about the shards of the Redis keyspace: splits, and replicas that come and go.
+//! Log lines about the shards of the Redis keyspace: splits, merges, and replicas that come and go.
 
 use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_duties::service::Member;
@@ -41,7 +41,14 @@ impl ShardLog {
         let now = shards.iter().map(|shard| (shard.group, shard.clone())).collect();
         let before = std::mem::replace(&mut self.known, now);
         let change = |now: &ShardStatus| {
-            let change = describe(before.get(&now.group)?, now, &name)?;
+            let change = match before.get(&now.group) {
+                Some(before) => describe(before, now, &name)?,
+                None => {
+                    let old =
+                        before.values().find(|it| it.slots == now.slots && it.is_being_split)?;
+                    format!("it takes the place of shard {}", old.group.0)
+                }
+            };
             Some((now.group, change))
         };
         shards.iter().filter_map(change).collect()
@@ -64,6 +71,9 @@ fn describe(
         (true, false) => format!("the replica at {goes} is removed"),
         _ if now.slots.last < before.slots.last => {
             format!("it is split, and keeps the slots {} to {}", now.slots.first, now.slots.last)
+        }
+        _ if now.slots.last > before.slots.last => {
+            format!("it has merged, and has the slots {} to {}", now.slots.first, now.slots.last)
         }
         _ if before.is_moving && !now.is_moving => "its replicas are in place".into(),
         _ => return None,
@@ -91,6 +101,7 @@ mod tests {
             changes: None,
             backlogs: Vec::new(),
             is_being_split: false,
+            is_being_merged: false,
             is_moving,
             leaving: Vec::new(),
             is_catching_up: false,

@@ -149,9 +149,11 @@ impl BlockedClient {
         registering: &mut Option<Registering>,
     ) -> Interruption {
         let poll = |slots: SlotRange, turn| {
-            // Both halves of a split shard inherit the ticket.
+            // Both halves of a split shard inherit the ticket, and so does a merged shard.
             let tickets = lock(&self.tickets);
-            let known = tickets.iter().find(|(known, _)| known.contains(slots.first));
+            let known = tickets
+                .iter()
+                .find(|(known, _)| known.first <= slots.last && slots.first <= known.last);
             registration.poll(slots, turn, known.map(|(_, ticket)| *ticket), attempt, Block::Poll)
         };
         let mut silent: SortedSet<_> = registration.shards.keys().copied().collect();

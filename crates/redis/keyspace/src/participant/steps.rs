@@ -16,7 +16,7 @@ use super::{HeldStep, IN_PROGRESS, LOCK_LOST, knows_locks};
 use crate::levels::store_level;
 use crate::locks::{LARGE_RUN_TICKS, Lock, Stage};
 use crate::requests::Purpose;
-use crate::{Answer, SlotShard, Slots, machine};
+use crate::{Answer, SlotShard, SlotState, Slots, machine};
 
 /// What a request needs next.
 pub(super) enum Next {
@@ -26,6 +26,27 @@ pub(super) enum Next {
     Log(Record, Option<Answer>),
     /// A read index in the present term, and then this reply.
     Confirm(Reply),
+}
+
+impl SlotState {
+    /// The slot to answer as moved, unless this shard takes a step for the shard that begins with a slot.
+    fn refuses_step(&self, shard: Slot, step: &Step) -> Option<Slot> {
+        let first = self.store.first_slot();
+        if shard == first {
+            return None;
+        }
+        // During a split, the new shard may have decided a transaction before this store has given up its slots.
+        let has_merged_it = self.store.last_merge() > 0
+            && self.store.slots().iter().any(|own| own.contains(shard))
+            && self.split <= self.applied_write;
+        match step {
+            _ if !has_merged_it => Some(shard),
+            // That shard had no writes and no decisions when it merged, and neither has this one under its name.
+            Step::Commit | Step::Abort { .. } | Step::Forget { .. } => None,
+            // The router would repeat a request for its own slot, but the coordinator must get the new shards.
+            _ => Some(first),
+        }
+    }
 }
 
 impl Slots {
@@ -41,12 +62,13 @@ impl Slots {
             _ if !is_ready => {
                 return self.shards.answer(group, origin, Err(Failure::Unavailable), cx);
             }
-            CrossShard::Step { shard, .. }
-                if self.shards.get(group).is_none_or(|it| it.state.store.first_slot() != shard) =>
-            {
-                return self.shards.answer(group, origin, Ok(Reply::Moved(shard)), cx);
+            CrossShard::Step { shard, id, step } => {
+                let state = self.shards.get(group).map(|it| &it.state);
+                if let Some(slot) = state.map_or(Some(shard), |it| it.refuses_step(shard, &step)) {
+                    return self.shards.answer(group, origin, Ok(Reply::Moved(slot)), cx);
+                }
+                (id, step)
             }
-            CrossShard::Step { id, step, .. } => (id, step),
             CrossShard::Kill => {
                 let workspaces = self
                     .shards
@@ -274,6 +296,10 @@ impl Slots {
                 } else {
                     lock.footprint().keys.last().map(|it| it.slot())
                 };
+                if state.store.frozen_for().is_some() {
+                    state.locks.release(id);
+                    return None;
+                }
                 let moved =
                     last.filter(|last| !state.store.slots().iter().any(|own| own.contains(*last)));
                 if moved.is_some() || state.store.rules() < StoreLevel::CrossShard {

@@ -4,6 +4,7 @@
 //! Both numbers are those of the implicit database id. Each other id follows with three numbers: itself, its keys and its bytes.
 //! If the byte says that keys expire, the numbers of each id are followed by its [`Expiring`].
 
+use bytes::Bytes;
 use quorate_core::{SortedMap, SortedSet};
 use quorate_engine::EngineError;
 
@@ -365,44 +366,62 @@ impl Counts {
             if pending.lost.check(SlotRange { first: slot, last: slot }).is_err() {
                 continue;
             }
-            let (mut count, mut bytes, mut others) = (0, 0, Vec::new());
-            let has_expiring = self.databases.values().any(|it| it.expiring.contains_key(&slot));
-            let mut put = |numbers: [u64; 3]| {
-                others.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
-            };
-            let expiring = |tally: Option<&Tally>| {
-                let own = tally.and_then(|tally| tally.expiring.get(&slot));
-                has_expiring.then(|| own.copied().unwrap_or_default().numbers())
-            };
-            expiring(self.databases.get(&DatabaseId::IMPLICIT)).into_iter().for_each(&mut put);
-            for (id, tally) in &self.databases {
-                match tally.of(slot) {
-                    counts if *id == DatabaseId::IMPLICIT => [count, bytes] = counts,
-                    [0, _] => {}
-                    [keys, bytes] => {
-                        put([id.0, keys, bytes]);
-                        expiring(Some(tally)).into_iter().for_each(&mut put);
-                    }
-                }
-            }
-
-            let has_garbage = if garbage.is_in(slot) { HAS_GARBAGE } else { 0 };
-            let flags = has_garbage | if self.pinned.contains(&slot) { IS_PINNED } else { 0 };
-            let flags = flags | if has_expiring { HAS_EXPIRING } else { 0 };
-            let parts: [&[u8]; 4] = [&count.to_le_bytes(), &[flags], &bytes.to_le_bytes(), &others];
-            let needed = if bytes > 0 || !others.is_empty() {
-                parts.len()
-            } else {
-                1 + usize::from(flags != 0)
-            };
-            let record = parts[..needed].concat();
-            let is_needed = count > 0 || flags != 0 || !others.is_empty();
-            if !is_needed {
+            let record = self.record(slot, garbage.is_in(slot));
+            if record.is_none() {
                 self.slots.remove(&slot);
             }
-            pending.set(count_key(slot), is_needed.then(|| record.into()));
+            pending.set(count_key(slot), record);
         }
     }
+
+    /// The record of a slot; none if it needs none.
+    fn record(&self, slot: Slot, has_garbage: bool) -> Option<Bytes> {
+        let (mut count, mut bytes, mut others) = (0, 0, Vec::new());
+        let has_expiring = self.databases.values().any(|it| it.expiring.contains_key(&slot));
+        let mut put = |numbers: [u64; 3]| {
+            others.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+        };
+        let expiring = |tally: Option<&Tally>| {
+            let own = tally.and_then(|tally| tally.expiring.get(&slot));
+            has_expiring.then(|| own.copied().unwrap_or_default().numbers())
+        };
+        expiring(self.databases.get(&DatabaseId::IMPLICIT)).into_iter().for_each(&mut put);
+        for (id, tally) in &self.databases {
+            match tally.of(slot) {
+                counts if *id == DatabaseId::IMPLICIT => [count, bytes] = counts,
+                [0, _] => {}
+                [keys, bytes] => {
+                    put([id.0, keys, bytes]);
+                    expiring(Some(tally)).into_iter().for_each(&mut put);
+                }
+            }
+        }
+
+        let has_garbage = if has_garbage { HAS_GARBAGE } else { 0 };
+        let flags = has_garbage | if self.pinned.contains(&slot) { IS_PINNED } else { 0 };
+        let flags = flags | if has_expiring { HAS_EXPIRING } else { 0 };
+        let parts: [&[u8]; 4] = [&count.to_le_bytes(), &[flags], &bytes.to_le_bytes(), &others];
+        let needed =
+            if bytes > 0 || !others.is_empty() { parts.len() } else { 1 + usize::from(flags != 0) };
+        let record = parts[..needed].concat();
+        (count > 0 || flags != 0 || !others.is_empty()).then(|| record.into())
+    }
+}
+
+/// A slot's record with other ids for its databases. None if a database with keys has no such id.
+pub(super) fn translate_counts(
+    slot: Slot,
+    record: &[u8],
+    translate: &dyn Fn(DatabaseId) -> Option<DatabaseId>,
+) -> Option<Bytes> {
+    let mut counts = Counts::default();
+    let has_garbage = counts.load(slot, record).ok()?;
+    for (id, tally) in std::mem::take(&mut counts.databases) {
+        if !tally.keys.is_empty() {
+            counts.databases.insert(translate(id)?, tally);
+        }
+    }
+    counts.record(slot, has_garbage)
 }
 
 /// Whether a record has the form of a slot's counts.

@@ -26,6 +26,11 @@ impl Store {
             self.counts.write(&self.garbage, &mut self.pending);
             let mut batch = Batch::default();
             self.unflushed_bytes += self.pending.drain_into(&mut batch);
+            if let Some(reading) = &mut self.reading
+                && !self.mutants.has("copies_each_slot_once")
+            {
+                reading.note_writes(&batch);
+            }
             batch.put(META_KEY, self.meta.encode(&self.applied));
             self.written = self.engine.write(&mut batch);
             if !self.ranges_to_drop.is_empty() {
@@ -83,32 +88,36 @@ impl Store {
     /// # Errors
     /// If the engine could not be read.
     pub fn snapshot(&mut self, chunk_bytes_max: usize) -> Result<SnapshotReader, EngineError> {
-        self.copy(&self.meta.slots.clone(), &self.applied.clone(), chunk_bytes_max)
+        self.commit();
+        Ok(snapshot::reader(self.engine.view(), &self.meta, &self.applied, chunk_bytes_max))
     }
 
     /// The same of some of its slots, for a new shard. The store that adopts it owns these slots, and has `applied` as its
-    /// owner's note.
+    /// owner's note. `split` is the [id](crate::merge) of the split.
     ///
     /// # Errors
     /// If the engine could not be read.
     pub fn copy(
         &mut self,
         slots: &[SlotRange],
-        applied: &[u8],
+        (split, applied): (u32, &[u8]),
         chunk_bytes_max: usize,
     ) -> Result<SnapshotReader, EngineError> {
         self.commit();
-        let meta = self.meta_of_copy(slots);
+        let meta = self.meta_of_copy(slots, split);
         Ok(snapshot::reader(self.engine.view(), &meta, applied, chunk_bytes_max))
     }
 
     /// What a store with some of these slots says of itself.
-    pub(super) fn meta_of_copy(&self, slots: &[SlotRange]) -> Meta {
+    pub(super) fn meta_of_copy(&self, slots: &[SlotRange], split: u32) -> Meta {
         let mut meta = Meta { slots: removal::in_order(slots), ..self.meta.clone() };
+        if self.may_share() {
+            meta.lineage = meta.lineage.of_new_shard(split);
+        }
         if meta.slots != self.meta.slots {
             meta.limit = meta.limit.of_new_shard();
             meta.expirations.expired_keys = 0;
-            meta.captures = meta.captures.of_new_shard();
+            meta.captures = meta.captures.of_new_shard(meta.lineage.first_change);
         }
         meta
     }

@@ -255,6 +255,11 @@ impl Elements {
         layout::family(self.slot, self.id, family)
     }
 
+    /// What tells the value from all others. After a merge, two slots may have values with the same id.
+    pub(super) fn address(&self) -> (Slot, u64) {
+        (self.slot, self.id)
+    }
+
     /// The key of an element that is found by its name.
     pub(super) fn name_key(&self, name: Name<&[u8]>) -> Bytes {
         self.key(NAMES, &[&name.checksum().to_be_bytes(), &name.behind_checksum()])

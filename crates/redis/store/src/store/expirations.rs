@@ -94,15 +94,21 @@ impl Store {
 
     /// Counts about so many of the keys from before level 11. What can't be read is left for another time.
     pub(super) fn count_some_expiring(&mut self, keys: usize) {
+        // After an error, a later entry tries again.
+        self.try_counting_expiring(keys).ok();
+    }
+
+    /// The same. Returns whether there was anything left to count.
+    pub(super) fn try_counting_expiring(&mut self, keys: usize) -> Result<bool, EngineError> {
         let Some(from) = self.meta.expirations.uncounted.filter(|_| self.is_counting_expiring())
         else {
-            return;
+            return Ok(false);
         };
         self.begin();
-        if let Ok(next) = self.first_keys_from(from).map(|it| self.count_at(it, keys)).transpose() {
-            self.meta.expirations.uncounted = next.and_then(|next| self.first_keys_from(next));
-            self.is_meta_stale = true;
-        }
+        let next = self.first_keys_from(from).map(|it| self.count_at(it, keys)).transpose()?;
+        self.meta.expirations.uncounted = next.and_then(|next| self.first_keys_from(next));
+        self.is_meta_stale = true;
+        Ok(true)
     }
 
     /// Counts the keys of one database id from a place on, and returns where to go on. After an error nothing is counted.

@@ -13,7 +13,9 @@ impl Store {
             Extended::Bitmap(command) => self.read_bitmap(now, command),
             Extended::Capture(command) => self.read_capture(command),
             Extended::Cardinality(command) => self.read_cardinality(now, command),
-            Extended::Block(_) | Extended::CrossShard(_) => Err(Refusal::Unsupported.into()),
+            Extended::Block(_) | Extended::CrossShard(_) | Extended::Merge(_) => {
+                Err(Refusal::Unsupported.into())
+            }
             Extended::Dump(command) => self.read_dump(now, command),
             Extended::Eviction(command) => self.read_eviction(now, command),
             Extended::FieldExpiry(command) => self.read_field_expiry(now, command),
@@ -33,7 +35,9 @@ impl Store {
         match command {
             Extended::AllKeys(command) => self.change_all_keys(command),
             Extended::Bitmap(command) => self.change_bitmap(command),
-            Extended::Block(_) | Extended::Statistics(_) => Err(Refusal::Unsupported.into()),
+            Extended::Block(_) | Extended::Merge(_) | Extended::Statistics(_) => {
+                Err(Refusal::Unsupported.into())
+            }
             Extended::Capture(command) => self.change_capture(command),
             Extended::Cardinality(command) => self.change_cardinality(command),
             Extended::CrossShard(command) => self.change_cross_shard(command),

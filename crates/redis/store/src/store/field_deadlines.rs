@@ -337,7 +337,7 @@ impl Store {
         }
         self.find_ends(&mut hash)?;
         if hash.expiring == 0 || time_of(hash.lowest) > self.meta.now {
-            self.survivors.forget(hash.id);
+            self.survivors.forget(hash.address());
         }
         let value = Value { data: hash.encode(), ..stored.clone() };
         self.put_record(key, Some(stored), Some(value.clone()));

@@ -72,6 +72,19 @@ fn split_database(family: u8, rest: &[u8]) -> Option<(DatabaseId, &[u8])> {
     Some((DatabaseId(id.iter().rev().fold(0, |id, byte| id << 7 | u64::from(byte & 0x7f))), rest))
 }
 
+/// The key of a value or of a deadline, with another id for its database.
+pub(super) fn in_other_database(
+    raw: &[u8],
+    translate: &dyn Fn(DatabaseId) -> Option<DatabaseId>,
+) -> Option<Bytes> {
+    let ([.., family], rest) = raw.split_first_chunk::<PREFIX_BYTES>()?;
+    let (id, rest) = split_database(*family, rest)?;
+    let family = if matches!(*family, KEY | KEY_WITH_ID) { KEY } else { DEADLINE };
+    let mut key = partition_prefix((translate(id)?, slot_of(raw)?), family, rest.len());
+    key.put_slice(rest);
+    Some(key.into())
+}
+
 /// Where the number of a slot's keys is.
 pub(super) fn count_key(slot: Slot) -> Bytes {
     Bytes::copy_from_slice(&prefix(slot, COUNT))

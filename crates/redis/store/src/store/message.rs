@@ -14,7 +14,9 @@ use crate::database::Database;
 use crate::extended::Extended;
 use crate::feed::{Feed, Listened};
 use crate::level::StoreLevel;
-use crate::message::{Audience, Event, Listen, Message, Publication, TopicKind};
+use crate::message::{
+    Audience, Event, Lineage, Listen, Message, Publication, Successor, TopicKind,
+};
 use crate::pattern;
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 use crate::slot::{Position, Slot};
@@ -55,10 +57,17 @@ impl Store {
     }
 
     /// Takes a listener's request in. Returns the reply, unless the request may wait for [`Feed::has_news`]. The reply is that of
-    /// [`Store::deliver`], or `Done` if the request was not taken and can be sent again.
+    /// [`Store::deliver`], a [`Successor`], or `Done` if the request was not taken and can be sent again.
     pub fn listen(&mut self, request: &Listen) -> Option<Reply> {
         if !self.meta.owns(request.slot) {
             return Some(Reply::Moved(request.slot));
+        }
+        let lineage = &self.meta.lineage;
+        if lineage.merged > 0 && request.slot != self.first_slot() {
+            return Some(Successor::Lower(lineage.merged).to_reply());
+        }
+        if request.origin.is_some_and(|origin| origin != lineage.origin) {
+            return Some(Successor::InPlace(lineage.origin).to_reply());
         }
         match self.feed.listen(request) {
             Listened::Due => Some(self.deliver(request.listener, request.slot)),
@@ -76,6 +85,8 @@ impl Store {
             self.last_owned(slot).and_then(|last| self.feed.delivery(listener, last, notifies));
         let Some(mut delivery) = delivery else { return Reply::Missing };
         delivery.progress.take_if(|_| self.rules() < StoreLevel::Unbounded);
+        let final_for = self.frozen_for().filter(|_| delivery.complete_upto > 0).unwrap_or(0);
+        delivery.lineage = Lineage { origin: self.meta.lineage.origin, final_for };
         Reply::Value(delivery.encode())
     }
 

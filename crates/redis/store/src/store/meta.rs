@@ -7,6 +7,7 @@ use super::databases::Databases;
 use super::eviction::Limit;
 use super::expirations::Expirations;
 use super::layout::damaged;
+use super::lineage::Lineage;
 use crate::capture::Captures;
 use crate::command::UnixMillis;
 use crate::level::StoreLevel;
@@ -18,9 +19,10 @@ use crate::slot::{Slot, SlotRange};
 /// The version of everything that the store writes to its engine: 1 before it first held a value with elements, 2 since then,
 /// 3 once the memory limit or its policy was set, 4 once keyspace notifications were, 5 once its level was raised,
 /// 6 once it may have other databases, 7 once it may have packed collections, tasks and event logs, 8 once it counts
-/// the keys that expire, 9 once it knows special prefixes, 10 once it follows the rules of level 19, and 11 with those
-/// of level 21.
-const FORMAT: u16 = 11;
+/// the keys that expire, 9 once it knows special prefixes, 10 once it follows the rules of level 19, 11 with those
+/// of level 21, and 12 once it has taken part in a split or a merge at that level.
+const FORMAT: u16 = 12;
+const FORMAT_OF_AUDIENCE: u16 = 11;
 const FORMAT_OF_LARGE_VALUES: u16 = 10;
 const FORMAT_OF_PREFIXES: u16 = 9;
 const FORMAT_OF_EXPIRATIONS: u16 = 8;
@@ -57,6 +59,8 @@ pub(super) struct Meta {
     pub(super) captures: Captures,
     /// The nodes that listen for messages and changes.
     pub(super) audience: Audience,
+    /// Its splits and merges.
+    pub(super) lineage: Lineage,
 }
 
 impl Meta {
@@ -64,7 +68,8 @@ impl Meta {
     pub(super) fn encode(&self, applied: &[u8]) -> Bytes {
         let mut record = Vec::with_capacity(200 + 4 * self.slots.len() + applied.len());
         let format = match self.numbers {
-            _ if self.level >= StoreLevel::Unbounded => FORMAT,
+            _ if self.lineage != Lineage::default() => FORMAT,
+            _ if self.level >= StoreLevel::Unbounded => FORMAT_OF_AUDIENCE,
             _ if self.level >= StoreLevel::Managed => FORMAT_OF_LARGE_VALUES,
             _ if self.level >= StoreLevel::Prefixes || self.reserved.version > 0 => {
                 FORMAT_OF_PREFIXES
@@ -114,12 +119,15 @@ impl Meta {
         if format >= FORMAT_OF_LARGE_VALUES {
             self.databases.encode_further(&mut record);
         }
-        if format >= FORMAT {
+        if format >= FORMAT_OF_AUDIENCE {
             record.put_u32_le(self.audience.members.len() as u32);
             for (node, tracks) in &self.audience.members {
                 record.put_u64_le(*node);
                 record.put_u8((*tracks).into());
             }
+        }
+        if format >= FORMAT {
+            self.lineage.encode(&mut record);
         }
         record.extend_from_slice(applied);
         record.into()
@@ -177,9 +185,11 @@ impl Meta {
             if format >= FORMAT_OF_LARGE_VALUES {
                 databases.decode_further(&mut rest)?;
             }
-            let count = if format < FORMAT { 0 } else { rest.try_get_u32_le().ok()? };
+            let count = if format < FORMAT_OF_AUDIENCE { 0 } else { rest.try_get_u32_le().ok()? };
             let member = |_| Some((rest.try_get_u64_le().ok()?, rest.try_get_u8().ok()? != 0));
             let audience = Audience { members: (0..count).map(member).collect::<Option<_>>()? };
+            let lineage =
+                if format < FORMAT { Lineage::default() } else { Lineage::decode(&mut rest)? };
             Some(Meta {
                 now,
                 slots,
@@ -192,10 +202,16 @@ impl Meta {
                 reserved,
                 captures,
                 audience,
+                lineage,
             })
         };
         let meta = read().ok_or_else(|| damaged(WHAT, "it is cut short"))?;
         Ok((meta, rest))
+    }
+
+    /// The slots that it owns, and those that it collects for a merge.
+    pub(super) fn held_slots(&self) -> impl Iterator<Item = SlotRange> {
+        self.slots.iter().copied().chain(self.lineage.collection().map(|it| it.slots))
     }
 
     /// Whether it owns a slot.

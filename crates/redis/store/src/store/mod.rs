@@ -13,6 +13,8 @@
 //! others. Below level 21, [`Store::copy`] and [`Store::own`] do the same record by record. A later command with keys on both
 //! sides is refused whole.
 //!
+//! *Merge.* The store collects the records of its upper neighbour beside its own, and then owns them (`merge.rs`).
+//!
 //! # Layout
 //! All of it is in one ordered map, an [`Engine`]'s. Everything that belongs to a slot is in one range of the map. Numbers in
 //! keys are big-endian, so that they are in order.
@@ -37,9 +39,6 @@
 //! # Batches
 //! What is applied is visible to the store's own reads immediately, and goes to the engine with [`Store::commit`]: one batch
 //! for as many commands as the caller likes, which holds with their effect how far the caller has applied.
-//!
-//! # Omitted
-//! - Taking slots in from another store that has keys already, as a merge of shards would.
 //!
 //! Read next: `execute.rs`, `strings.rs`, `elements.rs`, `keys.rs`, `walk.rs`, `removal.rs`.
 
@@ -71,11 +70,13 @@ mod hashes;
 mod keys;
 mod layout;
 mod leases;
+mod lineage;
 mod lists;
 mod lock;
 mod long_names;
 mod lost;
 mod map;
+mod merge;
 mod message;
 mod meta;
 mod named;
@@ -129,6 +130,7 @@ use elements::{Elements, told};
 use eviction::Limit;
 use garbage::Garbage;
 use layout::{META_KEY, RecordKind, damaged};
+pub use merge::MergePage;
 use message::Changes;
 use meta::Meta;
 pub use notifications::stored_event;
@@ -194,6 +196,8 @@ pub struct Store {
     changed: u64,
     /// The records that the next commit drops (`split.rs`).
     ranges_to_drop: Vec<Range<Bytes>>,
+    /// Set while a merge reads this replica.
+    reading: Option<Box<merge::Reading>>,
     /// The last batch.
     written: BatchNumber,
     /// The bytes that entries have read and written since the last commit.
@@ -276,6 +280,7 @@ impl Store {
             is_meta_stale: false,
             is_unread: false,
             ranges_to_drop: Vec::new(),
+            reading: None,
             written: BatchNumber(0),
             uncommitted_traffic: 0,
             unflushed_bytes: 0,
@@ -292,8 +297,17 @@ impl Store {
         self.garbage = Garbage::default();
         self.watches = Watches::default();
         self.ranges_to_drop.clear();
+        self.reading = None;
+        // Collected records are not the store's own yet.
+        let collected = meta.lineage.collection().map(|it| it.slots);
+        let behind_collected =
+            |slot| collected.filter(|it| it.contains(slot)).map(|it| it.last.next());
         let mut next = Some(Slot::FIRST);
         while let Some(first) = next {
+            if let Some(behind) = behind_collected(first) {
+                next = behind;
+                continue;
+            }
             // In a large store most slots have keys. A lookup reads one block, and a scan reads one of each run.
             if !despite_damage && let Some(record) = self.engine.get(&layout::count_key(first))? {
                 self.load_slot(first, &record, &meta)?;
@@ -312,6 +326,10 @@ impl Store {
                 }
                 Some(found) => found?,
             };
+            if let Some(behind) = layout::slot_of(&key).and_then(behind_collected) {
+                next = behind;
+                continue;
+            }
             let RecordKind::Count(slot) = layout::place(&key)? else {
                 return Err(damaged("a slot", "it has records, and none says how many keys"));
             };
@@ -424,6 +442,9 @@ impl Store {
         let traffic = self.pending.budget.traffic();
         let reply = self.apply_entry(at, locked_since, removals, |store| {
             store.capturing.horizon = store.horizon(locked_since);
+            if store.frozen_for().is_some() {
+                return store.execute(&command);
+            }
             if command == Command::Tick {
                 store.end_leases()?;
             }
@@ -464,6 +485,11 @@ impl Store {
         let reply = execute(self);
         if reply.is_err() {
             self.roll_back();
+            return reply;
+        }
+        if self.frozen_for().is_some() {
+            // Another shard removes its expired keys, and tells of that.
+            self.dispatch_events();
             return reply;
         }
         self.changed += u64::from(self.meta.databases != self.databases_before);
@@ -591,6 +617,9 @@ impl Store {
 
     /// The reply to a command that is not to be carried out here.
     fn refuse(&self, command: &Command) -> Option<Reply> {
+        if self.frozen_for().is_some() {
+            return self.refuse_frozen(command);
+        }
         if let Some(key) = command.plain_key()
             && (self.meta.slots == [SlotRange::ALL] || self.meta.owns(Slot::of(key)))
             && names::check_key(self.rules(), key).is_ok()
@@ -689,7 +718,7 @@ impl Store {
         {
             self.drop_value(stored, &old)?;
             if old.expiring > 0 {
-                self.survivors.forget(old.id);
+                self.survivors.forget(old.address());
             }
         }
         self.put(key, stored, value);

@@ -187,6 +187,7 @@ impl Change {
             | Extended::Capture(_)
             | Extended::CrossShard(_)
             | Extended::Eviction(_)
+            | Extended::Merge(_)
             | Extended::Message(_)
             | Extended::Script(_)
             | Extended::Statistics(_) => Vec::new(),

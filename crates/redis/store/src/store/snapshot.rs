@@ -49,7 +49,7 @@ pub(super) fn reader(
     let mut reader =
         SnapshotReader::new(view, Framing::Numbered, meta.encode(applied), chunk_bytes_max);
     let first_slot = meta.slots.first().map(|it| it.first);
-    reader.ranges = meta.slots.iter().copied().map(layout::slots).collect();
+    reader.ranges = meta.held_slots().map(layout::slots).collect();
     reader.salvage = Some(Arc::new(SlotSalvage {
         slots: meta.slots.clone(),
         databases: meta.databases.clone(),
@@ -99,7 +99,7 @@ impl Contents for SnapshotContents {
 
     fn take_head(&mut self, head: &Bytes) -> Result<Option<Bytes>, Flaw> {
         let (meta, applied) = Meta::decode(head)?;
-        (self.slots, self.marker) = (meta.slots, Some(applied));
+        (self.slots, self.marker) = (meta.held_slots().collect(), Some(applied));
         Ok(Some(Bytes::from_static(META_KEY)))
     }
 

@@ -61,14 +61,14 @@ impl Store {
     }
 
     /// As [`Store::copy`], for a store that [may share](Store::may_share).
-    pub fn share(&mut self, slots: SlotRange, applied: &[u8]) -> SharedSlots {
+    pub fn share(&mut self, slots: SlotRange, (split, applied): (u32, &[u8])) -> SharedSlots {
         // The new store reads all counts when it opens. Now it finds them in one small table, instead of a block for each.
         let counted = self.counts.slots_from(slots.first).take_while(|it| slots.contains(*it));
         Vec::from_iter(counted).into_iter().for_each(|slot| self.counts.touch(slot));
         self.commit();
         SharedSlots(Arc::new(Shared {
             view: self.engine.view(),
-            meta: self.meta_of_copy(&[slots]).encode(applied),
+            meta: self.meta_of_copy(&[slots], split).encode(applied),
             others: layout::other_slots(slots),
             deadlines: self.deadlines.in_slots(slots),
             is_filled: AtomicBool::new(false),
@@ -76,16 +76,22 @@ impl Store {
     }
 
     /// As [`Store::own`] for some of its slots, in a store that [may share](Store::may_share) and has committed all. The next
-    /// commit drops the records of all other slots, and the store can never own those again.
+    /// commit drops the records of all other slots, and only a merge can give those back.
     ///
     /// # Errors
     /// As [`Store::own`].
     pub fn keep_only(&mut self, slots: SlotRange) -> Result<(), EngineError> {
         self.own(&[slots])?;
+        self.forget_other_slots(slots);
+        self.ranges_to_drop = layout::other_slots(slots);
+        Ok(())
+    }
+
+    /// Forgets what it holds in memory of all other slots.
+    pub(super) fn forget_other_slots(&mut self, slots: SlotRange) {
         self.counts.keep_only(slots);
         self.garbage.keep_only(slots);
         self.deadlines.keep_only(slots);
-        self.ranges_to_drop = layout::other_slots(slots);
-        Ok(())
+        self.watches.retain(|slot| slots.contains(slot));
     }
 }

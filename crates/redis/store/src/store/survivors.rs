@@ -25,6 +25,7 @@ use super::layout::{Bounds, ELEMENT_PREFIX_BYTES};
 use super::named::name_in;
 use super::{Store, map};
 use crate::collection::ELEMENTS_MAX;
+use crate::slot::Slot;
 
 /// A read passes so many expired fields without a hint, and so many more for each survivor.
 const PASSED_MIN: u64 = 256;
@@ -46,7 +47,7 @@ pub(super) struct Survivors(Arc<()>);
 #[derive(Debug)]
 struct Hint {
     owner: Survivors,
-    id: u64,
+    id: (Slot, u64),
     checksums: Arc<NameChecksums>,
 }
 
@@ -58,21 +59,21 @@ impl Survivors {
             return;
         }
         let mut hints = lock(&HINTS);
-        let Some(hint) = hints.iter_mut().find(|it| self.owns(it, hash.id)) else { return };
+        let Some(hint) = hints.iter_mut().find(|it| self.owns(it, hash.address())) else { return };
         if Arc::make_mut(&mut hint.checksums).insert(crc32c::crc32c(name)) {
             trim(&mut hints);
         }
     }
 
-    pub(super) fn forget(&self, id: u64) {
+    pub(super) fn forget(&self, id: (Slot, u64)) {
         lock(&HINTS).retain(|it| !self.owns(it, id));
     }
 
-    fn get(&self, id: u64) -> Option<Arc<NameChecksums>> {
+    fn get(&self, id: (Slot, u64)) -> Option<Arc<NameChecksums>> {
         lock(&HINTS).iter().find(|it| self.owns(it, id)).map(|it| it.checksums.clone())
     }
 
-    fn set(&self, id: u64, checksums: Arc<NameChecksums>) {
+    fn set(&self, id: (Slot, u64), checksums: Arc<NameChecksums>) {
         if checksums.len() > REMEMBERED_MAX {
             return;
         }
@@ -82,7 +83,7 @@ impl Survivors {
         trim(&mut hints);
     }
 
-    fn owns(&self, hint: &Hint, id: u64) -> bool {
+    fn owns(&self, hint: &Hint, id: (Slot, u64)) -> bool {
         hint.id == id && Arc::ptr_eq(&hint.owner.0, &self.0)
     }
 }
@@ -146,7 +147,7 @@ impl Store {
                 let (checksum, name) = name_in(&record?.0)?;
                 Ok((!self.has_expired(hash, name.borrowed())?).then_some(checksum))
             };
-        let hint = self.survivors.get(hash.id).unwrap_or_default();
+        let hint = self.survivors.get(hash.address()).unwrap_or_default();
         let expiring =
             self.fields_yet_to_expire(hash).map(|name| name.map(|it| it.borrowed().checksum()));
         let scan = may_scan.then(|| map::scan(&self.engine, &self.pending, hash.family(NAMES)));
@@ -167,7 +168,7 @@ impl Store {
             }
             if found == hash.length {
                 let checksums = Arc::new(checksums);
-                self.survivors.set(hash.id, checksums.clone());
+                self.survivors.set(hash.address(), checksums.clone());
                 return Ok(Some(checksums));
             }
         }

@@ -21,7 +21,7 @@ impl Store {
     /// # Errors
     /// If the engine could not be read. Then the time is unchanged, and the call must be repeated before any command.
     pub fn rewind(&mut self, from: UnixMillis, to: UnixMillis) -> Result<(), EngineError> {
-        if self.meta.now != from {
+        if self.meta.now != from || self.frozen_for().is_some() {
             return Ok(());
         }
         while let Some(partition) = self.deadlines.due(from) {

@@ -28,6 +28,7 @@ const STATISTICS: u8 = 17;
 /// The call of a script, behind its [limit on strings](Call::length_max).
 const LIMITED_CALL: u8 = 21;
 const CAPTURE: u8 = 32;
+const MERGE: u8 = 35;
 
 fn put_in_family(family: u8, command: &impl Field, into: &mut BytesMut) {
     into.put_u8(family);
@@ -48,6 +49,7 @@ impl Field for Extended {
             Extended::FieldExpiry(command) => put_in_family(FIELD_EXPIRY, command, into),
             Extended::Geo(command) => put_in_family(GEO, command, into),
             Extended::Lock(command) => put_in_family(LOCK, command, into),
+            Extended::Merge(command) => put_in_family(MERGE, command, into),
             Extended::Message(command) => put_in_family(MESSAGE, command, into),
             Extended::RateLimit(command) => put_in_family(RATE_LIMIT, command, into),
             Extended::Script(Script::Call(call @ Call { length_max: Some(length_max), .. })) => {
@@ -79,6 +81,7 @@ impl Field for Extended {
                 Ok(Extended::Script(Script::Call(Call { length_max, ..Field::take(reader)? })))
             }
             LOCK => Field::take(reader).map(Extended::Lock),
+            MERGE => Field::take(reader).map(Extended::Merge),
             MESSAGE => Field::take(reader).map(Extended::Message),
             RATE_LIMIT => Field::take(reader).map(Extended::RateLimit),
             SCRIPT => Field::take(reader).map(Extended::Script),

@@ -6,7 +6,7 @@ use super::WireError;
 use super::collection::{Field, fields, variants};
 use super::token::{Reader, put_number};
 use crate::message::{
-    Audience, Cursor, Delivery, Event, Listen, Message, Publication, Topic, TopicKind,
+    Audience, Cursor, Delivery, Event, Lineage, Listen, Message, Publication, Topic, TopicKind,
 };
 use crate::notification::{Classes, Setting};
 use crate::publish_order::Stamp;
@@ -19,6 +19,7 @@ const STAMPED: u8 = 2;
 /// The flags of a listener's request, which say which of its places follow.
 const HAS_LISTENED: u8 = 1;
 const HAS_CURSOR: u8 = 2;
+const HAS_ORIGIN: u8 = 4;
 
 impl Field for Publication {
     fn put(&self, into: &mut BytesMut) {
@@ -47,9 +48,11 @@ impl Field for Listen {
         (self.listener, self.number).put(into);
         self.registration.put(into);
         let has_listened = self.complete_upto.map_or(0, |_| HAS_LISTENED);
-        into.put_u8(has_listened | self.cursor.map_or(0, |_| HAS_CURSOR));
+        let has_origin = self.origin.map_or(0, |_| HAS_ORIGIN);
+        into.put_u8(has_listened | self.cursor.map_or(0, |_| HAS_CURSOR) | has_origin);
         self.complete_upto.iter().for_each(|entry| entry.put(into));
         self.cursor.iter().for_each(|cursor| cursor.put(into));
+        self.origin.iter().for_each(|origin| origin.put(into));
         self.received.put(into);
         self.topics.put(into);
     }
@@ -59,13 +62,24 @@ impl Field for Listen {
         let registration = Field::take(reader)?;
         let field = "flags of a listener";
         let flags = reader.byte(field)?;
-        if flags & !(HAS_LISTENED | HAS_CURSOR) != 0 {
+        if flags & !(HAS_LISTENED | HAS_CURSOR | HAS_ORIGIN) != 0 {
             return Err(WireError::Unknown { field, value: flags.into() });
         }
         let complete_upto = (flags & HAS_LISTENED != 0).then(|| Field::take(reader)).transpose()?;
         let cursor = (flags & HAS_CURSOR != 0).then(|| Field::take(reader)).transpose()?;
+        let origin = (flags & HAS_ORIGIN != 0).then(|| Field::take(reader)).transpose()?;
         let (received, topics) = Field::take(reader)?;
-        Ok(Listen { slot, listener, number, registration, complete_upto, cursor, received, topics })
+        Ok(Listen {
+            slot,
+            listener,
+            number,
+            registration,
+            complete_upto,
+            cursor,
+            origin,
+            received,
+            topics,
+        })
     }
 }
 
@@ -75,15 +89,26 @@ impl Field for Delivery {
         (self.registration, self.last).put(into);
         ((self.has_missed, self.notifies), self.complete_upto).put(into);
         self.events.put(into);
-        self.progress.iter().for_each(|progress| progress.put(into));
+        self.progress.iter().for_each(|progress| (*progress, self.lineage).put(into));
     }
 
     fn take(reader: &mut Reader) -> Result<Self, WireError> {
         let (registration, last) = Field::take(reader)?;
         let ((has_missed, notifies), complete_upto) = Field::take(reader)?;
         let events = Field::take(reader)?;
-        let progress = (!reader.is_at_end()).then(|| Field::take(reader)).transpose()?;
-        Ok(Delivery { registration, last, has_missed, notifies, complete_upto, events, progress })
+        let rest: Option<(_, Lineage)> =
+            (!reader.is_at_end()).then(|| Field::take(reader)).transpose()?;
+        let (progress, lineage) = (rest.map(|it| it.0), rest.map(|it| it.1).unwrap_or_default());
+        Ok(Delivery {
+            registration,
+            last,
+            has_missed,
+            notifies,
+            complete_upto,
+            events,
+            progress,
+            lineage,
+        })
     }
 }
 
@@ -130,6 +155,7 @@ fields!(Setting { version, classes });
 fields!(Topic { kind, name });
 fields!(Audience { members });
 fields!(Cursor { entry, messages });
+fields!(Lineage { origin, final_for });
 
 impl Delivery {
     /// Its bytes, which a shard sends as a [`Reply::Value`](crate::Reply::Value).

@@ -21,6 +21,7 @@ mod extended;
 mod field_expiry;
 mod geo;
 mod lock;
+mod merge;
 mod message;
 mod rate_limit;
 mod replication;

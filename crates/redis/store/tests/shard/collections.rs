@@ -198,7 +198,7 @@ fn elements_go_with_their_slot_and_into_snapshots() {
     let slot = Slot::of(b"hash");
     let upper = SlotRange { first: slot, last: Slot::LAST };
     let lower = SlotRange { first: Slot::FIRST, last: Slot::new(slot.number() - 1).unwrap() };
-    let mut copy = store.copy(&[upper], b"child", 1000).unwrap();
+    let mut copy = store.copy(&[upper], (0, b"child"), 1000).unwrap();
     let mut child = Store::open(AnyEngine::in_memory()).unwrap();
     let mut import = child.import().unwrap();
     while let Some(chunk) = copy.read().unwrap() {

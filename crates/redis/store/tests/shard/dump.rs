@@ -63,7 +63,7 @@ fn the_count_of_an_import_outlasts_the_keys_and_moves_with_its_slot() {
     apply(&mut store, Command::Delete { keys: vec!["key".into()] });
     let mut copy = Store::open(AnyEngine::in_memory()).expect("it is empty");
     let mut writer = copy.import().expect("memory can be written");
-    let mut reader = store.copy(&[SlotRange::ALL], b"", 1 << 16).expect("memory can be read");
+    let mut reader = store.copy(&[SlotRange::ALL], (0, b""), 1 << 16).expect("memory can be read");
     while let Some(chunk) = reader.read().expect("memory can be read") {
         writer.add(&chunk).expect("it is whole");
     }

@@ -68,7 +68,7 @@ pub(crate) fn set_fields(key: Bytes, fields: u64, bytes: u64) -> Command {
 }
 
 pub(crate) fn copy_of(store: &mut Store, slots: SlotRange) -> Store {
-    let mut reader = store.copy(&[slots], b"note", 1 << 16).unwrap();
+    let mut reader = store.copy(&[slots], (0, b"note"), 1 << 16).unwrap();
     let mut copy = Store::open(AnyEngine::in_memory()).unwrap();
     let mut writer = copy.import().unwrap();
     while let Some(chunk) = reader.read().unwrap() {

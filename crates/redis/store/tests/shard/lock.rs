@@ -55,7 +55,7 @@ fn flush() -> Command {
 /// The new shard of a split.
 fn split_off(store: &mut Store) -> Store {
     let slot = Slot::of(KEY.as_bytes());
-    let mut copy = store.copy(&[SlotRange { first: slot, last: slot }], b"", 1 << 10).unwrap();
+    let mut copy = store.copy(&[SlotRange { first: slot, last: slot }], (0, b""), 1 << 10).unwrap();
     let mut child = Store::open(AnyEngine::in_memory()).unwrap();
     let mut writer = child.import().unwrap();
     while let Some(chunk) = copy.read().unwrap() {

@@ -31,6 +31,7 @@ fn register(complete_upto: Option<u64>) -> Listen {
         registration: None,
         complete_upto,
         cursor: None,
+        origin: None,
         received: 0,
         topics: vec![(Topic { kind: TopicKind::Channel, name: "news".into() }, 2)],
     }

@@ -120,7 +120,7 @@ fn a_split_gives_each_half_what_the_whole_had() {
         apply(&mut whole, number, before(number));
         apply(&mut old, number, before(number));
     }
-    let mut copy = old.copy(&[UPPER], b"child", 100).unwrap();
+    let mut copy = old.copy(&[UPPER], (0, b"child"), 100).unwrap();
     let mut import = new.import().unwrap();
     while let Some(chunk) = copy.read().unwrap() {
         assert!(chunk.len() <= 100);
@@ -149,7 +149,7 @@ fn halves_that_share_have_the_records_of_copies_and_nothing_to_remove() {
     }
     let copy = |store: &mut Store, slots| {
         let (mut reader, mut new) =
-            (store.copy(&[slots], b"note", 100).unwrap(), Store::in_memory());
+            (store.copy(&[slots], (0, b"note"), 100).unwrap(), Store::in_memory());
         let mut import = new.import().unwrap();
         while let Some(chunk) = reader.read().unwrap() {
             import.add(&chunk).unwrap();
@@ -158,7 +158,7 @@ fn halves_that_share_have_the_records_of_copies_and_nothing_to_remove() {
         new
     };
     let copies = [LOWER, UPPER].map(|slots| copy(&mut old, slots));
-    let (shared, mut engine) = (old.share(UPPER, b"note"), AnyEngine::in_memory());
+    let (shared, mut engine) = (old.share(UPPER, (0, b"note")), AnyEngine::in_memory());
     old.keep_only(LOWER).unwrap();
     old.commit_with(b"note");
     shared.fill(&mut engine).unwrap();

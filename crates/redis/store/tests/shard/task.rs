@@ -118,7 +118,7 @@ impl Shard {
     fn move_to_a_copy(&mut self) {
         let mut copy = Store::open(AnyEngine::in_memory()).unwrap();
         let mut writer = copy.import().unwrap();
-        let mut reader = self.store.copy(&[SlotRange::ALL], b"", 1 << 16).unwrap();
+        let mut reader = self.store.copy(&[SlotRange::ALL], (0, b""), 1 << 16).unwrap();
         while let Some(chunk) = reader.read().unwrap() {
             writer.add(&chunk).unwrap();
         }

@@ -29,7 +29,7 @@ fn a_watch_survives_a_restart_and_a_split_and_sees_only_its_key() {
     create_and_delete(&mut parent, 0);
     let slot = Slot::of(&key(0));
     let mut reader =
-        reopen(parent).copy(&[SlotRange { first: slot, last: slot }], b"", 64).unwrap();
+        reopen(parent).copy(&[SlotRange { first: slot, last: slot }], (0, b""), 64).unwrap();
     let mut child = Store::in_memory();
     let mut writer = child.import().unwrap();
     while let Some(chunk) = reader.read().unwrap() {

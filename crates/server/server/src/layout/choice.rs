@@ -43,6 +43,11 @@ pub(super) fn homes(
             homes.extend(shard.ancestry().map(|group| (group, home)));
         }
     }
+    // The new shard of a split may begin in another loop, and a former shard stays a moment without slots.
+    let planned = directory.shards().iter().filter_map(|it| Some(GroupId(it.plan()?.group)));
+    for group in planned.chain(directory.former().iter().map(ShardEntry::group)) {
+        homes.extend(layout.of_group(directory, group).map(|home| (group, home.0)));
+    }
     homes.extend([(DEFAULT_GROUP, 0), (GUEST, layout.of_guest().0)]);
     let mut found = SortedSet::new();
     for volume in &inventory.volumes {

@@ -16,6 +16,7 @@ use quorate_raft::{Index, Membership, Raft};
 use quorate_sim::{Clients, Cluster, Machines};
 
 use crate::member_checks::WantedRemoval;
+use crate::replicas::Replicas;
 use crate::{members, zones};
 
 /// So impatient that all of it happens within a run.
@@ -356,6 +357,16 @@ pub(crate) fn unbalanced(
 ) -> Option<String> {
     let directories = cluster.live().map(|(_, node)| node.directory());
     let directory = directories.max_by_key(|directory| directory.version)?;
+    for (node, state) in cluster.live() {
+        if let Some((group, _)) =
+            state.slot_shards().find(|it| it.1.state.store.frozen_for().is_some())
+        {
+            return Some(format!("{node} has a frozen replica of {group}"));
+        }
+    }
+    if let Some(shard) = directory.former().first() {
+        return Some(format!("a former shard is not dropped: {shard:?}"));
+    }
     let zone_of = zones::holders(root(cluster)?.committed_membership());
     let given = if replicas == 0 { REPLICAS } else { replicas };
     let zones: SortedSet<&String> = zone_of.values().collect();
@@ -368,7 +379,7 @@ pub(crate) fn unbalanced(
         let holders = cluster.live().filter(|(_, node)| node.raft(shard.group()).is_some());
         let preferred = shard.preferred_leader();
         let raft = preferred.and_then(|node| replica(cluster, machines, node, shard.group()));
-        let why = if shard.is_moving() || shard.plan().is_some() {
+        let why = if shard.is_moving() || shard.plan().is_some() || shard.merge().is_some() {
             "is still changing"
         } else if nodes.len() != replicas || !nodes.iter().all(|node| zone_of.contains_key(node)) {
             "has the wrong replicas"

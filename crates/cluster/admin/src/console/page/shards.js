@@ -10,7 +10,8 @@ const ROWS = 25;
 /** The least part of a strip that a shard gets, and how much of the strip those parts may take together. */
 const SHARE_MIN = 0.02;
 const SHARES_MIN_TOTAL = 0.75;
-const DOINGS = [["is_being_split", "being split"], ["is_beginning", "beginning"], ["is_moving", "moving"], ["is_pinned", "pinned"]];
+const DOINGS = [["is_being_split", "being split"], ["is_being_merged", "being merged"],
+  ["is_beginning", "beginning"], ["is_moving", "moving"], ["is_pinned", "pinned"]];
 
 /** Each member's list of the Redis shards, and one list of each other kind. The pages share them, and their requests in flight. */
 const lists = { redis: new Map(), ranges: {}, partitions: {}, refusing: new Set() };

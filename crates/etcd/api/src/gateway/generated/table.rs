@@ -712,6 +712,10 @@ pub(super) static QUORATE_SHARDS__CONFIGURE_REQUEST: Message = Message { fields:
     Field { number: 6, name: "unpin", json_name: "unpin", kind: Kind::Integer(Integer::U32), label: Label::Oneof("change") },
     Field { number: 17, name: "split_load", json_name: "splitLoad", kind: Kind::Integer(Integer::U32), label: Label::Oneof("change") },
     Field { number: 18, name: "move_bytes_per_second", json_name: "moveBytesPerSecond", kind: Kind::Integer(Integer::U64), label: Label::Oneof("change") },
+    Field { number: 19, name: "merge_after_seconds", json_name: "mergeAfterSeconds", kind: Kind::Integer(Integer::U32), label: Label::Oneof("change") },
+    Field { number: 20, name: "merge", json_name: "merge", kind: Kind::Integer(Integer::U32), label: Label::Oneof("change") },
+    Field { number: 21, name: "cancel", json_name: "cancel", kind: Kind::Integer(Integer::U32), label: Label::Oneof("change") },
+    Field { number: 22, name: "move_to_loop", json_name: "moveToLoop", kind: Kind::Message(&QUORATE_SHARDS__LOOP_MOVE), label: Label::Oneof("change") },
 ] };
 pub(super) static QUORATE_SHARDS__CONFIGURE_RESPONSE: Message = Message { fields: &[
 ] };
@@ -835,6 +839,10 @@ pub(super) static QUORATE_SHARDS__LIST_REQUEST: Message = Message { fields: &[
 pub(super) static QUORATE_SHARDS__LIST_RESPONSE: Message = Message { fields: &[
     Field { number: 1, name: "shards", json_name: "shards", kind: Kind::Message(&QUORATE_SHARDS__SHARD), label: Label::Repeated },
 ] };
+pub(super) static QUORATE_SHARDS__LOOP_MOVE: Message = Message { fields: &[
+    Field { number: 1, name: "id", json_name: "id", kind: Kind::Integer(Integer::U32), label: Label::Single },
+    Field { number: 2, name: "data_loop", json_name: "dataLoop", kind: Kind::Integer(Integer::U32), label: Label::Single },
+] };
 pub(super) static QUORATE_SHARDS__MOVE_REQUEST: Message = Message { fields: &[
     Field { number: 1, name: "id", json_name: "id", kind: Kind::Integer(Integer::U32), label: Label::Single },
     Field { number: 2, name: "from", json_name: "from", kind: Kind::Integer(Integer::U64), label: Label::Single },
@@ -896,6 +904,7 @@ pub(super) static QUORATE_SHARDS__PLACEMENT_RESPONSE: Message = Message { fields
     Field { number: 4, name: "draining", json_name: "draining", kind: Kind::Integer(Integer::U64), label: Label::Repeated },
     Field { number: 15, name: "split_load", json_name: "splitLoad", kind: Kind::Integer(Integer::U32), label: Label::Oneof("_split_load") },
     Field { number: 16, name: "move_bytes_per_second", json_name: "moveBytesPerSecond", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 17, name: "merge_after_seconds", json_name: "mergeAfterSeconds", kind: Kind::Integer(Integer::U32), label: Label::Oneof("_merge_after_seconds") },
 ] };
 pub(super) static QUORATE_SHARDS__QUOTAS_REQUEST: Message = Message { fields: &[
 ] };
@@ -1041,6 +1050,7 @@ pub(super) static QUORATE_SHARDS__SHARD: Message = Message { fields: &[
     Field { number: 14, name: "is_catching_up", json_name: "isCatchingUp", kind: Kind::Bool, label: Label::Single },
     Field { number: 25, name: "load", json_name: "load", kind: Kind::Integer(Integer::U32), label: Label::Single },
     Field { number: 26, name: "is_split_off_automatically", json_name: "isSplitOffAutomatically", kind: Kind::Bool, label: Label::Single },
+    Field { number: 35, name: "is_being_merged", json_name: "isBeingMerged", kind: Kind::Bool, label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__SHARD_HEALTH: Message = Message { fields: &[
     Field { number: 1, name: "id", json_name: "id", kind: Kind::Integer(Integer::U32), label: Label::Single },

@@ -65,6 +65,10 @@ impl Store {
                     || self.uncharged(|store| store.configure(*version, feeds))?;
                 Ok(if is_done { Reply::Integer(slots.last.number().into()) } else { Reply::Done })
             }
+            // It counts the changes of a shard that was merged into this one.
+            Capture::Advance { shard, .. } if self.last_merge() > 0 && *shard != slots.first => {
+                Ok(Reply::Done)
+            }
             Capture::Advance { feed, delivered, .. } => {
                 let place = self.meta.captures.outboxes.iter().position(|it| it.id == *feed);
                 let Some(place) = place else { return Ok(Reply::Missing) };

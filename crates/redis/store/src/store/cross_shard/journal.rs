@@ -72,6 +72,10 @@ impl Journal {
         self.decisions.contains_key(&id)
     }
 
+    pub(in crate::store) fn forgotten_upto(&self) -> Option<UnixMillis> {
+        self.forgotten_upto
+    }
+
     /// Whether it has neither writes nor decisions.
     pub fn is_empty(&self) -> bool {
         self.prepared.is_empty() && self.decisions.is_empty()
@@ -115,6 +119,9 @@ impl Store {
         locked_since: UnixMillis,
         record: Record,
     ) -> Result<Reply, EngineError> {
+        if self.is_replaced() {
+            return Ok(Reply::Moved(self.first_slot()));
+        }
         // The journal in memory is not rolled back. So it changes only after the last read, which may fail.
         self.apply_entry(at, locked_since, 0, |store| match record {
             Record::Prepare(set) => {
@@ -242,7 +249,14 @@ impl Store {
     fn forget(&mut self, id: TransactionId, is_acknowledged: bool) {
         let Some((at, _)) = self.journal.decisions.remove(&id) else { return };
         self.set_journal_record(DECISIONS, &[&id.0.to_be_bytes()], None);
-        if !is_acknowledged && Some(at) > self.journal.forgotten_upto {
+        if !is_acknowledged {
+            self.note_forgotten(at);
+        }
+    }
+
+    /// A decision of this time was dropped without an acknowledgement.
+    pub(in crate::store) fn note_forgotten(&mut self, at: UnixMillis) {
+        if Some(at) > self.journal.forgotten_upto {
             self.journal.forgotten_upto = Some(at);
             self.set_journal_record(
                 FORGOTTEN,

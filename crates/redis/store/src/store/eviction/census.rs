@@ -96,7 +96,7 @@ impl Census {
         let SlotRange { first, last } = report.slots;
         let overlapping = self.reports.range(..=last).next_back().map(|(_, known)| *known);
         if let Some(known) = overlapping.filter(|known| known.slots.last >= first) {
-            // Shards never merge, so this report is from before a split.
+            // This report is from before a split, or its merge is not [joined](Census::join) yet.
             if known.slots.first > first || known.slots.last < last {
                 return;
             }
@@ -110,6 +110,18 @@ impl Census {
             }
         }
         self.reports.insert(first, report);
+    }
+
+    /// Takes the shards within some slots for one, because they may have merged.
+    pub fn join(&mut self, slots: SlotRange) {
+        let is_inside = |it: &Report| it.slots.last <= slots.last;
+        let parts = self.reports.range(slots.first..=slots.last).map(|(_, it)| *it);
+        let parts = Vec::from_iter(parts.filter(is_inside));
+        if parts.iter().any(|it| it.slots != slots) {
+            self.reports.retain(|first, it| !(slots.contains(*first) && is_inside(it)));
+            let used_bytes = sum(parts.iter().map(Report::kept_bytes));
+            self.add(Report { slots, used_bytes, freed_bytes: 0, coldness: 0 });
+        }
     }
 
     /// The shard with this first slot does not answer. Its bytes still count, but it is not expected to evict.

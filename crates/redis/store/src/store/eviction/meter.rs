@@ -108,11 +108,14 @@ impl Store {
     /// Counts about so many of the records that were stored before the limit was set. What can't be read is left for another
     /// time.
     pub(in crate::store) fn count_some(&mut self, records: usize) {
-        let Some(from) = self.meta.limit.uncounted.clone() else { return };
+        self.try_counting(records).ok();
+    }
+
+    /// The same. Returns whether there was anything left to count.
+    pub(in crate::store) fn try_counting(&mut self, records: usize) -> Result<bool, EngineError> {
+        let Some(from) = self.meta.limit.uncounted.clone() else { return Ok(false) };
         self.begin();
-        if self.count_from(from, records).is_err() {
-            self.roll_back();
-        }
+        self.count_from(from, records).inspect_err(|_| self.roll_back()).map(|()| true)
     }
 
     fn count_from(&mut self, from: Bytes, records: usize) -> Result<(), EngineError> {
@@ -202,6 +205,16 @@ impl Store {
 /// What a record counts, if there is one.
 fn weight(key: &[u8], record: Option<&Bytes>) -> i64 {
     record.map_or(0, |record| (key.len() + record.len()) as i64)
+}
+
+/// A size record with another id for its database. The id of a flushed database stays.
+pub(in crate::store) fn translate_size(
+    record: Bytes,
+    translate: &dyn Fn(DatabaseId) -> Option<DatabaseId>,
+) -> Option<Bytes> {
+    let (size, owner) = size_in(Some(record)).ok()?;
+    let record = size_record(size, translate(owner).unwrap_or(owner));
+    Some(record.unwrap_or(Bytes::from_static(&[0; 8])))
 }
 
 fn size_record(size: u64, owner: DatabaseId) -> Option<Bytes> {

@@ -41,6 +41,7 @@ use crate::slot::{SLOTS, Slot, SlotRange};
 pub use account::Urgency;
 pub use census::{Census, Report};
 pub use evictor::{Admission, Evictor, Step};
+pub(super) use meter::translate_size;
 pub use uses::UsedKeys;
 
 /// What a store keeps of the limit, in its record about itself.
@@ -58,6 +59,15 @@ impl Limit {
     /// Whether the settings were ever set. Until then the store writes nothing about them.
     pub(super) fn is_configured(&self) -> bool {
         self.settings.version > 0
+    }
+
+    /// Whether the bytes of all records are counted, or need not be.
+    pub(super) fn is_counted(&self) -> bool {
+        self.uncounted.is_none()
+    }
+
+    pub(super) fn has_settings_of(&self, other: &Limit) -> bool {
+        self.settings == other.settings
     }
 
     /// The same for a new shard, which has evicted nothing yet.

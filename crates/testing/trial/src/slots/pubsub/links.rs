@@ -1,12 +1,15 @@
 //! One node's long polls for the events of all shards.
 //!
-//! This stands in for the asynchronous tasks of the Redis API. Both leave the protocol to [`Listen::advance`].
+//! This stands in for the asynchronous tasks of the Redis API. Both leave the protocol to [`Listen::advance`]. Each link here
+//! has all sharded channels, so none needs more before a merge.
 
 use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId, SortedMap};
 use quorate_node::Node;
-use quorate_redis::message::{Delivery, Event, Gap, Listen, Message, Registration, Topic};
+use quorate_redis::message::{
+    Delivery, Event, Gap, Lineage, Listen, Message, Registration, Successor, Topic,
+};
 use quorate_redis::{Reply, Slot, SlotRange};
 use quorate_sim::{Clients, Cluster, Time};
 
@@ -34,6 +37,7 @@ struct Link {
     /// The newest version that the shard has confirmed.
     confirmed: u64,
     was_registered: bool,
+    lineage: Lineage,
 }
 
 /// What a shard has delivered.
@@ -110,10 +114,7 @@ impl Links {
             link.request.number += 1;
             let mut request = link.request.clone();
             if request.registration.is_none() || link.confirmed < self.version {
-                let is_here =
-                    |topic: &&Topic| topic.slot().is_none_or(|slot| link.slots.contains(slot));
-                request.topics =
-                    self.topics.iter().filter(is_here).map(|topic| (topic.clone(), 1)).collect();
+                request.topics = self.topics.iter().map(|topic| (topic.clone(), 1)).collect();
             }
             let id = ask(self.node, request.slot, Message::Listen(request).into(), clients);
             link.in_flight = id.map(|id| (id, self.version, clients.now() + ANSWERED_WITHIN));
@@ -127,6 +128,10 @@ impl Links {
             .values_mut()
             .find(|link| link.in_flight.is_some_and(|it| it.0 == id))?;
         let (_, version, _) = link.in_flight.take()?;
+        if let Some(successor) = reply.as_ref().and_then(Successor::from_reply) {
+            let first = link.slots.first;
+            return self.follow(first, successor);
+        }
         let delivery = match reply {
             Some(Reply::Value(bytes)) => Delivery::decode(bytes).expect("a shard sends deliveries"),
             Some(Reply::Done) => return None,
@@ -138,6 +143,7 @@ impl Links {
         let complete_upto = link.request.complete_upto.map(|_| Listen::FIRST_ENTRY);
         let is_resumed = link.request.registration.is_none() && complete_upto.is_some();
         let (slot, gap) = (link.slots.first, link.request.advance(&delivery));
+        link.lineage = delivery.lineage;
         let is_first = !std::mem::replace(&mut link.was_registered, true);
         let confirmed = std::mem::replace(&mut link.confirmed, version);
         if let Some(rest) =
@@ -149,11 +155,36 @@ impl Links {
         Some(News { slot, gap, is_first, is_resumed, events: delivery.events })
     }
 
+    /// A link's shard is gone.
+    fn follow(&mut self, slot: Slot, successor: Successor) -> Option<News> {
+        let link = self.by_first_slot.remove(&slot)?;
+        let is_seamless = successor.continues(link.lineage);
+        match successor {
+            Successor::Lower(_) => {
+                self.by_first_slot.range_mut(..slot).next_back()?.1.slots.last = link.slots.last
+            }
+            Successor::InPlace(_) => {
+                self.add(link.slots, is_seamless.then_some(Listen::FIRST_ENTRY), link.confirmed);
+                self.by_first_slot.get_mut(&slot)?.request.number = link.request.number;
+            }
+        }
+        let is_resumed = link.request.complete_upto.is_some();
+        let gap = (is_resumed && !is_seamless).then_some(Gap::Messages);
+        Some(News { slot, gap, is_first: false, is_resumed, events: Vec::new() })
+    }
+
     fn add(&mut self, slots: SlotRange, complete_upto: Option<u64>, confirmed: u64) {
         let request = Listen::new(self.name, slots.first, complete_upto);
         self.by_first_slot.insert(
             slots.first,
-            Link { slots, request, in_flight: None, confirmed, was_registered: false },
+            Link {
+                slots,
+                request,
+                in_flight: None,
+                confirmed,
+                was_registered: false,
+                lineage: Lineage::default(),
+            },
         );
     }
 }
