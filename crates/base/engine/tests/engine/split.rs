@@ -108,6 +108,13 @@ impl Shard {
         (view, upper, middle..owned.end)
     }
 
+    /// Takes the keys above its own back, without their values.
+    fn reopen_rest(&mut self) {
+        let (map, owned) = self.now();
+        let batch = self.engine.reopen_range(&(key(owned.end)..key(KEYS))).expect("no damage");
+        self.states.push((batch, map, owned.start..KEYS));
+    }
+
     fn inherit(&mut self, (view, mut map, owned): (AnyView, Map, Range<u32>)) {
         let mut import =
             self.engine.inherit(&view, &[key(0)..key(owned.start)]).expect("tables are linked");
@@ -130,7 +137,7 @@ impl Shard {
             *map == found && !self.engine.has_dropped(&(key(owned.start)..key(owned.end)))
         };
         let (.., owned) =
-            self.states.iter().find(is_found).expect("the first batches are there, whole");
+            self.states.iter().rfind(is_found).expect("the first batches are there, whole");
         self.states = vec![(BatchNumber(0), found, owned.clone())];
     }
 
@@ -179,6 +186,7 @@ fn engines_that_split_crash_and_merge_are_maps_of_their_own() {
             check(&shard.engine, &map, &mut dice);
             match dice.below(32) {
                 0 | 1 if owned.len() > 250 => halves.push(shard.give_up_half()),
+                15 | 16 if owned.end < KEYS => shard.reopen_rest(),
                 2..=4 => shard.flush(),
                 5 | 6 => shard.engine.flush(),
                 7 => drop(shard.engine.reclaim(Effort::Full)),
