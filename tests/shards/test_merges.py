@@ -10,7 +10,7 @@ from nodes import ask
 from restore_points import archive_to_folder, next_point, restore_point
 from restoring import at, run
 from skewed_load import SkewedLoad, keys_by_slot
-from wire import Connection
+from wire import Connection, Status
 
 # A key in each quarter of the slots.
 ACCOUNTS = [keys_by_slot()[slot] for slot in (1000, 5000, 9000, 13000)]
@@ -202,7 +202,7 @@ def test_the_shards_that_have_split_by_themselves_merge_once_nine_in_ten_keys_ar
     keys, kept = list(values), dict(list(values.items())[::10])
     with closing(Connection(first.redis_port)) as client, ledger_at(cluster, second):
         for start in range(0, len(keys), 256):
-            assert set(client.pipeline([("SET", key, values[key]) for key in keys[start : start + 256]])) == {"OK"}
+            assert set(client.pipeline([("SET", key, values[key]) for key in keys[start : start + 256]])) == {Status("OK")}
         cluster.until("the shards have split", lambda: len(first.shards()) == 4)
         assert set(client.pipeline([("DEL", key) for key in keys if key not in kept])) == {1}
         cluster.until("the halves have merged", lambda: boundaries(first) == [0, 8192])

@@ -219,11 +219,11 @@ impl Topology {
         self.shards.len() < 2 || places.next().is_some_and(|first| places.all(|it| it == first))
     }
 
-    /// The slots that this member leads or has led lately, in order. Shards never merge, so each is within a range or outside it.
+    /// The slots that this member leads or has led lately, in order. After a merge, a part of a shard counts for all of it.
     pub(crate) fn scanned_slots(&self) -> Vec<SlotRange> {
         let is_scanned = |(slots, place): &&(SlotRange, usize)| {
             self.shards[*place].leader == Some(self.me)
-                || self.lately_led.iter().any(|it| it.contains(slots.first))
+                || self.lately_led.iter().any(|it| it.first <= slots.last && slots.first <= it.last)
         };
         self.ranges.iter().filter(is_scanned).map(|(slots, _)| *slots).collect()
     }
@@ -275,7 +275,7 @@ impl Topology {
         self.place_of(slot).map(|place| &self.shards[place])
     }
 
-    /// Whether a command has keys of several shards. Shards never merge, so a newer topology would say so too.
+    /// Whether a command has keys of several shards. If they have merged since, the transaction finds that out.
     pub(crate) fn spans_shards(&self, command: &Command) -> bool {
         if self.shards.len() < 2 {
             return false;

@@ -125,9 +125,6 @@ pub const MERGE_MUTANTS: &[&str] = &[
     "keeps_outdated_pages",
     "reuses_tokens_after_a_merge",
     "thaws_without_the_lower_shard",
-    "merges_before_listeners_are_told",
-    "merges_undelivered_changes",
-    "numbers_changes_again_after_a_merge",
 ];
 
 /// The names of the deliberate bugs in event logs.

@@ -151,9 +151,7 @@ impl Slots {
             let staying = state.feeds.staying(state.store.feed(), host.peers());
             let is_told = staying.iter().all(|(_, received)| received.0 >= state.frozen_at)
                 && !self.awaits_audience(group, host.peers());
-            is_told
-                || state.merging.ticks > LISTENER_TICKS
-                || state.mutants.has("merges_before_listeners_are_told")
+            is_told || state.merging.ticks > LISTENER_TICKS
         })
     }
 

@@ -239,6 +239,8 @@ pub(crate) struct SlotTrial {
     is_over: bool,
     /// Where the replicas of each shard were last.
     places: SortedMap<GroupId, Vec<NodeId>>,
+    /// The shards that two members have joined together, and those that two have left.
+    double_moves: [SortedSet<GroupId>; 2],
     /// What the run came to.
     tally: SlotTally,
 }
@@ -296,6 +298,7 @@ impl SlotTrial {
             growth,
             is_over: false,
             places: SortedMap::new(),
+            double_moves: Default::default(),
             tally: SlotTally::default(),
         }
     }
@@ -345,6 +348,12 @@ impl SlotTrial {
 
     /// Counts new shards, and replicas that are elsewhere than before.
     fn note_places(&mut self, shards: &[ShardEntry]) {
+        for shard in shards {
+            let counts = [shard.joining().count(), shard.leaving().len()];
+            for (seen, _) in self.double_moves.iter_mut().zip(counts).filter(|it| it.1 == 2) {
+                seen.insert(shard.group());
+            }
+        }
         for shard in shards.iter().filter(|shard| !shard.is_moving()) {
             let nodes: Vec<NodeId> = shard.nodes().collect();
             match self.places.insert(shard.group(), nodes.clone()) {
@@ -603,7 +612,11 @@ impl Part for SlotTrial {
             ("Redis replicas moved", moves),
             (UNDECIDED, undecided),
         ];
-        let all = own.into_iter().chain(self.growth.iter().flat_map(Growth::tally));
+        // Only runs with zones have these, so they are left out where there are none.
+        let names = ["Redis shards that two members joined", "Redis shards that two members left"];
+        let doubles = names.into_iter().zip(self.double_moves.iter().map(|it| it.len() as u32));
+        let all = own.into_iter().chain(doubles.filter(|it| it.1 > 0));
+        let all = all.chain(self.growth.iter().flat_map(Growth::tally));
         all.map(|(name, count)| (name, count.into())).collect()
     }
 }

@@ -22,6 +22,9 @@ struct Cluster {
     silent: Option<NodeId>,
     /// Whether the first slot of each shard has most of its load.
     has_hot_slots: bool,
+    /// What each shard occupies, and how many data loops each member has.
+    bytes: u64,
+    data_loops: u32,
 }
 
 impl Cluster {
@@ -36,6 +39,8 @@ impl Cluster {
             disks: Vec::new(),
             silent: None,
             has_hot_slots: false,
+            bytes: 0,
+            data_loops: 1,
         };
         cluster.balance();
         cluster.window(&|_| 0);
@@ -68,7 +73,9 @@ impl Cluster {
                 let mut report = ReplicaReport::default();
                 (report.group, report.is_serving, report.work) =
                     (shard.group().0, is_serving, *work);
-                report.is_sound = true;
+                (report.is_sound, report.bytes, report.data_loops) =
+                    (true, self.bytes, self.data_loops);
+                report.data_loop = (self.data_loops > 1).then(|| shard.given_loop().unwrap_or(0));
                 let (first, last) = shard.slots().into_inner();
                 match self.has_hot_slots {
                     true => report.hot_slot = Some(first.into()),
@@ -86,6 +93,9 @@ impl Cluster {
         assert_eq!(Directory::read(next.to_bytes()).as_ref(), Ok(&next));
         assert_eq!(next.version, self.directory.version + 1);
         self.directory = next.planned().fold(next.clone(), |it, group| it.complete_split(group));
+        for (plan, ..) in next.merges() {
+            self.directory = self.directory.complete_merge(plan.id);
+        }
         self.balance();
         true
     }
@@ -266,4 +276,66 @@ fn a_busy_partition_is_named_only_if_it_stands_out_in_its_topic() -> Result<(), 
         assert_eq!(Vec::from_iter(cluster.meter.hot_shards().iter().map(|it| it.group)), expected);
     }
     Ok(())
+}
+
+/// Two shards of an operator, each with a half that was split off automatically.
+fn with_halves() -> Result<Cluster, &'static str> {
+    let mut cluster = Cluster::new(3, 2);
+    for group in [1024, 1025].map(GroupId) {
+        cluster.directory =
+            cluster.directory.plan_automatic_split(group, None)?.complete_split(group);
+    }
+    cluster.balance();
+    Ok(cluster)
+}
+
+#[test]
+fn only_automatic_halves_merge_and_only_after_half_an_hour_of_quiet() -> Result<(), &'static str> {
+    let mut cluster = with_halves()?;
+    assert_eq!(cluster.changes(400, &|_| 100), [181]);
+    assert!(cluster.directory.shards().iter().map(ShardEntry::slots).eq([0..=8191, 8192..=16383]));
+    Ok(())
+}
+
+#[test]
+fn nothing_merges_that_is_large_or_busy_or_against_the_operator() -> Result<(), &'static str> {
+    let usual = PlacementChange::MergeAfter(60);
+    let cases = [
+        (usual, 0, 0, 2),
+        (usual, 65 << 20, 0, 4),
+        (usual, 0, 101, 4),
+        (PlacementChange::MergeAfter(0), 0, 0, 4),
+        (PlacementChange::Balancing(false), 0, 0, 4),
+    ];
+    for (change, bytes, load, expected) in cases {
+        let mut cluster = Cluster { bytes, ..with_halves()? };
+        cluster.directory = cluster.directory.change_placement(change, &cluster.root)?;
+        cluster.changes(200, &|_| load);
+        assert_eq!(cluster.directory.shards().len(), expected, "{change:?}, {bytes}, {load}");
+    }
+    let mut cluster = with_halves()?;
+    let moved = cluster
+        .directory
+        .plan_move(GroupId(1024), NodeId(1), NodeId(4))?
+        .complete_moves(&[GroupId(1024)].into());
+    (cluster.directory, cluster.root) = (moved, Membership::of_voters((1..=4).map(NodeId)));
+    cluster.changes(200, &|_| 0);
+    assert_eq!(cluster.directory.shards().len(), 3, "the pinned shard keeps its neighbour apart");
+    Ok(())
+}
+
+#[test]
+fn a_lone_member_spreads_its_load_over_its_loops_and_then_rests() {
+    let by_slots = |shard: &ShardEntry| 10 * shard.slots().len() as u64;
+    for (shards, data_loops, expected) in
+        [(1, 1, vec![0]), (1, 4, vec![0, 1, 2, 3]), (4, 2, vec![0, 0, 1, 1])]
+    {
+        let mut cluster = Cluster { data_loops, ..Cluster::new(1, shards) };
+        cluster.changes(40, &by_slots);
+        let mut loops = Vec::from_iter(
+            cluster.directory.shards().iter().map(|it| it.given_loop().unwrap_or(0)),
+        );
+        loops.sort_unstable();
+        assert_eq!((loops, cluster.changes(40, &by_slots)), (expected, Vec::new()));
+    }
 }

@@ -157,8 +157,7 @@ impl Store {
 
     /// Prepared writes and undelivered changes are kept under the shard's first slot, and could not go on in another shard.
     fn may_freeze(&self) -> bool {
-        let is_delivered = self.meta.captures.outboxes.iter().all(|it| it.is_idle())
-            || self.mutants.has("merges_undelivered_changes");
+        let is_delivered = self.meta.captures.outboxes.iter().all(|it| it.is_idle());
         is_delivered && self.journal.prepared().next().is_none()
     }
 
@@ -243,9 +242,7 @@ impl Store {
         let lineage = &mut meta.lineage;
         let changes = upper.captures.outboxes.iter().map(|it| it.next);
         let known = lineage.first_change.max(upper.lineage.first_change);
-        if !self.mutants.has("numbers_changes_again_after_a_merge") {
-            lineage.first_change = changes.fold(known, u64::max);
-        }
+        lineage.first_change = changes.fold(known, u64::max);
         (lineage.merged, lineage.ended, lineage.role) = (*id, *id, Role::None);
         (self.meta, self.is_meta_stale) = (meta, true);
         forgotten.into_iter().for_each(|at| self.note_forgotten(at));

@@ -13,6 +13,7 @@ mod large;
 mod limits;
 mod lock;
 mod long_names;
+mod merge;
 mod message;
 mod packed;
 mod replication;

@@ -79,7 +79,9 @@ impl Reshaping {
     fn draw_change(&self, shard: &ShardEntry, clients: &mut Clients<'_, Node>) -> RequestBody {
         let (group, inner) = (shard.group(), *shard.slots().start() + 1..=*shard.slots().end());
         let old_boundary = self.merged_at.iter().copied().find(|it| inner.contains(it));
-        match clients.rng().below(6) {
+        match clients.rng().below(7) {
+            // In a run with all duties, the halves of automatic splits then merge by themselves.
+            6 => ChangePlacement(PlacementChange::MergeAfter(1)).into(),
             0..3 if *shard.slots().start() > 0 => {
                 ChangePlacement(PlacementChange::Merge(group)).into()
             }

@@ -29,6 +29,7 @@ mod everything;
 mod feeds;
 mod kafka;
 mod registry;
+mod reshaping;
 mod services;
 
 use std::sync::Mutex;

@@ -1,0 +1,54 @@
+//! Redis shards merge, split again and change their event loops under faults.
+
+use quorate_core::Mutants;
+use quorate_redis_keyspace::MERGE_MUTANTS;
+use quorate_trial::{Suite, database, slots};
+
+use super::{SEEDS_MAX, Trial};
+
+const RESHAPING: Trial = Trial {
+    prefix: "RESHAPING",
+    arguments: "--test trial reshaping::shards_merge",
+    seeds: 48,
+    bounds: slots::bounds,
+    judge: slots::judge_reshaping,
+};
+
+#[test]
+fn shards_merge_split_and_change_their_loops_under_faults() {
+    let Some(tallies) = RESHAPING.stand() else { return };
+    for name in [
+        "Redis shards merged under faults",
+        "Redis shards split where they had merged",
+        "Redis shards moved to another loop",
+        "Redis merges cancelled",
+        "Redis splits cancelled",
+        "Redis transactions committed",
+        "blocked clients woken",
+        "Pub/Sub messages received",
+    ] {
+        assert!(tallies.get(name).is_some_and(|count| *count > 0), "no {name}: {tallies:?}");
+    }
+}
+
+#[test]
+fn bugs_of_merges_are_caught() {
+    RESHAPING.catch(MERGE_MUTANTS, SEEDS_MAX);
+}
+
+#[test]
+fn feeds_and_the_archive_go_on_through_merges_and_no_subscriber_is_disconnected() {
+    let is_wanted = |seed: &u64| {
+        let words = Suite::Archive.describe(*seed);
+        words.contains("merges") && words.contains("no faults")
+    };
+    let seed = (database::RESHAPING_FROM..u64::MAX).find(is_wanted).expect("a seed has both");
+    let plan = quorate_sim::Plan::draw(seed, &Suite::Archive.bounds(seed));
+    let outcome = database::judge_archive(Mutants::NONE, &plan);
+    outcome.result.unwrap_or_else(|failure| panic!("{failure}"));
+    assert!(
+        outcome.workload.keys().any(|name| name.contains("shards merged")),
+        "{:?}",
+        outcome.workload
+    );
+}
