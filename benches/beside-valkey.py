@@ -41,6 +41,7 @@ from measuring import (
     await_rest,
     cell,
     cpu_s,
+    keep_shards_whole,
     machine,
     number,
     resident_bytes,
@@ -162,6 +163,7 @@ def servers(nodes: int, args: argparse.Namespace) -> Iterator[tuple[Server, Serv
     # Under target/, so that both write to the disk that the build is on.
     directory = TARGET / "beside-valkey"
     with QuorateCluster(args.binary, directory / "quorate", nodes) as cluster, Valkey(args.valkey, directory / "valkey") as valkey:
+        keep_shards_whole(cluster)
         yield Server(cluster.base_port + REDIS_PORT_OFFSET, cluster.pids()), Server(valkey.base_port, valkey.pids())
 
 

@@ -49,6 +49,7 @@ from measuring import (
     commas,
     costs,
     etcd_program,
+    keep_shards_whole,
     machine,
     number,
     redis_cli,
@@ -115,6 +116,8 @@ def running(system: str, shards: int, args: argparse.Namespace) -> Iterator[Targ
         flags: list[object] = ["--pids", commas(cluster.pids()), "--dir", directory, "--clients", CLIENTS]
         redis = [*flags, "--api", "redis", "--conns", REDIS_CONNECTIONS]
         ours = cluster if isinstance(cluster, QuorateCluster) else None
+        if ours and has_redis:
+            keep_shards_whole(ours)
         if isinstance(cluster, Valkey):
             yield Target(cluster.endpoints()[:1], [*redis, *(["--wait-aof", NODES // 2] if system == "valkey" else [])], ours)
         elif isinstance(cluster, Floor):

@@ -139,6 +139,19 @@ def wait_until_it_writes(port: int) -> None:
         time.sleep(0.1)
 
 
+def keep_shards_whole(cluster: QuorateCluster) -> None:
+    """Switches splits by load off, so that a table's number of shards stays true. Earlier releases have no such splits."""
+    command = [str(cluster.binary), "shards", "placement"]
+    if "--split-load" not in subprocess.run([*command, "--help"], capture_output=True, text=True, check=True).stdout:
+        return
+    command += ["--split-load", "0", "--endpoints", cluster.endpoints()[0]]
+    deadline = time.monotonic() + READY_WITHIN_S
+    while (done := subprocess.run(command, capture_output=True, text=True, check=False)).returncode != 0:
+        if time.monotonic() > deadline:
+            raise ClusterError(f"splits by load were not switched off within {READY_WITHIN_S} s: {done.stderr.strip()}")
+        time.sleep(0.1)
+
+
 def bench(binary: Path | str, endpoints: Iterable[str], *words: object) -> dict[str, Any]:
     """What one `quorate bench` prints."""
     command = [str(word) for word in (binary, "bench", *words, "--json", "--endpoints", commas(endpoints))]
