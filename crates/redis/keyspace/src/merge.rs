@@ -161,7 +161,7 @@ impl Slots {
         let Some((replica, shard)) = self.shards.get_mut(group).zip(directory.shard(group)) else {
             return false;
         };
-        let (leads, SlotState { store, merging, mutants, .. }) =
+        let (leads, SlotState { store, merging, .. }) =
             (replica.raft.is_leader(), &mut replica.state);
         let open = store.collects_for().or(store.frozen_for());
         let has_change =
@@ -171,9 +171,8 @@ impl Slots {
         merging.ticks = if leads && is_waiting { merging.ticks.saturating_add(1) } else { 0 };
         let is_stalled = merging.ticks > STALLED_TICKS;
         let split = shard.plan().filter(|it| it.is_cancelled).map(|it| it.group);
-        let decides = |is_upper: bool| !is_upper || mutants.has("thaws_without_the_lower_shard");
-        let merge =
-            shard.merge().filter(|it| decides(it.is_upper) && (it.is_cancelled || is_stalled));
+        // Only the lower shard knows whether it has committed.
+        let merge = shard.merge().filter(|it| !it.is_upper && (it.is_cancelled || is_stalled));
         let planned = split.or(merge.map(|it| it.id)).filter(|id| !store.has_ended(*id));
         let dropped = open.filter(|id| directory.has_ended_merge(*id) && !store.is_replaced());
         let last = merging.cancellation;

@@ -1,6 +1,7 @@
 //! A store takes over the slots of its neighbour.
 
 use bytes::Bytes;
+use quorate_core::Mutants;
 use quorate_engine::AnyEngine;
 use quorate_redis::all_keys::AllKeys;
 use quorate_redis::capture::{Capture, Page, Wanted};
@@ -97,6 +98,27 @@ fn a_merge_has_the_last_writes_and_a_snapshot_has_its_collected_records() {
     assert_eq!((get(&lower), lower.keys()), (Reply::Value(KEY.into()), 1_001));
     lower.apply(UnixMillis(60), Command::Tick).unwrap();
     assert_eq!((lower.keys(), replica_of(&mut lower).keys()), (501, 501));
+}
+
+/// Whether a deletion and a token that follow the first copy of their slot are in the merged shard.
+fn keeps_what_follows_the_copy(mutants: Mutants) -> bool {
+    let (mut lower, mut upper) = halves(|store, _| store.set_mutants(mutants));
+    apply(&mut upper, set(KEY, Expiry::Never));
+    upper.commit();
+    copy(&mut lower, &mut upper);
+    apply(&mut upper, Command::Delete { keys: vec![KEY.into()] });
+    let token = lower.last_token() + 1_000_000;
+    upper.skip_tokens(token);
+    assert!(commit(&mut lower, &mut upper));
+    get(&lower) == Reply::Missing && lower.last_token() >= token
+}
+
+#[test]
+fn a_merge_brings_no_deleted_key_back_and_gives_no_token_twice() {
+    assert!(keeps_what_follows_the_copy(Mutants::NONE));
+    for name in ["copies_each_slot_once", "keeps_outdated_pages", "reuses_tokens_after_a_merge"] {
+        assert!(!keeps_what_follows_the_copy(Mutants::only(name)), "{name} is not caught");
+    }
 }
 
 #[test]

@@ -75,6 +75,7 @@ const CAUGHT_BY: &[(&str, u64)] = &[
     ("runs_scripts_during_a_transfer", 62),
     ("sends_what_the_partition_has", 3),
     ("serves_stale_reads", 108),
+    ("serves_while_frozen", 2),
     ("skips_changes_beyond_the_bound", 1),
     ("sleeps_through_a_change", 3),
     ("stamps_before_checking_its_clock", 77),
