@@ -5,8 +5,8 @@
 //! 3. It freezes the upper shard, lets the listeners receive the last events, and copies what has changed meanwhile.
 //! 4. It has the lower shard commit. That entry decides, and its leader has root complete the directory.
 //!
-//! The lower shard's leader cancels a merge that makes no progress, by another entry of the same log. The upper shard serves again
-//! only when root has dropped the plan, so two shards never serve the same slot.
+//! The lower shard's leader cancels a merge that makes no progress, by another entry of the same log. The upper shard serves
+//! again only when root has dropped the plan, so two shards never serve the same slot.
 //!
 //! The records are in the log. So the shards need not share a node or a loop, and a replica that lags, a recovery and the replay
 //! of an archive need nothing of the upper shard.

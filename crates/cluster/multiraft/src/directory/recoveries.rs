@@ -102,7 +102,7 @@ impl Directory {
         Ok(Directory { recovered: Some(Floor { first_index, last_token }), ..self.clone() })
     }
 
-    /// Gives a shard a new group, and cancels its split, merge or move. Returns the group, and the token above which its own begin.
+    /// Gives a shard a new group, and cancels its split, merge or move. Returns the group and the token that its own exceed.
     pub(crate) fn begin_recovery(
         &mut self,
         old: GroupId,

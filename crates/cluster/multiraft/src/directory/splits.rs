@@ -1,6 +1,6 @@
 //! What the directory says about splits of the shards with slots. The shard's own log decides, and the directory follows.
 //!
-//! A split that takes all slots *replaces* its shard. That is how a shard moves to another event loop: the new group begins there.
+//! A split that takes all slots *replaces* its shard. So a shard moves to another event loop: the new group begins there.
 
 use quorate_core::GroupId;
 

@@ -1,6 +1,6 @@
 //! Follows the shards with slots that are quiet, and finds the neighbours among them that are small enough to merge.
 //!
-//! A merged shard has at most a quarter of the size and a hundredth of the load that would split it. So it does not split again soon.
+//! A merged shard has at most a quarter of the size and a hundredth of the load that would split it, so it stays whole for long.
 
 use std::time::Duration;
 

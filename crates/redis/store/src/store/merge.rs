@@ -284,7 +284,7 @@ impl Store {
 }
 
 impl Collection {
-    /// A record of the upper shard, as the lower one stores it. None if it is invalid, or is a flushed key that has no place here.
+    /// A record of the upper shard, as the lower one stores it. None if it is invalid, or a flushed key with no place here.
     fn translate(&self, key: &Bytes, value: &Bytes) -> Option<(Bytes, Bytes)> {
         layout::slot_of(key).filter(|slot| self.slots.contains(*slot))?;
         let [from, to]: &[Databases; 2] = &self.databases;

@@ -102,9 +102,10 @@ fn a_merge_has_the_last_writes_and_a_snapshot_has_its_collected_records() {
 
 /// Whether a deletion and a token that follow the first copy of their slot are in the merged shard.
 fn keeps_what_follows_the_copy(mutants: Mutants) -> bool {
-    let (mut lower, mut upper) = halves(|store, _| store.set_mutants(mutants));
-    apply(&mut upper, set(KEY, Expiry::Never));
-    upper.commit();
+    let (mut lower, mut upper) = halves(|store, _| {
+        store.set_mutants(mutants);
+        apply(store, set(KEY, Expiry::Never));
+    });
     copy(&mut lower, &mut upper);
     apply(&mut upper, Command::Delete { keys: vec![KEY.into()] });
     let token = lower.last_token() + 1_000_000;
