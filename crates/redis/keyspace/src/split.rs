@@ -172,7 +172,9 @@ impl Split {
     ) -> Result<bool, EngineError> {
         match parts(store, self.at, self.group).filter(|_| self.is_of(members)) {
             Some((Some(lower), _)) if lower.contains(slots.last) => {
-                store.own(&[lower]).map(|()| true)
+                store.own(&[lower])?;
+                store.note_split_id(self.group, false);
+                Ok(true)
             }
             parts => Ok(parts.is_none()),
         }
@@ -365,7 +367,11 @@ impl Slots {
                     }
                 }
             });
-            if let Some(replica) = self.shards.get_mut(parent).filter(|_| !children.is_empty()) {
+            let Some(replica) = self.shards.get_mut(parent) else { continue };
+            if children.is_empty() {
+                // The slots that it gave up keep their space until a flush, which a quiet shard would never begin.
+                replica.state.store.flush();
+            } else {
                 replica.state.children = children;
                 replica.state.store.postpone_flush();
                 self.parents.insert(parent);

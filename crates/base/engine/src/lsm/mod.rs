@@ -421,7 +421,6 @@ impl Engine for LsmEngine {
         self.report();
         if self.active().footprint() >= self.options.memtable_bytes
             || self.account.is_due()
-            || self.has_unsealed_record()
             || self.frees_much()
         {
             self.flush();

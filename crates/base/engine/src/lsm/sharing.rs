@@ -111,12 +111,6 @@ impl LsmEngine {
         self.background.hurry(self.written);
     }
 
-    /// Whether no flush has begun for the latest record. Dropped ranges keep their space until one has ended.
-    pub(super) fn has_unsealed_record(&self) -> bool {
-        self.now.dropped != *self.now.tables.dropped()
-            && self.now.memtables.active().iter().any(|it| it.get(RECORD_KEY).is_some())
-    }
-
     pub(crate) fn dropped(&self) -> &Dropped {
         &self.now.dropped
     }
