@@ -112,14 +112,20 @@ impl GroupHistory<'_> {
         shard: &ShardEntry,
         collect: CollectAny<'_>,
     ) -> Result<(), EngineError> {
+        // A later merge may bring back the slots that a split takes away, so only the last state must have them all.
+        let core = shard.with_first_slot_only();
         self.replay_any(
             state,
-            &|state, raft, index, entry| match replay_entry(state, raft, index, entry, shard)? {
+            &|state, raft, index, entry| match replay_entry(state, raft, index, entry, &core)? {
                 true => Ok(()),
                 false => Err(Stop::Storage(unfit())),
             },
             collect,
-        )
+        )?;
+        // A model without slots describes its last one as 0.
+        let lacks_slots =
+            (1..u32::from(*shard.slots().end())).contains(&state.describe().last_slot);
+        if lacks_slots { Err(unfit()) } else { Ok(()) }
     }
 }
 

@@ -107,6 +107,11 @@ impl Directory {
 }
 
 impl ShardEntry {
+    /// The same shard with the only slot that no split and no merge changes.
+    pub(crate) fn with_first_slot_only(&self) -> Self {
+        ShardEntry { last_slot: self.first_slot, ..self.clone() }
+    }
+
     /// The merge that it takes part in.
     pub fn merge(&self) -> Option<MergePlan> {
         self.merge.as_deref().copied()
