@@ -1,7 +1,6 @@
 //! Gives the chains of a point to the synchronous code that replays them.
 
 use std::cell::{Cell, RefCell};
-use std::iter::from_fn;
 
 use futures_util::future::BoxFuture;
 use quorate_core::{SortedMap, SortedSet};
@@ -58,19 +57,15 @@ impl<'a> PointSource<'a> {
                 Err(error) => vec![Err(error)],
             }
         });
-        let mut after = chain.base_index;
-        let entries = from_fn(move || {
-            (after < chain.state.applied).then(|| -> Result<_, EngineError> {
-                self.read_ahead(chain.changes_after(after))?;
-                let entries = self.wait(self.reader.borrow_mut().entries(chain, after))?;
-                after += entries.len() as u64;
-                Ok(entries)
-            })
-        });
+        let entries_after = move |Index(after)| {
+            self.read_ahead(chain.changes_after(after))?;
+            self.wait(self.reader.borrow_mut().entries(chain, after))
+        };
         Ok(GroupHistory {
             base_index: Index(chain.base_index),
             base: Box::new(base),
-            entries: Box::new(entries),
+            last_index: Index(chain.state.applied),
+            entries_after: Box::new(entries_after),
             pause: self.waits.pause,
             probe: self.probes.get(&id),
         })

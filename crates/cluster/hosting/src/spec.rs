@@ -79,8 +79,8 @@ impl OfflineModel {
                 restore::<M>(engine, &Mutants::NONE, shard, chunks, last_token)
             },
             replay: |engine, shard, history| {
-                let empty = M::open(engine, &Mutants::NONE).state;
-                history.replay_shard(empty, shard, |_| Ok(false)).map(M::close)
+                let state = M::open(engine, &Mutants::NONE).into_usable()?;
+                history.replay_shard(state, shard, |_| Ok(false)).map(M::close)
             },
             marker: |engine| marker_of(M::open(engine, &Mutants::NONE)),
         }
@@ -120,7 +120,7 @@ impl KeyspaceList {
         (self.offline(shard.kind)?.restore)(engine, &shard.entry, chunks, last_token)
     }
 
-    /// Replays a shard into an empty engine. [`KeyspaceList::restore_shard`] without chunks then adapts it to a new cluster.
+    /// Replays a shard into an engine. [`KeyspaceList::restore_shard`] without chunks then adapts it to a new cluster.
     ///
     /// # Errors
     /// As [`GroupHistory::replay`], or if the list does not have the shard's data model.

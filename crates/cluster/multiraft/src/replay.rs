@@ -1,4 +1,6 @@
 //! Rebuilds a state from a base and the committed entries since, without a cluster.
+//!
+//! Each batch of the storage gets the marker of its last entry. So a later replay can go on with the same state.
 
 use std::cell::Cell;
 
@@ -7,12 +9,13 @@ use quorate_core::NodeId;
 use quorate_engine::EngineError;
 use quorate_raft::{Entry, Index, Log, Raft, Snapshot};
 
+use crate::Opened;
 use crate::backup::{ChunkStream, failed, install_chunks};
 use crate::directory::ShardEntry;
 use crate::erased::AnyState;
 use crate::model::{Committed, Digest, Stop};
 use crate::router::sessions::Header;
-use crate::wire::decode_snapshot;
+use crate::wire::{decode_snapshot, encode_snapshot};
 
 /// How many entries form one batch of the storage at most.
 const BATCH_ENTRIES: u64 = 256;
@@ -25,8 +28,10 @@ pub struct GroupHistory<'a> {
     pub base_index: Index,
     /// The chunks of an export.
     pub base: ChunkStream<'a>,
-    /// The entries after the base, in pieces.
-    pub entries: Box<dyn Iterator<Item = Result<Vec<Entry>, EngineError>> + 'a>,
+    /// The last entry of the history.
+    pub last_index: Index,
+    /// Gives some of the entries that follow an index below the last one.
+    pub entries_after: Box<dyn Fn(Index) -> Result<Vec<Entry>, EngineError> + 'a>,
     /// Waits a moment while the disk is behind.
     pub pause: &'a dyn Fn(),
     /// Asks for the digest of one state on the way.
@@ -67,7 +72,23 @@ impl DigestProbe {
     }
 }
 
+impl<S> Opened<S> {
+    /// The state for a replay.
+    ///
+    /// # Errors
+    /// If it must not be used.
+    pub fn into_usable(self) -> Result<S, EngineError> {
+        self.stop.map_or(Ok(self.state), |stop| Err(stopped(stop)))
+    }
+}
+
 impl GroupHistory<'_> {
+    /// The rest of the history, for a state without a marker that has the entries up to an index.
+    #[must_use]
+    pub fn after(self, index: Index) -> Self {
+        GroupHistory { base_index: index, base: Box::new(std::iter::empty()), ..self }
+    }
+
     /// See [`GroupHistory::replay`].
     pub(crate) fn replay_any(
         self,
@@ -75,34 +96,43 @@ impl GroupHistory<'_> {
         apply: ApplyEntry<'_, dyn AnyState>,
         collect: CollectAny<'_>,
     ) -> Result<(), EngineError> {
-        let GroupHistory { base_index, base, entries, pause, probe } = self;
-        install_chunks(state, base)?;
+        let GroupHistory { base_index, base, last_index, entries_after, pause, probe } = self;
+        let is_new = state.marker().is_empty();
+        if is_new {
+            install_chunks(state, base)?;
+        }
         let marker = decode_snapshot(Bytes::copy_from_slice(state.marker())).ok();
-        let mut applied = marker.filter(|it| it.index == base_index).ok_or_else(unfit)?;
+        let mut applied = match is_new {
+            true => marker.filter(|it| it.index == base_index).ok_or_else(unfit)?,
+            false => marker
+                .filter(|it| (base_index..=last_index).contains(&it.index))
+                .ok_or_else(outside)?,
+        };
         let pass = |state: &mut dyn AnyState, index| {
             DigestProbe::pass(probe, index, &mut || {
                 state.commit(None);
                 state.archive_digest()
             })
         };
-        pass(state, base_index)?;
-        for piece in entries {
-            let mut index = applied.index.next();
-            let raft = follower_with(&mut applied, piece?).ok_or_else(unfit)?;
+        pass(state, applied.index)?;
+        while applied.index < last_index {
+            let (mut index, piece) = (applied.index.next(), entries_after(applied.index)?);
+            let raft = follower_with(&mut applied, piece).ok_or_else(unfit)?;
             while let Some(entry) = raft.log().get(index) {
                 apply(state, &raft, index, entry).map_err(stopped)?;
                 pass(state, index)?;
                 if index.0.is_multiple_of(BATCH_ENTRIES) || state.is_saturated() {
-                    end_batch(state, MEMORY_BYTES_MAX, pause)?;
+                    let last = raft.log().snapshot_at(index).ok_or_else(unfit)?;
+                    end_batch(state, &last, MEMORY_BYTES_MAX, pause)?;
                 }
                 index = index.next();
             }
-            end_batch(state, MEMORY_BYTES_MAX, pause)?;
+            end_batch(state, &applied, MEMORY_BYTES_MAX, pause)?;
             while collect(state)? {
-                end_batch(state, MEMORY_BYTES_MAX, pause)?;
+                end_batch(state, &applied, MEMORY_BYTES_MAX, pause)?;
             }
         }
-        end_batch(state, 0, pause)
+        end_batch(state, &applied, 0, pause)
     }
 
     /// See [`GroupHistory::replay_shard`].
@@ -153,10 +183,11 @@ pub(crate) fn stopped(stop: Stop) -> EngineError {
 
 fn end_batch(
     state: &mut dyn AnyState,
+    last: &Snapshot,
     memory_bytes_max: u64,
     pause: &dyn Fn(),
 ) -> Result<(), EngineError> {
-    let batch = state.commit(None);
+    let batch = state.commit(Some(&encode_snapshot(last)));
     state.poll()?;
     if state.is_saturated() || state.size().memory_bytes > memory_bytes_max {
         state.flush();
@@ -208,4 +239,9 @@ mod tests {
         assert_eq!(raft.snapshot_at(Index(6)).map(|it| it.membership), Some(members));
         assert!(follower_with(&mut last, vec![entry(1, None)]).is_none());
     }
+}
+
+fn outside() -> EngineError {
+    let why = "it is older than the base, or newer than the last entry".into();
+    EngineError::Corrupt { what: "the state of an earlier replay".into(), why }
 }

@@ -145,7 +145,8 @@ impl<X: Export> AnyExport for X {
 }
 
 impl GroupHistory<'_> {
-    /// Fills an empty state. Its marker stays that of the base, so the caller must set another before a replica uses the state.
+    /// Fills an empty state, or goes on with one that an earlier replay of the same log has left. Its marker then names the old
+    /// group's members, so the caller must set another before a replica uses the state.
     ///
     /// # Errors
     /// If the history cannot be read, is not of this data model, or cannot be written.

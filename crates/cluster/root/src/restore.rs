@@ -96,7 +96,7 @@ impl Restore {
     }
 }
 
-/// Rebuilds root's store in an empty engine.
+/// Rebuilds root's store in an empty engine, or in that of an earlier replay.
 ///
 /// # Errors
 /// As [`GroupHistory::replay`].
@@ -105,7 +105,8 @@ pub fn replay_root(
     config: &Arc<Config>,
     history: GroupHistory<'_>,
 ) -> Result<Store, EngineError> {
-    let mut state = storage::open(engine, config, |store| State::new(store, config.clone())).state;
+    let mut state =
+        storage::open(engine, config, |store| State::new(store, config.clone())).into_usable()?;
     history.replay::<State>(
         &mut state,
         &|state, raft, index, entry| {

@@ -78,7 +78,7 @@ pub fn restore_partition(
     restore::<Partition>(volume, &Mutants::NONE, &shard.entry, chunks, 0)
 }
 
-/// Replays a partition into an empty volume. [`restore_partition`] without chunks then adapts it to a new cluster.
+/// Replays a partition into a volume. [`restore_partition`] without chunks then adapts it to a new cluster.
 ///
 /// # Errors
 /// As [`GroupHistory::replay`].
@@ -87,6 +87,6 @@ pub fn replay_partition(
     shard: &ShardEntry,
     history: GroupHistory<'_>,
 ) -> Result<Volume, EngineError> {
-    let empty = Partition::open(volume, &Mutants::NONE).state;
-    history.replay_shard(empty, shard, |_| Ok(false)).map(Partition::close)
+    let state = Partition::open(volume, &Mutants::NONE).into_usable()?;
+    history.replay_shard(state, shard, |_| Ok(false)).map(Partition::close)
 }

@@ -34,20 +34,24 @@ impl ArchivedGroups for EventualHost {
 
 /// Rebuilds one member's keys in an empty scratch engine. Returns a view whose chunks [`restore`](crate::restore) takes.
 ///
+/// With [`GroupHistory::after`] it goes on in an engine of an earlier replay. That engine may have some of the records already,
+/// because no record reads what it replaces.
+///
 /// # Errors
 /// If the base or the records cannot be read, are damaged, or cannot be written.
 pub fn replay_archived(
     engine: &mut AnyEngine,
     history: GroupHistory<'_>,
 ) -> Result<Exported, EngineError> {
-    let GroupHistory { base_index: mut index, base, entries, pause, probe } = history;
+    let GroupHistory { base_index: mut index, base, last_index, entries_after, pause, probe } =
+        history;
     for batch in batches(base) {
         quorate_eventual::import(engine, batch?)?;
         await_disk(engine, pause)?;
     }
     DigestProbe::pass(probe, index, &mut || digest_of(engine))?;
-    for piece in entries {
-        for entry in piece? {
+    while index < last_index {
+        for entry in entries_after(index)? {
             let record = Record::decode(entry.payload).map_err(|_| damaged())?;
             engine.write(&mut record.element_changes());
             await_disk(engine, pause)?;
