@@ -319,6 +319,30 @@ tests:
             exp_annotations:
               summary: n1 has not compared its eventual keys with some member for 1h 0m 0s
               description: Replicas may differ, and the space of deleted keys does not come back. Look for a member that is down or cut off.
+  - name: a delayed standby falls behind, and the first cluster is fenced
+    interval: 1m
+    input_series:
+      - {series: 'quorate_standby_lag_seconds{job="quorate", instance="s1"}', values: "3603x10 3660+60x9"}
+      - {series: 'quorate_standby_delay_seconds{job="quorate", instance="s1"}', values: "3600x20"}
+      - {series: 'quorate_standby_interval_seconds{job="quorate", instance="s1"}', values: "5x20"}
+      - {series: 'quorate_fenced{job="quorate", instance="n1"}', values: "0x10 1x9"}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: QuorateStandbyLate, exp_alerts: []}
+      - {eval_time: 10m, alertname: QuorateFenced, exp_alerts: []}
+      - eval_time: 15m
+        alertname: QuorateStandbyLate
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: s1}
+            exp_annotations:
+              summary: "The standby's member s1 is 1h 5m 0s behind"
+              description: "The first cluster may be down, or this member cannot follow its archive. See `quorate standby status`."
+      - eval_time: 15m
+        alertname: QuorateFenced
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate}
+            exp_annotations:
+              summary: The cluster takes no writes, because a standby takes its place
+              description: "Send the clients to the standby, or run `quorate standby release`. See `quorate status`."
   - name: one member knows no new restore point, and later none does
     interval: 1m
     input_series:

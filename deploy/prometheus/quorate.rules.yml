@@ -255,6 +255,22 @@ groups:
         annotations:
           summary: The archive needs attention
           description: "Its points lack some data, or uploads, pruning or the backup flags fail. See `quorate backup status`."
+      - alert: QuorateFenced
+        expr: max by (job) (quorate_fenced{job="quorate"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster takes no writes, because a standby takes its place
+          description: "Send the clients to the standby, or run `quorate standby release`. See `quorate status`."
+      - alert: QuorateStandbyLate
+        expr: >-
+          quorate_standby_lag_seconds{job="quorate"}
+          > quorate_standby_delay_seconds{job="quorate"} + 3 * quorate_standby_interval_seconds{job="quorate"} + 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby's member {{ $labels.instance }} is {{ $value | humanizeDuration }} behind"
+          description: "The first cluster may be down, or this member cannot follow its archive. See `quorate standby status`."
       - alert: QuorateCertificateExpires
         expr: quorate_certificate_expiry_timestamp_seconds{job="quorate"} - time() < 14 * 86400
         for: 5m

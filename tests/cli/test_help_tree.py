@@ -169,6 +169,9 @@ def back_up(it):
     it.until("backup verify --newest")
     it.do(*(f"backup restore-part backup.db {part} --as copy" for part in ("--prefix a/", "--topic changes")))
     it.do("backup status --json", "backup list --json", "backup keep", "backup prune")
+    it.do("standby status --json", "standby release --json")
+    for line in "standby promote --yes", "standby switch":
+        it.answers(line, "no standby")
     it.do("backup rebase", "backup new-timeline", "backup stop", "backup release-time --json")
 
 

@@ -7,14 +7,14 @@ mod drill;
 mod etcd_keys;
 mod keep;
 mod part;
-mod point;
+pub(crate) mod point;
 mod restore;
-mod settings;
+pub(crate) mod settings;
 pub(crate) mod status;
 mod store;
 pub(crate) mod time_hold;
 mod timeline;
-mod waiting;
+pub(crate) mod waiting;
 
 use std::path::PathBuf;
 
@@ -87,7 +87,7 @@ pub(crate) fn run(args: BackupArgs) -> Result<(), CliError> {
 }
 
 /// A time in UTC, as the flags take it. Without its milliseconds, the end of a point would select the point before.
-fn utc(unix_ms: u64) -> String {
+pub(crate) fn utc(unix_ms: u64) -> String {
     let time = jiff::Timestamp::from_millisecond(unix_ms.cast_signed());
     time.map_or_else(|_| unix_ms.to_string(), |it| format!("{it:.3}"))
 }

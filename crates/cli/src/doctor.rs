@@ -26,7 +26,7 @@ use facts::Facts;
 const KINDS: &str = "acls-not-enforced backup-diverged backup-late backup-trouble bare-names bootstrapping \
     catching-up certificate-expired \
     certificate-expires client-as-peer clock-wrong clocks-disagree compaction-behind compaction-stuck corrupt \
-    damage damage-repaired disk-error disk-full disk-hung disk-low disk-slow dns feed-stopped few-replicas \
+    damage damage-repaired disk-error disk-full disk-hung disk-low disk-slow dns feed-stopped fenced few-replicas \
     few-voters files-low foreign-disk hot-key hot-partition inodes-full inodes-low large-packets-lost learner \
     link-down link-slow \
     log-disk-full log-dropped lost-state member-down member-pauses memory-low mixed-versions no-answer \

@@ -53,6 +53,7 @@ mod service;
 mod shard_health;
 mod shards;
 mod snapshot;
+mod standby;
 mod status;
 mod topology;
 mod txn;
@@ -112,7 +113,7 @@ const HELP_GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Back up, restore and migrate",
-        &["backup", "snapshot", "recover", "salvage", "make-mirror", "redis"],
+        &["backup", "standby", "snapshot", "recover", "salvage", "make-mirror", "redis"],
     ),
     ("Control access", &["auth", "user", "grant", "revoke", "role", "access", "acl", "cert"]),
     ("Measure, test and learn", &["bench", "check", "torture", "simulate", "explore", "lab"]),
@@ -155,6 +156,7 @@ enum Command {
     #[command(after_help = "Example:\n  quorate move-leader n2")]
     MoveLeader(Box<member::NamedArgs>),
     Backup(Box<backup::BackupArgs>),
+    Standby(Box<standby::StandbyArgs>),
     Snapshot(Box<snapshot::SnapshotArgs>),
     Recover(Box<recover::RecoverArgs>),
     Salvage(salvage::SalvageArgs),
@@ -241,6 +243,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Shards(args) => shards::run(&args),
         Command::MoveLeader(args) => member::move_leader(*args),
         Command::Backup(args) => backup::run(*args),
+        Command::Standby(args) => standby::run(*args),
         Command::Snapshot(args) => snapshot::run(*args),
         Command::Recover(args) => recover::run(*args),
         Command::Salvage(args) => salvage::run(&args),

@@ -138,7 +138,7 @@ pub(crate) fn describe(head: &PointHead) -> String {
 }
 
 /// Reads the point with a number, or else the one for a time, or else the newest.
-pub(super) async fn read_point(
+pub(crate) async fn read_point(
     archive: &Archive,
     number: Option<u64>,
     time_ms: Option<u64>,

@@ -152,7 +152,10 @@ fn report(args: &ActionArgs, state: &ArchiveResponse, text: &str) -> Result<(), 
     if args.json { status::show(state, true) } else { print(text) }
 }
 
-fn send(endpoints: &EndpointArgs, request: SetArchiveRequest) -> Result<ArchiveResponse, CliError> {
+pub(crate) fn send(
+    endpoints: &EndpointArgs,
+    request: SetArchiveRequest,
+) -> Result<ArchiveResponse, CliError> {
     let timeout = endpoints.given_timeout().unwrap_or(DEFAULT_TIMEOUT);
     endpoints.ask(async |nodes| {
         let client = nodes.client_of(&nodes.endpoints, Options { timeout, ..nodes.options })?;

@@ -37,7 +37,9 @@ pub(super) struct StatusArgs {
 pub(super) fn run(args: &StatusArgs) -> Result<(), CliError> {
     let state = if args.check { check(&args.endpoints)? } else { ask(&args.endpoints)? };
     show(&state, args.json)?;
-    if args.check && state.has_diverged {
+    if args.check && state.fence.is_some() {
+        Err(CliError::not_done("the cluster is fenced"))
+    } else if args.check && state.has_diverged {
         Err(CliError::not_done("the archive has another history than the cluster"))
     } else if args.check && (state.newest == 0 || state.is_late) {
         Err(CliError::not_done("the cluster has no recent restore point"))
@@ -59,7 +61,7 @@ fn check(endpoints: &EndpointArgs) -> Result<ArchiveResponse, CliError> {
     })
 }
 
-pub(super) fn ask(endpoints: &EndpointArgs) -> Result<ArchiveResponse, CliError> {
+pub(crate) fn ask(endpoints: &EndpointArgs) -> Result<ArchiveResponse, CliError> {
     endpoints.inspect(async |nodes| Ok(nodes.client()?.archive().await?))
 }
 
@@ -110,6 +112,9 @@ pub(crate) fn lines(state: &ArchiveResponse) -> String {
     if !state.is_on {
         return String::new();
     }
+    if let Some(fence) = &state.fence {
+        return crate::standby::fence_line(fence);
+    }
     let age = with_units(state.age_ms / 1000 * 1000);
     let title = if state.is_late { "backup is late" } else { "backup" };
     let mut lines = match state.newest {
@@ -152,11 +157,12 @@ pub(crate) fn as_json(state: &ArchiveResponse) -> Value {
         "timeline": state.timeline,
         "has_diverged": state.has_diverged,
         "check_error": state.check_error,
+        "fence": state.fence.as_ref().map(crate::standby::fence_as_json),
     })
 }
 
 /// A time as a flag takes it, such as `1h30m`.
-fn with_units(mut ms: u64) -> String {
+pub(crate) fn with_units(mut ms: u64) -> String {
     let mut text = String::new();
     for (unit, length) in
         [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)]

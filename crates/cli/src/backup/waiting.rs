@@ -14,7 +14,7 @@ use crate::quoting::printable;
 const WARN_EVERY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
-pub(super) struct WaitArgs {
+pub(crate) struct WaitArgs {
     /// For how long a request is repeated while the bucket is busy or has gone away
     #[arg(long, value_name = "TIME", value_parser = positive_time, default_value = "5m")]
     store_wait: Duration,
@@ -22,7 +22,7 @@ pub(super) struct WaitArgs {
 
 impl WaitArgs {
     /// Opens a store with the credentials of this process.
-    pub(super) fn open(&self, url: &str) -> Result<Arc<dyn ObjectStore>, StoreError> {
+    pub(crate) fn open(&self, url: &str) -> Result<Arc<dyn ObjectStore>, StoreError> {
         quorate_bucket::open(url, Patience { limit: self.store_wait, on_wait: warn })
     }
 }

@@ -197,6 +197,13 @@ fn backups(facts: &Facts, is_production: bool) -> Option<Finding> {
         let copies = "a copy of the folder `member` is no backup, because it holds no data; use `quorate snapshot save FILE`";
         let finding = Finding::warning("no-backup", "the cluster has no continuous backup", fix);
         return is_production.then(|| finding.with_details(copies));
+    } else if archive.fence.is_some() {
+        let fix = "send the clients to the standby; `quorate standby release` lets this cluster take writes again";
+        Finding::error(
+            "fenced",
+            "the cluster takes no writes, because a standby takes its place",
+            fix,
+        )
     } else if archive.has_diverged {
         let what = "archiving has stopped, because the archive has another history";
         Finding::error("backup-diverged", what, backup::status::AFTER_DIVERGENCE)

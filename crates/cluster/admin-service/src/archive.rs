@@ -12,8 +12,8 @@ use quorate_admin::endpoints::Endpoints;
 use quorate_admin::wire;
 use quorate_archive::{
     ArchiveError, ArchiveOmissions, ArchiveSettings, DEFAULT_INTERVAL_MS, DEFAULT_RETENTION_MS,
-    StoreError, Thinning, begin_timeline, check_archive, check_newest_point, check_settings,
-    request_bases, set_archive, stop_archive,
+    StoreError, Thinning, begin_switch, begin_timeline, check_archive, check_newest_point,
+    check_settings, release_fence, request_bases, set_archive, stop_archive,
 };
 use quorate_duties::LocalNode;
 use quorate_frontend::access::OpenTo;
@@ -40,6 +40,9 @@ pub(crate) async fn set(
         stop_archive(node).await?;
         tracing::info!(target: LOG_TARGET, "archiving is stopped");
         return Ok(wire::ArchiveResponse::default());
+    }
+    if !request.switch_to.is_empty() || request.release_fence.is_some() {
+        return change_fence(endpoints, node, request).await;
     }
     if request.new_timeline {
         begin_timeline(node).await?;
@@ -79,6 +82,22 @@ pub(crate) async fn set(
     Ok(state(&endpoints.node, true).await?)
 }
 
+async fn change_fence(
+    endpoints: &Endpoints,
+    node: &NodeClient,
+    request: wire::SetArchiveRequest,
+) -> Result<wire::ArchiveResponse, CommandError> {
+    if node.history(None).await?.auth.restricts_anonymous() {
+        let why = "an authorizer guards the topics, so a client needs a login to stop or allow writes; run `quorate auth enable`";
+        return Err(CommandError::Denied(why.into()));
+    }
+    match request.release_fence {
+        None => begin_switch(node, &request.switch_to).await?,
+        Some(fence) => release_fence(node, fence.id, fence.point).await?,
+    }
+    Ok(state(&endpoints.node, true).await?)
+}
+
 pub(crate) async fn show(
     endpoints: &Endpoints,
     node: &NodeClient,
@@ -111,7 +130,14 @@ pub(crate) fn subject(request: &wire::SetArchiveRequest) -> String {
         new_timeline,
         rebase,
         pruning,
+        switch_to,
+        release_fence,
     } = request;
+    if release_fence.is_some() {
+        return "release the fence".into();
+    } else if !switch_to.is_empty() {
+        return format!("switch to {}", part(switch_to));
+    }
     let actions = [(stop, "stop"), (new_timeline, "new timeline"), (rebase, "rebase")];
     if let Some((_, action)) = actions.into_iter().find(|it| *it.0) {
         return action.into();

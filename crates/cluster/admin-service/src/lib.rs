@@ -7,6 +7,7 @@
 //! | [`archive`] | sets the continuous backup by command or by flags | |
 //! | [`certificates`] | revokes certificates, and has all members confirm that | |
 //! | [`hung`] | answers all requests with the cause while root's event loop hangs | |
+//! | [`standby`] | answers probes and scrapers at a member of a standby, and refuses all else | |
 //! | [`address_check`] | logs the members whose peer URLs are out of date | |
 //!
 //! The traits and types that the APIs implement and use are in [`quorate_admin`], with the metrics, the probes and the spans.
@@ -32,6 +33,7 @@ mod recovery_concerns;
 mod restored;
 mod settling;
 mod shards;
+pub mod standby;
 pub mod topology;
 mod users;
 mod version;

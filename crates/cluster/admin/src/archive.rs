@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use quorate_archive::{ArchiveError, ArchiveStatus, StoreError, archive_status};
 use quorate_core::lock;
 use quorate_duties::{BoxFuture, LocalNode};
+use quorate_root::error::FENCED;
 
 use crate::command::CommandError;
 use crate::wire;
@@ -56,6 +57,7 @@ pub fn state(
         state.is_late = state.age_ms > 2 * state.interval_ms + LATE_AFTER_MS;
         if !is_root {
             (state.url, state.recipients, state.excluded) = Default::default();
+            state.fence.iter_mut().for_each(|it| it.standby.clear());
             for text in
                 state.warnings.iter_mut().chain([&mut state.error]).filter(|it| !it.is_empty())
             {
@@ -92,6 +94,7 @@ fn described(status: ArchiveStatus, of_flags: Option<String>) -> wire::ArchiveRe
         warnings.push(format!("pruning fails: {why}{advice}"));
     }
     warnings.extend(of_flags);
+    warnings.extend(settings.fence.as_ref().map(|_| FENCED.into()));
     wire::ArchiveResponse {
         is_on: true,
         url: settings.url,
@@ -118,5 +121,11 @@ fn described(status: ArchiveStatus, of_flags: Option<String>) -> wire::ArchiveRe
         has_diverged: progress.has_diverged,
         check_error: String::new(),
         is_pruned_externally: settings.is_pruned_externally,
+        fence: settings.fence.map(|it| wire::Fence {
+            id: it.id,
+            standby: it.standby,
+            point: it.point,
+            complete_until_ms: it.complete_until_ms,
+        }),
     }
 }

@@ -66,6 +66,16 @@ impl ServiceManager {
         Ok(ServiceManager { socket, address, keep_alive_interval })
     }
 
+    /// Reports that a member of a standby has started, and keeps it alive. It never returns.
+    pub async fn attend_standby(self) {
+        self.tell("READY=1\nSTATUS=following an archive as a standby");
+        while let Some(interval) = self.keep_alive_interval {
+            self.tell("WATCHDOG=1");
+            tokio::time::sleep(interval).await;
+        }
+        std::future::pending().await
+    }
+
     /// Sends a state. The node goes on if the manager does not listen.
     pub fn tell(&self, state: &str) {
         if let Err(error) = self.socket.send_to_addr(state.as_bytes(), &self.address) {

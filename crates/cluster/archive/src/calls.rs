@@ -163,6 +163,9 @@ pub(crate) struct ArchiveReply {
     /// Whether this member has found a fault in the newest point since the last poll.
     #[prost(bool, tag = "191")]
     pub(crate) has_found_fault: bool,
+    /// Whether this member has [sealed](quorate_duties::WriteGate) its gate. Since level 21.
+    #[prost(bool, tag = "192")]
+    pub(crate) is_sealed: bool,
 }
 
 #[derive(prost::Message)]

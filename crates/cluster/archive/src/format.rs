@@ -22,7 +22,7 @@ use quorate_root::levels::{LEAN_ARCHIVE, LEVEL};
 
 use crate::chain_hash::ChainHash;
 use crate::compression::{compress, inflate};
-use crate::{ArchiveError, StateHash};
+use crate::{ArchiveError, Promotion, StateHash};
 
 pub(crate) const OWNER: &str = "owner";
 pub(crate) const POINTS: &str = "points/";
@@ -114,6 +114,12 @@ pub struct PointHead {
     /// The setting at that time.
     #[prost(message, optional, tag = "22")]
     pub thinning: Option<Thinning>,
+    /// The [fence](crate::WriteFence) behind which the point has all writes that were ever acknowledged; else 0.
+    #[prost(fixed64, tag = "23")]
+    pub sealed_by: u64,
+    /// Set in the *end* of a timeline, which repeats the point before it. No point follows the end.
+    #[prost(message, optional, boxed, tag = "24")]
+    pub promotion: Option<Box<Promotion>>,
 }
 
 /// Data that is not of a point's moment. Its chains are those of an earlier point, or absent.
@@ -438,6 +444,19 @@ pub(crate) fn read_owner(line: &[u8]) -> Result<u64, ArchiveError> {
 
 pub(crate) fn digest_of(bytes: &[u8]) -> Vec<u8> {
     ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().to_vec()
+}
+
+/// A message, followed by its SHA-256.
+pub(crate) fn with_digest(message: &impl prost::Message) -> Bytes {
+    let mut bytes = message.encode_to_vec();
+    bytes.extend(digest_of(&bytes));
+    bytes.into()
+}
+
+/// The reverse of [`with_digest`]; none if the bytes are damaged.
+pub(crate) fn read_checked<M: prost::Message + Default>(bytes: &[u8]) -> Option<M> {
+    let (body, digest) = bytes.split_at(bytes.len().saturating_sub(DIGEST_BYTES));
+    (digest_of(body) == digest).then(|| M::decode(body).ok())?
 }
 
 pub(crate) fn put_frame(content: &[u8], piece: &mut Vec<u8>) {

@@ -5,6 +5,7 @@
 
 mod adoption;
 mod failures;
+mod fencing;
 mod hashing;
 mod history;
 mod losses;
@@ -125,7 +126,7 @@ async fn keep_pruning(local: &MemberArchiver, settings: &ArchiveSettings) {
         let was_found = local.state().store.is_some();
         let pruned = match local.archive(settings).await {
             // The archive may be that of another cluster from the same disks.
-            Ok(_) if !local.state().progress.is_own() => continue,
+            Ok(_) if !local.state().progress.is_own() || settings.fence.is_some() => continue,
             Ok(archive) if settings.is_pruned_externally => archive.leave_unpruned().await,
             Ok(archive) => {
                 archive
@@ -166,7 +167,8 @@ impl ArchiveLeader<'_> {
                     self.note_error(&error.to_string());
                     POLL_EVERY
                 }
-                Ok(()) if self.is_filling() => HURRIED_EVERY,
+                Ok(()) if self.has_ended() => POLL_EVERY,
+                Ok(()) if self.is_filling() || self.awaits_last_cut() => HURRIED_EVERY,
                 Ok(()) if now < self.cut_due_at => POLL_EVERY.min(self.cut_due_at - now),
                 Ok(()) if now < self.cut_due_at + DOWN_AFTER => HURRIED_EVERY,
                 Ok(()) => POLL_EVERY,
@@ -180,6 +182,9 @@ impl ArchiveLeader<'_> {
         self.roster.set_members(node.members(false).await?.members);
         let all = self.roster.peers.keys().copied().collect();
         self.poll(all).await;
+        if self.has_ended() {
+            return Ok(());
+        }
         self.refuse_if_diverged().await?;
         self.transfer_if_shut_out().await;
         self.order_probes().await;
@@ -190,7 +195,7 @@ impl ArchiveLeader<'_> {
             node.timeout(LOADED_WITHIN, self.load()).await.ok_or_else(no_answer)??;
         }
         let began = node.uptime();
-        let is_cut = began >= self.cut_due_at;
+        let is_cut = began >= self.cut_due_at || (self.sealed_by() != 0 && self.awaits_last_cut());
         if !is_cut && !self.is_filling() && self.cuts.is_empty() {
             if self.is_comparison_due() {
                 self.roster.collect(false).await;
@@ -242,6 +247,9 @@ impl ArchiveLeader<'_> {
                 }
                 read => point = read?,
             }
+        }
+        if let Some(promotion) = &point.head.promotion {
+            return Err(self.stop_at_end(promotion).await);
         }
         self.inherit(&archive, &mut point).await?;
         if point.head.number > 0
@@ -357,6 +365,7 @@ impl ArchiveLeader<'_> {
             start_ms,
             end_ms,
             rebase: self.settings.rebase,
+            sealed_by: self.sealed_by(),
             ..PointHead::default()
         };
         PointHead { interval_ms, retention_ms, recipients, left_out, ..head }

@@ -13,6 +13,7 @@
 //! | `leader.rs`, `roster.rs` | the rounds of root's leader |
 //! | `cut.rs`, `tracks.rs` | the positions of a point, and its manifest |
 //! | `records.rs`, `chain_hash.rs`, `timelines.rs` | whether an archive has this cluster's history, and the archive of another history |
+//! | `tail.rs`, `standbys.rs`, `promotion.rs` | how a standby follows an archive, reports, and is promoted |
 //! | `inventory.rs` | whether the store has all objects of a point |
 //! | `member.rs`, `upload.rs`, `calls.rs`, `callers.rs` | what each member does for the leader |
 //!
@@ -37,6 +38,7 @@ mod leader;
 mod listing;
 mod member;
 mod offers;
+mod promotion;
 mod prune;
 mod reader;
 mod records;
@@ -45,8 +47,10 @@ mod search;
 mod secrets;
 mod settings;
 mod source;
+mod standbys;
 mod status;
 mod store;
+mod tail;
 #[cfg(test)]
 mod tests;
 mod timelines;
@@ -63,18 +67,23 @@ pub use format::{Chain, ChainId, Lacking, Piece, PointHead, RestorePoint};
 pub use hashes::StateHash;
 pub use listing::{BrokenPoints, Listing, Period};
 pub use member::start;
+pub use promotion::Promotion;
 pub use prune::Pruned;
-pub use quorate_catalog::archive::{ArchiveOmissions, ArchiveSettings, Thinning};
+pub use quorate_age::Identity;
+pub use quorate_catalog::archive::{ArchiveOmissions, ArchiveSettings, Thinning, WriteFence};
 pub use reader::Archive;
 pub use secrets::withhold;
 pub use settings::{
-    DEFAULT_INTERVAL_MS, DEFAULT_RETENTION_MS, begin_timeline, check_archive, check_settings,
-    request_bases, set_archive, stop_archive,
+    DEFAULT_INTERVAL_MS, DEFAULT_RETENTION_MS, STANDBY_NAME_BYTES_MAX, begin_switch,
+    begin_timeline, check_archive, check_settings, release_fence, request_bases, set_archive,
+    stop_archive,
 };
 pub use source::{PointSource, ReplayWaits};
+pub use standbys::{StandbyReport, Standbys};
 pub use status::{ArchiveProgress, ArchiveStatus, archive_status, check_newest_point};
 pub use store::{ObjectInfo, ObjectStore, Page, StoreError, StoreFuture, StoreOpener};
-pub use timelines::Timelines;
+pub use tail::{ArchiveTail, NextPoint, StandbyRecord, StandbyStep};
+pub use timelines::{Timelines, claim_timeline};
 pub use transfers::limit_transfers;
 pub use verify::Verified;
 

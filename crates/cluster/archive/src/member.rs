@@ -25,12 +25,14 @@ use crate::transfers::Lanes;
 use crate::upload::{Source, no_answer, time_for, upload};
 use crate::{
     Archive, ArchiveError, ArchiveProgress, ArchiveSettings, ObjectStore, StoreError, StoreOpener,
-    leader,
+    WriteFence, leader,
 };
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// After so long without a poll, a member ends its uploads and so drops their views.
 const UNPOLLED_MAX: Duration = Duration::from_secs(120);
+/// For how long a fence lets the writes in flight end with their replies.
+const SEAL_AFTER: Duration = Duration::from_secs(1);
 /// No pause is longer, whatever the caller asks for.
 pub(crate) const PAUSE_TICKS_MAX: u32 = 12;
 
@@ -70,6 +72,10 @@ pub(crate) struct ArchiverState {
     reported: SortedMap<u32, (EventLoop, LogPosition)>,
     uploads: Vec<RunningUpload>,
     polled_at: Duration,
+    /// When this member has first seen the present fence.
+    fenced_at: Option<Duration>,
+    /// The version of the newest directory that the gate has followed.
+    gate_version: u64,
 }
 
 /// An upload, which ends when this is dropped.
@@ -134,6 +140,14 @@ impl MemberArchiver {
         let (settings, mut state) =
             (root.directory.catalog().active_archive().cloned(), self.state());
         state.tokens.forget_former_members(&root.members);
+        // Several tasks read the directory, and may get here in another order.
+        if root.directory_version >= state.gate_version {
+            self.node.write_gate().follow(&root.directory);
+            let fence = root.directory.catalog().write_fence();
+            log_fence(state.settings.as_ref().and_then(|it| it.fence.as_ref()), fence);
+            state.fenced_at = fence.map(|_| state.fenced_at.unwrap_or(self.node.uptime()));
+            state.gate_version = root.directory_version;
+        }
         state.first_edition.get_or_insert(settings.as_ref().map_or(0, |it| it.edition));
         if state.settings.as_ref().map(|it| (&it.url, it.timeline()))
             != settings.as_ref().map(|it| (&it.url, it.timeline()))
@@ -231,7 +245,15 @@ impl MemberArchiver {
             is_filling |= call.await?;
         }
         let has_found_fault = std::mem::take(&mut self.state().has_found_fault);
-        Ok(ArchiveReply { is_filling, uploads, has_found_fault, ..ArchiveReply::default() })
+        let is_due = self.state().fenced_at.is_some_and(|it| self.node.uptime() >= it + SEAL_AFTER);
+        let is_sealed = is_due && self.node.write_gate().seal();
+        Ok(ArchiveReply {
+            is_filling,
+            uploads,
+            has_found_fault,
+            is_sealed,
+            ..ArchiveReply::default()
+        })
     }
 
     async fn sum_up(&self, spans: Vec<EntrySpan>) -> Result<ArchiveReply, Error> {
@@ -399,4 +421,19 @@ fn with_hashes(
         }
     }
     groups
+}
+
+fn log_fence(before: Option<&WriteFence>, now: Option<&WriteFence>) {
+    match now {
+        _ if before == now => {}
+        None => tracing::info!("the fence is released, and the cluster takes writes again"),
+        Some(WriteFence { standby, point: 0, .. }) => {
+            tracing::warn!(standby, "the cluster takes no writes during a switch to its standby");
+        }
+        Some(WriteFence { standby, point, .. }) => tracing::error!(
+            standby,
+            point,
+            "the cluster is fenced and takes no writes, because its standby was promoted; see `quorate status`"
+        ),
+    }
 }

@@ -37,6 +37,8 @@ pub(crate) struct ArchivePeer {
     pub(crate) run: Option<u64>,
     pub(crate) heard_at: Duration,
     pub(crate) is_filling: bool,
+    /// Whether the member has said in its answer to the last poll that it acknowledges no more writes.
+    pub(crate) is_sealed: bool,
     /// The uploads in the answer to the last poll.
     pub(crate) uploads: Vec<UploadState>,
     /// The last failed upload, unless a later one has succeeded.
@@ -76,6 +78,7 @@ impl Roster {
                 run: None,
                 heard_at: self.local.node.uptime(),
                 is_filling: false,
+                is_sealed: false,
                 uploads: Vec::new(),
                 failure: None,
                 latency: Duration::ZERO,
@@ -121,6 +124,7 @@ impl Roster {
             }
             let reply = reply.unwrap_or_default();
             self.has_found_fault |= reply.has_found_fault;
+            peer.is_sealed = reply.is_sealed;
             (peer.is_filling, peer.uploads) = (reply.is_filling, reply.uploads);
         }
     }

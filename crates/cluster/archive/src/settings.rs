@@ -9,7 +9,10 @@ use crate::format::{OWNER, owner_line};
 use crate::member::MemberArchiver;
 use crate::records::PointRecords;
 use crate::timelines::{renew_index, store_of};
-use crate::{Archive, ArchiveError, ArchiveFuture, ArchiveSettings, StoreError, Timelines};
+use crate::{
+    Archive, ArchiveError, ArchiveFuture, ArchiveOmissions, ArchiveSettings, StoreError, Timelines,
+    WriteFence,
+};
 
 /// Seven days.
 pub const DEFAULT_RETENTION_MS: u64 = 7 * 24 * 3_600_000;
@@ -17,6 +20,8 @@ pub const DEFAULT_RETENTION_MS: u64 = 7 * 24 * 3_600_000;
 pub const DEFAULT_INTERVAL_MS: u64 = 5_000;
 /// The settings are a part of each change of the directory.
 const SETTINGS_BYTES_MAX: usize = 16 << 10;
+/// A fence has the name of a standby.
+pub const STANDBY_NAME_BYTES_MAX: usize = 256;
 
 /// Checks the values of new settings, without a cluster or a store.
 pub fn check_settings(wanted: &ArchiveSettings) -> Result<(), ArchiveError> {
@@ -62,7 +67,7 @@ pub fn set_archive(node: &LocalNode, mut wanted: ArchiveSettings) -> ArchiveFutu
         }
         wanted.recipients = recipients_of(&wanted)?.iter().map(Recipient::to_string).collect();
         // Root has the number before the store has, so a failed attempt can be repeated.
-        let owner = change(node, &|it| {
+        let owner = change_unless_fenced(node, &|it| {
             it.owner = if it.owner == 0 { node.random().max(1) } else { it.owner }
         })
         .await?;
@@ -93,17 +98,18 @@ pub fn set_archive(node: &LocalNode, mut wanted: ArchiveSettings) -> ArchiveFutu
                 true => (it.since_ms, it.later_timeline),
                 false => (node.cluster_time().0, (timeline > 1).then_some(timeline)),
             };
-            let (edition, rebase) = (node.random(), it.rebase);
+            let (edition, rebase, released_fence) = (node.random(), it.rebase, it.released_fence);
             *it = ArchiveSettings {
                 owner,
                 edition,
                 since_ms,
                 later_timeline,
                 rebase,
+                released_fence,
                 ..wanted.clone()
             };
         };
-        change(node, &set).await.map(drop)
+        change_unless_fenced(node, &set).await.map(drop)
     })
 }
 
@@ -111,6 +117,7 @@ pub fn set_archive(node: &LocalNode, mut wanted: ArchiveSettings) -> ArchiveFutu
 pub fn begin_timeline(node: &LocalNode) -> ArchiveFuture<'_, ()> {
     Box::pin(async move {
         let present = active_settings(node, "no timeline was begun").await?;
+        check_unfenced(&present)?;
         check_archive(node, &present).await?;
         let timelines = Timelines::list(MemberArchiver::of(node).open_store(&present.url)?).await?;
         let timeline = timelines.add(present.owner, node.random(), present.timeline()).await?;
@@ -120,7 +127,7 @@ pub fn begin_timeline(node: &LocalNode) -> ArchiveFuture<'_, ()> {
                 it.since_ms = node.cluster_time().0;
             }
         };
-        change(node, &set).await.map(drop)
+        change_unless_fenced(node, &set).await.map(drop)
     })
 }
 
@@ -133,13 +140,69 @@ pub fn request_bases(node: &LocalNode) -> ArchiveFuture<'_, ()> {
                 "no base is uploaded: the archive has another history; see `quorate backup status`";
             return Err(ArchiveError::Refused(why.into()));
         }
-        change(node, &|it| (it.rebase, it.edition) = (node.random(), node.random())).await.map(drop)
+        change_unless_fenced(node, &|it| (it.rebase, it.edition) = (node.random(), node.random()))
+            .await
+            .map(drop)
     })
 }
 
 /// Stops archiving and pruning. The archive stays as it is, and the cluster can go on with it later.
 pub fn stop_archive(node: &LocalNode) -> ArchiveFuture<'_, ()> {
-    Box::pin(async move { change(node, &|it| it.url.clear()).await.map(drop) })
+    Box::pin(async move { change_unless_fenced(node, &|it| it.url.clear()).await.map(drop) })
+}
+
+/// Begins a planned switch: the cluster takes no more writes, and uploads a point that has all acknowledged ones.
+pub fn begin_switch<'a>(node: &'a LocalNode, standby: &'a str) -> ArchiveFuture<'a, ()> {
+    Box::pin(async move {
+        let refused = |why: &str| Err(ArchiveError::Refused(format!("no switch was begun: {why}")));
+        active_settings(node, "no switch was begun").await?;
+        if standby.len() > STANDBY_NAME_BYTES_MAX {
+            return refused("the standby's name is too long");
+        }
+        if MemberArchiver::of(node).state().progress.has_diverged {
+            return refused("the archive has another history; see `quorate backup status`");
+        }
+        let set = |it: &mut ArchiveSettings| match &it.fence {
+            Some(fence) if fence.standby == standby && fence.point == 0 => Ok(()),
+            Some(_) => refused("the cluster is fenced already; see `quorate status`"),
+            None if it.url.is_empty() => refused("archiving is off"),
+            None if it.left_out != ArchiveOmissions::default() => refused(&format!(
+                "the archive leaves out {}; run `quorate backup set --exclude none`",
+                it.left_out.names().join(", ")
+            )),
+            None => {
+                let (id, standby) = (node.random().max(1), standby.into());
+                it.fence = Some(WriteFence { id, standby, ..WriteFence::default() });
+                it.edition = node.random();
+                Ok(())
+            }
+        };
+        change(node, &set).await.map(drop)
+    })
+}
+
+/// Has the cluster take writes again, if its fence still has this id and point. It cannot continue a timeline that has ended.
+pub fn release_fence(node: &LocalNode, id: u64, point: u64) -> ArchiveFuture<'_, ()> {
+    Box::pin(async move {
+        let release = |it: &mut ArchiveSettings| {
+            if it.fence.as_ref().is_some_and(|it| (it.id, it.point) != (id, point)) {
+                let why =
+                    "the fence was not released, because it has just changed; see `quorate status`";
+                return Err(ArchiveError::Refused(why.into()));
+            }
+            if let Some(fence) = it.fence.take() {
+                it.edition = node.random();
+                // The end of a planned switch may still be on its way, and must then fence the cluster again.
+                if fence.point > 0 {
+                    it.released_fence = id;
+                }
+            }
+            Ok(())
+        };
+        change(node, &release).await?;
+        MemberArchiver::of(node).follow_settings().await?;
+        Ok(())
+    })
 }
 
 pub(crate) fn recipients_of(
@@ -161,16 +224,29 @@ async fn active_settings(node: &LocalNode, outcome: &str) -> Result<ArchiveSetti
     Err(ArchiveError::Refused(format!("{outcome}: {why}")))
 }
 
+/// A fenced cluster keeps its settings, so that it finds and reports the end of its timeline.
+fn check_unfenced(settings: &ArchiveSettings) -> Result<(), ArchiveError> {
+    let why = "the archive was not changed: the cluster is fenced; see `quorate status`";
+    settings.fence.as_ref().map_or(Ok(()), |_| Err(ArchiveError::Refused(why.into())))
+}
+
+async fn change_unless_fenced(
+    node: &LocalNode,
+    edit: &(dyn Fn(&mut ArchiveSettings) + Sync),
+) -> Result<u64, ArchiveError> {
+    change(node, &|it| check_unfenced(it).map(|()| edit(it))).await
+}
+
 /// Returns the cluster's random number.
-fn change<'a>(
+pub(crate) fn change<'a>(
     node: &'a LocalNode,
-    edit: &'a (dyn Fn(&mut ArchiveSettings) + Sync),
+    edit: &'a (dyn Fn(&mut ArchiveSettings) -> Result<(), ArchiveError> + Sync),
 ) -> ArchiveFuture<'a, u64> {
     Box::pin(node.change_directory(move |cluster| {
         let mut next = cluster.directory.successor();
         let settings: &mut ArchiveSettings = next.catalog_mut().archive.get_or_insert_default();
         let before = settings.clone();
-        edit(settings);
+        edit(settings)?;
         let (owner, has_changed) = (settings.owner, *settings != before);
         if has_changed && cluster.level < ARCHIVE.0 {
             let why = "the archive was not set: it needs feature level 19 on all members; see `quorate upgrade status`";

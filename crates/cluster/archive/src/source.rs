@@ -112,7 +112,7 @@ impl Chain {
     }
 
     /// The pieces with the entries after an index, up to the point.
-    fn changes_after(&self, after: u64) -> &[Piece] {
+    pub(crate) fn changes_after(&self, after: u64) -> &[Piece] {
         if after >= self.state.applied {
             return &[];
         }

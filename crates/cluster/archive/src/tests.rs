@@ -1,6 +1,7 @@
 //! Points are published, read and pruned in a store in memory. The simulator runs the duties.
 
 mod old_points;
+mod standby;
 
 use std::future::ready;
 use std::ops::Bound;
@@ -49,7 +50,11 @@ impl ObjectStore for Objects {
     }
 
     fn put_if_absent<'a>(&'a self, name: &'a str, bytes: Bytes) -> StoreFuture<'a, ()> {
-        self.put(name, bytes)
+        let is_taken = self.0.lock().unwrap().get(name).is_some_and(|it| *it != bytes);
+        match is_taken {
+            true => ready(Err(StoreError::AlreadyExists(name.into()))).boxed(),
+            false => self.put(name, bytes),
+        }
     }
 
     fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes> {

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::format::{OWNER, POINTS, number_in, owner_line};
-use crate::{Archive, ArchiveError, ArchiveFuture, ObjectStore, Page, StoreError, StoreFuture};
+use crate::{
+    Archive, ArchiveError, ArchiveFuture, ObjectStore, Page, Promotion, StoreError, StoreFuture,
+};
 
 const INDEX: &str = "timelines/index/";
 /// The search for timelines without an index ends so far behind the last one with points.
@@ -86,15 +88,51 @@ impl Timelines {
     /// Adds an empty timeline, and returns its number. Of two clusters that try at one time, the ids let only one succeed.
     pub(crate) async fn add(&self, owner: u64, id: u64, parent: u64) -> Result<u64, ArchiveError> {
         let number = self.newest().max(parent).saturating_add(1);
-        store_of(self.store.clone(), number).put_if_absent(OWNER, owner_line(owner)).await?;
-        let line = format!("quorate-timeline {id:016x} after {parent}\n");
-        match self.store.put_if_absent(&format!("{INDEX}{number}"), line.into()).await {
+        match claim(&self.store, (owner, id), number, parent).await {
             Err(StoreError::AlreadyExists(_)) => Err(ArchiveError::Refused(format!(
                 "timeline {number} has just been begun by another request"
             ))),
             claimed => Ok(claimed.map(|()| number)?),
         }
     }
+
+    /// The newest timeline that was begun by a cluster of the timeline `parent`.
+    pub(crate) async fn successor_of(&self, parent: u64) -> Result<Option<u64>, StoreError> {
+        for number in self.indexed.iter().rev().take_while(|it| **it > parent) {
+            let line = self.store.get(&format!("{INDEX}{number}")).await?;
+            if line.ends_with(format!(" after {parent}\n").as_bytes()) {
+                return Ok(Some(*number));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Adds the timeline that a promoted standby is to write, if it has one. Each of its members does that.
+pub fn claim_timeline<'a>(
+    store: &'a Arc<dyn ObjectStore>,
+    owner: u64,
+    promotion: &'a Promotion,
+) -> ArchiveFuture<'a, ()> {
+    Box::pin(async move {
+        let Some(number) = promotion.next_timeline else { return Ok(()) };
+        match claim(store, (owner, promotion.id), number, promotion.timeline).await {
+            // The cluster must begin all the same. If the timeline has another writer, its archiver finds and reports that.
+            Err(StoreError::AlreadyExists(_)) => Ok(()),
+            claimed => Ok(claimed?),
+        }
+    })
+}
+
+async fn claim(
+    store: &Arc<dyn ObjectStore>,
+    (owner, id): (u64, u64),
+    number: u64,
+    parent: u64,
+) -> Result<(), StoreError> {
+    store_of(store.clone(), number).put_if_absent(OWNER, owner_line(owner)).await?;
+    let line = format!("quorate-timeline {id:016x} after {parent}\n");
+    store.put_if_absent(&format!("{INDEX}{number}"), line.into()).await
 }
 
 /// Writes the index of a timeline that the cluster has begun earlier, unless the store still has it.

@@ -53,6 +53,29 @@ pub struct ArchiveSettings {
     /// Whether the nodes delete nothing, and leave that to `quorate backup prune`. Since feature level 21.
     #[prost(bool, tag = "16")]
     pub is_pruned_externally: bool,
+    /// Set while the cluster takes no writes, because a standby takes its place. Since feature level 21.
+    #[prost(message, optional, tag = "17")]
+    pub fence: Option<WriteFence>,
+    /// The promotion whose fence the operator has released last; 0 without any. Since feature level 21.
+    #[prost(fixed64, tag = "18")]
+    pub released_fence: u64,
+}
+
+/// Why a cluster takes no writes.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct WriteFence {
+    /// The random number of the promotion, or of the planned switch.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// The name of the standby.
+    #[prost(string, tag = "2")]
+    pub standby: String,
+    /// The restore point with which the standby goes on; 0 until a planned switch has ended the timeline.
+    #[prost(uint64, tag = "3")]
+    pub point: u64,
+    /// The standby has each write that was acknowledged before this time.
+    #[prost(uint64, tag = "4")]
+    pub complete_until_ms: u64,
 }
 
 /// How the old restore points are thinned out.
@@ -127,6 +150,12 @@ impl ClusterRecord {
     /// Whether the cluster has or has had an archive, and its last settings have no encryption.
     pub fn has_had_plain_archive(&self) -> bool {
         self.archive.as_ref().is_some_and(|it| it.edition != 0 && it.recipients.is_empty())
+    }
+
+    /// Why the cluster takes no writes, if it takes none.
+    #[inline]
+    pub fn write_fence(&self) -> Option<&WriteFence> {
+        self.archive.as_ref()?.fence.as_ref()
     }
 
     /// The archive's settings, unless archiving is off.

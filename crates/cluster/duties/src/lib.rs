@@ -50,6 +50,6 @@ pub mod tickets;
 
 pub use call::Call;
 pub use futures_util::future::BoxFuture;
-pub use local_node::{KeyShards, LONG_WRITE_TRIES, LocalNode, Ranged};
+pub use local_node::{KeyShards, LONG_WRITE_TRIES, LocalNode, Ranged, WriteGate};
 pub use process::{Process, boxed, until};
 pub use start_log::START_GRACE;

@@ -6,6 +6,7 @@ mod keys;
 mod long_write;
 mod loops;
 mod repair_rate;
+mod write_gate;
 
 use std::any::Any;
 use std::ops::Deref;
@@ -27,6 +28,7 @@ use crate::service::{MemberChange, Members, NodeResponse, RequestBody, Status};
 use crate::{Call, Process, until};
 pub use keys::{KeyShards, Ranged};
 pub use long_write::LONG_WRITE_TRIES;
+pub use write_gate::WriteGate;
 
 /// Calls the node of this process on behalf of one user, and has the methods of its [`Process`]. Cheap to clone.
 ///
@@ -47,6 +49,7 @@ struct Shared {
     /// Held during a change of the directory, so that this node's changes do not overtake each other.
     changing: Mutex<()>,
     loops: loops::LoopState,
+    write_gate: WriteGate,
     states: RwLock<Vec<Arc<dyn Any + Send + Sync>>>,
 }
 

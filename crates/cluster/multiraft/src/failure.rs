@@ -14,6 +14,8 @@ pub enum Failure {
     Overloaded,
     /// The disk is full, or the quota is exceeded.
     NoSpace,
+    /// The cluster is fenced, and takes no writes.
+    Fenced,
     /// The replica could not read its state. A write gets this only before it is proposed, or once its entry is durably
     /// [withdrawn](quorate_raft::withdrawal). A committed write that a replica cannot apply ends as [`Failure::Unknown`].
     Storage(EngineError),
@@ -46,6 +48,7 @@ impl Failure {
             | Failure::NoShard
             | Failure::Overloaded
             | Failure::NoSpace
+            | Failure::Fenced
             | Failure::Storage(_)
             | Failure::Unsupported(_) => Certainty::DidNotHappen,
         }

@@ -20,6 +20,9 @@ pub enum Error {
     /// The members' data differ. Nothing is changed until a person has looked into it and cleared the alarm.
     #[error("the members' data differ")]
     Corrupt,
+    /// A standby takes this cluster's place. Writes are taken again only after an operator has released the fence.
+    #[error("{FENCED}")]
+    Fenced,
     /// No leader answered in time.
     #[error("there is no leader")]
     NoLeader,
@@ -70,6 +73,10 @@ pub enum Error {
     Refused(&'static str),
 }
 
+/// The text of [`Error::Fenced`].
+pub const FENCED: &str =
+    "the cluster is fenced and takes no writes, because a standby takes its place";
+
 /// The error for a reply of another kind than its request names. Such a reply says nothing of the outcome, as a timeout does.
 pub const WRONG_REPLY: Error = Error::TimedOut;
 
@@ -82,6 +89,7 @@ impl Error {
             Error::TooManyRequests
             | Error::NoSpace
             | Error::Corrupt
+            | Error::Fenced
             | Error::NoLeader
             | Error::NotLeader
             | Error::MemberNotFound
@@ -165,6 +173,7 @@ impl From<Failure> for Error {
             Failure::Unavailable | Failure::NoShard => Error::NoLeader,
             Failure::Overloaded => Error::TooManyRequests,
             Failure::NoSpace => Error::NoSpace,
+            Failure::Fenced => Error::Fenced,
             Failure::Storage(error) => error.into(),
             Failure::Unsupported(what) => Error::Unsupported(what),
             Failure::Unknown | Failure::ReplyLost => Error::TimedOut,

@@ -97,6 +97,9 @@ pub const ROLES: Level = quorate_kv::auth::roles::LEVEL;
 /// The level from which on the halves of a split share files, and their engines drop ranges.
 pub const SHARED_TABLES: Level = Level(21);
 
+/// The level from which on a timeline may have an end, and the archive's settings a fence.
+pub const FENCES: Level = Level(21);
+
 /// The level from which on the directory may hold time.
 pub const TIME_HOLD: Level = Level(21);
 

@@ -133,7 +133,7 @@ pub fn set_directory(
 ) -> Result<(), RestoreError> {
     let (level, kept) = (level.max(KEYSPACES), store.auth().kept_behaviours());
     store.apply(&Command::RaiseLevel(RaiseLevelRequest { level, term: 1, kept }))?;
-    if !directory.is_unused() {
+    if directory.version > 0 {
         store.apply(&change_to(directory, &DecodedDirectory::of(store), store)?)?;
     }
     Ok(())

@@ -37,6 +37,8 @@ pub struct Root {
     has_stepped: bool,
     /// Whether the store had written all deletions at the last tick.
     had_written_deletions: bool,
+    /// Whether the directory had a fence at the last tick.
+    was_fenced: bool,
     /// For how long this node has known a leader, but has lacked the level that its registry needs.
     pub(crate) awaited_registry: Duration,
     /// The last membership in which a member was found to run an earlier version.
@@ -70,6 +72,7 @@ impl Root {
             answers: VecDeque::new(),
             has_stepped: false,
             had_written_deletions: false,
+            was_fenced: false,
             awaited_registry: Duration::ZERO,
             mixed_members: None,
             names: Names::default(),
@@ -208,6 +211,11 @@ impl Root {
         // Earlier versions refuse a disk with unwritten deletions.
         let has_written = self.failure().is_none() && !self.store().has_unwritten_deletions();
         if !std::mem::replace(&mut self.had_written_deletions, has_written) && has_written {
+            self.replica.flush();
+        }
+        // After a restart, the node must know of a fence before it has found a leader.
+        let is_fenced = self.replica.state.directory.current.catalog().write_fence().is_some();
+        if !std::mem::replace(&mut self.was_fenced, is_fenced) && is_fenced {
             self.replica.flush();
         }
         self.replica.tick(cx);

@@ -21,6 +21,7 @@ pub(crate) fn node_code(error: &NodeError) -> Code {
         | NodeError::MemberHasReplicas
         | NodeError::MemberNotLearner
         | NodeError::LearnerNotReady
+        | NodeError::Fenced
         | NodeError::TooManyLearners => Code::FailedPrecondition,
         NodeError::Corrupt => Code::DataLoss,
         NodeError::TooManyRequests | NodeError::NoSpace => Code::ResourceExhausted,
@@ -40,6 +41,7 @@ pub(crate) fn node_text(error: &NodeError) -> Cow<'static, str> {
         NodeError::TooManyRequests => "too many requests",
         NodeError::NoSpace => "mvcc: database space exceeded",
         NodeError::Corrupt => "corrupt cluster",
+        NodeError::Fenced => quorate_root::error::FENCED,
         NodeError::NoLeader => "no leader",
         NodeError::NotLeader => "not leader",
         NodeError::MemberNotFound => "member not found",

@@ -9,7 +9,7 @@ use quorate_kafka_catalog::TOPIC_PARTITIONS_MAX;
 use quorate_kafka_keyspace::{Failure, TopicError, TopicRefusal};
 use quorate_kafka_log::Refusal;
 use quorate_kafka_wire::{DecodeError, ErrorCode};
-use quorate_root::error::Error;
+use quorate_root::error::{Error, FENCED};
 
 /// The codes that have a series in the metrics.
 const COUNTED: [ErrorCode; 24] = [
@@ -103,6 +103,7 @@ impl Refused {
                 ErrorCode::KAFKA_STORAGE_ERROR,
                 "a disk is full, or the topics have reached their quota; delete records or topics",
             ),
+            Failure::Fenced => Refused::new(ErrorCode::POLICY_VIOLATION, FENCED),
             Failure::Storage(_) => ErrorCode::KAFKA_STORAGE_ERROR.into(),
             Failure::Unsupported(what) => Refused::new(ErrorCode::INVALID_REQUEST, what),
             Failure::Unknown | Failure::ReplyLost => ErrorCode::REQUEST_TIMED_OUT.into(),
@@ -121,6 +122,7 @@ impl From<TopicError> for Refused {
         let code = match &error {
             TopicError::Refused(refusal) => return (*refusal).into(),
             TopicError::Node(Error::NoSpace | Error::Corrupt) => ErrorCode::KAFKA_STORAGE_ERROR,
+            TopicError::Node(Error::Fenced) => ErrorCode::POLICY_VIOLATION,
             TopicError::Node(Error::Unsupported(_) | Error::Refused(_)) => {
                 ErrorCode::INVALID_REQUEST
             }

@@ -234,6 +234,9 @@ pub async fn delete(node: &LocalNode, topic: &str) -> Result<(), FeedError> {
         ));
     }
     let id = feed.id;
+    if node.write_gate().is_closed() {
+        return Err(quorate_root::error::Error::Fenced.into());
+    }
     KafkaClient::new(node).change_feeds(|directory| directory.delete_feed(id)).await?;
     Ok(())
 }

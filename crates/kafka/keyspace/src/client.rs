@@ -144,9 +144,11 @@ impl KafkaClient {
                     | log::Command::Copy(_)
             )
         );
+        let is_write = is_append
+            || matches!(request, log::Request::Partition(_, log::Command::DeleteRecords(_)));
         let request = AskPartitions { request, at: self.steady_time() };
-        let answer =
-            (!is_append || !self.is_disk_full()).then(|| self.call_shard(event_loop, request));
+        let answer = (!is_append || !self.is_disk_full())
+            .then(|| self.call_through_gate(event_loop, request, is_write));
         async move { answer.ok_or(Failure::NoSpace)?.await }
     }
 
@@ -160,8 +162,29 @@ impl KafkaClient {
     ) -> impl Future<Output = Result<groups::Reply, Failure>> + use<> {
         let shard = request.shard as usize;
         let event_loop = self.cached_catalog().coordinators.get(shard).map(|it| it.event_loop);
-        let answer = event_loop.map(|it| self.call_shard(it, AskCoordinator(request)));
+        let is_write = is_write(&request.command);
+        let answer =
+            event_loop.map(|it| self.call_through_gate(it, AskCoordinator(request), is_write));
         async move { answer.ok_or(Failure::NoShard)?.await }
+    }
+
+    /// See [`WriteGate`](quorate_duties::WriteGate).
+    fn call_through_gate<T, C: Call<Reply = Result<T, Failure>>>(
+        &self,
+        event_loop: EventLoop,
+        request: C,
+        is_write: bool,
+    ) -> impl Future<Output = Result<T, Failure>> + use<T, C> {
+        let is_fenced = is_write && self.write_gate().is_closed();
+        let answer = (!is_fenced).then(|| self.call_shard(event_loop, request));
+        let writer = is_write.then(|| self.node.clone());
+        async move {
+            let reply = answer.ok_or(Failure::Fenced)?.await?;
+            match writer.is_some_and(|it| it.write_gate().is_sealed()) {
+                true => Err(Failure::Unknown),
+                false => Ok(reply),
+            }
+        }
     }
 
     pub(crate) fn call_shard<T, C: Call<Reply = Result<T, Failure>>>(
@@ -185,4 +208,13 @@ impl std::ops::Deref for KafkaClient {
     fn deref(&self) -> &LocalNode {
         &self.node
     }
+}
+
+/// Whether a coordinator's command changes what a standby would miss. The members of groups join again there.
+fn is_write(command: &groups::Command) -> bool {
+    use groups::Command::{Commit, Delete, DeleteOffsets, End, Enlist, Init, Stage};
+    matches!(
+        command,
+        Commit(_) | DeleteOffsets(_) | Delete(()) | Init(_) | Enlist(_) | End(_) | Stage(_)
+    )
 }

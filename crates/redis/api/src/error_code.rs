@@ -9,7 +9,7 @@ pub(crate) const UNCERTAIN: &str = "UNCERTAIN";
 /// The code of an error whose first word is not among the codes.
 const OTHER: &str = "OTHER";
 
-const FIRST_WORDS: [&str; 18] = [
+const FIRST_WORDS: [&str; 19] = [
     "BUSY",
     "CLUSTERDOWN",
     "CROSSSLOT",
@@ -23,6 +23,7 @@ const FIRST_WORDS: [&str; 18] = [
     "NOSCRIPT",
     "NOTASK",
     "OOM",
+    "READONLY",
     "STALETOKEN",
     "TRYAGAIN",
     "WRONGPASS",

@@ -2,6 +2,7 @@
 
 mod audit;
 mod cache_size;
+mod fence;
 mod flags;
 mod guard;
 mod leaderships;

@@ -172,17 +172,22 @@ impl EventualClient {
     /// Executes a command on a key.
     ///
     /// # Errors
-    /// If the node has stopped. The command may have happened then.
+    /// [`Error::Fenced`] for a write in a fenced cluster. After any other error, the command may have happened.
     pub async fn execute(
         &self,
         key: bytes::Bytes,
         command: machine::Command,
     ) -> Result<machine::Response, Error> {
+        if command.is_write() && self.node.write_gate().is_closed() {
+            return Err(Error::Fenced);
+        }
         if command.grows_data() && self.is_disk_full() {
             return Ok(Err(machine::Error::Full));
         }
-        self.ask(|now| machine::Request::Key { key: key.clone(), command: command.clone(), now })
-            .await
+        let request =
+            |now| machine::Request::Key { key: key.clone(), command: command.clone(), now };
+        let outcome = self.ask(request).await;
+        self.node.write_gate().acknowledge(command.is_write(), outcome)
     }
 
     /// Lists some keys of a prefix.

@@ -2,7 +2,7 @@
 
 use quorate_kv::error::Error as StoreError;
 use quorate_redis::extended::{BEFORE_UPGRADE, PART_BEFORE_UPGRADE};
-use quorate_root::error::{Certainty, Error as NodeError};
+use quorate_root::error::{Certainty, Error as NodeError, FENCED};
 use thiserror::Error;
 
 /// Why a shard gave no reply.
@@ -57,7 +57,8 @@ const NO_MEMORY: &str = "are used up (--memory";
 
 /// The reasons that last until an operator acts, each with the error code that Redis has for such a state. A reason is known by
 /// its text, because the coordinator of a transaction passes on only that.
-const LASTING: [(&str, &str); 5] = [
+const LASTING: [(&str, &str); 6] = [
+    (FENCED, "READONLY"),
     (REDUCED, "NOPERM"),
     (DISK_FULL, "MISCONF"),
     (OVER_QUOTA, "OOM"),

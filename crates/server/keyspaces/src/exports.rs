@@ -7,7 +7,7 @@ use quorate_core::Mutants;
 use quorate_engine::EngineError;
 use quorate_kafka_keyspace::KafkaBackup;
 use quorate_kafka_log::Partition;
-pub use quorate_kafka_log::{Volume, blobs_in};
+pub use quorate_kafka_log::{Folders, Volume, blobs_in};
 use quorate_multiraft::Model;
 use quorate_multiraft::backup::restore;
 pub use quorate_multiraft::backup::{

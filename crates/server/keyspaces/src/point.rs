@@ -13,7 +13,7 @@ use std::sync::Arc;
 use quorate_archive::PointSource;
 use quorate_core::NodeId;
 use quorate_engine::{AnyEngine, EngineError};
-use quorate_etcd_keyspace::backup::replay_range;
+use quorate_etcd_keyspace::backup::{replay_range, replay_range_log};
 use quorate_hosting::Config;
 use quorate_kv::store::Store;
 use quorate_multiraft::ROOT;
@@ -40,7 +40,7 @@ pub struct ClusterAtPoint<'a> {
 }
 
 impl<'a> ClusterAtPoint<'a> {
-    /// Replays root into an empty scratch engine.
+    /// Replays root into a scratch engine, which is empty or has an earlier state of the same log.
     ///
     /// # Errors
     /// If root's chain cannot be read, or the engine cannot be written.
@@ -65,7 +65,7 @@ impl<'a> ClusterAtPoint<'a> {
         Ok(ClusterAtPoint { source, root, directory, states, config })
     }
 
-    /// Replays one of the directory's ranges into an empty engine, up to root's revision.
+    /// Replays one of the directory's ranges into an engine, up to root's revision.
     ///
     /// # Errors
     /// As [`ClusterAtPoint::replay`].
@@ -76,6 +76,19 @@ impl<'a> ClusterAtPoint<'a> {
     ) -> Result<Store, EngineError> {
         let history = self.source.history((shard.group().0, 0))?;
         replay_range(engine, &self.config, history, shard, &self.root)
+    }
+
+    /// Replays only a range's own log, so that the engine can go on to a later point.
+    ///
+    /// # Errors
+    /// As [`ClusterAtPoint::replay`].
+    pub fn follow_range(
+        &self,
+        engine: AnyEngine,
+        shard: &ShardEntry,
+    ) -> Result<AnyEngine, EngineError> {
+        let history = self.source.history((shard.group().0, 0))?;
+        replay_range_log(engine, &self.config, history, shard).map(Store::into_engine)
     }
 
     /// The directory and the shards of a new cluster with these members. A feed goes on if the point has its source and its topic

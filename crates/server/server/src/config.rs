@@ -37,6 +37,7 @@ mod members;
 mod pages;
 mod settings;
 mod srv;
+mod standby;
 mod start;
 
 #[cfg(test)]
@@ -52,6 +53,7 @@ pub use limits::{AutoCompaction, read_duration};
 pub use quorate_frontend::ports::Listener;
 pub use quorate_frontend::url::{HttpUrl, UrlFault};
 pub use settings::Settings;
+pub use standby::{StandbyConfig, StandbyFlags};
 
 use crate::keyspaces::{self, KeyspaceConfigs};
 use addresses::{ClientListeners, client_listeners, parse_listeners, ports_of};
@@ -131,6 +133,8 @@ pub struct Config {
     pub version: BuildVersion,
     /// The archive that the flags name.
     pub archive: Option<quorate_archive::ArchiveSettings>,
+    /// The archive that the node follows until it is promoted.
+    pub standby: Option<StandbyConfig>,
     /// Opens the store of the archive. The binary sets it.
     pub stores: Option<std::sync::Arc<dyn quorate_archive::StoreOpener>>,
     /// Everything that the node keeps is under this directory. It need not exist yet.
@@ -342,6 +346,7 @@ impl Config {
             mutants: Default::default(),
             version: BuildVersion::default(),
             archive: settings.archive.check(&mut warnings).map_err(ConfigError::Archive)?,
+            standby: settings.standby.check(&settings.initial_cluster_token)?,
             stores: None,
             cluster: cluster_id(&settings.initial_cluster_token, &members),
             token: settings.initial_cluster_token,

@@ -5,10 +5,10 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 /// Writes a file as a whole, or leaves it as it was.
-pub(crate) fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
+pub(crate) fn replace_file(dir: &Path, name: &str, content: impl AsRef<[u8]>) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
     let mut file = File::create(&temporary)?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(content.as_ref())?;
     file.sync_all()?;
     fs::rename(&temporary, dir.join(name))?;
     sync_dir(dir)

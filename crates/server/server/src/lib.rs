@@ -17,6 +17,7 @@
 //!    process must end, because the state of the disk is unknown.
 //!
 //! [`quorate_backup`] saves a running cluster. [`restore`] and [`rebuild`] make the data directories of a new one.
+//! A member of a [`standby`] follows an archive before step 2, until it is promoted.
 //!
 //! Open first: [`node`], [`keyspaces`], [`config`].
 
@@ -28,6 +29,7 @@ pub mod ownership;
 pub mod rebuild;
 pub mod restore;
 pub mod salvage;
+pub mod standby;
 
 mod backup;
 mod behaviours;

@@ -18,12 +18,13 @@ use tokio::task::JoinError as TaskError;
 use tracing::{info, warn};
 
 use crate::cluster_identity::StartCheck;
-use crate::config::Config;
+use crate::config::{ClusterState, Config};
 use crate::event_loops::EventLoopError;
 use crate::keyspaces::Keyspaces;
 use crate::lone_volume::LoneCheck;
 use crate::node_identity;
 use crate::ports::Ports;
+use crate::standby::{self, StandbyEnd};
 pub use error::ServerError;
 use wiring::NodeTasks;
 
@@ -70,10 +71,14 @@ async fn run(
     standalone: Option<Standalone>,
     mut shutdown: Pin<Box<dyn Future<Output = ()>>>,
 ) -> Result<(), ServerError> {
-    for warning in &config.warnings {
-        warn!("{warning}");
-    }
+    config.warnings.iter().for_each(|warning| warn!("{warning}"));
     let files_max = open_files::raise_limit();
+    match standby::run(&config, &mut shutdown).await? {
+        StandbyEnd::NoStandby => {}
+        StandbyEnd::Missed => config.cluster_state = ClusterState::Existing,
+        StandbyEnd::Promoted => return Err(ServerError::Promoted),
+        StandbyEnd::Stopped => return Ok(()),
+    }
     let mut keyspaces = Keyspaces::new(config.keyspaces.clone(), standalone)?;
     let mut ports = Ports::open(&mut config, &mut keyspaces)?;
     let routes = Routes::new(ports.dialer.clone());

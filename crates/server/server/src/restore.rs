@@ -10,6 +10,7 @@ mod part;
 mod point;
 mod roles;
 mod separation;
+mod standby;
 
 use std::fs;
 use std::io;
@@ -55,6 +56,7 @@ pub use drill::drill;
 pub use part::{UnpackedPart, WantedPart};
 pub use point::PointRestore;
 pub use roles::MemberRoles;
+pub(crate) use standby::StandbyStates;
 
 /// By how much fencing tokens are raised by default.
 pub const TOKEN_MARGIN: u64 = quorate_node::recovery::TOKEN_MARGIN;
@@ -152,6 +154,11 @@ pub struct ShardStates<'a> {
 
 /// Fills the empty volumes of a node's replicas, from a file or from the archive.
 trait ReplicaSource {
+    /// Moves the state of a shard to its place, if this node has one already.
+    fn adopt(&self, _shard: &RestoredShard, _place: &Path) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     fn shard(
         &self,
         engine: AnyEngine,
@@ -215,7 +222,11 @@ impl Engines {
     fn open(&self, group: GroupId) -> Result<AnyEngine, EngineError> {
         let resources = self.resources.clone();
         let options = EngineOptions { resources, ..EngineOptions::default() };
-        LsmEngine::open(self.dir.join(group.0.to_string()), options).map(AnyEngine::from)
+        LsmEngine::open(self.path_of(group), options).map(AnyEngine::from)
+    }
+
+    fn path_of(&self, group: GroupId) -> PathBuf {
+        self.dir.join(group.0.to_string())
     }
 
     /// Adds the leases and the users of a store to a load of these engines, and its keys if `has_keys`.
@@ -443,9 +454,14 @@ fn write_replicas(
         for shard in restored.iter().filter(is_here) {
             if shard.kind == Kind::TOPIC {
                 let volume = folders.create_now(shard.entry.group())?;
+                source.adopt(
+                    shard,
+                    &path.join(engines::PARTITIONS).join(shard.entry.group().0.to_string()),
+                )?;
                 source.partition(volume, shard)?.close()?;
                 continue;
             }
+            source.adopt(shard, &engines.path_of(shard.entry.group()))?;
             let engine = engines.open(shard.entry.group())?;
             source.shard(engine, shard, last_token)?.close()?;
         }
@@ -486,7 +502,7 @@ fn raised_token(old: &Directory, states: &[StateInfo], margin: u64) -> Result<u6
 }
 
 /// Waits a moment while the disk is behind.
-fn pause() {
+pub(crate) fn pause() {
     thread::sleep(Duration::from_millis(1));
 }
 
@@ -494,7 +510,7 @@ fn not_written(error: io::Error) -> EngineError {
     EngineError::Io { action: "write", what: "the data directory".into(), why: error.to_string() }
 }
 
-fn identity_of(config: &Config) -> Identity {
+pub(crate) fn identity_of(config: &Config) -> Identity {
     Identity { cluster_id: config.cluster.0, node_id: config.node.0, origin: Origin::Restored }
 }
 
@@ -523,7 +539,7 @@ fn clear_data(data_dir: &Path) -> Result<(), RestoreError> {
 }
 
 /// Removes a folder, if it exists.
-fn clear(path: &Path) -> Result<(), RestoreError> {
+pub(crate) fn clear(path: &Path) -> Result<(), RestoreError> {
     match fs::remove_dir_all(path) {
         Err(source) if source.kind() != io::ErrorKind::NotFound => {
             Err(RestoreError::Remove { path: path.to_owned(), source })

@@ -833,6 +833,12 @@ pub struct SetArchiveRequest {
     /// "nodes", or "external" if the nodes must delete nothing.
     #[prost(string, tag = "14")]
     pub pruning: ::prost::alloc::string::String,
+    /// Only begins a planned switch to the standby with this name: the cluster stops taking writes.
+    #[prost(string, tag = "15")]
+    pub switch_to: ::prost::alloc::string::String,
+    /// Only releases the fence, if it still has this id and this point.
+    #[prost(message, optional, tag = "16")]
+    pub release_fence: ::core::option::Option<Fence>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ArchiveRequest {
@@ -907,6 +913,24 @@ pub struct ArchiveResponse {
     /// Whether the nodes delete nothing.
     #[prost(bool, tag = "26")]
     pub is_pruned_externally: bool,
+    /// Set while the cluster takes no writes.
+    #[prost(message, optional, tag = "27")]
+    pub fence: ::core::option::Option<Fence>,
+}
+/// Why a cluster takes no writes: a standby takes its place.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Fence {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The standby's name.
+    #[prost(string, tag = "2")]
+    pub standby: ::prost::alloc::string::String,
+    /// The restore point with which the standby goes on. It is 0 until a planned switch has ended the timeline.
+    #[prost(uint64, tag = "3")]
+    pub point: u64,
+    /// The standby has each write that was acknowledged before this time.
+    #[prost(uint64, tag = "4")]
+    pub complete_until_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpeningsRequest {}

@@ -38,6 +38,11 @@ impl Collector for ArchiveMetrics {
                 "Warnings of the archive, such as a topic that it lacks",
                 state.warnings.len() as u64,
             ),
+            (
+                "quorate_fenced",
+                "1 if the cluster takes no writes, because a standby takes its place",
+                state.fence.is_some().into(),
+            ),
         ] {
             gauge(&mut encoder, name, help, value as i64)?;
         }

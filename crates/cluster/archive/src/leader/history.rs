@@ -41,7 +41,7 @@ pub(super) struct HistoryGuard {
     is_unrecorded: bool,
     /// How far each track was when this leader drew its last stamp, with the track's term.
     stamped: Vec<(ChainId, u64, u64)>,
-    divergence: Option<String>,
+    pub(super) divergence: Option<String>,
     /// Whether the next cut waits, because this cluster may be a copy of one that is running.
     pub(super) is_waiting: bool,
     /// Whether root's record vouches for the newest point.

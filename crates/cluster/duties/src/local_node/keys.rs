@@ -10,6 +10,7 @@ use quorate_root::backup::Backup;
 use quorate_root::error::Error;
 use quorate_root::long_read::{LongDigest, LongRead};
 
+use super::write_gate::is_write;
 use crate::call::CallPayload;
 use crate::root_calls::{
     Execute, GetBackup, GetDigest, GetHistory, GetReservedHistory, ReadStore, StoreReply,
@@ -62,20 +63,26 @@ impl LocalNode {
     ///
     /// # Errors
     /// Also [`Error::NoSpace`] if the command grows data and the disk is full. The event loop does not see the log's disk.
+    /// [`Error::Fenced`] if it is a write, and the [gate](crate::WriteGate) is closed.
     pub fn command(
         &self,
         command: Command,
     ) -> impl Future<Output = Result<(u64, Response), Error>> {
         // The rest of the log's disk is for requests in flight, and for commands that make room.
         let is_refused = quorate_root::takes_room(&command) && self.is_disk_full_for_root();
-        let reply = (!is_refused).then(|| self.call(Execute(command)));
+        let is_write = is_write(&command);
+        let is_fenced = is_write && self.write_gate().is_closed();
+        let reply = (!is_refused && !is_fenced).then(|| self.call(Execute(command)));
         async move {
-            let reply = reply.ok_or(Error::NoSpace)?;
+            let reply = reply.ok_or(if is_fenced { Error::Fenced } else { Error::NoSpace })?;
             let long = match reply.await? {
-                StoreReply::Done { term, response } => return Ok((term, response)),
+                StoreReply::Done { term, response } => {
+                    return self.write_gate().acknowledge(is_write, Ok((term, response)));
+                }
                 answer => boxed(|| self.finish_long_command(answer)),
             };
-            long.await
+            let outcome = long.await;
+            self.write_gate().acknowledge(is_write, outcome)
         }
     }
 
@@ -101,12 +108,15 @@ impl LocalNode {
         &self,
         command: Command,
     ) -> impl Future<Output = Result<(u64, Response), Error>> + use<> {
-        let (node, reply) = (self.clone(), self.call(Execute(command)));
+        let (node, is_write) = (self.clone(), is_write(&command));
+        let is_fenced = is_write && self.write_gate().is_closed();
+        let reply = (!is_fenced).then(|| self.call(Execute(command)));
         async move {
-            match reply.await? {
+            let outcome = match reply.ok_or(Error::Fenced)?.await? {
                 StoreReply::Done { term, response } => Ok((term, response)),
                 long => boxed(|| node.finish_long_command(long)).await,
-            }
+            };
+            node.write_gate().acknowledge(is_write, outcome)
         }
     }
 

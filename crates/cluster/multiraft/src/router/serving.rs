@@ -221,6 +221,7 @@ impl Shards {
             Err(
                 Failure::Unavailable
                 | Failure::NoShard
+                | Failure::Fenced
                 | Failure::Storage(_)
                 | Failure::Unsupported(_),
             ) => match self.leads_in(group) {

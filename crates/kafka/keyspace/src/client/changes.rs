@@ -135,6 +135,7 @@ impl KafkaClient {
             return Err(TopicRefusal::Internal.into());
         }
         self.change(|cluster| {
+            check_fence(cluster)?;
             let directory = with_coordinators(cluster)?;
             let topic = directory.keyspace_with_id(&id);
             let mut settings = topic.ok_or(TopicRefusal::NotFound)?.settings.clone();
@@ -259,6 +260,7 @@ impl KafkaClient {
         change: impl Fn(&ClusterView) -> Result<(Directory, T), TopicRefusal>,
     ) -> Result<T, TopicError> {
         self.change(|cluster| {
+            check_fence(cluster)?;
             with_coordinators(cluster)?;
             let (next, result) = change(cluster)?;
             self.check_capacity(cluster, &next)?;
@@ -277,6 +279,11 @@ impl KafkaClient {
         self.catalog(false).await?;
         result
     }
+}
+
+/// Refuses a client's change in a fenced cluster. The fence is in the same directory, so no change can pass it.
+pub(super) fn check_fence(cluster: &ClusterView) -> Result<(), Error> {
+    cluster.directory.catalog().write_fence().map_or(Ok(()), |_| Err(Error::Fenced))
 }
 
 /// The coordinators come first: they show the feature level, and fix the event loops and the placement.

@@ -27,6 +27,7 @@ impl KafkaClient {
     ) -> Result<Result<u64, FeedRefusal>, TopicError> {
         let id = draw_topic_id(self);
         self.change(|cluster: &ClusterView| {
+            super::changes::check_fence(cluster)?;
             let directory = with_coordinators(cluster)?;
             if cluster.level < KAFKA_TRANSACTIONS.0 {
                 return Err(Error::Unsupported("a feed before all members run this version").into());

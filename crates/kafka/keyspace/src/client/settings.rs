@@ -43,6 +43,7 @@ impl KafkaClient {
         change: impl Fn(&mut SettingsRecord, &ClusterSettings) -> Result<(), E>,
     ) -> Result<Result<(), E>, TopicError> {
         self.change(|cluster| {
+            super::changes::check_fence(cluster)?;
             let directory = with_coordinators(cluster)?;
             let mut record = directory.settings_record().clone();
             if let Err(error) = change(&mut record, &ClusterSettings::of(directory)) {

@@ -139,6 +139,7 @@ impl EventualKeys {
         let error = match answer {
             Ok(Ok(reply)) => return Ok(reply),
             Ok(Err(error)) => error,
+            Err(fenced @ eventual::Error::Fenced) => return Err(not_done(fenced.to_string())),
             Err(stopped) if is_write => return Err(unknown(stopped.to_string())),
             Err(stopped) => return Err(not_done(stopped.to_string())),
         };

@@ -26,6 +26,7 @@ use quorate_root::error::Error;
 use tokio::sync::{Notify, watch};
 
 use super::RedisConfig;
+use super::fence;
 use super::leaderships::Leaderships;
 use super::outages::Outages;
 use super::shard_log::ShardLog;
@@ -213,14 +214,19 @@ impl NodeKeyspace {
             if self.outages.has_any() {
                 self.check_shard(slot).await?;
             }
-            let client = SlotsClient(&self.client);
+            let (client, gate) = (SlotsClient(&self.client), self.client.write_gate());
+            let is_write = fence::is_write(&command);
+            if is_write && gate.is_closed() {
+                return Err(Error::Fenced.into());
+            }
+            let may_acknowledge = is_write || fence::gives_verdict(&command);
             let reply = match client.command_unless(slot, command, departure.clone()).await {
                 Err(Error::NoLeader) if departure.iter().any(Cancellation::is_cancelled) => {
                     return Err(Unavailable::NotDone(ABANDONED.into()));
                 }
                 // Boxed, so that the future of every other command stays small.
                 Err(Error::NoSpace) => return Err(Box::pin(self.why_no_space()).await),
-                outcome => outcome.map_err(Unavailable::from)?,
+                outcome => gate.acknowledge(may_acknowledge, outcome).map_err(Unavailable::from)?,
             };
             if has_moved(&reply) {
                 self.is_old.notify_one();
@@ -245,7 +251,14 @@ impl Keyspace for NodeKeyspace {
     }
 
     fn ask_series(&self, steps: Vec<(SlotRange, Command)>) -> Asking<'_, Vec<Reply>> {
-        Box::pin(async move { Ok(SlotsClient(&self.client).series(steps).await?) })
+        Box::pin(async move {
+            let gate = self.client.write_gate();
+            // The coordinator then sends each step by itself.
+            if gate.is_closed() {
+                return Ok(Vec::new());
+            }
+            Ok(gate.acknowledge(true, SlotsClient(&self.client).series(steps).await)?)
+        })
     }
 
     fn check_shard(&self, slot: Slot) -> Asking<'_, ()> {

@@ -162,7 +162,7 @@ pub enum ConfigError {
     /// What cannot be meant about something else.
     #[error(transparent)]
     BadValue(#[from] BadValue),
-    /// The flags of the continuous backup are wrong.
+    /// The flags of the continuous backup or of a standby are wrong.
     #[error("{0}")]
     Archive(String),
     /// A limit for requests that none or too many would pass.

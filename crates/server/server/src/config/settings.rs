@@ -252,6 +252,10 @@ pub struct Settings {
     #[command(flatten)]
     pub archive: ArchiveFlags,
 
+    /// The flags of a standby.
+    #[command(flatten)]
+    pub standby: super::StandbyFlags,
+
     /// The flags for traces.
     #[command(flatten)]
     pub traces: TraceFlags,

@@ -154,6 +154,12 @@ pub enum ServerError {
         "this node has learned which behaviours of an earlier release its cluster keeps, and needs another start to apply them"
     )]
     MustStartAgain,
+    /// The node's data directory is no longer that of a standby. The configuration depends on that directory.
+    #[error("this node is promoted, and needs another start to serve")]
+    Promoted,
+    /// The node cannot be a member of a standby.
+    #[error(transparent)]
+    Standby(#[from] crate::standby::StandbyError),
     /// The settings of the node contradict its cluster.
     #[error(transparent)]
     Unfit(quorate_plugin::UnfitSettings),

@@ -175,6 +175,7 @@ pub(super) fn start(
         .with_memory(budget)
         .with_mutants(config.mutants)
         .with_peers(peering);
+    client.write_gate().follow(driver.node().directory());
     client.set_repair_rate(driver.node().host().repair_rate.clone());
     client.set_shard_elections(driver.node().host().shard_elections.clone());
     let started = StartedNode {

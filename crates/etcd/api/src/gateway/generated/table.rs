@@ -651,6 +651,7 @@ pub(super) static QUORATE_SHARDS__ARCHIVE_RESPONSE: Message = Message { fields: 
     Field { number: 23, name: "thin_after_ms", json_name: "thinAfterMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 24, name: "thin_to_ms", json_name: "thinToMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 26, name: "is_pruned_externally", json_name: "isPrunedExternally", kind: Kind::Bool, label: Label::Single },
+    Field { number: 27, name: "fence", json_name: "fence", kind: Kind::Message(&QUORATE_SHARDS__FENCE), label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__BEHAVIOURS_REQUEST: Message = Message { fields: &[
 ] };
@@ -790,6 +791,12 @@ pub(super) static QUORATE_SHARDS__FEEDS_REQUEST: Message = Message { fields: &[
 ] };
 pub(super) static QUORATE_SHARDS__FEEDS_RESPONSE: Message = Message { fields: &[
     Field { number: 1, name: "feeds", json_name: "feeds", kind: Kind::Message(&QUORATE_SHARDS__FEED), label: Label::Repeated },
+] };
+pub(super) static QUORATE_SHARDS__FENCE: Message = Message { fields: &[
+    Field { number: 1, name: "id", json_name: "id", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 2, name: "standby", json_name: "standby", kind: Kind::String, label: Label::Single },
+    Field { number: 3, name: "point", json_name: "point", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 4, name: "complete_until_ms", json_name: "completeUntilMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__FINDING: Message = Message { fields: &[
     Field { number: 1, name: "kind", json_name: "kind", kind: Kind::String, label: Label::Single },
@@ -1010,6 +1017,8 @@ pub(super) static QUORATE_SHARDS__SET_ARCHIVE_REQUEST: Message = Message { field
     Field { number: 12, name: "thin_to_ms", json_name: "thinToMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 13, name: "no_thinning", json_name: "noThinning", kind: Kind::Bool, label: Label::Single },
     Field { number: 14, name: "pruning", json_name: "pruning", kind: Kind::String, label: Label::Single },
+    Field { number: 15, name: "switch_to", json_name: "switchTo", kind: Kind::String, label: Label::Single },
+    Field { number: 16, name: "release_fence", json_name: "releaseFence", kind: Kind::Message(&QUORATE_SHARDS__FENCE), label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__SET_QUOTA_REQUEST: Message = Message { fields: &[
     Field { number: 1, name: "user", json_name: "user", kind: Kind::String, label: Label::Single },

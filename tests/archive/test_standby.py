@@ -1,0 +1,291 @@
+"""A standby of an archive, its promotion, and the fence."""
+
+import json
+import re
+import shutil
+import time
+from contextlib import closing
+from pathlib import Path
+
+from clusters import http
+from kafka_connection import Connection, produce_request
+from kafka_protocol import batch
+from local_cluster import ROOT
+from nodes import KAFKA_PORT_OFFSET, ask
+from restore_points import archive_to_folder, next_point, restore_point
+from restoring import at, b64, etcd, etcd_keys, ranges, redis, run
+from standbys import Standby, await_fence
+from wire import Error
+
+REDIS = ["--redis"]
+ALL_APIS = [*REDIS, "--redis-shards=2", "--consul", "--kafka", f"--kafka-port-offset={KAFKA_PORT_OFFSET}"]
+POLICY_VIOLATION = 44
+
+
+def command(cluster, node, *words, code=0):
+    done = run(cluster, *words, *at(node), code=code)
+    return done.stderr if code else done.stdout
+
+
+def put(cluster, key, value):
+    node = cluster.nodes[0]
+    assert not isinstance(redis(cluster, node).ask("SET", key, value), Error)
+    return int(etcd(cluster, node, "kv/put", key=b64(key), value=b64(value))["header"]["revision"])
+
+
+def contents(cluster):
+    """The keys that both APIs have."""
+    node = cluster.nodes[0]
+    client, keys = redis(cluster, node), etcd_keys(cluster, node)
+    assert {it.decode(): client.ask("GET", it).decode() for it in client.ask("KEYS", "*") if b"lock" not in it} == keys
+    return keys
+
+
+def source(cluster, *flags, arguments=REDIS):
+    """A lone node with one key, and its archive."""
+    [node] = cluster.start(1, arguments)
+    cluster.await_level()
+    put(cluster, "first", "1")
+    return node, archive_to_folder(cluster, *flags)
+
+
+def data_dir(node):
+    return Path(node.flags["--data-dir"])
+
+
+def test_a_promotion_fences_the_old_cluster_on_all_apis_until_it_is_released(cluster):
+    old, archive = source(cluster, arguments=ALL_APIS)
+    cluster.until("the topic exists", lambda: old.command("topic", "create", "orders", "--partitions=1") is not None)
+    standby = Standby(cluster, archive, 1, ALL_APIS)
+    standby.catch_up()
+    revision, token = put(cluster, "second", "2"), redis(cluster, old).ask("LOCK.ACQUIRE", "lock", "me", 3_600_000)
+    command(cluster, old, "topic", "produce", "orders", "one")
+    standby.catch_up()
+
+    [new] = standby.nodes
+    assert [http(new, path)[0] for path in ("/livez", "/readyz", "/health", "/v1/kv/key")] == [200, 503, 503, 503]
+    assert "belongs to a standby" in command(cluster, new, "get", "first", code=1)
+    assert (new.metric("quorate_standby_point") > 0, new.metric("quorate_standby_failing")) == (True, 0)
+    in_alerts = set(re.findall(r"quorate_standby_\w+", (ROOT / "deploy/prometheus/quorate.rules.yml").read_text()))
+    assert in_alerts and in_alerts <= set(http(new, "/metrics")[1].split())
+    assert "following" in run(cluster, "standby", "status", archive, "--check").stdout
+    assert "add --yes" in standby.try_promote(code=2).stderr
+    assert standby.promote("--yes")["timeline"] == 2
+    assert put(cluster, "third", "3") > revision + 10**9
+    assert redis(cluster, new).ask("LOCK.ACQUIRE", "another lock", "me", 1000) > token + 10**9
+    cluster.until("the record is there", lambda: "one" in (new.command("topic", "consume", "orders") or ""))
+
+    await_fence([old])
+    old.kill()
+    old.start()
+    cluster.await_ready(old)
+    client = redis(cluster, old)
+    for write in ("SET", "k", 1), ("DEL", "first"), ("MSET", "a", 1, "b", 2), ("BLPOP", "list", 0), ("EVAL", "return 1", 1, "k"):
+        assert str(client.ask(*write)).count("READONLY the cluster is fenced") == 1, write
+    assert client.ask("MGET", "first", "second", "a", "b") == [b"1", b"2", None, None]
+    assert "fenced" in command(cluster, old, "put", "k", "v", code=1)
+    assert "fenced" in command(cluster, old, "lease", "grant", "60", code=1)
+    assert "fenced" in command(cluster, old, "user", "add", "late", "--no-password", code=1)
+    assert "fenced" in command(cluster, old, "topic", "create", "late", code=1)
+    assert "fenced" in command(cluster, old, "backup", "new-timeline", code=1)
+    assert http(old, "/v1/kv/k", b"v", method="PUT")[0] == 503
+    with closing(Connection(old.kafka_port)) as broker:
+        [topic] = broker.ask("Produce", 9, **produce_request("orders", batch(b"two")))["Responses"]
+        assert topic["PartitionResponses"][0]["ErrorCode"] == POLICY_VIOLATION
+    assert etcd_keys(cluster, old) == {"first": "1", "second": "2"}
+    assert "fenced: the cluster takes no writes, because the standby west was promoted" in command(cluster, old, "backup", "status")
+
+    assert "add --yes" in command(cluster, old, "standby", "release", code=2)
+    command(cluster, old, "standby", "release", "--yes")
+    assert not isinstance(client.ask("SET", "k", 1), Error)
+    cluster.until("its archive has stopped", lambda: old.metric("quorate_backup_diverged") == 1)
+    assert old.metric("quorate_fenced") == 0
+
+    next_point(cluster, archive)
+    command(cluster, new, "backup", "status", "--check")
+    for timeline, keys in (2, ["first", "second", "third"]), (1, ["first", "second"]):
+        run(cluster, "backup", "verify", archive, f"--timeline={timeline}")
+        restore_point(cluster, archive, 1, REDIS, f"--timeline={timeline}")
+        assert sorted(contents(cluster)) == keys
+
+
+def test_a_standby_follows_new_bases_and_a_new_timeline_and_replaces_a_damaged_state(cluster):
+    old, archive = source(cluster)
+    standby = Standby(cluster, archive, 1, REDIS)
+    standby.catch_up()
+    for number, words in enumerate([("backup", "rebase"), ("backup", "new-timeline")]):
+        put(cluster, f"before-{number}", "x")
+        command(cluster, old, *words)
+        put(cluster, f"after-{number}", "x")
+        standby.catch_up()
+    [new] = standby.nodes
+    new.kill()
+    for file in (data_dir(new) / "standby/states").glob("*-*/**/*"):
+        if file.is_file():
+            file.write_bytes(bytes(file.stat().st_size))
+    put(cluster, "last", "x")
+    new.start()
+    standby.catch_up()
+    expected = contents(cluster)
+    assert standby.switch()["timeline"] == 3
+    assert contents(cluster) == expected
+
+
+def test_a_standby_follows_splits_and_a_new_topic_and_the_switch_keeps_the_revision(cluster):
+    arguments = [*ALL_APIS, "--shards=2"]
+    old, archive = source(cluster, arguments=arguments)
+    standby = Standby(cluster, archive, 1, arguments)
+    standby.catch_up()
+    put(cluster, "before", "x")
+
+    def is_split():
+        old.command("shards", "split", str(old.shards()[0]["id"]), "--at", "2000")
+        old.command("shards", "split", "--before", "c")
+        return (len(old.shards()), len(ranges(old))) == (3, 3)
+
+    cluster.until("the shards are split", is_split)
+    cluster.until("the topic exists", lambda: old.command("topic", "create", "orders", "--partitions=1") is not None)
+    command(cluster, old, "topic", "produce", "orders", "one")
+    standby.catch_up()
+    command(cluster, old, "topic", "produce", "orders", "two")
+    revision = max(put(cluster, key, "y") for key in ("after", "later"))
+    expected = contents(cluster)
+    standby.switch()
+    [new] = standby.nodes
+    assert contents(cluster) == expected
+    assert (len(new.shards()), len(ranges(new))) == (3, 3)
+    assert revision < put(cluster, "later", "z") < revision + 10**9
+    cluster.until("the records are there", lambda: re.search("(?s)one.*two", new.command("topic", "consume", "orders") or ""))
+
+
+def test_a_rehearsal_fences_nothing_and_can_be_repeated(cluster):
+    old, archive = source(cluster)
+    standby = Standby(cluster, archive, 1, REDIS)
+    [new] = standby.nodes
+    for number in range(2):
+        put(cluster, "round", str(number))
+        standby.catch_up()
+        assert standby.promote("--detach")["timeline"] is None
+        assert contents(cluster) == {"first": "1", "round": str(number)}
+        assert "archiving is off" in command(cluster, new, "backup", "status")
+        new.kill()
+        shutil.rmtree(data_dir(new))
+        new.start()
+        cluster.nodes = [old]
+    next_point(cluster, archive)
+    assert old.metric("quorate_fenced") == 0
+
+
+def test_a_delayed_standby_is_promoted_to_the_moment_before_a_mistake(cluster):
+    old, archive = source(cluster)
+    before = next_point(cluster, archive)
+    assert redis(cluster, old).ask("DEL", "first") == 1
+    next_point(cluster, archive)
+    standby = Standby(cluster, archive, 1, [*REDIS, "--standby-delay=1h"])
+    standby.until("it waits for its first point", lambda it: (it["state"], it["delay_ms"]) == ("loading", 3_600_000))
+    assert "choose its point with --at" in standby.try_promote("--yes").stderr
+    assert "stays behind" in command(cluster, old, "standby", "switch", code=1)
+    assert standby.promote("--yes", f"--at={before['end_ms']}")["point"] == before["point"]
+    assert contents(cluster) == {"first": "1"}
+
+
+def test_a_standby_applies_no_point_before_its_delay_and_can_go_back(cluster):
+    _, archive = source(cluster)
+    before = next_point(cluster, archive)
+    put(cluster, "first", "2")
+    standby = Standby(cluster, archive, 1, [*REDIS, "--standby-delay=2s"])
+    since_ms = time.time() * 1000
+
+    def has_passed(report):
+        assert report["complete_until_ms"] <= report["reported_ms"] - 2000
+        return report["complete_until_ms"] > since_ms
+
+    standby.until("it has the second write", has_passed)
+    standby.promote("--yes", f"--point={before['point']}")
+    assert contents(cluster) == {"first": "1"}
+
+
+def test_members_are_promoted_one_by_one_after_the_store_is_lost(cluster):
+    old, archive = source(cluster)
+    standby = Standby(cluster, archive, 2, REDIS)
+    standby.catch_up()
+    old.kill()
+    point = json.loads(run(cluster, "backup", "restore", archive, "--dry-run", "--json").stdout)["point"]
+    standby.until("all have the last point", lambda it: it["point"] == point)
+    standby.nodes[0].kill()
+    shutil.rmtree(archive)
+    standby.nodes[0].start()
+    for node in standby.nodes:
+        words = "standby", "promote", "--detach", f"--data-dir={data_dir(node)}"
+        assert f"this one has point {point}" in run(cluster, *words, code=1).stderr
+        run(cluster, *words, f"--point={point}")
+    standby.take_over()
+    assert contents(cluster) == {"first": "1"}
+
+
+def test_members_that_miss_the_promotion_join_later_and_another_standby_follows_on(cluster):
+    _, archive = source(cluster)
+    standby, other = Standby(cluster, archive, 3, REDIS), Standby(cluster, archive, 1, REDIS, "north")
+    standby.catch_up()
+    other.catch_up()
+    assert "choose one with --name" in run(cluster, "standby", "promote", archive, "--yes", code=2).stderr
+    first, _, late = standby.nodes
+    late.kill()
+    assert standby.promote("--yes", "--bump-revision=0")["promoted_members"] == 2
+    put(cluster, "second", "2")
+    late.start()
+    cluster.await_ready(late)
+    first.kill()
+    shutil.rmtree(data_dir(first))
+    first.start()
+    standby.take_over()
+    other.catch_up()
+    assert other.switch()["timeline"] == 3
+    assert contents(cluster) == {"first": "1", "second": "2"}
+
+
+def test_a_switch_that_could_lose_data_is_refused_or_given_up(cluster):
+    nodes = cluster.start(3, REDIS)
+    archive = archive_to_folder(cluster, "--exclude=redis")
+    assert "no standby of this archive is running" in command(cluster, nodes[0], "standby", "switch", code=1)
+    standby = Standby(cluster, archive, 1, REDIS)
+    standby.catch_up()
+    assert "the archive leaves out redis" in command(cluster, nodes[0], "standby", "switch", code=1)
+    command(cluster, nodes[0], "backup", "set", "--exclude=none")
+    nodes[2].kill()
+    put(cluster, "first", "1")
+    standby.catch_up()
+    # The member that is down could be cut off, and still acknowledge writes.
+    assert "Now the cluster takes writes again" in command(cluster, nodes[0], "standby", "switch", "--wait=3s", code=1)
+    cluster.until("it takes writes", lambda: not isinstance(ask(nodes[1], "SET", "k", 1), Error))
+    standby.catch_up()
+
+
+def test_an_encrypted_archive_needs_its_key(cluster):
+    key = cluster.directory / "backup.key"
+    _, archive = source(cluster, f"--recipient={run(cluster, 'backup', 'keygen', key).stdout.strip()}")
+    standby = Standby(cluster, archive, 1, REDIS)
+    standby.until("it names the flag", lambda it: "--standby-identity" in (it["error"] or ""))
+    assert "cannot follow the archive" in standby.try_promote("--yes").stderr
+    run(cluster, "standby", "status", archive, "--check", code=1)
+    [new] = standby.nodes
+    assert new.stop() == 0
+    new.arguments.append(f"--standby-identity={key}")
+    new.start()
+    standby.catch_up(f"--identity={key}")
+    standby.promote("--yes")
+    assert contents(cluster) == {"first": "1"}
+
+
+def test_flags_that_do_not_fit_the_data_directory_are_refused(cluster):
+    old, archive = source(cluster)
+    standby = Standby(cluster, archive, 1, REDIS)
+    standby.catch_up()
+    [new] = standby.nodes
+    assert (old.stop(), new.stop()) == (0, 0)
+    assert "needs an empty data directory" in old.try_start(f"--standby-of={archive}").stderr
+    assert "need --standby-of" in old.try_start("--standby-delay=1h").stderr
+    new.arguments = [f"--standby-of={archive}", "--initial-cluster-token=north"]
+    assert "a standby with another --initial-cluster" in new.try_start().stderr
+    new.arguments = []
+    assert "was not promoted" in new.try_start().stderr
