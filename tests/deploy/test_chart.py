@@ -58,7 +58,10 @@ def test_only_a_majority_of_the_voters_bootstraps_while_no_pod_answers(tmp_path,
 
 @pytest.mark.full
 def test_the_chart_passes_lint_and_renders_the_manifest():
-    for values in ALL_APIS, "secure=false":
+    standby = "standby.of=s3://backups/shop,standby.name=west,standby.delay=1h,standby.identitySecret=key"
+    rendered = helm("template", CHART, "--set", standby)
+    assert all(f"QUORATE_STANDBY_{it}, value" in rendered for it in ("OF", "DELAY", "IDENTITY"))
+    for values in ALL_APIS, "secure=false", standby:
         helm("lint", "--strict", CHART, "--set", values)
     rendered = run(MANIFEST.with_name("render.sh"), env=os.environ | {"HELM": helm_program(), "KUBECONFIG": os.devnull})
     assert rendered == MANIFEST.read_text(), "write the output of deploy/kubernetes/render.sh to quorate.yaml"
@@ -71,6 +74,8 @@ def test_the_chart_passes_lint_and_renders_the_manifest():
         "dns=true": "needs consul",
         "shortNames=true": "needs secure=false",
         "archive.url=/tmp/backups": "archive.claim",
+        "standby.of=/tmp/backups,standby.name=west": "archive.claim",
+        "standby.of=s3://backups/shop": "needs standby.name",
     }.items():
         with pytest.raises(AssertionError, match=f"(?s)Error.*{refusal}"):
             helm("template", CHART, "--set", values)

@@ -69,6 +69,16 @@ archive:
   # A ReadWriteMany PersistentVolumeClaim to mount at /archive.
   claim: ""
 
+standby:
+  # The archive that new pods follow until they are promoted. It takes `credentialsSecret` and `claim` from `archive`.
+  of: ""
+  # The standby's name. It must differ from that of the cluster that writes the archive.
+  name: ""
+  # For how long the standby stays behind, such as 1h.
+  delay: ""
+  # A Secret whose entry `key` has the private key of an encrypted archive.
+  identitySecret: ""
+
 # Any flags of `quorate serve`, by their names. They replace the chart's own.
 settings:
   auto-compaction-retention: 1h

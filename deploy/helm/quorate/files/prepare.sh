@@ -107,6 +107,8 @@ if [ ! -e "$QUORATE_DATA_DIR/IDENTITY" ]; then
 fi
 # A restored volume has only the data directory.
 [ -e "$QUORATE_CONFIG_FILE" ] || write_config new ""
+# A standby gets its users from the archive, and takes no login before it is promoted.
+if [ -n "${QUORATE_STANDBY_OF:-}" ] && [ ! -e "$QUORATE_DATA_DIR/IDENTITY" ]; then exit 0; fi
 if [ "$SCHEME" = https ] && [ ! -e "$secured" ]; then
   needs_login ask_others || enable_authentication
   touch "$secured"

@@ -7,7 +7,8 @@
 {{- define "quorate.flags" -}}
 config-file: /var/lib/quorate/member.yaml
 data-dir: /var/lib/quorate/data
-initial-cluster-token: $(PEER_DOMAIN)
+{{- /* `helm upgrade --reuse-values` of an earlier chart has no `standby`. */}}
+initial-cluster-token: {{ (.Values.standby).name | default "$(PEER_DOMAIN)" | quote }}
 listen-client-urls: $(SCHEME)://0.0.0.0:2379
 listen-peer-urls: $(SCHEME)://0.0.0.0:2380
 listen-metrics-urls: http://0.0.0.0:2381
@@ -40,6 +41,15 @@ peer-trusted-ca-file: /etc/quorate/peer/ca.crt
 cacert: /etc/quorate/server/ca.crt
 cert: /etc/quorate/root/tls.crt
 key: /etc/quorate/root/tls.key
+{{- end }}
+{{- if (.Values.standby).of }}
+standby-of: {{ quote .Values.standby.of }}
+{{- with .Values.standby.delay }}
+standby-delay: {{ quote . }}
+{{- end }}
+{{- if .Values.standby.identitySecret }}
+standby-identity: /etc/quorate/identity/key
+{{- end }}
 {{- end }}
 {{- if .Values.archive.url }}
 backup-url: {{ quote .Values.archive.url }}
@@ -85,6 +95,9 @@ env:
 volumeMounts:
   - {name: data, mountPath: /var/lib/quorate}
   - {name: tmp, mountPath: /tmp}
+  {{- if (.Values.standby).identitySecret }}
+  - {name: identity, mountPath: /etc/quorate/identity, readOnly: true}
+  {{- end }}
   {{- if .Values.archive.claim }}
   - {name: archive, mountPath: /archive}
   {{- end }}

@@ -31,6 +31,14 @@
 {{- fail "archive.url must be s3://BUCKET/PREFIX, or /archive/FOLDER together with archive.claim" }}
 {{- end }}
 {{- end }}
+{{- with (.Values.standby).of }}
+{{- if and (not (hasPrefix "s3://" .)) (not (and $.Values.archive.claim (hasPrefix "/archive/" .))) }}
+{{- fail "standby.of must be s3://BUCKET/PREFIX, or /archive/FOLDER together with archive.claim" }}
+{{- end }}
+{{- if not $.Values.standby.name }}
+{{- fail "standby.of needs standby.name, such as the name of the region" }}
+{{- end }}
+{{- end }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- if not (hasKey .spec.selector.matchLabels "app.kubernetes.io/instance") }}
 {{- fail (print "the StatefulSet is from an earlier manifest; first run deploy/kubernetes/adopt.sh " $.Release.Namespace) }}

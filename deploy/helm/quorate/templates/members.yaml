@@ -122,6 +122,9 @@ spec:
       volumes:
         - {name: tmp, emptyDir: {}}
         - {name: chart, configMap: {name: {{ $name }}}}
+        {{- with (.Values.standby).identitySecret }}
+        - {name: identity, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}
         {{- with .Values.archive.claim }}
         - {name: archive, persistentVolumeClaim: {claimName: {{ quote . }}}}
         {{- end }}
