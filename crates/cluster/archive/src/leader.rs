@@ -248,7 +248,9 @@ impl ArchiveLeader<'_> {
                 read => point = read?,
             }
         }
-        if let Some(promotion) = &point.head.promotion {
+        if let Some(promotion) = &point.head.promotion
+            && !self.node.mutants().has("writes_behind_the_end")
+        {
             return Err(self.stop_at_end(promotion).await);
         }
         self.inherit(&archive, &mut point).await?;

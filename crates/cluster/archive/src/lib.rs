@@ -108,4 +108,6 @@ pub const MUTANTS: &[&str] = &[
     "prunes_by_the_clock",
     "never_dates_back",
     "merges_a_piece_too_many",
+    "writes_behind_the_end",
+    "seals_for_any_member",
 ];

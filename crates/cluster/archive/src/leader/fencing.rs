@@ -12,7 +12,11 @@ impl ArchiveLeader<'_> {
 
     /// The fence of a planned switch, if all members have sealed their gates before the last poll; else 0.
     pub(super) fn sealed_by(&self) -> u64 {
-        let is_sealed = self.roster.peers.values().all(|it| it.is_sealed);
+        let mut peers = self.roster.peers.values();
+        let is_sealed = match self.node.mutants().has("seals_for_any_member") {
+            true => peers.any(|it| it.is_sealed),
+            false => peers.all(|it| it.is_sealed),
+        };
         self.settings.fence.as_ref().filter(|_| is_sealed).map_or(0, |it| it.id)
     }
 

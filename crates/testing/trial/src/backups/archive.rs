@@ -6,12 +6,14 @@
 //! | `archive/points.rs` | the rules for manifests, objects and positions |
 //! | `archive/histories.rs` | the rule for disks that go back |
 //! | `archive/replay.rs` | the rules for restored data |
+//! | `archive/standby.rs` | the rule for a standby that follows the archive |
 //! | `archive/retention.rs` | the rules for pruning, under a wrong clock and with thinning |
 
 mod histories;
 mod points;
 mod replay;
 mod retention;
+mod standby;
 mod store;
 
 use std::collections::BTreeSet;
@@ -20,7 +22,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::FutureExt;
 use quorate_archive::{
-    Archive, ArchiveSettings, Thinning, archive_status, begin_timeline, set_archive,
+    Archive, ArchiveSettings, Promotion, Thinning, archive_status, begin_switch, begin_timeline,
+    set_archive,
 };
 use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_kv::request::Response;
@@ -35,6 +38,7 @@ use crate::members;
 use histories::HistoryJudge;
 use points::PointJudge;
 use replay::ReplayJudge;
+use standby::StandbyJudge;
 use store::SimulatedStore;
 pub(crate) use store::StoreFault;
 
@@ -57,6 +61,9 @@ pub(crate) struct ArchiveTrial {
     in_flight: [Arc<()>; 3],
     points: PointJudge,
     replays: ReplayJudge,
+    standby: StandbyJudge,
+    /// Whether the timeline has an end.
+    has_ended: bool,
     /// Only a script that changes disks has this judge.
     histories: Option<HistoryJudge>,
     /// What the member that was asked last has said.
@@ -91,6 +98,8 @@ impl ArchiveTrial {
             in_flight: Default::default(),
             points: PointJudge::default(),
             replays: ReplayJudge::default(),
+            standby: StandbyJudge::default(),
+            has_ended: false,
             histories: None,
             has_diverged: Arc::default(),
             healed_ms: None,
@@ -210,6 +219,58 @@ impl ArchiveTrial {
         true
     }
 
+    /// Has a member begin a planned switch. Returns false if it is down.
+    pub(crate) fn begin_switch(&self, machine: NodeId) -> bool {
+        let Some(node) = self.duties.node(machine) else { return false };
+        let through = node.clone();
+        node.spawn("switch", async move { begin_switch(&through, "standby").await.ok() });
+        true
+    }
+
+    /// Whether the newest point claims to have all acknowledged writes.
+    pub(crate) fn is_sealed(&self) -> bool {
+        self.points.newest.head.sealed_by != 0
+    }
+
+    /// Ends the timeline, as the promotion of another standby than the judge's does. Returns whether that has worked.
+    pub(crate) fn promote(&mut self) -> bool {
+        let last = self.points.newest.head.clone();
+        let promotion =
+            Promotion { id: last.sealed_by.max(1), point: last.number, ..Promotion::default() };
+        let archive = store::immediately(Archive::open(self.store.objects.clone()));
+        let is_written =
+            archive.is_ok_and(|it| store::immediately(it.end_after(&last, &promotion)).is_ok());
+        if let Err(why) = self.check_store() {
+            self.violation.get_or_insert(why);
+        }
+        is_written
+    }
+
+    /// Whether a member runs, and refuses writes.
+    pub(crate) fn is_fenced(&self, machine: NodeId) -> bool {
+        self.duties.node(machine).is_some_and(|it| it.write_gate().is_closed())
+    }
+
+    /// No point follows a timeline's end, and no member acknowledges a write once there is a sealed point.
+    fn check_fence(&mut self) -> Result<(), String> {
+        let head = &self.points.newest.head;
+        if std::mem::replace(&mut self.has_ended, head.promotion.is_some()) {
+            return Err(format!("restore point {} follows the end of its timeline", head.number));
+        }
+        let ledger = lock(&self.ledger);
+        match ledger
+            .nodes
+            .iter()
+            .find(|(_, node)| head.sealed_by != 0 && !node.write_gate().is_sealed())
+        {
+            Some((member, _)) => Err(format!(
+                "restore point {} is sealed, but {member} acknowledges writes",
+                head.number
+            )),
+            None => Ok(()),
+        }
+    }
+
     fn start_tasks(&self, clients: &mut Clients<'_, Node>) {
         let Some(node) = self.duties.node(clients.any_machine()) else { return };
         let (directory, [operators, of_redis, of_kafka]) =
@@ -242,6 +303,7 @@ impl ArchiveTrial {
     /// Checks the archive after each request that has changed it.
     fn check_store(&mut self) -> Result<(), String> {
         let Some(archive) = self.points.check_change(&self.store.objects)? else { return Ok(()) };
+        self.check_fence()?;
         if self.is_done() {
             return Ok(());
         }
@@ -258,6 +320,7 @@ impl ArchiveTrial {
         let history = self.histories.as_ref().map_or(Ok(()), |it| it.check(&archive, point));
         history
             .and_then(|()| self.replays.check(&archive, point))
+            .and_then(|()| self.standby.check(self.store.objects.clone(), point.head.end_ms))
             .map_err(|why| format!("in restore point {}, {why}", point.head.number))
     }
 }
@@ -268,6 +331,7 @@ impl Part for ArchiveTrial {
             ("restore points checked", self.points()),
             ("restore points replayed", self.replays.count),
             ("replayed states with their recorded hashes", self.replays.hashes),
+            ("states that a standby of the archive has continued", self.standby.continued),
             ("new bases in the archive", self.new_bases()),
             ("merged pieces in the archive", self.merges()),
             ("restore points that thinning has left", self.outlasting()),

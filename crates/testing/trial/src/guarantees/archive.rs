@@ -22,7 +22,7 @@ use crate::backups::archive::{ArchiveTrial, StoreFault};
 use crate::slots;
 
 /// A scenario for each mutant of the archiver.
-pub const ARCHIVE_SCENARIOS: [Scenario; 19] = [
+pub const ARCHIVE_SCENARIOS: [Scenario; 21] = [
     Scenario::of("cuts_without_a_pause", 3, |_| {}, SLOW_MEMBER).breaking(NO_MOMENT),
     Scenario::of("trusts_an_ended_pause", 3, |_| {}, LATE_REPORT).breaking(NO_MOMENT),
     Scenario::of("cuts_at_a_deposed_leader", 5, step_down_late, DEPOSED_LEADER).breaking(NO_MOMENT),
@@ -44,6 +44,8 @@ pub const ARCHIVE_SCENARIOS: [Scenario; 19] = [
     Scenario::of("prunes_by_the_clock", 3, |_| {}, WRONG_CLOCK).breaking("was pruned too early"),
     Scenario::of("never_dates_back", 3, |_| {}, WRONG_CLOCK).breaking(NO_MOMENT),
     Scenario::of("merges_a_piece_too_many", 3, |_| {}, MERGES).breaking("is damaged"),
+    Scenario::of("writes_behind_the_end", 3, |_| {}, PROMOTION).breaking("follows the end"),
+    Scenario::of("seals_for_any_member", 3, |_| {}, SWITCH).breaking("acknowledges writes"),
 ];
 
 const NO_MOMENT: &str = "is of no moment";
@@ -235,6 +237,56 @@ const MERGES: &[Step] = &[
     ("no chain has needed a new base", |it| {
         it.notes.archive.as_ref().is_some_and(|it| it.new_bases() == 0)
     }),
+];
+
+const STANDBY_IS_PROMOTED: Step =
+    ("the standby is promoted", |it| it.notes.archive.as_mut().is_some_and(ArchiveTrial::promote));
+const ALL_ARE_FENCED: Step = ("all members refuse writes", |it| {
+    write(it)
+        && it
+            .notes
+            .archive
+            .as_ref()
+            .is_some_and(|it| (1..=3).all(|node| it.is_fenced(NodeId(node))))
+});
+
+/// The old cluster cannot reach the store during the promotion.
+const PROMOTION: &[Step] = &[
+    SHARD_HAS_LEADER,
+    ARCHIVER_RUNS,
+    FIRST_POINTS,
+    ("the store is out of reach", |it| {
+        set_fault(StoreFault::IsDown, it) && write(it) && has_taken(1_000, it)
+    }),
+    STANDBY_IS_PROMOTED,
+    ("the store is back", |it| set_fault(StoreFault::None, it)),
+    ALL_ARE_FENCED,
+    ("all nodes restart", |it| {
+        let down = Duration::from_millis(100);
+        (1..=3).all(|node| inflict(Fault::Crash { node: NodeId(node), down, mid_write: false }, it))
+    }),
+    ("all nodes are down", |it| it.clients.cluster().live().count() == 0),
+    ALL_ARE_FENCED,
+    ("the cluster runs on", |it| write(it) && has_taken(5_000, it)),
+];
+
+/// One member hears of the switch only seconds later.
+const SWITCH: &[Step] = &[
+    SHARD_HAS_LEADER,
+    VICTIM_IS_LEADER,
+    VICTIM_LEADS_ROOT,
+    ARCHIVER_RUNS,
+    FIRST_POINTS,
+    ("a follower is cut off", |it| {
+        inflict(Fault::Partition { side: vec![other(it)], lasts: Duration::from_secs(8) }, it)
+    }),
+    ("the switch begins", |it| {
+        it.notes.archive.as_ref().is_some_and(|archive| archive.begin_switch(it.notes.victim))
+    }),
+    ("a point is sealed", |it| it.notes.archive.as_ref().is_some_and(ArchiveTrial::is_sealed)),
+    STANDBY_IS_PROMOTED,
+    ("the cluster runs on", |it| has_taken(3_000, it)),
+    ALL_ARE_FENCED,
 ];
 
 /// A leader without a majority goes on for several rounds of the archiver.
