@@ -8,13 +8,12 @@ from contextlib import closing
 from pathlib import Path
 
 from clusters import http
-from kafka_connection import Connection, produce_request
+from kafka_connection import Connection, error_codes, produce_request
 from kafka_protocol import batch
-from local_cluster import ROOT
-from nodes import KAFKA_PORT_OFFSET, ask
+from nodes import KAFKA_PORT_OFFSET, ask, wait_until
 from restore_points import archive_to_folder, next_point, restore_point
 from restoring import at, b64, etcd, etcd_keys, ranges, redis, run
-from standbys import Standby, await_fence
+from standbys import Standby, await_fence, kept_shards, start_standby
 from wire import Error
 
 REDIS = ["--redis"]
@@ -56,18 +55,13 @@ def data_dir(node):
 def test_a_promotion_fences_the_old_cluster_on_all_apis_until_it_is_released(cluster):
     old, archive = source(cluster, arguments=ALL_APIS)
     cluster.until("the topic exists", lambda: old.command("topic", "create", "orders", "--partitions=1") is not None)
-    standby = Standby(cluster, archive, 1, ALL_APIS)
+    standby = start_standby(cluster, archive, 1, ALL_APIS)
     standby.catch_up()
     revision, token = put(cluster, "second", "2"), redis(cluster, old).ask("LOCK.ACQUIRE", "lock", "me", 3_600_000)
     command(cluster, old, "topic", "produce", "orders", "one")
     standby.catch_up()
 
     [new] = standby.nodes
-    assert [http(new, path)[0] for path in ("/livez", "/readyz", "/health", "/v1/kv/key")] == [200, 503, 503, 503]
-    assert "belongs to a standby" in command(cluster, new, "get", "first", code=1)
-    assert (new.metric("quorate_standby_point") > 0, new.metric("quorate_standby_failing")) == (True, 0)
-    in_alerts = set(re.findall(r"quorate_standby_\w+", (ROOT / "deploy/prometheus/quorate.rules.yml").read_text()))
-    assert in_alerts and in_alerts <= set(http(new, "/metrics")[1].split())
     assert "following" in run(cluster, "standby", "status", archive, "--check").stdout
     assert "add --yes" in standby.try_promote(code=2).stderr
     assert standby.promote("--yes")["timeline"] == 2
@@ -81,17 +75,18 @@ def test_a_promotion_fences_the_old_cluster_on_all_apis_until_it_is_released(clu
     cluster.await_ready(old)
     client = redis(cluster, old)
     for write in ("SET", "k", 1), ("DEL", "first"), ("MSET", "a", 1, "b", 2), ("BLPOP", "list", 0), ("EVAL", "return 1", 1, "k"):
-        assert str(client.ask(*write)).count("READONLY the cluster is fenced") == 1, write
+        assert str(client.ask(*write)).count("READONLY the cluster takes no writes") == 1, write
     assert client.ask("MGET", "first", "second", "a", "b") == [b"1", b"2", None, None]
-    assert "fenced" in command(cluster, old, "put", "k", "v", code=1)
-    assert "fenced" in command(cluster, old, "lease", "grant", "60", code=1)
-    assert "fenced" in command(cluster, old, "user", "add", "late", "--no-password", code=1)
-    assert "fenced" in command(cluster, old, "topic", "create", "late", code=1)
+    assert "takes no writes" in command(cluster, old, "put", "k", "v", code=1)
+    assert "takes no writes" in command(cluster, old, "lease", "grant", "60", code=1)
+    assert "takes no writes" in command(cluster, old, "user", "add", "late", "--no-password", code=1)
+    assert "takes no writes" in command(cluster, old, "topic", "create", "late", code=1)
     assert "fenced" in command(cluster, old, "backup", "new-timeline", code=1)
     assert http(old, "/v1/kv/k", b"v", method="PUT")[0] == 503
     with closing(Connection(old.kafka_port)) as broker:
         [topic] = broker.ask("Produce", 9, **produce_request("orders", batch(b"two")))["Responses"]
         assert topic["PartitionResponses"][0]["ErrorCode"] == POLICY_VIOLATION
+    assert "READONLY" in str(client.ask("EVENTUAL.DECLARE", "cart:", "N", 1, "R", 1, "W", 1))
     assert etcd_keys(cluster, old) == {"first": "1", "second": "2"}
     assert "fenced: the cluster takes no writes, because the standby west was promoted" in command(cluster, old, "backup", "status")
 
@@ -111,7 +106,7 @@ def test_a_promotion_fences_the_old_cluster_on_all_apis_until_it_is_released(clu
 
 def test_a_standby_follows_new_bases_and_a_new_timeline_and_replaces_a_damaged_state(cluster):
     old, archive = source(cluster)
-    standby = Standby(cluster, archive, 1, REDIS)
+    standby = start_standby(cluster, archive, 1, REDIS)
     standby.catch_up()
     for number, words in enumerate([("backup", "rebase"), ("backup", "new-timeline")]):
         put(cluster, f"before-{number}", "x")
@@ -120,21 +115,21 @@ def test_a_standby_follows_new_bases_and_a_new_timeline_and_replaces_a_damaged_s
         standby.catch_up()
     [new] = standby.nodes
     new.kill()
-    for file in (data_dir(new) / "standby/states").glob("*-*/**/*"):
+    for file in (data_dir(new) / "standby/node/engine").glob("**/*"):
         if file.is_file():
             file.write_bytes(bytes(file.stat().st_size))
     put(cluster, "last", "x")
     new.start()
     standby.catch_up()
     expected = contents(cluster)
-    assert standby.switch()["timeline"] == 3
+    assert standby.switch()[0]["timeline"] == 3
     assert contents(cluster) == expected
 
 
 def test_a_standby_follows_splits_and_a_new_topic_and_the_switch_keeps_the_revision(cluster):
     arguments = [*ALL_APIS, "--shards=2"]
     old, archive = source(cluster, arguments=arguments)
-    standby = Standby(cluster, archive, 1, arguments)
+    standby = start_standby(cluster, archive, 1, arguments)
     standby.catch_up()
     put(cluster, "before", "x")
 
@@ -160,7 +155,7 @@ def test_a_standby_follows_splits_and_a_new_topic_and_the_switch_keeps_the_revis
 
 def test_a_rehearsal_fences_nothing_and_can_be_repeated(cluster):
     old, archive = source(cluster)
-    standby = Standby(cluster, archive, 1, REDIS)
+    standby = start_standby(cluster, archive, 1, REDIS)
     [new] = standby.nodes
     for number in range(2):
         put(cluster, "round", str(number))
@@ -181,8 +176,9 @@ def test_a_delayed_standby_is_promoted_to_the_moment_before_a_mistake(cluster):
     before = next_point(cluster, archive)
     assert redis(cluster, old).ask("DEL", "first") == 1
     next_point(cluster, archive)
-    standby = Standby(cluster, archive, 1, [*REDIS, "--standby-delay=1h"])
+    standby = start_standby(cluster, archive, 1, [*REDIS, "--standby-delay=1h"])
     standby.until("it waits for its first point", lambda it: (it["state"], it["delay_ms"]) == ("loading", 3_600_000))
+    cluster.until("it is alive, and not ready", lambda: [http(standby.nodes[0], it)[0] for it in ("/livez", "/readyz")] == [200, 503])
     assert "choose its point with --at" in standby.try_promote("--yes").stderr
     assert "stays behind" in command(cluster, old, "standby", "switch", code=1)
     assert standby.promote("--yes", f"--at={before['end_ms']}")["point"] == before["point"]
@@ -193,7 +189,7 @@ def test_a_standby_applies_no_point_before_its_delay_and_can_go_back(cluster):
     _, archive = source(cluster)
     before = next_point(cluster, archive)
     put(cluster, "first", "2")
-    standby = Standby(cluster, archive, 1, [*REDIS, "--standby-delay=2s"])
+    standby = start_standby(cluster, archive, 1, [*REDIS, "--standby-delay=2s"])
     since_ms = time.time() * 1000
 
     def has_passed(report):
@@ -207,7 +203,7 @@ def test_a_standby_applies_no_point_before_its_delay_and_can_go_back(cluster):
 
 def test_members_are_promoted_one_by_one_after_the_store_is_lost(cluster):
     old, archive = source(cluster)
-    standby = Standby(cluster, archive, 2, REDIS)
+    standby = start_standby(cluster, archive, 2, REDIS)
     standby.catch_up()
     old.kill()
     point = json.loads(run(cluster, "backup", "restore", archive, "--dry-run", "--json").stdout)["point"]
@@ -225,7 +221,7 @@ def test_members_are_promoted_one_by_one_after_the_store_is_lost(cluster):
 
 def test_members_that_miss_the_promotion_join_later_and_another_standby_follows_on(cluster):
     _, archive = source(cluster)
-    standby, other = Standby(cluster, archive, 3, REDIS), Standby(cluster, archive, 1, REDIS, "north")
+    standby, other = start_standby(cluster, archive, 3, REDIS), start_standby(cluster, archive, 1, REDIS, "north")
     standby.catch_up()
     other.catch_up()
     assert "choose one with --name" in run(cluster, "standby", "promote", archive, "--yes", code=2).stderr
@@ -240,15 +236,15 @@ def test_members_that_miss_the_promotion_join_later_and_another_standby_follows_
     first.start()
     standby.take_over()
     other.catch_up()
-    assert other.switch()["timeline"] == 3
+    assert other.switch()[0]["timeline"] == 3
     assert contents(cluster) == {"first": "1", "second": "2"}
 
 
-def test_a_switch_that_could_lose_data_is_refused_or_given_up(cluster):
+def test_a_switch_that_could_lose_data_is_refused(cluster):
     nodes = cluster.start(3, REDIS)
     archive = archive_to_folder(cluster, "--exclude=redis")
     assert "no standby of this archive is running" in command(cluster, nodes[0], "standby", "switch", code=1)
-    standby = Standby(cluster, archive, 1, REDIS)
+    standby = start_standby(cluster, archive, 1, REDIS)
     standby.catch_up()
     assert "the archive leaves out redis" in command(cluster, nodes[0], "standby", "switch", code=1)
     command(cluster, nodes[0], "backup", "set", "--exclude=none")
@@ -256,15 +252,126 @@ def test_a_switch_that_could_lose_data_is_refused_or_given_up(cluster):
     put(cluster, "first", "1")
     standby.catch_up()
     # The member that is down could be cut off, and still acknowledge writes.
-    assert "Now the cluster takes writes again" in command(cluster, nodes[0], "standby", "switch", "--wait=3s", code=1)
+    assert "does not answer; start it" in command(cluster, nodes[0], "standby", "switch", code=1)
     cluster.until("it takes writes", lambda: not isinstance(ask(nodes[1], "SET", "k", 1), Error))
     standby.catch_up()
+
+
+def test_a_switch_does_not_fence_the_cluster_of_another_archive(cluster):
+    _, archive = source(cluster)
+    start_standby(cluster, archive, 1, REDIS).catch_up()
+    cluster.nodes = [cluster.prepare(arguments=REDIS, directory=cluster.directory / "other")]
+    (cluster.directory / "other").mkdir()
+    [other] = cluster.nodes
+    other.start()
+    cluster.await_ready(other)
+    cluster.await_level()
+    next_point(cluster, archive_to_folder(cluster, name="other-archive"))
+    assert "follows another archive" in command(cluster, other, "standby", "switch", archive, code=1)
+    put(cluster, "first", "1")
+
+
+def test_a_switch_and_one_back_keep_the_shards_and_the_offsets_of_consumers(cluster):
+    arguments = [*ALL_APIS, "--shards=2"]
+    old, archive = source(cluster, arguments=arguments)
+    cluster.until("the topic exists", lambda: old.command("topic", "create", "orders", "--partitions=1") is not None)
+    standby = start_standby(cluster, archive, 1, arguments)
+    for number in range(3):
+        [node] = cluster.nodes
+        put(cluster, f"key-{number}", "x")
+        with closing(Connection(node.kafka_port)) as broker:
+            broker.await_partitions("orders", 1)
+            assert broker.produce("orders", batch(b"record"))["BaseOffset"] == number
+            cluster.until("the group has its offset", lambda: committed(broker) == (number or -1))  # noqa: B023
+            offsets = [{"Name": "orders", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": number + 1}]}]
+            assert not error_codes(broker.ask("OffsetCommit", 8, GroupId="readers", Topics=offsets))
+        standby.catch_up()
+        expected = contents(cluster)
+        _, standby = standby.switch()
+        assert contents(cluster) == expected
+        standby.catch_up()
+        # Two of etcd, two of Redis, the partition, and the coordinators.
+        assert kept_shards(node) > 5
+        assert "after all" not in node.log.read_text()
+        assert redis(cluster, node).ask("GET", f"key-{number}") == b"x"
+
+
+def test_three_members_become_the_standby_of_one_and_take_over_again(cluster):
+    east = cluster.start(3, REDIS)
+    cluster.await_level()
+    put(cluster, "first", "1")
+    standby = start_standby(cluster, archive_to_folder(cluster, interval="1s"), 1, REDIS)
+    standby.catch_up()
+    _, former = standby.switch()
+    put(cluster, "second", "2")
+    former.catch_up()
+    assert all(kept_shards(node) and redis(cluster, node).ask("GET", "second") == b"2" for node in east)
+    former.switch()
+    put(cluster, "third", "3")
+    assert contents(cluster) == {"first": "1", "second": "2", "third": "3"}
+
+
+def committed(broker):
+    answer = broker.ask("OffsetFetch", 7, GroupId="readers", Topics=[{"Name": "orders", "PartitionIndexes": [0]}])
+    return None if error_codes(answer) else answer["Topics"][0]["Partitions"][0]["CommittedOffset"]
+
+
+def test_an_old_cluster_names_the_writes_that_the_new_one_lacks_and_rejoins(cluster):
+    old, archive = source(cluster)
+    standby = start_standby(cluster, archive, 1, REDIS)
+    standby.catch_up()
+    assert "no standby has taken" in command(cluster, old, "standby", "rejoin", "--yes", code=1)
+    # With this interval, only the look for the timeline's end can fence it.
+    command(cluster, old, "backup", "set", "--interval=1h")
+    cluster.until("it knows the interval", lambda: standby.nodes[0].metric("quorate_standby_interval_seconds") == 3600)
+    put(cluster, "lost", "x")
+    lease = etcd(cluster, old, "lease/grant", TTL=30)["ID"]
+    standby.promote("--yes")
+    await_fence([old])
+    cluster.until("it names the writes", lambda: "the new cluster lacks" in (old.command("status") or ""))
+    assert "add --yes" in command(cluster, old, "standby", "rejoin", code=2)
+    # Its time stands still, because nobody can renew it.
+    left = etcd(cluster, old, "lease/timetolive", ID=lease)["TTL"]
+    time.sleep(2.5)
+    assert int(etcd(cluster, old, "lease/timetolive", ID=lease)["TTL"]) >= int(left) - 1
+
+    command(cluster, cluster.nodes[0], "backup", "set", "--interval=200ms")
+    put(cluster, "second", "2")
+    assert "former-1" in command(cluster, old, "standby", "rejoin", "--yes")
+    former = Standby(cluster, archive, [old], "former-1")
+    former.catch_up()
+    assert redis(cluster, old).ask("MGET", "first", "lost", "second") == [b"1", None, b"2"]
+    former.switch()
+    assert contents(cluster) == {"first": "1", "second": "2"}
+
+
+def test_a_promotion_that_fails_keeps_the_last_copy(cluster):
+    old, archive = source(cluster)
+    standby = start_standby(cluster, archive, 1, REDIS)
+    standby.catch_up()
+    [new] = standby.nodes
+    old.kill()
+    point = json.loads(run(cluster, "backup", "restore", archive, "--dry-run", "--json").stdout)["point"]
+    standby.until("it has the last point", lambda it: it["point"] == point)
+    new.kill()
+    shutil.rmtree(archive)
+    run(cluster, "standby", "promote", "--detach", f"--data-dir={data_dir(new)}")
+    # No log can be made in a file.
+    (cluster.directory / "wal").touch()
+    new.arguments.append(f"--wal-dir={cluster.directory / 'wal'}")
+    new.start()
+    wait_until([], "the promotion fails", lambda: "Not a directory" in new.log.read_text() or "File exists" in new.log.read_text())
+    new.kill()
+    new.arguments.pop()
+    new.start()
+    standby.take_over()
+    assert contents(cluster) == {"first": "1"}
 
 
 def test_an_encrypted_archive_needs_its_key(cluster):
     key = cluster.directory / "backup.key"
     _, archive = source(cluster, f"--recipient={run(cluster, 'backup', 'keygen', key).stdout.strip()}")
-    standby = Standby(cluster, archive, 1, REDIS)
+    standby = start_standby(cluster, archive, 1, REDIS)
     standby.until("it names the flag", lambda it: "--standby-identity" in (it["error"] or ""))
     assert "cannot follow the archive" in standby.try_promote("--yes").stderr
     run(cluster, "standby", "status", archive, "--check", code=1)
@@ -279,12 +386,12 @@ def test_an_encrypted_archive_needs_its_key(cluster):
 
 def test_flags_that_do_not_fit_the_data_directory_are_refused(cluster):
     old, archive = source(cluster)
-    standby = Standby(cluster, archive, 1, REDIS)
+    standby = start_standby(cluster, archive, 1, REDIS)
     standby.catch_up()
     [new] = standby.nodes
     assert (old.stop(), new.stop()) == (0, 0)
     assert "needs an empty data directory" in old.try_start(f"--standby-of={archive}").stderr
-    assert "need --standby-of" in old.try_start("--standby-delay=1h").stderr
+    assert "needs --standby-of" in old.try_start("--standby-delay=1h").stderr
     new.arguments = [f"--standby-of={archive}", "--initial-cluster-token=north"]
     assert "a standby with another --initial-cluster" in new.try_start().stderr
     new.arguments = []

@@ -172,6 +172,7 @@ def back_up(it):
     it.do("standby status --json", "standby release --json")
     for line in "standby promote --yes", "standby switch":
         it.answers(line, "no standby")
+    it.answers("standby rejoin --yes", "no standby has taken")
     it.do("backup rebase", "backup new-timeline", "backup stop", "backup release-time --json")
 
 

@@ -211,7 +211,7 @@ def main():
         check_queries(checks, directory)
         alerts, panels = queries()
         # These nodes have no TLS. tests/access/test_secure_cluster.py checks the metric of certificates.
-        # They are no standby either. tests/archive/test_standby.py checks its metrics.
+        # They are no standby either. tests/archive/test_standby_reads.py checks its metrics.
         names = re.findall(r"\b(?:etcd|quorate|grpc)_(?!method|code|type|certificate|standby)[a-z_]+", " ".join(alerts + panels))
         check_nodes(checks, binary, directory, "the unit file", unit_file_nodes())
         check_nodes(checks, binary, directory, "the compose file", compose_nodes(), names)

@@ -56,6 +56,21 @@ def test_only_a_majority_of_the_voters_bootstraps_while_no_pod_answers(tmp_path,
     assert (tmp_path / "member.yaml").exists() == bootstraps
 
 
+@pytest.mark.parametrize("file", ["record", "succession"])
+def test_the_pod_of_a_standby_keeps_its_first_settings(tmp_path, file):
+    (tmp_path / "data" / "standby").mkdir(parents=True)
+    (tmp_path / "data" / "standby" / file).touch()
+    (tmp_path / "replicas").write_text("1")
+    (tmp_path / "member.yaml").write_text("first")
+    script = re.sub("/etc/quorate/chart|/var/lib/quorate", ".", (CHART / "files" / "prepare.sh").read_text())
+    stubs = """quorate() { return 1; }; sleep() { exit 1; }
+        INITIAL_MEMBERS=1 VOTERS=5 SCHEME=http PEER_DOMAIN=peers
+        QUORATE_NAME=quorate-0 QUORATE_DATA_DIR=data QUORATE_CONFIG_FILE=member.yaml
+    """
+    run("sh", "-c", stubs + script, cwd=tmp_path)
+    assert (tmp_path / "member.yaml").read_text() == "first"
+
+
 @pytest.mark.full
 def test_the_chart_passes_lint_and_renders_the_manifest():
     standby = "standby.of=s3://backups/shop,standby.name=west,standby.delay=1h,standby.identitySecret=key"

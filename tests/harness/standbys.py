@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from clusters import Cluster, node_ports
+from clusters import Cluster, http, node_ports
 from nodes import WITHIN_S, Node, wait_until
 from restore_points import next_point
 from restoring import at, run
@@ -17,18 +18,10 @@ Report = dict[str, Any]
 
 
 class Standby:
-    """Starts so many members, and does not wait. `arguments` are those of the cluster that they become."""
+    """The members of a standby, which may still be starting."""
 
-    def __init__(self, cluster: Cluster, archive: Path | str, count: int, arguments: Sequence[str], name: str = "west") -> None:
-        self.cluster, self.archive, self.name = cluster, archive, name
-        ports = node_ports(count)
-        directory = cluster.directory / f"{name}-{ports[0]}"
-        directory.mkdir()
-        flags = [*arguments, f"--standby-of={archive}", f"--initial-cluster-token={name}"]
-        self.nodes: list[Node] = [cluster.prepare(ports, flags, index=index, directory=directory) for index in range(count)]
-        cluster.cleanup.callback(self._print_logs)
-        for node in self.nodes:
-            node.start()
+    def __init__(self, cluster: Cluster, archive: Path | str, nodes: Sequence[Node], name: str) -> None:
+        self.cluster, self.archive, self.nodes, self.name = cluster, archive, list(nodes), name
 
     def reports(self) -> list[Report]:
         """What `quorate standby status` says of each member."""
@@ -54,22 +47,47 @@ class Standby:
         self.take_over()
         return output
 
-    def switch(self) -> Report:
-        """Switches from the cluster's present nodes to the standby, and returns the command's output."""
-        words = "standby", "switch", f"--name={self.name}", f"--wait={WITHIN_S}s", "--json", *at(self.cluster.nodes[0])
+    def switch(self) -> tuple[Report, Standby]:
+        """Switches from the cluster's present nodes. Returns the command's output, and the standby that those nodes become."""
+        old = self.cluster.nodes
+        words = "standby", "switch", f"--name={self.name}", f"--wait={WITHIN_S}s", "--json", *at(old[0])
         output: Report = json.loads(run(self.cluster, *words).stdout)
         self.take_over()
-        return output
+        return output, Standby(self.cluster, self.archive, old, f"former-{output['timeline'] - 1}")
 
     def take_over(self) -> None:
         """Waits until the running members serve, and makes them the cluster's nodes."""
         self.cluster.nodes = [node for node in self.nodes if node.process.poll() is None]
+        wait_until(self.cluster.nodes, "the members have left the standby", lambda: all(map(is_promoted, self.cluster.nodes)))
         for node in self.cluster.nodes:
             self.cluster.await_ready(node)
 
-    def _print_logs(self) -> None:
-        for node in self.nodes:
-            print(f"--- {node.name} of {self.name}\n{node.log.read_text()[-3000:]}")
+
+def start_standby(cluster: Cluster, archive: Path | str, count: int, arguments: Sequence[str], name: str = "west") -> Standby:
+    """Starts so many members, and does not wait. `arguments` are those of the cluster that they become."""
+    ports = node_ports(count)
+    directory = cluster.directory / f"{name}-{ports[0]}"
+    directory.mkdir()
+    flags = [*arguments, f"--standby-of={archive}", f"--initial-cluster-token={name}"]
+    nodes = [cluster.prepare(ports, flags, index=index, directory=directory) for index in range(count)]
+    for node in nodes:
+        cluster.cleanup.callback(print_log, node, name)
+        node.start()
+    return Standby(cluster, archive, nodes, name)
+
+
+def print_log(node: Node, standby: str) -> None:
+    print(f"--- {node.name} of {standby}\n{node.log.read_text()[-3000:]}")
+
+
+def is_promoted(node: Node) -> bool:
+    status, metrics = http(node, "/metrics")
+    return status == 200 and "quorate_feature_level" in metrics and "quorate_standby_point" not in metrics
+
+
+def kept_shards(node: Node) -> int:
+    """How many shards a former source has kept, when it has last become a standby."""
+    return int(re.findall(r"the standby keeps the shards.*kept=(\d+)", node.log.read_text())[-1])
 
 
 def await_fence(nodes: Sequence[Node]) -> None:

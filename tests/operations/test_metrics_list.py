@@ -32,7 +32,8 @@ def names_in_source():
     """These include the metrics that need a setting which this test lacks."""
     places = ["cluster/admin/src/metrics/*.rs", "*/api/src/admin.rs", "*/api/src/admin/*.rs"]
     sources = [path for place in places for path in (ROOT / "crates").glob(place)]
-    pattern = r'"((?:etcd|quorate|process|grpc_server)_[a-z_]+)"'
+    # tests/archive/test_standby_reads.py checks those of a standby.
+    pattern = r'"((?:etcd|quorate|process|grpc_server)_(?!standby_)[a-z_]+)"'
     return {name for path in sources for name in re.findall(pattern, path.read_text())}
 
 

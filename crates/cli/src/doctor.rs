@@ -32,7 +32,8 @@ const KINDS: &str = "acls-not-enforced backup-diverged backup-late backup-troubl
     log-disk-full log-dropped lost-state member-down member-pauses memory-low mixed-versions no-answer \
     no-backup no-client-tls no-leader no-login no-majority no-peer-authentication no-redis-password \
     no-redis-tls not-checked old-password packets-lost quota-full quota-low settings-refused settings-wait \
-    shards-unavailable time-held token-key-exposed under-replicated unreachable upgrade-held votes-lost zone-down zone-risk";
+    shards-unavailable standby-late \
+    time-held token-key-exposed under-replicated unreachable upgrade-held votes-lost zone-down zone-risk";
 
 /// Check members, versions, clocks, disks, certificates, replicas, zones, backups and open ports, and say what to do
 #[derive(Debug, Args)]

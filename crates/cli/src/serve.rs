@@ -151,7 +151,7 @@ pub(crate) fn run(args: ServeArgs) -> Result<ExitCode, CliError> {
         }
         let told_to_stop = told_to_stop(exit_with_stdin).map_err(CliError::Runtime)?;
         match quorate_server::serve(config, told_to_stop).await {
-            Err(why @ (ServerError::MustStartAgain | ServerError::Promoted)) => {
+            Err(why @ (ServerError::MustStartAgain | ServerError::RoleChanged(_))) => {
                 Err(start_again(&why))
             }
             outcome => outcome.map_err(CliError::not_done),

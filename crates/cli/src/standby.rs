@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 
 use crate::error::CliError;
 pub(crate) use fence::{as_json as fence_as_json, line as fence_line};
+pub(crate) use status::{lines as member_lines, state_as_json};
 
 /// Show and promote a standby: a second cluster that follows this one's archive
 ///
@@ -31,6 +32,7 @@ enum StandbyCommand {
     Promote(Box<promote::PromoteArgs>),
     Switch(Box<switch::SwitchArgs>),
     Release(Box<fence::ReleaseArgs>),
+    Rejoin(Box<fence::RejoinArgs>),
 }
 
 /// `quorate standby`
@@ -40,5 +42,6 @@ pub(crate) fn run(args: StandbyArgs) -> Result<(), CliError> {
         StandbyCommand::Promote(args) => promote::run(&args),
         StandbyCommand::Switch(args) => switch::run(&args),
         StandbyCommand::Release(args) => fence::release(&args),
+        StandbyCommand::Rejoin(args) => fence::rejoin(&args),
     }
 }

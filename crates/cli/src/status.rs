@@ -102,6 +102,10 @@ pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
             if archive.is_on {
                 rows.iter_mut().for_each(|row| row["backup"] = backup::status::as_json(&archive));
             }
+            if let Some(standby) = &archive.standby {
+                rows.iter_mut()
+                    .for_each(|row| row["standby"] = crate::standby::state_as_json(standby));
+            }
             if let Some(at_ms) = versions.held_time_ms() {
                 rows.iter_mut()
                     .for_each(|row| row["time_hold"] = backup::time_hold::as_json(at_ms));

@@ -76,6 +76,17 @@ impl Record {
         batch_of(self.changes.iter().filter(|(key, _)| key.starts_with(&elements)))
     }
 
+    /// The elements that the record stores.
+    ///
+    /// # Errors
+    /// If one of them is damaged.
+    pub fn elements(&self) -> Result<Vec<super::Element>> {
+        let elements = Span::all().start;
+        let changes = self.changes.iter().filter(|(key, _)| key.starts_with(&elements));
+        let stored = changes.filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
+        stored.map(|(key, value)| super::store::decode_element(key, value)).collect()
+    }
+
     /// About the length of its encoding.
     pub fn size(&self) -> usize {
         let size = |(key, value): &(Bytes, Option<Bytes>)| {

@@ -48,6 +48,7 @@ mod store;
 mod sweep;
 mod task;
 mod tree;
+mod view;
 mod writes;
 
 use crate::MutantSwitch as Mutants;
@@ -66,6 +67,7 @@ pub use request::{
     REPLY_BYTES_MAX, Reply, Request, Response, Stats, VALUE_BYTES_MAX,
 };
 pub use ring::Ring;
+pub use view::read_view;
 
 /// The switch for deliberate bugs. `quorate-flawed` compiles this source again, and has another at its root.
 pub type MutantSwitch = quorate_core::Mutants;

@@ -109,7 +109,7 @@ impl Index {
     }
 }
 
-impl<E: Engine> Reader<'_, E> {
+impl<E: View> Reader<'_, E> {
     pub(super) fn get<T: Codec>(&mut self, key: &[u8]) -> Result<Option<T>> {
         let decode = |value| T::from_bytes(value).map_err(damage);
         self.count(self.engine.get(key).and_then(|value| value.map(decode).transpose()))

@@ -110,7 +110,7 @@ pub(super) fn show(state: &ArchiveResponse, is_json: bool) -> Result<(), CliErro
 /// The age of the newest point, and a line for each trouble. It is empty while archiving is off.
 pub(crate) fn lines(state: &ArchiveResponse) -> String {
     if !state.is_on {
-        return String::new();
+        return state.standby.as_ref().map(crate::standby::member_lines).unwrap_or_default();
     }
     if let Some(fence) = &state.fence {
         return crate::standby::fence_line(fence);

@@ -191,14 +191,20 @@ fn shards_and_feeds(facts: &Facts) -> Vec<Finding> {
 fn backups(facts: &Facts, is_production: bool) -> Option<Finding> {
     let archive = facts.archive.as_ref()?;
     let fix = "check the shards, the archive's store, and each member's credentials for it; see `quorate backup status`";
-    let finding = if !archive.is_on {
+    let finding = if let Some(standby) = &archive.standby {
+        let fix = "check the first cluster, the archive's store, and this member's credentials; see `quorate standby status`";
+        let finding =
+            Finding::error("standby-late", "this standby does not follow its archive on time", fix);
+        return (standby.is_late || !standby.error.is_empty())
+            .then(|| finding.with_details(&standby.error));
+    } else if !archive.is_on {
         let fix =
             "run `quorate backup set URL`; if you save snapshots instead, use --ignore no-backup";
         let copies = "a copy of the folder `member` is no backup, because it holds no data; use `quorate snapshot save FILE`";
         let finding = Finding::warning("no-backup", "the cluster has no continuous backup", fix);
         return is_production.then(|| finding.with_details(copies));
     } else if archive.fence.is_some() {
-        let fix = "send the clients to the standby; `quorate standby release` lets this cluster take writes again";
+        let fix = "send the clients to the standby; `quorate standby rejoin` makes this cluster a standby of that one";
         Finding::error(
             "fenced",
             "the cluster takes no writes, because a standby takes its place",

@@ -308,7 +308,7 @@ fn decision(promotion: &Promotion, head: &PointHead) -> String {
         "timeline {} has ended, and the new cluster writes timeline {next}",
         promotion.timeline
     );
-    match head.sealed_by == promotion.id {
+    match promotion.is_switch {
         true => format!(
             "restore point {} has all writes that the old cluster has acknowledged\n{ended}\n",
             head.number

@@ -2,9 +2,10 @@
 
 use clap::Args;
 use quorate_archive::StandbyReport;
+use quorate_client::proto::shards::StandbyState;
 use serde_json::{Value, json};
 
-use super::survey::{ArchiveArgs, FOLLOWING, Standby, lag_ms, state_of};
+use super::survey::{ArchiveArgs, FOLLOWING, Standby, now_ms, state_of};
 use crate::backup::status::with_units;
 use crate::backup::utc;
 use crate::error::CliError;
@@ -48,6 +49,40 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), CliError> {
     }
 }
 
+/// The lines of `quorate status` for the member that was asked. Only root is told the names.
+pub(crate) fn lines(state: &StandbyState) -> String {
+    let title = if state.is_late { "standby is late" } else { "standby" };
+    let source =
+        if state.url.is_empty() { "its archive".into() } else { printable(&state.url).to_string() };
+    let mut lines = match state.point {
+        0 => format!("{title}: this member is loading timeline {} of {source}\n", state.timeline),
+        point => format!(
+            "{title}: this member is {} behind, at restore point {point} of timeline {} of {source}; it takes no writes\n",
+            with_units(state.lag_ms / 1000 * 1000),
+            state.timeline
+        ),
+    };
+    if !state.error.is_empty() {
+        lines += &format!("  error: {}\n", printable(&state.error));
+    }
+    lines
+}
+
+/// The same as JSON.
+pub(crate) fn state_as_json(state: &StandbyState) -> Value {
+    json!({
+        "name": state.name,
+        "url": state.url,
+        "timeline": state.timeline,
+        "point": state.point,
+        "complete_until_ms": state.complete_until_ms,
+        "lag_ms": state.lag_ms,
+        "delay_ms": state.delay_ms,
+        "is_late": state.is_late,
+        "error": state.error,
+    })
+}
+
 fn as_text(standby: &Standby) -> String {
     let StandbyReport { standby: name, standby_id, members, .. } = standby.first();
     let header = [
@@ -80,7 +115,7 @@ fn as_text(standby: &Standby) -> String {
 fn as_row(report: &StandbyReport) -> Vec<String> {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".into());
     let (has_point, lag_ms) =
-        (report.point > 0, lag_ms(report).filter(|_| report.promoted_by.is_none()));
+        (report.point > 0, report.lag_ms(now_ms()).filter(|_| report.promoted_by.is_none()));
     vec![
         printable(&report.member).to_string(),
         state_of(report).into(),
@@ -100,7 +135,7 @@ fn as_json(standby: &Standby) -> Value {
             "timeline": it.timeline,
             "point": it.point,
             "complete_until_ms": it.complete_until_ms,
-            "lag_ms": lag_ms(it),
+            "lag_ms": it.lag_ms(now_ms()),
             "delay_ms": it.delay_ms,
             "error": it.error,
             "reported_ms": it.written_ms,

@@ -13,8 +13,6 @@ use crate::quoting::printable;
 
 /// A member reports every 10 s. The rest of this time is for clocks that differ.
 const SILENT_AFTER_MS: u64 = 60_000;
-/// A member is late if it is further behind than its delay, three intervals and this time. The alert has the same rule.
-const LATE_AFTER_MS: u64 = 60_000;
 
 #[derive(Debug, Args)]
 pub(super) struct ArchiveArgs {
@@ -149,21 +147,15 @@ pub(super) fn is_running(report: &StandbyReport) -> bool {
     report.promoted_by.is_none() && now_ms().abs_diff(report.written_ms) <= SILENT_AFTER_MS
 }
 
-/// The age of a member's point; none without a point.
-pub(super) fn lag_ms(report: &StandbyReport) -> Option<u64> {
-    (report.point > 0).then(|| now_ms().saturating_sub(report.complete_until_ms))
-}
-
 /// One word for the state of a member.
 pub(super) fn state_of(report: &StandbyReport) -> &'static str {
-    let allowed_ms = report.delay_ms.saturating_add(report.interval_ms.saturating_mul(3));
-    match lag_ms(report) {
+    match report.point {
         _ if report.promoted_by.is_some() => "promoted",
         _ if !is_running(report) => "silent",
         _ if report.error.is_some() => "failing",
-        None => "loading",
-        Some(lag_ms) if lag_ms > allowed_ms.saturating_add(LATE_AFTER_MS) => "late",
-        Some(_) => FOLLOWING,
+        0 => "loading",
+        _ if report.is_late(now_ms()) => "late",
+        _ => FOLLOWING,
     }
 }
 

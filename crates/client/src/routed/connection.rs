@@ -268,7 +268,9 @@ fn refusal(endpoint: &str, code: &str, details: &str) -> ClientError {
         "NOAUTH" | "WRONGPASS" => Code::Unauthenticated,
         "NOPERM" => Code::PermissionDenied,
         "OOM" | "MISCONF" => Code::ResourceExhausted,
-        "WRONGTYPE" | "WRONGVERSION" | "EVENTCONFLICT" | "STALETOKEN" => Code::FailedPrecondition,
+        "READONLY" | "WRONGTYPE" | "WRONGVERSION" | "EVENTCONFLICT" | "STALETOKEN" => {
+            Code::FailedPrecondition
+        }
         "NOTASK" => Code::NotFound,
         "ERR" | "EXECABORT" | "CROSSSLOT" => Code::InvalidArgument,
         _ => return ClientError::Uncertain { endpoint, message },

@@ -3,17 +3,21 @@
 //! All nodes of a restore must write the same store without talking, so its key is *provisional*: a reader of the backup can
 //! compute it. It is useless in any other cluster. From level 21 on, no token counts until a random key has replaced it.
 //! Below that level no entry can replace a key without opening the cluster, so the provisional key has to serve.
+//!
+//! A standby's store has the key from the archive, and cannot change it. So its tokens depend on a secret in its own log too.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use quorate_duties::standby::{GetOwnRecords, OwnRecord, ProposeOwn};
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_kv::auth::acl::{AccessChange, AccessCommand};
 use quorate_kv::auth::rotation::{KeyRotation, LEVEL};
 use quorate_kv::auth::{AuthCommand, Principal, ROOT, TokenKey};
 use quorate_kv::request::Command;
 use quorate_root::error::Error;
+use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 
 const KEY_BYTES: usize = 32;
@@ -51,6 +55,35 @@ pub fn replace_restored_key(node: &LocalNode, draw: DrawKey) {
     node.state::<RestoredKey>().is_provisional.store(true, Ordering::Release);
     let root = node.on_behalf_of(Principal::new(ROOT.into(), None));
     node.spawn("first key for tokens", draw_first_key(root, draw));
+}
+
+/// Has a standby draw its secret, unless it has one.
+pub fn draw_standby_secret(node: &LocalNode) {
+    let node = node.clone();
+    node.clone().spawn("secret for tokens", async move {
+        while let Ok(records) = node.call(GetOwnRecords).await
+            && records.secret.is_none()
+        {
+            let mut secret = vec![0; KEY_BYTES];
+            if node.members(true).await.is_ok() && system_key(&node, &mut secret).is_ok() {
+                let record = OwnRecord { secret: Some(secret.into()), ..OwnRecord::default() };
+                node.call(ProposeOwn(record)).await.ok();
+            }
+            node.next_round(CHECK_EVERY).await;
+        }
+    });
+}
+
+/// The key that signs a standby's tokens, for the key in its store.
+pub fn standby_key<'a>(
+    node: &'a LocalNode,
+    stored: &'a TokenKey,
+) -> BoxFuture<'a, Result<TokenKey, Error>> {
+    Box::pin(async move {
+        let secret = node.call(GetOwnRecords).await?.secret.ok_or(Error::NoLeader)?;
+        let key = digest(&SHA256, &[&secret.0[..], &stored.0].concat());
+        Ok(TokenKey(key.as_ref().to_vec().into()))
+    })
 }
 
 /// Waits until the node's store has a key that may be used.

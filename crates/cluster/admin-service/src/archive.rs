@@ -13,7 +13,7 @@ use quorate_admin::wire;
 use quorate_archive::{
     ArchiveError, ArchiveOmissions, ArchiveSettings, DEFAULT_INTERVAL_MS, DEFAULT_RETENTION_MS,
     StoreError, Thinning, begin_switch, begin_timeline, check_archive, check_newest_point,
-    check_settings, release_fence, request_bases, set_archive, stop_archive,
+    check_settings, name_successor, release_fence, request_bases, set_archive, stop_archive,
 };
 use quorate_duties::LocalNode;
 use quorate_frontend::access::OpenTo;
@@ -41,7 +41,10 @@ pub(crate) async fn set(
         tracing::info!(target: LOG_TARGET, "archiving is stopped");
         return Ok(wire::ArchiveResponse::default());
     }
-    if !request.switch_to.is_empty() || request.release_fence.is_some() {
+    if !request.switch_to.is_empty()
+        || !request.own_name.is_empty()
+        || request.release_fence.is_some()
+    {
         return change_fence(endpoints, node, request).await;
     }
     if request.new_timeline {
@@ -92,7 +95,11 @@ async fn change_fence(
         return Err(CommandError::Denied(why.into()));
     }
     match request.release_fence {
-        None => begin_switch(node, &request.switch_to).await?,
+        None if request.switch_to.is_empty() => name_successor(node, &request.own_name).await?,
+        None => {
+            let followed = (request.followed_owner, request.followed_timeline);
+            begin_switch(node, (&request.switch_to, &request.own_name), followed).await?;
+        }
         Some(fence) => release_fence(node, fence.id, fence.point).await?,
     }
     Ok(state(&endpoints.node, true).await?)
@@ -132,11 +139,16 @@ pub(crate) fn subject(request: &wire::SetArchiveRequest) -> String {
         pruning,
         switch_to,
         release_fence,
+        own_name,
+        followed_owner: _,
+        followed_timeline: _,
     } = request;
     if release_fence.is_some() {
         return "release the fence".into();
     } else if !switch_to.is_empty() {
         return format!("switch to {}", part(switch_to));
+    } else if !own_name.is_empty() {
+        return format!("become the standby {}", part(own_name));
     }
     let actions = [(stop, "stop"), (new_timeline, "new timeline"), (rebase, "rebase")];
     if let Some((_, action)) = actions.into_iter().find(|it| *it.0) {

@@ -63,7 +63,7 @@ pub(crate) async fn release_time(
 
 /// The findings of `quorate doctor`.
 pub(crate) async fn findings(node: &LocalNode, status: &Status) -> Vec<Finding> {
-    let held = node.held_time().map(|_| {
+    let held = node.held_time().filter(|_| !node.is_standby()).map(|_| {
         Finding::warning(
             "time-held",
             "time is held since the restore: nothing expires, and no retention, task or feed runs",

@@ -53,7 +53,7 @@ pub(crate) async fn version(
         event_loops: node.event_loops().running().len() as u32 + 1,
         feature_level: Some(status.level.0),
         holds_level: status.holds_level,
-        held_time_ms: node.held_time().map(|it| it.0),
+        held_time_ms: node.held_time().filter(|_| !node.is_standby()).map(|it| it.0),
         ports,
         checkup,
         bundle_part,

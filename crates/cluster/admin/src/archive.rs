@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use quorate_archive::{ArchiveError, ArchiveStatus, StoreError, archive_status};
+use quorate_archive::{ArchiveError, ArchiveStatus, OwnReport, StoreError, archive_status};
 use quorate_core::lock;
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_root::error::FENCED;
@@ -46,6 +46,10 @@ pub fn state(
     is_root: bool,
 ) -> BoxFuture<'_, Result<wire::ArchiveResponse, ArchiveError>> {
     Box::pin(async move {
+        if node.is_standby() {
+            let standby = Some(standby_state(node, is_root));
+            return Ok(wire::ArchiveResponse { standby, ..wire::ArchiveResponse::default() });
+        }
         let mut state = match (archive_status(node).await?, node.state::<FlagsTrouble>().get()) {
             (None, None) => return Ok(wire::ArchiveResponse::default()),
             (None, Some(error)) => {
@@ -57,7 +61,10 @@ pub fn state(
         state.is_late = state.age_ms > 2 * state.interval_ms + LATE_AFTER_MS;
         if !is_root {
             (state.url, state.recipients, state.excluded) = Default::default();
-            state.fence.iter_mut().for_each(|it| it.standby.clear());
+            if let Some(fence) = &mut state.fence {
+                (fence.standby, fence.own_name, fence.unreplicated, fence.knows_unreplicated) =
+                    Default::default();
+            }
             for text in
                 state.warnings.iter_mut().chain([&mut state.error]).filter(|it| !it.is_empty())
             {
@@ -66,6 +73,24 @@ pub fn state(
         }
         Ok(state)
     })
+}
+
+fn standby_state(node: &LocalNode, is_root: bool) -> wire::StandbyState {
+    let (report, now_ms) = (lock(&node.state::<OwnReport>().0).clone(), node.cluster_time().0);
+    let for_root = |text: &String| if is_root { text.clone() } else { String::new() };
+    let hidden = "the member cannot follow its archive; the role root sees why";
+    wire::StandbyState {
+        name: for_root(&report.standby),
+        url: for_root(&report.url),
+        timeline: report.timeline,
+        point: report.point,
+        complete_until_ms: report.complete_until_ms,
+        lag_ms: report.lag_ms(now_ms).unwrap_or(node.uptime().as_millis() as u64),
+        delay_ms: report.delay_ms,
+        interval_ms: report.interval_ms,
+        is_late: report.is_late(now_ms),
+        error: report.error.map(|it| if is_root { it } else { hidden.into() }).unwrap_or_default(),
+    }
 }
 
 fn described(status: ArchiveStatus, of_flags: Option<String>) -> wire::ArchiveResponse {
@@ -121,11 +146,15 @@ fn described(status: ArchiveStatus, of_flags: Option<String>) -> wire::ArchiveRe
         has_diverged: progress.has_diverged,
         check_error: String::new(),
         is_pruned_externally: settings.is_pruned_externally,
+        standby: None,
         fence: settings.fence.map(|it| wire::Fence {
             id: it.id,
             standby: it.standby,
             point: it.point,
             complete_until_ms: it.complete_until_ms,
+            own_name: it.own_name,
+            unreplicated: progress.unreplicated,
+            knows_unreplicated: progress.knows_unreplicated,
         }),
     }
 }

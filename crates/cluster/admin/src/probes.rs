@@ -221,6 +221,10 @@ fn name_of(alarm: Alarm) -> &'static str {
 pub(crate) async fn read(endpoints: &Endpoints, serializable: bool) -> Result<(), Error> {
     let read = async {
         let node = endpoints.node.urgent();
+        // A member of a standby is alive while it loads its first point, although it answers no read yet.
+        if serializable && endpoints.node.is_standby() {
+            return endpoints.node.status().await.map(drop);
+        }
         let cluster = node.cluster(false).await;
         let query = if cluster.is_ok_and(|it| !it.directory.ranges().is_empty()) {
             Query::Auth(AuthQuery::TokenKey)
@@ -228,12 +232,12 @@ pub(crate) async fn read(endpoints: &Endpoints, serializable: bool) -> Result<()
             let key = KeyRange::only(&Bytes::from_static(b"health"));
             Query::Range(RangeRequest { serializable, keys_only: true, ..RangeRequest::of(key) })
         };
-        node.query(query, serializable).await
+        node.query(query, serializable).await.map(drop)
     };
     match tokio::time::timeout(endpoints.health_timeout, read).await {
-        // A node that refuses a request without a user is healthy.
-        Ok(Err(Error::Store(StoreError::UserEmpty))) => Ok(()),
-        Ok(answer) => answer.map(|_| ()),
+        // A node that refuses a request without a user is healthy, and so is a standby that has a point.
+        Ok(Err(Error::Store(StoreError::UserEmpty) | Error::OnlyStale)) => Ok(()),
+        Ok(answer) => answer,
         Err(_) => Err(Error::TimedOut),
     }
 }

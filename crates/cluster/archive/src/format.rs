@@ -169,6 +169,9 @@ pub struct Chain {
     /// The newest hash of a state between the base and the point. An extension has one only if it is new.
     #[prost(message, optional, tag = "13")]
     pub hash: Option<StateHash>,
+    /// Whether `changes` go back to the first state of the group's log. Since level 21.
+    #[prost(bool, tag = "14")]
+    pub has_first_entries: bool,
 }
 
 /// A part of a data object.
@@ -263,6 +266,8 @@ impl RestorePoint {
                 let known = self.chains.get_mut(&chain.id())?;
                 let merged = usize::try_from(chain.merged_pieces).ok()?;
                 known.changes.truncate(known.changes.len().checked_sub(merged)?);
+                // A merged piece begins at the base at the earliest.
+                known.has_first_entries &= merged == 0 || !known.changes.is_empty();
                 known.state = chain.state;
                 known.log_hash = chain.log_hash;
                 known.hash = chain.hash.or(known.hash.take());
@@ -331,6 +336,13 @@ impl Chain {
     /// The last entry that the chain has.
     pub(crate) fn end(&self) -> u64 {
         self.changes.last().map_or(self.base_index, |it| it.last)
+    }
+
+    /// Whether the chain has all entries from a state of its history up to the point.
+    pub fn leads_from(&self, applied: u64) -> bool {
+        let first =
+            if self.has_first_entries { quorate_multiraft::FIRST_INDEX.0 } else { self.base_index };
+        (first..=self.state.applied).contains(&applied)
     }
 }
 

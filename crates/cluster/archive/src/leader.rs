@@ -77,6 +77,8 @@ struct ArchiveLeader<'a> {
     /// Since when only such chains as a cut can go without have kept it from being taken.
     blocked_since: Option<Duration>,
     cut_due_at: Duration,
+    /// The newest point, and when the store last showed that no end follows it.
+    end_checked: (u64, Duration),
     history: HistoryGuard,
     losses: LossSearch,
 }
@@ -105,6 +107,7 @@ pub(crate) fn lead<'a>(
         excused: SortedSet::new(),
         blocked_since: None,
         cut_due_at: local.node.uptime(),
+        end_checked: (0, local.node.uptime()),
         history: HistoryGuard::default(),
         losses: LossSearch::default(),
     };
@@ -183,8 +186,12 @@ impl ArchiveLeader<'_> {
         let all = self.roster.peers.keys().copied().collect();
         self.poll(all).await;
         if self.has_ended() {
-            return Ok(());
+            return node
+                .timeout(LOADED_WITHIN, self.find_unreplicated())
+                .await
+                .ok_or_else(no_answer)?;
         }
+        self.look_for_end().await?;
         self.refuse_if_diverged().await?;
         self.transfer_if_shut_out().await;
         self.order_probes().await;

@@ -50,6 +50,7 @@ mod source;
 mod standbys;
 mod status;
 mod store;
+mod succession;
 mod tail;
 #[cfg(test)]
 mod tests;
@@ -75,13 +76,14 @@ pub use reader::Archive;
 pub use secrets::withhold;
 pub use settings::{
     DEFAULT_INTERVAL_MS, DEFAULT_RETENTION_MS, STANDBY_NAME_BYTES_MAX, begin_switch,
-    begin_timeline, check_archive, check_settings, release_fence, request_bases, set_archive,
-    stop_archive,
+    begin_timeline, check_archive, check_settings, name_successor, release_fence, request_bases,
+    set_archive, stop_archive,
 };
 pub use source::{PointSource, ReplayWaits};
-pub use standbys::{StandbyReport, Standbys};
+pub use standbys::{OwnReport, StandbyReport, Standbys};
 pub use status::{ArchiveProgress, ArchiveStatus, archive_status, check_newest_point};
 pub use store::{ObjectInfo, ObjectStore, Page, StoreError, StoreFuture, StoreOpener};
+pub use succession::{Succession, SuccessorMember, await_succession};
 pub use tail::{ArchiveTail, NextPoint, StandbyRecord, StandbyStep};
 pub use timelines::{Timelines, claim_timeline};
 pub use transfers::limit_transfers;

@@ -38,6 +38,9 @@ pub struct Promotion {
     /// The archive's URL, as the standby's members have it.
     #[prost(string, tag = "9")]
     pub url: String,
+    /// Whether the old cluster has sealed the point in a planned switch.
+    #[prost(bool, tag = "10")]
+    pub is_switch: bool,
 }
 
 impl Promotion {

@@ -152,12 +152,30 @@ pub fn stop_archive(node: &LocalNode) -> ArchiveFuture<'_, ()> {
 }
 
 /// Begins a planned switch: the cluster takes no more writes, and uploads a point that has all acknowledged ones.
-pub fn begin_switch<'a>(node: &'a LocalNode, standby: &'a str) -> ArchiveFuture<'a, ()> {
+///
+/// The standby follows the timeline `followed` of the archive `owner`. The cluster then becomes the standby `own_name`.
+pub fn begin_switch<'a>(
+    node: &'a LocalNode,
+    (standby, own_name): (&'a str, &'a str),
+    (owner, followed): (u64, u64),
+) -> ArchiveFuture<'a, ()> {
     Box::pin(async move {
         let refused = |why: &str| Err(ArchiveError::Refused(format!("no switch was begun: {why}")));
-        active_settings(node, "no switch was begun").await?;
-        if standby.len() > STANDBY_NAME_BYTES_MAX {
-            return refused("the standby's name is too long");
+        let present = active_settings(node, "no switch was begun").await?;
+        if standby.len().max(own_name.len()) > STANDBY_NAME_BYTES_MAX {
+            return refused("a standby's name is too long");
+        }
+        if (present.owner, present.timeline()) != (owner, followed) {
+            return refused(
+                "the standby follows another archive or timeline than this cluster writes; check --endpoints",
+            );
+        }
+        // A member that is cut off could still acknowledge writes, so the last point would wait for it in vain.
+        if let Some((member, _)) = node.ask_levels().await?.iter().find(|it| it.1.is_none()) {
+            return refused(&format!(
+                "the member {:?} does not answer; start it, or remove it",
+                member.info.name
+            ));
         }
         if MemberArchiver::of(node).state().progress.has_diverged {
             return refused("the archive has another history; see `quorate backup status`");
@@ -171,13 +189,30 @@ pub fn begin_switch<'a>(node: &'a LocalNode, standby: &'a str) -> ArchiveFuture<
                 it.left_out.names().join(", ")
             )),
             None => {
-                let (id, standby) = (node.random().max(1), standby.into());
-                it.fence = Some(WriteFence { id, standby, ..WriteFence::default() });
+                let (id, standby, own_name) =
+                    (node.random().max(1), standby.into(), own_name.into());
+                it.fence = Some(WriteFence { id, standby, own_name, ..WriteFence::default() });
                 it.edition = node.random();
                 Ok(())
             }
         };
         change(node, &set).await.map(drop)
+    })
+}
+
+/// Has a cluster whose timeline has ended become a standby with a name. That gives up the writes that the archive lacks.
+pub fn name_successor<'a>(node: &'a LocalNode, name: &'a str) -> ArchiveFuture<'a, ()> {
+    Box::pin(async move {
+        let set = |it: &mut ArchiveSettings| match it.fence.as_mut().filter(|it| it.point > 0) {
+            _ if name.len() > STANDBY_NAME_BYTES_MAX => Err("the standby's name is too long"),
+            Some(fence) if fence.own_name.is_empty() || fence.own_name == name => {
+                fence.own_name = name.into();
+                Ok(())
+            }
+            Some(_) => Err("the cluster is becoming a standby already"),
+            None => Err("no standby has taken this cluster's place; see `quorate status`"),
+        };
+        change(node, &|it| set(it).map_err(|why| ArchiveError::Refused(why.into()))).await.map(drop)
     })
 }
 

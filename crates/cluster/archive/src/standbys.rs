@@ -5,7 +5,7 @@
 //! | `standbys/ID/members/ID` | a [`StandbyReport`] |
 //! | `standbys/ID/promotion` | the last [`Promotion`] that has ended no timeline |
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use crate::format::{read_checked, with_digest};
 use crate::{ArchiveError, ArchiveFuture, ObjectStore, Promotion, StoreError};
@@ -15,6 +15,10 @@ const MEMBERS: &str = "/members/";
 
 /// The standbys of the store with all timelines.
 pub struct Standbys(pub Arc<dyn ObjectStore>);
+
+/// The report of this node, among the [states](quorate_duties::LocalNode::state) of a standby's member.
+#[derive(Default)]
+pub struct OwnReport(pub Mutex<StandbyReport>);
 
 /// How far one member of a standby is. Times are in milliseconds since 1970.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -61,6 +65,19 @@ pub struct StandbyReport {
     /// When the member has written the report, by its own clock.
     #[prost(uint64, tag = "14")]
     pub written_ms: u64,
+}
+
+impl StandbyReport {
+    /// The age of the member's point; none without a point.
+    pub fn lag_ms(&self, now_ms: u64) -> Option<u64> {
+        (self.point > 0).then(|| now_ms.saturating_sub(self.complete_until_ms))
+    }
+
+    /// Whether the member is further behind than its delay, three intervals and a minute. The alert has the same rule.
+    pub fn is_late(&self, now_ms: u64) -> bool {
+        let allowed_ms = self.delay_ms.saturating_add(self.interval_ms.saturating_mul(3));
+        self.lag_ms(now_ms).is_some_and(|it| it > allowed_ms.saturating_add(60_000))
+    }
 }
 
 impl Standbys {

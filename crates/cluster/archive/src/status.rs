@@ -77,6 +77,12 @@ pub struct ArchiveProgress {
     /// How many objects of the newest point are missing or cut.
     #[prost(uint64, tag = "13")]
     pub lost_objects: u64,
+    /// In a cluster whose timeline has ended: the writes that the next timeline lacks, in words.
+    #[prost(string, repeated, tag = "20")]
+    pub unreplicated: Vec<String>,
+    /// Whether the leader has looked for those.
+    #[prost(bool, tag = "21")]
+    pub knows_unreplicated: bool,
     /// The timeline that a restore reads by default.
     #[prost(uint64, tag = "14")]
     pub newest_timeline: u64,

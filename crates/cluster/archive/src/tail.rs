@@ -31,6 +31,8 @@ pub struct StandbyRecord {
     pub timeline: u64,
     /// The last point that the member has begun to apply. No state is beyond it.
     pub point: Option<RestorePoint>,
+    /// The chains whose states may still have another history than that point. Each needs its base.
+    pub outdated: SortedSet<ChainId>,
     /// The id of a detached promotion from before this record, which was meant for an earlier standby.
     outdated_promotion: u64,
 }
@@ -50,6 +52,9 @@ struct StoredRecord {
     manifest: Bytes,
     #[prost(fixed64, tag = "6")]
     outdated_promotion: u64,
+    /// The group and the member of each outdated chain.
+    #[prost(uint64, repeated, tag = "7")]
+    outdated: Vec<u64>,
 }
 
 /// The point that a member is to apply next.
@@ -58,6 +63,8 @@ pub struct NextPoint {
     pub record: StandbyRecord,
     /// The chains that go on from the member's present point. The state of any other chain must begin again.
     pub continued: SortedSet<ChainId>,
+    /// Whether the point does not come after the member's. A node cannot go back, so the member must begin again with no data.
+    pub is_unrelated: bool,
 }
 
 /// What a member is to do.
@@ -82,6 +89,18 @@ pub struct ArchiveTail {
 }
 
 impl StandbyRecord {
+    /// The record of a member without data.
+    pub fn new(standby_id: u64, owner: u64, timeline: u64) -> Self {
+        StandbyRecord {
+            standby_id,
+            owner,
+            timeline,
+            point: None,
+            outdated: SortedSet::new(),
+            outdated_promotion: 0,
+        }
+    }
+
     /// The record as a file.
     pub fn to_bytes(&self) -> Bytes {
         let StandbyRecord { standby_id, owner, timeline, outdated_promotion, .. } = *self;
@@ -94,16 +113,32 @@ impl StandbyRecord {
             number,
             manifest,
             outdated_promotion,
+            outdated: self.outdated.iter().flat_map(|it| [it.0.into(), it.1]).collect(),
         })
     }
 
     /// The reverse of [`Self::to_bytes`]. `name` is for the error.
     pub fn from_bytes(name: &str, bytes: &[u8]) -> Result<Self, ArchiveError> {
         let damaged = || ArchiveError::Damaged(name.into());
-        let StoredRecord { standby_id, owner, timeline, number, manifest, outdated_promotion } =
-            read_checked(bytes).ok_or_else(damaged)?;
-        let mut record =
-            StandbyRecord { standby_id, owner, timeline, point: None, outdated_promotion };
+        let StoredRecord {
+            standby_id,
+            owner,
+            timeline,
+            number,
+            manifest,
+            outdated_promotion,
+            outdated,
+        } = read_checked(bytes).ok_or_else(damaged)?;
+        let outdated =
+            outdated.as_chunks().0.iter().map(|[group, member]| (*group as u32, *member)).collect();
+        let mut record = StandbyRecord {
+            standby_id,
+            owner,
+            timeline,
+            point: None,
+            outdated,
+            outdated_promotion,
+        };
         if number > 0 {
             let manifest = PointManifest::read(&point_name(number), owner, &manifest)?;
             record
@@ -127,8 +162,10 @@ impl StandbyRecord {
         })
     }
 
-    fn in_timeline(&self, timeline: u64) -> Self {
-        StandbyRecord { timeline, point: None, ..*self }
+    /// The record of the same member without any data.
+    #[must_use]
+    pub fn in_timeline(&self, timeline: u64) -> Self {
+        StandbyRecord { timeline, point: None, outdated: SortedSet::new(), ..*self }
     }
 }
 
@@ -184,11 +221,8 @@ impl ArchiveTail {
             let outdated = Standbys(self.store.clone()).detached(standby_id).await?;
             let timelines = Timelines::list(self.store.clone()).await?;
             let record = StandbyRecord {
-                standby_id,
-                owner,
-                timeline: timelines.newest(),
-                point: None,
                 outdated_promotion: outdated.map_or(0, |it| it.id),
+                ..StandbyRecord::new(standby_id, owner, timelines.newest())
             };
             for timeline in timelines.numbers.iter().rev() {
                 let last =
@@ -247,8 +281,11 @@ impl ArchiveTail {
         (timeline, number): (u64, u64),
     ) -> ArchiveFuture<'a, NextPoint> {
         Box::pin(async move {
-            let mut next =
-                NextPoint { record: record.in_timeline(timeline), continued: SortedSet::new() };
+            let mut next = NextPoint {
+                record: record.in_timeline(timeline),
+                continued: SortedSet::new(),
+                is_unrelated: timeline != record.timeline,
+            };
             let archive = next.record.archive_in(&self.store);
             let Some(present) = record.point.as_ref().filter(|_| record.timeline == timeline)
             else {
@@ -268,6 +305,12 @@ impl ArchiveTail {
                     next.continued.insert(*id);
                 }
             }
+            let is_outdated = |id: &ChainId| {
+                present.chains.contains_key(id)
+                    && (!next.continued.contains(id) || record.outdated.contains(id))
+            };
+            next.record.outdated = point.chains.keys().copied().filter(is_outdated).collect();
+            next.is_unrelated = matches!(lineage, Lineage::Other) || number < present.head.number;
             next.record.point = Some(point);
             Ok(next)
         })
@@ -356,7 +399,7 @@ impl Lineage {
         let has_older_base = chain.base.first().is_some_and(|it| it.number <= present.number);
         // A member's own chain counts its records from 1 again in each term.
         (chain.member == 0 || chain.state.term == earlier.state.term)
-            && (chain.base_index..=chain.state.applied).contains(&earlier.state.applied)
+            && chain.leads_from(earlier.state.applied)
             && match self {
                 Lineage::Same => has_same_base || has_older_base,
                 Lineage::Unknown => has_same_base,

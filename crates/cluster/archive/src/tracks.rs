@@ -60,6 +60,8 @@ pub(crate) struct Track {
     pub(crate) hashes: Vec<StateHash>,
     /// Those changes replace the published pieces after this index.
     pub(crate) merged_after: Option<u64>,
+    /// Whether those changes go back to the first state of the log, and so begin before the first base.
+    pub(crate) has_first_entries: bool,
 }
 
 impl Tracks {
@@ -96,7 +98,8 @@ impl Tracks {
             .is_some_and(|it| it.is_published && it.upload.is_none() && it.base.is_none());
         self.point.chains.get(&id).filter(|_| is_settled).is_some_and(|chain| {
             let base: u64 = chain.base.iter().map(|it| it.bytes).sum();
-            let changes: u64 = chain.changes.iter().map(|it| it.bytes + REQUEST_BYTES).sum();
+            let replayed = chain.changes.iter().filter(|it| it.last > chain.base_index);
+            let changes: u64 = replayed.map(|it| it.bytes + REQUEST_BYTES).sum();
             changes > base.max(chain.state.bytes.saturating_mul(2)).max(CHANGES_BYTES_MIN)
         })
     }
@@ -238,7 +241,9 @@ impl Tracks {
             return has_changed.then_some(Chain { is_extension: true, merged_pieces, ..chain });
         };
         let changes = earlier.iter().chain(&chain.changes);
-        chain.changes = changes.filter(|it| it.last > base_index).cloned().collect();
+        chain.has_first_entries = std::mem::take(&mut track.has_first_entries);
+        let is_kept = |it: &&Piece| chain.has_first_entries || it.last > base_index;
+        chain.changes = changes.filter(is_kept).cloned().collect();
         (track.start, track.is_published) = (base_index, true);
         Some(Chain { base_index, base, ..chain })
     }

@@ -59,6 +59,10 @@ pub struct ArchiveSettings {
     /// The promotion whose fence the operator has released last; 0 without any. Since feature level 21.
     #[prost(fixed64, tag = "18")]
     pub released_fence: u64,
+    /// Whether the timeline's first chains begin with the first entries of their logs, for the cluster that has switched to
+    /// this one. Since feature level 21.
+    #[prost(bool, tag = "19")]
+    pub keeps_first_entries: bool,
 }
 
 /// Why a cluster takes no writes.
@@ -76,6 +80,9 @@ pub struct WriteFence {
     /// The standby has each write that was acknowledged before this time.
     #[prost(uint64, tag = "4")]
     pub complete_until_ms: u64,
+    /// Once the timeline has ended, the members become a standby with this name. If it is empty, they stay as they are.
+    #[prost(string, tag = "5")]
+    pub own_name: String,
 }
 
 /// How the old restore points are thinned out.

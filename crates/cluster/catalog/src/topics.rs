@@ -170,6 +170,15 @@ impl ClusterRecord {
         self.registry.get_or_insert_default()
     }
 
+    /// Takes what the members of a standby have announced of themselves: each an encoded [`BrokerEntry`].
+    pub fn take_announcements(&mut self, announcements: &mut dyn Iterator<Item = &bytes::Bytes>) {
+        if let Some(registry) = &mut self.registry {
+            let decode = |it: &bytes::Bytes| prost::Message::decode(&it[..]).ok();
+            registry.brokers = announcements.filter_map(decode).collect();
+            registry.brokers.sort_unstable_by_key(|it| it.id);
+        }
+    }
+
     /// The brokers that are not closed.
     pub fn brokers(&self) -> impl Iterator<Item = &BrokerEntry> {
         self.registry.iter().flat_map(|it| &it.brokers).filter(|broker| !broker.is_closed)

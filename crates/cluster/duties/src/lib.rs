@@ -21,6 +21,7 @@
 //! | [`levels`] | the call that asks the members about feature levels, and the consent to a cluster's first shards |
 //! | [`behaviours`] | the behaviours of earlier releases that the node keeps |
 //! | [`cluster_identity`] | the cluster that the node's disk belongs to, and the peers that it refuses |
+//! | [`standby`] | the calls that feed the node of a standby's member |
 //! | [`replicas`] | this node's replicas, for duties that look after their disk |
 //!
 //! What must never live here: a call of one keyspace, or reading a clock, a socket, a file or randomness.
@@ -43,6 +44,7 @@ pub mod replicas;
 pub mod rest;
 pub mod root_calls;
 pub mod service;
+pub mod standby;
 mod start_log;
 pub mod store_requests;
 pub mod table;

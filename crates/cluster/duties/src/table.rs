@@ -62,6 +62,7 @@ pub struct Handler {
     pub receiver: TypeId,
     /// What the handler may touch.
     pub reach: Reach,
+    reads_data: Option<ReadsData>,
     run: Run,
 }
 
@@ -76,6 +77,7 @@ pub enum Reach {
     Root,
 }
 
+type ReadsData = Box<dyn Fn(&CallPayload) -> bool + Send + Sync>;
 type Run = Box<dyn Fn(&mut dyn Any, CallPayload, &mut Step<'_>) + Send + Sync>;
 
 /// An event loop during one step, as its keyspaces see it.
@@ -197,7 +199,7 @@ impl<R: Any> Handlers<'_, R> {
             }
         };
         let (receiver, run) = (TypeId::of::<R>(), Box::new(run));
-        let handler = Handler { receiver, reach: Reach::All, run };
+        let handler = Handler { receiver, reach: Reach::All, reads_data: None, run };
         self.table.add_in_loop(TypeId::of::<C>(), C::NAME, C::SERVICE, handler);
     }
 
@@ -206,9 +208,21 @@ impl<R: Any> Handlers<'_, R> {
         let handler = self.table.in_loop.get_mut(&TypeId::of::<C>());
         handler.expect("a call is limited after its handler was added").reach = reach;
     }
+
+    /// Says which calls of a type read data without the router. A standby holds those until it has a whole restore point.
+    pub fn await_point<C: Call>(&mut self, reads_data: fn(&C) -> bool) {
+        let handler = self.table.in_loop.get_mut(&TypeId::of::<C>());
+        handler.expect("a call is held after its handler was added").reads_data =
+            Some(Box::new(move |call| call.get().is_some_and(reads_data)));
+    }
 }
 
 impl Handler {
+    /// See [`Handlers::await_point`].
+    pub fn awaits_point(&self, call: &CallPayload) -> bool {
+        self.reads_data.as_ref().is_some_and(|reads_data| reads_data(call))
+    }
+
     /// Handles a call that [`CallTable::find`] has found this handler for.
     #[inline]
     pub fn run(&self, receiver: &mut dyn Any, call: CallPayload, step: &mut Step<'_>) {

@@ -102,6 +102,8 @@ pub struct Config {
     pub has_clock_readings: bool,
     /// Whether the node only replays its log, so that its data can be exported. Its guest then gets no input.
     pub is_offline: bool,
+    /// Whether the node is a member of a [standby](multiraft::standby).
+    pub is_standby: bool,
 }
 
 impl Config {
@@ -118,6 +120,7 @@ impl Config {
             shards_sleep_after: raft.sleeps_after,
             deferral: None,
             is_offline: false,
+            is_standby: false,
             raft,
             upkeep_interval: Duration::from_millis(100),
             tick_catch_up: Duration::ZERO,
@@ -167,6 +170,7 @@ impl Config {
             memory: self.root_memory.clone(),
             log_bytes_max: self.log_bytes_max,
             deferral: self.deferral,
+            is_standby: self.is_standby,
             quota_bytes: self.quota_bytes,
         }
     }

@@ -72,8 +72,12 @@ impl LocalMember {
         busy_loops::start(node, self.election_timeout, Box::new(move || threads.sample_busy()));
         rest::start(node);
         node.spawn("clock", clocks::run(self.clone(), hardware.clone()));
-        self.start(settings.corrupt_check_time, settings.load, services);
-        levels::start(self);
+        // The replicas of a standby share no log, so no index names equal states. Its level is that of its source.
+        let compare_every = settings.corrupt_check_time.filter(|_| !node.is_standby());
+        self.start(compare_every, settings.load, services);
+        if !node.is_standby() {
+            levels::start(self);
+        }
         node.spawn("disk reserve", disk_reserve::keep(self.clone(), hardware));
         quotas::start(self, settings.quotas);
         integrity::start(self, settings.corrupt_check_time);

@@ -44,7 +44,9 @@ pub(crate) async fn run(
     node.spawn("clock", start_in_other_loops(node.clone(), hardware.clone()));
     let ahead = node.state::<ShardsAhead>();
     while let Ok(mut status) = node.call(SetClocks(hardware.read_clocks())).await {
-        log_hold(node.held_time(), status.held_time);
+        if !node.is_standby() {
+            log_hold(node.held_time(), status.held_time);
+        }
         hardware.hold_time(status.held_time);
         // Without agreement, only a loop with shards can rule out a clock that is behind the data.
         for other in node.loops().skip(1).filter(|_| !status.is_agreed) {

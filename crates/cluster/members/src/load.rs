@@ -43,7 +43,9 @@ pub(crate) fn new_meter(node: &LocalNode, mut settings: LoadSettings) -> LoadMet
 
 /// Commits a change in the background, because the survey must go on without a majority. A later window makes up for a failure.
 pub(crate) fn record(node: &LocalNode, cluster: &ClusterView, change: LoadChange) {
+    // A standby has the source's shards, and a fenced cluster must keep those of its last restore point.
     if change.is_empty()
+        || node.write_gate().is_closed()
         || !follows_load(node, cluster)
         || change.apply_to(&cluster.directory).is_none()
     {

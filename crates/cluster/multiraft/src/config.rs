@@ -47,6 +47,8 @@ pub struct Config {
     pub quota_bytes: Option<u64>,
     /// When followers defer their entries; none if they never do.
     pub deferral: Option<DeferralLimits>,
+    /// Whether the node is a member of a [standby](crate::standby).
+    pub is_standby: bool,
 }
 
 impl Config {

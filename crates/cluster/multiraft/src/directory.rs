@@ -18,6 +18,7 @@ mod records;
 mod recoveries;
 mod restored;
 mod shared_map;
+mod standby;
 mod table;
 
 use std::ops::RangeInclusive;
@@ -44,6 +45,7 @@ use recoveries::Floor;
 pub use recoveries::Recovery;
 pub use restored::RestoredShard;
 pub use shared_map::SharedMap;
+pub use standby::ChooseNodes;
 use table::KeyspaceTable;
 
 /// The number of hash slots.

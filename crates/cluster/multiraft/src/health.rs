@@ -66,6 +66,9 @@ pub struct ReplicaReport {
     /// Otherwise, the slot that has most of that work.
     #[prost(uint32, optional, tag = "23")]
     pub hot_slot: Option<u32>,
+    /// Whether it belongs to a standby, where no replica follows another.
+    #[prost(bool, tag = "31")]
+    is_mirror: bool,
 }
 
 /// The replicas of one event loop, and what the loop knows of the cluster.
@@ -189,6 +192,7 @@ impl Replica {
                 .filter_map(|it| FollowerProgress::if_behind(raft, *it))
                 .collect(),
             followers,
+            is_mirror: self.config.is_standby,
             work: self.work.requests(),
             dividing_slot: self.work.keys.dividing_slot().map(u32::from),
             hot_slot: self.work.keys.hot_slot().map(u32::from),
@@ -366,7 +370,10 @@ impl Evidence<'_> {
     }
 
     fn works(&self, node: NodeId) -> bool {
-        let is_heard = self.leader().map(|leader| leader.followers.contains(&node.0));
+        let is_heard = self
+            .leader()
+            .filter(|it| !it.is_mirror)
+            .map(|leader| leader.followers.contains(&node.0));
         match self.node(node) {
             _ if self.lagging.contains(&node) => false,
             NodeReport::Replicas(_) => {

@@ -39,6 +39,7 @@ use crate::directory::{Directory, Kind};
 use crate::disk_pressure::DiskPressure;
 use crate::repair_rate::{RepairRate, RepairTurn};
 use crate::router::sessions::KeptBytes;
+use crate::standby::PointGate;
 use crate::{Config, EventLoop, LEVEL, LoopLayout, Notice};
 use backlogs::Backlogs;
 pub use dispatch::{Groups, Owners, Signal};
@@ -176,6 +177,7 @@ pub struct Host {
     pub disk_pressure: DiskPressure,
     /// The entries that wait for the archive, and the pause of a cut.
     pub archive: LoopArchive,
+    pub(crate) point_gate: Option<PointGate>,
     pub(crate) releases: Releases,
     backlogs: Backlogs,
     sleepers: Sleepers,
@@ -222,6 +224,7 @@ impl Host {
         out.arm(Timer::Tick, config.tick_interval..config.tick_interval);
         Host {
             archive: LoopArchive::new(&config.memory),
+            point_gate: config.is_standby.then(PointGate::default),
             backlogs: Backlogs::new(&config.memory),
             time: time::Timekeeping::new(config.raft.me),
             config,

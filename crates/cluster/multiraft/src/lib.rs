@@ -51,6 +51,7 @@ pub mod replay;
 mod replica;
 pub mod router;
 mod shards;
+pub mod standby;
 pub mod tasks;
 mod typed;
 mod volumes;

@@ -199,7 +199,7 @@ fn end_batch(
 }
 
 /// A Raft member whose log has the entries after `last`, which moves to their end. Models ask it for the members at an index.
-fn follower_with(last: &mut Snapshot, entries: Vec<Entry>) -> Option<Raft> {
+pub(crate) fn follower_with(last: &mut Snapshot, entries: Vec<Entry>) -> Option<Raft> {
     let mut log = Log::default();
     log.reset(last.clone());
     for entry in entries {
@@ -214,6 +214,11 @@ fn follower_with(last: &mut Snapshot, entries: Vec<Entry>) -> Option<Raft> {
 
 fn unfit() -> EngineError {
     failed("replay", "its entries do not fit its base".into())
+}
+
+fn outside() -> EngineError {
+    let why = "it is older than the base, or newer than the last entry".into();
+    EngineError::Corrupt { what: "the state of an earlier replay".into(), why }
 }
 
 #[cfg(test)]
@@ -239,9 +244,4 @@ mod tests {
         assert_eq!(raft.snapshot_at(Index(6)).map(|it| it.membership), Some(members));
         assert!(follower_with(&mut last, vec![entry(1, None)]).is_none());
     }
-}
-
-fn outside() -> EngineError {
-    let why = "it is older than the base, or newer than the last entry".into();
-    EngineError::Corrupt { what: "the state of an earlier replay".into(), why }
 }

@@ -9,6 +9,7 @@
 mod apply;
 mod integrity;
 mod maintenance;
+mod mirror;
 mod transfers;
 
 use std::collections::VecDeque;
@@ -33,6 +34,7 @@ use crate::{Answers, Config, Context, Failure, ROOT};
 use apply::Deferred;
 use integrity::{Integrity, Unconfirmed};
 use maintenance::Maintenance;
+use mirror::Mirror;
 use transfers::Transfers;
 
 /// The host's own requests to Raft. No other request has these ids, and their answers are not passed on.
@@ -106,6 +108,8 @@ pub struct Replica<S: ?Sized = dyn AnyState> {
     pub(crate) memory: MemoryAccount,
     integrity: Integrity,
     unconfirmed: Unconfirmed,
+    /// Given in a [standby](crate::standby).
+    mirror: Option<Box<Mirror>>,
     /// Each view for a [backup](crate::backup) holds a clone.
     pub(crate) pins: Arc<()>,
     /// The answer to [`CATCH_UP_READ`].
@@ -140,6 +144,7 @@ impl<S: StateMachine> Replica<S> {
             work: Work::default(),
             group,
             memory: config.memory.account(),
+            mirror: config.is_standby.then(Box::default),
             config,
             applied: start.applied.index,
             deferred: None,
@@ -182,11 +187,13 @@ impl Start {
         cx: &mut Context<'_>,
     ) -> (Raft, Start) {
         let is_usable = matches!(&stop, Some(Stop::Storage(error)) if error.is_damage())
+            && !config.is_standby
             && state.open_despite_damage(&|marker| {
                 let applied = decode_snapshot(Bytes::copy_from_slice(marker));
                 applied.is_ok_and(|it| it.membership.is_only_voter(config.raft.me))
             });
         let mut applied = match Bytes::copy_from_slice(state.marker()) {
+            _ if config.is_standby => mirror::first_snapshot(group, config),
             none if none.is_empty() => Snapshot::default(),
             bytes => decode_snapshot(bytes).unwrap_or_else(|error| {
                 let what = "what a store says of itself".into();
@@ -220,7 +227,7 @@ impl Replica {
         cx: &mut Context<'_>,
     ) {
         let reply_bytes_max = self.config.memory.reply_bytes_max;
-        self.hash = LogHash::in_marker(self.state.marker());
+        self.hash = LogHash::in_marker(self.state.marker()).filter(|_| self.mirror.is_none());
         self.sessions = encode_reply.map(|encode| {
             Sessions::new(encode, &applied, cx.host.kept_replies.clone(), reply_bytes_max)
         });
@@ -319,14 +326,17 @@ impl Replica {
             let why = "it ends before the log begins; another member's takes its place".into();
             return Some(Failure::Storage(EngineError::Corrupt { what: "the store".into(), why }));
         }
-        // A joining replica is empty until it has heard from its group.
-        self.raft.membership().members.is_empty().then_some(Failure::Unavailable)
+        // A joining replica is empty until it has heard from its group, and a shard's mirror until it has a base.
+        let lacks_base =
+            self.mirror.is_some() && self.group != ROOT && self.state.marker().is_empty();
+        (lacks_base || self.raft.membership().members.is_empty()).then_some(Failure::Unavailable)
     }
 
     /// Why this replica can never serve, if it has lost its state and is the only voter.
     pub fn why_unservable(&self) -> Option<String> {
         let config = &self.config.raft;
         let why = match &self.failed {
+            Some(_) if self.mirror.is_some() => return None,
             Some(error) => error.to_string(),
             None if self.raft.needs_snapshot() => {
                 let base = self.raft.log().base().index;
@@ -413,6 +423,9 @@ impl Replica {
 
     /// Proposes an entry. The ids of proposals must rise.
     pub fn propose(&mut self, id: RequestId, payload: Bytes, cx: &mut Context<'_>) {
+        if self.mirror.is_some() && self.group != ROOT {
+            return self.answers.push((id, Err(Failure::Fenced)));
+        }
         if cx.host.is_observed() {
             let (node, boot) = (self.config.raft.me, self.raft.boot());
             cx.host.tell(Activity::Proposes(self.group, raft::Origin { node, boot, request: id }));
@@ -594,7 +607,10 @@ impl Replica {
             self.failed = Some(error);
             self.memory.suspend();
             self.note_damage();
-            self.with_raft(cx, |raft, config, out| raft.request_snapshot(config, out));
+            // A mirror gets a base from the archive instead.
+            if self.mirror.is_none() {
+                self.with_raft(cx, |raft, config, out| raft.request_snapshot(config, out));
+            }
         }
     }
 }

@@ -12,6 +12,7 @@ mod halves;
 mod leadership;
 mod lifecycle;
 pub(crate) mod members;
+mod mirrors;
 mod rebuild;
 mod sizes;
 mod space;

@@ -67,7 +67,8 @@ impl DecodedDirectory {
 impl Root {
     /// The directory that this replica has.
     pub fn directory(&self) -> Directory {
-        Directory::clone(&self.replica.state.directory.current)
+        let own = self.standby.as_ref().map(|it| &it.directory);
+        Directory::clone(own.unwrap_or(&self.replica.state.directory.current))
     }
 
     /// The number of event loops that this node asks for, if it creates the first keyspace.
@@ -132,6 +133,9 @@ impl Root {
 
     /// Proposes the next directory, or says what is refused.
     pub fn plan(&self, next: Result<Directory, &'static str>) -> Admitted {
+        if self.standby.is_some() {
+            return self.refuse(Error::Fenced);
+        }
         let next = next.map_err(Error::Refused);
         match next
             .and_then(|next| Ok(change_to(&next, &self.replica.state.directory, self.store())?))

@@ -20,9 +20,12 @@ pub enum Error {
     /// The members' data differ. Nothing is changed until a person has looked into it and cleared the alarm.
     #[error("the members' data differ")]
     Corrupt,
-    /// A standby takes this cluster's place. Writes are taken again only after an operator has released the fence.
+    /// The cluster is a standby, or a standby has taken its place. Only an operator ends either.
     #[error("{FENCED}")]
     Fenced,
+    /// The cluster is a standby, and a read has not asked for stale data.
+    #[error("{ONLY_STALE}")]
+    OnlyStale,
     /// No leader answered in time.
     #[error("there is no leader")]
     NoLeader,
@@ -75,7 +78,10 @@ pub enum Error {
 
 /// The text of [`Error::Fenced`].
 pub const FENCED: &str =
-    "the cluster is fenced and takes no writes, because a standby takes its place";
+    "the cluster takes no writes, because it is a standby or a standby takes its place";
+/// The text of [`Error::OnlyStale`].
+pub const ONLY_STALE: &str =
+    "the cluster is a standby, and answers only serializable or stale reads";
 
 /// The error for a reply of another kind than its request names. Such a reply says nothing of the outcome, as a timeout does.
 pub const WRONG_REPLY: Error = Error::TimedOut;
@@ -90,6 +96,7 @@ impl Error {
             | Error::NoSpace
             | Error::Corrupt
             | Error::Fenced
+            | Error::OnlyStale
             | Error::NoLeader
             | Error::NotLeader
             | Error::MemberNotFound

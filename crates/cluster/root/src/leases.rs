@@ -41,7 +41,11 @@ impl Root {
     /// Time has passed, of which the last timer tells. It counts if this replica has led all the while, and time is not held.
     pub(crate) fn count_time(&mut self) {
         let (term, from_ms) = (self.raft().term(), self.store().lease_clock_ms());
-        let is_held = self.replica.state.directory.current.catalog().held_time().is_some();
+        let catalog = self.replica.state.directory.current.catalog();
+        // A fence refuses renewals. An expiry behind it would also take a revision that the next cluster uses again.
+        let is_held = catalog.held_time().is_some()
+            || catalog.write_fence().is_some()
+            || self.standby.is_some();
         if !self.raft().is_leader() || self.lease_time.term != term || is_held {
             self.lease_time = LeaseTime { term, from_ms, counted: Duration::ZERO };
             return;
@@ -62,6 +66,9 @@ impl Root {
 
     /// Proposes what is due: the balancer's steps, a higher feature level, or the time that was counted for leases.
     pub fn propose_due(&mut self) -> Admitted {
+        if self.standby.is_some() {
+            return Admitted::Answer(self.done(Ok::<_, StoreError>(Response::Ticked)));
+        }
         if let Some(directory) = self.balanced_directory() {
             return self.plan(Ok(directory));
         }

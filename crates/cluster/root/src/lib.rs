@@ -23,6 +23,7 @@ mod names;
 mod requests;
 pub mod restore;
 mod root;
+pub mod standby;
 mod state;
 pub mod stats;
 mod status;
@@ -39,7 +40,7 @@ pub use balancing::PlacementConfig;
 pub use leases::ENDED_PER_TICK;
 pub use long_polls::HistoryOf;
 pub use names::OWN_REQUESTS;
-pub use requests::{Admitted, Answer, KeyOperation, KeyRequest};
+pub use requests::{Admitted, Answer, KeyOperation, KeyRequest, reads_keys};
 pub use root::{Root, Roots};
 pub use status::{Role, Status};
 

@@ -97,6 +97,10 @@ impl Root {
         if let Err(error) = self.check_member().and_then(|()| is_valid()) {
             return self.refuse(error);
         }
+        if let Some(error) = self.standby.as_ref().and_then(|it| it.objection(&query, serializable))
+        {
+            return self.refuse(error);
+        }
         if self.store().ledger().is_some() && reads_keys(&query) {
             let operation = KeyOperation::Query { query, serializable };
             return Admitted::Answer(Answer::ForShards(KeyRequest { user, operation }));
@@ -271,6 +275,13 @@ impl Root {
 
     /// Checks a change of the members.
     pub fn change_members(&mut self, id: RequestId, mut change: MemberChange) -> Admitted {
+        use MemberChange::{Add, AddDataNode, Remove};
+        if self.standby.is_some()
+            && matches!(change, Add { .. } | AddDataNode { .. } | Remove { .. })
+        {
+            let why = "a change of a standby's members; start a lost member again with its flags, and an empty directory";
+            return Admitted::Answer(Answer::Members(Err(Error::Refused(why))));
+        }
         if self.store().level() < KEYSPACES {
             match &mut change {
                 MemberChange::AddDataNode { .. } => {
@@ -296,7 +307,8 @@ impl Root {
     /// If the replica has no usable state.
     pub fn backup(&mut self) -> Result<Backup, Error> {
         let term = self.replica.raft.term().0;
-        match self.why_unusable() {
+        let why = "a snapshot of a standby; `quorate backup restore` reads its archive";
+        match self.standby.as_ref().map(|_| Error::Refused(why)).or_else(|| self.why_unusable()) {
             Some(error) => Err(error),
             None => Ok(Backup::new(term, &mut self.replica.state.store)),
         }
@@ -332,6 +344,6 @@ pub(crate) fn concerns_keys(command: &Command) -> bool {
 }
 
 /// Whether a query is. What a user may know of a lease depends on its keys.
-pub(crate) fn reads_keys(query: &Query) -> bool {
+pub fn reads_keys(query: &Query) -> bool {
     !matches!(query, Query::Auth(query) if !matches!(query, AuthQuery::RenewLease(_)))
 }

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use quorate_core::{Mutants, UnixMillis};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Command, CompactRequest, Level, RaiseLevelRequest};
+use quorate_kv::request::{Command, CompactRequest, LeaseId, Level, RaiseLevelRequest};
 use quorate_kv::store::snapshot::{SnapshotError, SnapshotInfo, SnapshotWriter};
 use quorate_kv::store::{REVISION_RAISED_MAX, Store};
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::model::{Committed, StateMachine};
 use quorate_multiraft::replay::GroupHistory;
-use quorate_multiraft::wire::encode_snapshot;
+use quorate_multiraft::wire::{decode_snapshot, encode_snapshot};
 use quorate_raft::{Index, Membership, Snapshot, Term};
 use thiserror::Error;
 
@@ -135,6 +135,25 @@ pub fn set_directory(
     store.apply(&Command::RaiseLevel(RaiseLevelRequest { level, term: 1, kept }))?;
     if directory.version > 0 {
         store.apply(&change_to(directory, &DecodedDirectory::of(store), store)?)?;
+    }
+    Ok(())
+}
+
+/// The last entry of root's log that a store has; 0 if it does not say.
+pub fn applied_index(store: &Store) -> u64 {
+    decode_snapshot(store.applied().to_vec().into()).map_or(0, |it| it.index.0)
+}
+
+/// Gives all leases their full time, because their holders have yet to find the new cluster.
+///
+/// # Errors
+/// If the engine fails.
+pub fn renew_leases(store: &mut Store) -> Result<(), RestoreError> {
+    for id in Vec::from_iter(store.leases_from(LeaseId(i64::MIN))) {
+        // A lease that is over refuses the renewal, and stays so.
+        if let Err(error @ StoreError::Storage(_)) = store.apply(&Command::LeaseRenew(id)) {
+            return Err(error.into());
+        }
     }
     Ok(())
 }

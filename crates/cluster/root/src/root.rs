@@ -24,6 +24,7 @@ use crate::leases::LeaseTime;
 use crate::long_polls::{HistoryOf, LongPolls};
 use crate::members::MembershipRequests;
 use crate::names::Names;
+use crate::standby::Standby;
 use crate::state::State;
 use crate::{Admitted, Answer, Config, storage};
 
@@ -43,7 +44,8 @@ pub struct Root {
     pub(crate) awaited_registry: Duration,
     /// The last membership in which a member was found to run an earlier version.
     pub(crate) mixed_members: Option<Arc<raft::Membership>>,
-    names: Names,
+    pub(crate) names: Names,
+    pub(crate) standby: Option<Box<Standby>>,
     pub(crate) lease_time: LeaseTime,
     pub(crate) balancing: Balancing,
     pub(crate) long_polls: LongPolls,
@@ -63,6 +65,7 @@ impl Root {
         cx: &mut Context<'_>,
     ) -> Self {
         let opened = storage::open(engine, &config, |store| State::new(store, config.clone()));
+        let standby = hosting.is_standby.then(Box::default);
         let replica = Replica::recover(group, hosting, durable, opened, None, cx);
         let mut root = Root {
             group,
@@ -76,6 +79,7 @@ impl Root {
             awaited_registry: Duration::ZERO,
             mixed_members: None,
             names: Names::default(),
+            standby,
             lease_time: LeaseTime::default(),
             balancing: Balancing::default(),
             long_polls: LongPolls::default(),
@@ -106,7 +110,8 @@ impl Root {
 
     /// See [`Replica::why_unusable`].
     pub fn why_unusable(&self) -> Option<Error> {
-        self.replica.why_unusable().map(Error::from)
+        let lacks_point = self.standby.as_ref().is_some_and(|it| !it.has_had_point());
+        self.replica.why_unusable().map(Error::from).or(lacks_point.then_some(Error::NoLeader))
     }
 
     /// See [`Replica::spread_commit`].
@@ -141,14 +146,17 @@ impl Root {
 
     /// What shards need to know of root, if that may have changed since the last call.
     pub fn take_state(&mut self) -> Option<RootState> {
-        std::mem::take(&mut self.has_stepped).then(|| RootState {
+        let has_stepped = std::mem::take(&mut self.has_stepped);
+        let own = self.standby.as_ref().map(|it| &it.directory);
+        has_stepped.then(|| RootState {
             incarnation: self.raft().incarnation(),
             run: self.raft().boot(),
             is_run_durable: self.raft().is_run_durable(),
             members: self.raft().committed_membership().clone(),
             level: self.store().level().0,
-            directory_version: self.store().directory_version(),
-            directory: self.replica.state.directory.current.clone(),
+            directory_version: own
+                .map_or_else(|| self.store().directory_version(), |it| it.version),
+            directory: own.unwrap_or(&self.replica.state.directory.current).clone(),
         })
     }
 
@@ -166,6 +174,9 @@ impl Root {
     pub fn submit(&mut self, id: RequestId, admitted: Admitted, cx: &mut Context<'_>) {
         match admitted {
             Admitted::Answer(answer) => return self.answers.push_back((id, answer)),
+            Admitted::Propose(_) if self.standby.is_some() => {
+                return self.answers.push_back((id, self.done(Err(Error::Fenced))));
+            }
             Admitted::Propose(entry) => self.replica.propose(self.names.rename(id), entry, cx),
             Admitted::Read(user, query) => self.replica.read(id, (user, query), cx),
             Admitted::Control(request) => self.replica.control(id, request, cx),
@@ -222,8 +233,9 @@ impl Root {
         self.after_step(cx);
     }
 
-    fn after_step(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn after_step(&mut self, cx: &mut Context<'_>) {
         self.has_stepped = true;
+        self.read_own_records();
         if std::mem::take(&mut self.replica.state.has_compacted) {
             // Most compactions leave little behind, and are done with one step.
             self.collect_garbage(cx);
@@ -266,7 +278,7 @@ impl Root {
     }
 
     fn answer_long_polls(&mut self) {
-        if self.why_unusable().is_some() {
+        if self.why_unusable().is_some() || self.replica.is_between_points() {
             return;
         }
         let mut whole = None;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_access::password::PASSWORD_BYTES_MAX;
-use quorate_access::token_key::await_usable_key;
+use quorate_access::token_key::{await_usable_key, standby_key};
 use quorate_admin::consent::check_change_of_users;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::certificate_names::CertificateNames;
@@ -154,6 +154,10 @@ impl EtcdService {
         };
         let AuthResponse { answer: AuthAnswer::TokenKey(key), auth_revision, .. } = read else {
             return Err(WRONG_REPLY.into());
+        };
+        let key = match key {
+            Some(stored) if self.node.is_standby() => Some(standby_key(&self.node, &stored).await?),
+            key => key,
         };
         self.tokens.learn_key(key.as_ref());
         Ok(key.map(|key| KeyRead { key, auth_revision, is_linearizable: !is_cut_off }))

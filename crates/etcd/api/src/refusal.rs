@@ -22,6 +22,7 @@ pub(crate) fn node_code(error: &NodeError) -> Code {
         | NodeError::MemberNotLearner
         | NodeError::LearnerNotReady
         | NodeError::Fenced
+        | NodeError::OnlyStale
         | NodeError::TooManyLearners => Code::FailedPrecondition,
         NodeError::Corrupt => Code::DataLoss,
         NodeError::TooManyRequests | NodeError::NoSpace => Code::ResourceExhausted,
@@ -42,6 +43,7 @@ pub(crate) fn node_text(error: &NodeError) -> Cow<'static, str> {
         NodeError::NoSpace => "mvcc: database space exceeded",
         NodeError::Corrupt => "corrupt cluster",
         NodeError::Fenced => quorate_root::error::FENCED,
+        NodeError::OnlyStale => quorate_root::error::ONLY_STALE,
         NodeError::NoLeader => "no leader",
         NodeError::NotLeader => "not leader",
         NodeError::MemberNotFound => "member not found",

@@ -62,6 +62,9 @@ impl Ranges {
     /// Advances a shard if it is led from here, or its leader has not done it for a while: that node's replica of root may be
     /// stuck. With `tidies`, also if there is only something to remove.
     fn advance(&mut self, group: GroupId, tidies: bool, root: Option<&Root>, cx: &mut Context<'_>) {
+        if cx.host.is_standby() {
+            return self.advance_mirror(group, root, cx);
+        }
         let Some(advance) = self.due_advance(group, tidies, root, cx.host.directory()) else {
             return;
         };
@@ -70,6 +73,27 @@ impl Ranges {
         }
         let id = self.shards.accept(group, Origin::Own(()));
         self.shards.propose(group, id, Entry::Advance(advance).into_bytes(), Replies::Applied, cx);
+    }
+
+    /// At a restore point, root may have commits that the shard has only staged. A standby applies those without an entry. The
+    /// source's entry for them comes with a later point, and then changes nothing.
+    fn advance_mirror(&mut self, group: GroupId, root: Option<&Root>, cx: &mut Context<'_>) {
+        while !cx.host.is_between_points()
+            && let Some(advance) = self.due_advance(group, false, root, cx.host.directory())
+        {
+            let is_applied = self.shards.with(group, cx, |replica, cx| {
+                replica
+                    .state
+                    .store
+                    .advance(&advance)
+                    .map_err(|error| replica.fail(error, cx))
+                    .is_ok()
+            });
+            self.shards.wake(group);
+            if is_applied != Some(true) {
+                return;
+            }
+        }
     }
 
     /// Any state of root will do, however old: a commit leaves the ledger only after the shard has applied it, and so before

@@ -49,21 +49,6 @@ impl BackupPart for EtcdBackup {
     }
 }
 
-/// Replays a shard's own log, and applies no commit of root. So a later replay can go on with the store.
-///
-/// # Errors
-/// As [`GroupHistory::replay`].
-pub fn replay_range_log(
-    engine: AnyEngine,
-    config: &Arc<Config>,
-    history: GroupHistory<'_>,
-    shard: &ShardEntry,
-) -> Result<Store, EngineError> {
-    let state = RangeState::open(engine, config).into_usable()?;
-    let collect = |it: &mut RangeState| it.store.collect_garbage(COLLECTED_AT_ONCE);
-    Ok(history.replay_shard(state, shard, collect)?.store)
-}
-
 /// Replays a shard's log. It then applies the commits of `root` that the shard has only staged.
 ///
 /// # Errors
@@ -75,7 +60,9 @@ pub fn replay_range(
     shard: &ShardEntry,
     root: &Store,
 ) -> Result<Store, EngineError> {
-    let (mut store, group) = (replay_range_log(engine, config, history, shard)?, shard.group().0);
+    let state = RangeState::open(engine, config).into_usable()?;
+    let collect = |it: &mut RangeState| it.store.collect_garbage(COLLECTED_AT_ONCE);
+    let (mut store, group) = (history.replay_shard(state, shard, collect)?.store, shard.group().0);
     let Some(ledger) = root.ledger().filter(|_| store.revision() <= root.revision()) else {
         return Err(EngineError::Corrupt {
             what: "the restore point".into(),

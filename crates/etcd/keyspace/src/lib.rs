@@ -180,7 +180,7 @@ impl Ranges {
     /// Handles the events of the shards, and polls one task. The node repeats this at the end of each step until it is idle. Only
     /// the first event loop has root.
     pub fn run(&mut self, mut root: Option<&mut Root>, cx: &mut Context<'_>) -> Progress {
-        if let Some(root) = root.as_deref_mut() {
+        if let Some(root) = root.as_deref_mut().filter(|_| !cx.host.is_between_points()) {
             let now = (root.store().directory_version(), root.store().revision());
             if root.store().ledger().is_some() && std::mem::replace(&mut self.followed, now) != now
             {
@@ -221,6 +221,9 @@ impl Ranges {
         }
         if let Some(root) = root.filter(|root| root.store().ledger().is_some()) {
             self.renew_holds(root);
+            if cx.host.is_standby() {
+                return;
+            }
             self.complete_splits(root, cx.host.directory());
             self.tend_queue(root, cx);
             self.start_background(root, cx.host.directory());

@@ -150,7 +150,10 @@ impl KeyspacePlugin for KafkaPlugin {
         let own = self.config.api.as_ref().and_then(|api| api.authorizer.clone());
         let restricts = own.as_ref().is_some_and(|it| !it.is_super_user(ANONYMOUS));
         node.client.state::<NodeConsent>().restricts_anonymous.store(restricts, Ordering::Relaxed);
-        node.client.spawn("Kafka authorizer", authorizer::keep_published(node.client.local(), own));
+        if !node.client.is_standby() {
+            node.client
+                .spawn("Kafka authorizer", authorizer::keep_published(node.client.local(), own));
+        }
         progress::serve(&node.client, &mut parts.peer_services);
         let broker = self.config.api.as_ref().map(|api| BrokerSettings {
             host: api.listeners[0].advertised.host.clone(),

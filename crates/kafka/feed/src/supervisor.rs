@@ -38,7 +38,7 @@ async fn run(node: KafkaClient, redis_check: RedisCheck, runs_here: Chooser) {
     let (me, mut relays, mut of_leader) = (node.me(), SortedMap::<u64, _>::new(), None);
     while let Ok(catalog) = node.catalog(false).await {
         // A hold is there from the cluster's start, so no task has begun.
-        let is_held = catalog.directory().catalog().held_time().is_some();
+        let is_held = catalog.directory().catalog().held_time().is_some() || node.is_standby();
         if catalog.directory().feeds_version() == 0 || is_held {
             node.rest(CHECK_WITHOUT_FEEDS_EVERY, Changing::CLUSTER).await;
             continue;

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
+use prost::Message as _;
+use prost::bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_duties::behaviours::NodeBehaviours;
 use quorate_duties::rest::Changing;
 use quorate_duties::service::Role;
+use quorate_duties::standby::{GetOwnRecords, OwnRecord, ProposeOwn};
 use quorate_duties::{BoxFuture, LocalNode, log_start_wait};
-use quorate_kafka_catalog::{BrokerIds, BrokerListener, SettingValues};
+use quorate_kafka_catalog::{BrokerEntry, BrokerIds, BrokerListener, SettingValues};
 use quorate_multiraft::directory::PlacementChange;
 use quorate_root::error::Error;
 use quorate_root::levels::KAFKA;
@@ -62,12 +65,16 @@ pub fn start(node: &LocalNode, settings: Option<BrokerSettings>) -> impl Fn() ->
         node.spawn("broker registration", async move {
             // The settings may come from variables that the cluster ignores.
             behaviours.known().await;
+            if client.is_standby() {
+                announce(&client, &settings).await.ok();
+                return is_pending.store(false, SeqCst);
+            }
             register(&client, &settings).await;
             is_pending.store(false, SeqCst);
             register_listeners(&client, &settings).await;
             keep_published(&client, &settings.for_cluster).await;
         });
-    } else {
+    } else if !node.is_standby() {
         node.spawn("broker closing", keep_closed(client, node.me()));
     }
     move || is_pending.load(SeqCst)
@@ -102,6 +109,36 @@ pub fn refusal(node: &LocalNode) -> BoxFuture<'static, String> {
         let why = refusals.wait_for(Option::is_some).await.ok();
         why.and_then(|it| it.clone()).unwrap_or_default()
     })
+}
+
+/// A standby cannot change its directory, so its brokers are in its own log. Ends when that log has this one, or the node stops.
+async fn announce(client: &KafkaClient, settings: &BrokerSettings) -> Result<(), Error> {
+    let BrokerSettings { host, port, listeners, ids, .. } = settings.clone();
+    let mut own = BrokerEntry {
+        node: client.me().0,
+        host,
+        port: port.into(),
+        listeners,
+        ..BrokerEntry::default()
+    };
+    loop {
+        if let Ok(members) = client.members(true).await {
+            let place = members.members.iter().filter(|it| it.node <= client.me()).count();
+            own.id = ids.broker.unwrap_or(place as u32);
+            let announcement = Bytes::from(own.encode_to_vec());
+            if client.call(GetOwnRecords).await?.announcements.get(&client.me())
+                == Some(&announcement)
+            {
+                return Ok(());
+            }
+            client
+                .call(ProposeOwn(OwnRecord { announcement: Some(announcement), secret: None }))
+                .await
+                .ok();
+        }
+        client.sleep(READ_EVERY).await;
+        client.status().await?;
+    }
 }
 
 async fn register(client: &KafkaClient, settings: &BrokerSettings) {

@@ -20,6 +20,9 @@ use std::sync::{Arc, OnceLock, RwLock};
 use quorate_core::{GroupId, NodeId, SortedMap, ignore_poison};
 use quorate_duties::event_loops::GetLeaders;
 use quorate_duties::{Call, LocalNode};
+use quorate_kafka_groups::GroupState;
+use quorate_multiraft::Model;
+use quorate_multiraft::router::Access;
 use quorate_multiraft::{EventLoop, Failure};
 use quorate_root::error::Certainty;
 use quorate_root::error::Error;
@@ -106,7 +109,9 @@ impl KafkaClient {
             let Ok(known) = self.call_loop(event_loop, GetLeaders(groups)).await else { continue };
             for (group, leader) in known {
                 let epoch = bases.get(&group).map_or(0, |base| leader.term.saturating_add(*base));
-                let epoch = i32::try_from(epoch).unwrap_or(i32::MAX);
+                // A standby's terms are unrelated to the epochs in its records. Without an epoch, clients compare none.
+                let epoch =
+                    if self.is_standby() { -1 } else { epoch.try_into().unwrap_or(i32::MAX) };
                 leaders.insert(group, KafkaLeader { node: leader.node, term: leader.term, epoch });
             }
         }
@@ -162,7 +167,9 @@ impl KafkaClient {
     ) -> impl Future<Output = Result<groups::Reply, Failure>> + use<> {
         let shard = request.shard as usize;
         let event_loop = self.cached_catalog().coordinators.get(shard).map(|it| it.event_loop);
-        let is_write = is_write(&request.command);
+        // A standby has no log for the members of groups either.
+        let is_logged = || GroupState::access(&request) == Access::Write;
+        let is_write = is_write(&request.command) || (self.is_standby() && is_logged());
         let answer =
             event_loop.map(|it| self.call_through_gate(it, AskCoordinator(request), is_write));
         async move { answer.ok_or(Failure::NoShard)?.await }

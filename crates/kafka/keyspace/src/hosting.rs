@@ -90,6 +90,7 @@ impl KeyspaceSpec for TopicSpec {
                 None
             },
         );
+        calls.of::<TopicHost>().await_point(|_: &AskPartitions| true);
         crate::progress::register(calls);
     }
 

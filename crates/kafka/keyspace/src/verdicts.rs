@@ -59,7 +59,9 @@ impl TransactionCounts {
 
 /// Starts the duty. A node without the Kafka API needs it too, because that node may lead a coordinator for a while.
 pub fn start(node: &LocalNode) {
-    node.spawn("Kafka verdicts", run(KafkaClient::new(node)));
+    if !node.is_standby() {
+        node.spawn("Kafka verdicts", run(KafkaClient::new(node)));
+    }
 }
 
 async fn run(client: KafkaClient) -> Result<(), Error> {

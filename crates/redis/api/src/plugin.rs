@@ -122,7 +122,9 @@ impl RedisPlugin {
             .with_audit(node.audit.then_some(audit::log));
         service.scripts.share_flushes(&node.client, &mut parts.peer_services);
         let service = Arc::new(service);
-        tasks::spawn("prefix declarations", service.clone().complete_declarations());
+        if !node.client.is_standby() {
+            tasks::spawn("prefix declarations", service.clone().complete_declarations());
+        }
         let closing = watch::Sender::new(false);
         self.last_save = Some(stop::follow_save_rules(service.clone(), closing.clone()));
         let (me, (refresh, refreshed)) = (node.client.me(), watch::channel(()));

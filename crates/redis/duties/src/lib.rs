@@ -29,7 +29,9 @@ pub use quorate_redis_keyspace::{QueueStatus, ShardStatus};
 
 /// Starts the duties that each node runs for the Redis keyspace, also without Redis ports.
 pub fn start(node: &quorate_duties::LocalNode, quota_bytes: Option<u64>) {
-    orphans::start(node);
+    if !node.is_standby() {
+        orphans::start(node);
+    }
     key_counts::start(node);
     slow_replicas::start(node, quota_bytes);
 }

@@ -150,6 +150,9 @@ impl EventualClient {
         loop {
             self.node.members(true).await?;
             let cluster = self.node.cluster(false).await?;
+            if self.node.write_gate().is_closed() {
+                return Err(Error::Fenced.into());
+            }
             let error =
                 match change.apply(&cluster.directory, &cluster.members, Level(cluster.level)) {
                     Ok(_) => match self.node.call(change.clone()).await {
@@ -221,6 +224,9 @@ impl EventualClient {
         &self,
         request: impl Fn(UnixMillis) -> machine::Request,
     ) -> Result<machine::Response, Error> {
+        if self.node.is_standby() {
+            return Box::pin(crate::standby::read(&self.node, request(UnixMillis(0)))).await;
+        }
         let mut deadline = None;
         loop {
             let home = self.node.loop_of_guest().await;

@@ -227,7 +227,7 @@ fn has_newer_messages(host: &Host) -> bool {
     host.root().level >= levels::EVENTUAL_LIFETIMES.0
 }
 
-fn topology(keys: &EventualCatalog) -> Topology {
+pub(crate) fn topology(keys: &EventualCatalog) -> Topology {
     let members = keys.members().map(|node| Member { node, is_on_ring: true });
     let others = keys.off_ring().map(|node| Member { node, is_on_ring: false });
     let prefix = |it: &EventualPrefix| Prefix {

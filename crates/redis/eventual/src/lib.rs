@@ -19,6 +19,7 @@ mod host;
 mod prefixes;
 mod removal;
 mod ring_health;
+pub mod standby;
 
 pub use quorate_catalog::eventual::{EventualCatalog, EventualPrefix, PrefixState};
 pub use quorate_eventual as machine;

@@ -149,7 +149,9 @@ impl Slots {
 
     /// Proposes the audience, if it has changed and the leader is here.
     pub(crate) fn propose_audience(&mut self, group: GroupId, cx: &mut Context<'_>) {
-        let is_ready = |it: &&SlotShard| it.raft().is_leader() && it.has_caught_up();
+        let is_ready = |it: &&SlotShard| {
+            it.raft().is_leader() && it.has_caught_up() && !self.config.is_standby
+        };
         let Some(SlotShard { state, .. }) = self.shards.get(group).filter(is_ready) else { return };
         let Attendance { away, proposal, .. } = &state.attendance;
         let mut members = state.feeds.subscribed(state.store.feed());

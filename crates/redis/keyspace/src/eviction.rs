@@ -90,7 +90,7 @@ impl Slots {
     /// Proposes the next step towards the limit, if the shard is led from here and needs one.
     pub(crate) fn make_room(&mut self, group: GroupId, cx: &mut Context<'_>) {
         let (Some(replica), now) = (self.shards.get_mut(group), self.now) else { return };
-        if !replica.raft().is_leader() {
+        if !replica.raft().is_leader() || self.config.is_standby {
             replica.state.evictor = None;
             return;
         }

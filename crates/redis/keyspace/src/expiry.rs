@@ -36,6 +36,7 @@ impl SlotState {
     /// Whether a command at a time may find something expired that has not expired for the store.
     pub(crate) fn is_ahead_of_log(&self, at: UnixMillis, command: &Command) -> bool {
         self.store.may_see_expiry(at, command)
+            && !self.is_mirror
             && !self.mutants.has("shows_an_expiry_without_the_log")
     }
 

@@ -40,7 +40,7 @@ impl Slots {
     ) {
         let Some(replica) = self.shards.get(group) else { return };
         let raise = Command::RaiseLevel(level);
-        if replica.state.store.rules() >= level || raise.level() > level {
+        if replica.state.store.rules() >= level || raise.level() > level || self.config.is_standby {
             return;
         }
         // Reads must not fill the log while the first proposal is in flight.

@@ -262,6 +262,10 @@ impl Slots {
         self.create_children(true, cx);
         self.tick_census(cx);
         self.tick_series();
+        if self.config.is_standby {
+            // Its source recovers transactions, removes expired keys and sweeps the queues.
+            return;
+        }
         if !self.orphans().is_empty() {
             self.shards.note_news();
         }

@@ -92,6 +92,8 @@ pub struct SlotState {
     pub(crate) participant: Participant,
     pub(crate) long_reads: LongReads,
     pub(crate) expiry: Expiry,
+    /// Whether it belongs to a standby, which reads at the time of its restore point and logs nothing.
+    pub(crate) is_mirror: bool,
     /// The last of its own proposals that it has applied. No earlier one can follow.
     pub(crate) applied_write: Option<RequestId>,
     /// What some requests are answered instead of the store's reply; none if the answer comes later.
@@ -453,6 +455,7 @@ impl Model for SlotState {
             participant: Participant::default(),
             long_reads: LongReads::default(),
             expiry: Expiry::default(),
+            is_mirror: false,
             applied_write: None,
             replacements: SortedMap::new(),
         };

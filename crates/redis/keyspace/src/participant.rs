@@ -57,14 +57,19 @@ struct HeldStep {
 /// Whether a replica has no lock to look after, and none to take over or to drop.
 pub(crate) fn is_idle(replica: &SlotShard) -> bool {
     let state = &replica.state;
-    state.participant.term == replica.raft.is_leader().then(|| replica.raft.term())
+    state.participant.term == led_term(replica)
         && state.locks.load() == 0
         && state.locks.ended.is_empty()
 }
 
+/// The term in which a replica may have locks. A mirror loses them with each restore point, as with a change of leader.
+fn led_term(replica: &SlotShard) -> Option<Term> {
+    (replica.raft.is_leader() && !replica.is_between_points()).then(|| replica.raft.term())
+}
+
 /// Drops the locks of an earlier term, and takes over those in the log. Returns whether the table is complete.
 pub(crate) fn knows_locks(replica: &mut SlotShard) -> bool {
-    let term = replica.raft.is_leader().then(|| replica.raft.term());
+    let term = led_term(replica);
     if replica.state.participant.term == term {
         return term.is_some();
     }

@@ -141,6 +141,7 @@ impl Slots {
         cx: &mut Context<'_>,
     ) {
         if let Some(replica) = self.shards.get_mut(group) {
+            replica.state.is_mirror = self.config.is_standby;
             // The request has counted as one command.
             replica.work.add_requests(command.commands().len().saturating_sub(1));
             sample_keys(&mut replica.work.keys, command.commands());
@@ -270,6 +271,13 @@ impl Slots {
         replies: Replies<'_, Reply>,
         cx: &mut Context<'_>,
     ) {
+        if self.config.is_standby {
+            // Only read-only scripts get to a standby, so their round has no writes.
+            let is_round = matches!(self.shards.origin(id), Some(Origin::Own(Purpose::Scripts)));
+            let answer = if is_round { Ok(Reply::List(Vec::new())) } else { Err(Failure::Fenced) };
+            self.shards.with(group, cx, |replica, _| replica.answers().push((id, answer)));
+            return;
+        }
         if let Some(replica) = self.shards.get_mut(group) {
             replica.state.scripts.last_write = Some(id);
             if let Some(since) = replica.state.locks.since()

@@ -7,7 +7,7 @@ use quorate_core::Mutants;
 use quorate_engine::EngineError;
 use quorate_kafka_keyspace::KafkaBackup;
 use quorate_kafka_log::Partition;
-pub use quorate_kafka_log::{Folders, Volume, blobs_in};
+pub use quorate_kafka_log::{Volume, blobs_in};
 use quorate_multiraft::Model;
 use quorate_multiraft::backup::restore;
 pub use quorate_multiraft::backup::{
@@ -17,6 +17,7 @@ use quorate_multiraft::directory::{Directory, RestoredShard, ShardEntry};
 use quorate_multiraft::replay::GroupHistory;
 use quorate_redis_duties::RedisBackup;
 pub use quorate_redis_eventual::replay_archived as replay_guest;
+pub use quorate_redis_eventual::standby as merged_guests;
 use quorate_redis_eventual::{EventualBackup, PrefixDirectory, count_keys};
 
 /// What a backup holds beside the data of the etcd API.

@@ -13,12 +13,14 @@ use std::sync::Arc;
 use quorate_archive::PointSource;
 use quorate_core::NodeId;
 use quorate_engine::{AnyEngine, EngineError};
-use quorate_etcd_keyspace::backup::{replay_range, replay_range_log};
+use quorate_etcd_keyspace::backup::replay_range;
 use quorate_hosting::Config;
 use quorate_kv::store::Store;
 use quorate_multiraft::ROOT;
 use quorate_multiraft::backup::StateInfo;
-use quorate_multiraft::directory::{Directory, Keyspace, Kind, RestoredShard, ShardEntry};
+use quorate_multiraft::directory::{
+    ChooseNodes, Directory, Keyspace, Kind, RestoredShard, ShardEntry,
+};
 use quorate_multiraft::replay::GroupHistory;
 use quorate_raft::{self as raft, Membership};
 use quorate_redis_eventual::PrefixDirectory;
@@ -78,19 +80,6 @@ impl<'a> ClusterAtPoint<'a> {
         replay_range(engine, &self.config, history, shard, &self.root)
     }
 
-    /// Replays only a range's own log, so that the engine can go on to a later point.
-    ///
-    /// # Errors
-    /// As [`ClusterAtPoint::replay`].
-    pub fn follow_range(
-        &self,
-        engine: AnyEngine,
-        shard: &ShardEntry,
-    ) -> Result<AnyEngine, EngineError> {
-        let history = self.source.history((shard.group().0, 0))?;
-        replay_range_log(engine, &self.config, history, shard).map(Store::into_engine)
-    }
-
     /// The directory and the shards of a new cluster with these members. A feed goes on if the point has its source and its topic
     /// whole. `keeps_history` says whether the new cluster keeps etcd's history, which is the source of some feeds.
     pub fn restored(
@@ -101,23 +90,28 @@ impl<'a> ClusterAtPoint<'a> {
         if self.directory.is_unused() {
             return (Directory::default(), Vec::new());
         }
+        let fits_source = self.fits_source(keeps_history);
+        let (directory, shards) =
+            self.directory.restored_from_point(&self.states, members, &fits_source);
+        // The homes of eventual keys are spread over the new members' zones.
+        (directory.with_ring_zones(members), shards)
+    }
+
+    /// Says of a topic whether its feed goes on in a new cluster.
+    pub fn fits_source(&self, keeps_history: bool) -> impl Fn(&Keyspace) -> bool {
         let point = self.source.point;
-        let is_whole = |shard: &ShardEntry| {
+        let is_whole = move |shard: &ShardEntry| {
             let group = shard.group().0;
             point.chains.contains_key(&(group, 0))
                 && point.head.lacking.iter().all(|it| !it.groups.contains(&group))
         };
         let has_slots = self.directory.shards().iter().all(is_whole);
-        let fits_source = |topic: &Keyspace| {
+        move |topic: &Keyspace| {
             let has_source = topic
                 .live_feed()
                 .is_some_and(|it| if it.is_redis { has_slots } else { keeps_history });
             has_source && topic.shards.iter().all(is_whole)
-        };
-        let (directory, shards) =
-            self.directory.restored_from_point(&self.states, members, &fits_source);
-        // The homes of eventual keys are spread over the new members' zones.
-        (directory.with_ring_zones(members), shards)
+        }
     }
 
     /// The history of a shard of the new cluster; none if the shard begins empty.
@@ -136,4 +130,13 @@ impl<'a> ClusterAtPoint<'a> {
             .chain(lacks_guests.then_some("the keyspace outside the shards"));
         names.map(|name| format!("the archive leaves out {name}, so it begins empty")).collect()
     }
+}
+
+/// A source's directory [at the members](Directory::at_members) of a standby. Their zones get the homes of eventual keys.
+pub fn directory_at(
+    source: &Directory,
+    members: &Membership,
+    choose: ChooseNodes<'_>,
+) -> Directory {
+    source.at_members(members, choose).with_ring_zones(members)
 }

@@ -18,7 +18,7 @@ use crate::event_loops::{
     ClusterView, Drain, GetCluster, GetHotKey, GetLeaders, GetReplicas, GetVotes, SetClocks,
 };
 use crate::loops::RootWatch;
-use crate::{archive, backups, inputs, loops, maintenance, root};
+use crate::{archive, backups, inputs, loops, maintenance, root, standby};
 
 /// The handlers of a node with these keyspaces.
 pub fn call_table(keyspaces: KeyspaceList) -> CallTable {
@@ -31,6 +31,7 @@ pub fn call_table(keyspaces: KeyspaceList) -> CallTable {
     maintenance::register(calls);
     backups::register(calls);
     archive::register(calls);
+    standby::register(calls);
     register_health(calls);
     register_host(calls);
     table

@@ -17,6 +17,7 @@ mod loops;
 mod maintenance;
 mod node;
 mod root;
+mod standby;
 
 pub use quorate_duties::{Call, event_loops, root_calls, service};
 pub use quorate_engine::{EngineError, NO_OTHER_COPY};

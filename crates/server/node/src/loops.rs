@@ -57,6 +57,9 @@ pub(crate) fn register(table: &mut CallTable) {
 
 /// The next directory, if root lacks a change that a keyspace of this loop has made.
 pub(crate) fn due_directory(keyspaces: &Hosts, step: &Step<'_>) -> Option<Directory> {
+    if step.cx.host.is_standby() {
+        return None;
+    }
     keyspaces.iter().find_map(|it| it.next_directory(step.root(), step.cx.host))
 }
 

@@ -20,6 +20,7 @@ use quorate_root::{Root, Roots};
 use crate::changing::ChangeWatch;
 use crate::loops::RootWatch;
 use crate::service::{NodeRequest, NodeResponse};
+use crate::standby::HeldReads;
 use crate::{Config, Durable, calls, inputs, loops};
 
 /// The names of all deliberate bugs that [`Config::raft`]'s mutants can switch on in this crate's own code.
@@ -47,6 +48,7 @@ pub struct Node {
     calls: CallTable,
     root_watch: RootWatch,
     change_watch: ChangeWatch,
+    held_reads: HeldReads,
     answers: Responses,
 }
 
@@ -167,7 +169,8 @@ impl Node {
 
     /// Takes one input, if there is one, and lets all that it has begun go on as far as it can.
     fn take(&mut self, input: Option<Input<Self>>, out: &mut Out<'_, Self>) {
-        let Node { host, roots, keyspaces, calls, root_watch, change_watch, answers } = self;
+        let Node { host, roots, keyspaces, calls, root_watch, change_watch, held_reads, answers } =
+            self;
         let is_tick = matches!(input, Some(Input::Fire(Timer::Tick)));
         let mut step = Step {
             id: RequestId(0),
@@ -185,6 +188,14 @@ impl Node {
                 inputs::deliver(keyspaces, from, message, &mut step);
             }
             Some(Input::Fire(timer)) => inputs::fire(keyspaces, timer, &mut step),
+            Some(Input::Ask { id, request })
+                if step.cx.host.is_between_points()
+                    && calls
+                        .find(&request.body.call)
+                        .is_some_and(|it| it.awaits_point(&request.body.call)) =>
+            {
+                held_reads.hold(id, request, step.answers);
+            }
             Some(Input::Ask { id, request }) => {
                 (step.id, step.shard, step.user) = (id, request.shard, request.user);
                 let receivers = (&mut *keyspaces, &mut *root_watch, &mut *change_watch);
@@ -204,6 +215,7 @@ impl Node {
         }
         if is_tick {
             change_watch.on_tick(keyspaces, &mut step);
+            held_reads.tick(step.answers);
         }
         change_watch.end_step(&mut step);
         step.cx.end_step();
@@ -254,7 +266,9 @@ impl Protocol for Node {
 
         let (root_watch, answers) = Default::default();
         let change_watch = ChangeWatch::new(config.upkeep_interval);
-        let mut node = Node { host, roots, keyspaces, calls, root_watch, change_watch, answers };
+        let held_reads = HeldReads::new(config);
+        let mut node =
+            Node { host, roots, keyspaces, calls, root_watch, change_watch, held_reads, answers };
         node.take(None, out);
         node
     }
@@ -262,6 +276,11 @@ impl Protocol for Node {
     #[inline(never)]
     fn step(&mut self, _: &Config, input: Input<Self>, out: &mut Out<'_, Self>) {
         self.take(Some(input), out);
+        while !self.host.is_between_points()
+            && let Some((id, request)) = self.held_reads.release()
+        {
+            self.take(Some(Input::Ask { id, request }), out);
+        }
     }
 
     fn view(&self) -> String {

@@ -44,6 +44,9 @@ fn register_store(calls: &mut Handlers<'_, Hosts>) {
     calls.on(|_, GetReservedHistory { beyond }, step| {
         step.ask_root(|root, id| root.history_beyond(id, Some(beyond), HistoryOf::ReservedKeys))
     });
+    calls.await_point(|it: &ReadStore| quorate_root::reads_keys(&it.query));
+    calls.await_point(|it: &GetHistory| it.beyond.is_some());
+    calls.await_point(|_: &GetReservedHistory| true);
     calls.on(|_, GetBackup, step| {
         let backup = step.need_root()?.backup();
         step.or_fail(backup)

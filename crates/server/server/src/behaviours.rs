@@ -25,6 +25,7 @@ use tracing::warn;
 
 use crate::config::{ClusterState, Config};
 use crate::files::replace_file;
+use crate::standby::StandbyFolder;
 use crate::{ownership, rebuild, wal_dir};
 
 pub(crate) const NAME: &str = "BEHAVIOURS";
@@ -53,6 +54,12 @@ impl StartBehaviours {
     pub(crate) fn on_disk(config: &Config) -> Self {
         let dir = &config.data_dir;
         let identity = data_dir::identity_at(&DiskVfs, dir).ok().flatten();
+        let folder = StandbyFolder::of(dir);
+        if identity.is_none() && (config.standby.is_on() || folder.exists()) {
+            // A standby is new, but has the behaviours of its source.
+            let unknown = StartBehaviours { kept: Behaviours::NONE, certainty: Certainty::Unknown };
+            return read(&folder.node()).unwrap_or(unknown);
+        }
         if let Some(saved) = identity.and_then(|_| read(dir)) {
             return saved;
         }

@@ -134,7 +134,7 @@ pub struct Config {
     /// The archive that the flags name.
     pub archive: Option<quorate_archive::ArchiveSettings>,
     /// The archive that the node follows until it is promoted.
-    pub standby: Option<StandbyConfig>,
+    pub standby: StandbyConfig,
     /// Opens the store of the archive. The binary sets it.
     pub stores: Option<std::sync::Arc<dyn quorate_archive::StoreOpener>>,
     /// Everything that the node keeps is under this directory. It need not exist yet.

@@ -136,8 +136,10 @@ impl Threads {
         data_dir: &mut DataDir<DiskVfs>,
     ) -> ServerError {
         match self.start(&node, data_dir).await {
-            Ok(LoopLayout::Uniform) => node.spawn("layout advice", advise_restart(node.clone())),
-            Ok(LoopLayout::Own { .. }) => {}
+            Ok(LoopLayout::Uniform) if !node.is_standby() => {
+                node.spawn("layout advice", advise_restart(node.clone()));
+            }
+            Ok(_) => {}
             Err(error) => return error,
         }
         self.failure().await

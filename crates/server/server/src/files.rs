@@ -18,3 +18,17 @@ pub(crate) fn replace_file(dir: &Path, name: &str, content: impl AsRef<[u8]>) ->
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
+
+/// Fills a folder with hard links to the files of another, durably. The files of states are only replaced or extended.
+pub(crate) fn link_folder(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        match entry.file_type()?.is_dir() {
+            true => link_folder(&entry.path(), &to.join(entry.file_name()))?,
+            false => fs::hard_link(entry.path(), to.join(entry.file_name()))?,
+        }
+    }
+    sync_dir(to)?;
+    to.parent().map_or(Ok(()), sync_dir)
+}

@@ -17,7 +17,7 @@
 //!    process must end, because the state of the disk is unknown.
 //!
 //! [`quorate_backup`] saves a running cluster. [`restore`] and [`rebuild`] make the data directories of a new one.
-//! A member of a [`standby`] follows an archive before step 2, until it is promoted.
+//! A member of a [`standby`] runs the same steps in a folder of its data directory.
 //!
 //! Open first: [`node`], [`keyspaces`], [`config`].
 

@@ -18,13 +18,13 @@ use tokio::task::JoinError as TaskError;
 use tracing::{info, warn};
 
 use crate::cluster_identity::StartCheck;
-use crate::config::{ClusterState, Config};
+use crate::config::Config;
 use crate::event_loops::EventLoopError;
 use crate::keyspaces::Keyspaces;
 use crate::lone_volume::LoneCheck;
 use crate::node_identity;
 use crate::ports::Ports;
-use crate::standby::{self, StandbyEnd};
+use crate::standby::{self, Role, StandbyMember};
 pub use error::ServerError;
 use wiring::NodeTasks;
 
@@ -72,13 +72,28 @@ async fn run(
     mut shutdown: Pin<Box<dyn Future<Output = ()>>>,
 ) -> Result<(), ServerError> {
     config.warnings.iter().for_each(|warning| warn!("{warning}"));
-    let files_max = open_files::raise_limit();
-    match standby::run(&config, &mut shutdown).await? {
-        StandbyEnd::NoStandby => {}
-        StandbyEnd::Missed => config.cluster_state = ClusterState::Existing,
-        StandbyEnd::Promoted => return Err(ServerError::Promoted),
-        StandbyEnd::Stopped => return Ok(()),
+    let member = match standby::prepare(&mut config, &mut shutdown).await? {
+        Role::Ordinary => None,
+        Role::Member(member) => Some(member),
+        Role::Promoted => return Err(ServerError::RoleChanged("is promoted")),
+        Role::Stopped => return Ok(()),
+    };
+    let outcome = Box::pin(run_node(config, standalone, shutdown, member.as_deref())).await;
+    match (outcome, member) {
+        (Err(error @ (ServerError::RoleChanged(_) | ServerError::MustStartAgain)), _) => Err(error),
+        // The other members refuse this one if they were promoted first.
+        (Err(_), Some(member)) if member.finds_promotion().await => Err(standby::BEING_PROMOTED),
+        (outcome, _) => outcome,
     }
+}
+
+async fn run_node(
+    mut config: Config,
+    standalone: Option<Standalone>,
+    mut shutdown: Pin<Box<dyn Future<Output = ()>>>,
+    member: Option<&StandbyMember>,
+) -> Result<(), ServerError> {
+    let files_max = open_files::raise_limit();
     let mut keyspaces = Keyspaces::new(config.keyspaces.clone(), standalone)?;
     let mut ports = Ports::open(&mut config, &mut keyspaces)?;
     let routes = Routes::new(ports.dialer.clone());
@@ -92,6 +107,7 @@ async fn run(
         () = &mut shutdown => return Ok(()),
     };
     let mut data_dir = startup::open_data_dir(&config, &node_identity, was_there)?;
+    member.map_or(Ok(()), StandbyMember::take_inherited)?;
     tokio::select! {
         biased;
         kept = lease_reads::keep_promises(&config) => kept?,
@@ -126,6 +142,7 @@ async fn run(
         wiring::start(&config, keyspaces, &node_identity, started, &mut ports)
             .map_err(EventLoopError::Io)?;
     let removed = maintenance.run();
+    let role_changed = standby::await_change(&config, &local, member);
 
     let mut end = End::Asked;
     let run = driver.run(Box::pin(async {
@@ -133,6 +150,7 @@ async fn run(
             () = &mut shutdown => {}
             () = removed => end = End::Removed,
             () = wrong_guess => end = End::WrongGuess,
+            change = role_changed => end = End::Refused(change),
             refusal = refused => end = End::Refused(ServerError::refused(&config, refusal)),
             error = lone.watch() => end = End::Refused(error),
             error = loop_failed => end = End::LoopFailed(error),
@@ -140,7 +158,8 @@ async fn run(
             Some(ended) = listeners.join_next() => end = End::Lost(ended),
         }
         // A service manager would end a process that goes on after this message.
-        if let Some(manager) = manager.filter(|_| !matches!(end, End::WrongGuess)) {
+        let goes_on = matches!(end, End::WrongGuess | End::Refused(ServerError::RoleChanged(_)));
+        if let Some(manager) = manager.filter(|_| !goes_on) {
             manager.tell("STOPPING=1");
         }
         if matches!(end, End::Asked) {
@@ -172,7 +191,7 @@ enum End {
     Asked,
     /// It is no member any more.
     Removed,
-    /// It has the disk of another cluster.
+    /// It has the disk of another cluster, or leaves its cluster for a new one.
     Refused(ServerError),
     /// It has not started with the behaviours that its cluster keeps.
     WrongGuess,

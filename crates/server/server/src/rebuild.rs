@@ -26,6 +26,7 @@ use crate::restore::{RestoreError, Restored, ShardStates, TOKEN_MARGIN, restore_
 use remains::Survivors;
 pub(crate) use replay::replay_root;
 use replay::{Entries, Replayed};
+pub(crate) use swap::move_data;
 pub use swap::{OLD_DATA, is_superseded, is_unfinished, saved_report};
 
 /// By how much the revision is raised. The old cluster may have given out later ones than this node knows.

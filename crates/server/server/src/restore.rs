@@ -55,8 +55,9 @@ use crate::{member_dir, node_identity, private_dir};
 pub use drill::drill;
 pub use part::{UnpackedPart, WantedPart};
 pub use point::PointRestore;
+pub(crate) use point::guest_chains;
 pub use roles::MemberRoles;
-pub(crate) use standby::StandbyStates;
+pub(crate) use standby::{Mirrors, inherit, standby_directory};
 
 /// By how much fencing tokens are raised by default.
 pub const TOKEN_MARGIN: u64 = quorate_node::recovery::TOKEN_MARGIN;
@@ -154,9 +155,14 @@ pub struct ShardStates<'a> {
 
 /// Fills the empty volumes of a node's replicas, from a file or from the archive.
 trait ReplicaSource {
-    /// Moves the state of a shard to its place, if this node has one already.
+    /// Puts a state of the shard into its place, if this node has one already.
     fn adopt(&self, _shard: &RestoredShard, _place: &Path) -> Result<(), EngineError> {
         Ok(())
+    }
+
+    /// The same for the merged eventual keys. Returns whether this node has them.
+    fn adopt_guests(&self, _place: &Path) -> Result<bool, EngineError> {
+        Ok(false)
     }
 
     fn shard(
@@ -203,7 +209,7 @@ struct Filled {
 }
 
 /// Opens the engines of a restore. They share one memory budget, however many they are.
-struct Engines {
+pub(crate) struct Engines {
     dir: PathBuf,
     resources: Resources,
 }
@@ -214,12 +220,17 @@ impl Engines {
         Engines { dir, resources: Resources::new(limits) }
     }
 
+    /// Engines that share the budget of a running node's.
+    pub(crate) fn within(dir: PathBuf, resources: Resources) -> Self {
+        Engines { dir, resources }
+    }
+
     /// Those of another folder, with the same budget.
-    fn beside(&self, dir: PathBuf) -> Self {
+    pub(crate) fn beside(&self, dir: PathBuf) -> Self {
         Engines { dir, resources: self.resources.clone() }
     }
 
-    fn open(&self, group: GroupId) -> Result<AnyEngine, EngineError> {
+    pub(crate) fn open(&self, group: GroupId) -> Result<AnyEngine, EngineError> {
         let resources = self.resources.clone();
         let options = EngineOptions { resources, ..EngineOptions::default() };
         LsmEngine::open(self.path_of(group), options).map(AnyEngine::from)
@@ -480,7 +491,7 @@ fn write_replicas(
     Ok(())
 }
 
-/// The eventual keys whose home a node is; none if the cluster has no such keys.
+/// The eventual keys whose home a node is; none if the cluster has no such keys, or they are in their place already.
 fn merge_guests(
     directory: &Directory,
     node: NodeId,
@@ -488,6 +499,9 @@ fn merge_guests(
     engines: &Engines,
 ) -> Result<Option<AnyEngine>, RestoreError> {
     let Some(keys) = directory.eventual() else { return Ok(None) };
+    if source.adopt_guests(&engines.path_of(eventual::EVENTUAL))? {
+        return Ok(None);
+    }
     let merge: MergeGuest<'_> = &|engine, chunks| {
         eventual::restore(engine, (keys, node), &mut std::iter::once(chunks), &pause)
     };
@@ -506,7 +520,7 @@ pub(crate) fn pause() {
     thread::sleep(Duration::from_millis(1));
 }
 
-fn not_written(error: io::Error) -> EngineError {
+pub(crate) fn not_written(error: io::Error) -> EngineError {
     EngineError::Io { action: "write", what: "the data directory".into(), why: error.to_string() }
 }
 

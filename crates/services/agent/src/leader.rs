@@ -53,7 +53,9 @@ pub(crate) fn start(agent: &Arc<Agent>, serves: bool) {
 
 fn start_view(agent: &Arc<Agent>) {
     follower::start(agent.clone());
-    agent.node().spawn("registry duties", lead(agent.clone()));
+    if !agent.node().is_standby() {
+        agent.node().spawn("registry duties", lead(agent.clone()));
+    }
 }
 
 async fn follow_leadership(agent: Arc<Agent>, mut has_view: bool) {

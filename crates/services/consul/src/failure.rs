@@ -101,7 +101,9 @@ impl From<Error> for ConsulError {
                 ConsulError::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())
             }
             Error::NoSpace => ConsulError::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string()),
-            Error::Fenced => ConsulError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+            Error::Fenced | Error::OnlyStale => {
+                ConsulError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+            }
             Error::Store(StoreError::UserEmpty) => ConsulError::no_token(),
             Error::Store(StoreError::TooManyOperations) => ConsulError::new(
                 StatusCode::PAYLOAD_TOO_LARGE,

@@ -306,6 +306,11 @@ impl Service {
             Call::Write(write) if write.new_feature().is_some() => true,
             Call::Read(_, options) | Call::Lookup(_, options) | Call::AclRead(_, options) => {
                 match options.consistency {
+                    Consistency::Linearizable | Consistency::Bounded
+                        if self.agent.node().is_standby() =>
+                    {
+                        return Err(quorate_root::error::Error::OnlyStale.into());
+                    }
                     Consistency::Linearizable => true,
                     Consistency::Bounded => self.agent.leadership().borrow().leader.is_none(),
                     Consistency::Stale => false,

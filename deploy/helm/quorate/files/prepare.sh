@@ -98,6 +98,10 @@ for folder in /var/lib/quorate "$QUORATE_DATA_DIR"; do
     exit 1
   fi
 done
+# A member of a standby keeps its first settings, also if the others were promoted and have grown meanwhile.
+if [ ! -e "$QUORATE_DATA_DIR/IDENTITY" ] && [ -e "$QUORATE_CONFIG_FILE" ]; then
+  if [ -e "$QUORATE_DATA_DIR/standby/record" ] || [ -e "$QUORATE_DATA_DIR/standby/succession" ]; then exit 0; fi
+fi
 if [ ! -e "$QUORATE_DATA_DIR/IDENTITY" ]; then
   rm -f "$secured"
   until find_place; do
@@ -107,7 +111,7 @@ if [ ! -e "$QUORATE_DATA_DIR/IDENTITY" ]; then
 fi
 # A restored volume has only the data directory.
 [ -e "$QUORATE_CONFIG_FILE" ] || write_config new ""
-# A standby gets its users from the archive, and takes no login before it is promoted.
+# A standby gets its users from the archive.
 if [ -n "${QUORATE_STANDBY_OF:-}" ] && [ ! -e "$QUORATE_DATA_DIR/IDENTITY" ]; then exit 0; fi
 if [ "$SCHEME" = https ] && [ ! -e "$secured" ]; then
   needs_login ask_others || enable_authentication

@@ -839,6 +839,14 @@ pub struct SetArchiveRequest {
     /// Only releases the fence, if it still has this id and this point.
     #[prost(message, optional, tag = "16")]
     pub release_fence: ::core::option::Option<Fence>,
+    /// The name of the standby that the cluster becomes. Without `switch_to`, its timeline must have ended.
+    #[prost(string, tag = "17")]
+    pub own_name: ::prost::alloc::string::String,
+    /// With `switch_to`: the random number of the archive that the standby follows, and its timeline.
+    #[prost(uint64, tag = "18")]
+    pub followed_owner: u64,
+    #[prost(uint64, tag = "19")]
+    pub followed_timeline: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ArchiveRequest {
@@ -916,6 +924,9 @@ pub struct ArchiveResponse {
     /// Set while the cluster takes no writes.
     #[prost(message, optional, tag = "27")]
     pub fence: ::core::option::Option<Fence>,
+    /// Set if the node is a member of a standby.
+    #[prost(message, optional, tag = "28")]
+    pub standby: ::core::option::Option<StandbyState>,
 }
 /// Why a cluster takes no writes: a standby takes its place.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -931,6 +942,43 @@ pub struct Fence {
     /// The standby has each write that was acknowledged before this time.
     #[prost(uint64, tag = "4")]
     pub complete_until_ms: u64,
+    /// The name of the standby that the cluster becomes, if it becomes one.
+    #[prost(string, tag = "5")]
+    pub own_name: ::prost::alloc::string::String,
+    /// The writes that this cluster has and the promoted one lacks, in words. They count only if `knows_unreplicated` is set.
+    #[prost(string, repeated, tag = "6")]
+    pub unreplicated: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "7")]
+    pub knows_unreplicated: bool,
+}
+/// How far one member of a standby is.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbyState {
+    /// The standby's name, and the archive's URL.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub timeline: u64,
+    /// The last restore point that the member has applied whole; 0 without any.
+    #[prost(uint64, tag = "4")]
+    pub point: u64,
+    /// That point has each write that was acknowledged before this time.
+    #[prost(uint64, tag = "5")]
+    pub complete_until_ms: u64,
+    /// The age of that point, or the wait for the first one.
+    #[prost(uint64, tag = "6")]
+    pub lag_ms: u64,
+    #[prost(uint64, tag = "7")]
+    pub delay_ms: u64,
+    #[prost(uint64, tag = "8")]
+    pub interval_ms: u64,
+    #[prost(bool, tag = "9")]
+    pub is_late: bool,
+    /// Why the member's last attempt has failed.
+    #[prost(string, tag = "10")]
+    pub error: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpeningsRequest {}

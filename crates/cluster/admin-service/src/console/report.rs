@@ -60,6 +60,7 @@ pub(super) async fn of(
         "troubles": troubles,
         "open": Vec::from_iter(openings.iter().map(opening)),
         "backup": archive.is_on.then(|| backup(&archive)),
+        "standby": archive.standby.as_ref().map(standby),
         "members": Vec::from_iter(members.iter().map(|it| member(console, it, now))),
         "keyspaces": (!is_pending).then(|| Vec::from_iter(health.keyspaces.iter().map(|it| keyspace(endpoints, it)))),
         "replica_sets": replica_sets(&directory),
@@ -87,6 +88,18 @@ fn backup(it: &wire::ArchiveResponse) -> Value {
         "is_encrypted": it.is_encrypted,
         "error": it.error,
         "warnings": it.warnings,
+    })
+}
+
+fn standby(it: &wire::StandbyState) -> Value {
+    json!({
+        "url": it.url,
+        "timeline": it.timeline,
+        "point": it.point,
+        "lag_ms": it.lag_ms,
+        "delay_ms": it.delay_ms,
+        "is_late": it.is_late,
+        "error": it.error,
     })
 }
 

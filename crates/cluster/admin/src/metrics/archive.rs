@@ -1,4 +1,4 @@
-//! The metrics of the continuous backup. A cluster without an archive has none.
+//! The metrics of the continuous backup. A cluster without an archive has none, and a standby has its own.
 
 use std::fmt;
 
@@ -14,6 +14,9 @@ pub(super) struct ArchiveMetrics(pub(super) wire::ArchiveResponse);
 impl Collector for ArchiveMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let state = &self.0;
+        if let Some(standby) = &state.standby {
+            return encode_standby(standby, &mut encoder);
+        }
         if !state.is_on {
             return Ok(());
         }
@@ -49,4 +52,37 @@ impl Collector for ArchiveMetrics {
         let help = "Bytes of data that this node has written to the archive";
         counter(&mut encoder, "quorate_backup_uploaded_bytes", help, state.uploaded_bytes)
     }
+}
+
+fn encode_standby(state: &wire::StandbyState, encoder: &mut DescriptorEncoder) -> fmt::Result {
+    for (name, help, value) in [
+        (
+            "quorate_standby_lag_seconds",
+            "The age of the last restore point that this member of a standby has applied, or the wait for the first one",
+            state.lag_ms / 1000,
+        ),
+        (
+            "quorate_standby_delay_seconds",
+            "For how long this member stays behind on purpose",
+            state.delay_ms.div_ceil(1000),
+        ),
+        (
+            "quorate_standby_interval_seconds",
+            "The time between two restore points of its archive",
+            state.interval_ms.div_ceil(1000),
+        ),
+        (
+            "quorate_standby_point",
+            "The number of the last restore point that this member has applied",
+            state.point,
+        ),
+        (
+            "quorate_standby_failing",
+            "1 if this member's last attempt to follow the archive has failed",
+            (!state.error.is_empty()).into(),
+        ),
+    ] {
+        gauge(encoder, name, help, value as i64)?;
+    }
+    Ok(())
 }

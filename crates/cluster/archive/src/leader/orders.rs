@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_core::{SortedMap, SortedSet};
 use quorate_multiraft::directory::Directory;
+use quorate_multiraft::{FIRST_INDEX, ROOT};
 
 use super::{ArchiveLeader, POLL_EVERY};
 use crate::ChainId;
@@ -102,16 +103,33 @@ impl ArchiveLeader<'_> {
             self.end_broken_tracks(&wanted);
         }
         let (orders, terms) = self.plan_bases(&wanted);
+        let from_first_entry = self.chains_from_first_entry();
         for upload in self.send(orders, Operation::UploadBases).await.0 {
             for span in &upload.spans {
                 let term = terms.get(&upload.node).copied().unwrap_or(0);
-                let new = Track { term, start: span.last, end: span.last, ..Track::default() };
-                self.tracks.open.entry(chain_id(span.group, upload.node)).or_insert(new).upload =
-                    Some(upload.id);
+                let id = chain_id(span.group, upload.node);
+                let has_first_entries = from_first_entry.contains(&id);
+                let end = if has_first_entries { FIRST_INDEX.0 } else { span.last };
+                let new =
+                    Track { term, start: span.last, end, has_first_entries, ..Track::default() };
+                self.tracks.open.entry(id).or_insert(new).upload = Some(upload.id);
             }
             self.uploads.push(upload);
         }
         self.order_hashes().await;
+    }
+
+    /// After a planned switch, the old cluster has the first states of the shards. It needs no base if it gets all entries.
+    fn chains_from_first_entry(&self) -> SortedSet<ChainId> {
+        if !self.settings.keeps_first_entries || self.tracks.point.head.number > 0 {
+            return SortedSet::new();
+        }
+        let reports = self.roster.reports();
+        let of_shards = reports.0.iter().filter(|it| it.id.1 == 0 && it.id.0 != ROOT.0);
+        of_shards
+            .filter(|it| it.leads() && it.position.first <= FIRST_INDEX.0 + 1)
+            .map(|it| it.id)
+            .collect()
     }
 
     /// Has the reported entries uploaded. Returns false if a later round may get more of them.

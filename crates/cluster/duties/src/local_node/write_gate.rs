@@ -1,4 +1,4 @@
-//! Keeps the clients of a fenced cluster from writing.
+//! Keeps the clients of a fenced cluster or of a standby from writing.
 //!
 //! | the gate is | a new write | a write in flight |
 //! |---|---|---|
@@ -20,6 +20,8 @@ use crate::LocalNode;
 const OPEN: u8 = 0;
 const CLOSED: u8 = 1;
 const SEALED: u8 = 2;
+/// The gate of a standby is closed for as long as its process runs.
+const OF_STANDBY: u8 = 3;
 
 /// See the module. Each keyspace's client knows which of its requests are writes.
 #[derive(Debug, Default)]
@@ -31,6 +33,12 @@ impl LocalNode {
     pub fn write_gate(&self) -> &WriteGate {
         &self.shared.write_gate
     }
+
+    /// Whether this node is a member of a [standby](crate::standby).
+    #[inline]
+    pub fn is_standby(&self) -> bool {
+        self.write_gate().0.load(SeqCst) == OF_STANDBY
+    }
 }
 
 impl WriteGate {
@@ -38,8 +46,15 @@ impl WriteGate {
     pub fn follow(&self, directory: &Directory) {
         match directory.catalog().write_fence() {
             Some(_) => _ = self.0.fetch_max(CLOSED, SeqCst),
-            None => self.0.store(OPEN, SeqCst),
+            None => {
+                _ = self.0.fetch_update(SeqCst, SeqCst, |it| (it != OF_STANDBY).then_some(OPEN))
+            }
         }
+    }
+
+    /// Makes the node a member of a standby, before any of its tasks runs.
+    pub fn close_for_standby(&self) {
+        self.0.store(OF_STANDBY, SeqCst);
     }
 
     /// Seals the gate, unless it is open. Returns whether it is sealed.
@@ -110,5 +125,8 @@ mod tests {
         assert_eq!(gate.acknowledge(false, Ok(())), Ok(()));
         gate.follow(&Directory::default());
         assert!(!gate.is_closed() && !gate.is_sealed());
+        gate.close_for_standby();
+        gate.follow(&Directory::default());
+        assert!(gate.is_closed());
     }
 }

@@ -112,11 +112,6 @@ impl Directory {
         (next, restored)
     }
 
-    /// Gives a shard of a restored directory other nodes, before any cluster has that directory.
-    pub fn place_restored(&mut self, group: GroupId, nodes: &SortedSet<NodeId>) {
-        self.change_shard(group, &mut |shard| shard.nodes = nodes.iter().map(|it| it.0).collect());
-    }
-
     /// The slots and partitions that are neither among the states nor left out, in words.
     pub fn lost(&self, states: &[StateInfo], left_out: &ArchiveOmissions) -> Vec<String> {
         let wants_slots = !left_out.contains(Kind::SLOTS, SLOT_KEYSPACE);

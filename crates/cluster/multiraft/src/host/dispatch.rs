@@ -249,7 +249,7 @@ impl Context<'_> {
         }
     }
 
-    pub(super) fn signal(&mut self, owners: &mut Owners<'_>, signal: &Signal) {
+    pub(crate) fn signal(&mut self, owners: &mut Owners<'_>, signal: &Signal) {
         self.apply_deferred(owners);
         owners.iter_mut().for_each(|owner| owner.signal(signal.clone(), self));
     }

@@ -63,7 +63,11 @@ impl Context<'_> {
         let needs_loops = self.host.needs_loops();
         let has_slots = !directory.is_empty();
         let lacks_layout = needs_loops && self.host.layout.is_none();
-        if !has_root || lacks_layout || directory_version < version_min {
+        if !has_root
+            || lacks_layout
+            || self.host.is_between_points()
+            || directory_version < version_min
+        {
             return Votes { missing: vec![ROOT], directory_version, needs_loops, has_slots };
         }
         let (mut here, mut elsewhere) = (SortedSet::new(), SortedSet::new());

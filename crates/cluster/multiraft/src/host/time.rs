@@ -53,10 +53,10 @@ impl Host {
         is_known.then(|| clock.now())
     }
 
-    /// The time at which the data stands still, while a restored cluster holds time. Cluster time goes on meanwhile.
+    /// The time at which the data stands still, in a standby and while a restored cluster holds time. Cluster time goes on.
     #[inline]
     pub fn held_time(&self) -> Option<UnixMillis> {
-        self.directory.catalog().held_time()
+        self.point_time().or_else(|| self.directory.catalog().held_time())
     }
 
     /// Whether the loop has no directory. If it has data nevertheless, it cannot tell whether time is held.

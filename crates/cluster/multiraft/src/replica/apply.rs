@@ -65,6 +65,11 @@ impl Replica {
             cx.host.deferrals.release(deferred.bytes);
         }
         self.is_throttled = false;
+        if self.mirror.is_some() {
+            // Its own entries change no state. Root reads them from the log.
+            self.applied = self.raft.commit();
+            return self.give_up_committed(self.applied);
+        }
         if !self.raft.needs_snapshot() {
             let (config, base) = (&self.config.raft, self.raft.log().base().index);
             config.assert(self.applied <= self.raft.commit(), "an applied entry is committed");

@@ -50,7 +50,7 @@ impl Replica {
 
     /// Whether no other replica can repair this one.
     pub fn is_only_copy(&self) -> bool {
-        self.raft.membership().is_only_voter(self.config.raft.me)
+        self.mirror.is_none() && self.raft.membership().is_only_voter(self.config.raft.me)
     }
 
     /// Whether the replica serves beside damage that no other replica can repair.

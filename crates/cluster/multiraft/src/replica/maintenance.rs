@@ -59,6 +59,15 @@ impl Maintenance {
         self.unwritten.as_ref()
     }
 
+    pub(super) fn durable(&self) -> Index {
+        self.durable
+    }
+
+    /// The state has changed without an entry of the replica's own log.
+    pub(super) fn note_activity(&mut self) {
+        self.quiet_for = 0;
+    }
+
     pub(super) fn shrink(&mut self) {
         self.notes.shrink_to_fit();
     }
@@ -93,7 +102,8 @@ impl Replica {
 
     /// Flushes the state now, at an occasion that all members have at about the same time.
     pub fn flush(&mut self) {
-        (self.maintenance.flushed, self.maintenance.is_staggered) = (self.applied, false);
+        (self.maintenance.flushed, self.maintenance.is_staggered) =
+            (self.applied_to_state(), false);
         self.state.commit(None);
         self.state.flush();
     }
@@ -109,8 +119,13 @@ impl Replica {
         cx.host.limit_backlog(self.group, &mut self.raft);
     }
 
+    /// The last entry of the log that a flush makes needless. A mirror needs its whole log at each start.
+    fn applied_to_state(&self) -> Index {
+        if self.mirror.is_some() { self.maintenance.durable } else { self.applied }
+    }
+
     fn flush_and_compact(&mut self, cx: &mut Context<'_>) {
-        let applied = self.applied();
+        let applied = self.applied_to_state();
         let batch = self.state.commit(None);
         if self.maintenance.notes.back().is_none_or(|(newest, ..)| *newest < batch) {
             self.maintenance.notes.push_back((batch, applied, self.memory.applied_bytes()));
@@ -176,7 +191,7 @@ impl Replica {
         if self.failed.is_some() || self.state.is_retained() {
             return;
         }
-        let (durable, applied) = (self.maintenance.durable, self.applied());
+        let (durable, applied) = (self.maintenance.durable, self.applied_to_state());
         let is_written = self
             .with_raft(cx, |raft, config, out| raft.write_again(config, durable, bytes_max, out));
         let is_flushing = self.maintenance.flushed > durable;

@@ -60,6 +60,8 @@ pub struct Forward {
     pub term: u64,
     /// Whether the log is to record this write, so that other replicas can answer an [`Inquiry`].
     pub is_recorded: bool,
+    /// In a standby: the [restore point](crate::Host::point_time) that the receiver must have.
+    pub point: Option<quorate_core::UnixMillis>,
     /// The command, encoded.
     pub command: Bytes,
 }
@@ -239,6 +241,7 @@ mod tests {
                 group,
                 term,
                 is_recorded: false,
+                point: None,
                 command: Bytes::new(),
             };
             let arrival = taken.look_up(NodeId(1), &forward);

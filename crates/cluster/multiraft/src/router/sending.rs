@@ -193,6 +193,9 @@ impl Shards {
 
     /// The node for the next attempt; none if the request is to wait.
     fn choose(&self, id: u64, group: GroupId, open: &Open, host: &Host) -> Option<Leader> {
+        if host.is_between_points() {
+            return None;
+        }
         let (me, needs_leader) = (self.config.raft.me, open.access != Access::AnyReplica);
         // A stopping leader may be gone before it answers, so a write waits for the next one.
         let leader = self.leader_of(group, host).filter(|it| {
@@ -220,7 +223,8 @@ impl Shards {
     fn forward(&mut self, id: u64, host: &mut Host) {
         let interval = self.request_interval();
         let settled_below = self.router.open.keys().next().copied().unwrap_or(id);
-        let Some(Open { command, attempt: Some(attempt), .. }) = self.router.open.get_mut(&id)
+        let Some(Open { command, access, attempt: Some(attempt), .. }) =
+            self.router.open.get_mut(&id)
         else {
             return;
         };
@@ -234,6 +238,8 @@ impl Shards {
             group: attempt.group,
             term: attempt.to.term,
             is_recorded: attempt.recorded_after.is_some(),
+            // A request for any replica names the state that it needs.
+            point: host.point_time().filter(|_| *access != Access::AnyReplica),
             command: self.model.encode_command(command),
         };
         let timeouts = quorate_raft::Config::timeouts_for(forward.command.len());

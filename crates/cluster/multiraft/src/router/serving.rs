@@ -36,6 +36,7 @@ impl Shards {
     /// Whether the replica here can execute a command now.
     pub fn can_serve(&self, group: GroupId, access: Access) -> bool {
         let replica = self.get(group).filter(|_| !self.replaced.contains(&group));
+        let replica = replica.filter(|it| !it.is_between_points());
         replica.filter(|it| it.why_unusable().is_none()).is_some_and(|it| match access {
             // A leader that is removing itself would not learn the outcome.
             Access::Write => {
@@ -57,7 +58,9 @@ impl Shards {
             self.get(group).is_some_and(|it| it.raft.is_transferring_leadership())
                 && host.directory().shard(group).is_some_and(|it| it.nodes().all(|node| node != me))
         };
-        self.can_serve(group, access) && !(access == Access::Write && is_leaving())
+        self.can_serve(group, access)
+            && !host.is_between_points()
+            && !(access == Access::Write && is_leaving())
     }
 
     /// Whether a shard's only replica is here, can execute a command now, and has applied all that is committed.
@@ -256,6 +259,18 @@ impl Shards {
             // The answer to a request that is being executed will follow.
             Relay::Forward(Forward { id, run, .. }) | Relay::Inquiry(Inquiry { id, run, .. })
                 if self.router.executing.contains(&(from, run, id)) => {}
+            // The sender may combine this reply with those of other shards, so all must be of its restore point.
+            Relay::Forward(Forward { id, run, group, term, point: point @ Some(_), .. })
+                if point != cx.host.point_time()
+                    || !self.may_take(group, Access::Read, cx.host) =>
+            {
+                self.tell(
+                    group,
+                    (from, run, id),
+                    Outcome::NotLeader { leader: None, term },
+                    cx.host,
+                );
+            }
             Relay::Forward(forward) => {
                 if let Err(outcome) = self.on_forward(from, &forward) {
                     self.tell(forward.group, (from, forward.run, forward.id), outcome, cx.host);

@@ -80,6 +80,14 @@ impl Shards {
         let own = self
             .get(group)
             .and_then(|it| Some(Leader { node: it.leader()?, term: it.raft.term().0 }));
+        if self.config.is_standby {
+            // Each mirror leads a group of its own, so their terms say nothing.
+            let is_usable = self.get(group).is_some_and(|it| it.why_unusable().is_none());
+            let me = self.config.raft.me;
+            return own
+                .filter(|_| is_usable)
+                .or(host.leaders.get(group).filter(|it| it.node != me));
+        }
         own.into_iter().chain(host.leaders.get(group)).max_by_key(|leader| leader.term)
     }
 
@@ -112,6 +120,9 @@ impl Shards {
             peer.iter()
                 .filter(|it| !shard.is_at(***it))
                 .for_each(|it| self.announce(group, **it, host));
+            if self.config.is_standby {
+                continue;
+            }
             if !replica.raft.membership().members.keys().copied().eq(shard.nodes()) {
                 // A leader with an older directory may have changed the members.
                 self.wake(group);

@@ -33,7 +33,7 @@ use crate::{Context, Fill, Host, Notice, Opened};
 pub const FIRST_INDEX: Index = Index(1);
 
 /// How many partitions are removed in one step. Each takes a sync, and a dropped keyspace must not hold up heartbeats.
-const PARTITIONS_REMOVED_MAX: usize = 8;
+pub(super) const PARTITIONS_REMOVED_MAX: usize = 8;
 
 /// The marker of a shard's first state.
 pub fn first_marker(membership: Arc<Membership>) -> Vec<u8> {
@@ -131,6 +131,9 @@ impl Shards {
     }
 
     pub(super) fn follow_directory(&mut self, cx: &mut Context<'_>) {
+        if self.config.is_standby {
+            return self.follow_point(cx);
+        }
         let directory = cx.host.directory().clone();
         self.unread = None;
         self.follow_recoveries(&directory, cx);
@@ -215,7 +218,11 @@ impl Shards {
     }
 
     /// Starts a replica from before the node's start, if there is one.
-    fn recover(&mut self, group: GroupId, cx: &mut Context<'_>) -> Result<(), EngineError> {
+    pub(super) fn recover(
+        &mut self,
+        group: GroupId,
+        cx: &mut Context<'_>,
+    ) -> Result<(), EngineError> {
         let Some((volume, log)) = self.volumes.inventory().unclaimed.remove(&group) else {
             return Ok(());
         };
@@ -243,13 +250,13 @@ impl Shards {
         mut durable: raft::Durable,
         cx: &mut Context<'_>,
     ) {
-        set_incarnation(
-            opened.state.marker(),
-            self.config.raft.me,
-            cx.host.root().incarnation,
-            cx.host.root().run,
-            &mut durable,
-        );
+        if self.config.is_standby {
+            // A mirror is alone in its group and logs no command, so it needs nothing of its earlier runs.
+            durable = raft::Durable::default();
+        } else {
+            let (me, root) = (self.config.raft.me, cx.host.root());
+            set_incarnation(opened.state.marker(), me, root.incarnation, root.run, &mut durable);
+        }
         cx.host.releases.begin(group);
         let mut replica = self.model.recover(group, self.config.clone(), durable, opened, cx);
         replica.has_space_alarm = self.space.is_used_up(&replica.raft);
@@ -297,6 +304,12 @@ impl Shards {
         let dropped = inventory.unclaimed.extract_if(.., |group, _| is_useless(group));
         former.extend(dropped.map(|(group, (volume, _))| (group, volume)));
         drop(inventory);
+        self.remove_volumes(former, cx);
+        self.volumes.inventory().factory.forget(&|group| directory.was_dropped(group));
+        self.router.forget_dropped(directory, groups);
+    }
+
+    pub(super) fn remove_volumes(&mut self, former: Vec<(GroupId, Opaque)>, cx: &mut Context<'_>) {
         for (group, volume) in former {
             // The tombstone comes first: without it, the log must still have all that this replica has promised.
             self.volumes.inventory().factory.remove(group, volume);
@@ -305,8 +318,6 @@ impl Shards {
             self.leadership.remove(&group);
             self.give_up_accepted(group, cx);
         }
-        self.volumes.inventory().factory.forget(&|group| directory.was_dropped(group));
-        self.router.forget_dropped(directory, groups);
     }
 }
 

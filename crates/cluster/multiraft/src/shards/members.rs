@@ -55,6 +55,9 @@ impl Shards {
 
     /// Takes the next step towards the wanted members, if the shard is led from here. Returns whether there is more to do.
     pub(super) fn change_members(&mut self, group: GroupId, cx: &mut Context<'_>) -> bool {
+        if self.config.is_standby {
+            return false;
+        }
         let directory = cx.host.directory().clone();
         let Some(replica) =
             self.get(group).filter(|it| it.raft.is_leader() && !self.is_behind(cx.host))

@@ -53,6 +53,9 @@ struct WireForward {
     command: Bytes,
     #[prost(bool, tag = "7")]
     is_recorded: bool,
+    /// Since level 21.
+    #[prost(uint64, optional, tag = "8")]
+    point_ms: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -105,6 +108,7 @@ impl From<&Relay> for WireRelay {
                 group: forward.group.0,
                 term: forward.term,
                 is_recorded: forward.is_recorded,
+                point_ms: forward.point.map(|it| it.0),
                 command: forward.command.clone(),
             }),
             &Relay::Inquiry(Inquiry { id, run, group, term, recorded_after }) => {
@@ -148,6 +152,7 @@ pub(super) fn relay(relay: WireRelay) -> Option<Relay> {
             group: GroupId(forward.group),
             term: forward.term,
             is_recorded: forward.is_recorded,
+            point: forward.point_ms.map(quorate_core::UnixMillis),
             command: forward.command,
         }),
         WireRelayKind::Inquiry(WireInquiry { id, run, group, term, recorded_after }) => {

@@ -185,6 +185,7 @@ fn relay() -> impl Strategy<Value = Relay> {
             |([id, run, settled_below, term], group, command)| {
                 let group = GroupId(group);
                 Relay::Forward(Forward {
+                    point: None,
                     id,
                     run,
                     settled_below,

@@ -43,6 +43,7 @@ fn configs(plan: &Plan, mutants: Mutants, outage: &Outage) -> Vec<(Config, Disk,
             log_bytes_max: 8 << 10,
             quota_bytes: None,
             deferral: None,
+            is_standby: false,
         };
         (config, Disk::default(), outage.clone())
     };

@@ -199,6 +199,9 @@ impl Declarations<'_> {
 
     pub(super) async fn change(&self, change: DeclarationStep) -> Result<(), Value> {
         self.client.change(change).await.map_err(|error| match error {
+            PrefixChangeError::Node(error @ quorate_redis_eventual::Error::Fenced) => {
+                answer::unavailable(&Unavailable::from(error))
+            }
             PrefixChangeError::Node(error) => unfinished(error),
             refusal => Value::error(format!("ERR {refusal}")),
         })

@@ -216,7 +216,8 @@ impl NodeKeyspace {
             }
             let (client, gate) = (SlotsClient(&self.client), self.client.write_gate());
             let is_write = fence::is_write(&command);
-            if is_write && gate.is_closed() {
+            // A standby has no log for messages, watches and scripts either.
+            if gate.is_closed() && (is_write || (self.client.is_standby() && !command.is_read())) {
                 return Err(Error::Fenced.into());
             }
             let may_acknowledge = is_write || fence::gives_verdict(&command);

@@ -34,9 +34,6 @@ impl ArchivedGroups for EventualHost {
 
 /// Rebuilds one member's keys in an empty scratch engine. Returns a view whose chunks [`restore`](crate::restore) takes.
 ///
-/// With [`GroupHistory::after`] it goes on in an engine of an earlier replay. That engine may have some of the records already,
-/// because no record reads what it replaces.
-///
 /// # Errors
 /// If the base or the records cannot be read, are damaged, or cannot be written.
 pub fn replay_archived(

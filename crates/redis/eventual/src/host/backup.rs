@@ -151,7 +151,7 @@ pub(super) fn view_of(engine: &AnyEngine, info: StateInfo) -> Exported {
     )
 }
 
-pub(super) fn await_disk(engine: &mut AnyEngine, pause: &dyn Fn()) -> Result<(), EngineError> {
+pub(crate) fn await_disk(engine: &mut AnyEngine, pause: &dyn Fn()) -> Result<(), EngineError> {
     while engine.size().unflushed_bytes > UNFLUSHED_BYTES_MAX {
         engine.flush();
         engine.poll()?;
@@ -161,7 +161,7 @@ pub(super) fn await_disk(engine: &mut AnyEngine, pause: &dyn Fn()) -> Result<(),
 }
 
 /// The batches of a state. The caller stops at the first error.
-pub(super) fn batches(
+pub(crate) fn batches(
     mut chunks: ChunkStream<'_>,
 ) -> impl Iterator<Item = Result<Vec<Element>, EngineError>> {
     let mut read = BytesMut::new();
@@ -190,7 +190,7 @@ fn take_batch(read: &mut BytesMut) -> Result<Option<Vec<Element>>, EngineError> 
     }
 }
 
-pub(super) fn damaged() -> EngineError {
+pub(crate) fn damaged() -> EngineError {
     EngineError::Io {
         action: "restore",
         what: "the eventual keys".into(),

@@ -53,7 +53,7 @@ impl KeyspaceSpec for EventualSpec {
             own.held_bytes_max = own.held_bytes_max.min(bytes);
             own.flushing_bytes_max = own.flushing_bytes_max.min(bytes as u64 / 3);
         }
-        let is_active = cx.host.is_home_of_guest() && !config.is_offline;
+        let is_active = cx.host.is_home_of_guest() && !config.is_offline && !config.is_standby;
         let (stored, engines) = (std::mem::take(&mut found.guest), found.engines.clone());
         Box::new(EventualHost::recover(own, is_active, stored, engines, found.synced, cx))
     }
@@ -163,11 +163,12 @@ impl KeyspaceHost for EventualHost {
 
     /// Activates the machine if the layout puts it into this loop.
     fn on_layout(&mut self, host: &Host) {
-        self.is_active = host.is_home_of_guest() && self.unread_record.is_none();
+        self.is_active =
+            host.is_home_of_guest() && self.unread_record.is_none() && !host.is_standby();
     }
 
     fn lacks_unsharded(&mut self, host: &Host) -> bool {
-        self.check_lacks_keys(host)
+        !host.is_standby() && self.check_lacks_keys(host)
     }
 
     fn unsharded_info(&self) -> Option<ReplicaInfo> {
@@ -175,7 +176,11 @@ impl KeyspaceHost for EventualHost {
     }
 
     fn unsharded_report(&self, host: &Host) -> Option<ReplicaReport> {
-        self.report(host)
+        match host.directory().eventual().filter(|_| host.is_standby()) {
+            // Each member of a standby has all keys of its point.
+            Some(keys) => Some(ReplicaReport::of_guest(keys.version, true, false)),
+            None => self.report(host),
+        }
     }
 
     fn export_unsharded(&self) -> Option<Exported> {

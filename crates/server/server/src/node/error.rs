@@ -154,9 +154,9 @@ pub enum ServerError {
         "this node has learned which behaviours of an earlier release its cluster keeps, and needs another start to apply them"
     )]
     MustStartAgain,
-    /// The node's data directory is no longer that of a standby. The configuration depends on that directory.
-    #[error("this node is promoted, and needs another start to serve")]
-    Promoted,
+    /// The node's place in a standby has changed, as the text says. Its configuration and its data depend on that.
+    #[error("this node {0}, and needs another start for that")]
+    RoleChanged(&'static str),
     /// The node cannot be a member of a standby.
     #[error(transparent)]
     Standby(#[from] crate::standby::StandbyError),

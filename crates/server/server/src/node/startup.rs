@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_admin_service::address_check::Whereabouts;
 use quorate_core::NodeId;
+use quorate_engine::Resources;
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::memory_size;
 use quorate_frontend::node_client::{NodeClient, Peering};
@@ -19,6 +20,7 @@ use quorate_loops::engines::{EngineResources, EnginesError};
 use quorate_loops::memory;
 use quorate_loops::memory::key_caches::{CacheSizer, KeyCaches};
 use quorate_loops::recovery::{self, draw_log_id};
+use quorate_node::event_loops::LoopLayout;
 use quorate_node::members::MemberInfo;
 use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node, levels};
 use quorate_plugin::PluginNeeds;
@@ -38,6 +40,7 @@ use crate::event_loops::{Setup, Threads};
 use crate::keyspaces::KEYSPACES;
 use crate::keyspaces::Keyspaces;
 use crate::node_identity::NodeIdentity;
+use crate::standby::ShardResources;
 use crate::{cluster_identity, founders, layout, member_dir, private_dir, wal_dir};
 
 /// How long a removed member may still be told of its removal.
@@ -116,8 +119,7 @@ pub(super) fn start(
     tasks::spawn("memory pressure", memory::pressure::relieve(caches, budget.clone()));
     let engines = [resources.of_root(), resources.of_slots()];
     tasks::spawn("memory of engines", memory::pressure::measure(engines, budget.clone()));
-    layout::migrate(data_dir, config, &node_config, &resources)?;
-    node_config.layout = layout::stored(data_dir)?;
+    node_config.layout = layout_of(data_dir, config, &node_config, &resources)?;
     let is_alone =
         |data_dir: &DataDir<DiskVfs>| recovery::is_alone(data_dir, &node_config, &resources);
     let recovered = recovery::recover(data_dir, &node_config, &metrics, &resources, &is_alone)?;
@@ -157,6 +159,7 @@ pub(super) fn start(
     let apis = needs.iter().filter(|it| it.has_connections).count();
     let connections_max = open_files::for_clients(files_max, peers * loops) / apis;
 
+    let of_shards = resources.of_slots();
     let mut threads = Threads::new(Setup {
         data_loops: config.data_loops,
         wal_dir: config.wal_dir.clone(),
@@ -175,7 +178,7 @@ pub(super) fn start(
         .with_memory(budget)
         .with_mutants(config.mutants)
         .with_peers(peering);
-    client.write_gate().follow(driver.node().directory());
+    take_role(&client, config, driver.node(), of_shards);
     client.set_repair_rate(driver.node().host().repair_rate.clone());
     client.set_shard_elections(driver.node().host().shard_elections.clone());
     let started = StartedNode {
@@ -191,6 +194,30 @@ pub(super) fn start(
         callers,
     };
     Ok((driver, threads, started))
+}
+
+/// The layout of the event loops, once the data directory has it.
+fn layout_of(
+    data_dir: &mut DataDir<DiskVfs>,
+    config: &Config,
+    node_config: &node::Config,
+    resources: &EngineResources,
+) -> Result<Option<LoopLayout>, ServerError> {
+    if config.standby.is_on() {
+        // One event loop goes from one restore point to the next in one step.
+        return Ok(Some(LoopLayout::Uniform));
+    }
+    layout::migrate(data_dir, config, node_config, resources)?;
+    Ok(layout::stored(data_dir)?)
+}
+
+/// Closes the write gate of a fenced node or of a standby's member, before any task runs.
+fn take_role(client: &NodeClient, config: &Config, node: &Node, of_shards: Resources) {
+    client.write_gate().follow(node.directory());
+    if config.standby.is_on() {
+        client.write_gate().close_for_standby();
+        client.state::<ShardResources>().0.get_or_init(|| of_shards);
+    }
 }
 
 fn node_config(
@@ -214,7 +241,8 @@ fn node_config(
     raft.mutants = config.mutants;
     let mut node = node::Config::new(KEYSPACES, vec![DEFAULT_GROUP], raft);
     node.shards_sleep_after = Some(SLEEPS_AFTER);
-    node.deferral = Some(node::DeferralLimits::USUAL);
+    node.deferral = Some(node::DeferralLimits::USUAL).filter(|_| !config.standby.is_on());
+    node.is_standby = config.standby.is_on();
     node.has_clock_readings = true;
     (node.tick_catch_up, node.ends_leases_on_time) = (quorate_loops::TICK_CATCH_UP, true);
     node.flush_entries = config.snapshot_count;

@@ -95,7 +95,7 @@ pub(super) fn start(
     );
     quorate_archive::start(&client.local(), config.stores.clone(), &mut parts.peer_services);
     quorate_archive::limit_transfers(&client.local(), client.memory().bytes());
-    if let Some(wanted) = &config.archive {
+    if let Some(wanted) = config.archive.as_ref().filter(|_| !client.is_standby()) {
         quorate_admin_service::archive::follow_flags(client, wanted.clone());
     }
     let router = keyspaces.etcd.router(&node, &mut parts, port, backups);
@@ -185,6 +185,8 @@ fn host(
     NodeQuotas::start(&started.client);
     if identity.identity.origin == Origin::Restored {
         token_key::replace_restored_key(&started.client, token_key::system_key);
+    } else if started.client.is_standby() {
+        token_key::draw_standby_secret(&started.client);
     }
     let keeps_lease = keyspaces.needs().iter().any(|it| it.keeps_users_lease);
     let admits_alone = AdmitsAlone::default();

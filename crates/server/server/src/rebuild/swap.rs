@@ -20,6 +20,7 @@ const NEW_DATA: &str = "recovering";
 const SWAPPED: &str = "recovered";
 const IDENTITY: &str = "IDENTITY";
 const LOCK: &str = "LOCK";
+const RESTORING: &str = "RESTORING";
 /// Marks a directory whose replicas have gone into the rebuild of another.
 const SUPERSEDED: &str = "SUPERSEDED";
 /// Says how many other directories the last attempt has used.
@@ -111,7 +112,6 @@ pub(super) fn finish(data_dir: &Path) -> io::Result<bool> {
     if new.exists() {
         fs::create_dir_all(new.join(OLD_DATA))?;
         sync_dir(&new)?;
-        let is_data = |name: &str| DATA.contains(&name) || name.starts_with("loop-");
         move_entries(data_dir, &new.join(OLD_DATA), is_data)?;
         fs::rename(&new, &swapped)?;
         sync_dir(data_dir)?;
@@ -119,6 +119,19 @@ pub(super) fn finish(data_dir: &Path) -> io::Result<bool> {
     move_entries(&swapped, data_dir, |name| name != LOCK)?;
     fs::remove_dir_all(&swapped)?;
     sync_dir(data_dir).map(|()| true)
+}
+
+/// Moves a node's data into a folder, and marks the directory as one that a restore has begun in. It can be repeated.
+pub(crate) fn move_data(data_dir: &Path, to: &Path) -> io::Result<()> {
+    let lock = File::options().append(true).create(true).open(data_dir.join(LOCK))?;
+    lock.try_lock()?;
+    File::create(data_dir.join(RESTORING))?;
+    fs::create_dir_all(to)?;
+    move_entries(data_dir, to, is_data)
+}
+
+fn is_data(name: &str) -> bool {
+    DATA.contains(&name) || name.starts_with("loop-")
 }
 
 fn move_entries(from: &Path, to: &Path, is_moved: impl Fn(&str) -> bool) -> io::Result<()> {

@@ -38,7 +38,7 @@ pub fn drill(
         clear(&engines.dir)?;
     }
     let (directory, shards) = cluster.restored(&Membership::of_voters([ONLY_NODE]), true);
-    let replicas = ArchivedReplicas { cluster, scratch: of_root, followed: Default::default() };
+    let replicas = ArchivedReplicas { cluster, scratch: of_root };
     for shard in shards.iter().filter(|it| it.state.is_some()) {
         if shard.kind == Kind::TOPIC {
             let (mut folders, _) = open_partitions(&engines.dir)?;

@@ -97,11 +97,8 @@ impl WantedPart {
         let cluster = ClusterAtPoint::replay(&source, engines.open(DEFAULT_GROUP)?)?;
         let WantedPart::EtcdKeys(wanted) = self else {
             let restored = cluster.restored(&Membership::of_voters([ONLY_NODE]), false);
-            let replicas = ArchivedReplicas {
-                cluster,
-                scratch: engines.beside(scratch.join(SCRATCH)),
-                followed: Default::default(),
-            };
+            let replicas =
+                ArchivedReplicas { cluster, scratch: engines.beside(scratch.join(SCRATCH)) };
             return self.unpack_shards(&engines, &replicas.cluster.directory, &restored, &replicas);
         };
         let mut stores = Vec::new();

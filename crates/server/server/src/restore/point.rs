@@ -5,10 +5,9 @@
 
 use std::cell::Cell;
 use std::fs;
-use std::path::{Path, PathBuf};
 
-use quorate_archive::{Chain, ChainId, PointReader, PointSource, ReplayWaits, RestorePoint};
-use quorate_core::{NodeId, SortedMap};
+use quorate_archive::{Chain, PointReader, PointSource, ReplayWaits, RestorePoint};
+use quorate_core::NodeId;
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_keyspaces::exports::{
     BackupSummary, Volume, replay_guest, replay_partition, restore_partition, restored_members,
@@ -21,7 +20,6 @@ use quorate_node::directory::{Directory, Kind, RestoredShard, ShardEntry};
 use quorate_node::event_loops::{EventLoop, LoopLayout};
 use quorate_node::restore::{found_cluster, raise_revision, set_directory};
 use quorate_node::{DEFAULT_GROUP, GUEST};
-use quorate_raft::{Index, Membership};
 use tokio::runtime::Runtime;
 
 use super::{
@@ -57,15 +55,6 @@ pub struct PointRestore<'a> {
 pub(super) struct ArchivedReplicas<'a> {
     pub(super) cluster: ClusterAtPoint<'a>,
     pub(super) scratch: Engines,
-    /// The folders of the states that a standby has replayed up to the point.
-    pub(super) followed: SortedMap<ChainId, PathBuf>,
-}
-
-/// The cluster that begins with a point.
-pub(super) struct NewCluster {
-    pub(super) members: Membership,
-    pub(super) directory: Directory,
-    pub(super) shards: Vec<RestoredShard>,
 }
 
 impl PointRestore<'_> {
@@ -97,12 +86,7 @@ impl PointRestore<'_> {
             let scratch = engines.beside(config.data_dir.join(SCRATCH));
             let cluster = ClusterAtPoint::replay(&source, scratch.open(DEFAULT_GROUP)?)?;
             summary = BackupSummary::of_directory(&cluster.directory, cluster.omissions());
-            let raised_by = self.beginning.raised_by;
-            let new = NewCluster::of(&cluster, self.roles.membership(config), raised_by.is_none());
-            let chains = chains_at(&cluster, config.node, &new.directory, &new.shards);
-            needed_bytes.set(Some(replayed_bytes(&chains)));
-            let replicas = ArchivedReplicas { cluster, scratch, followed: SortedMap::new() };
-            replicas.write(new, (engines, config), raised_by, self.token_margin)
+            self.write(ArchivedReplicas { cluster, scratch }, engines, config, &needed_bytes)
         })?;
         Ok((restored, summary))
     }
@@ -124,69 +108,46 @@ impl PointRestore<'_> {
         }
         source.check_objects(&chains)
     }
-}
 
-impl NewCluster {
-    /// `keeps_history` says whether etcd's revision stays as it is.
-    pub(super) fn of(
-        cluster: &ClusterAtPoint<'_>,
-        members: Membership,
-        keeps_history: bool,
-    ) -> Self {
-        let (directory, shards) = cluster.restored(&members, keeps_history);
-        NewCluster { members, directory, shards }
-    }
-}
-
-impl ArchivedReplicas<'_> {
-    /// Writes this node's replicas, and returns the first state of root.
-    pub(super) fn write(
-        self,
-        NewCluster { members, directory, shards }: NewCluster,
-        (engines, config): (&Engines, &Config),
-        raised_by: Option<u64>,
-        token_margin: u64,
+    fn write(
+        &self,
+        replicas: ArchivedReplicas<'_>,
+        engines: &Engines,
+        config: &Config,
+        needed_bytes: &Cell<Option<u64>>,
     ) -> Result<Filled, RestoreError> {
-        let (cluster, level) = (&self.cluster, self.cluster.root.level());
+        let (cluster, raised_by) = (&replicas.cluster, self.beginning.raised_by);
+        let (members, level) = (self.roles.membership(config), cluster.root.level());
+        let (directory, shards) = cluster.restored(&members, raised_by.is_none());
+        needed_bytes.set(Some(replayed_bytes(&chains_at(
+            cluster,
+            config.node,
+            &directory,
+            &shards,
+        ))));
         let layout = LoopLayout::choose(level.0, &directory, config.data_loops)
             .unwrap_or(LoopLayout::Uniform);
-        let last_token = raised_token(&cluster.directory, &cluster.states, token_margin)?;
-        write_replicas(config, &directory, &layout, &shards, &self, last_token)?;
+        let last_token = raised_token(&cluster.directory, &cluster.states, self.token_margin)?;
+        write_replicas(config, &directory, &layout, &shards, &replicas, last_token)?;
         for (old, new) in ranges_at(config.node, &cluster.directory, &directory) {
             let EventLoop(number) = layout.of_shard(&directory, Kind::RANGES, new);
             let engines =
                 engines.beside(loop_dir(&config.data_dir, number).join(engines::DIRECTORY));
-            self.take_followed((old.group().0, 0), &engines.path_of(new.group()))?;
             let store = cluster.replay_range(engines.open(new.group())?, old)?;
             found_cluster(store, restored_members(new), raised_by)?.1.close()?;
             fs::File::open(&engines.dir).and_then(|dir| dir.sync_all()).map_err(not_written)?;
         }
-        let time = separation::data_time(&cluster.directory, cluster.source.point.head.start_ms);
-        let mut root = copy_root(self.cluster.root, engines)?;
-        clear(&self.scratch.dir)?;
+        let time = separation::data_time(&cluster.directory, self.point.head.start_ms);
+        let mut root = copy_root(replicas.cluster.root, engines)?;
+        clear(&replicas.scratch.dir)?;
         // The ledger must begin at the raised revision, as the ranges do.
         raise_revision(&mut root, raised_by)?;
         set_directory(&mut root, &directory, level)?;
         Ok(Filled { root: found_cluster(root, members, None)?, layout: Some(layout), time })
     }
-
-    /// Moves a standby's state of a chain to a place. Returns whether there is one.
-    fn take_followed(&self, id: ChainId, place: &Path) -> Result<bool, EngineError> {
-        let Some((from, parent)) = self.followed.get(&id).zip(place.parent()) else {
-            return Ok(false);
-        };
-        let moved = fs::create_dir_all(parent).and_then(|()| fs::rename(from, place));
-        moved.and_then(|()| crate::files::sync_dir(parent)).map_err(not_written)?;
-        Ok(true)
-    }
 }
 
 impl ReplicaSource for ArchivedReplicas<'_> {
-    fn adopt(&self, shard: &RestoredShard, place: &Path) -> Result<(), EngineError> {
-        let Some(state) = shard.state else { return Ok(()) };
-        self.take_followed((self.cluster.states[state].group, 0), place).map(drop)
-    }
-
     fn shard(
         &self,
         mut engine: AnyEngine,
@@ -214,11 +175,8 @@ impl ReplicaSource for ArchivedReplicas<'_> {
         for chain in guest_chains(self.cluster.source.point) {
             let engines =
                 self.scratch.beside(self.scratch.dir.join(format!("member-{:x}", chain.member)));
-            let mut history = self.cluster.source.history(chain.id())?;
-            if self.take_followed(chain.id(), &engines.path_of(GUEST))? {
-                history = history.after(Index(chain.state.applied));
-            }
             let mut scratch = engines.open(GUEST)?;
+            let history = self.cluster.source.history(chain.id())?;
             engine = merge(engine, replay_guest(&mut scratch, history)?.chunks())?;
             scratch.close()?;
             clear(&engines.dir)?;
@@ -236,7 +194,7 @@ fn ranges_at<'a>(
     old.ranges().iter().zip(new.ranges()).filter(|(_, new)| new.is_at(node)).collect()
 }
 
-pub(super) fn guest_chains(point: &RestorePoint) -> Vec<&Chain> {
+pub(crate) fn guest_chains(point: &RestorePoint) -> Vec<&Chain> {
     point.chains.values().filter(|it| it.state.group == GUEST.0).collect()
 }
 

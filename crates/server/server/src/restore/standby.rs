@@ -1,366 +1,259 @@
-//! The states of a standby's member: a restore that goes on from point to point, and is finished by the promotion.
+//! The restores of a standby, which begin with states that the node has already.
 //!
-//! | folder | content |
-//! |---|---|
-//! | `GROUP-MEMBER.NUMBER/GROUP` | the engine of a chain |
-//! | `GROUP-MEMBER.NUMBER/applied` | for a member's own chain, which has no marker: the last record that the engine has |
-//! | `partitions/GROUP` | a partition |
+//! | restore | from | to |
+//! |---|---|---|
+//! | the [promotion](Mirrors::promote) | the standby's mirrors | the data directory of the new cluster |
+//! | the [inheritance](inherit) | the replicas of a former source | mirrors with the first states of the new cluster |
 //!
-//! The groups are those of the source. An engine's folder gets a new number whenever it is opened, because the background work
-//! of an engine may outlast its handle.
+//! Both make hard links, and write only a few records. So their time does not depend on the size of a state, and an attempt that
+//! fails leaves the original states as they were.
 
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
-use quorate_archive::{ArchiveSettings, Chain, ChainId, PointSource, Promotion};
-use quorate_core::{GroupId, SortedMap, SortedSet, StableSort};
-use quorate_engine::{AnyEngine, Engine, EngineError};
-use quorate_keyspaces::exports::{Folders, Volume, replay_guest, replay_partition};
-use quorate_keyspaces::point::ClusterAtPoint;
-use quorate_loops::engines::{PARTITIONS, open_partitions};
+use quorate_archive::{ArchiveSettings, ChainId, PointSource, Promotion};
+use quorate_core::{GroupId, Mutants, NodeId, SortedSet, StableSort, UnixMillis};
+use quorate_engine::{AnyEngine, EngineError};
+use quorate_keyspaces::exports::{Volume, replay_partition, restore_partition, restored_members};
+use quorate_keyspaces::point::{ClusterAtPoint, directory_at};
+use quorate_kv::store::Store;
+use quorate_loops::engines::{DIRECTORY, PARTITIONS, open_partitions};
 use quorate_node::DEFAULT_GROUP;
-use quorate_node::directory::{Kind, RestoredShard, ShardEntry};
-use quorate_raft::Index;
-
-use super::point::{ArchivedReplicas, NewCluster, guest_chains};
-use super::{
-    Engines, RestoreError, Restored, SCRATCH, TOKEN_MARGIN, clear, fill, not_written, pause,
+use quorate_node::directory::{Directory, Kind, RestoredShard, ShardEntry};
+use quorate_node::event_loops::{EVENT_LOOPS_MAX, EventLoop, LoopLayout};
+use quorate_node::restore::{
+    applied_index, found_cluster, raise_revision, renew_leases, set_directory,
 };
-use crate::config::{Beginning, Config, Member, member_id};
+
+use super::point::ArchivedReplicas;
+use super::{
+    Engines, Filled, MergeGuest, ReplicaSource, RestoreError, Restored, SCRATCH, TOKEN_MARGIN,
+    clear, fill, not_written, raised_token, write_replicas,
+};
+use crate::config::{Beginning, Config, member_id};
+use crate::files::{link_folder, sync_dir};
 use crate::keyspaces::KEYSPACES;
-use crate::{files, node_identity};
+use crate::layout::loop_dir;
+use crate::node_identity;
 
-const ROOT_CHAIN: ChainId = (DEFAULT_GROUP.0, 0);
-const APPLIED: &str = "applied";
-/// A state is moved here before it is deleted, so that no crash leaves a part of it in its place.
-const TRASH: &str = "trash";
-
-/// See the module.
-pub(crate) struct StandbyStates {
-    engines: Engines,
-    partitions: Folders,
-    states: SortedMap<ChainId, State>,
-    /// No folder of an engine has a higher number.
-    last_number: u64,
+/// The states of a standby's member.
+#[derive(Default)]
+pub(crate) struct Mirrors {
+    /// The data directory of its node.
+    pub(crate) node_dir: PathBuf,
+    /// The chains whose mirrors have the history of the point, and are not beyond it.
+    pub(crate) chains: SortedSet<ChainId>,
+    /// The engine with the merged guests, if it has those of the point.
+    pub(crate) guests: Option<PathBuf>,
 }
 
-struct State {
-    /// The name of the folder within that of all states.
-    folder: PathBuf,
-    /// None until the first replay of this process, and after a failed one.
-    open: Option<OpenState>,
-    /// The entry that an open state has reached.
-    applied: u64,
+/// The shards of a point, which begin with their mirrors where there are any.
+struct PromotedReplicas<'a> {
+    archived: ArchivedReplicas<'a>,
+    mirrors: &'a Mirrors,
 }
 
-enum OpenState {
-    Engine(AnyEngine),
-    Partition(Box<Volume>),
-}
-
-impl StandbyStates {
-    /// Finds the states in a folder, which it creates if that is missing.
-    pub(crate) fn open(dir: &Path) -> Result<Self, RestoreError> {
-        clear(&dir.join(TRASH))?;
-        fs::create_dir_all(dir).map_err(not_written)?;
-        let (partitions, volumes) = open_partitions(dir)?;
-        let engines = Engines::in_dir(dir.to_owned());
-        let mut found =
-            StandbyStates { engines, partitions, states: SortedMap::new(), last_number: 0 };
-        for group in volumes.into_keys() {
-            found.states.insert((group.0, 0), State::closed(partition_folder(group)));
-        }
-        for entry in fs::read_dir(dir).map_err(not_written)? {
-            let name = entry.map_err(not_written)?.file_name();
-            if let Some((id, number)) = name.to_str().and_then(parse_engine_folder) {
-                found.states.insert(id, State::closed(name.into()));
-                found.last_number = found.last_number.max(number);
-            }
-        }
-        Ok(found)
-    }
-
-    pub(crate) fn has(&self, id: ChainId) -> bool {
-        self.states.contains_key(&id)
-    }
-
-    /// Deletes the states of all other chains, durably.
-    pub(crate) fn retain(&mut self, chains: &SortedSet<ChainId>) -> Result<(), RestoreError> {
-        let others = Vec::from_iter(self.states.keys().copied().filter(|it| !chains.contains(it)));
-        others.into_iter().try_for_each(|id| self.remove(id))
-    }
-
-    /// Brings this node's states to a point. Each must be of the same history as its chain, and not beyond the point.
-    pub(crate) fn apply(
-        &mut self,
-        source: &PointSource<'_>,
-        config: &Config,
-    ) -> Result<(), RestoreError> {
-        let replayed =
-            self.take_engine(ROOT_CHAIN).and_then(|it| ClusterAtPoint::replay(source, it));
-        let cluster = self.unless_damaged(ROOT_CHAIN, replayed)?;
-        let outcome = self.apply_shards(&cluster, config);
-        self.put_back(ROOT_CHAIN, OpenState::Engine(cluster.root.into_engine()), 0);
-        outcome
-    }
-
-    /// Makes the data directory of a new cluster from states that have all of a point. They are gone after an error too.
+impl Mirrors {
+    /// Makes the data directory of one member of the promoted cluster. The archive gives what the mirrors lack of the point.
     pub(crate) fn promote(
-        mut self,
+        &self,
         source: &PointSource<'_>,
         config: Config,
-        (beginning, promotion): (&Beginning, &Promotion),
+        promotion: &Promotion,
     ) -> Result<Restored, RestoreError> {
-        for state in self.states.values_mut() {
-            match state.open.take() {
-                Some(OpenState::Engine(engine)) => engine.close()?,
-                Some(OpenState::Partition(volume)) => volume.close()?,
-                None => {}
-            }
-        }
-        fill(config, beginning, |engines, config| {
-            // The states will no longer fit their chains. A later attempt finds none of them, and begins with the bases.
+        let backup = promotion.digest(&source.point.head);
+        let beginning = Beginning { backup, raised_by: promotion.raised_by, holds_time: false };
+        fill(config, &beginning, |engines, config| {
+            self.link(DEFAULT_GROUP, &engines.path_of(DEFAULT_GROUP))?;
+            let cluster = ClusterAtPoint::replay(source, engines.open(DEFAULT_GROUP)?)?;
+            let (directory, shards) = promoted_directory(&cluster, config, promotion);
+            let level = cluster.root.level();
+            let layout = LoopLayout::choose(level.0, &directory, config.data_loops)
+                .unwrap_or(LoopLayout::Uniform);
+            let last_token = raised_token(&cluster.directory, &cluster.states, TOKEN_MARGIN)?;
             let scratch = engines.beside(config.data_dir.join(SCRATCH));
-            move_durably(&self.engines.dir, &scratch.dir).map_err(not_written)?;
-            let mut followed = SortedMap::new();
-            for (id, state) in &self.states {
-                let folder = scratch.dir.join(&state.folder);
-                let is_partition = state.folder.starts_with(PARTITIONS);
-                followed
-                    .insert(*id, if is_partition { folder } else { folder.join(id.0.to_string()) });
+            let replicas =
+                PromotedReplicas { archived: ArchivedReplicas { cluster, scratch }, mirrors: self };
+            write_replicas(config, &directory, &layout, &shards, &replicas, last_token)?;
+            let ArchivedReplicas { mut cluster, scratch } = replicas.archived;
+            clear(&scratch.dir)?;
+            // The ranges follow root to the raised revision.
+            raise_revision(&mut cluster.root, promotion.raised_by)?;
+            for range in directory.ranges().iter().filter(|it| it.is_at(config.node)) {
+                let EventLoop(number) = layout.of_shard(&directory, Kind::RANGES, range);
+                let engines = engines.beside(loop_dir(&config.data_dir, number).join(DIRECTORY));
+                self.link(range.group(), &engines.path_of(range.group()))?;
+                let store = cluster.replay_range(engines.open(range.group())?, range)?;
+                found_cluster(store, restored_members(range), None)?.1.close()?;
+                sync_dir(&engines.dir).map_err(not_written)?;
             }
-            if let Some(root) = followed.get(&ROOT_CHAIN) {
-                fs::rename(root, scratch.path_of(DEFAULT_GROUP)).map_err(not_written)?;
-            }
-            let cluster = ClusterAtPoint::replay(source, scratch.open(DEFAULT_GROUP)?)?;
-            let new = promoted_cluster(&cluster, config, promotion);
-            let replicas = ArchivedReplicas { cluster, scratch, followed };
-            replicas.write(new, (engines, config), beginning.raised_by, TOKEN_MARGIN)
+            let mut root = cluster.root;
+            renew_leases(&mut root)?;
+            set_directory(&mut root, &directory, level)?;
+            let root = found_cluster(root, node_identity::founders(config), None)?;
+            Ok(Filled { root, layout: Some(layout), time: UnixMillis(0) })
         })
     }
 
-    fn apply_shards(
-        &mut self,
-        cluster: &ClusterAtPoint<'_>,
-        config: &Config,
-    ) -> Result<(), RestoreError> {
-        let point = cluster.source.point;
-        let new = NewCluster::of(cluster, node_identity::founders(config), true);
-        let mut shards = archived_shards(cluster, &new);
-        shards.retain(|(group, shard)| {
-            holders(config, *group, &shard.entry).iter().any(|it| it.id == config.node)
-        });
-        // Chains are packed in the order of their groups.
-        shards.stable_sort_by_key(|it| it.0);
-        let own = shards.iter().map(|it| (it.0.0, 0)).chain([ROOT_CHAIN]);
-        self.retain(&own.chain(guest_chains(point).iter().map(|it| it.id())).collect())?;
-        for (group, shard) in &shards {
-            if let Some(chain) = point.chains.get(&(group.0, 0)).filter(|it| !self.has_reached(it))
-            {
-                let replayed = self.replay_shard(cluster, *group, shard);
-                let state = self.unless_damaged(chain.id(), replayed)?;
-                self.put_back(chain.id(), state, chain.state.applied);
-            }
-        }
-        for chain in guest_chains(point) {
-            if !self.has_reached(chain) {
-                let replayed = self.replay_guest(cluster.source, chain);
-                let engine = self.unless_damaged(chain.id(), replayed)?;
-                self.put_back(chain.id(), OpenState::Engine(engine), chain.state.applied);
-            }
-        }
-        Ok(())
+    fn link(&self, group: GroupId, place: &Path) -> Result<(), EngineError> {
+        let mirror =
+            volume_in(&self.node_dir, group).filter(|_| self.chains.contains(&(group.0, 0)));
+        mirror.map_or(Ok(()), |it| link_folder(&it, place).map_err(not_written))
+    }
+}
+
+impl ReplicaSource for PromotedReplicas<'_> {
+    fn adopt(&self, shard: &RestoredShard, place: &Path) -> Result<(), EngineError> {
+        self.mirrors.link(shard.entry.group(), place)
     }
 
-    fn replay_shard(
-        &mut self,
-        cluster: &ClusterAtPoint<'_>,
-        group: GroupId,
+    fn adopt_guests(&self, place: &Path) -> Result<bool, EngineError> {
+        let linked = self.mirrors.guests.as_ref().map(|it| link_folder(it, place)).transpose();
+        Ok(linked.map_err(not_written)?.is_some())
+    }
+
+    fn shard(
+        &self,
+        engine: AnyEngine,
         shard: &RestoredShard,
-    ) -> Result<OpenState, EngineError> {
-        let id = (group.0, 0);
-        if let Some(range) = cluster.directory.ranges().iter().find(|it| it.group() == group) {
-            return cluster.follow_range(self.take_engine(id)?, range).map(OpenState::Engine);
-        }
-        let history = cluster.source.history(id)?;
-        if shard.kind != Kind::TOPIC {
-            return KEYSPACES
-                .replay_shard(self.take_engine(id)?, shard, history)
-                .map(OpenState::Engine);
-        }
-        let state = self.states.entry(id).or_insert_with(|| State::closed(partition_folder(group)));
-        let volume = match state.open.take() {
-            Some(OpenState::Partition(volume)) => *volume,
-            _ => self.partitions.create_now(group)?,
-        };
-        Ok(OpenState::Partition(Box::new(replay_partition(volume, &shard.entry, history)?)))
-    }
-
-    fn replay_guest(
-        &mut self,
-        source: &PointSource<'_>,
-        chain: &Chain,
+        last_token: u64,
     ) -> Result<AnyEngine, EngineError> {
-        let (id, mut history) = (chain.id(), source.history(chain.id())?);
-        if let Some(state) = self.states.get(&id) {
-            let text = fs::read_to_string(self.engines.dir.join(&state.folder).join(APPLIED));
-            let applied = text.ok().and_then(|it| it.trim().parse().ok());
-            let applied =
-                applied.filter(|it| (chain.base_index..=chain.state.applied).contains(it));
-            history = history.after(Index(applied.ok_or_else(|| EngineError::Corrupt {
-                what: format!("the keys of member {:x}", chain.member),
-                why: "their replay was interrupted".into(),
-            })?));
-        }
-        let mut engine = self.take_engine(id)?;
-        replay_guest(&mut engine, history)?;
-        engine.flush();
-        while engine.poll().map(|_| engine.size().unflushed_bytes)? > 0 {
-            pause();
-        }
-        let folder = self.engines.dir.join(&self.states[&id].folder);
-        files::replace_file(&folder, APPLIED, format!("{}\n", chain.state.applied))
-            .map_err(not_written)?;
-        Ok(engine)
+        self.archived.shard(engine, shard, last_token)
     }
 
-    fn has_reached(&self, chain: &Chain) -> bool {
-        let state = self.states.get(&chain.id());
-        state.is_some_and(|it| it.open.is_some() && it.applied == chain.state.applied)
+    fn partition(&self, volume: Volume, shard: &RestoredShard) -> Result<Volume, EngineError> {
+        self.archived.partition(volume, shard)
     }
 
-    /// The engine of a chain, which is empty if there was none.
-    fn take_engine(&mut self, id: ChainId) -> Result<AnyEngine, EngineError> {
-        let state = self.states.get_mut(&id);
-        if let Some(OpenState::Engine(engine)) = state.and_then(|it| it.open.take()) {
-            return Ok(engine);
-        }
-        self.last_number += 1;
-        let folder = PathBuf::from(format!("{}-{:x}.{}", id.0, id.1, self.last_number));
-        let engines = self.engines.beside(self.engines.dir.join(&folder));
-        match self.states.get(&id) {
-            Some(state) => fs::rename(self.engines.dir.join(&state.folder), &engines.dir),
-            None => fs::create_dir(&engines.dir),
-        }
-        .map_err(not_written)?;
-        self.states.insert(id, State::closed(folder));
-        engines.open(GroupId(id.0))
-    }
-
-    fn put_back(&mut self, id: ChainId, open: OpenState, applied: u64) {
-        if let Some(state) = self.states.get_mut(&id) {
-            (state.open, state.applied) = (Some(open), applied);
-        }
-    }
-
-    /// Deletes a state that its replay has found damaged, so that the next replay begins with the base.
-    fn unless_damaged<T>(
-        &mut self,
-        id: ChainId,
-        replayed: Result<T, EngineError>,
-    ) -> Result<T, RestoreError> {
-        if replayed.as_ref().is_err_and(EngineError::is_damage) {
-            self.remove(id)?;
-        }
-        Ok(replayed?)
-    }
-
-    fn remove(&mut self, id: ChainId) -> Result<(), RestoreError> {
-        let Some(state) = self.states.get_mut(&id) else { return Ok(()) };
-        state.open = None;
-        let (folder, trash) = (self.engines.dir.join(&state.folder), self.engines.dir.join(TRASH));
-        clear(&trash)?;
-        if folder.exists() {
-            move_durably(&folder, &trash).map_err(not_written)?;
-        }
-        self.states.remove(&id);
-        clear(&trash)
+    fn guests(&self, engine: AnyEngine, merge: MergeGuest<'_>) -> Result<AnyEngine, RestoreError> {
+        self.archived.guests(engine, merge)
     }
 }
 
-impl State {
-    fn closed(folder: PathBuf) -> Self {
-        State { folder, open: None, applied: 0 }
+/// Gives the folder `to` the first states of the cluster that was promoted at the point of `source`, as far as the data directory
+/// `former` has them. Returns how many it has found, and how many shards this member of the new standby has.
+///
+/// A replica that has gone beyond the point is of no use. Root always has, because it has logged the fence.
+pub(crate) fn inherit(
+    source: &PointSource<'_>,
+    config: &Config,
+    (former, to): (&Path, &Path),
+) -> Result<(usize, usize), RestoreError> {
+    let engines = Engines::in_dir(to.join(DIRECTORY));
+    let root = engines.beside(former.join(DIRECTORY)).open(DEFAULT_GROUP)?;
+    let root = Store::open(root, Mutants::NONE)?;
+    let Ok(old) = Directory::read(root.directory()) else { return Ok((0, 0)) };
+    let chain_of = |shard: &ShardEntry| source.point.chains.get(&(shard.group().0, 0));
+    let states = Vec::from_iter(old.placed().filter_map(chain_of).map(|it| it.state));
+    let last_token = raised_token(&old, &states, TOKEN_MARGIN)?;
+    let mut directory = standby_directory(&old, config);
+    let mut shards = directory.promote(&states, &|_| true);
+    let range =
+        |it: &ShardEntry| RestoredShard { kind: Kind::RANGES, entry: it.clone(), state: None };
+    shards.extend(directory.ranges().iter().map(range));
+    shards.retain(|it| it.entry.is_at(config.node));
+    let (mut partitions, mut found) = (open_partitions(to)?.0, 0);
+    for shard in shards.iter().filter(|it| chain_of(&it.entry).is_some()) {
+        let (group, is_partition) = (shard.entry.group(), shard.kind == Kind::TOPIC);
+        let mut dirs = (0..=EVENT_LOOPS_MAX).map(|number| loop_dir(former, number));
+        let Some(replica) = dirs.find_map(|it| volume_in(&it, group)) else { continue };
+        let place =
+            to.join(if is_partition { PARTITIONS } else { DIRECTORY }).join(group.0.to_string());
+        let mut adapt = || -> Result<bool, RestoreError> {
+            let (volume, history) =
+                (is_partition.then(|| partitions.create_now(group)), source.history((group.0, 0))?);
+            link_folder(&replica, &place).map_err(not_written)?;
+            if let Some(volume) = volume {
+                restore_partition(replay_partition(volume?, &shard.entry, history)?, shard, None)?
+                    .close()?;
+            } else if shard.kind == Kind::RANGES {
+                return inherit_range(engines.open(group)?, &shard.entry, &root, source);
+            } else {
+                let engine = KEYSPACES.replay_shard(engines.open(group)?, shard, history)?;
+                KEYSPACES.restore_shard(engine, shard, None, last_token)?.close()?;
+            }
+            Ok(true)
+        };
+        // The standby loads any other shard from the archive.
+        match adapt() {
+            Ok(true) => found += 1,
+            Ok(false) | Err(_) => clear(&place)?,
+        }
     }
+    Ok((found, shards.len()))
 }
 
-/// The new cluster, with its replicas where the standby has them, and with the archive that it continues.
-fn promoted_cluster(
+/// A range's keys depend only on root's commits. So it has those of the point if it has all commits of a root that has made no
+/// revision since. Returns whether that is so.
+fn inherit_range(
+    engine: AnyEngine,
+    shard: &ShardEntry,
+    root: &Store,
+    source: &PointSource<'_>,
+) -> Result<bool, RestoreError> {
+    let (store, archived) =
+        (Store::open(engine, Mutants::NONE)?, source.point.chains.get(&(DEFAULT_GROUP.0, 0)));
+    let root_is_at_point = archived.is_some_and(|it| {
+        it.state.description.revision == root.revision().0
+            && applied_index(root) >= it.state.applied
+    });
+    let last = root.ledger().and_then(|it| it.last(shard.group().0));
+    if !root_is_at_point
+        || last.is_none_or(|last| !(last..=root.revision()).contains(&store.revision()))
+    {
+        return Ok(false);
+    }
+    found_cluster(store, restored_members(shard), None)?.1.close()?;
+    Ok(true)
+}
+
+/// A source's directory at the members of a standby, or of the cluster that it becomes.
+///
+/// Rendezvous hashing chooses the members of a shard, so a new shard moves no other. Members of different versions must agree on
+/// that. It does not use their ids, which change with the promotion.
+pub(crate) fn standby_directory(source: &Directory, config: &Config) -> Directory {
+    let choose = |group: GroupId, replicas: u32| -> Vec<NodeId> {
+        let mut members = Vec::from_iter(&config.members);
+        if (1..members.len()).contains(&(replicas as usize)) {
+            members.stable_sort_by_key(|member| {
+                // The hash alone would order URLs that differ only at their end alike for many groups.
+                let hash = member_id(&group.0.to_string(), &member.peer_url).0;
+                (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            });
+            members.truncate(replicas as usize);
+        }
+        members.iter().map(|it| it.id).collect()
+    };
+    directory_at(source, &node_identity::founders(config), &choose)
+}
+
+/// The first directory of the promoted cluster, with the archive that it continues, and its shards other than the ranges.
+fn promoted_directory(
     cluster: &ClusterAtPoint<'_>,
     config: &Config,
     promotion: &Promotion,
-) -> NewCluster {
-    let mut new =
-        NewCluster::of(cluster, node_identity::founders(config), promotion.raised_by.is_none());
-    for (group, RestoredShard { entry, .. }) in archived_shards(cluster, &new) {
-        if entry.nodes().len() < config.members.len() {
-            let nodes = holders(config, group, &entry).iter().map(|it| it.id).collect();
-            new.directory.place_restored(entry.group(), &nodes);
-        }
-    }
-    for shard in &mut new.shards {
-        if let Some(placed) = new.directory.shard(shard.entry.group()) {
-            shard.entry = placed.clone();
-        }
-    }
-    let settings = cluster.directory.catalog().archive.as_deref();
-    if let Some((old, timeline)) = settings.zip(promotion.next_timeline) {
-        new.directory.version = 1;
-        new.directory.catalog_mut().archive = Some(Box::new(ArchiveSettings {
-            url: promotion.url.clone(),
-            later_timeline: Some(timeline),
-            edition: promotion.id,
-            since_ms: cluster.source.point.head.end_ms,
-            fence: None,
-            released_fence: 0,
-            ..old.clone()
-        }));
-    }
-    new
-}
-
-/// The shards of a new cluster that have a chain, each with its group in the source.
-fn archived_shards(
-    cluster: &ClusterAtPoint<'_>,
-    new: &NewCluster,
-) -> Vec<(GroupId, RestoredShard)> {
-    let with_group =
-        |it: &RestoredShard| Some((GroupId(cluster.states[it.state?].group), it.clone()));
-    let ranges = cluster.directory.ranges().iter().zip(new.directory.ranges());
-    let ranges = ranges.map(|(old, entry)| {
-        (old.group(), RestoredShard { kind: Kind::RANGES, entry: entry.clone(), state: None })
+) -> (Directory, Vec<RestoredShard>) {
+    let mut directory = standby_directory(&cluster.directory, config);
+    let shards =
+        directory.promote(&cluster.states, &cluster.fits_source(promotion.raised_by.is_none()));
+    let old = cluster.directory.catalog().archive.as_deref();
+    let settings = old.zip(promotion.next_timeline).map(|(old, timeline)| ArchiveSettings {
+        url: promotion.url.clone(),
+        later_timeline: Some(timeline),
+        edition: promotion.id,
+        since_ms: cluster.source.point.head.end_ms,
+        fence: None,
+        released_fence: 0,
+        keeps_first_entries: promotion.is_switch,
+        ..old.clone()
     });
-    new.shards.iter().filter_map(with_group).chain(ranges).collect()
+    directory.catalog_mut().archive = Some(Box::new(settings.unwrap_or_default()));
+    (directory, shards)
 }
 
-/// The members that hold a group of the source, by rendezvous hashing. So a new shard moves no other.
-///
-/// Members of different versions must agree on this. It does not use their ids, which change with the promotion.
-fn holders<'a>(config: &'a Config, group: GroupId, shard: &ShardEntry) -> Vec<&'a Member> {
-    let mut members = Vec::from_iter(&config.members);
-    if shard.nodes().len() < members.len() {
-        members.stable_sort_by_key(|member| {
-            // The hash alone would order URLs that differ only at their end alike for many groups.
-            let hash = member_id(&group.0.to_string(), &member.peer_url).0;
-            (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
-        });
-        members.truncate(shard.nodes().len());
-    }
-    members
-}
-
-fn partition_folder(group: GroupId) -> PathBuf {
-    Path::new(PARTITIONS).join(group.0.to_string())
-}
-
-fn parse_engine_folder(name: &str) -> Option<(ChainId, u64)> {
-    let (group, rest) = name.split_once('-')?;
-    let (member, number) = rest.split_once('.')?;
-    Some(((group.parse().ok()?, u64::from_str_radix(member, 16).ok()?), number.parse().ok()?))
-}
-
-/// No crash brings the folder back to its old place.
-fn move_durably(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    from.parent().map_or(Ok(()), files::sync_dir)
+/// The folder of a group's engine or partition, if an event loop's directory has one.
+fn volume_in(dir: &Path, group: GroupId) -> Option<PathBuf> {
+    [DIRECTORY, PARTITIONS]
+        .iter()
+        .map(|it| dir.join(it).join(group.0.to_string()))
+        .find(|it| it.is_dir())
 }

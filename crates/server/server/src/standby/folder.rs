@@ -5,24 +5,34 @@
 //! | `record` | the member's [`StandbyRecord`]; after the promotion it only shows where the data has come from |
 //! | `members` | the number of the standby's members, for a command that reads the folder |
 //! | `promotion` | the [`Promotion`], once the member knows it |
-//! | `states` | the [states](crate::restore::StandbyStates) of the chains |
+//! | `succession` | the [`Succession`], in a member that was one of the source |
+//! | `begin-again` | the timeline that the member goes on with, once it has deleted its mirrors |
+//! | `node` | the data directory of the member's node, with the mirrors |
+//! | `guests` | the [merged states of the guests](super::guests) |
 //! | `downloads` | the objects of the point that is being applied |
+//! | `former` | the member's data as one of the source, until it has a whole point |
+//! | `inherited` | the mirrors that were made from that data, until the node starts |
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use quorate_archive::{PointHead, Promotion, StandbyRecord};
+use quorate_archive::{PointHead, Promotion, StandbyRecord, Succession};
+use quorate_loops::engines::{DIRECTORY, PARTITIONS};
+use quorate_node::event_loops::EVENT_LOOPS_MAX;
 use quorate_storage::data_dir;
 use quorate_storage::vfs::DiskVfs;
 
 use super::StandbyError;
 use crate::files::{replace_file, sync_dir};
+use crate::layout::loop_dir;
 use crate::restore::clear;
 
 const NAME: &str = "standby";
 const RECORD: &str = "record";
 const MEMBERS: &str = "members";
 const PROMOTION: &str = "promotion";
+const SUCCESSION: &str = "succession";
+const BEGIN_AGAIN: &str = "begin-again";
 
 /// See the module.
 #[derive(Debug)]
@@ -79,7 +89,12 @@ impl StandbyFolder {
         Ok(present.head)
     }
 
-    pub(super) fn exists(&self) -> bool {
+    /// Whether the node is a member of a standby, becomes one, or was one.
+    pub(crate) fn exists(&self) -> bool {
+        self.has_record() || self.path.join(SUCCESSION).exists()
+    }
+
+    pub(super) fn has_record(&self) -> bool {
         self.path.join(RECORD).exists()
     }
 
@@ -111,18 +126,102 @@ impl StandbyFolder {
         replace_file(&self.path, PROMOTION, promotion.to_bytes())
     }
 
-    pub(super) fn states(&self) -> PathBuf {
-        self.path.join("states")
+    pub(super) fn succession(&self) -> Result<Option<Succession>, StandbyError> {
+        let damaged = || {
+            let path = self.path.join(SUCCESSION).display().to_string();
+            StandbyError::Refused(format!(
+                "{path} is damaged; empty the data directory, and start the node with --standby-of"
+            ))
+        };
+        self.read(SUCCESSION)?.map(|it| Succession::from_bytes(&it).ok_or_else(damaged)).transpose()
+    }
+
+    /// Decides that the node becomes a member of a standby. That counts once the files of an earlier standby are gone.
+    pub(super) fn begin_succession(&self, succession: &Succession) -> io::Result<()> {
+        fs::create_dir_all(&self.path)?;
+        sync_dir(&self.data_dir)?;
+        replace_file(&self.path, SUCCESSION, succession.to_bytes())?;
+        [PROMOTION, BEGIN_AGAIN, RECORD].into_iter().try_for_each(|name| self.remove(name))
+    }
+
+    /// Decides that the member deletes its mirrors at its next start, and then follows a timeline.
+    pub(super) fn begin_again(&self, timeline: u64) -> io::Result<()> {
+        replace_file(&self.path, BEGIN_AGAIN, timeline.to_string())
+    }
+
+    /// Does what [`Self::begin_again`] has decided, if it has. Returns the member's record.
+    pub(super) fn finish_beginning_again(
+        &self,
+        record: StandbyRecord,
+    ) -> Result<StandbyRecord, StandbyError> {
+        let Some(text) = self.read(BEGIN_AGAIN)? else { return Ok(record) };
+        let record =
+            record.in_timeline(String::from_utf8_lossy(&text).parse().unwrap_or(record.timeline));
+        for folder in [
+            self.node().join(DIRECTORY),
+            self.node().join(PARTITIONS),
+            self.guests(),
+            self.inherited(),
+        ] {
+            clear(&folder)?;
+        }
+        sync_dir(&self.node())?;
+        self.set_record(&record)?;
+        self.remove(BEGIN_AGAIN)?;
+        Ok(record)
+    }
+
+    pub(crate) fn node(&self) -> PathBuf {
+        self.path.join("node")
+    }
+
+    pub(super) fn guests(&self) -> PathBuf {
+        self.path.join("guests")
     }
 
     pub(super) fn downloads(&self) -> PathBuf {
         self.path.join("downloads")
     }
 
+    pub(super) fn former(&self) -> PathBuf {
+        self.path.join("former")
+    }
+
+    pub(super) fn inherited(&self) -> PathBuf {
+        self.path.join("inherited")
+    }
+
+    /// Moves the inherited mirrors into the node's data directory, which must not have run yet.
+    pub(super) fn take_inherited(&self) -> io::Result<()> {
+        for name in
+            [DIRECTORY, PARTITIONS].into_iter().filter(|it| self.inherited().join(it).exists())
+        {
+            fs::rename(self.inherited().join(name), self.node().join(name))?;
+            sync_dir(&self.node())?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the data that the node had as a member of the source, with its logs on another disk.
+    pub(super) fn delete_former(&self) -> Result<(), StandbyError> {
+        let logs = (0..=EVENT_LOOPS_MAX).map(|number| loop_dir(&self.former(), number).join("log"));
+        logs.filter_map(|it| fs::read_link(it).ok()).try_for_each(|it| clear(&it))?;
+        Ok(clear(&self.former())?)
+    }
+
     /// Deletes what a promoted node no longer needs.
     pub(super) fn delete_copies(&self) -> Result<(), StandbyError> {
-        clear(&self.states())?;
-        Ok(clear(&self.downloads())?)
+        for folder in [self.node(), self.guests(), self.downloads(), self.inherited()] {
+            clear(&folder)?;
+        }
+        self.delete_former()
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        match fs::remove_file(self.path.join(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| sync_dir(&self.path)),
+        }
     }
 
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {

@@ -223,7 +223,12 @@ impl ArchiveTrial {
     pub(crate) fn begin_switch(&self, machine: NodeId) -> bool {
         let Some(node) = self.duties.node(machine) else { return false };
         let through = node.clone();
-        node.spawn("switch", async move { begin_switch(&through, "standby").await.ok() });
+        node.spawn("switch", async move {
+            let directory = through.cluster(true).await.ok()?.directory;
+            let followed =
+                directory.catalog().active_archive().map(|it| (it.owner, it.timeline()))?;
+            begin_switch(&through, ("standby", ""), followed).await.ok()
+        });
         true
     }
 

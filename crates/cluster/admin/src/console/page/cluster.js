@@ -123,7 +123,7 @@ export function memberTroubles(members) {
 
 export function backupTroubles(members) {
   const backup = bestReport(members)?.backup;
-  if (!backup) return [];
+  if (!backup) return members.flatMap(standbyTroubles);
   const late = backup.is_late ? [{ tone: "bad", text: `Backup: there is no restore point of the last ${duration(backup.age_ms)}.` }] : [];
   return [...late, ...[backup.error, ...backup.warnings].filter(Boolean).map((text) => ({ tone: "warning", text: `Backup: ${text}.` }))];
 }
@@ -172,4 +172,10 @@ export function reachable(urls, here) {
     return ["http:", "https:"].includes(url.protocol) && !isNowhere && (!isLocal(url.hostname) || isLocal(here));
   };
   return urls.filter(isOpen).map((text) => new URL(text).origin);
+}
+
+function standbyTroubles({ name, report }) {
+  const standby = report?.standby;
+  if (standby?.error) return [{ tone: "bad", text: `Standby: ${name} fails: ${standby.error}.` }];
+  return standby?.is_late ? [{ tone: "bad", text: `Standby: ${name} is ${duration(standby.lag_ms)} behind.` }] : [];
 }

@@ -103,10 +103,22 @@ function membersTable() {
   }));
 }
 
-/** The state of the continuous backup. There is no card without an archive. */
+/** How far each member of a standby is behind. There is no card in any other cluster. */
+function standbyCard() {
+  const members = state.members.filter((it) => it.report?.standby);
+  if (members.length === 0) return false;
+  const { url, timeline, delay_ms: delay } = members[0].report.standby;
+  const lag = ({ point, lag_ms: ms }) => (point > 0 ? `${duration(ms)} behind, at restore point ${point}` : "Loading");
+  const isLate = members.some((it) => it.report.standby.is_late);
+  return card("Standby", isLate && badge("bad", "Late"), facts([
+    ...members.map((it) => [it.name, lag(it.report.standby)]), ["Timeline", String(timeline)],
+    delay > 0 && ["Delay", duration(delay)], url && ["Archive", h("code.bytes", url)]]));
+}
+
+/** The state of the continuous backup, or of a standby. There is no card without an archive. */
 export function backupCard() {
   const backup = bestReport(state.members)?.backup;
-  if (!backup) return false;
+  if (!backup) return standbyCard();
   const newest = backup.has_point ? `${duration(backup.age_ms)} old` : "None yet";
   const trouble = backup.has_diverged ? "Stopped" : backup.is_late && "Late";
   return card("Backup", trouble && badge("bad", trouble), facts([

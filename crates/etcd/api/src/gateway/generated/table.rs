@@ -652,6 +652,7 @@ pub(super) static QUORATE_SHARDS__ARCHIVE_RESPONSE: Message = Message { fields: 
     Field { number: 24, name: "thin_to_ms", json_name: "thinToMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 26, name: "is_pruned_externally", json_name: "isPrunedExternally", kind: Kind::Bool, label: Label::Single },
     Field { number: 27, name: "fence", json_name: "fence", kind: Kind::Message(&QUORATE_SHARDS__FENCE), label: Label::Single },
+    Field { number: 28, name: "standby", json_name: "standby", kind: Kind::Message(&QUORATE_SHARDS__STANDBY_STATE), label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__BEHAVIOURS_REQUEST: Message = Message { fields: &[
 ] };
@@ -797,6 +798,9 @@ pub(super) static QUORATE_SHARDS__FENCE: Message = Message { fields: &[
     Field { number: 2, name: "standby", json_name: "standby", kind: Kind::String, label: Label::Single },
     Field { number: 3, name: "point", json_name: "point", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 4, name: "complete_until_ms", json_name: "completeUntilMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 5, name: "own_name", json_name: "ownName", kind: Kind::String, label: Label::Single },
+    Field { number: 6, name: "unreplicated", json_name: "unreplicated", kind: Kind::String, label: Label::Repeated },
+    Field { number: 7, name: "knows_unreplicated", json_name: "knowsUnreplicated", kind: Kind::Bool, label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__FINDING: Message = Message { fields: &[
     Field { number: 1, name: "kind", json_name: "kind", kind: Kind::String, label: Label::Single },
@@ -1019,6 +1023,9 @@ pub(super) static QUORATE_SHARDS__SET_ARCHIVE_REQUEST: Message = Message { field
     Field { number: 14, name: "pruning", json_name: "pruning", kind: Kind::String, label: Label::Single },
     Field { number: 15, name: "switch_to", json_name: "switchTo", kind: Kind::String, label: Label::Single },
     Field { number: 16, name: "release_fence", json_name: "releaseFence", kind: Kind::Message(&QUORATE_SHARDS__FENCE), label: Label::Single },
+    Field { number: 17, name: "own_name", json_name: "ownName", kind: Kind::String, label: Label::Single },
+    Field { number: 18, name: "followed_owner", json_name: "followedOwner", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 19, name: "followed_timeline", json_name: "followedTimeline", kind: Kind::Integer(Integer::U64), label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__SET_QUOTA_REQUEST: Message = Message { fields: &[
     Field { number: 1, name: "user", json_name: "user", kind: Kind::String, label: Label::Single },
@@ -1084,6 +1091,18 @@ pub(super) static QUORATE_SHARDS__SPLIT_REQUEST: Message = Message { fields: &[
     Field { number: 2, name: "at", json_name: "at", kind: Kind::Integer(Integer::U32), label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__SPLIT_RESPONSE: Message = Message { fields: &[
+] };
+pub(super) static QUORATE_SHARDS__STANDBY_STATE: Message = Message { fields: &[
+    Field { number: 1, name: "name", json_name: "name", kind: Kind::String, label: Label::Single },
+    Field { number: 2, name: "url", json_name: "url", kind: Kind::String, label: Label::Single },
+    Field { number: 3, name: "timeline", json_name: "timeline", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 4, name: "point", json_name: "point", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 5, name: "complete_until_ms", json_name: "completeUntilMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 6, name: "lag_ms", json_name: "lagMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 7, name: "delay_ms", json_name: "delayMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 8, name: "interval_ms", json_name: "intervalMs", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 9, name: "is_late", json_name: "isLate", kind: Kind::Bool, label: Label::Single },
+    Field { number: 10, name: "error", json_name: "error", kind: Kind::String, label: Label::Single },
 ] };
 pub(super) static QUORATE_SHARDS__TOPOLOGY_REQUEST: Message = Message { fields: &[
 ] };

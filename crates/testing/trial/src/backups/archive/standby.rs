@@ -9,10 +9,11 @@ use quorate_archive::{
     StandbyRecord, StandbyStep,
 };
 use quorate_backup::text;
-use quorate_core::{GroupId, Mutants, NodeId, SortedMap};
+use quorate_core::{GroupId, NodeId, SortedMap};
 use quorate_engine::{AnyEngine, EngineError};
+use quorate_kafka_log::Folders;
 use quorate_keyspaces::KEYSPACES;
-use quorate_keyspaces::exports::{Folders, Volume, replay_partition};
+use quorate_keyspaces::exports::{Volume, replay_partition};
 use quorate_keyspaces::point::ClusterAtPoint;
 use quorate_kv::request::{KeyRange, Query, RangeRequest};
 use quorate_kv::store::Store;
@@ -57,7 +58,7 @@ impl StandbyJudge {
         };
         let step = immediately(tail.step(record, now_ms)).map_err(text)?;
         let StandbyStep::Apply(timeline, number) = step else { return Ok(()) };
-        let NextPoint { record: next, continued } =
+        let NextPoint { record: next, continued, .. } =
             immediately(tail.read(record, (timeline, number))).map_err(text)?;
         *record = StandbyRecord::from_bytes("the record", &next.to_bytes()).map_err(text)?;
         self.states.engines.retain(|id, _| continued.contains(id));
@@ -96,8 +97,7 @@ impl States {
         let cluster = ClusterAtPoint::replay(source, self.engine(ROOT))?;
         let mut texts = Vec::from_iter(describes.then(|| (ROOT.0, contents(&cluster.root))));
         for range in cluster.directory.ranges() {
-            let engine = cluster.follow_range(self.engine(range.group()), range)?;
-            let (store, _) = Store::open_anyway(engine, Mutants::NONE);
+            let store = cluster.replay_range(self.engine(range.group()), range)?;
             texts.extend(describes.then(|| (range.group().0, contents(&store))));
             self.engines.insert((range.group().0, 0), store.into_engine());
         }
