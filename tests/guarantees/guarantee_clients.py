@@ -25,8 +25,10 @@ FAILURES = (Failed, OSError, HTTPException)
 
 
 class Client:
-    def __init__(self, node, user=None):
-        self.node, self.user = node, user
+    def __init__(self, node, user=None, is_stale=False):
+        # A standby answers only stale reads.
+        self.node, self.user, self.is_stale = node, user, is_stale
+        self.consistency = "stale" if is_stale else "consistent"
         self.connections, self.token = {}, None
         # The failures that `patiently` has met, and that an application would have seen.
         self.errors = []

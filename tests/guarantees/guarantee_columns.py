@@ -102,7 +102,8 @@ class EtcdKeys(Column):
         create_keys(client, [f"{prefix}{number}" for prefix in self.PREFIXES], payload(number), self.lease)
 
     def get(self, client):
-        ranges = [{"request_range": {"key": b64(it), "range_end": b64(it[:-1] + "0")}} for it in self.PREFIXES]
+        ends = [{"key": b64(it), "range_end": b64(it[:-1] + "0")} for it in self.PREFIXES]
+        ranges = [{"request_range": it | {"serializable": client.is_stale}} for it in ends]
         found = [it["response_range"].get("kvs", []) for it in client.post("/v3/kv/txn", success=ranges)["responses"]]
         return [[number_of(b64decode(it["value"])) for it in keys] for keys in found]
 
@@ -139,7 +140,7 @@ class TasksAndEvents(Column):
     def get(self, client):
         last = max(self.acknowledged | self.uncertain) + 1
         reads = [("EVENT.READ", LOG, "orders", 1, "COUNT", last), *(("TASK.INFO", QUEUE, it) for it in range(1, last + 1))]
-        claim, events, *tasks = client.transaction(("TASK.CLAIM", QUEUE, 1), *reads)
+        claim, events, *tasks = client.transaction(("GET", "missing") if client.is_stale else ("TASK.CLAIM", QUEUE, 1), *reads)
         assert claim is None, f"a task is due too early: {claim}"
         return [[number_of(event[-1]) for event in events], [number_of(fields(task)["payload"]) for task in tasks if task]]
 
@@ -318,9 +319,9 @@ class Registry(Column):
         client.consul("PUT", f"kv/settings/{number}", payload(number).encode())
 
     def get(self, client):
-        lock, *settings = client.consul("GET", "kv/?recurse&consistent")
+        lock, *settings = client.consul("GET", f"kv/?recurse&{client.consistency}")
         assert lock.get("Session") == self.session, f"the session has lost its lock: {lock}"
-        instances = client.consul("GET", "health/service/web?passing&consistent")
+        instances = client.consul("GET", f"health/service/web?passing&{client.consistency}")
         return [[int(it["Service"]["ID"]) for it in instances], [number_of(b64decode(it["Value"])) for it in settings]]
 
 
@@ -348,8 +349,9 @@ class Hosts(Column):
             client.consul("PUT", "agent/service/register", {"Name": "exporter", "ID": str(number)}, name)
 
     def get(self, client):
-        instances = client.consul("GET", "health/service/exporter?passing&consistent")
-        assert all(client.consul("GET", f"session/info/{it}") for it in self.sessions), "a host has lost its session"
+        instances = client.consul("GET", f"health/service/exporter?passing&{client.consistency}")
+        sessions = [client.consul("GET", f"session/info/{it}?{client.consistency}") for it in self.sessions]
+        assert all(sessions), "a host has lost its session"
         return [[int(it["Service"]["ID"]) for it in instances if it["Node"]["Node"] == name] for name in self.NAMES]
 
 

@@ -19,6 +19,7 @@ from guarantee_clients import FAILURES
 from guarantee_columns import DAY_S, ROOT, EventualKeys, Feeds, Topics
 from guarantee_floods import FLOODS, long_redis_commands, prepare
 from guarantee_half_broken import freezes, hung_loop, slow_link, wrong_mtu
+from guarantee_standby import standby
 from guarantee_surroundings import broken_log, foreign_disk
 from guarantee_table import ALL_APIS, LAYOUTS, Table
 from kafka_connection import SECRET
@@ -412,6 +413,7 @@ ROWS = {
     "access": (access, None),
     "neighbours": (neighbours, None),
     "backup": (backup, None),
+    "standby": (standby, None),
     "upgrade": (upgrade, "shards"),
     "held-upgrade": (held_upgrade, None),
 }
@@ -427,6 +429,8 @@ def test_the_guarantee_holds_for_all_columns(cluster, row, layout, request):
     table = Table(cluster, layout)
     if row in (upgrade, held_upgrade):
         row = partial(row, earlier=request.getfixturevalue("last_release"))
+    if row is standby:
+        row = partial(row, relay=request.getfixturevalue("relay"))
     row(table)
     table.serves(cluster.nodes)
     table.doctor_finds(cluster.nodes[0], {}, table.lasting_findings)
