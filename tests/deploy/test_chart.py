@@ -56,9 +56,27 @@ def test_only_a_majority_of_the_voters_bootstraps_while_no_pod_answers(tmp_path,
     assert (tmp_path / "member.yaml").exists() == bootstraps
 
 
+@pytest.mark.parametrize("file", ["record", "succession"])
+def test_the_pod_of_a_standby_keeps_its_first_settings(tmp_path, file):
+    (tmp_path / "data" / "standby").mkdir(parents=True)
+    (tmp_path / "data" / "standby" / file).touch()
+    (tmp_path / "replicas").write_text("1")
+    (tmp_path / "member.yaml").write_text("first")
+    script = re.sub("/etc/quorate/chart|/var/lib/quorate", ".", (CHART / "files" / "prepare.sh").read_text())
+    stubs = """quorate() { return 1; }; sleep() { exit 1; }
+        INITIAL_MEMBERS=1 VOTERS=5 SCHEME=http PEER_DOMAIN=peers
+        QUORATE_NAME=quorate-0 QUORATE_DATA_DIR=data QUORATE_CONFIG_FILE=member.yaml
+    """
+    run("sh", "-c", stubs + script, cwd=tmp_path)
+    assert (tmp_path / "member.yaml").read_text() == "first"
+
+
 @pytest.mark.full
 def test_the_chart_passes_lint_and_renders_the_manifest():
-    for values in ALL_APIS, "secure=false":
+    standby = "standby.of=s3://backups/shop,standby.name=west,standby.delay=1h,standby.identitySecret=key"
+    rendered = helm("template", CHART, "--set", standby)
+    assert all(f"QUORATE_STANDBY_{it}, value" in rendered for it in ("OF", "DELAY", "IDENTITY"))
+    for values in ALL_APIS, "secure=false", standby:
         helm("lint", "--strict", CHART, "--set", values)
     rendered = run(MANIFEST.with_name("render.sh"), env=os.environ | {"HELM": helm_program(), "KUBECONFIG": os.devnull})
     assert rendered == MANIFEST.read_text(), "write the output of deploy/kubernetes/render.sh to quorate.yaml"
@@ -71,6 +89,8 @@ def test_the_chart_passes_lint_and_renders_the_manifest():
         "dns=true": "needs consul",
         "shortNames=true": "needs secure=false",
         "archive.url=/tmp/backups": "archive.claim",
+        "standby.of=/tmp/backups,standby.name=west": "archive.claim",
+        "standby.of=s3://backups/shop": "needs standby.name",
     }.items():
         with pytest.raises(AssertionError, match=f"(?s)Error.*{refusal}"):
             helm("template", CHART, "--set", values)

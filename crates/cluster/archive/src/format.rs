@@ -22,7 +22,7 @@ use quorate_root::levels::{LEAN_ARCHIVE, LEVEL};
 
 use crate::chain_hash::ChainHash;
 use crate::compression::{compress, inflate};
-use crate::{ArchiveError, StateHash};
+use crate::{ArchiveError, Promotion, StateHash};
 
 pub(crate) const OWNER: &str = "owner";
 pub(crate) const POINTS: &str = "points/";
@@ -114,6 +114,12 @@ pub struct PointHead {
     /// The setting at that time.
     #[prost(message, optional, tag = "22")]
     pub thinning: Option<Thinning>,
+    /// The [fence](crate::WriteFence) behind which the point has all writes that were ever acknowledged; else 0.
+    #[prost(fixed64, tag = "23")]
+    pub sealed_by: u64,
+    /// Set in the *end* of a timeline, which repeats the point before it. No point follows the end.
+    #[prost(message, optional, boxed, tag = "24")]
+    pub promotion: Option<Box<Promotion>>,
 }
 
 /// Data that is not of a point's moment. Its chains are those of an earlier point, or absent.
@@ -163,6 +169,9 @@ pub struct Chain {
     /// The newest hash of a state between the base and the point. An extension has one only if it is new.
     #[prost(message, optional, tag = "13")]
     pub hash: Option<StateHash>,
+    /// Whether `changes` go back to the first state of the group's log. Since level 21.
+    #[prost(bool, tag = "14")]
+    pub has_first_entries: bool,
 }
 
 /// A part of a data object.
@@ -257,6 +266,8 @@ impl RestorePoint {
                 let known = self.chains.get_mut(&chain.id())?;
                 let merged = usize::try_from(chain.merged_pieces).ok()?;
                 known.changes.truncate(known.changes.len().checked_sub(merged)?);
+                // A merged piece begins at the base at the earliest.
+                known.has_first_entries &= merged == 0 || !known.changes.is_empty();
                 known.state = chain.state;
                 known.log_hash = chain.log_hash;
                 known.hash = chain.hash.or(known.hash.take());
@@ -325,6 +336,13 @@ impl Chain {
     /// The last entry that the chain has.
     pub(crate) fn end(&self) -> u64 {
         self.changes.last().map_or(self.base_index, |it| it.last)
+    }
+
+    /// Whether the chain has all entries from a state of its history up to the point.
+    pub fn leads_from(&self, applied: u64) -> bool {
+        let first =
+            if self.has_first_entries { quorate_multiraft::FIRST_INDEX.0 } else { self.base_index };
+        (first..=self.state.applied).contains(&applied)
     }
 }
 
@@ -438,6 +456,19 @@ pub(crate) fn read_owner(line: &[u8]) -> Result<u64, ArchiveError> {
 
 pub(crate) fn digest_of(bytes: &[u8]) -> Vec<u8> {
     ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().to_vec()
+}
+
+/// A message, followed by its SHA-256.
+pub(crate) fn with_digest(message: &impl prost::Message) -> Bytes {
+    let mut bytes = message.encode_to_vec();
+    bytes.extend(digest_of(&bytes));
+    bytes.into()
+}
+
+/// The reverse of [`with_digest`]; none if the bytes are damaged.
+pub(crate) fn read_checked<M: prost::Message + Default>(bytes: &[u8]) -> Option<M> {
+    let (body, digest) = bytes.split_at(bytes.len().saturating_sub(DIGEST_BYTES));
+    (digest_of(body) == digest).then(|| M::decode(body).ok())?
 }
 
 pub(crate) fn put_frame(content: &[u8], piece: &mut Vec<u8>) {

@@ -20,6 +20,7 @@ mod recoveries;
 mod restored;
 mod shared_map;
 mod splits;
+mod standby;
 mod table;
 
 use std::ops::RangeInclusive;
@@ -48,6 +49,7 @@ pub use recoveries::Recovery;
 pub use restored::RestoredShard;
 pub use shared_map::SharedMap;
 pub use splits::Plan;
+pub use standby::ChooseNodes;
 use table::KeyspaceTable;
 
 /// The number of hash slots.

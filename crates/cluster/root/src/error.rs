@@ -20,6 +20,12 @@ pub enum Error {
     /// The members' data differ. Nothing is changed until a person has looked into it and cleared the alarm.
     #[error("the members' data differ")]
     Corrupt,
+    /// The cluster is a standby, or a standby has taken its place. Only an operator ends either.
+    #[error("{FENCED}")]
+    Fenced,
+    /// The cluster is a standby, and a read has not asked for stale data.
+    #[error("{ONLY_STALE}")]
+    OnlyStale,
     /// No leader answered in time.
     #[error("there is no leader")]
     NoLeader,
@@ -70,6 +76,13 @@ pub enum Error {
     Refused(&'static str),
 }
 
+/// The text of [`Error::Fenced`].
+pub const FENCED: &str =
+    "the cluster takes no writes, because it is a standby or a standby takes its place";
+/// The text of [`Error::OnlyStale`].
+pub const ONLY_STALE: &str =
+    "the cluster is a standby, and answers only serializable or stale reads";
+
 /// The error for a reply of another kind than its request names. Such a reply says nothing of the outcome, as a timeout does.
 pub const WRONG_REPLY: Error = Error::TimedOut;
 
@@ -82,6 +95,8 @@ impl Error {
             Error::TooManyRequests
             | Error::NoSpace
             | Error::Corrupt
+            | Error::Fenced
+            | Error::OnlyStale
             | Error::NoLeader
             | Error::NotLeader
             | Error::MemberNotFound
@@ -165,6 +180,7 @@ impl From<Failure> for Error {
             Failure::Unavailable | Failure::NoShard => Error::NoLeader,
             Failure::Overloaded => Error::TooManyRequests,
             Failure::NoSpace => Error::NoSpace,
+            Failure::Fenced => Error::Fenced,
             Failure::Storage(error) => error.into(),
             Failure::Unsupported(what) => Error::Unsupported(what),
             Failure::Unknown | Failure::ReplyLost => Error::TimedOut,

@@ -150,6 +150,9 @@ impl EventualClient {
         loop {
             self.node.members(true).await?;
             let cluster = self.node.cluster(false).await?;
+            if self.node.write_gate().is_closed() {
+                return Err(Error::Fenced.into());
+            }
             let error =
                 match change.apply(&cluster.directory, &cluster.members, Level(cluster.level)) {
                     Ok(_) => match self.node.call(change.clone()).await {
@@ -172,17 +175,22 @@ impl EventualClient {
     /// Executes a command on a key.
     ///
     /// # Errors
-    /// If the node has stopped. The command may have happened then.
+    /// [`Error::Fenced`] for a write in a fenced cluster. After any other error, the command may have happened.
     pub async fn execute(
         &self,
         key: bytes::Bytes,
         command: machine::Command,
     ) -> Result<machine::Response, Error> {
+        if command.is_write() && self.node.write_gate().is_closed() {
+            return Err(Error::Fenced);
+        }
         if command.grows_data() && self.is_disk_full() {
             return Ok(Err(machine::Error::Full));
         }
-        self.ask(|now| machine::Request::Key { key: key.clone(), command: command.clone(), now })
-            .await
+        let request =
+            |now| machine::Request::Key { key: key.clone(), command: command.clone(), now };
+        let outcome = self.ask(request).await;
+        self.node.write_gate().acknowledge(command.is_write(), outcome)
     }
 
     /// Lists some keys of a prefix.
@@ -216,6 +224,9 @@ impl EventualClient {
         &self,
         request: impl Fn(UnixMillis) -> machine::Request,
     ) -> Result<machine::Response, Error> {
+        if self.node.is_standby() {
+            return Box::pin(crate::standby::read(&self.node, request(UnixMillis(0)))).await;
+        }
         let mut deadline = None;
         loop {
             let home = self.node.loop_of_guest().await;

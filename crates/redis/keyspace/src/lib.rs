@@ -278,6 +278,10 @@ impl Slots {
         self.age_former_shards(cx.host);
         self.tick_census(cx);
         self.tick_series();
+        if self.config.is_standby {
+            // Its source recovers transactions, removes expired keys and sweeps the queues.
+            return;
+        }
         if !self.orphans().is_empty() {
             self.shards.note_news();
         }

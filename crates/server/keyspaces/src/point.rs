@@ -18,7 +18,9 @@ use quorate_hosting::Config;
 use quorate_kv::store::Store;
 use quorate_multiraft::ROOT;
 use quorate_multiraft::backup::StateInfo;
-use quorate_multiraft::directory::{Directory, Keyspace, Kind, RestoredShard, ShardEntry};
+use quorate_multiraft::directory::{
+    ChooseNodes, Directory, Keyspace, Kind, RestoredShard, ShardEntry,
+};
 use quorate_multiraft::replay::GroupHistory;
 use quorate_raft::{self as raft, Membership};
 use quorate_redis_eventual::PrefixDirectory;
@@ -40,7 +42,7 @@ pub struct ClusterAtPoint<'a> {
 }
 
 impl<'a> ClusterAtPoint<'a> {
-    /// Replays root into an empty scratch engine.
+    /// Replays root into a scratch engine, which is empty or has an earlier state of the same log.
     ///
     /// # Errors
     /// If root's chain cannot be read, or the engine cannot be written.
@@ -65,7 +67,7 @@ impl<'a> ClusterAtPoint<'a> {
         Ok(ClusterAtPoint { source, root, directory, states, config })
     }
 
-    /// Replays one of the directory's ranges into an empty engine, up to root's revision.
+    /// Replays one of the directory's ranges into an engine, up to root's revision.
     ///
     /// # Errors
     /// As [`ClusterAtPoint::replay`].
@@ -88,23 +90,28 @@ impl<'a> ClusterAtPoint<'a> {
         if self.directory.is_unused() {
             return (Directory::default(), Vec::new());
         }
+        let fits_source = self.fits_source(keeps_history);
+        let (directory, shards) =
+            self.directory.restored_from_point(&self.states, members, &fits_source);
+        // The homes of eventual keys are spread over the new members' zones.
+        (directory.with_ring_zones(members), shards)
+    }
+
+    /// Says of a topic whether its feed goes on in a new cluster.
+    pub fn fits_source(&self, keeps_history: bool) -> impl Fn(&Keyspace) -> bool {
         let point = self.source.point;
-        let is_whole = |shard: &ShardEntry| {
+        let is_whole = move |shard: &ShardEntry| {
             let group = shard.group().0;
             point.chains.contains_key(&(group, 0))
                 && point.head.lacking.iter().all(|it| !it.groups.contains(&group))
         };
         let has_slots = self.directory.shards().iter().all(is_whole);
-        let fits_source = |topic: &Keyspace| {
+        move |topic: &Keyspace| {
             let has_source = topic
                 .live_feed()
                 .is_some_and(|it| if it.is_redis { has_slots } else { keeps_history });
             has_source && topic.shards.iter().all(is_whole)
-        };
-        let (directory, shards) =
-            self.directory.restored_from_point(&self.states, members, &fits_source);
-        // The homes of eventual keys are spread over the new members' zones.
-        (directory.with_ring_zones(members), shards)
+        }
     }
 
     /// The history of a shard of the new cluster; none if the shard begins empty.
@@ -123,4 +130,13 @@ impl<'a> ClusterAtPoint<'a> {
             .chain(lacks_guests.then_some("the keyspace outside the shards"));
         names.map(|name| format!("the archive leaves out {name}, so it begins empty")).collect()
     }
+}
+
+/// A source's directory [at the members](Directory::at_members) of a standby. Their zones get the homes of eventual keys.
+pub fn directory_at(
+    source: &Directory,
+    members: &Membership,
+    choose: ChooseNodes<'_>,
+) -> Directory {
+    source.at_members(members, choose).with_ring_zones(members)
 }

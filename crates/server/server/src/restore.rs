@@ -10,6 +10,7 @@ mod part;
 mod point;
 mod roles;
 mod separation;
+mod standby;
 
 use std::fs;
 use std::io;
@@ -54,7 +55,9 @@ use crate::{member_dir, node_identity, private_dir};
 pub use drill::drill;
 pub use part::{UnpackedPart, WantedPart};
 pub use point::PointRestore;
+pub(crate) use point::guest_chains;
 pub use roles::MemberRoles;
+pub(crate) use standby::{Mirrors, inherit, standby_directory};
 
 /// By how much fencing tokens are raised by default.
 pub const TOKEN_MARGIN: u64 = quorate_node::recovery::TOKEN_MARGIN;
@@ -152,6 +155,16 @@ pub struct ShardStates<'a> {
 
 /// Fills the empty volumes of a node's replicas, from a file or from the archive.
 trait ReplicaSource {
+    /// Puts a state of the shard into its place, if this node has one already.
+    fn adopt(&self, _shard: &RestoredShard, _place: &Path) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// The same for the merged eventual keys. Returns whether this node has them.
+    fn adopt_guests(&self, _place: &Path) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
     fn shard(
         &self,
         engine: AnyEngine,
@@ -196,7 +209,7 @@ struct Filled {
 }
 
 /// Opens the engines of a restore. They share one memory budget, however many they are.
-struct Engines {
+pub(crate) struct Engines {
     dir: PathBuf,
     resources: Resources,
 }
@@ -207,15 +220,24 @@ impl Engines {
         Engines { dir, resources: Resources::new(limits) }
     }
 
+    /// Engines that share the budget of a running node's.
+    pub(crate) fn within(dir: PathBuf, resources: Resources) -> Self {
+        Engines { dir, resources }
+    }
+
     /// Those of another folder, with the same budget.
-    fn beside(&self, dir: PathBuf) -> Self {
+    pub(crate) fn beside(&self, dir: PathBuf) -> Self {
         Engines { dir, resources: self.resources.clone() }
     }
 
-    fn open(&self, group: GroupId) -> Result<AnyEngine, EngineError> {
+    pub(crate) fn open(&self, group: GroupId) -> Result<AnyEngine, EngineError> {
         let resources = self.resources.clone();
         let options = EngineOptions { resources, ..EngineOptions::default() };
-        LsmEngine::open(self.dir.join(group.0.to_string()), options).map(AnyEngine::from)
+        LsmEngine::open(self.path_of(group), options).map(AnyEngine::from)
+    }
+
+    fn path_of(&self, group: GroupId) -> PathBuf {
+        self.dir.join(group.0.to_string())
     }
 
     /// Adds the leases and the users of a store to a load of these engines, and its keys if `has_keys`.
@@ -443,9 +465,14 @@ fn write_replicas(
         for shard in restored.iter().filter(is_here) {
             if shard.kind == Kind::TOPIC {
                 let volume = folders.create_now(shard.entry.group())?;
+                source.adopt(
+                    shard,
+                    &path.join(engines::PARTITIONS).join(shard.entry.group().0.to_string()),
+                )?;
                 source.partition(volume, shard)?.close()?;
                 continue;
             }
+            source.adopt(shard, &engines.path_of(shard.entry.group()))?;
             let engine = engines.open(shard.entry.group())?;
             source.shard(engine, shard, last_token)?.close()?;
         }
@@ -464,7 +491,7 @@ fn write_replicas(
     Ok(())
 }
 
-/// The eventual keys whose home a node is; none if the cluster has no such keys.
+/// The eventual keys whose home a node is; none if the cluster has no such keys, or they are in their place already.
 fn merge_guests(
     directory: &Directory,
     node: NodeId,
@@ -472,6 +499,9 @@ fn merge_guests(
     engines: &Engines,
 ) -> Result<Option<AnyEngine>, RestoreError> {
     let Some(keys) = directory.eventual() else { return Ok(None) };
+    if source.adopt_guests(&engines.path_of(eventual::EVENTUAL))? {
+        return Ok(None);
+    }
     let merge: MergeGuest<'_> = &|engine, chunks| {
         eventual::restore(engine, (keys, node), &mut std::iter::once(chunks), &pause)
     };
@@ -486,15 +516,15 @@ fn raised_token(old: &Directory, states: &[StateInfo], margin: u64) -> Result<u6
 }
 
 /// Waits a moment while the disk is behind.
-fn pause() {
+pub(crate) fn pause() {
     thread::sleep(Duration::from_millis(1));
 }
 
-fn not_written(error: io::Error) -> EngineError {
+pub(crate) fn not_written(error: io::Error) -> EngineError {
     EngineError::Io { action: "write", what: "the data directory".into(), why: error.to_string() }
 }
 
-fn identity_of(config: &Config) -> Identity {
+pub(crate) fn identity_of(config: &Config) -> Identity {
     Identity { cluster_id: config.cluster.0, node_id: config.node.0, origin: Origin::Restored }
 }
 
@@ -523,7 +553,7 @@ fn clear_data(data_dir: &Path) -> Result<(), RestoreError> {
 }
 
 /// Removes a folder, if it exists.
-fn clear(path: &Path) -> Result<(), RestoreError> {
+pub(crate) fn clear(path: &Path) -> Result<(), RestoreError> {
     match fs::remove_dir_all(path) {
         Err(source) if source.kind() != io::ErrorKind::NotFound => {
             Err(RestoreError::Remove { path: path.to_owned(), source })

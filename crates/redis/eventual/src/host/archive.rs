@@ -40,14 +40,15 @@ pub fn replay_archived(
     engine: &mut AnyEngine,
     history: GroupHistory<'_>,
 ) -> Result<Exported, EngineError> {
-    let GroupHistory { base_index: mut index, base, entries, pause, probe } = history;
+    let GroupHistory { base_index: mut index, base, last_index, entries_after, pause, probe } =
+        history;
     for batch in batches(base) {
         quorate_eventual::import(engine, batch?)?;
         await_disk(engine, pause)?;
     }
     DigestProbe::pass(probe, index, &mut || digest_of(engine))?;
-    for piece in entries {
-        for entry in piece? {
+    while index < last_index {
+        for entry in entries_after(index)? {
             let record = Record::decode(entry.payload).map_err(|_| damaged())?;
             engine.write(&mut record.element_changes());
             await_disk(engine, pause)?;

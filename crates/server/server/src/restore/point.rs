@@ -194,7 +194,7 @@ fn ranges_at<'a>(
     old.ranges().iter().zip(new.ranges()).filter(|(_, new)| new.is_at(node)).collect()
 }
 
-fn guest_chains(point: &RestorePoint) -> Vec<&Chain> {
+pub(crate) fn guest_chains(point: &RestorePoint) -> Vec<&Chain> {
     point.chains.values().filter(|it| it.state.group == GUEST.0).collect()
 }
 
