@@ -171,6 +171,27 @@ def test_a_rehearsal_fences_nothing_and_can_be_repeated(cluster):
     assert old.metric("quorate_fenced") == 0
 
 
+def test_an_old_rehearsal_does_not_promote_a_former_source_with_the_same_name(cluster):
+    old, archive = source(cluster)
+    rehearsal = start_standby(cluster, archive, 1, REDIS)
+    rehearsal.catch_up()
+    rehearsal.promote("--detach")
+    (west,), cluster.nodes = rehearsal.nodes, [old]
+    west.kill()
+    shutil.rmtree(data_dir(west))
+    west.start()
+    put(cluster, "second", "2")
+    rehearsal.catch_up()
+    _, former = rehearsal.switch()
+    former.catch_up()
+    command(cluster, west, "standby", "switch", f"--name={former.name}", "--own-name=west", f"--wait={WITHIN_S}s")
+    former.take_over()
+    put(cluster, "third", "3")
+    rehearsal.catch_up()
+    assert "READONLY" in str(redis(cluster, west).ask("SET", "third", "4"))
+    assert redis(cluster, west).ask("GET", "third") == b"3"
+
+
 def test_a_delayed_standby_is_promoted_to_the_moment_before_a_mistake(cluster):
     old, archive = source(cluster)
     before = next_point(cluster, archive)

@@ -10,6 +10,7 @@ from nodes import ask
 from restore_points import archive_to_folder, next_point, restore_point
 from restoring import at, run
 from skewed_load import SkewedLoad, keys_by_slot
+from standbys import start_standby
 from wire import Connection, Status
 
 # A key in each quarter of the slots.
@@ -175,6 +176,26 @@ def test_a_restore_replays_a_merge_from_the_log_of_the_lower_shard(cluster):
     cluster.until("the keys are restored", lambda: ask(cluster.nodes[0], "MGET", *ACCOUNTS) == counts)
     assert boundaries(cluster.nodes[0]) == [0, 8192]
     merge(cluster, 8192)
+    assert ask(cluster.nodes[0], "MGET", *ACCOUNTS) == counts
+
+
+def test_a_standby_follows_splits_and_merges_and_merges_again_after_its_promotion(cluster):
+    (node,) = cluster.start(1, ("--redis", "--redis-shards", "3"))
+    cluster.await_level()
+    archive, first_boundaries = archive_to_folder(cluster), boundaries(node)
+    early = start_standby(cluster, archive, 1, ("--redis",), "early")
+    early.catch_up()
+    with ledger_at(cluster, node):
+        split(cluster, 2000)
+        merge(cluster, 2000)
+        merge(cluster, first_boundaries[2])
+        move_to_loop(cluster, first_boundaries[1], 1)
+    counts, late = ask(node, "MGET", *ACCOUNTS), start_standby(cluster, archive, 1, ("--redis",), "late")
+    for standby in early, late:
+        standby.catch_up()
+        cluster.until("the keys are read", lambda standby=standby: ask(standby.nodes[0], "MGET", *ACCOUNTS) == counts)
+    early.promote()
+    merge(cluster, first_boundaries[1])
     assert ask(cluster.nodes[0], "MGET", *ACCOUNTS) == counts
 
 

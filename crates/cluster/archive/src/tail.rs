@@ -179,8 +179,13 @@ impl NextPoint {
         has_state: &dyn Fn(ChainId) -> bool,
     ) -> ArchiveFuture<'a, ()> {
         let mut objects = SortedMap::<&[u8], &Piece>::new();
-        for (id, chain) in self.record.point.iter().flat_map(|it| &it.chains) {
-            let earlier = present.chains.get(id).filter(|_| self.continued.contains(id));
+        let chains = || self.record.point.iter().flat_map(|it| &it.chains);
+        // The guests of all old members share one state, so they go on only together.
+        let is_guest = |(_, member): &ChainId| *member != 0;
+        let guests_go_on = chains().all(|(id, _)| !is_guest(id) || self.continued.contains(id));
+        for (id, chain) in chains() {
+            let goes_on = if is_guest(id) { guests_go_on } else { self.continued.contains(id) };
+            let earlier = present.chains.get(id).filter(|_| goes_on);
             let pieces = match earlier {
                 Some(earlier) if has_state(*id) => {
                     Vec::from_iter(chain.changes_after(earlier.state.applied))
@@ -247,7 +252,11 @@ impl ArchiveTail {
             let end = newest.and_then(|it| it.promotion.as_deref());
             let promotion = match end.filter(|it| it.standby_id == record.standby_id) {
                 Some(own) => Some(own.clone()),
-                None => Standbys(self.store.clone()).detached(record.standby_id).await?,
+                // A rehearsal in an earlier timeline must not promote a former source that has taken the same name.
+                None => Standbys(self.store.clone())
+                    .detached(record.standby_id)
+                    .await?
+                    .filter(|it| it.timeline >= record.timeline),
             };
             if let Some(promotion) = promotion.filter(|it| it.id != record.outdated_promotion) {
                 return Ok(StandbyStep::Promote(promotion));

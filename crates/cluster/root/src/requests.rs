@@ -279,7 +279,7 @@ impl Root {
         if self.standby.is_some()
             && matches!(change, Add { .. } | AddDataNode { .. } | Remove { .. })
         {
-            let why = "a change of a standby's members; start a lost member again with its flags, and an empty directory";
+            let why = "a change of a standby's members; start a lost member again with an empty directory, --standby-of, and its standby's name as --initial-cluster-token";
             return Admitted::Answer(Answer::Members(Err(Error::Refused(why))));
         }
         if self.store().level() < KEYSPACES {

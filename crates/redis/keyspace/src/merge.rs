@@ -162,7 +162,7 @@ impl Slots {
             return false;
         };
         let (leads, SlotState { store, merging, .. }) =
-            (replica.raft.is_leader(), &mut replica.state);
+            (replica.raft.is_leader() && !self.config.is_standby, &mut replica.state);
         let open = store.collects_for().or(store.frozen_for());
         let has_change =
             leads && (open.is_some() || shard.merge().is_some() || shard.plan().is_some());

@@ -1,8 +1,9 @@
 //! A node's way into a standby and out of it. `docs/internals/standby.md` has the design.
 //!
-//! A member of a standby runs an ordinary node in a [folder](folder) of its data directory. A thread
-//! [follows the archive](follower), and [feeds](feeder) that node. Each change of the member's role is first written to the
-//! folder. The process then starts again, and [converts the data](transition) before any node runs.
+//! A member of a standby runs an ordinary node in a folder of its data directory (`folder.rs`). A thread
+//! follows the archive (`follower.rs`), and feeds that node (`feeder.rs`).
+//! Each change of the member's role is first written to the folder. The process then starts again, and
+//! converts the data before any node runs (`transition.rs`).
 
 mod feeder;
 mod folder;

@@ -20,6 +20,7 @@ impl Directory {
             ranges: place(&self.ranges, self.replicas_or_default(self.range_replicas)),
             placement: self.placement.clone().map(|it| Placement { draining: Vec::new(), ..it }),
             retired: Vec::new(),
+            former: Vec::new(),
             unavailable: Vec::new(),
             disks: Vec::new(),
             ..self.clone()
@@ -84,6 +85,7 @@ impl ShardEntry {
             epoch_base: self.epoch_base,
             first_group: self.first_group,
             is_split_off_automatically: self.is_split_off_automatically,
+            data_loop: self.data_loop,
             // The leaders of the promoted cluster begin spread over its members.
             leader: nodes.get(self.group as usize % nodes.len().max(1)).copied(),
             nodes,

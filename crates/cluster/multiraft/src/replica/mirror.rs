@@ -126,13 +126,15 @@ impl Replica {
         let before = last.index;
         let raft = follower_with(&mut last, entries).ok_or_else(unfit)?;
         let (mut applied, mut outcome) = (before, Ok(()));
+        // A merge may bring back the slots that a split takes away, so they are checked only at the point.
+        let shard = shard.map(ShardEntry::with_first_slot_only);
         self.leave_point();
         while let Some(entry) = raft.log().get(applied.next())
             && !self.state.is_saturated()
             && self.memory.admits(entry.memory_bytes())
         {
             let (index, term, payload) = (applied.next(), entry.term, entry.payload.clone());
-            outcome = match shard {
+            outcome = match &shard {
                 Some(shard) => replay_entry(&mut self.state, &raft, index, entry, shard)
                     .and_then(|fits| fits.then_some(()).ok_or_else(unfit)),
                 None if entry.origin.is_none() => Ok(()),
