@@ -10,7 +10,7 @@ from pathlib import Path
 from clusters import http
 from kafka_connection import Connection, error_codes, produce_request
 from kafka_protocol import batch
-from nodes import KAFKA_PORT_OFFSET, ask, wait_until
+from nodes import KAFKA_PORT_OFFSET, WITHIN_S, ask, wait_until
 from restore_points import archive_to_folder, next_point, restore_point
 from restoring import at, b64, etcd, etcd_keys, ranges, redis, run
 from standbys import Standby, await_fence, kept_shards, start_standby

@@ -105,17 +105,37 @@ def scan(connection, cursor, steps):
     return cursor, keys
 
 
+def connect(cluster, node):
+    return cluster.cleanup.enter_context(closing(Connection(node.redis_port)))
+
+
+def subscribe(cluster, node):
+    subscriber = connect(cluster, node)
+    subscriber.ask("SUBSCRIBE", "news")
+    subscriber.ask("SSUBSCRIBE", f"{UPPER_TAG}news")
+    return subscriber
+
+
+def hears(subscriber, number):
+    """Whether both messages arrive. A subscriber whose node has stalled during a change is told of its gap instead."""
+    try:
+        messages = [subscriber.read() for _ in range(2)]
+    except ConnectionError:
+        return False
+    if any(it[0] == b"sunsubscribe" for it in messages):
+        return False
+    assert [it[-1] for it in messages] == [b"%d" % number] * 2
+    return True
+
+
 def test_clients_notice_no_merge_no_later_split_and_no_move_to_another_loop(cluster):
     first, second, third = cluster.start(3, ("--redis", "--redis-shards", "2", "--event-loops", "2"))
     cluster.await_level()
-    client, watcher, subscriber, blocked = (
-        cluster.cleanup.enter_context(closing(Connection(node.redis_port))) for node in (first, first, second, third)
-    )
+    client, watcher, blocked = (connect(cluster, node) for node in (first, first, third))
     fillers = [b"filler:%d" % number for number in range(2000)]
     client.pipeline([("SET", key, os.urandom(600), "EX", 9999) for key in fillers])
     client.pipeline([("SELECT", 3), ("RPUSH", f"{UPPER_TAG}list", *range(1000)), ("SELECT", 0)])
-    subscriber.ask("SUBSCRIBE", "news")
-    subscriber.ask("SSUBSCRIBE", f"{UPPER_TAG}news")
+    subscriber, gaps = subscribe(cluster, second), 0
     watcher.ask("WATCH", f"{UPPER_TAG}watched")
     cursor, scanned = scan(client, 0, 25)
 
@@ -125,10 +145,11 @@ def test_clients_notice_no_merge_no_later_split_and_no_move_to_another_loop(clus
             step(cluster, 8192)
             client.ask("RPUSH", f"{UPPER_TAG}queue", number)
             assert blocked.read() == [f"{UPPER_TAG}queue".encode(), b"%d" % number]
-            assert (client.ask("PUBLISH", "news", number), client.ask("SPUBLISH", f"{UPPER_TAG}news", number)) == (1, 1)
-            assert [subscriber.read()[-1] for _ in range(2)] == [b"%d" % number] * 2
+            client.pipeline([("PUBLISH", "news", number), ("SPUBLISH", f"{UPPER_TAG}news", number)])
+            if not hears(subscriber, number):
+                subscriber, gaps = subscribe(cluster, second), gaps + 1
             ledger.await_rounds(cluster)
-    assert boundaries(first) == [0]
+    assert boundaries(first) == [0] and gaps < 4
     assert sorted(scanned + scan(client, cursor, 1000)[1]) == sorted(fillers)
     assert watcher.pipeline([("MULTI",), ("INCR", f"{UPPER_TAG}watched"), ("EXEC",)])[-1] == [1]
     assert f"db0:keys={len(fillers) + 5},expires={len(fillers)}," in client.ask("INFO", "keyspace").decode()

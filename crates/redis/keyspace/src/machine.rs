@@ -17,7 +17,7 @@ use quorate_multiraft::{FIRST_INDEX, Model, Opened, Replica, Shards};
 use quorate_raft::{Index, Raft};
 use quorate_redis::blocking::Block;
 use quorate_redis::cross_shard::Record;
-use quorate_redis::merge::Merge;
+use quorate_redis::merge::{Merge, MergeStep};
 use quorate_redis::message::Message;
 use quorate_redis::store::eviction::Evictor;
 use quorate_redis::store::snapshot::{SnapshotContents, SnapshotError, SnapshotWriter};
@@ -204,6 +204,7 @@ impl SlotState {
     fn apply_merge(&mut self, merge: &Merge, index: Index, raft: &Raft) -> Result<Reply, Stop> {
         self.commit_before(index, raft);
         self.merging.ticks = 0;
+        self.merging.is_unflushed |= matches!(merge.step, MergeStep::Commit { .. });
         Ok(self.store.apply_merge(merge)?)
     }
 

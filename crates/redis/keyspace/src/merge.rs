@@ -37,6 +37,8 @@ const FORMER_TICKS: u64 = 40;
 pub(crate) struct Merging {
     /// For how many ticks it has led a merge without a step, or a frozen shard.
     pub(crate) ticks: u32,
+    /// Whether it has committed a merge since its last tick. A recovery needs the new slots in the flushed state.
+    pub(crate) is_unflushed: bool,
     /// The last proposal to cancel a split or a merge.
     cancellation: Option<RequestId>,
 }
@@ -161,6 +163,13 @@ impl Slots {
         let Some((replica, shard)) = self.shards.get_mut(group).zip(directory.shard(group)) else {
             return false;
         };
+        // A replica with children must not flush.
+        if replica.state.children.is_empty()
+            && replica.failure().is_none()
+            && std::mem::take(&mut replica.state.merging.is_unflushed)
+        {
+            replica.flush();
+        }
         let (leads, SlotState { store, merging, .. }) =
             (replica.raft.is_leader() && !self.config.is_standby, &mut replica.state);
         let open = store.collects_for().or(store.frozen_for());

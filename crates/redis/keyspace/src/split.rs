@@ -202,9 +202,11 @@ fn parts(store: &Store, at: u32, id: u32) -> Option<(Option<SlotRange>, SlotRang
     (lower.is_some() || store.may_share()).then_some((lower, SlotRange::new(at, range.last)?))
 }
 
-/// Whether a store has made the planned split that begins at a slot.
-fn is_split(store: &Store, at: u32) -> bool {
-    store.is_replaced() || store.slots().last().is_some_and(|it| u32::from(it.last.number()) < at)
+/// Whether a store has made the planned split with this id that begins at a slot. A store that has missed a merge lacks the slot
+/// too, so the id decides. Only a store from before feature level 21 has recorded no id.
+fn is_split(store: &Store, at: u32, id: u32) -> bool {
+    let lacks_slot = store.slots().last().is_some_and(|it| u32::from(it.last.number()) < at);
+    store.is_replaced() || (lacks_slot && (store.has_ended(id) || !store.has_ended(1)))
 }
 
 /// Whether the new shard of a split would have little to write, or further flushes are unlikely to help.
@@ -292,10 +294,12 @@ impl Slots {
     pub(crate) fn ended_split(&self, host: &Host) -> Option<Directory> {
         let directory = host.directory();
         directory.planned().find_map(|group| {
-            let leads = |it: &&SlotShard| it.raft().is_leader() && it.applied() >= FIRST_INDEX;
+            let leads = |it: &&SlotShard| {
+                it.raft().is_leader() && it.has_caught_up() && it.applied() >= FIRST_INDEX
+            };
             let store = &self.shards.get(group).filter(leads)?.state.store;
             let plan = directory.shard(group).and_then(ShardEntry::plan)?;
-            if !is_split(store, plan.at) {
+            if !is_split(store, plan.at, plan.group) {
                 return store.has_ended(plan.group).then(|| directory.drop_split(group));
             }
             // No listener reaches a replaced shard once the directory has the new one.
