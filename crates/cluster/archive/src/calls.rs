@@ -80,8 +80,8 @@ calls! {
 
 #[derive(Clone, prost::Oneof)]
 pub(crate) enum Operation {
-    #[prost(message, tag = "185")]
-    Poll(Poll),
+    #[prost(message, boxed, tag = "185")]
+    Poll(Box<Poll>),
     /// Pause commits for at most so many ticks.
     #[prost(uint32, tag = "186")]
     Pause(u32),

@@ -179,7 +179,7 @@ impl MemberArchiver {
             let run = self.state().run;
             let has_reported = self.state().round == call.round;
             let reply = match call.operation.ok_or(Error::NotLeader)? {
-                Operation::Poll(poll) => self.poll(poll).await?,
+                Operation::Poll(poll) => self.poll(*poll).await?,
                 _ if call.run != run => return Err(Error::NotLeader),
                 Operation::Confirm(_) => return Err(Error::NotLeader),
                 // No call would end a pause that its report has overtaken.

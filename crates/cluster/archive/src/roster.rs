@@ -99,7 +99,11 @@ impl Roster {
         let latency = |id: u64| self.peers.get(&id).map_or(Duration::ZERO, |it| it.latency);
         let calls = Vec::from_iter(nodes.iter().map(|it| {
             let limit = latency(*it).max(latency(self.local.node.me().0)) * 4;
-            self.ask(*it, Operation::Poll(poll.clone()), limit.clamp(POLL_WITHIN, ANSWER_WITHIN))
+            self.ask(
+                *it,
+                Operation::Poll(Box::new(poll.clone())),
+                limit.clamp(POLL_WITHIN, ANSWER_WITHIN),
+            )
         }));
         let (replies, node) = (join_all(calls).await, &self.local.node);
         // Two members that are late together must not become each other's relay, which would make both slower.

@@ -95,7 +95,7 @@ impl StartBehaviours {
     /// Writes the file as a whole, or leaves it as it was.
     pub(crate) fn write(self, dir: &Path) -> io::Result<()> {
         let word = WORDS.iter().find(|(_, it)| *it == self.certainty).map_or("", |(word, _)| word);
-        replace_file(dir, NAME, &format!("{word} {}\n", self.kept.0))
+        replace_file(dir, NAME, format!("{word} {}\n", self.kept.0))
     }
 }
 

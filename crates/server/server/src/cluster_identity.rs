@@ -118,7 +118,7 @@ pub(crate) fn read(dir: &Path) -> DiskIdentity {
 
 /// Writes the file as a whole, or leaves it as it was.
 pub(crate) fn write(dir: &Path, own: DiskIdentity) -> io::Result<()> {
-    replace_file(dir, NAME, &encode(own))
+    replace_file(dir, NAME, encode(own))
 }
 
 fn encode(own: DiskIdentity) -> String {

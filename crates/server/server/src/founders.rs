@@ -55,7 +55,7 @@ pub(crate) fn keep(dir: &Path, config: &Config, identity: &Identity) -> Result<(
 }
 
 fn write(dir: &Path, config: &Config) -> io::Result<()> {
-    replace_file(dir, NAME, &encode(&config.token, &config.members))
+    replace_file(dir, NAME, encode(&config.token, &config.members))
 }
 
 fn encode(token: &str, members: &[Member]) -> String {

@@ -8,6 +8,8 @@ use serde_json::{Map, Value};
 
 use crate::local_check::texts;
 
+type Object = Map<String, Value>;
+
 pub(crate) const CONSUL: Table = Table(include_str!("consul.txt"));
 /// The keys that never wait: earlier releases honoured them too, or did not start with the checks that they allow.
 const NEVER_IGNORED: [&str; 9] = [
@@ -100,10 +102,7 @@ impl FileKeys {
     }
 
     /// The objects of keys that take one object or a list of them. Those of all files add up.
-    pub(crate) fn objects(
-        &self,
-        names: &[&str],
-    ) -> Result<Vec<(Map<String, Value>, &Origin)>, String> {
+    pub(crate) fn objects(&self, names: &[&str]) -> Result<Vec<(Object, &Origin)>, String> {
         let mut all = Vec::new();
         for (_, value, origin) in self.values.iter().filter(|it| names.contains(&it.0)) {
             let found = blocks(value)
