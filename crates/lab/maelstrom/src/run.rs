@@ -197,7 +197,7 @@ impl<'r, S: Script> Run<'r, S> {
             seed: self.options.seed,
             nodes: self.options.nodes,
             verdict,
-            counts: counts.into_iter().collect(),
+            counts,
             kinds: self.kinds,
             refusals: self.refusals,
             tally: self.network.tally(),

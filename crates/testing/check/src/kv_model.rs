@@ -26,10 +26,11 @@ mod witness;
 pub(crate) mod tests;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 use std::sync::Arc;
+
+use quorate_core::SortedMap;
 
 pub(crate) use evidence::{Absence, Sighting, absences, actions, sightings};
 pub use types::{
@@ -88,7 +89,7 @@ struct Held {
 #[derive(Clone, PartialEq, Eq)]
 pub struct KvState {
     revision: Revision,
-    held: BTreeMap<Arc<[u8]>, Held>,
+    held: SortedMap<Arc<[u8]>, Held>,
 }
 
 // Writes of unknown outcome make many states with the same revisions and different values, so the

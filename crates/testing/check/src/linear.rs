@@ -18,7 +18,7 @@ mod scenarios;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::collections::BTreeMap;
+use quorate_core::SortedMap;
 
 pub use counterexample::{Counterexample, Row, Standing};
 
@@ -164,7 +164,7 @@ fn check_by<M: Model>(
 
 /// One part a key, if every operation has one; otherwise the history in one piece.
 fn split<'h, M: Model>(model: &M, history: &'h History<M::Input, M::Output>) -> Vec<Part<'h, M>> {
-    let mut parts: BTreeMap<M::Key, Part<'h, M>> = BTreeMap::new();
+    let mut parts: SortedMap<M::Key, Part<'h, M>> = SortedMap::new();
     for (op, operation) in history.operations() {
         match model.partition(&operation.input) {
             Some(key) => parts.entry(key).or_default().push((op, operation)),

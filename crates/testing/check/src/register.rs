@@ -1,11 +1,12 @@
 //! The smallest models: one register with compare-and-swap, and a register (or anything) a key.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::marker::PhantomData;
 use std::rc::Rc;
+
+use quorate_core::SortedMap;
 
 use crate::model::{Model, Transition};
 
@@ -216,19 +217,19 @@ where
 {
     type Input = (K, M::Input);
     type Output = M::Output;
-    type State = BTreeMap<K, M::State>;
+    type State = SortedMap<K, M::State>;
     type Key = K;
 
-    fn initial(&self) -> BTreeMap<K, M::State> {
-        BTreeMap::new()
+    fn initial(&self) -> SortedMap<K, M::State> {
+        SortedMap::new()
     }
 
     fn step(
         &self,
-        state: &BTreeMap<K, M::State>,
+        state: &SortedMap<K, M::State>,
         (key, input): &(K, M::Input),
         output: Option<&M::Output>,
-    ) -> Transition<BTreeMap<K, M::State>> {
+    ) -> Transition<SortedMap<K, M::State>> {
         let stepped = match state.get(key) {
             Some(inner) => self.model.step(inner, input, output),
             None => self.model.step(&self.model.initial(), input, output),
@@ -254,7 +255,7 @@ where
 
     fn answer(
         &self,
-        state: &BTreeMap<K, M::State>,
+        state: &SortedMap<K, M::State>,
         (key, input): &(K, M::Input),
     ) -> Option<M::Output> {
         match state.get(key) {
@@ -272,7 +273,7 @@ where
     }
 
     /// A counterexample is about one key, which its operations name.
-    fn describe_state(&self, state: &BTreeMap<K, M::State>) -> String {
+    fn describe_state(&self, state: &SortedMap<K, M::State>) -> String {
         self.model.describe_state(state.values().next().unwrap_or(&self.model.initial()))
     }
 }

@@ -23,7 +23,7 @@ mod facts;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::fmt;
 
 use crate::history::{History, OpId};
@@ -32,6 +32,7 @@ use crate::kv_model::{
     sightings,
 };
 use facts::{Change, Facts};
+use quorate_core::SortedSet;
 
 /// An audit stops after this many findings: the first few tell the story.
 pub const FINDINGS_MAX: usize = 100;
@@ -281,7 +282,7 @@ impl<'h> Audit<'h> {
     /// Whether each key that was not there may have been gone: never put, deleted by an
     /// acknowledged write, or perhaps by one of unknown outcome that still finds a free revision.
     fn absence(&mut self, by: By, absence: Absence<'h>) {
-        let shown: BTreeSet<&[u8]> =
+        let shown: SortedSet<&[u8]> =
             absence.shown.iter().map(|entry| entry.key.as_slice()).collect();
         let missing: Vec<(&'h [u8], Revision, Option<Change<'h>>)> = self
             .facts

@@ -19,8 +19,9 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+
+use quorate_core::{SortedMap, SortedSet};
 
 use crate::kv_model::Revision;
 
@@ -42,9 +43,9 @@ pub struct Change {
 pub struct Past {
     changes: Vec<Change>,
     /// By key, the places of its changes.
-    by_key: BTreeMap<Vec<u8>, Vec<usize>>,
+    by_key: SortedMap<Vec<u8>, Vec<usize>>,
     /// A change at one of these may be told without what was there before.
-    compactions: BTreeSet<Revision>,
+    compactions: SortedSet<Revision>,
 }
 
 impl Past {

@@ -1,8 +1,7 @@
 //! `kafka`: clients send to a few logs, read on in each where they are, and now and then commit, or go back to what is
 //! committed. Each log has one client that commits for it.
 
-use std::collections::BTreeMap;
-
+use quorate_core::SortedMap;
 use quorate_sim::Rng;
 use serde_json::{Value, json};
 
@@ -51,7 +50,7 @@ impl Script for Kafka {
     type Answer = KafkaAnswer;
 
     fn new(numbers: Numbers, rng: Rng) -> Self {
-        Kafka { numbers, rng, places: BTreeMap::new(), is_at_end: false }
+        Kafka { numbers, rng, places: SortedMap::new(), is_at_end: false }
     }
 
     fn draw(&mut self) -> KafkaRequest {
@@ -97,8 +96,10 @@ impl Script for Kafka {
             KafkaRequest::Send { key, message } => {
                 body("send", json!({ "key": key, "msg": message }))
             }
-            KafkaRequest::Poll(offsets) => body("poll", json!({ "offsets": offsets })),
-            KafkaRequest::Commit(offsets) => body("commit_offsets", json!({ "offsets": offsets })),
+            KafkaRequest::Poll(offsets) => body("poll", json!({ "offsets": json_of(offsets) })),
+            KafkaRequest::Commit(offsets) => {
+                body("commit_offsets", json!({ "offsets": json_of(offsets) }))
+            }
             KafkaRequest::ListCommitted(keys) => {
                 body("list_committed_offsets", json!({ "keys": keys }))
             }
@@ -138,8 +139,8 @@ fn offset(value: &Value) -> Result<u64, String> {
     value.as_u64().ok_or_else(|| format!("{value} is no offset"))
 }
 
-fn polled(asked: &Offsets, msgs: &Value) -> Result<BTreeMap<String, Vec<(u64, u64)>>, String> {
-    let mut polled = BTreeMap::new();
+fn polled(asked: &Offsets, msgs: &Value) -> Result<SortedMap<String, Vec<(u64, u64)>>, String> {
+    let mut polled = SortedMap::new();
     for (key, pairs) in object(msgs, "msgs")? {
         if !asked.contains_key(key) {
             return Err(format!("it has messages of log {key}, which wasn't asked for"));
@@ -157,4 +158,8 @@ fn polled(asked: &Offsets, msgs: &Value) -> Result<BTreeMap<String, Vec<(u64, u6
         polled.insert(key.clone(), decoded);
     }
     Ok(polled)
+}
+
+fn json_of(offsets: &Offsets) -> Value {
+    offsets.iter().map(|(key, offset)| (key.clone(), *offset)).collect()
 }

@@ -1,10 +1,11 @@
 //! The kinds of histories, and how the `f` and `value` of their events become the requests and answers of a judge.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::fmt;
 use std::io::BufRead;
 use std::time::Duration;
 
+use quorate_core::SortedMap;
 use serde_json::Value;
 
 use super::adds::{Counters, Sets};
@@ -413,7 +414,7 @@ impl Reading for Logs {
             None => Err(expected("[offset, message]", record)),
         });
         let records = records.collect::<Result<_, _>>()?;
-        Ok(KafkaAnswer::Polled(BTreeMap::from_iter(asked.keys().cloned().zip([records]))))
+        Ok(KafkaAnswer::Polled(SortedMap::from_iter(asked.keys().cloned().zip([records]))))
     }
 }
 

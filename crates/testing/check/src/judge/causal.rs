@@ -6,7 +6,7 @@
 //! The verdict is exact if each value is written once to its key, and there is no compare-and-set. In other histories a
 //! violation is still certain. Without one, they are valid if they are sequentially consistent, and otherwise undecided.
 
-use std::collections::BTreeSet;
+use quorate_core::SortedSet;
 
 use crate::Limits;
 use crate::judge::lin_kv::{KvOp, LIMITS};
@@ -55,7 +55,7 @@ fn check(ops: &[KvOp], variant: Variant, limits: &Limits<'_>) -> Result<Option<u
             graph.order_writes(None)?;
         }
         Variant::Memory => {
-            let mut checked = BTreeSet::new();
+            let mut checked = SortedSet::new();
             for client in graph.reads.iter().map(|read| ops[read.index].client) {
                 if checked.insert(client.0) {
                     if !(limits.go_on)() {

@@ -7,7 +7,7 @@
 //!
 //! Sums during the run are not judged: a node may be behind.
 
-use std::collections::BTreeSet;
+use quorate_core::SortedSet;
 
 use crate::judge::final_reads;
 use crate::judge::{Findings, Op};
@@ -38,7 +38,7 @@ pub type CounterOp = Op<CounterRequest, CounterAnswer>;
 
 /// What sums are possible in the end.
 enum Possible {
-    Sums(BTreeSet<i64>),
+    Sums(SortedSet<i64>),
     Between(i64, i64),
 }
 
@@ -52,7 +52,7 @@ impl Possible {
                 _ => {}
             }
         }
-        let mut sums = BTreeSet::from([certain]);
+        let mut sums = SortedSet::from([certain]);
         for delta in &in_doubt {
             let with: Vec<i64> = sums.iter().map(|sum| sum + delta).collect();
             sums.extend(with);

@@ -1,8 +1,9 @@
 //! What a judge has found, in words and as a picture.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
+
+use quorate_core::SortedMap;
 
 use crate::judge::{ClientNumber, Op};
 
@@ -65,7 +66,7 @@ pub struct Findings {
     /// What is wrong, the first found first; at most a hundred of each anomaly.
     pub wrong: Vec<Finding>,
     /// How often each anomaly was found.
-    pub counts: BTreeMap<&'static str, usize>,
+    pub counts: SortedMap<&'static str, usize>,
     /// What could not be decided, and why.
     pub undecided: Option<String>,
 }

@@ -13,14 +13,14 @@
 //! Not looked for: that a poll is up to date. Only one client commits for each log, as one consumer of a group does, so
 //! that commits are asked for in rising order.
 
-use std::collections::{BTreeMap, BTreeSet};
+use quorate_core::{SortedMap, SortedSet};
 
 use crate::judge::ClientNumber;
 use crate::judge::findings::{LISTED_MAX, listed};
 use crate::judge::{Findings, Op};
 
 /// Logs, by their names, and an offset of each.
-pub type Offsets = BTreeMap<String, u64>;
+pub type Offsets = SortedMap<String, u64>;
 
 /// What a broker is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub enum KafkaAnswer {
     /// To a sending: it is at this offset.
     Sent(u64),
     /// To a poll: offsets and messages.
-    Polled(BTreeMap<String, Vec<(u64, u64)>>),
+    Polled(SortedMap<String, Vec<(u64, u64)>>),
     /// To a commit: done.
     Committed,
     /// To the question how far logs are done with.
@@ -59,8 +59,8 @@ pub type KafkaOp = Op<KafkaRequest, KafkaAnswer>;
 /// What is known to be in the logs.
 #[derive(Default)]
 struct Logs<'h> {
-    messages: BTreeMap<&'h str, BTreeMap<u64, u64>>,
-    offsets: BTreeMap<(&'h str, u64), u64>,
+    messages: SortedMap<&'h str, SortedMap<u64, u64>>,
+    offsets: SortedMap<(&'h str, u64), u64>,
 }
 
 impl<'h> Logs<'h> {
@@ -119,7 +119,7 @@ pub fn judge(ops: &[KafkaOp]) -> Findings {
 /// Only an empty poll shows the end: a run may have stopped between two final polls.
 pub fn judge_if_read_to_the_end(ops: &[KafkaOp]) -> Findings {
     let mut found = judge(ops);
-    let mut ends: BTreeMap<&String, _> = BTreeMap::new();
+    let mut ends: SortedMap<&String, _> = SortedMap::new();
     for op in ops.iter().filter(|op| op.is_final) {
         if let Some(KafkaAnswer::Polled(polled)) = op.answer() {
             ends.extend(polled.iter().filter(|it| it.1.is_empty()).map(|it| (it.0, op.invoked)));
@@ -140,7 +140,7 @@ pub fn judge_if_read_to_the_end(ops: &[KafkaOp]) -> Findings {
 }
 
 fn judge_polls(ops: &[KafkaOp], logs: &Logs<'_>, found: &mut Findings) {
-    let mut sent: BTreeSet<(&str, u64)> = BTreeSet::new();
+    let mut sent: SortedSet<(&str, u64)> = SortedSet::new();
     for op in ops.iter().filter(|op| op.is_possible()) {
         if let KafkaRequest::Send { key, message } = &op.request {
             sent.insert((key, *message));
@@ -179,7 +179,7 @@ fn judge_polls(ops: &[KafkaOp], logs: &Logs<'_>, found: &mut Findings) {
             }
             let held = logs.messages.get(key.as_str()).into_iter();
             let held = held.flat_map(|messages| messages.range(from..=last.max(from)));
-            let got: BTreeSet<u64> = offsets.into_iter().collect();
+            let got: SortedSet<u64> = offsets.into_iter().collect();
             let unseen = held.map(|(offset, _)| *offset).filter(|offset| !got.contains(offset));
             // One more than are listed, so that a poll costs as much as it has brought.
             let skipped: Vec<u64> = unseen.take(LISTED_MAX + 1).collect();
@@ -196,7 +196,7 @@ fn judge_polls(ops: &[KafkaOp], logs: &Logs<'_>, found: &mut Findings) {
 }
 
 fn judge_sends(ops: &[KafkaOp], found: &mut Findings) {
-    let mut last: BTreeMap<(ClientNumber, &str), u64> = BTreeMap::new();
+    let mut last: SortedMap<(ClientNumber, &str), u64> = SortedMap::new();
     for op in ops {
         let (KafkaRequest::Send { key, .. }, Some(KafkaAnswer::Sent(offset))) =
             (&op.request, op.answer())
@@ -217,7 +217,7 @@ fn judge_sends(ops: &[KafkaOp], found: &mut Findings) {
 }
 
 fn judge_commits(ops: &[KafkaOp], found: &mut Findings) {
-    let mut known: BTreeMap<(ClientNumber, &str), u64> = BTreeMap::new();
+    let mut known: SortedMap<(ClientNumber, &str), u64> = SortedMap::new();
     for op in ops {
         match (&op.request, op.answer()) {
             (KafkaRequest::Commit(offsets), Some(KafkaAnswer::Committed)) => {
@@ -272,7 +272,7 @@ fn highest_commit(ops: &[KafkaOp], read: &KafkaOp, key: &str) -> Option<u64> {
 }
 
 fn judge_end(ops: &[KafkaOp], found: &mut Findings) {
-    let mut seen: BTreeSet<(&str, u64)> = BTreeSet::new();
+    let mut seen: SortedSet<(&str, u64)> = SortedSet::new();
     for op in ops.iter().filter(|op| op.is_final) {
         if let Some(KafkaAnswer::Polled(polled)) = op.answer() {
             for (key, pairs) in polled {

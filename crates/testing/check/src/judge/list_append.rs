@@ -17,8 +17,10 @@
 //!
 //! Omitted: orders of one client's transactions other than by real time; reads of predicates, of which there are none.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::fmt;
+
+use quorate_core::{SortedMap, SortedSet};
 
 use crate::judge::dependencies::{Dependencies, Why};
 use crate::judge::findings::listed;
@@ -89,7 +91,7 @@ pub fn judge(ops: &[ListOp], bar: Consistency) -> Findings {
     });
     let graph = Dependencies::new(ops.len());
     let mut judge = Judge { ops, bar, writes, graph, found: Findings::default() };
-    let mut keys = BTreeMap::new();
+    let mut keys = SortedMap::new();
     for index in 0..ops.len() {
         judge.transaction(index, &mut keys);
     }
@@ -111,16 +113,16 @@ impl<'h> Key<'h> {
 
 impl<'h> Judge<'h> {
     /// Checks one transaction against itself, and sorts its reads by key.
-    fn transaction(&mut self, index: usize, keys: &mut BTreeMap<u64, Key<'h>>) {
+    fn transaction(&mut self, index: usize, keys: &mut SortedMap<u64, Key<'h>>) {
         let op = &self.ops[index];
         let Some(micros) = op.answer() else { return };
-        let mut all: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+        let mut all: SortedMap<u64, Vec<u64>> = SortedMap::new();
         for micro in micros {
             if let Micro::Append(key, element) = micro {
                 all.entry(*key).or_default().push(*element);
             }
         }
-        let mut done: BTreeMap<u64, usize> = BTreeMap::new();
+        let mut done: SortedMap<u64, usize> = SortedMap::new();
         for micro in micros {
             match micro {
                 Micro::Append(key, _) => *done.entry(*key).or_default() += 1,
@@ -144,7 +146,7 @@ impl<'h> Judge<'h> {
     }
 
     /// Sorts the appends of the committed transactions by key. Those to a key that was never read tell nothing.
-    fn appends(&self, keys: &mut BTreeMap<u64, Key<'h>>) {
+    fn appends(&self, keys: &mut SortedMap<u64, Key<'h>>) {
         let seen = keys.iter().flat_map(|(key, known)| {
             let longest = known.longest().map_or(&[][..], |read| read.list);
             longest.iter().map(move |element| (*key, *element))
@@ -173,7 +175,7 @@ impl<'h> Judge<'h> {
                 self.graph.add(*one, *other, Why::WriteWrite, key);
             }
         }
-        let mut updaters: BTreeMap<usize, BTreeSet<usize>> = BTreeMap::new();
+        let mut updaters: SortedMap<usize, SortedSet<usize>> = SortedMap::new();
         let mut read_all = Vec::new();
         for read in &known.reads {
             self.end_of(key, read);
@@ -210,7 +212,7 @@ impl<'h> Judge<'h> {
 
     /// Checks that each element of a read was appended, once, by a transaction that may have committed.
     fn elements(&mut self, key: u64, read: &Reading<'_>) {
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         let repeated: Vec<_> = read.list.iter().filter(|element| !seen.insert(**element)).collect();
         if repeated.is_empty() {
             self.order_within_writers(key, read);

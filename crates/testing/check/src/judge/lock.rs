@@ -5,8 +5,10 @@
 //! - `two-holders`: two clients certainly hold one lock at the same time;
 //! - `token-not-rising`: a token that is no higher than one that was given before it was asked for.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::time::Duration;
+
+use quorate_core::SortedMap;
 
 use crate::judge::{Bar, Findings, Op, Picture};
 
@@ -32,7 +34,7 @@ struct Hold<'h> {
 
 /// What is wrong with the history. The operations are in the order of their invocations.
 pub fn judge(ops: &[LockOp]) -> Findings {
-    let mut locks: BTreeMap<u64, Vec<Hold<'_>>> = BTreeMap::new();
+    let mut locks: SortedMap<u64, Vec<Hold<'_>>> = SortedMap::new();
     let mut next_release = HashMap::new();
     for op in ops.iter().rev() {
         match (op.request, op.answered_at()) {

@@ -14,8 +14,10 @@
 //!
 //! Omitted: other cycles through the order of writes without a read in between.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::fmt;
+
+use quorate_core::{SortedMap, SortedSet};
 
 use crate::judge::dependencies::{Dependencies, Why};
 use crate::judge::transaction::{
@@ -46,7 +48,7 @@ impl fmt::Display for Micro {
 pub type RegisterOp = Op<Vec<Micro>, Vec<Micro>>;
 
 /// The transactions that have read each value of each key.
-type Readers = BTreeMap<(u64, Option<u64>), BTreeSet<usize>>;
+type Readers = SortedMap<(u64, Option<u64>), SortedSet<usize>>;
 
 /// What is wrong with the history, for a database that promises `bar`.
 pub fn judge(ops: &[RegisterOp], bar: Consistency) -> Findings {
@@ -63,7 +65,7 @@ pub fn judge(ops: &[RegisterOp], bar: Consistency) -> Findings {
         readers.keys().filter_map(|(key, value)| Some(writes.get(&(*key, (*value)?))?.writer));
     let committed = committed(ops, seen_writers, bar);
     // The committed transactions that write each key.
-    let mut writers: HashMap<u64, BTreeSet<usize>> = HashMap::new();
+    let mut writers: HashMap<u64, SortedSet<usize>> = HashMap::new();
     for (index, op) in ops.iter().enumerate().filter(|(index, _)| committed[*index]) {
         for (key, _) in op.request.iter().filter_map(written) {
             writers.entry(key).or_default().insert(index);
@@ -100,7 +102,7 @@ fn judge_stale_reads(
     ops: &[RegisterOp],
     writes: &HashMap<(u64, u64), Write>,
     readers: &Readers,
-    writers: &HashMap<u64, BTreeSet<usize>>,
+    writers: &HashMap<u64, SortedSet<usize>>,
     found: &mut Findings,
 ) {
     let ended = |index: &usize| Some((ops[*index].answered_at()?, *index));
@@ -146,8 +148,8 @@ fn reads_of_others(
     bar: Consistency,
     found: &mut Findings,
 ) -> Vec<(u64, Option<u64>)> {
-    let mut own: BTreeMap<u64, u64> = BTreeMap::new();
-    let mut first_reads = BTreeMap::new();
+    let mut own: SortedMap<u64, u64> = SortedMap::new();
+    let mut first_reads = SortedMap::new();
     let mut others = Vec::new();
     for micro in op.answer().into_iter().flatten() {
         match micro {

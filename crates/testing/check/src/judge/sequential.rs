@@ -6,7 +6,9 @@
 //! Cost: the question is NP-complete, and keys cannot be checked one by one. So the judge first derives what every such order
 //! must keep, where most violations show as a cycle. Then it searches the orders that remain.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
+
+use quorate_core::SortedMap;
 
 use crate::judge::findings::LISTED_MAX;
 use crate::judge::lin_kv::{self, KvOp, LIMITS, in_words, observed, written};
@@ -23,7 +25,7 @@ struct Position {
     /// How many operations of each lane are placed.
     placed: Vec<usize>,
     /// The last write to each key.
-    last_writes: BTreeMap<u64, usize>,
+    last_writes: SortedMap<u64, usize>,
 }
 
 /// One placed operation, with what is needed to take it back.
@@ -92,7 +94,7 @@ impl<'h> Search<'h> {
                 readers[source].push(read.index);
             }
         }
-        let position = Position { placed: vec![0; lanes.len()], last_writes: BTreeMap::new() };
+        let position = Position { placed: vec![0; lanes.len()], last_writes: SortedMap::new() };
         let is_placed = vec![false; ops.len()];
         Search { ops, graph, lanes, readers, is_placed, position, order: Vec::new() }
     }

@@ -9,7 +9,7 @@
 //!
 //! An element whose adding is in doubt may be there or not.
 
-use std::collections::{BTreeMap, BTreeSet};
+use quorate_core::{SortedMap, SortedSet};
 
 use crate::judge::final_reads;
 use crate::judge::findings::listed;
@@ -39,7 +39,7 @@ pub type SetOp = Op<SetRequest, SetAnswer>;
 /// What is wrong with the history of a cluster of that many nodes.
 pub fn judge(ops: &[SetOp], nodes: u16) -> Findings {
     let mut found = Findings::default();
-    let mut added: BTreeMap<u64, &SetOp> = BTreeMap::new();
+    let mut added: SortedMap<u64, &SetOp> = SortedMap::new();
     for op in ops {
         if let SetRequest::Add(element) = op.request {
             added.insert(element, op);
@@ -47,7 +47,7 @@ pub fn judge(ops: &[SetOp], nodes: u16) -> Findings {
     }
     for read in ops {
         let Some(SetAnswer::Elements(elements)) = read.answer() else { continue };
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         let is_known = |element: &u64| {
             added
                 .get(element)
@@ -68,14 +68,14 @@ pub fn judge(ops: &[SetOp], nodes: u16) -> Findings {
             found.wrong("invented", what);
         }
     }
-    let acknowledged: BTreeSet<u64> = added
+    let acknowledged: SortedSet<u64> = added
         .iter()
         .filter(|(_, add)| add.answer().is_some())
         .map(|(element, _)| *element)
         .collect();
     for (node, read) in final_reads(ops, nodes, &mut found) {
         let Some(SetAnswer::Elements(elements)) = read.answer() else { continue };
-        let held: BTreeSet<u64> = elements.iter().copied().collect();
+        let held: SortedSet<u64> = elements.iter().copied().collect();
         let lost: Vec<_> = acknowledged.difference(&held).collect();
         if !lost.is_empty() {
             let of = acknowledged.len();

@@ -2,8 +2,7 @@
 //!
 //! Looked for: `duplicate-id`, one JSON value that answered two requests.
 
-use std::collections::BTreeMap;
-
+use quorate_core::SortedMap;
 use serde_json::Value;
 
 use crate::judge::{Findings, Op};
@@ -14,7 +13,7 @@ pub type IdOp = Op<(), Value>;
 /// What is wrong with the history.
 pub fn judge(ops: &[IdOp]) -> Findings {
     let mut found = Findings::default();
-    let mut given: BTreeMap<String, &IdOp> = BTreeMap::new();
+    let mut given: SortedMap<String, &IdOp> = SortedMap::new();
     for op in ops {
         let Some(id) = op.answer() else { continue };
         if let Some(first) = given.insert(id.to_string(), op) {

@@ -13,7 +13,9 @@
 //! since all later versions are, too.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
+
+use quorate_core::{SortedMap, SortedSet};
 
 use super::{
     Action, Compare, Contents, KvHistory, KvInput, KvState, Relation, Reply, Revision, Span, Target,
@@ -33,16 +35,16 @@ pub(super) struct Unseen {
 /// What answers show and conditions ask for, of one key.
 #[derive(Clone, Debug, Default)]
 struct Named {
-    mod_revisions: BTreeSet<Revision>,
-    create_revisions: BTreeSet<Revision>,
+    mod_revisions: SortedSet<Revision>,
+    create_revisions: SortedSet<Revision>,
     /// Those that answers show.
-    shown_lives: BTreeSet<Revision>,
+    shown_lives: SortedSet<Revision>,
     /// The highest version that a condition asks for.
     version_max: u64,
 }
 
 /// The first revision that lies as this one does to all that are named.
-fn first_like(revision: Revision, named: &BTreeSet<Revision>) -> Revision {
+fn first_like(revision: Revision, named: &SortedSet<Revision>) -> Revision {
     match named.range(..=revision).next_back() {
         Some(last) if *last == revision => revision,
         Some(last) => last.next(),
@@ -53,10 +55,10 @@ fn first_like(revision: Revision, named: &BTreeSet<Revision>) -> Revision {
 impl Unseen {
     pub(super) fn of(start: &Contents, history: &KvHistory) -> Self {
         let mut unseen = Self::default();
-        let mut keys: BTreeSet<&[u8]> =
+        let mut keys: SortedSet<&[u8]> =
             start.entries.iter().map(|entry| entry.key.as_slice()).collect();
-        let mut shown: BTreeSet<(&[u8], &[u8])> = BTreeSet::new();
-        let mut conditions: BTreeMap<&[u8], Vec<(Relation, &[u8])>> = BTreeMap::new();
+        let mut shown: SortedSet<(&[u8], &[u8])> = SortedSet::new();
+        let mut conditions: SortedMap<&[u8], Vec<(Relation, &[u8])>> = SortedMap::new();
         for (_, operation) in history.operations() {
             for action in operation.input.all_actions() {
                 if let Action::Put { key, .. } = action {

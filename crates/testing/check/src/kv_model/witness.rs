@@ -10,7 +10,7 @@
 //! and its version is the number of puts since then. The acknowledged puts are known, so the number
 //! of puts with unknown outcome follows, and also where there was none.
 
-use std::collections::BTreeMap;
+use quorate_core::SortedMap;
 
 use super::{Action, Held, KvHistory, KvInput, KvState, Revision, actions, sightings};
 
@@ -23,14 +23,14 @@ pub(super) struct Witness {
     last: Revision,
     /// The most puts of one key that one operation of unknown outcome can do.
     puts_at_once_max: u64,
-    keys: BTreeMap<Vec<u8>, Evidence>,
+    keys: SortedMap<Vec<u8>, Evidence>,
 }
 
 /// What is known of one key.
 #[derive(Clone, Debug, Default)]
 struct Evidence {
     /// By the revision that put it last, as it was seen.
-    seen: BTreeMap<Revision, Seen>,
+    seen: SortedMap<Revision, Seen>,
     /// The revisions of its acknowledged puts, in order, one for each put.
     puts: Vec<Revision>,
 }
@@ -88,7 +88,7 @@ impl Witness {
     }
 
     fn note_unknown(&mut self, input: &KvInput) {
-        let mut puts: BTreeMap<&[u8], u64> = BTreeMap::new();
+        let mut puts: SortedMap<&[u8], u64> = SortedMap::new();
         for action in input.all_actions() {
             if let Action::Put { key, .. } = action {
                 *puts.entry(key).or_default() += 1;

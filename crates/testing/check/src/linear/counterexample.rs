@@ -1,8 +1,9 @@
 //! Why a history is not linearizable, for a person to act on.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
+
+use quorate_core::{SortedMap, SortedSet};
 
 use super::Part;
 use crate::history::{ClientId, OpId};
@@ -64,7 +65,7 @@ impl Counterexample {
         prefix: Vec<OpId>,
         blocked: Vec<OpId>,
     ) -> Self {
-        let operations: BTreeMap<OpId, _> = part.iter().copied().collect();
+        let operations: SortedMap<OpId, _> = part.iter().copied().collect();
         let mut state = Rc::new(model.initial());
         for op in &prefix {
             let operation = operations[op];
@@ -72,7 +73,7 @@ impl Counterexample {
                 state = Rc::new(next);
             }
         }
-        let places: BTreeMap<OpId, usize> =
+        let places: SortedMap<OpId, usize> =
             prefix.iter().enumerate().map(|(index, op)| (*op, index + 1)).collect();
         // One of the blocked has to be next before the first of them completes, so what was invoked later is no help.
         let break_ns = blocked.iter().filter_map(|op| operations[op].completed_ns()).min();
@@ -86,7 +87,7 @@ impl Counterexample {
             })
             .collect();
         unknown.sort_by_key(|(_, operation)| std::cmp::Reverse(operation.invoked_ns));
-        let mut shown: BTreeSet<OpId> =
+        let mut shown: SortedSet<OpId> =
             prefix.iter().rev().take(PLACED_ROWS_MAX).copied().collect();
         shown.extend(&blocked);
         shown.extend(unknown.iter().take(UNKNOWN_ROWS_MAX).map(|(op, _)| *op));

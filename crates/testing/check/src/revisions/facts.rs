@@ -1,8 +1,10 @@
 //! What the acknowledged and the unknown operations of a history say about the store, indexed so
 //! that each question of the audit costs a logarithm.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
+
+use quorate_core::SortedMap;
+use quorate_core::sorted::Entry;
 
 use crate::history::OpId;
 use crate::kv_model::{
@@ -31,13 +33,13 @@ pub(super) struct Facts<'h> {
     /// What the store held then.
     pub(super) start_entries: HashMap<&'h [u8], &'h KeyValue>,
     /// The acknowledged writes.
-    pub(super) acknowledged: BTreeMap<Revision, OpId>,
+    pub(super) acknowledged: SortedMap<Revision, OpId>,
     /// Their revisions, in order.
     revisions: Vec<Revision>,
     /// Revisions that two acknowledged writes have.
     pub(super) shared: Vec<(Revision, OpId, OpId)>,
     /// What acknowledged writes did to each key that was ever heard of.
-    changes: BTreeMap<&'h [u8], BTreeMap<Revision, Change<'h>>>,
+    changes: SortedMap<&'h [u8], SortedMap<Revision, Change<'h>>>,
     /// What operations of unknown outcome may have put, and when that was first asked for.
     pub(super) unknown_puts: HashMap<(&'h Vec<u8>, &'h Vec<u8>), u64>,
     unknown_deletes: Vec<UnknownDelete<'h>>,
@@ -50,10 +52,10 @@ impl<'h> Facts<'h> {
         let mut facts = Self {
             start_revision: start.revision,
             start_entries: start.entries.iter().map(|entry| (&entry.key[..], entry)).collect(),
-            acknowledged: BTreeMap::new(),
+            acknowledged: SortedMap::new(),
             revisions: Vec::new(),
             shared: Vec::new(),
-            changes: start.entries.iter().map(|entry| (&entry.key[..], BTreeMap::new())).collect(),
+            changes: start.entries.iter().map(|entry| (&entry.key[..], SortedMap::new())).collect(),
             unknown_puts: HashMap::new(),
             unknown_deletes: Vec::new(),
             unknown_writes: 0,
