@@ -180,6 +180,19 @@ def test_dns_shows_only_what_its_token_may_read(cluster):
     cluster.until("a deleted token shows nothing", lambda: records(port, "web.service.consul") == records(agent.dns_port, "web.service.consul") == [])
 
 
+def test_dns_is_anonymous_if_the_files_have_only_the_agents_token(cluster):
+    start_quorate(cluster, 1, ("--bcrypt-cost", "4"))
+    root = enable_users(cluster)
+    for service in ("web", "db"):
+        root.put("catalog/register", {"Node": "x", "Address": "10.0.0.1", "Service": {"Service": service}})
+    root.put("acl/policy", {"Name": "dns", "Rules": 'service "web" { policy = "read" } node_prefix "" { policy = "read" }'})
+    root.put("acl/token/00000000-0000-0000-0000-000000000002", {"Policies": [{"Name": "dns"}]})
+    own = root.put("acl/token", {"NodeIdentities": [{"NodeName": "a", "Datacenter": "dc1"}]})["SecretID"]
+    agent = HostAgent(cluster, "a").configure(acl={"tokens": {"agent": own}}).start()
+    cluster.until("DNS answers", lambda: records(agent.dns_port, "web.service.consul") == [(0, "10.0.0.1")])
+    assert records(agent.dns_port, "db.service.consul") == []
+
+
 def test_watches_call_their_handlers_after_each_change(cluster):
     (member,), site, seen = start_quorate(cluster), Probed(cluster), cluster.directory / "seen"
     watches = [

@@ -1,6 +1,7 @@
 """The agent speaks for its host while the members are away, and keeps the TTLs of its checks."""
 
 import json
+import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -118,6 +119,63 @@ def test_the_last_rights_count_and_an_unknown_token_replaces_nothing(cluster):
     cluster.until("the queued instance is healthy", lambda: healthy_hosts(root, "db") == ["a"])
     cluster.until("the queue is empty", lambda: (agent.data_dir / "queued.json").read_text() == "[]")
     assert {name: it["Port"] for name, it in root.get("catalog/node/a")["Services"].items()} == dict.fromkeys(("db", "old", "web", "web-2"), 1)
+
+
+def test_a_stalled_disk_keeps_no_dead_instance_healthy_and_gives_no_answer(cluster):
+    (member,) = start_quorate(cluster)
+    agent = HostAgent(cluster, "a").start()
+    # Opening this file for writing blocks, because nothing reads it.
+    os.mkfifo(agent.data_dir / "registrations.json.new")
+    with ThreadPoolExecutor(1) as pool:
+        body = {"Name": "web", "Check": {"TTL": "1s", "Status": "passing"}}
+        registering = pool.submit(agent.api.call, "PUT", "agent/service/register", body)
+        cluster.until("the TTL has ended", lambda: statuses(member, "health/node/a") == {"service:web": "critical"})
+        agent.kill()
+        assert registering.result().status == 0
+
+
+@pytest.mark.full
+def test_the_quota_of_the_agents_user_keeps_no_dead_instance_healthy(cluster):
+    start_quorate(cluster, 1, ("--bcrypt-cost", "4"))
+    root, (node,) = enable_users(cluster), cluster.nodes
+    for words in ("user add host:secret", "user grant-role host root", "user quota set host --bytes 1"):
+        assert node.command(*words.split(), "--user=root:secret") is not None, words
+    agent = HostAgent(cluster, "a", "--user=host:secret").start()
+    for name, ttl in (("db", "10m"), ("web", "2s")):
+        agent.api._replace(token=root.token).register(name, name, Check={"TTL": ttl, "Status": "passing"})
+    cluster.until("the TTL has ended", lambda: healthy_hosts(root) == [])
+
+
+def test_an_agent_that_may_not_read_a_service_still_removes_it_after_an_outage(cluster):
+    start_quorate(cluster, 1, ("--bcrypt-cost", "4"))
+    root, (node,) = enable_users(cluster), cluster.nodes
+    own = new_token(root, "agent", 'node "a" { policy = "write" } service "db" { policy = "read" }')["SecretID"]
+    agent = HostAgent(cluster, "a").configure(acl={"tokens": {"agent": own}}).start()
+    api = agent.api._replace(token=root.token)
+    api.register("web", "web", Check=PASSING)
+    assert agent.api._replace(token=own).call("PUT", "agent/check/fail/service:web").status == 403
+    node.kill()
+    api.put("agent/service/deregister/web")
+    agent.kill()
+    node.start()
+    await_registry(cluster, [root])
+    assert healthy_hosts(root) == ["a"]
+    agent.start()
+    cluster.until("the instance is gone", lambda: root.get("catalog/service/web") == [])
+
+
+def test_the_members_get_each_renewal_of_a_check_that_the_agent_cannot_register_again(cluster):
+    """An agent of an earlier release has left such a check with a TTL that the members end."""
+    start_quorate(cluster, 1, ("--bcrypt-cost", "4"))
+    root, agent = enable_users(cluster), HostAgent(cluster, "a", "--user=root:secret").start()
+    token = new_token(root, "web", 'service "web" { policy = "write" }')
+    agent.api._replace(token=token["SecretID"]).register("web", "web", Check=PASSING)
+    agent.kill()
+    root.call("DELETE", f"acl/token/{token['AccessorID']}").json()
+    api = agent.start().api._replace(token=root.token)
+    for note in ("first", "second", "third"):
+        api.put(f"agent/check/pass/service:web?note={note}")
+        assert root.get("health/checks/web")[0]["Output"] == note
 
 
 @pytest.mark.full

@@ -76,10 +76,8 @@ impl DataDir {
                 Some(Some(reports)) => (reports, Absence::New),
             };
         let cluster = json(&data.read(CLUSTER)?.unwrap_or_default());
-        Ok((
-            data,
-            Stored { uuid, local: LocalState { definitions, reports, queue }, absence, cluster },
-        ))
+        let local = LocalState { definitions, reports, queue, ..LocalState::default() };
+        Ok((data, Stored { uuid, local, absence, cluster }))
     }
 
     /// Replaces a file, unless it has this text. After a power cut, a file that `is_durable` has it still.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use http::Method;
+use quorate_api_consul::ANONYMOUS_SECRET;
 use quorate_api_consul::call::Call;
 use quorate_command::endpoints::{EndpointArgs, Nodes, TlsChoice};
 use quorate_command::units::positive_time;
@@ -178,14 +179,20 @@ impl AgentFlags {
         let Call::Heartbeat { heartbeat: decoded, .. } = decoded else {
             return Err("the call is no heartbeat".into());
         };
+        let agent_token = self.agent_token(identity, files.agent_token.clone())?;
+        // In Consul, the agent's token in the files never serves DNS. It usually may read only its own node.
+        let anonymous =
+            (files.agent_token.as_ref() == Some(&agent_token)).then(|| ANONYMOUS_SECRET.to_owned());
         Ok(Settings {
             heartbeat,
             node: decoded.node,
-            agent_token: self.agent_token(identity, files.agent_token.clone())?,
+            agent_token,
             default_token: read_token(self.default_token_file.as_ref())?
                 .or(files.default_token.clone())
                 .unwrap_or_default(),
-            dns_token: read_token(self.dns_token_file.as_ref())?.or(files.dns_token.clone()),
+            dns_token: read_token(self.dns_token_file.as_ref())?
+                .or(files.dns_token.clone())
+                .or(anonymous),
             files,
         })
     }

@@ -23,6 +23,7 @@ use crate::heartbeat::Membership;
 use crate::local::LocalState;
 use crate::members::Members;
 use crate::merge::Flights;
+use crate::removals::records_of;
 use crate::reports::Absence;
 use crate::rights::KnownRights;
 use crate::watches::Watching;
@@ -54,10 +55,13 @@ pub(crate) struct HostAgent {
     pub(crate) users_version: watch::Sender<Option<u64>>,
     /// Announces each change of the definitions.
     pub(crate) changes: watch::Sender<()>,
-    /// Held during a change of the definitions and during a sync, which would undo a change that is half done.
+    /// Held during a change of the definitions and during a sync, which would undo a change that is half done. Its holder
+    /// never waits for a write to the disk: a stalled disk must not keep the failures of checks from the catalog.
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
     /// Held during a heartbeat, which would bring back a host that is leaving.
     pub(crate) beating: tokio::sync::Mutex<()>,
+    /// Held during a write to the disk, so that a stalled one takes a single thread.
+    pub(crate) saving: Arc<tokio::sync::Mutex<()>>,
     pub(crate) needs_sync: Notify,
     pub(crate) needs_tick: Notify,
     pub(crate) needs_save: Notify,
@@ -139,7 +143,9 @@ impl HostAgent {
     pub(crate) fn load(&self, files: Files, absence: Absence) -> Result<(), String> {
         let settings = self.flags.settings(&self.identity, files.settings)?;
         let State { local, settings: current, .. } = &mut *self.state();
+        let before = records_of(&local.definitions);
         local.definitions = local.definitions.with_files(files.services, files.checks)?;
+        local.removals.note(&before, &local.definitions);
         local.reports.align(&local.definitions, absence, self.clock.now_ms());
         local.reports.output_bytes_max = settings.files.output_bytes_max;
         *current = settings;
@@ -159,25 +165,33 @@ impl HostAgent {
         self.state().is_behind = true;
         self.needs_sync.notify_one();
         self.update_watches();
-        self.commit().await
+        self.commit();
+        Ok(())
     }
 
-    /// Puts changed records into effect, and stores them durably. The caller holds `changing`.
-    pub(crate) async fn commit(self: &Arc<Self>) -> Result<(), String> {
+    /// Puts changed records into effect. They reach the disk soon, or with [`HostAgent::store`]. The caller holds `changing`.
+    pub(crate) fn commit(self: &Arc<Self>) {
         self.update_jobs();
         self.changes.send_replace(());
         self.needs_tick.notify_one();
-        let saved = self.on_disk(|host| host.save(true)).await;
-        saved.map_err(|why| {
-            format!("the change has happened, but a restart of the agent may undo it: {why}")
-        })
+        self.needs_save.notify_one();
+    }
+
+    /// Runs [`HostAgent::save`] on another thread.
+    pub(crate) async fn store(self: &Arc<Self>, are_reports_durable: bool) -> Result<(), String> {
+        let (host, saving) = (self.clone(), self.saving.clone().lock_owned().await);
+        let saved = tokio::task::spawn_blocking(move || {
+            let _saving = saving;
+            host.save(are_reports_durable)
+        });
+        saved.await.map_err(|error| error.to_string())?
     }
 
     /// Never returns. It stores renewals, results and what the members have told, for which no program waits.
     pub(crate) async fn keep_saving(self: Arc<Self>) {
         loop {
             self.needs_save.notified().await;
-            if let Err(why) = self.on_disk(|host| host.save(false)).await {
+            if let Err(why) = self.store(false).await {
                 self.warn("a restart of the agent may end TTLs early", &why);
             }
             sleep(SAVE_EVERY).await;
@@ -185,7 +199,7 @@ impl HostAgent {
     }
 
     /// Writes the files that have changed. Only the reports may be left to the system's cache.
-    pub(crate) fn save(&self, are_reports_durable: bool) -> Result<(), String> {
+    fn save(&self, are_reports_durable: bool) -> Result<(), String> {
         // This lock comes first, so that an older state never replaces a newer one.
         let mut data_dir = lock(&self.data_dir);
         let (tokens, ahead_ms) = (self.stored_tokens(), self.clock.ahead_ms());
@@ -195,7 +209,10 @@ impl HostAgent {
         };
         let files = {
             let State { local, rights, datacenter, .. } = &*self.state();
-            let cluster = json!({ "Endpoints": given, "Members": learned, "Datacenter": datacenter, "Rights": rights.encode(&tokens) });
+            let cluster = json!({
+                "Endpoints": given, "Members": learned, "Datacenter": datacenter, "Rights": rights.encode(&tokens),
+                "Removed": local.removals.encode(),
+            });
             // A crash in between must not leave a TTL without its end, or lose a change that has left the queue.
             [
                 (REPORTS, local.reports.encode(ahead_ms).to_string(), are_reports_durable),

@@ -8,7 +8,7 @@
 //! | `reports` | the status of each check, and when its TTL ends |
 //! | `rights` | whether the remembered rights of a token still count |
 //! | `local` | whether a program may read or change those records, while the members are away |
-//! | `plan` | which writes make the catalog agree with them |
+//! | `plan`, `removals` | which writes make the catalog agree with them |
 //! | `roster` | which member gets a call |
 //! | `hcl`, `file_keys`, `template` | what the text of Consul's files means |
 //!
@@ -50,6 +50,7 @@ mod own_calls;
 mod plan;
 mod port;
 mod ports;
+mod removals;
 mod reports;
 mod rights;
 mod roster;

@@ -22,6 +22,7 @@ use serde_json::Value;
 
 use crate::definitions::{Change, Definition, Definitions, Source};
 use crate::local_check::LocalCheck;
+use crate::removals::{Records, Removals, records_of};
 use crate::reports::{Absence, Reports};
 
 /// Any process on the host can fill the queue.
@@ -34,6 +35,7 @@ pub(crate) struct LocalState {
     pub(crate) reports: Reports,
     /// The changes that wait for a member's verdict, each with the time of its arrival. The oldest is the first.
     pub(crate) queue: Vec<(Change, u64)>,
+    pub(crate) removals: Removals,
 }
 
 /// The result of a change that no member has seen.
@@ -129,14 +131,25 @@ impl LocalState {
             })
     }
 
+    /// Whether a member has taken the check that a change updates. If not, the catalog may have it with a TTL that ends.
+    pub(crate) fn has_sent_check(&self, change: &Change) -> bool {
+        let Write::UpdateCheck { id, .. } = &change.write else { return false };
+        self.definitions.checks.get(local_id(id)).is_some_and(|it| it.is_sent)
+    }
+
     /// Executes a valid change that has arrived at `at_ms`. `is_sent` says whether the catalog has it.
     pub(crate) fn apply(&mut self, change: Change, is_sent: bool, at_ms: u64) {
         if let Write::UpdateCheck { id, status, output } = &change.write {
             self.note(local_id(id), *status, output, at_ms);
+            if is_sent {
+                self.reports.mark_told(local_id(id));
+            }
             return;
         }
         let registered = Vec::from_iter(change.check_ids().into_iter().map(String::from));
+        let before = if is_sent { Records::new() } else { records_of(&self.definitions) };
         self.definitions.apply(change, is_sent);
+        self.removals.note(&before, &self.definitions);
         self.reports.align(&self.definitions, Absence::New, at_ms);
         for (id, definition) in
             self.definitions.checks.iter().filter(|(id, _)| registered.contains(id))
@@ -212,7 +225,9 @@ impl LocalState {
             }
         }
         for id in &tick.reaped {
+            let before = records_of(&self.definitions);
             self.definitions.remove_instance(id);
+            self.removals.note(&before, &self.definitions);
             self.reports.align(&self.definitions, Absence::New, now_ms);
         }
         let has_followed = self.follow_aliases(now_ms);

@@ -16,7 +16,7 @@ use quorate_frontend::plain_http::{TEXT, text};
 use quorate_registry::nodes::local_id;
 use quorate_registry::records::decode;
 use quorate_registry::rights::HostRights;
-use quorate_registry::write::Refusal;
+use quorate_registry::write::{Refusal, Write};
 use tokio::time::{sleep, timeout};
 
 use crate::definitions::{Change, decode_call};
@@ -64,9 +64,10 @@ impl HostAgent {
     pub(crate) async fn renew(&self, change: Change) -> Result<Option<Change>, String> {
         self.settled().await?;
         let rights = self.rights_of(&self.token_for(&change.source)).await;
-        let mut state = self.state();
-        let is_allowed = state.local.allows(&change, rights.as_ref(), self.is_away()) == Some(true);
+        let (is_away, mut state) = (self.is_away(), self.state());
+        let is_allowed = state.local.allows(&change, rights.as_ref(), is_away) == Some(true);
         if !is_allowed
+            || !(is_away || state.local.has_sent_check(&change))
             || !state.local.is_renewal(&change, state.settings.files.outputs_every.is_zero())
         {
             return Ok(Some(change));
@@ -94,11 +95,16 @@ impl HostAgent {
                 local.is_renewal(&change, false),
             )
         };
+        // A member lets whoever may write the node report on all its checks. That is meant for the agent alone.
+        let passes_for_agent = matches!(change.write, Write::UpdateCheck { .. })
+            && rights.as_ref().is_some_and(|it| it.writes_node);
         match validity {
             // The members would take a program's word for a probe's result.
             Err(refusal @ Refusal::NoTtl(_)) => return Ok(refused(refusal)),
             // They cannot protect a record that the catalog lacks.
-            _ if is_allowed == Some(false) && !is_synced => return Ok(denied()),
+            _ if is_allowed == Some(false) && (!is_synced || passes_for_agent) => {
+                return Ok(denied());
+            }
             _ => {}
         }
         let response = match self.is_away() {
@@ -111,7 +117,7 @@ impl HostAgent {
                 .ok(),
         };
         let Some(response) = response else {
-            return self.change_alone(change, rights.as_ref()).await;
+            return self.change_alone(change, rights.as_ref());
         };
         // The catalog may have lost the record, or an earlier attempt may have removed it.
         let is_lost = response.status() == StatusCode::NOT_FOUND && is_allowed == Some(true);
@@ -121,10 +127,13 @@ impl HostAgent {
             Ok(()) => self.state().local.apply_new(change, !is_lost, self.clock.now_ms()),
         }
         if is_renewal {
+            // The TTL may have ended during the call, and then has a new end.
+            self.needs_tick.notify_one();
             self.needs_save.notify_one();
-            return Ok(Response::default());
+        } else {
+            self.commit();
         }
-        self.commit().await.map(|()| Response::default())
+        Ok(Response::default())
     }
 
     /// The current rights of a token, or else the last ones while the members do not answer. None if they are unknown.
@@ -137,8 +146,8 @@ impl HostAgent {
                     return current;
                 }
             }
-            if let Ok(Some(rights)) = timeout(RIGHTS_WITHIN, self.ask_for_rights(token)).await {
-                return Some(rights);
+            if let Ok(Ok(rights)) = timeout(RIGHTS_WITHIN, self.ask_for_rights(token)).await {
+                return rights;
             }
         }
         self.state().rights.last(token, self.clock.day_ms())
@@ -151,7 +160,7 @@ impl HostAgent {
             let wanted = self.stored_tokens();
             let outdated = self.state().rights.outdated(&wanted);
             for token in &outdated {
-                self.ask_for_rights(token).await;
+                drop(self.ask_for_rights(token).await);
             }
             match outdated.is_empty() {
                 true => drop(users.changed().await),
@@ -169,11 +178,7 @@ impl HostAgent {
         }
     }
 
-    async fn change_alone(
-        self: &Arc<Self>,
-        change: Change,
-        rights: Option<&HostRights>,
-    ) -> Outcome {
+    fn change_alone(self: &Arc<Self>, change: Change, rights: Option<&HostRights>) -> Outcome {
         let decision = self.state().local.decide_alone(change, rights, self.clock.now_ms());
         match decision {
             Decision::Done | Decision::Queued => {}
@@ -189,7 +194,8 @@ impl HostAgent {
             let mut state = self.state();
             (state.is_behind, state.is_synced) = (true, false);
         }
-        self.commit().await.map(|()| Response::default())
+        self.commit();
+        Ok(Response::default())
     }
 
     /// None if the rights do not decide the read.
@@ -237,18 +243,18 @@ impl HostAgent {
         drop(timeout(options.wait, changed).await);
     }
 
-    async fn ask_for_rights(&self, token: &str) -> Option<HostRights> {
+    /// An error means that no member serves. None means that one does, and has not told: the last rights must not count then.
+    async fn ask_for_rights(&self, token: &str) -> Result<Option<HostRights>, String> {
         let response = self
             .send_while_present(MemberCall::new(Method::GET, "agent/rights", token.into()))
-            .await
-            .ok()?;
-        let rights = match response.status() {
-            StatusCode::OK => Some(decode(response.body())?),
-            StatusCode::FORBIDDEN => None,
-            _ => return None,
+            .await?;
+        let rights = match (response.status(), decode(response.body())) {
+            (StatusCode::OK, Some(rights)) => Some(rights),
+            (StatusCode::FORBIDDEN, _) => None,
+            _ => return Ok(None),
         };
         self.needs_save.notify_one();
-        Some(self.state().rights.learn(token, rights))
+        Ok(Some(self.state().rights.learn(token, rights)))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Anti-entropy: the writes that make the host's records in the catalog agree with the agent's. This file does no I/O.
 
+use std::collections::BTreeSet;
+
 use quorate_api_consul::decode::remove_field;
 use quorate_registry::records::{Instance, Status};
 use serde_json::{Map, Value};
@@ -7,6 +9,8 @@ use serde_json::{Map, Value};
 use crate::definitions::{Definition, Source};
 use crate::local::LocalState;
 use crate::local_check::{for_members, texts};
+use crate::removals::{CHECK, INSTANCE};
+use crate::reports::Report;
 
 /// The catalog's records by their local ids. Each is null if the agent may not read them.
 pub(crate) struct Listed {
@@ -65,6 +69,15 @@ impl LocalState {
         }
     }
 
+    /// Reports the new failures. These steps need no list, so neither a quota nor a long plan keeps a dead instance healthy.
+    pub(crate) fn plan_failures(&self) -> Vec<Step> {
+        let step = |(id, definition): (&String, &Definition)| {
+            let report = self.reports.get(id).filter(|it| it.is_untold_failure)?;
+            Some(report_step(id, definition, report))
+        };
+        self.definitions.checks.iter().filter_map(step).collect()
+    }
+
     pub(crate) fn plan(&self, listed: &Listed, depth: Depth) -> Vec<Step> {
         // The node's own checks come first, so that no instance is healthy for lack of them.
         let mut steps = self.register_checks("", listed, false);
@@ -86,24 +99,16 @@ impl LocalState {
                 || needs_output
                 || depth == Depth::Everything
             {
-                steps.push(Step::Report {
-                    check: id.clone(),
-                    status: report.status,
-                    output: report.output.clone(),
-                    instance: definition.check.instance.clone(),
-                    source: definition.source.clone(),
-                });
+                steps.push(report_step(id, definition, report));
             }
         }
         for (field, listed, defined) in [
-            ("ServiceID", &listed.instances, &self.definitions.instances),
-            ("CheckID", &listed.checks, &self.definitions.checks),
+            (INSTANCE, &listed.instances, &self.definitions.instances),
+            (CHECK, &listed.checks, &self.definitions.checks),
         ] {
-            let undefined = listed
-                .as_object()
-                .into_iter()
-                .flat_map(Map::keys)
-                .filter(|id| !defined.contains_key(*id));
+            let listed = listed.as_object().into_iter().flat_map(Map::keys);
+            let known = BTreeSet::from_iter(listed.chain(self.removals.ids(field)));
+            let undefined = known.into_iter().filter(|id| !defined.contains_key(*id));
             steps.extend(undefined.map(|id| Step::Remove { field, id: id.clone() }));
         }
         steps
@@ -151,6 +156,16 @@ impl LocalState {
     }
 }
 
+fn report_step(id: &str, definition: &Definition, report: &Report) -> Step {
+    Step::Report {
+        check: id.into(),
+        status: report.status,
+        output: report.output.clone(),
+        instance: definition.check.instance.clone(),
+        source: definition.source.clone(),
+    }
+}
+
 fn is_listed_as(instance: &Instance, listed: &Value) -> bool {
     listed["Service"] == instance.service
         && listed["Address"] == instance.address
@@ -169,6 +184,7 @@ mod tests {
     use super::*;
     use crate::definitions::tests::change;
     use crate::local::tests::with_web;
+    use crate::removals::Removals;
     use crate::reports::{Absence, Reports};
 
     /// The catalog that agrees with [`with_web`], but for the check's status and output.
@@ -217,6 +233,36 @@ mod tests {
         assert!(
             words[0].starts_with("agent/maintenance") && words[2..] == ["critical", "remove stray"]
         );
+    }
+
+    #[test]
+    fn a_failure_is_reported_without_a_list_until_a_member_has_it() {
+        let mut state = with_web();
+        assert!(state.plan_failures().is_empty());
+        state.tick(10_000);
+        state.apply(change("agent/check/fail/service:web", "", "t"), false, 10_001);
+        assert_eq!(words(state.plan_failures()), ["critical"]);
+        state.reports.mark_told("service:web");
+        assert!(state.plan_failures().is_empty());
+        for (verb, is_sent) in [("pass", false), ("fail", true), ("pass", true)] {
+            state.apply(change(&format!("agent/check/{verb}/service:web"), "", "t"), is_sent, 0);
+            assert!(state.plan_failures().is_empty(), "{verb}");
+        }
+    }
+
+    #[test]
+    fn a_removal_without_a_member_outlasts_a_restart_and_needs_no_list() {
+        let unreadable = Listed { instances: Value::Null, checks: Value::Null };
+        for (is_sent, expected) in [(true, &[][..]), (false, &["remove web", "remove service:web"])]
+        {
+            let mut state = with_web();
+            state.apply(change("agent/service/deregister/web", "", "t"), is_sent, 0);
+            state.removals = Removals::decode(&state.removals.encode());
+            assert_eq!(words(state.plan(&unreadable, Depth::Statuses)), expected);
+            state.removals.confirm(INSTANCE, "web");
+            state.removals.confirm(CHECK, "service:web");
+            assert!(state.plan(&unreadable, Depth::Statuses).is_empty());
+        }
     }
 
     #[test]

@@ -75,14 +75,26 @@ impl HostAgent {
                 return self.forward(&call, matches!(segments[0], "catalog" | "health")).await;
             }
         };
-        // The operation has its own task, so that it ends also if the program hangs up.
+        self.operate_durably(operation, call).await
+    }
+
+    /// The operation has its own task, so that it ends also if the program hangs up.
+    async fn operate_durably(self: Arc<Self>, operation: Operation, call: MemberCall) -> Outcome {
         let changing = self.changing.clone().lock_owned().await;
-        let (done, outcome) = oneshot::channel();
+        let (host, (done, outcome)) = (self.clone(), oneshot::channel());
         tasks::spawn("change of the agent", async move {
-            let _changing = changing;
-            let _ = done.send(self.operate(operation, call).await);
+            let (_changing, changes) = (changing, host.changes.subscribe());
+            let outcome = host.operate(operation, call).await;
+            let _ = done.send((outcome, changes.has_changed().unwrap_or(true)));
         });
-        outcome.await.map_err(|_| "the agent is stopping; the change may have happened")?
+        let (outcome, has_committed) =
+            outcome.await.map_err(|_| "the agent is stopping; the change may have happened")?;
+        if has_committed && outcome.as_ref().is_ok_and(|it| it.status() == StatusCode::OK) {
+            self.store(true).await.map_err(|why| {
+                format!("the change has happened, but a restart of the agent may undo it: {why}")
+            })?;
+        }
+        outcome
     }
 
     /// The holder of a lock watches its key with a blocking query. On a host that is cut off, that query must fail when the

@@ -22,6 +22,8 @@ pub(crate) struct Report {
     pub(crate) critical_since_ms: Option<u64>,
     /// Whether the catalog knows the status better.
     pub(crate) is_guess: bool,
+    /// Whether the check has turned critical, and no member has heard of it.
+    pub(crate) is_untold_failure: bool,
 }
 
 /// Why a check has no report yet.
@@ -58,6 +60,7 @@ impl Reports {
                 deadline_ms: it["Deadline"].as_u64(),
                 critical_since_ms: (status == Status::Critical).then_some(now_ms),
                 is_guess: it["IsGuess"] == true,
+                is_untold_failure: false,
             };
             reports.all.insert(id.clone(), report);
         }
@@ -95,6 +98,7 @@ impl Reports {
                     deadline_ms: None,
                     critical_since_ms: (status == Status::Critical).then_some(now_ms),
                     is_guess: absence == Absence::Upgrade,
+                    is_untold_failure: false,
                 }
             });
             let latest_ms = deadline(check, report.status, now_ms);
@@ -121,8 +125,17 @@ impl Reports {
             critical_since_ms: (status == Status::Critical)
                 .then(|| report.critical_since_ms.unwrap_or(now_ms)),
             is_guess: false,
+            is_untold_failure: status == Status::Critical
+                && (report.status != status || report.is_untold_failure),
         };
         is_news
+    }
+
+    /// A member has taken a check's status.
+    pub(crate) fn mark_told(&mut self, id: &str) {
+        if let Some(report) = self.all.get_mut(id) {
+            report.is_untold_failure = false;
+        }
     }
 
     /// A program has registered a check again. It keeps its status, so that a repeated registration takes no instance out.

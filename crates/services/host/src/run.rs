@@ -31,6 +31,7 @@ use crate::local_check::texts;
 use crate::members::{Members, json_of, login_of};
 use crate::merge::Flights;
 use crate::ports::Ports;
+use crate::removals::Removals;
 use crate::rights::KnownRights;
 
 /// The memory budget of an agent. Requests and unread responses each get three sixteenths of this.
@@ -111,6 +112,7 @@ fn open(mut flags: AgentFlags) -> Result<(HostAgent, Ports), CliError> {
         changes: Default::default(),
         changing: Default::default(),
         beating: Default::default(),
+        saving: Default::default(),
         needs_sync: Default::default(),
         needs_tick: Default::default(),
         needs_save: Default::default(),
@@ -134,6 +136,7 @@ fn recall(host: &HostAgent, cluster: &Value) {
     }
     let mut state = host.state();
     state.rights = KnownRights::decode(&cluster["Rights"]);
+    state.local.removals = Removals::decode(&cluster["Removed"]);
     state.datacenter = cluster["Datacenter"].as_str().map(String::from);
 }
 
@@ -177,7 +180,7 @@ async fn serve(host: Arc<HostAgent>, ports: Ports) -> Result<(), CliError> {
         // A file that stays names a process that is gone, as it does after a crash.
         let _ = std::fs::remove_file(path);
     }
-    host.on_disk(|host| host.save(true)).await.and(left).map_err(CliError::NotDone)
+    host.store(true).await.and(left).map_err(CliError::NotDone)
 }
 
 /// Opens all ports. Each is served until `is_stopping`.

@@ -5,7 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Method, StatusCode};
+use bytes::Bytes;
+use http::{Method, Response, StatusCode};
 use quorate_registry::records::Status;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
@@ -14,6 +15,7 @@ use crate::definitions::{Change, escaped};
 use crate::host::HostAgent;
 use crate::members::{MemberCall, Outcome, json_of};
 use crate::plan::{Depth, Listed, Step};
+use crate::removals::INSTANCE;
 
 /// The longest time between two syncs.
 pub(crate) const SYNC_EVERY: Duration = Duration::from_secs(5 * 60);
@@ -84,6 +86,11 @@ impl HostAgent {
 
     /// Returns whether no write was refused. An error means that no member serves.
     async fn sync_once(self: &Arc<Self>, depth: Depth) -> Result<bool, String> {
+        let failures = self.state().local.plan_failures();
+        for step in failures {
+            // The comparison repeats a report that is refused, after it has registered what the catalog lacks.
+            self.execute(step).await?;
+        }
         let mut is_complete = self.compare(depth).await?;
         if !self.state().local.queue.is_empty() {
             is_complete &= self.submit_queue().await?;
@@ -109,7 +116,12 @@ impl HostAgent {
         self.needs_tick.notify_one();
         let mut is_complete = true;
         for step in steps {
-            is_complete &= self.execute(step).await?;
+            let (id, response) = self.execute(step).await?;
+            // One refused record does not hold up the others.
+            if let Err(why) = json_of(&response) {
+                self.warn(&format!("the members refuse a change of {id:?}"), &why);
+                is_complete = false;
+            }
         }
         Ok(is_complete)
     }
@@ -118,7 +130,8 @@ impl HostAgent {
     async fn submit_queue(self: &Arc<Self>) -> Result<bool, String> {
         loop {
             let Some(change) = self.state().local.next_queued(self.clock.now_ms()) else {
-                return self.commit().await.map(|()| true);
+                self.needs_save.notify_one();
+                return Ok(true);
             };
             let is_valid = self.state().local.validate(&change).is_ok();
             let response = if is_valid {
@@ -140,7 +153,7 @@ impl HostAgent {
             let (change, at_ms) = self.state().local.queue.remove(0);
             if status == Some(StatusCode::OK) {
                 self.state().local.apply(change, true, at_ms);
-                self.commit().await?;
+                self.commit();
             }
         }
     }
@@ -159,9 +172,9 @@ impl HostAgent {
         json_of(&response)
     }
 
-    /// Returns whether the write has happened. One refused record does not hold up the others.
-    async fn execute(&self, step: Step) -> Result<bool, String> {
-        let (id, response) = match step {
+    /// Returns the id of the step's record, and the member's response.
+    async fn execute(&self, step: Step) -> Result<(String, Response<Bytes>), String> {
+        Ok(match step {
             Step::Register { instance, checks, path, body, source } => {
                 let response = self
                     .send_while_present(MemberCall::put(&path, &body, self.token_for(&source)))
@@ -189,18 +202,22 @@ impl HostAgent {
                     && status == Status::Critical
                     && !instance.is_empty()
                 {
-                    self.remove("ServiceID", &instance).await?;
+                    self.remove(INSTANCE, &instance).await?;
+                }
+                if response.status() == StatusCode::OK && status == Status::Critical {
+                    self.state().local.reports.mark_told(&check);
                 }
                 (check, response)
             }
             Step::Remove { field, id } => {
                 let response = self.remove(field, &id).await?;
+                if response.status() == StatusCode::OK {
+                    self.state().local.removals.confirm(field, &id);
+                    self.needs_save.notify_one();
+                }
                 (id, response)
             }
-        };
-        let Err(why) = json_of(&response) else { return Ok(true) };
-        self.warn(&format!("the members refuse a change of {id:?}"), &why);
-        Ok(false)
+        })
     }
 
     async fn remove(&self, field: &str, id: &str) -> Outcome {
