@@ -111,6 +111,8 @@ def test_a_key_that_would_have_no_effect_stops_a_new_agent(cluster):
         ({"verify_outgoing": True}, "write https://"),
         ({"check": {"name": "c", "args": ["true"], "interval": "1s"}}, "enable_local_script_checks"),
         ({"watches": [{"type": "event", "args": ["true"]}]}, "watches: type"),
+        ({"node_meta": {"rack": 1}}, "agent.json, line 1: node_meta: write each value"),
+        ({"checks": [{"name": f"c{it}", "ttl": "1m"} for it in range(31)]}, "the host has 31 checks, and the catalog takes 30"),
     ):
         assert expected in agent.configure(**keys).refusal() and not agent.data_dir.exists()
     (agent.files / "consul.hcl").write_text(PRODUCTION)
@@ -208,6 +210,75 @@ def test_watches_call_their_handlers_after_each_change(cluster):
     index, entry = seen.read_text().splitlines()[1].split(" ", 1)
     assert json.loads(entry) == member.get("kv/app/colour")[0] and int(index) == json.loads(entry)["ModifyIndex"]
     cluster.until("the server has the change", lambda: [it["Service"]["ID"] for it in json.loads(site.requests[-1].body)] == ["web"])
+
+
+def test_a_watch_ignores_a_leading_slash_and_nothing_cuts_its_handler_short(cluster):
+    (member,), agent, here = start_quorate(cluster), HostAgent(cluster, "a"), cluster.directory
+    member.put("kv/app/colour", b"blue")
+
+    def behind(gate, then):
+        return f"cd {here}; for i in $(seq 3000); do [ -e {gate} ] && break; sleep 0.1; done; {then}"
+
+    def handler(name):
+        return f"cat > {here}/{name}.in; " + behind("stopped", f"touch {name}.end")
+
+    def has_entry(name):
+        return (here / f"{name}.in").exists() and "app/colour" in (here / f"{name}.in").read_text()
+
+    daemon = {"type": "key", "key": "other", "handler": f"({behind('reloaded', 'echo log; touch alive')}) & echo >> {here}/runs"}
+    agent.configure(watches=[daemon, {"type": "key", "key": "/app/colour", "handler": handler("key")}]).start()
+    cluster.until("both have run", lambda: has_entry("key") and (here / "runs").exists())
+    member.put("kv/other")
+    cluster.until("the first daemon's handler has ended", lambda: (here / "runs").read_text() == "\n\n")
+    agent.configure(watches=[{"type": "keyprefix", "prefix": "/", "handler": handler("all")}]).api.put("agent/reload")
+    (here / "reloaded").touch()
+    cluster.until("a daemon outlives its output", lambda: has_entry("all") and (here / "alive").exists())
+    assert agent.stop() == 0
+    (here / "stopped").touch()
+    cluster.until("both handlers have ended", lambda: len(list(here.glob("*.end"))) == 2)
+
+
+def test_scripts_start_one_after_the_other_and_leave_no_children(cluster):
+    start_quorate(cluster)
+    agent, here = HostAgent(cluster, "a"), cluster.directory
+    services = [{"name": f"s{it}", "check": {"args": ["touch", f"{here}/{it}.ran"], "interval": "1h"}} for it in range(41)]
+    leaves_child = {"name": "c", "args": ["/bin/sh", "-c", "sleep 60 & true"], "interval": "1s", "timeout": "500ms"}
+    agent.configure(enable_local_script_checks=True, services=services, check=leaves_child, pid_file=f"{here}/pid").start()
+    cluster.until("the child is killed", lambda: "was killed" in agent.api.get("agent/checks")["c"]["Output"])
+    cluster.until("all have run", lambda: len(list(here.glob("*.ran"))) == len(services))
+    assert max(it.stat().st_mtime for it in here.glob("*.ran")) - (here / "pid").stat().st_mtime > 0.9
+    assert agent.stop() == 0
+
+
+def test_scripts_wait_for_a_lack_of_files(cluster):
+    (member,), gate = start_quorate(cluster), cluster.directory / "gate"
+    check = {"args": ["/bin/sh", "-c", f"for i in $(seq 300); do [ -e {gate} ] && break; sleep 1; done"], "interval": "1h", "timeout": "1m"}
+    agent = HostAgent(cluster, "a", prefix=["prlimit", "--nofile=64"])
+    agent.configure(enable_local_script_checks=True, services=[{"name": "web", "id": f"w{it}", "check": check} for it in range(60)]).launch()
+    cluster.until("the files are used up", lambda: "a script has to wait" in agent.log.read_text())
+    gate.touch()
+    cluster.until("all pass", lambda: healthy_hosts(member) == ["a"] * 60)
+
+
+def test_a_check_with_only_a_port_probes_this_machine_and_a_host_with_the_most_checks_can_be_drained(cluster):
+    (member,), port = start_quorate(cluster), Probed(cluster).address.rpartition(":")[2]
+    probes = [{"tcp": f":{port}", "interval": "1s"}, {"http": f"http://:{port}/", "interval": "1s"}]
+    checks = [{"name": f"c{it}", "ttl": "1h", "status": "passing"} for it in range(30)]
+    agent = HostAgent(cluster, "a").configure(service={"name": "web", "checks": probes}, checks=checks).start()
+    cluster.until("the probes pass", lambda: healthy_hosts(member) == ["a"])
+    agent.api.put("agent/maintenance?enable=true")
+    assert healthy_hosts(member) == []
+
+
+def test_a_link_without_a_target_fails_the_reload(cluster):
+    start_quorate(cluster)
+    agent, target = HostAgent(cluster, "a"), cluster.directory / "web.json"
+    target.write_text(json.dumps({"service": {"name": "web"}}))
+    (agent.files / "link.json").symlink_to(target)
+    agent.start()
+    target.unlink()
+    reply = agent.api.call("PUT", "agent/reload")
+    assert reply.status == 500 and b"link.json" in reply.body and list(agent.api.get("agent/services")) == ["web"]
 
 
 @pytest.mark.parametrize(

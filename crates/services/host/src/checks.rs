@@ -21,6 +21,9 @@ use crate::script;
 
 /// As in Consul.
 const SCRIPT_TIMEOUT_MS: u64 = 30_000;
+/// The time between the first runs of two scripts, so that a host's scripts do not all run at once.
+const SCRIPTS_APART: Duration = Duration::from_millis(25);
+const RETRY_SCRIPT_AFTER: Duration = Duration::from_secs(1);
 /// The least time between two reads for the alias of another node. Each change of a check in the cluster ends such a read.
 const ALIAS_EVERY: Duration = Duration::from_secs(1);
 
@@ -65,6 +68,7 @@ impl HostAgent {
             }
             is_current
         });
+        let mut new_scripts = 0;
         for (id, definition) in &local.definitions.checks {
             if !running.contains_key(id)
                 && let Some(job) = Job::of(definition)
@@ -72,10 +76,12 @@ impl HostAgent {
                 let (host, check) = (self.clone(), id.clone());
                 let task = match job.clone() {
                     Job::Repeat(probe, args) => {
-                        tasks::spawn(
-                            "check",
-                            async move { host.repeat(&check, &probe, &args).await },
-                        )
+                        let delay = (!args.is_empty()).then(|| SCRIPTS_APART * new_scripts);
+                        new_scripts += u32::from(delay.is_some());
+                        tasks::spawn("check", async move {
+                            sleep(delay.unwrap_or_default()).await;
+                            host.repeat(&check, &probe, &args).await;
+                        })
                     }
                     Job::Follow { node, instance, source } => tasks::spawn("alias", async move {
                         host.follow(&check, &node, &instance, &source).await
@@ -123,8 +129,13 @@ impl HostAgent {
             let began = Instant::now();
             let finding = match args.is_empty() {
                 true => self.connector.probe(probe, limit).await,
-                false => Some(script::check(args, limit).await),
+                false => script::check(args, limit).await,
             };
+            if finding.is_none() && !args.is_empty() {
+                self.warn("a script has to wait", "the agent lacks files, processes or memory");
+                sleep(RETRY_SCRIPT_AFTER).await;
+                continue;
+            }
             let current = self.state().local.reports.status(id);
             // A late result shows a pause of the agent, and nothing about the service.
             if began.elapsed() <= limit + Duration::from_millis(LATE_BY_MS)

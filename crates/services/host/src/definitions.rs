@@ -14,8 +14,8 @@ use quorate_api_consul::call::Call;
 use quorate_api_consul::decode::{PREFIX, Request, decode, is_blank, remove_field};
 use quorate_registry::layout::{MAINTENANCE, NODE_MAINTENANCE};
 use quorate_registry::nodes::local_id;
-use quorate_registry::records::{Check, Instance, Status};
-use quorate_registry::write::Write;
+use quorate_registry::records::{Check, Instance, Probe, Status};
+use quorate_registry::write::{CHECKS_MAX, Write};
 use serde_json::{Map, Value, json};
 
 use crate::local_check::{LocalCheck, for_members};
@@ -96,7 +96,7 @@ impl Change {
                     *timing = check.probe.take().unwrap_or_default()
                 }
                 Some(LocalCheck::Alias { .. }) => check.ttl_ms = 0,
-                None => {}
+                None => check.probe.iter_mut().for_each(|it| name_loopback(it)),
             }
         }
         let bytes = path.len() + bytes.len() + source.token.len();
@@ -325,6 +325,30 @@ impl Definitions {
         }
     }
 
+    /// Fails if the catalog has no room for the checks of a record with checks from files, and `spare` more. Their failures
+    /// would go unseen.
+    pub(crate) fn demand_room(&self, spare: usize) -> Result<(), String> {
+        let mut counts = BTreeMap::<&str, (usize, bool)>::new();
+        for Definition { check, source, .. } in self.checks.values() {
+            let (count, has_file) = counts.entry(&check.instance).or_default();
+            (*count, *has_file) = (*count + 1, *has_file || source.is_file);
+        }
+        for (owner, (count, has_file)) in counts {
+            let most = checks_max(owner) - spare;
+            if has_file && count > most {
+                let owner = if owner.is_empty() {
+                    "the host".into()
+                } else {
+                    format!("the instance {owner:?}")
+                };
+                return Err(format!(
+                    "{owner} has {count} checks, and the catalog takes {most}; join or remove some"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn remove_instance(&mut self, id: &str) {
         self.instances.remove(id);
         self.drop_orphans();
@@ -364,6 +388,23 @@ impl Definitions {
         self.checks.retain(|_, it| {
             it.check.instance.is_empty() || self.instances.contains_key(&it.check.instance)
         });
+    }
+}
+
+/// The most checks of an instance, or of the node if the id is empty. The node also has `serfHealth`.
+pub(crate) fn checks_max(instance: &str) -> usize {
+    CHECKS_MAX - usize::from(instance.is_empty())
+}
+
+/// As in Consul, a target with only a port is on this machine.
+fn name_loopback(probe: &mut Probe) {
+    let of_url = probe.http.find("://").map(|it| it + "://".len());
+    for (target, place) in
+        [(&mut probe.tcp, Some(0)), (&mut probe.grpc, Some(0)), (&mut probe.http, of_url)]
+    {
+        if let Some(place) = place.filter(|it| target[*it..].starts_with(':')) {
+            target.insert_str(place, "127.0.0.1");
+        }
     }
 }
 

@@ -31,7 +31,7 @@ pub fn check_files(path: &Path, review: &mut Review) -> Result<(), String> {
     let keys = judge(&[path.into()], false)?;
     review.include(&keys.review);
     let networks = Networks::parse(&ALL_NETWORKS.map(String::from)).unwrap_or_default().of_host();
-    let files = Files::of(keys, &networks)?;
+    let files = Files::of(keys, &networks, false)?;
     Ports::of_files(&files.keys, None)?;
     crate::settings::address(&files.keys)?;
     Definitions::default().with_files(files.services, files.checks).map(drop)
@@ -60,10 +60,10 @@ impl Files {
                 tracing::info!("this key is ignored: {finding}");
             }
         }
-        Files::of(keys, networks)
+        Files::of(keys, networks, is_waiting)
     }
 
-    fn of(keys: FileKeys, networks: &Networks) -> Result<Self, String> {
+    fn of(keys: FileKeys, networks: &Networks, is_waiting: bool) -> Result<Self, String> {
         let allows = |name| keys.flag(&[name]) == Ok(Some(true));
         let allows_scripts = allows("enable_local_script_checks") || allows("enable_script_checks");
         let definitions = |names: &[&str]| {
@@ -85,6 +85,14 @@ impl Files {
                 change(REGISTER_CHECK, fields, networks, allows_scripts)
                     .map_err(|why| format!("{origin}: {why}"))?,
             );
+        }
+        if !is_waiting {
+            let mut all = Definitions::default();
+            for change in services.iter().chain(&checks) {
+                all.apply(change.clone(), false);
+            }
+            // A maintenance is a check too.
+            all.demand_room(1)?;
         }
         Ok(Files { settings: FileSettings::read(&keys, networks)?, keys, services, checks })
     }
@@ -125,7 +133,8 @@ fn list(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(path)? {
         let file = entry?.path();
-        if file.is_file() && file.extension().is_some_and(|it| it == "json" || it == "hcl") {
+        // A link without a target is an error. Skipping it would remove its services and its settings.
+        if !file.is_dir() && file.extension().is_some_and(|it| it == "json" || it == "hcl") {
             files.insert(files.binary_search(&file).unwrap_or_else(|place| place), file);
         }
     }

@@ -144,7 +144,11 @@ impl HostAgent {
         let settings = self.flags.settings(&self.identity, files.settings)?;
         let State { local, settings: current, .. } = &mut *self.state();
         let before = records_of(&local.definitions);
-        local.definitions = local.definitions.with_files(files.services, files.checks)?;
+        let definitions = local.definitions.with_files(files.services, files.checks)?;
+        if !self.is_waiting {
+            definitions.demand_room(0)?;
+        }
+        local.definitions = definitions;
         local.removals.note(&before, &local.definitions);
         local.reports.align(&local.definitions, absence, self.clock.now_ms());
         local.reports.output_bytes_max = settings.files.output_bytes_max;

@@ -17,10 +17,10 @@ use quorate_registry::nodes::{is_maintenance, local_id};
 use quorate_registry::records::{Check, Node, Status};
 use quorate_registry::rights::HostRights;
 use quorate_registry::view::Stored;
-use quorate_registry::write::{CHECKS_MAX, Refusal, Write};
+use quorate_registry::write::{Refusal, Write};
 use serde_json::Value;
 
-use crate::definitions::{Change, Definition, Definitions, Source};
+use crate::definitions::{Change, Definition, Definitions, Source, checks_max};
 use crate::local_check::LocalCheck;
 use crate::removals::{Records, Removals, records_of};
 use crate::reports::{Absence, Reports};
@@ -98,7 +98,11 @@ impl LocalState {
                     && (!drops_old || it.is_maintenance())
             };
             let kept = checks.iter().filter(|(id, it)| is_kept(id, it)).count();
-            if kept + new_ids.len() > CHECKS_MAX { Err(Refusal::TooManyChecks) } else { Ok(()) }
+            if kept + new_ids.len() > checks_max(owner) {
+                Err(Refusal::TooManyChecks)
+            } else {
+                Ok(())
+            }
         };
         let exists = |id: &String| match local_id(id) {
             local if local.is_empty() || instances.contains_key(local) => Ok(()),
@@ -109,7 +113,13 @@ impl LocalState {
             Write::RegisterCheck(_, check) => {
                 exists(&check.instance).and_then(|()| has_room(local_id(&check.instance), false))
             }
-            Write::Deregister(id) | Write::Maintenance(id, _) => exists(id),
+            Write::Maintenance(id, Some(_)) => {
+                let is_other =
+                    |it: &&Definition| it.check.instance == local_id(id) && !it.is_maintenance();
+                let is_full = checks.values().filter(is_other).count() >= checks_max(local_id(id));
+                if is_full { Err(Refusal::TooManyChecks) } else { exists(id) }
+            }
+            Write::Deregister(id) | Write::Maintenance(id, None) => exists(id),
             Write::DeregisterCheck(id) | Write::UpdateCheck { id, .. } => {
                 let definition =
                     checks.get(local_id(id)).ok_or_else(|| Refusal::UnknownCheck(id.clone()))?;

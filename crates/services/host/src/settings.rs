@@ -73,6 +73,11 @@ impl FileSettings {
         for (name, tag) in TAGGED_ADDRESSES {
             tagged_addresses.extend(one_address(keys, name)?.map(|it| (tag.to_owned(), it.into())));
         }
+        for (pairs, origin) in keys.objects(&["node_meta", "tagged_addresses"])? {
+            if !pairs.values().all(Value::is_string) {
+                return Err(format!("{origin}: write each value as a text in quotes"));
+            }
+        }
         let mut watches = Vec::new();
         for (fields, origin) in keys.objects(&["watches"])? {
             watches.push(Watch::read(fields, networks).map_err(|why| format!("{origin}: {why}"))?);

@@ -50,8 +50,8 @@ impl Watch {
         let needed =
             |value: Option<String>, name| value.ok_or(format!("the type {kind} needs `{name}`"));
         let mut path = match kind.as_str() {
-            "key" => format!("kv/{}?", needed(text("Key")?, "key")?),
-            "keyprefix" => format!("kv/{}?recurse", needed(text("Prefix")?, "prefix")?),
+            "key" => format!("kv/{}?", unrooted(&needed(text("Key")?, "key")?)),
+            "keyprefix" => format!("kv/{}?recurse", unrooted(&needed(text("Prefix")?, "prefix")?)),
             "services" | "nodes" => format!("catalog/{kind}?"),
             "service" => format!("health/service/{}?", needed(text("Service")?, "service")?),
             "checks" => match (text("Service")?, text("State")?) {
@@ -177,8 +177,7 @@ impl HostAgent {
 
     async fn handle(&self, watch: &Watch, result: &str, index: u64) {
         let fault = match &watch.handler {
-            Handler::Program(args) => match script::run(args, result.as_bytes(), Some(index)).await
-            {
+            Handler::Program(args) => match script::handle(args, result.into(), index).await {
                 Ok((exit, _)) if exit.success() => return,
                 Ok((exit, output)) => format!("{exit}: {}", output.escape_debug()),
                 Err(error) => error.to_string(),
@@ -198,6 +197,11 @@ impl HostAgent {
         };
         self.warn(&format!("the handler of the watch of {} has failed", watch.path), &fault);
     }
+}
+
+/// As in Consul, an escaped key loses one leading slash.
+fn unrooted(key: &str) -> &str {
+    key.strip_prefix("%2F").unwrap_or(key)
 }
 
 fn take_flag(fields: &mut Map<String, Value>, name: &str) -> Result<bool, String> {

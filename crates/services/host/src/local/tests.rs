@@ -87,6 +87,18 @@ fn an_unknown_token_replaces_nothing_and_its_calls_wait_in_their_order() {
 }
 
 #[test]
+fn the_agent_alone_takes_no_check_for_which_the_catalog_has_no_room() {
+    let (mut state, rights) = (LocalState::default(), HostRights::unlimited());
+    let mut decide =
+        |path, body: &str| state.decide_alone(change(path, body, "t"), Some(&rights), 0);
+    for number in 1..=32 {
+        let decision = decide(REGISTER_CHECK, &format!(r#"{{"Name": "{number}", "TTL": "1s"}}"#));
+        assert_eq!(decision == Done, number < 32);
+    }
+    assert_eq!(decide("agent/maintenance?enable=true", ""), Refused(Refusal::TooManyChecks));
+}
+
+#[test]
 fn the_queue_has_a_bound() {
     let mut state = LocalState::default();
     let decisions = Vec::from_iter(
