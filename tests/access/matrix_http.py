@@ -30,7 +30,8 @@ from matrix_transports import classify, post, request
 
 # The types that take HTTP requests. Another one has routes that no list here finds. `test_agent.py` covers `HostAgent`.
 # While root hangs, `Refuser` gives every caller the same refusal. tests/operations/test_lone_node.py has that case.
-ROUTERS = ("Console", "Endpoints", "EtcdService", "HostAgent", "Refuser", "Service")
+# StandbyPort has no node behind it, and refuses all but `/livez`.
+ROUTERS = ("Console", "Endpoints", "EtcdService", "HostAgent", "Refuser", "Service", "StandbyPort")
 ENDPOINTS = ("health", "livez", "readyz", "version", "metrics")
 ANONYMOUS_TOKEN = "00000000-0000-0000-0000-000000000002"
 CONSUL = {

@@ -215,7 +215,7 @@ def test_a_standby_follows_splits_and_merges_and_merges_again_after_its_promotio
     for standby in early, late:
         standby.catch_up()
         cluster.until("the keys are read", lambda standby=standby: ask(standby.nodes[0], "MGET", *ACCOUNTS) == counts)
-    early.promote()
+    early.promote("--yes")
     merge(cluster, first_boundaries[1])
     assert ask(cluster.nodes[0], "MGET", *ACCOUNTS) == counts
 
