@@ -22,8 +22,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::FutureExt;
 use quorate_archive::{
-    Archive, ArchiveSettings, Promotion, Thinning, archive_status, begin_switch, begin_timeline,
-    set_archive,
+    Archive, ArchiveError, ArchiveSettings, Promotion, Thinning, WriteFence, archive_status,
+    begin_timeline, set_archive,
 };
 use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_kv::request::Response;
@@ -223,11 +223,17 @@ impl ArchiveTrial {
     pub(crate) fn begin_switch(&self, machine: NodeId) -> bool {
         let Some(node) = self.duties.node(machine) else { return false };
         let through = node.clone();
+        // The command first asks all members. This leaves that out, as if a member were cut off just after its answer.
         node.spawn("switch", async move {
-            let directory = through.cluster(true).await.ok()?.directory;
-            let followed =
-                directory.catalog().active_archive().map(|it| (it.owner, it.timeline()))?;
-            begin_switch(&through, ("standby", ""), followed).await.ok()
+            let fenced = through.change_directory(|cluster| {
+                let mut next = cluster.directory.successor();
+                let settings = next.catalog_mut().archive.get_or_insert_default();
+                settings.fence =
+                    Some(WriteFence { id: 1, standby: "standby".into(), ..WriteFence::default() });
+                settings.edition = through.random();
+                Ok::<_, ArchiveError>((Some(next), ()))
+            });
+            fenced.await.ok()
         });
         true
     }
