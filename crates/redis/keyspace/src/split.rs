@@ -143,12 +143,16 @@ impl Split {
         let shared =
             shard.store.may_share().then(|| shard.store.share(upper, (self.group, &marker)));
         let state = shard.store.copy(&[upper], (self.group, &marker), CHUNK_BYTES)?;
-        match (lower.filter(|_| !shard.mutants.has("keeps_slots_after_split")), &shared) {
+        let keeps_slots = shard.mutants.has("keeps_slots_after_split");
+        match (lower.filter(|_| !keeps_slots), &shared) {
             (Some(lower), Some(_)) => shard.store.keep_only(lower)?,
             (Some(lower), None) => shard.store.own(&[lower])?,
             (None, _) => {}
         }
-        shard.store.note_split_id(self.group, lower.is_none());
+        // With its id and all its slots, a split counts as cancelled.
+        if !keeps_slots {
+            shard.store.note_split_id(self.group, lower.is_none());
+        }
         shard.children.push(Child {
             group: GroupId(self.group),
             state,
