@@ -68,7 +68,7 @@ const CAUGHT_BY: &[(&str, u64)] = &[
     ("leaves_a_gap_in_versions", 11),
     ("never_cancels_a_copy", 9),
     ("old_marker_ends_the_next_transaction", 11),
-    ("overlooks_a_split_that_was_retried", 97),
+    ("overlooks_a_split_that_was_retried", 77),
     ("raises_the_floor_before_delivery", 3),
     ("registers_during_a_transfer", 448),
     ("removes_a_member_that_a_shard_needs", 33),
@@ -81,7 +81,7 @@ const CAUGHT_BY: &[(&str, u64)] = &[
     ("stamps_before_checking_its_clock", 77),
     ("stops_with_forwarded_writes", 30),
     ("transfers_without_listeners", 15),
-    ("uses_a_store_that_it_could_not_read", 33),
+    ("uses_a_store_that_it_could_not_read", 87),
     ("waits_only_for_later_writes", 7),
 ];
 
