@@ -95,7 +95,7 @@ impl HostAgent {
                 local.is_renewal(&change, false),
             )
         };
-        // A member lets whoever may write the node report on all its checks. That is meant for the agent alone.
+        // A member accepts reports on all checks of a node from any user who may write the node. Only the agent needs that.
         let passes_for_agent = matches!(change.write, Write::UpdateCheck { .. })
             && rights.as_ref().is_some_and(|it| it.writes_node);
         match validity {
