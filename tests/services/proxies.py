@@ -19,6 +19,8 @@ class Proxy(socketserver.ThreadingTCPServer):
     def __init__(self, cluster: Cluster, target_port: int) -> None:
         super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
         self.target_port, self.is_cut, self.connections = target_port, False, 0
+        # Each piece that a client has sent, as one read has returned it.
+        self.pieces: list[bytes] = []
         self.address = f"127.0.0.1:{self.server_address[1]}"
         threading.Thread(target=self.serve_forever).start()
         cluster.cleanup.callback(self.server_close)
@@ -27,16 +29,17 @@ class Proxy(socketserver.ThreadingTCPServer):
     def finish_request(self, request: Any, client_address: Any) -> None:
         self.connections += 1
         with suppress(OSError), socket.create_connection(("127.0.0.1", self.target_port)) as target:
-            replies = threading.Thread(target=self.forward, args=(target, request), daemon=True)
+            replies = threading.Thread(target=self.forward, args=(target, request, []), daemon=True)
             replies.start()
-            self.forward(request, target)
+            self.forward(request, target, self.pieces)
             replies.join()
 
-    def forward(self, source: socket.socket, target: socket.socket) -> None:
+    def forward(self, source: socket.socket, target: socket.socket, pieces: list[bytes]) -> None:
         # A connection that has lost bytes stays silent.
         has_lost = False
         with suppress(OSError):
             while data := source.recv(1 << 16):
+                pieces.append(data)
                 has_lost |= self.is_cut
                 if not has_lost:
                     target.sendall(data)

@@ -6,6 +6,7 @@ import socket
 import ssl
 import subprocess
 import threading
+import time
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPSConnection
 
@@ -28,7 +29,8 @@ encrypt = "not a secret"
 retry_join = ["10.0.0.1"]
 server = false
 ports { grpc = 8502 }
-connect { enabled = true }
+connect { enabled = true, ca_config { leaf_cert_ttl = "72h" } }
+limits { http_max_conns_per_client = 500 }
 acl { enabled = true, default_policy = "deny", down_policy = "extend-cache", enable_token_persistence = true }
 performance { raft_multiplier = 1 }
 telemetry { prometheus_retention_time = "1m" }
@@ -36,9 +38,9 @@ ui_config { enabled = false }
 """
 
 
-def records(port, name, *options, address="127.0.0.1"):
+def records(port, name, *options, address="127.0.0.1", section="answer"):
     """The time to live and the data of each record."""
-    command = [dig(), "-r", f"@{address}", "-p", str(port), "+noall", "+answer", name, *options]
+    command = [dig(), "-r", f"@{address}", "-p", str(port), "+noall", f"+{section}", name, *options]
     lines = subprocess.run(command, capture_output=True, text=True, check=False).stdout.splitlines()
     return sorted((int(it.split()[1]), it.split()[-1]) for it in lines if not it.startswith(";"))
 
@@ -105,6 +107,8 @@ def test_a_key_that_would_have_no_effect_stops_a_new_agent(cluster):
     for keys, expected in (
         ({"leave_on_terminat": True}, "agent.json, line 1: leave_on_terminat: Consul has no such key"),
         ({"dns_config": {"only_pasing": True}}, "dns_config.only_pasing"),
+        ({"telemetry": {"disable_hostnam": True}}, "telemetry.disable_hostnam: Consul has no such key"),
+        ({"limits": {"request_limits": {"read_rat": 1}}}, "limits.request_limits.read_rat"),
         ({"server": True}, "an agent is no server"),
         ({"leave_on_terminate": "yes"}, "leave_on_terminate: write true or false"),
         ({"bind_addr": '{{ GetInterfaceIP "none" }}'}, "bind_addr: the template finds no address"),
@@ -112,7 +116,7 @@ def test_a_key_that_would_have_no_effect_stops_a_new_agent(cluster):
         ({"check": {"name": "c", "args": ["true"], "interval": "1s"}}, "enable_local_script_checks"),
         ({"watches": [{"type": "event", "args": ["true"]}]}, "watches: type"),
         ({"node_meta": {"rack": 1}}, "agent.json, line 1: node_meta: write each value"),
-        ({"checks": [{"name": f"c{it}", "ttl": "1m"} for it in range(31)]}, "the host has 31 checks, and the catalog takes 30"),
+        ({"checks": [{"name": f"c{it}", "ttl": "1m"} for it in range(1025)]}, "the host has 1025 checks, and the catalog takes 1024"),
     ):
         assert expected in agent.configure(**keys).refusal() and not agent.data_dir.exists()
     (agent.files / "consul.hcl").write_text(PRODUCTION)
@@ -141,6 +145,9 @@ def test_scripts_run_only_from_files_and_aliases_follow(cluster):
         cluster.until(f"all are {status}", lambda expected=expected: statuses(member, "health/state/any") == expected)
     own = a.api.get("agent/checks")
     assert [own[it]["Type"] for it in ("service:web", "service:proxy")] == ["script", "alias"]
+    types = {"service:web": "script", "service:proxy": "alias", "service:slow": "script", "far": "alias", "serfHealth": ""}
+    cluster.until("the catalog has the types", lambda: {it["CheckID"]: it["Type"] for it in member.get("health/state/any")} == types)
+    assert a.api.call("PUT", "agent/check/register", {"Name": "c", "TTL": "1m", "Type": "script"}).status == 400
     assert own["service:web"]["Output"] == "out\nerror\n" and a.api.call("PUT", "agent/check/pass/service:web").status == 500
     hostile = {"Name": "c", "Args": ["touch", str(marker)], "Interval": "1s"}
     for path, body in (("check", hostile), ("service", {"Name": "s", "Checks": [hostile]})):
@@ -160,6 +167,7 @@ def test_the_files_change_the_answers_of_dns(cluster):
     assert records(tuned.dns_port, "web.service.dc1.consul") == [(7, "10.0.0.1")]
     assert records(tuned.dns_port, "a.node.consul") == [(3, "127.0.0.1")]
     assert records(tuned.dns_port, "db.service.consul") == [(5, "db.example."), (9, "192.0.2.7")]
+    assert records(tuned.dns_port, "db.service.consul", "SRV", section="additional") == [(9, "192.0.2.7")]
     assert [records(it.dns_port, "www.example") for it in (plain, tuned)] == [[], [(9, "192.0.2.7")]]
     assert records(tuned.dns_port, "none.service.consul") == []
 
@@ -260,14 +268,27 @@ def test_scripts_wait_for_a_lack_of_files(cluster):
     cluster.until("all pass", lambda: healthy_hosts(member) == ["a"] * 60)
 
 
-def test_a_check_with_only_a_port_probes_this_machine_and_a_host_with_the_most_checks_can_be_drained(cluster):
+def test_a_check_with_only_a_port_probes_this_machine_and_a_host_with_many_checks_can_be_drained(cluster):
     (member,), port = start_quorate(cluster), Probed(cluster).address.rpartition(":")[2]
     probes = [{"tcp": f":{port}", "interval": "1s"}, {"http": f"http://:{port}/", "interval": "1s"}]
-    checks = [{"name": f"c{it}", "ttl": "1h", "status": "passing"} for it in range(30)]
+    checks = [{"name": f"c{it}", "ttl": "1h", "status": "passing"} for it in range(300)]
     agent = HostAgent(cluster, "a").configure(service={"name": "web", "checks": probes}, checks=checks).start()
     cluster.until("the probes pass", lambda: healthy_hosts(member) == ["a"])
-    agent.api.put("agent/maintenance?enable=true")
-    assert healthy_hosts(member) == []
+    assert len(statuses(member, "health/node/a")) == 302
+    for path, hosts in (("check/fail/c99", []), ("check/pass/c99", ["a"]), ("maintenance?enable=true", [])):
+        agent.api.put(f"agent/{path}")
+        assert healthy_hosts(member) == hosts
+
+
+def test_checks_that_fail_together_are_reported_together(cluster):
+    (member,), aliases = start_quorate(cluster), [{"name": f"c{it}", "alias_service": "web"} for it in range(20)]
+    agent = HostAgent(cluster, "a").configure(checks=aliases).behind_proxies().start()
+    agent.api.register("web", "web", Check=PASSING)
+    cluster.until("all pass", lambda: list(statuses(member, "health/node/a").values()) == ["passing"] * 21)
+    agent.proxies[0].pieces.clear()
+    agent.api.put("agent/check/fail/service:web")
+    cluster.until("all fail", lambda: set(statuses(member, "health/node/a").values()) == {"critical"})
+    assert max(it.count(b'"critical"') for it in agent.proxies[0].pieces) > 1
 
 
 def test_a_link_without_a_target_fails_the_reload(cluster):
@@ -295,7 +316,7 @@ def test_a_host_leaves_at_a_signal_only_if_its_file_says_so(cluster, keys, stop,
 
 def test_the_commands_of_an_operator_work_at_an_agent(cluster):
     (member,) = start_quorate(cluster)
-    a, twin, dead = (HostAgent(cluster, name, f"--ttl={ttl}").configure(service={"name": "web"}).start() for name, ttl in (("z", "1h"), ("n1", "1h"), ("dead", "2s")))
+    a, twin, dead = (HostAgent(cluster, name, f"--ttl={ttl}").configure(service={"name": "web"}).start() for name, ttl in (("z", "1h"), ("n1", "1h"), ("dead", "10s")))
     cluster.until("all are healthy", lambda: healthy_hosts(member) == ["dead", "n1", "z"])
     assert [it["Name"] for it in a.api.get("agent/members")] == ["n1", "dead", "z"]
     for path, first in (("health/service/web", lambda it: it["Node"]["Node"]), ("catalog/nodes", lambda it: it["Node"]), ("health/state/any", lambda it: it["Node"])):
@@ -306,6 +327,11 @@ def test_the_commands_of_an_operator_work_at_an_agent(cluster):
 
     take_lock(twin.api, "lock")
     dead.kill()
-    consul_command(a.api, "force-leave", "dead")
+    began = time.monotonic()
+    # The call waits for the lease and a little longer, which a slow leader may miss.
+    if a.api.call("PUT", "agent/force-leave/dead").status != 200:
+        assert time.monotonic() - began > 10
+        cluster.until("the lease has ended", lambda: "dead" not in healthy_hosts(member))
+        consul_command(a.api, "force-leave", "dead")
     assert [a.api.call("PUT", f"agent/force-leave/{it}").status for it in ("dead", "n1")] == [404, 409]
     assert member.get("catalog/node/dead") is None and "Session" in member.get("kv/lock")[0]

@@ -7,7 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from clusters import http
+from deployments import consul_command
 from host_agents import HostAgent, enable_users, healthy_hosts, new_token, statuses
+from nodes import WITHIN_S
 from probed import Probed
 from registries import PASSING, await_registry, start_quorate
 
@@ -178,6 +180,64 @@ def test_the_members_get_each_renewal_of_a_check_that_the_agent_cannot_register_
         assert root.get("health/checks/web")[0]["Output"] == note
 
 
+def test_a_token_for_the_node_makes_no_ttl_check_healthy_at_a_member(cluster):
+    start_quorate(cluster, 1, ("--bcrypt-cost", "4"))
+    root = enable_users(cluster)
+    own, web = new_token(root, "agent", AGENT_RULES)["SecretID"], new_token(root, "web", 'service "web" { policy = "write" }')
+    agent = HostAgent(cluster, "a").configure(acl={"tokens": {"agent": own}}).start()
+    api = agent.api._replace(token=web["SecretID"])
+    api.register("web", "web", Check={"TTL": "10m"})
+    api.register("web", "alias", Check={"AliasService": "web"})
+    for verb in ("pass", "warn"):
+        assert root._replace(token=own, host="a").call("PUT", f"agent/check/{verb}/service:web").status == 403
+    api.put("agent/check/pass/service:web")
+    cluster.until("the token of the registration has reported", lambda: healthy_hosts(root) == ["a", "a"])
+    root.call("DELETE", f"acl/token/{web['AccessorID']}").json()
+    agent.api._replace(token=root.token).put("agent/check/fail/service:web")
+    failed = {"service:web": "critical", "service:alias": "critical"}
+    cluster.until("the agent's token has reported the failure", lambda: statuses(root, "health/node/a") == failed)
+
+
+def test_an_agent_lists_itself_and_leaves_while_the_members_are_away(cluster):
+    start_quorate(cluster, 1, ("--bcrypt-cost", "4"))
+    root, (node,) = enable_users(cluster), cluster.nodes
+    agent = HostAgent(cluster, "a", "--user=root:secret").start()
+    operator, web = (agent.api._replace(token=it) for it in (root.token, new_token(root, "web", 'service "web" { policy = "write" }')["SecretID"]))
+    assert operator.get("agent/services") == web.get("agent/services") == {}
+    node.kill()
+    assert [it["Name"] for it in operator.get("agent/members")] == ["a"] and web.get("agent/members") == []
+    assert "alive" in consul_command(operator, "members")
+    assert web.call("PUT", "agent/leave").status == 403
+    consul_command(operator, "leave")
+    assert agent.process.wait(WITHIN_S) == 0 and "no member has removed this host" in agent.log.read_text()
+
+
+def test_a_stop_that_should_leave_succeeds_without_an_answer(cluster):
+    start_quorate(cluster)
+    agent = HostAgent(cluster, "a").configure(leave_on_terminate=True).behind_proxies().start()
+    agent.cut_off()
+    assert agent.stop() == 0 and "no member has removed this host" in agent.log.read_text()
+
+
+def test_a_dead_host_returns_only_after_its_checks_have_reached_the_catalog(cluster):
+    (member,), gate = start_quorate(cluster), cluster.directory / "gate"
+    script = {"args": ["/bin/sh", "-c", f"for i in $(seq 3000); do [ -e {gate} ] && break; sleep 0.1; done"], "interval": "1h", "timeout": "5m"}
+    gate.touch()
+    agent = HostAgent(cluster, "a", "--ttl=10s").configure(enable_script_checks=True, services=[{"name": "web", "check": script}, {"name": "old"}])
+    agent.start()
+    cluster.until("the instance is healthy", lambda: healthy_hosts(member) == ["a"])
+    assert agent.stop() == 0
+    cluster.until("the host is dead", lambda: healthy_hosts(member) == [])
+    gate.unlink()
+    agent.configure(enable_script_checks=True, services=[{"name": "web", "check": script}]).start()
+    agent.api.put("session/create")
+    check, alive = (next(it for it in member.get("health/node/a") if it["CheckID"] == name) for name in ("service:web", "serfHealth"))
+    assert (check["Status"], alive["Status"]) == ("critical", "passing") and check["ModifyIndex"] < alive["ModifyIndex"]
+    assert member.get("catalog/service/old") == []
+    gate.touch()
+    cluster.until("the script's first result counts", lambda: healthy_hosts(member) == ["a"])
+
+
 @pytest.mark.full
 def test_a_host_that_was_cut_off_returns_with_what_has_happened_meanwhile(cluster):
     (member,) = start_quorate(cluster)
@@ -189,3 +249,5 @@ def test_a_host_that_was_cut_off_returns_with_what_has_happened_meanwhile(cluste
     cluster.until("the host is dead", lambda: healthy_hosts(member) == [])
     agent.cut_off(False)
     cluster.until("the host is back", lambda: healthy_hosts(member, "db") == ["a"] and healthy_hosts(member) == [])
+    changed_at = {it["CheckID"]: it["ModifyIndex"] for it in member.get("health/node/a")}
+    assert changed_at["service:web"] < changed_at["serfHealth"]

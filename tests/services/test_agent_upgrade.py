@@ -39,12 +39,28 @@ def test_a_new_agent_works_with_members_of_the_last_release_and_through_their_up
     root.call("DELETE", f"acl/token/{token['AccessorID']}").json()
     cluster.until("the instance is out", lambda: healthy_hosts(root, "old") == [])
 
+    api.register("proxy", "proxy", Check={"AliasService": "web"})
+    assert root.get("health/checks/proxy")[0]["Type"] == "ttl"
+
     node.stop()
     api.put("agent/check/warn/service:web")
     node.program = new
     node.start()
     cluster.until("the upgraded member has the news", lambda: healthy_hosts(root) == [])
     assert "Session" in root.get("kv/lock")[0]
+    cluster.until("the alias has its type", lambda: root.get("health/checks/proxy")[0]["Type"] == "alias")
+
+
+def test_an_agent_goes_back_to_the_last_release_without_its_aliases(cluster, last_release):
+    (member,), agent = start_quorate(cluster), HostAgent(cluster, "a")
+    agent.start().api.register("web", "web", Checks=[PASSING, {"AliasService": "none"}])
+    own = {"service:web:1": "passing"}
+    both = own | {"service:web:2": "critical"}
+    for binary, expected in ((cluster.binary, both), (str(last_release), own), (cluster.binary, both)):
+        assert agent.stop() == 0
+        agent.binary = binary
+        agent.start()
+        cluster.until("the catalog agrees", lambda expected=expected: statuses(member, "health/node/a") == expected)
 
 
 def test_an_agent_of_the_last_release_works_and_its_upgrade_changes_nothing(cluster, last_release):

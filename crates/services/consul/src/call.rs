@@ -25,8 +25,8 @@ pub enum Call {
     Heartbeat {
         /// The host.
         heartbeat: Box<Heartbeat>,
-        /// Whether the reply also describes the cluster. An earlier agent would sync after each change of that part.
-        describes_cluster: bool,
+        /// What the agent asks for.
+        options: HeartbeatOptions,
     },
     /// An agent's question for the rights of a program on the node with this key.
     Rights(String),
@@ -38,6 +38,15 @@ pub enum Call {
     AclRead(AclQuery, ReadOptions),
     /// A change of a policy, a role or a token.
     AclWrite(Box<AclWrite>),
+}
+
+/// The parameters of a [`Call::Heartbeat`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeartbeatOptions {
+    /// Whether the reply also describes the cluster. An earlier agent would sync after each change of that part.
+    pub(crate) describes_cluster: bool,
+    /// Whether a dead host stays dead, so that its agent can bring the host's records up to date first.
+    pub(crate) syncs_first: bool,
 }
 
 /// The question of a [`Call::Dns`].

@@ -21,7 +21,7 @@ use quorate_registry::records::Status;
 use quorate_registry::topic::fold;
 use quorate_registry::write::Write;
 
-use crate::call::{Call, ClusterQuery, Instances, Lookup, Query};
+use crate::call::{Call, ClusterQuery, HeartbeatOptions, Instances, Lookup, Query};
 use crate::failure::ConsulError;
 pub(crate) use acl::is_uuid;
 pub use fields::{is_blank, remove_field};
@@ -126,9 +126,11 @@ fn agent(request: Request<'_>, path: &str, params: &Params) -> Result<Option<Cal
         ("services", "") => return params.read(Query::AgentServices(node.into())).map(Some),
         ("checks", "") => return params.read(Query::AgentChecks(node.into())).map(Some),
         ("heartbeat", "") => {
-            let (heartbeat, describes_cluster) =
-                (hosts::heartbeat(request)?, params.has("cluster"));
-            return Ok(Some(Call::Heartbeat { heartbeat, describes_cluster }));
+            let options = HeartbeatOptions {
+                describes_cluster: params.has("cluster"),
+                syncs_first: params.has("sync-first"),
+            };
+            return Ok(Some(Call::Heartbeat { heartbeat: hosts::heartbeat(request)?, options }));
         }
         ("dns", "") => return hosts::dns_query(request, params).map(|it| Some(Call::Dns(it))),
         ("rights", "") => return Ok(Some(Call::Rights(node.into()))),

@@ -8,9 +8,10 @@ use quorate_frontend::origin::ClientOrigin;
 use quorate_frontend::plain_http::text;
 use quorate_registry::write::{Heartbeat, Removal, Write};
 use quorate_registry::{nodes, records};
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::call::Call;
+use crate::call::{Call, HeartbeatOptions};
 use crate::caller::Caller;
 use crate::failure::ConsulError;
 use crate::reply::JSON;
@@ -28,28 +29,32 @@ impl Service {
     pub(crate) async fn heartbeat(
         &self,
         heartbeat: &Heartbeat,
-        describes_cluster: bool,
+        options: HeartbeatOptions,
         caller: &Caller,
         origin: &ClientOrigin,
     ) -> Result<Response<Bytes>, ConsulError> {
         caller.rights(&self.agent)?.change_node(&heartbeat.node.name)?;
-        if self.agent.read(|view| view.lease_for(heartbeat)).is_none() {
-            self.write_host(Write::Join(Box::new(heartbeat.clone())), caller, origin).await?;
-        }
         let node = nodes::key(&heartbeat.node.name);
-        let (lease, version) =
-            self.agent.read(|view| (view.lease_for(heartbeat), view.version_of(&node)));
-        let lease = lease.ok_or_else(|| {
-            ConsulError::internal("the node has just changed; send the heartbeat again")
-        })?;
-        self.agent.renew(lease).await?;
-        let mut reply = serde_json::json!({ "Lease": lease.began.0, "Version": version });
-        if describes_cluster {
+        let mut stays_dead = false;
+        if self.agent.read(|view| view.lease_for(heartbeat)).is_none() {
+            self.agent.sync().await?;
+            stays_dead = options.syncs_first && self.agent.read(|view| view.is_dead(&node));
+            if !stays_dead {
+                self.write_host(Write::Join(Box::new(heartbeat.clone())), caller, origin).await?;
+            }
+        }
+        let mut reply = if stays_dead {
+            json!({ "IsDead": true })
+        } else {
+            self.renew(heartbeat, &node).await?
+        };
+        if options.describes_cluster {
             let users = self.agent.table();
             reply["Members"] = self.roster.client_urls().into();
             reply["Datacenter"] = self.agent.datacenter().into();
             reply["UsersVersion"] = users.version().into();
             reply["UsersEnabled"] = users.is_enabled().into();
+            reply["TakesTypes"] = self.roster.takes_kinds().into();
         }
         Ok(text(StatusCode::OK, JSON, json::encode(&reply)))
     }
@@ -91,17 +96,28 @@ impl Service {
             }
             sleep(CHECK_LEASE_EVERY).await;
         }
+        self.agent.sync().await?;
         self.write_host(Write::Remove(Removal::Node(node.into())), caller, origin).await?;
         Ok(Response::default())
     }
 
+    async fn renew(&self, heartbeat: &Heartbeat, node: &str) -> Result<Value, ConsulError> {
+        let (lease, version) =
+            self.agent.read(|view| (view.lease_for(heartbeat), view.version_of(node)));
+        let lease = lease.ok_or_else(|| {
+            ConsulError::internal("the node has just changed; send the heartbeat again")
+        })?;
+        self.agent.renew(lease).await?;
+        Ok(json!({ "Lease": lease.began.0, "Version": version }))
+    }
+
+    /// The view must have just been synced.
     async fn write_host(
         &self,
         write: Write,
         caller: &Caller,
         origin: &ClientOrigin,
     ) -> Result<(), ConsulError> {
-        self.agent.sync().await?;
         let line = if self.config.audit {
             audit::Line::of(&Call::Write(write.clone()), caller.name(), origin.clone())
         } else {

@@ -9,7 +9,7 @@ use quorate_kv::request::Revision;
 use quorate_registry::NODE;
 use quorate_registry::nodes::{self, AGENT_CHECK, AGENT_CHECK_NAME, AGENT_IS_ALIVE, local_id};
 use quorate_registry::queries::PreparedQuery;
-use quorate_registry::records::{self, Status};
+use quorate_registry::records::{self, CheckKind, Status};
 use quorate_registry::view::{Entry, Stored};
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
@@ -171,7 +171,7 @@ pub(crate) struct Check<'a> {
     service_name: &'a str,
     service_tags: &'a [String],
     #[serde(rename = "Type")]
-    pub(crate) kind: &'static str,
+    kind: &'static str,
     definition: Map<String, Value>,
     #[serde(flatten)]
     indexes: Indexes,
@@ -314,6 +314,7 @@ impl<'a> Check<'a> {
             Some(probe) if !probe.grpc.is_empty() => "grpc",
             Some(probe) if probe.http.is_empty() => "tcp",
             Some(_) => "http",
+            None if check.kind() != CheckKind::Plain => check.kind().word(),
             None if nodes::is_agent_check(&check.id) => "",
             None if check.ttl_ms > 0 => "ttl",
             None if nodes::is_maintenance(&check.id) => "maintenance",

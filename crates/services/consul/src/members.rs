@@ -171,6 +171,11 @@ pub(crate) fn describe_host(
     agent(node, &Participant::of_running(node), (instances, checks), datacenter)
 }
 
+/// The entry of a running host in `agent/members`.
+pub(crate) fn host_as_member(node: &StoredNode, datacenter: &str) -> Value {
+    Participant::of_running(node).json(datacenter)
+}
+
 fn agent(
     node: &StoredNode,
     participant: &Participant,

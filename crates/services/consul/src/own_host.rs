@@ -14,7 +14,7 @@ use crate::call::{Call, Instances, Lookup, Query};
 use crate::filter::{Filter, schema};
 use crate::json::{self, AgentService};
 use crate::lookup::{NO_INSTANCE, health_response};
-use crate::members::describe_host;
+use crate::members::{describe_host, host_as_member};
 use crate::reply::JSON;
 use crate::select::Health;
 use crate::service::pretty;
@@ -35,8 +35,6 @@ pub struct OwnHost {
 pub struct OwnCheck {
     /// The record.
     pub stored: Stored<Check>,
-    /// The type of a check that only agents have, such as `script`.
-    pub kind: Option<&'static str>,
     /// Whether the caller may read it. A hidden check still counts for the health of its instances.
     pub is_shown: bool,
 }
@@ -59,6 +57,12 @@ impl OwnHost {
         let described =
             describe_host(&self.node, self.instances.len(), self.checks.len(), datacenter);
         text(StatusCode::OK, JSON, json::encode(&described))
+    }
+
+    /// Answers `agent/members` with only this host, unless the caller may not see it.
+    pub fn list_alone(node: Option<&Stored<Node>>, datacenter: &str) -> Response<Bytes> {
+        let listed = node.map(|it| host_as_member(it, datacenter));
+        text(StatusCode::OK, JSON, json::list(listed.into_iter()))
     }
 
     /// The content hash of an instance, for which a blocking query waits.
@@ -146,8 +150,6 @@ impl OwnHost {
 
     fn json<'a>(&'a self, check: &'a OwnCheck) -> json::Check<'a> {
         let tags = self.instance(&check.stored.instance).map(|it| it.tags.as_slice());
-        let mut shown = json::Check::of(&self.node, &check.stored, tags.unwrap_or_default());
-        shown.kind = check.kind.unwrap_or(shown.kind);
-        shown
+        json::Check::of(&self.node, &check.stored, tags.unwrap_or_default())
     }
 }

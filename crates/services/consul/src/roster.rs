@@ -16,7 +16,7 @@ use quorate_registry::nodes::MEMBERS_SERVICE;
 use quorate_registry::records::{Instance, Pair};
 use quorate_registry::topic::Topic;
 use quorate_registry::view::Stored;
-use quorate_registry::write::{Duty, Write};
+use quorate_registry::write::{Duty, KINDS_LEVEL, Write};
 use quorate_root::error::Error;
 use quorate_runtime::Metrics;
 use tokio::task::JoinSet;
@@ -40,6 +40,8 @@ pub(crate) struct Roster {
     is_watched: AtomicBool,
     /// The client URLs of each member that agents may use.
     client_urls: Mutex<Vec<Vec<String>>>,
+    /// Whether the cluster has reached [`KINDS_LEVEL`].
+    takes_kinds: AtomicBool,
 }
 
 impl Roster {
@@ -51,6 +53,7 @@ impl Roster {
             answered: Mutex::default(),
             is_watched: AtomicBool::new(false),
             client_urls: Mutex::default(),
+            takes_kinds: AtomicBool::new(false),
         });
         quorate_frontend::tasks::spawn("registry members", roster.clone().run());
         quorate_frontend::tasks::spawn("registry learners", roster.clone().call_learners());
@@ -72,6 +75,10 @@ impl Roster {
         lock(&self.client_urls).clone()
     }
 
+    pub(crate) fn takes_kinds(&self) -> bool {
+        self.takes_kinds.load(Relaxed)
+    }
+
     pub(crate) fn note_blocking_query(&self, topic: &Topic) {
         if matches!(topic, Topic::Catalog(name) | Topic::Health(name) if name == MEMBERS_SERVICE) {
             self.is_watched.store(true, Relaxed);
@@ -85,6 +92,11 @@ impl Roster {
                 Ok(found) => is_index_behind |= self.update(&found.members),
                 Err(Error::Stopped) => return,
                 Err(_) => {}
+            }
+            if !self.takes_kinds()
+                && let Ok(status) = self.agent.node().status().await
+            {
+                self.takes_kinds.store(status.level >= KINDS_LEVEL, Relaxed);
             }
             // Only a write raises an index.
             if is_index_behind && self.is_watched.load(Relaxed) {

@@ -22,7 +22,6 @@ use quorate_kv::request::Level;
 use quorate_members::LocalMember;
 use quorate_registry::nodes;
 use quorate_registry::write::{Outcome, Write};
-use quorate_root::levels;
 use quorate_runtime::Metrics;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -233,8 +232,8 @@ impl Service {
                     has_succeeded = !matches!(outcome, Outcome::Failed(_));
                     Ok(reply.with(outcome))
                 }
-                Call::Heartbeat { heartbeat, describes_cluster } => {
-                    Box::pin(self.heartbeat(&heartbeat, describes_cluster, &caller, &origin)).await
+                Call::Heartbeat { heartbeat, options } => {
+                    Box::pin(self.heartbeat(&heartbeat, options, &caller, &origin)).await
                 }
                 Call::Rights(node) => self.rights_on(&node, &caller),
                 Call::ForceLeave(node) => Box::pin(self.force_leave(&node, &caller, &origin)).await,
@@ -286,8 +285,8 @@ impl Service {
         // Each plan is checked again. This check keeps the allowed networks from callers without rights.
         self.agent.read(|view| rights.authorize(view, &write))?;
         self.config.probe_networks.admit(&write).map_err(ConsulError::invalid)?;
-        if let Some(feature) = write.new_feature() {
-            Box::pin(self.raise_level(levels::HOSTS, feature)).await?;
+        if let Some((level, feature)) = write.new_feature() {
+            Box::pin(self.raise_level(level, feature)).await?;
         }
         let authority = if is_synced { Authority::Client(rights) } else { Authority::Anonymous };
         Ok(self.agent.write(write, authority).await?)

@@ -4,9 +4,10 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::CNAME;
-use hickory_proto::rr::{Name, RData, RecordType};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
@@ -18,6 +19,8 @@ use crate::records::{Answer, TTL_SECONDS_MAX};
 
 /// The byte of the header that says that a server has recursion, and that bit.
 const RECURSION: (usize, u8) = (3, 0x80);
+/// The most targets of one SRV answer that are resolved. Each takes a socket.
+const TARGETS_MAX: usize = 16;
 
 /// One host's settings for DNS. The default changes no answer.
 #[derive(Debug, Default)]
@@ -63,6 +66,7 @@ impl HostDns {
             answer.code = ResponseCode::ServFail;
         }
         self.follow_alias(query, &mut answer).await;
+        self.resolve_targets(query, &mut answer).await;
         let mut response = request.respond(&answer)?;
         response.bytes[RECURSION.0] |= RECURSION.1;
         Some(response)
@@ -103,14 +107,36 @@ impl HostDns {
         if is_own(target) || !matches!(query.query_type, RecordType::A | RecordType::AAAA) {
             return None;
         }
+        let found = self.resolve(query, target, query.query_type).await?;
+        answer.records.extend(found);
+        Some(())
+    }
+
+    /// Adds the A records of the SRV targets in other domains as additional records, as Consul does.
+    async fn resolve_targets(&self, query: &Query, answer: &mut Answer) {
+        let mut targets = Vec::new();
+        for record in &answer.records {
+            if let RData::SRV(location) = &record.data
+                && targets.len() < TARGETS_MAX
+                && !is_own(&location.target)
+                && !targets.contains(&&location.target)
+            {
+                targets.push(&location.target);
+            }
+        }
+        let asked = Vec::from_iter(targets.iter().map(|it| self.resolve(query, it, RecordType::A)));
+        answer.additional.extend(join_all(asked).await.into_iter().flatten().flatten());
+    }
+
+    /// Asks the recursors a client's question for another name and type.
+    async fn resolve(&self, query: &Query, name: &Name, kind: RecordType) -> Option<Vec<Record>> {
         let mut message = Message::new(rand::random(), MessageType::Query, OpCode::Query);
         let mut query = query.clone();
-        query.name = target.clone();
+        (query.name, query.query_type) = (name.clone(), kind);
         message.metadata.recursion_desired = true;
         message.queries.push(query);
         let (_, found) = self.forward(&message.to_vec().ok()?, Transport::Udp).await?;
-        answer.records.extend(found.answers);
-        Some(())
+        Some(found.answers)
     }
 
     /// The response of the first recursor that knows whether the name exists.

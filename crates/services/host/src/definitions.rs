@@ -12,16 +12,17 @@ use quorate_agent::Networks;
 use quorate_api_consul::ConsulError;
 use quorate_api_consul::call::Call;
 use quorate_api_consul::decode::{PREFIX, Request, decode, is_blank, remove_field};
-use quorate_registry::layout::{MAINTENANCE, NODE_MAINTENANCE};
-use quorate_registry::nodes::local_id;
+use quorate_registry::nodes::{self, local_id, maintenance_id};
 use quorate_registry::records::{Check, Instance, Probe, Status};
-use quorate_registry::write::{CHECKS_MAX, Write};
+use quorate_registry::write::{self, Write};
 use serde_json::{Map, Value, json};
 
 use crate::local_check::{LocalCheck, for_members};
 
 pub(crate) const REGISTER_SERVICE: &str = "agent/service/register";
 pub(crate) const REGISTER_CHECK: &str = "agent/check/register";
+/// Stands for this host where the name does not matter.
+const SOME_HOST: &str = "host";
 
 /// The origin of a definition.
 #[derive(Clone, PartialEq)]
@@ -91,6 +92,7 @@ impl Change {
         };
         // Drops what has stood in for a script or an alias.
         for (check, local) in checks.into_iter().zip(&mut locals) {
+            check.set_kind(local.as_ref().map(LocalCheck::kind).unwrap_or_default());
             match local {
                 Some(LocalCheck::Script { timing, .. }) => {
                     *timing = check.probe.take().unwrap_or_default()
@@ -117,8 +119,10 @@ impl Change {
         json!({ "Path": self.path, "Body": self.body, "Token": self.source.token })
     }
 
-    pub(crate) fn body_for_members(&self) -> Value {
-        let body = map_checks(&self.path, self.body.clone(), &mut |check| Ok(for_members(check)));
+    /// See [`for_members`].
+    pub(crate) fn body_for_members(&self, has_types: bool) -> Value {
+        let body =
+            map_checks(&self.path, self.body.clone(), &mut |it| Ok(for_members(it, has_types)));
         body.map_or(Value::Null, Value::Object)
     }
 
@@ -195,19 +199,25 @@ impl Definitions {
         let calls: Value = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         let mut definitions = Definitions::default();
         for call in calls.as_array().ok_or("the file has no list")? {
-            definitions.apply(Change::decode(call)?, false);
+            definitions.apply(Change::decode(call.get("Alias").unwrap_or(call))?, false);
         }
         Ok(definitions)
     }
 
     /// The definitions that programs have made, as JSON.
     pub(crate) fn encode(&self) -> String {
-        let own =
-            self.instances.values().chain(self.checks.values()).filter(|it| !it.source.is_file);
-        Value::from_iter(
-            own.map(|it| json!({ "Path": it.path, "Body": it.body, "Token": it.source.token })),
-        )
-        .to_string()
+        let own = self.instances.iter().chain(&self.checks).filter(|(_, it)| !it.source.is_file);
+        let encode = |(id, it): (&String, &Definition)| {
+            let call = json!({ "Path": it.path, "Body": it.body, "Token": it.source.token });
+            match it.local {
+                None => call,
+                // Release 0.4.0 would not start with an alias. It reads this entry as the removal of the check.
+                Some(_) => {
+                    json!({ "Path": format!("agent/check/deregister/{}", escaped(id)), "Alias": call })
+                }
+            }
+        };
+        Value::from_iter(own.map(encode)).to_string()
     }
 
     /// The same definitions, with those of new files in place of the old files'.
@@ -325,16 +335,17 @@ impl Definitions {
         }
     }
 
-    /// Fails if the catalog has no room for the checks of a record with checks from files, and `spare` more. Their failures
-    /// would go unseen.
-    pub(crate) fn demand_room(&self, spare: usize) -> Result<(), String> {
+    /// Fails if the catalog has no room for the checks of a record with checks from files. Their failures would go unseen.
+    pub(crate) fn demand_room(&self) -> Result<(), String> {
         let mut counts = BTreeMap::<&str, (usize, bool)>::new();
-        for Definition { check, source, .. } in self.checks.values() {
+        for Definition { check, source, .. } in
+            self.checks.values().filter(|it| !it.is_maintenance())
+        {
             let (count, has_file) = counts.entry(&check.instance).or_default();
             (*count, *has_file) = (*count + 1, *has_file || source.is_file);
         }
         for (owner, (count, has_file)) in counts {
-            let most = checks_max(owner) - spare;
+            let most = checks_max(owner);
             if has_file && count > most {
                 let owner = if owner.is_empty() {
                     "the host".into()
@@ -391,9 +402,9 @@ impl Definitions {
     }
 }
 
-/// The most checks of an instance, or of the node if the id is empty. The node also has `serfHealth`.
+/// The most checks of an instance, or of the host if the id is empty.
 pub(crate) fn checks_max(instance: &str) -> usize {
-    CHECKS_MAX - usize::from(instance.is_empty())
+    write::checks_max(&nodes::id(SOME_HOST, instance))
 }
 
 /// As in Consul, a target with only a port is on this machine.
@@ -417,7 +428,7 @@ pub(crate) fn decode_call(method: &Method, path: &str, body: &[u8]) -> Result<Ca
         method,
         uri: &uri,
         body,
-        node: "host",
+        node: SOME_HOST,
         caller,
         datacenter: None,
         random: || Ok(0),
@@ -471,10 +482,6 @@ pub(crate) fn escaped(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
-fn maintenance_id(instance: &str) -> String {
-    if instance.is_empty() { NODE_MAINTENANCE.into() } else { format!("{MAINTENANCE}{instance}") }
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
@@ -498,8 +505,9 @@ pub(crate) mod tests {
     #[test]
     fn only_a_file_has_a_script_and_the_members_never_see_it() {
         let body = r#"{"name": "web", "checks": [{"ttl": "1s"}, {"args": ["/bin/check"], "interval": "5s"}]}"#;
-        let sent = of_file(body).body_for_members();
-        assert_eq!(sent["Checks"], json!([{ "TTL": "8760h" }, { "TTL": "8760h" }]));
+        let sent = [false, true].map(|it| of_file(body).body_for_members(it));
+        assert_eq!(sent[0]["Checks"], json!([{ "TTL": "8760h" }, { "TTL": "8760h" }]));
+        assert_eq!(sent[1]["Checks"][1], json!({ "TTL": "8760h", "Type": "script" }));
         for (path, body) in [
             (REGISTER_SERVICE, body),
             (

@@ -194,6 +194,8 @@ fn line_of(text: &str, name: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::hcl;
 
@@ -216,6 +218,18 @@ mod tests {
         assert_eq!(new.text(&["bind_addr"]), Ok(Some("10.0.0.1".into())));
         assert_eq!((upgraded.review.refusal(), upgraded.text(&["bind_addr"])), (None, Ok(None)));
         assert_eq!(upgraded.text(&["node_name"]), Ok(Some("a".into())));
+    }
+
+    #[test]
+    fn a_misspelt_key_is_refused_in_each_block() {
+        for row in CONSUL.rows() {
+            let Some((block, _)) = row.name.rsplit_once('.') else { continue };
+            let file =
+                block.rsplit('.').fold(json!({ "misspelt": 1 }), |it, name| json!({ name: it }));
+            let mut keys = FileKeys::new(false);
+            keys.add("f", "", file.as_object().unwrap().clone());
+            assert!(keys.review.refusal().is_some(), "{block}");
+        }
     }
 
     /// A key that the code never reads would be accepted without an effect.

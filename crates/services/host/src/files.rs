@@ -91,8 +91,7 @@ impl Files {
             for change in services.iter().chain(&checks) {
                 all.apply(change.clone(), false);
             }
-            // A maintenance is a check too.
-            all.demand_room(1)?;
+            all.demand_room()?;
         }
         Ok(Files { settings: FileSettings::read(&keys, networks)?, keys, services, checks })
     }

@@ -146,7 +146,7 @@ impl HostAgent {
         let before = records_of(&local.definitions);
         let definitions = local.definitions.with_files(files.services, files.checks)?;
         if !self.is_waiting {
-            definitions.demand_room(0)?;
+            definitions.demand_room()?;
         }
         local.definitions = definitions;
         local.removals.note(&before, &local.definitions);

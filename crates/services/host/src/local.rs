@@ -23,7 +23,7 @@ use serde_json::Value;
 use crate::definitions::{Change, Definition, Definitions, Source, checks_max};
 use crate::local_check::LocalCheck;
 use crate::removals::{Records, Removals, records_of};
-use crate::reports::{Absence, Reports};
+use crate::reports::{Absence, Report, Reports};
 
 /// Any process on the host can fill the queue.
 const QUEUED_MAX: usize = 256;
@@ -36,6 +36,8 @@ pub(crate) struct LocalState {
     /// The changes that wait for a member's verdict, each with the time of its arrival. The oldest is the first.
     pub(crate) queue: Vec<(Change, u64)>,
     pub(crate) removals: Removals,
+    /// Whether the members take the types of scripts and aliases.
+    pub(crate) sends_types: bool,
 }
 
 /// The result of a change that no member has seen.
@@ -93,12 +95,10 @@ impl LocalState {
         let new_ids = change.check_ids();
         let has_room = |owner: &str, drops_old: bool| {
             let is_kept = |id: &str, it: &Definition| {
-                it.check.instance == owner
-                    && !new_ids.contains(&id)
-                    && (!drops_old || it.is_maintenance())
+                it.check.instance == owner && !new_ids.contains(&id) && !drops_old
             };
-            let kept = checks.iter().filter(|(id, it)| is_kept(id, it)).count();
-            if kept + new_ids.len() > checks_max(owner) {
+            let kept = checks.iter().filter(|(id, it)| is_kept(id, it) && !it.is_maintenance());
+            if kept.count() + new_ids.len() > checks_max(owner) {
                 Err(Refusal::TooManyChecks)
             } else {
                 Ok(())
@@ -113,13 +113,7 @@ impl LocalState {
             Write::RegisterCheck(_, check) => {
                 exists(&check.instance).and_then(|()| has_room(local_id(&check.instance), false))
             }
-            Write::Maintenance(id, Some(_)) => {
-                let is_other =
-                    |it: &&Definition| it.check.instance == local_id(id) && !it.is_maintenance();
-                let is_full = checks.values().filter(is_other).count() >= checks_max(local_id(id));
-                if is_full { Err(Refusal::TooManyChecks) } else { exists(id) }
-            }
-            Write::Deregister(id) | Write::Maintenance(id, None) => exists(id),
+            Write::Deregister(id) | Write::Maintenance(id, _) => exists(id),
             Write::DeregisterCheck(id) | Write::UpdateCheck { id, .. } => {
                 let definition =
                     checks.get(local_id(id)).ok_or_else(|| Refusal::UnknownCheck(id.clone()))?;
@@ -178,6 +172,18 @@ impl LocalState {
     pub(crate) fn note(&mut self, id: &str, status: Status, output: &str, now_ms: u64) -> bool {
         let definition = self.definitions.checks.get(id);
         definition.is_some_and(|it| self.reports.note(id, &it.check, status, output, now_ms))
+    }
+
+    /// The host has been dead, and may have booted. The results that an earlier run of the agent has stored say nothing then.
+    pub(crate) fn forget_stored_results(&mut self, now_ms: u64) {
+        for (id, Definition { check, local, .. }) in &self.definitions.checks {
+            let is_repeated =
+                check.probe.is_some() || matches!(local, Some(LocalCheck::Script { .. }));
+            let is_better = |it: &Report| it.is_stored && it.status < check.status();
+            if is_repeated && self.reports.get(id).is_some_and(is_better) {
+                self.reports.note(id, check, check.status(), "", now_ms);
+            }
+        }
     }
 
     /// Decides about a change while the members are away.
@@ -299,7 +305,7 @@ impl LocalState {
                 host.instances.push(stored(id, instance.clone()));
             }
         }
-        for (id, Definition { check, local, .. }) in &self.definitions.checks {
+        for (id, Definition { check, .. }) in &self.definitions.checks {
             let service = match host.instances.binary_search_by(|it| (*it.id).cmp(&check.instance))
             {
                 Ok(place) => host.instances[place].service.clone(),
@@ -310,11 +316,7 @@ impl LocalState {
             let (status, output) =
                 (self.reports.status(id).into(), self.reports.get(id)?.output.clone());
             let stored = stored(id, Check { service, status, output, ..check.clone() });
-            host.checks.push(OwnCheck {
-                stored,
-                kind: local.as_ref().map(LocalCheck::kind),
-                is_shown,
-            });
+            host.checks.push(OwnCheck { stored, is_shown });
         }
         Some(host)
     }
@@ -444,7 +446,7 @@ fn is_of_checks(query: &Query) -> bool {
 }
 
 /// As in Consul, an agent's own records have no indexes.
-fn stored<T>(id: &str, record: T) -> Stored<T> {
+pub(crate) fn stored<T>(id: &str, record: T) -> Stored<T> {
     Stored { id: id.into(), record, created: Revision(0), modified: Revision(0) }
 }
 

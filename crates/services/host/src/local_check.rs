@@ -1,7 +1,7 @@
 //! The kinds of checks that only an agent has, and the form in which the members store a check that the agent times.
 
 use quorate_api_consul::decode::{is_blank, remove_field};
-use quorate_registry::records::Probe;
+use quorate_registry::records::{CheckKind, Probe};
 use serde_json::{Map, Value};
 
 /// The TTL that the members know for each TTL, script and alias check. The agent reports a failure long before.
@@ -24,6 +24,12 @@ impl LocalCheck {
         body: &mut Map<String, Value>,
         is_file: bool,
     ) -> Result<Option<Self>, String> {
+        // The members' decoder takes this field from an agent.
+        if take_given(body, "Type").is_some() {
+            return Err(
+                "the field \"Type\" is not supported: a check's other fields give its type".into(),
+            );
+        }
         let args = SCRIPT_FIELDS.map(|name| take_given(body, name)).into_iter().flatten().next();
         let [node, instance] = ALIAS_FIELDS.map(|name| take_given(body, name));
         let (local, field, stand_in) = match (args, node.is_some() || instance.is_some()) {
@@ -60,20 +66,23 @@ impl LocalCheck {
         Ok(Some(local))
     }
 
-    /// Consul's word for the check's type.
-    pub(crate) fn kind(&self) -> &'static str {
+    pub(crate) fn kind(&self) -> CheckKind {
         match self {
-            LocalCheck::Script { .. } => "script",
-            LocalCheck::Alias { .. } => "alias",
+            LocalCheck::Script { .. } => CheckKind::Script,
+            LocalCheck::Alias { .. } => CheckKind::Alias,
         }
     }
 }
 
 /// The body that registers a valid check at a member. The members get no program's name, and no TTL that they would end.
-pub(crate) fn for_members(mut body: Map<String, Value>) -> Map<String, Value> {
+/// With `has_type`, they get the type of a script or an alias. Earlier members refuse that field.
+pub(crate) fn for_members(mut body: Map<String, Value>, has_type: bool) -> Map<String, Value> {
     let mut is_timed_here = false;
-    for name in SCRIPT_FIELDS.into_iter().chain(ALIAS_FIELDS) {
-        is_timed_here |= take_given(&mut body, name).is_some();
+    for (names, kind) in [(SCRIPT_FIELDS, CheckKind::Script), (ALIAS_FIELDS, CheckKind::Alias)] {
+        if names.map(|it| take_given(&mut body, it)).iter().any(Option::is_some) {
+            is_timed_here = true;
+            body.extend(has_type.then(|| ("Type".into(), kind.word().into())));
+        }
     }
     let is_probe =
         ["HTTP", "TCP", "GRPC"].iter().any(|it| take_given(&mut body.clone(), it).is_some());

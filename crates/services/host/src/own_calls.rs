@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::{Method, Response, StatusCode, header};
 use quorate_agent::WriteError;
 use quorate_api_consul::ConsulError;
-use quorate_api_consul::call::{Call, Lookup, Query, ReadOptions, Seen};
+use quorate_api_consul::call::{Call, ClusterQuery, Lookup, Query, ReadOptions, Seen};
 use quorate_api_consul::own_host::OwnHost;
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_registry::nodes::local_id;
@@ -21,12 +21,14 @@ use tokio::time::{sleep, timeout};
 
 use crate::definitions::{Change, decode_call};
 use crate::host::HostAgent;
-use crate::local::Decision;
+use crate::local::{Decision, stored};
 use crate::members::{MemberCall, Outcome};
 use crate::plan::Depth;
 
 /// After this time, a call goes on with the rights that the agent last knew.
 const RIGHTS_WITHIN: Duration = Duration::from_secs(5);
+/// The time for the list of the members while they are away.
+const MEMBERS_WITHIN: Duration = Duration::from_secs(2);
 /// The least time between two refreshes of all remembered rights. Some clusters create tokens all the time.
 const REFRESH_RIGHTS_EVERY: Duration = Duration::from_secs(30);
 const UNDECIDED: &str =
@@ -58,6 +60,30 @@ impl HostAgent {
             return Ok(response);
         }
         own.ok_or_else(|| UNDECIDED.into())
+    }
+
+    /// Answers `agent/members`. A member knows the list also without a majority. Without a member, the list has only this host.
+    pub(crate) async fn list_members(&self, call: &MemberCall) -> Outcome {
+        self.settled().await?;
+        let waited = async {
+            self.away().await;
+            sleep(MEMBERS_WITHIN).await;
+        };
+        let why = tokio::select! {
+            outcome = self.members.send(call) => match outcome {
+                Ok(response) => return Ok(response),
+                Err(why) => why,
+            },
+            () = waited => "no member has answered".into(),
+        };
+        let read = decode_call(&Method::GET, &call.path, &[]);
+        if !matches!(read, Ok(Call::Cluster(ClusterQuery::Members { has_hosts: true }))) {
+            return Err(why);
+        }
+        let rights = self.rights_of(&call.token).await.ok_or(UNDECIDED)?;
+        let state = self.state();
+        let node = rights.reads_node.then(|| stored("host", state.settings.node.clone()));
+        Ok(OwnHost::list_alone(node.as_ref(), state.datacenter.as_ref().ok_or(why)?))
     }
 
     /// Takes a renewal that the known rights allow. It costs the members nothing. Gives back any other change.
@@ -95,7 +121,7 @@ impl HostAgent {
                 local.is_renewal(&change, false),
             )
         };
-        // A member accepts reports on all checks of a node from any user who may write the node. Only the agent needs that.
+        // A member accepts the failure of each check of a node from any user who may write the node. Only the agent needs that.
         let passes_for_agent = matches!(change.write, Write::UpdateCheck { .. })
             && rights.as_ref().is_some_and(|it| it.writes_node);
         match validity {

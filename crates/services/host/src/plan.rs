@@ -12,6 +12,9 @@ use crate::local_check::{for_members, texts};
 use crate::removals::{CHECK, INSTANCE};
 use crate::reports::Report;
 
+/// The members commit the reports that arrive together with one write to their disks.
+const REPORTS_IN_FLIGHT_MAX: usize = 64;
+
 /// The catalog's records by their local ids. Each is null if the agent may not read them.
 pub(crate) struct Listed {
     pub(crate) instances: Value,
@@ -37,18 +40,19 @@ pub(crate) enum Step {
         body: Value,
         source: Source,
     },
-    Report {
-        check: String,
-        status: Status,
-        output: String,
-        instance: String,
-        source: Source,
-    },
+    /// Reports that go out together.
+    Report(Vec<StatusReport>),
     /// `field` is `ServiceID` or `CheckID`.
-    Remove {
-        field: &'static str,
-        id: String,
-    },
+    Remove { field: &'static str, id: String },
+}
+
+#[derive(Clone)]
+pub(crate) struct StatusReport {
+    pub(crate) check: String,
+    pub(crate) status: Status,
+    pub(crate) output: String,
+    pub(crate) instance: String,
+    pub(crate) source: Source,
 }
 
 impl LocalState {
@@ -71,11 +75,7 @@ impl LocalState {
 
     /// Reports the new failures. These steps need no list, so neither a quota nor a long plan keeps a dead instance healthy.
     pub(crate) fn plan_failures(&self) -> Vec<Step> {
-        let step = |(id, definition): (&String, &Definition)| {
-            let report = self.reports.get(id).filter(|it| it.is_untold_failure)?;
-            Some(report_step(id, definition, report))
-        };
-        self.definitions.checks.iter().filter_map(step).collect()
+        self.report_steps(&|_, report| report.is_untold_failure)
     }
 
     pub(crate) fn plan(&self, listed: &Listed, depth: Depth) -> Vec<Step> {
@@ -87,21 +87,12 @@ impl LocalState {
             steps.extend(registration);
             steps.extend(self.register_checks(id, listed, has_sent_checks));
         }
-        for (id, definition) in
-            self.definitions.checks.iter().filter(|(_, it)| !it.is_maintenance())
-        {
-            let (Some(report), listed) = (self.reports.get(id), &listed.checks[id]) else {
-                continue;
-            };
+        steps.extend(self.report_steps(&|id, report| {
+            let listed = &listed.checks[id];
             let needs_output = listed["Output"] != report.output
                 && (depth >= Depth::Outputs || listed["Output"] == "");
-            if listed["Status"] != report.status.word()
-                || needs_output
-                || depth == Depth::Everything
-            {
-                steps.push(report_step(id, definition, report));
-            }
-        }
+            listed["Status"] != report.status.word() || needs_output || depth == Depth::Everything
+        }));
         for (field, listed, defined) in [
             (INSTANCE, &listed.instances, &self.definitions.instances),
             (CHECK, &listed.checks, &self.definitions.checks),
@@ -110,6 +101,26 @@ impl LocalState {
             let known = BTreeSet::from_iter(listed.chain(self.removals.ids(field)));
             let undefined = known.into_iter().filter(|id| !defined.contains_key(*id));
             steps.extend(undefined.map(|id| Step::Remove { field, id: id.clone() }));
+        }
+        steps
+    }
+
+    /// Worse statuses go first, so that an instance is not healthy while one check recovers and another fails.
+    fn report_steps(&self, is_due: &dyn Fn(&str, &Report) -> bool) -> Vec<Step> {
+        let mut steps = Vec::new();
+        for status in [Status::Critical, Status::Warning, Status::Passing] {
+            let due = self.definitions.checks.iter().filter_map(|(id, it)| {
+                let report = self.reports.get(id).filter(|it| it.status == status)?;
+                (!it.is_maintenance() && is_due(id, report)).then(|| StatusReport {
+                    check: id.clone(),
+                    status,
+                    output: report.output.clone(),
+                    instance: it.check.instance.clone(),
+                    source: it.source.clone(),
+                })
+            });
+            let due = Vec::from_iter(due);
+            steps.extend(due.chunks(REPORTS_IN_FLIGHT_MAX).map(|it| Step::Report(it.into())));
         }
         steps
     }
@@ -152,17 +163,7 @@ impl LocalState {
     fn check_body(&self, id: &str, definition: &Definition) -> Value {
         let Value::Object(mut body) = definition.body.clone() else { return Value::Null };
         body.insert("Status".into(), self.reports.status(id).word().into());
-        for_members(body).into()
-    }
-}
-
-fn report_step(id: &str, definition: &Definition, report: &Report) -> Step {
-    Step::Report {
-        check: id.into(),
-        status: report.status,
-        output: report.output.clone(),
-        instance: definition.check.instance.clone(),
-        source: definition.source.clone(),
+        for_members(body, self.sends_types).into()
     }
 }
 
@@ -197,7 +198,7 @@ mod tests {
     fn words(steps: Vec<Step>) -> Vec<String> {
         let word = |step| match step {
             Step::Register { path, .. } => path,
-            Step::Report { status, .. } => status.word().to_owned(),
+            Step::Report(all) => Vec::from_iter(all.iter().map(|it| it.status.word())).join(" "),
             Step::Remove { id, .. } => format!("remove {id}"),
         };
         steps.into_iter().map(word).collect()
@@ -248,6 +249,19 @@ mod tests {
             state.apply(change(&format!("agent/check/{verb}/service:web"), "", "t"), is_sent, 0);
             assert!(state.plan_failures().is_empty(), "{verb}");
         }
+    }
+
+    #[test]
+    fn reports_of_one_status_go_together_and_worse_ones_first() {
+        let mut state = LocalState::default();
+        let mut listed = Listed { instances: json!({}), checks: json!({}) };
+        for (name, status) in ["passing", "warning", "critical", "warning"].iter().enumerate() {
+            let body = json!({ "Name": name.to_string(), "TTL": "1s", "Status": status });
+            state.apply(change("agent/check/register", &body.to_string(), "t"), true, 0);
+            listed.checks[name.to_string()] = json!({ "ServiceID": "" });
+        }
+        let steps = state.plan(&listed, Depth::Statuses);
+        assert_eq!(words(steps), ["critical", "warning warning", "passing"]);
     }
 
     #[test]

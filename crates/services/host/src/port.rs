@@ -66,6 +66,9 @@ impl HostAgent {
             ) => {
                 return Box::pin(self.read_own(&call)).await;
             }
+            (&Method::GET, ["agent", "members"]) => {
+                return Box::pin(self.list_members(&call)).await;
+            }
             _ => {
                 if matches!(segments[..], ["agent", ..] | ["session", "create", ..]) {
                     self.joined().await?;
@@ -134,15 +137,12 @@ impl HostAgent {
         }
         self.settled().await?;
         // A heartbeat with the program's token asks the members whether that program may write this node.
-        match self.send_while_present(self.heartbeat(call.token.clone())).await {
+        let absence = match self.send_while_present(self.heartbeat(call.token.clone(), false)).await
+        {
             Ok(verdict) if verdict.status() != StatusCode::OK => return Ok(verdict),
-            Ok(_) => {}
-            Err(why) => match self
-                .rights_of(&call.token)
-                .await
-                .filter(|_| matches!(operation, Operation::Reload))
-            {
-                Some(rights) if rights.writes_node => {}
+            Ok(_) => None,
+            Err(why) => match self.rights_of(&call.token).await {
+                Some(rights) if rights.writes_node => Some(why),
                 Some(_) => return Ok(denied()),
                 None => {
                     return Err(format!(
@@ -150,11 +150,13 @@ impl HostAgent {
                     ));
                 }
             },
+        };
+        match (operation, absence) {
+            (Operation::Leave, None) => return Ok(self.leave(call.token).await),
+            (Operation::Leave, Some(why)) => self.leave_alone(&why),
+            _ => self.reload().await?,
         }
-        match operation {
-            Operation::Leave => self.leave(call.token).await,
-            _ => self.reload().await.map(|()| Response::default()),
-        }
+        Ok(Response::default())
     }
 
     /// Answers the paths outside Consul's API.

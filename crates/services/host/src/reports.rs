@@ -22,6 +22,8 @@ pub(crate) struct Report {
     pub(crate) critical_since_ms: Option<u64>,
     /// Whether the catalog knows the status better.
     pub(crate) is_guess: bool,
+    /// Whether an earlier run of the agent has found the status.
+    pub(crate) is_stored: bool,
     /// Whether the check has turned critical, and no member has heard of it.
     pub(crate) is_untold_failure: bool,
 }
@@ -60,6 +62,7 @@ impl Reports {
                 deadline_ms: it["Deadline"].as_u64(),
                 critical_since_ms: (status == Status::Critical).then_some(now_ms),
                 is_guess: it["IsGuess"] == true,
+                is_stored: true,
                 is_untold_failure: false,
             };
             reports.all.insert(id.clone(), report);
@@ -98,6 +101,7 @@ impl Reports {
                     deadline_ms: None,
                     critical_since_ms: (status == Status::Critical).then_some(now_ms),
                     is_guess: absence == Absence::Upgrade,
+                    is_stored: false,
                     is_untold_failure: false,
                 }
             });
@@ -125,6 +129,7 @@ impl Reports {
             critical_since_ms: (status == Status::Critical)
                 .then(|| report.critical_since_ms.unwrap_or(now_ms)),
             is_guess: false,
+            is_stored: false,
             is_untold_failure: status == Status::Critical
                 && (report.status != status || report.is_untold_failure),
         };

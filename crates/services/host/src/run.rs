@@ -4,6 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use http::Response;
 use quorate_admin::service_manager::ServiceManager;
 use quorate_agent::{Connector, Networks};
 use quorate_command::error::CliError;
@@ -175,7 +176,7 @@ async fn serve(host: Arc<HostAgent>, ports: Ports) -> Result<(), CliError> {
     };
     is_stopping.send_replace(true);
     while listeners.join_next().await.is_some() {}
-    let left = if leaves && host.has_lease() { leave(&host).await } else { Ok(()) };
+    let left = if leaves && host.owns_node() { leave(&host).await } else { Ok(()) };
     if let Some(path) = &host.identity.pid_file {
         // A file that stays names a process that is gone, as it does after a crash.
         let _ = std::fs::remove_file(path);
@@ -230,15 +231,18 @@ fn listen(
     Ok(listeners)
 }
 
+/// Fails only if a member refuses the removal.
 async fn leave(host: &HostAgent) -> Result<(), String> {
     let leaving = async {
         let _changing = host.changing.lock().await;
-        host.leave(host.agent_token()).await.and_then(|response| json_of(&response))
+        // Another agent may have taken the name meanwhile.
+        if host.owns_node() { host.leave(host.agent_token()).await } else { Response::default() }
     };
-    let left = timeout(LEAVE_WITHIN, leaving)
-        .await
-        .unwrap_or_else(|_| Err("no member has answered".into()));
-    left.map(drop).map_err(|why| format!("this host may still be in the catalog: {why}"))
+    let Ok(response) = timeout(LEAVE_WITHIN, leaving).await else {
+        host.leave_alone("no member has answered");
+        return Ok(());
+    };
+    json_of(&response).map(drop).map_err(|why| format!("this host is still in the catalog: {why}"))
 }
 
 async fn reload_on(mut hangups: Signal, host: Arc<HostAgent>) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use http::{Method, Response, StatusCode};
 use quorate_registry::records::Status;
 use serde_json::{Value, json};
@@ -14,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::definitions::{Change, escaped};
 use crate::host::HostAgent;
 use crate::members::{MemberCall, Outcome, json_of};
-use crate::plan::{Depth, Listed, Step};
+use crate::plan::{Depth, Listed, StatusReport, Step};
 use crate::removals::INSTANCE;
 
 /// The longest time between two syncs.
@@ -46,7 +47,8 @@ impl HostAgent {
     /// The caller holds `changing`.
     pub(crate) async fn sync(self: &Arc<Self>, depth: Depth) {
         // Without the lease, the node's name may belong to another agent.
-        let result = match self.has_lease() && !self.is_away() {
+        let is_returning = self.is_returning();
+        let result = match self.owns_node() && !self.is_away() {
             true => self
                 .sync_once(depth)
                 .await
@@ -57,6 +59,10 @@ impl HostAgent {
         let mut state = self.state();
         state.is_synced = result == Some(true);
         state.is_behind = result.is_none();
+        drop(state);
+        if is_returning {
+            self.note_returning_sync(result.is_some());
+        }
     }
 
     /// Sends a call about the host's own records. It ends early when the heartbeats find the members away.
@@ -71,11 +77,8 @@ impl HostAgent {
 
     /// Has a member execute a program's change, with the program's token.
     pub(crate) async fn send_change(&self, change: &Change, headers: http::HeaderMap) -> Outcome {
-        let call = MemberCall::put(
-            &change.path,
-            &change.body_for_members(),
-            self.token_for(&change.source),
-        );
+        let body = change.body_for_members(self.state().local.sends_types);
+        let call = MemberCall::put(&change.path, &body, self.token_for(&change.source));
         self.send_while_present(MemberCall { headers, ..call }).await
     }
 
@@ -116,11 +119,12 @@ impl HostAgent {
         self.needs_tick.notify_one();
         let mut is_complete = true;
         for step in steps {
-            let (id, response) = self.execute(step).await?;
-            // One refused record does not hold up the others.
-            if let Err(why) = json_of(&response) {
-                self.warn(&format!("the members refuse a change of {id:?}"), &why);
-                is_complete = false;
+            for (id, response) in self.execute(step).await? {
+                // One refused record does not hold up the others.
+                if let Err(why) = json_of(&response) {
+                    self.warn(&format!("the members refuse a change of {id:?}"), &why);
+                    is_complete = false;
+                }
             }
         }
         Ok(is_complete)
@@ -172,8 +176,8 @@ impl HostAgent {
         json_of(&response)
     }
 
-    /// Returns the id of the step's record, and the member's response.
-    async fn execute(&self, step: Step) -> Result<(String, Response<Bytes>), String> {
+    /// Returns the id of each of the step's records, and the member's response.
+    async fn execute(&self, step: Step) -> Result<Vec<(String, Response<Bytes>)>, String> {
         Ok(match step {
             Step::Register { instance, checks, path, body, source } => {
                 let response = self
@@ -181,33 +185,11 @@ impl HostAgent {
                     .await?;
                 let is_sent = response.status() == StatusCode::OK;
                 self.state().local.definitions.mark(instance.as_deref(), &checks, is_sent);
-                (instance.unwrap_or_else(|| checks.concat()), response)
+                vec![(instance.unwrap_or_else(|| checks.concat()), response)]
             }
-            Step::Report { check, status, output, instance, source } => {
-                // The agent's own token reports, so a failure is seen also after the token of the registration has expired.
-                let (path, body) = (
-                    format!("agent/check/update/{}", escaped(&check)),
-                    json!({ "Status": status.word(), "Output": output }),
-                );
-                let mut response = self
-                    .send_while_present(MemberCall::put(&path, &body, self.agent_token()))
-                    .await?;
-                // A member of an earlier release demands the right on the service for a check with a TTL.
-                if response.status() == StatusCode::FORBIDDEN {
-                    response = self
-                        .send_while_present(MemberCall::put(&path, &body, self.token_for(&source)))
-                        .await?;
-                }
-                if response.status() == StatusCode::FORBIDDEN
-                    && status == Status::Critical
-                    && !instance.is_empty()
-                {
-                    self.remove(INSTANCE, &instance).await?;
-                }
-                if response.status() == StatusCode::OK && status == Status::Critical {
-                    self.state().local.reports.mark_told(&check);
-                }
-                (check, response)
+            Step::Report(reports) => {
+                let sending = Vec::from_iter(reports.into_iter().map(|it| self.report(it)));
+                join_all(sending).await.into_iter().collect::<Result<_, _>>()?
             }
             Step::Remove { field, id } => {
                 let response = self.remove(field, &id).await?;
@@ -215,9 +197,37 @@ impl HostAgent {
                     self.state().local.removals.confirm(field, &id);
                     self.needs_save.notify_one();
                 }
-                (id, response)
+                vec![(id, response)]
             }
         })
+    }
+
+    async fn report(&self, report: StatusReport) -> Result<(String, Response<Bytes>), String> {
+        let StatusReport { check, status, output, instance, source } = report;
+        let (path, body) = (
+            format!("agent/check/update/{}", escaped(&check)),
+            json!({ "Status": status.word(), "Output": output }),
+        );
+        let send = |token| self.send_while_present(MemberCall::put(&path, &body, token));
+        let (given, own) = (self.token_for(&source), self.agent_token());
+        let mut response = send(given.clone()).await?;
+        // The agent's own token reports a failure also after the token of the registration has expired.
+        if response.status() == StatusCode::FORBIDDEN && own != given {
+            response = send(own).await?;
+        }
+        match (response.status(), status) {
+            (StatusCode::OK, Status::Critical) => self.state().local.reports.mark_told(&check),
+            // A member of an earlier release demands the right on the service also for a failure.
+            (StatusCode::FORBIDDEN, Status::Critical) if !instance.is_empty() => {
+                self.remove(INSTANCE, &instance).await?;
+            }
+            // The next renewal then goes to a member, with a token that may still work.
+            (StatusCode::FORBIDDEN, _) => {
+                self.state().local.definitions.mark(None, std::slice::from_ref(&check), false);
+            }
+            _ => {}
+        }
+        Ok((check, response))
     }
 
     async fn remove(&self, field: &str, id: &str) -> Outcome {

@@ -104,7 +104,7 @@ fn stage(words: &[&str], mut list: Vec<Interface>) -> Result<Piped, String> {
             | "GetPublicIPs",
         ] => {
             list = filter(
-                filter(list, "flags", "forwardable|up", true)?,
+                filter(filter(list, "flags", "forwardable", true)?, "flags", "up", true)?,
                 "rfc",
                 "6890",
                 words[0].contains("Private"),
@@ -187,7 +187,7 @@ fn filter(
     Ok(kept)
 }
 
-/// Of several flags all must fit, and of several other values one.
+/// Of several values, one must fit. Flags have [their own rule](has_flags).
 fn fits(interface: &Interface, selector: &str, argument: &str) -> Option<bool> {
     let (network, ip) = (interface.network, interface.network.addr());
     let each = |test: &dyn Fn(&str) -> Option<bool>| {
@@ -202,9 +202,7 @@ fn fits(interface: &Interface, selector: &str, argument: &str) -> Option<bool> {
             return Some(Regex::new(argument).ok()?.is_match(&ip.to_string()));
         }
         "address" => return Some(Regex::new(argument).ok()?.is_match(&network.to_string())),
-        "flag" | "flags" => {
-            return Some(!each(&|flag| has_flag(interface, flag))?.contains(&false));
-        }
+        "flag" | "flags" => return has_flags(interface, &argument.to_ascii_lowercase()),
         "network" => each(&|it| Some(it.parse::<IpNet>().ok()?.contains(&ip))),
         "size" => each(&|it| Some(it.parse::<u8>().ok()? == network.prefix_len())),
         "rfc" | "rfcs" => each(&|it| is_in_rfc(ip, it)),
@@ -218,21 +216,30 @@ fn fits(interface: &Interface, selector: &str, argument: &str) -> Option<bool> {
     Some(found?.contains(&true))
 }
 
-fn has_flag(interface: &Interface, flag: &str) -> Option<bool> {
-    let ip = interface.network.addr();
+/// An address fits if its interface has all named flags of interfaces, or if it has one of the named properties of addresses.
+/// go-sockaddr's comment promises that all must fit, but its code has this rule, and a host must get the address that it had.
+fn has_flags(interface: &Interface, names: &str) -> Option<bool> {
+    let (ip, mut of_interface, mut of_address) = (interface.network.addr(), None, false);
     let is_link_local = is_in(ip, "169.254.0.0/16|fe80::/10");
-    Some(match flag {
-        "up" | "broadcast" | "multicast" | "point-to-point" | "loopback" => {
-            interface.flags.contains(&flag)
-        }
-        "down" => !interface.flags.contains(&"up"),
-        "forwardable" => !is_in(ip, UNFORWARDED),
-        "link-local unicast" => is_link_local,
-        "global unicast" => {
-            !(is_link_local || ip.is_loopback() || ip.is_multicast() || ip.is_unspecified())
-        }
-        _ => return None,
-    })
+    for name in names.split('|').map(str::trim) {
+        let has = |flag| Some(interface.flags.contains(&flag));
+        let (flag, property) = match name {
+            "up" | "broadcast" | "point-to-point" => (has(name), false),
+            "down" => (has("up").map(|it| !it), false),
+            "loopback" => (has(name), ip.is_loopback()),
+            "multicast" => (has(name), ip.is_multicast()),
+            "forwardable" => (None, !is_in(ip, UNFORWARDED)),
+            "link-local unicast" => (None, is_link_local),
+            "global unicast" => (
+                None,
+                !(is_link_local || ip.is_loopback() || ip.is_multicast() || ip.is_unspecified()),
+            ),
+            _ => return None,
+        };
+        of_interface = flag.map(|it| it && of_interface.unwrap_or(true)).or(of_interface);
+        of_address |= property;
+    }
+    Some(of_interface == Some(true) || of_address)
 }
 
 fn is_in_rfc(ip: IpAddr, number: &str) -> Option<bool> {
@@ -318,6 +325,15 @@ mod tests {
                 r#"{{ GetAllInterfaces | include "name" `^eth\d` | unique "name" | offset "-1" | limit 1 | attr "address" }}"#,
                 "11.0.0.5",
             ),
+            (
+                r#"{{ GetDefaultInterfaces | include "flags" "forwardable|up" | join "address" " " }}"#,
+                "fe80::1 fd00::5 10.0.1.5",
+            ),
+            (
+                r#"{{ GetAllInterfaces | exclude "flags" "loopback|link-local unicast" | join "name" " " }}"#,
+                "docker0 eth0 eth0 eth1",
+            ),
+            (r#"{{ GetAllInterfaces | include "flags" "up|broadcast" | attr "address" }}"#, ""),
             (r#"{{ GetDefaultInterfaces | include "rfc" "4193" | attr "address" }}"#, "fd00::5"),
         ] {
             assert_eq!(evaluate(text, &machine()).as_deref(), Ok(expected), "{text}");

@@ -77,6 +77,14 @@ pub fn is_maintenance(id: &str) -> bool {
     local_id(id).starts_with(MAINTENANCE) || local_id(id) == NODE_MAINTENANCE
 }
 
+/// The id of the check that marks the maintenance of an instance or a node.
+pub fn maintenance_id(owner: &str) -> String {
+    match split(owner) {
+        (node, "") => id(node, NODE_MAINTENANCE),
+        (node, instance) => id(node, &format!("{MAINTENANCE}{instance}")),
+    }
+}
+
 fn split(id: &str) -> (&str, &str) {
     let parts = id.strip_prefix(HOST_MARKER).and_then(|rest| rest.split_once('/'));
     parts.filter(|(node, _)| !node.is_empty()).unwrap_or(("", id))

@@ -23,6 +23,18 @@ pub enum Status {
     Critical = 2,
 }
 
+/// The kinds of checks that only an agent runs. The members treat them as TTL checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
+#[repr(i32)]
+pub enum CheckKind {
+    /// The check's other fields tell its kind.
+    Plain = 0,
+    /// It runs a program.
+    Script = 1,
+    /// It follows other checks.
+    Alias = 2,
+}
+
 /// A host in the catalog, with or without an agent.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Node {
@@ -134,6 +146,9 @@ pub struct Check {
     /// The JSON of a definition from `catalog/register`. It is only stored and shown, for an external monitor.
     #[prost(string, tag = "11")]
     pub definition: String,
+    /// A [`CheckKind`]. It is only shown.
+    #[prost(enumeration = "CheckKind", tag = "12")]
+    pub kind: i32,
 }
 
 /// The definition of an HTTP, TCP or gRPC check. Exactly one of `http`, `tcp` and `grpc` is set.
@@ -261,6 +276,24 @@ impl Status {
     /// The status with this [word](Status::word).
     pub fn of_word(word: &str) -> Option<Status> {
         [Status::Passing, Status::Warning, Status::Critical]
+            .into_iter()
+            .find(|it| it.word() == word)
+    }
+}
+
+impl CheckKind {
+    /// Consul's word for the check's type; empty for a plain check.
+    pub fn word(self) -> &'static str {
+        match self {
+            CheckKind::Plain => "",
+            CheckKind::Script => "script",
+            CheckKind::Alias => "alias",
+        }
+    }
+
+    /// The kind with this [word](CheckKind::word).
+    pub fn of_word(word: &str) -> Option<CheckKind> {
+        [CheckKind::Plain, CheckKind::Script, CheckKind::Alias]
             .into_iter()
             .find(|it| it.word() == word)
     }

@@ -8,20 +8,26 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Command, LeaseId, Response, Revision};
+use quorate_kv::request::{Command, LeaseId, Level, Response, Revision};
 
 use crate::layout::Section;
-use crate::nodes::local_id;
+use crate::nodes::{is_on_host, local_id};
 use crate::plan::{self, Leases, Plan};
 use crate::queries::PreparedQuery;
-use crate::records::{Check, Instance, Node, Session, Status, Value};
+use crate::records::{Check, CheckKind, Instance, Node, Session, Status, Value};
 use crate::rights::{MissingRight, Rights};
 use crate::view::{Entry, Name, Stored, View};
 
-/// The most checks of one instance, of the node, or of one session. Their number bounds that of a transaction's operations.
-pub const CHECKS_MAX: usize = 32;
+/// The most checks of one instance, of the shared node, of one session, or in one request. One transaction may write them all.
+pub const CHECKS_MAX: usize = 128;
+/// The most checks of a host itself. Range deletions remove them, so only the length of health answers bounds their number.
+pub const HOST_CHECKS_MAX: usize = 1024;
 /// Past this [size](View::bytes), a write that makes the registry larger is refused.
 pub const REGISTRY_BYTES_MAX: usize = 256 << 20;
+/// The feature level from which on there may be hosts, prepared queries and extended probes.
+const HOSTS_LEVEL: Level = Level(19);
+/// The feature level from which on a check may have a [`CheckKind`].
+pub const KINDS_LEVEL: Level = Level(21);
 /// How often a write is planned again after a conflict.
 const CONFLICTS_MAX: u32 = 100;
 
@@ -236,7 +242,9 @@ pub enum Refusal {
     #[error("another prepared query has the name {0:?}")]
     QueryNameTaken(String),
     /// See [`CHECKS_MAX`].
-    #[error("an instance, the node and a session have at most {CHECKS_MAX} checks each")]
+    #[error(
+        "a host has at most {HOST_CHECKS_MAX} checks of its own, and an instance, a session or a request at most {CHECKS_MAX}"
+    )]
     TooManyChecks,
     /// See [`REGISTRY_BYTES_MAX`].
     #[error("the registry is full: it holds {} MiB; delete keys or instances", REGISTRY_BYTES_MAX >> 20)]
@@ -291,17 +299,22 @@ impl Write {
         matches!(self, Write::RenewSession(_) | Write::UpdateCheck { .. })
     }
 
-    /// The feature for which this write needs feature level 19, if it does.
-    pub fn new_feature(&self) -> Option<&'static str> {
+    /// The feature level that this write needs, and the feature that needs it.
+    pub fn new_feature(&self) -> Option<(Level, &'static str)> {
         const PROBES: &str = "a check with GRPC, TCPUseTLS, TLSServerName or FailuresBeforeWarning";
-        let is_extended = |check: &Check| check.probe.as_ref().is_some_and(|it| it.is_extended());
+        let of_check = |check: &Check| match &check.probe {
+            Some(probe) => probe.is_extended().then_some((HOSTS_LEVEL, PROBES)),
+            None => (check.kind() != CheckKind::Plain).then_some((KINDS_LEVEL, "a check's Type")),
+        };
         match self {
-            Write::Join(_) | Write::RegisterExternal(_) => Some("the first node in the catalog"),
-            Write::Register { checks, .. } => {
-                checks.iter().any(|(_, it)| is_extended(it)).then_some(PROBES)
+            Write::Join(_) | Write::RegisterExternal(_) => {
+                Some((HOSTS_LEVEL, "the first node in the catalog"))
             }
-            Write::SetQuery { .. } => Some("the first prepared query"),
-            Write::RegisterCheck(_, check) => is_extended(check).then_some(PROBES),
+            Write::Register { checks, .. } => {
+                checks.iter().filter_map(|(_, it)| of_check(it)).max()
+            }
+            Write::SetQuery { .. } => Some((HOSTS_LEVEL, "the first prepared query")),
+            Write::RegisterCheck(_, check) => of_check(check),
             _ => None,
         }
     }
@@ -457,4 +470,9 @@ impl Writer {
         self.is_synced = true;
         self.steps.push_front(Step::Reach(revision));
     }
+}
+
+/// The most checks of the instance or the node with this id. A maintenance and an agent's own check do not count.
+pub fn checks_max(owner: &str) -> usize {
+    if is_on_host(owner) && local_id(owner).is_empty() { HOST_CHECKS_MAX } else { CHECKS_MAX }
 }

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
 use prost::Message;
 use quorate_registry::nodes::AGENT_CHECK;
-use quorate_registry::records::{Address, Check, Instance, Pair, Probe, Status};
+use quorate_registry::records::{Address, Check, CheckKind, Instance, Pair, Probe, Status};
 use quorate_registry::write::{CHECKS_MAX, Refusal, Write};
 
 use super::fields::{Fields, malformed};
@@ -46,7 +46,7 @@ pub(super) fn register(request: Request<'_>, replaces_checks: bool) -> Result<Wr
             or_else(fields.take("Name")?, || format!("Service '{}' check", instance.service));
         // The check belongs to the instance that it comes with.
         fields.take::<String>("ServiceID")?;
-        checks.push((self::check_id(request.node, &check_id)?, check(name, fields)?));
+        checks.push((self::check_id(request.node, &check_id)?, check(request.node, name, fields)?));
     }
     refuse_repeated_ids(&checks)?;
     let (id, instance) = (required_id(request.node, &id, "service ID")?, Box::new(instance));
@@ -58,7 +58,7 @@ pub(super) fn register_check(request: Request<'_>) -> Result<Write, ConsulError>
     let name = name(&fields.take::<String>("Name")?, "check name")?;
     let id = check_id(request.node, &or_else(given_id(&mut fields)?, || name.clone()))?;
     let instance = id_on(request.node, &fields.take::<String>("ServiceID")?)?;
-    Ok(Write::RegisterCheck(id, Box::new(Check { instance, ..check(name, fields)? })))
+    Ok(Write::RegisterCheck(id, Box::new(Check { instance, ..check(request.node, name, fields)? })))
 }
 
 pub(super) fn update_check(id: String, body: &[u8]) -> Result<Write, ConsulError> {
@@ -159,7 +159,7 @@ pub(super) fn meta(pairs: BTreeMap<String, String>, owner: &str) -> Result<Vec<P
 }
 
 /// A check without its instance.
-fn check(name: String, mut fields: Fields) -> Result<Check, ConsulError> {
+fn check(node: &str, name: String, mut fields: Fields) -> Result<Check, ConsulError> {
     let status = given_status(&mut fields)?;
     let (notes, ttl_ms) = (fields.take("Notes")?, fields.milliseconds("TTL")?);
     let deregister_after_ms = match fields.milliseconds("DeregisterCriticalServiceAfter")? {
@@ -167,6 +167,9 @@ fn check(name: String, mut fields: Fields) -> Result<Check, ConsulError> {
         given => given.max(DEREGISTER_AFTER_MS_MIN),
     };
     let probe = probe(&mut fields)?;
+    // An agent registers its scripts and aliases as TTL checks with their types.
+    let word = if node.is_empty() || ttl_ms == 0 { String::new() } else { fields.take("Type")? };
+    let kind = CheckKind::of_word(&word).ok_or_else(|| malformed("Type: write script or alias"))?;
     fields.ignore(&["H2PingUseTLS", "OutputMaxSize", "Shell", "Token"]);
     fields.finish()?;
     let targets = [&probe.http, &probe.tcp, &probe.grpc].iter().filter(|it| !it.is_empty()).count();
@@ -185,6 +188,7 @@ fn check(name: String, mut fields: Fields) -> Result<Check, ConsulError> {
         ttl_ms,
         probe,
         deregister_after_ms,
+        kind: kind.into(),
         ..Check::default()
     };
     bounded(check)

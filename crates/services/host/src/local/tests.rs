@@ -1,5 +1,6 @@
 use http::Method;
 use quorate_kv::auth::policy::{Disposition, Resource, Rule};
+use quorate_registry::write::CHECKS_MAX;
 
 use super::Decision::{Denied, Done, QueueIsFull, Queued, Refused, Undecided};
 use super::*;
@@ -91,11 +92,14 @@ fn the_agent_alone_takes_no_check_for_which_the_catalog_has_no_room() {
     let (mut state, rights) = (LocalState::default(), HostRights::unlimited());
     let mut decide =
         |path, body: &str| state.decide_alone(change(path, body, "t"), Some(&rights), 0);
-    for number in 1..=32 {
-        let decision = decide(REGISTER_CHECK, &format!(r#"{{"Name": "{number}", "TTL": "1s"}}"#));
-        assert_eq!(decision == Done, number < 32);
+    assert_eq!(decide(REGISTER_SERVICE, r#"{"Name": "web"}"#), Done);
+    let check = |number| format!(r#"{{"Name": "{number}", "TTL": "1s", "ServiceID": "web"}}"#);
+    for number in 0..CHECKS_MAX {
+        assert_eq!(decide(REGISTER_CHECK, &check(number)), Done);
     }
-    assert_eq!(decide("agent/maintenance?enable=true", ""), Refused(Refusal::TooManyChecks));
+    assert_eq!(decide(REGISTER_CHECK, &check(CHECKS_MAX)), Refused(Refusal::TooManyChecks));
+    assert_eq!(decide("agent/service/maintenance/web?enable=true", ""), Done);
+    assert_eq!(decide(REGISTER_CHECK, &check(0)), Done);
 }
 
 #[test]

@@ -4,12 +4,12 @@ use prost::Message;
 use quorate_kv::request::Revision;
 
 use super::Draft;
-use crate::layout::{MAINTENANCE, NODE_MAINTENANCE, Section};
+use crate::layout::Section;
 use crate::nodes::{self, node_of};
 use crate::records::{Check, Instance, Status};
 use crate::topic::fold;
 use crate::view::{Stored, View};
-use crate::write::{CHECKS_MAX, REGISTRY_BYTES_MAX, Refusal};
+use crate::write::{REGISTRY_BYTES_MAX, Refusal, checks_max};
 
 impl Draft<'_> {
     pub(super) fn register(
@@ -29,22 +29,20 @@ impl Draft<'_> {
         if let Some(old) = old.filter(|old| fold(&old.service) != fold(&instance.service)) {
             self.tombstone(Section::GoneInstance, &fold(&old.service));
         }
-        let mut count = checks.len();
+        let mut ids = Vec::from_iter(checks.iter().map(|(id, _)| id.as_str()));
         let is_named = |other: &str| checks.iter().any(|(id, _)| id == other);
         for other in view.checks_of(id).filter(|other| !is_named(&other.id)) {
             if replaces_checks && !nodes::is_maintenance(&other.id) {
                 self.deregister_check(&other.id);
                 continue;
             }
-            count += 1;
+            ids.push(&other.id);
             if other.service != instance.service {
                 let service = instance.service.clone();
                 self.store_check(&other.id, Check { service, ..other.record.clone() });
             }
         }
-        if count > CHECKS_MAX {
-            return Err(Refusal::TooManyChecks);
-        }
+        demand_room(id, &ids)?;
         for (check_id, check) in checks {
             let service = instance.service.clone();
             self.define_check(check_id, Check { instance: id.into(), service, ..check.clone() });
@@ -69,9 +67,8 @@ impl Draft<'_> {
         self.read_node(node_of(id))?;
         let service = service_of(self.view, check)?.to_owned();
         self.read_instance(&check.instance);
-        if self.view.checks_of(&check.instance).filter(|it| *it.id != *id).count() >= CHECKS_MAX {
-            return Err(Refusal::TooManyChecks);
-        }
+        let others = self.view.checks_of(&check.instance).map(|it| &*it.id).filter(|it| *it != id);
+        demand_room(&check.instance, &Vec::from_iter(others.chain([id])))?;
         self.define_check(id, Check { service, ..check.clone() });
         Ok(())
     }
@@ -131,14 +128,14 @@ impl Draft<'_> {
     }
 
     pub(super) fn maintenance(&mut self, id: &str, reason: Option<&str>) -> Result<(), Refusal> {
-        let (local_id, name) = match nodes::local_id(id) {
-            "" => (NODE_MAINTENANCE.to_owned(), "Node Maintenance Mode"),
+        let name = match nodes::local_id(id) {
+            "" => "Node Maintenance Mode",
             _ if self.view.instance(id).is_none() => {
                 return Err(Refusal::UnknownInstance(id.into()));
             }
-            instance => (format!("{MAINTENANCE}{instance}"), "Service Maintenance Mode"),
+            _ => "Service Maintenance Mode",
         };
-        let check_id = nodes::id(node_of(id), &local_id);
+        let check_id = nodes::maintenance_id(id);
         match reason {
             None => self.deregister_check(&check_id),
             Some(_) if self.view.check(&check_id).is_some() => {}
@@ -248,6 +245,13 @@ impl Draft<'_> {
             self.put(Section::Check, id, &check);
         }
     }
+}
+
+/// Refuses too many checks of one instance or node. A maintenance always has room, so that every host can be drained.
+pub(super) fn demand_room(owner: &str, checks: &[&str]) -> Result<(), Refusal> {
+    let maintenance = nodes::maintenance_id(owner);
+    let counted = checks.iter().filter(|id| **id != maintenance && !nodes::is_agent_check(id));
+    if counted.count() > checks_max(owner) { Err(Refusal::TooManyChecks) } else { Ok(()) }
 }
 
 /// The service of a check's instance; empty for a check of a node.

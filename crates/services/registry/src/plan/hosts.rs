@@ -5,13 +5,13 @@ use quorate_core::SortedSet;
 use quorate_kv::request::{Relation, Revision};
 
 use super::Draft;
-use super::catalog::service_of;
+use super::catalog::{demand_room, service_of};
 use crate::layout::Section;
 use crate::nodes::{self, AGENT_CHECK, AGENT_CHECK_NAME, AGENT_IS_ALIVE};
 use crate::records::{Check, Node, Status};
 use crate::topic::fold;
 use crate::view::View;
-use crate::write::{CHECKS_MAX, Heartbeat, Refusal, Registration, Removal};
+use crate::write::{Heartbeat, Refusal, Registration, Removal};
 
 /// The removal of a node that would need more tombstones writes the floor instead, so that it fits into one transaction.
 const TOMBSTONES_MAX: usize = 100;
@@ -115,9 +115,8 @@ impl Draft<'_> {
                 .checks_of(&check.instance)
                 .filter(|old| checks.iter().all(|(id, _)| **id != *old.id));
             let given = checks.iter().filter(|(_, other)| other.instance == check.instance);
-            if kept.count() + given.count() > CHECKS_MAX {
-                return Err(Refusal::TooManyChecks);
-            }
+            let ids = kept.map(|it| &*it.id).chain(given.map(|(id, _)| id.as_str()));
+            demand_room(&check.instance, &Vec::from_iter(ids))?;
             self.read_instance(&check.instance);
             self.attach_check(id, Check { service, ..check.clone() });
         }

@@ -7,6 +7,7 @@ use super::{MissingRight, Rights, only};
 use crate::layout::Section;
 use crate::nodes::{self, is_on_host, local_id, node_of};
 use crate::queries::PreparedQuery;
+use crate::records::Status;
 use crate::view::View;
 use crate::write::{KeyOperation, Registration, Removal, Verb, Write};
 
@@ -31,9 +32,13 @@ impl Rights {
             {
                 Ok(())
             }
-            // A host's agent runs its checks, and reports their results.
-            Write::UpdateCheck { id, .. }
-                if is_on_host(id) && self.may_node(Access::Write, node_of(id)) =>
+            // A host's agent reports the results of its probes. It may also fail any other check, because it could remove the
+            // instance. Only the service's own right makes such a check healthy.
+            Write::UpdateCheck { id, status, .. }
+                if is_on_host(id)
+                    && self.may_node(Access::Write, node_of(id))
+                    && (*status == Status::Critical
+                        || view.check(id).is_some_and(|it| it.probe.is_some())) =>
             {
                 Ok(())
             }

@@ -78,6 +78,11 @@ impl View {
         })
     }
 
+    /// Whether a node has had an agent, and its lease has ended.
+    pub fn is_dead(&self, node: &str) -> bool {
+        self.agent_check(node).is_some() && self.lease_of(node).is_none()
+    }
+
     /// The lease that a heartbeat renews; none if the heartbeat needs a write.
     pub fn lease_for(&self, heartbeat: &Heartbeat) -> Option<HostLease> {
         let node = nodes::key(&heartbeat.node.name);

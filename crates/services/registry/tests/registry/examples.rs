@@ -14,7 +14,7 @@ use quorate_registry::records::{Check, Session, Status};
 use quorate_registry::topic::Topic;
 use quorate_registry::view::View;
 use quorate_registry::write::{
-    CHECKS_MAX, Duty, Outcome, Refusal, Removal, Step, Verb, Write, Writer,
+    CHECKS_MAX, Duty, HOST_CHECKS_MAX, Outcome, Refusal, Removal, Step, Verb, Write, Writer,
 };
 
 use crate::cluster::{Etcd, catch_up};
@@ -151,6 +151,8 @@ fn the_largest_writes_fit_into_etcd_transactions() {
     registry.register("web", CHECKS_MAX).unwrap();
     registry.register("db", CHECKS_MAX).unwrap();
     assert_eq!(registry.register("db", CHECKS_MAX + 1), Err(Refusal::TooManyChecks));
+    registry.write(Write::Maintenance("one".into(), Some("full".into()))).unwrap();
+    registry.register("web", CHECKS_MAX).unwrap();
     registry.write(Write::Deregister("one".into())).unwrap();
     assert_eq!(registry.store.leases(), 0);
 
@@ -163,6 +165,27 @@ fn the_largest_writes_fit_into_etcd_transactions() {
     }
     registry.write(Write::DestroySession("s".into())).unwrap();
     assert_eq!((registry.keys().len(), registry.view.count(Section::Delay)), (0, 128));
+}
+
+#[test]
+fn a_host_with_the_most_checks_enters_maintenance_and_is_removed() {
+    let (mut registry, host) = (Registry::new(), nodes::id("a", ""));
+    registry.write(Write::Join(heartbeat("a", "10.0.0.1", 1000))).unwrap();
+    let status = Status::Passing.into();
+    let check =
+        Box::new(Check { instance: host.clone(), status, ttl_ms: 1000, ..Check::default() });
+    let mut add =
+        |id: &str| registry.write(Write::RegisterCheck(nodes::id("a", id), check.clone()));
+    for number in 0..HOST_CHECKS_MAX {
+        add(&number.to_string()).unwrap();
+    }
+    for id in ["further", "_service_maintenance:none"] {
+        assert_eq!(add(id), Err(Refusal::TooManyChecks));
+    }
+    registry.write(Write::Maintenance(host.clone(), Some("full".into()))).unwrap();
+    assert_eq!(registry.view.status_of(&host), Status::Critical);
+    registry.write(Write::Remove(Removal::Node("a".into()))).unwrap();
+    assert_eq!((registry.view.checks().count(), registry.store.leases()), (0, 0));
 }
 
 #[test]
