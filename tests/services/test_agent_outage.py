@@ -192,10 +192,26 @@ def test_a_token_for_the_node_makes_no_ttl_check_healthy_at_a_member(cluster):
         assert root._replace(token=own, host="a").call("PUT", f"agent/check/{verb}/service:web").status == 403
     api.put("agent/check/pass/service:web")
     cluster.until("the token of the registration has reported", lambda: healthy_hosts(root) == ["a", "a"])
+    assert root._replace(token=own, host="a").call("PUT", "agent/check/pass/service:alias").status == 403
     root.call("DELETE", f"acl/token/{web['AccessorID']}").json()
     agent.api._replace(token=root.token).put("agent/check/fail/service:web")
     failed = {"service:web": "critical", "service:alias": "critical"}
     cluster.until("the agent's token has reported the failure", lambda: statuses(root, "health/node/a") == failed)
+
+
+def test_a_status_reaches_the_catalog_with_the_token_that_has_set_it(cluster):
+    start_quorate(cluster, 1, ("--bcrypt-cost", "4"))
+    root, (node,) = enable_users(cluster), cluster.nodes
+    old, new = (new_token(root, it, 'service "web" { policy = "write" }') for it in ("old", "new"))
+    agent = HostAgent(cluster, "a").configure(acl={"tokens": {"agent": new_token(root, "agent", AGENT_RULES)["SecretID"]}}).start()
+    agent.api._replace(token=old["SecretID"]).register("web", "web", Check={"TTL": "10m"})
+    root.call("DELETE", f"acl/token/{old['AccessorID']}").json()
+    api = agent.api._replace(token=new["SecretID"])
+    assert list(api.get("agent/services")) == ["web"]
+    node.kill()
+    api.put("agent/check/pass/service:web")
+    node.start()
+    cluster.until("the catalog has the status", lambda: healthy_hosts(root) == ["a"])
 
 
 def test_an_agent_lists_itself_and_leaves_while_the_members_are_away(cluster):

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from clusters import http
-from registries import Agent, await_registry, start_quorate
+from registries import PASSING, Agent, await_registry, start_quorate
 
 PREFIX = "/quorate/registry/"
 
@@ -227,3 +227,16 @@ def test_a_transaction_locks_64_new_keys(cluster):
     sessions = [agent.put("session/create")["ID"] for _ in range(40)]
     locks = [{"KV": {"Verb": "lock", "Key": f"lock/{number}", "Session": sessions[number % 40]}} for number in range(64)]
     assert len(agent.put("txn", locks)["Results"]) == 64
+
+
+@pytest.mark.parametrize("flags", [(), pytest.param(("--shards", "1"), marks=pytest.mark.full)])
+def test_an_instance_with_the_most_and_longest_checks_changes_its_service(cluster, flags):
+    (agent,) = start_quorate(cluster, 1, flags)
+    agent.register("web", "one")
+    replies = [agent.call("PUT", "agent/check/register", {"Name": f"c{it}", "ServiceID": "one", "Notes": "x" * 32_000, **PASSING}) for it in range(129)]
+    assert [it.status for it in replies] == [200] * 128 + [400]
+    agent.put("agent/service/maintenance/one?enable=true")
+    agent.register("db", "one")
+    assert len(agent.get("health/checks/db")) == 129
+    agent.put("agent/service/deregister/one")
+    assert agent.get("agent/checks") == {}

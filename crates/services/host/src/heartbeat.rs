@@ -200,6 +200,7 @@ impl HostAgent {
         let is_dead = reply.as_ref().is_ok_and(|it| it["IsDead"] == true);
         if is_dead {
             self.state().local.forget_stored_results(self.clock.now_ms());
+            self.tick();
         }
         self.membership.send_modify(|membership| match (&*membership, &reply) {
             (Membership::Left, _) => {}

@@ -145,6 +145,7 @@ impl LocalState {
     pub(crate) fn apply(&mut self, change: Change, is_sent: bool, at_ms: u64) {
         if let Write::UpdateCheck { id, status, output } = &change.write {
             self.note(local_id(id), *status, output, at_ms);
+            self.reports.note_token(local_id(id), &change.source.token);
             if is_sent {
                 self.reports.mark_told(local_id(id));
             }
@@ -175,12 +176,11 @@ impl LocalState {
     }
 
     /// The host has been dead, and may have booted. The results that an earlier run of the agent has stored say nothing then.
+    /// A TTL ends by itself.
     pub(crate) fn forget_stored_results(&mut self, now_ms: u64) {
-        for (id, Definition { check, local, .. }) in &self.definitions.checks {
-            let is_repeated =
-                check.probe.is_some() || matches!(local, Some(LocalCheck::Script { .. }));
+        for (id, Definition { check, .. }) in &self.definitions.checks {
             let is_better = |it: &Report| it.is_stored && it.status < check.status();
-            if is_repeated && self.reports.get(id).is_some_and(is_better) {
+            if check.ttl_ms == 0 && self.reports.get(id).is_some_and(is_better) {
                 self.reports.note(id, check, check.status(), "", now_ms);
             }
         }

@@ -52,7 +52,10 @@ pub(crate) struct StatusReport {
     pub(crate) status: Status,
     pub(crate) output: String,
     pub(crate) instance: String,
+    /// The origin of the status.
     pub(crate) source: Source,
+    /// Whether the right to write the node is enough for the report.
+    pub(crate) is_for_agent: bool,
 }
 
 impl LocalState {
@@ -116,7 +119,11 @@ impl LocalState {
                     status,
                     output: report.output.clone(),
                     instance: it.check.instance.clone(),
-                    source: it.source.clone(),
+                    source: match report.token.clone().filter(|_| it.check.ttl_ms > 0) {
+                        Some(token) => Source { token, is_file: false },
+                        None => it.source.clone(),
+                    },
+                    is_for_agent: status == Status::Critical || it.check.probe.is_some(),
                 })
             });
             let due = Vec::from_iter(due);

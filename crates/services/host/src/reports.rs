@@ -13,10 +13,12 @@ use crate::definitions::Definitions;
 pub(crate) const OUTPUT_BYTES_MAX: usize = 4096;
 const EXPIRED: &str = "TTL expired";
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone)]
 pub(crate) struct Report {
     pub(crate) status: Status,
     pub(crate) output: String,
+    /// The token of a TTL check's last update in this run of the agent. That of the registration may have ended.
+    pub(crate) token: Option<String>,
     /// When a TTL check turns critical; none if it is critical, or has no TTL.
     deadline_ms: Option<u64>,
     pub(crate) critical_since_ms: Option<u64>,
@@ -59,6 +61,7 @@ impl Reports {
             let report = Report {
                 status,
                 output: it["Output"].as_str()?.into(),
+                token: None,
                 deadline_ms: it["Deadline"].as_u64(),
                 critical_since_ms: (status == Status::Critical).then_some(now_ms),
                 is_guess: it["IsGuess"] == true,
@@ -98,6 +101,7 @@ impl Reports {
                 Report {
                     status,
                     output: String::new(),
+                    token: None,
                     deadline_ms: None,
                     critical_since_ms: (status == Status::Critical).then_some(now_ms),
                     is_guess: absence == Absence::Upgrade,
@@ -125,6 +129,7 @@ impl Reports {
         *report = Report {
             status,
             output,
+            token: report.token.take(),
             deadline_ms: deadline(check, status, now_ms),
             critical_since_ms: (status == Status::Critical)
                 .then(|| report.critical_since_ms.unwrap_or(now_ms)),
@@ -134,6 +139,12 @@ impl Reports {
                 && (report.status != status || report.is_untold_failure),
         };
         is_news
+    }
+
+    pub(crate) fn note_token(&mut self, id: &str, token: &str) {
+        if let Some(report) = self.all.get_mut(id) {
+            report.token = Some(token.into());
+        }
     }
 
     /// A member has taken a check's status.

@@ -203,17 +203,18 @@ impl HostAgent {
     }
 
     async fn report(&self, report: StatusReport) -> Result<(String, Response<Bytes>), String> {
-        let StatusReport { check, status, output, instance, source } = report;
+        let StatusReport { check, status, output, instance, source, is_for_agent } = report;
         let (path, body) = (
             format!("agent/check/update/{}", escaped(&check)),
             json!({ "Status": status.word(), "Output": output }),
         );
         let send = |token| self.send_while_present(MemberCall::put(&path, &body, token));
+        // The agent's own token goes first where it is enough, because the other one may have ended.
         let (given, own) = (self.token_for(&source), self.agent_token());
-        let mut response = send(given.clone()).await?;
-        // The agent's own token reports a failure also after the token of the registration has expired.
-        if response.status() == StatusCode::FORBIDDEN && own != given {
-            response = send(own).await?;
+        let (first, second) = if is_for_agent { (own, given) } else { (given, own) };
+        let mut response = send(first.clone()).await?;
+        if response.status() == StatusCode::FORBIDDEN && second != first {
+            response = send(second).await?;
         }
         match (response.status(), status) {
             (StatusCode::OK, Status::Critical) => self.state().local.reports.mark_told(&check),
