@@ -68,6 +68,7 @@ use crate::{Config, Root};
 /// | 21 | revoked certificates, and login names that have ended; engines that drop ranges |
 /// | 21 | the loads of shards and the sizes of disks in the directory; two nodes that join a shard together |
 /// | 21 | the load from which on shards split; the mark of an automatic split; the bound on moves |
+/// | 21 | the types of the registry's script and alias checks |
 /// | 21 | merges of Redis shards, their moves between event loops, and the cancellation of splits |
 pub const LEVEL: Level = Level(21);
 
