@@ -76,6 +76,7 @@ METHODS: dict[str, tuple[Rule, dict[str, Any]]] = {
     "Shards.RevokeCertificates": (REDIS_OWNER, {"certificates": [{"serial": "01"}]}),
     "Shards.RevokedCertificates": (OWNER, {}),
     "Shards.ReleaseTime": (REDIS_OWNER, {}),
+    "Shards.Purge": (REDIS_OWNER, {}),
     "Shards.Version for doctor": (USERS, {"wants_checkup": True, "wants_bundle_part": True}),
     "Shards.Partitions": (USERS, {}),
     "Shards.Services": (USERS, {}),

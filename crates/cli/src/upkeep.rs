@@ -6,13 +6,15 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quorate_client::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_client::proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest,
+    AlarmMember, AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, MemberListRequest,
 };
-use quorate_client::{ClientError, Options};
+use quorate_client::proto::shards::LogPoint;
+use quorate_client::{Client, ClientError, Options};
+use quorate_core::SortedMap;
 use quorate_terminal::ProgressTimer;
 use serde_json::{Value, json};
 
-use crate::endpoints::EndpointArgs;
+use crate::endpoints::{EndpointArgs, Nodes};
 use crate::error::CliError;
 use crate::member::{self, ScopeArgs};
 use crate::output::CallArgs;
@@ -20,6 +22,8 @@ use crate::print;
 use crate::quoting::printable;
 use crate::shard_health::name_of;
 
+/// How often the members are asked where their shards stand, until each shard has a leader, and the pause in between.
+const LEADER_LOOKS: (u32, Duration) = (150, Duration::from_millis(200));
 /// A node rewrites all its data.
 const DEFRAGMENTED_WITHIN: Duration = Duration::from_secs(3600);
 
@@ -69,9 +73,13 @@ pub(crate) struct CompactArgs {
 #[command(
     after_help = "A node also does this by itself, later. It covers all keyspaces, and serves requests meanwhile. Old revisions of etcd \
 keys stay until `quorate compact`. Without --timeout, the command waits an hour for each node.\n\n\
-Examples:\n  quorate defrag --cluster\n  quorate defrag --member n2"
+Examples:\n  quorate defrag --cluster\n  quorate defrag --member n2\n  quorate defrag --purge"
 )]
 pub(crate) struct DefragArgs {
+    /// Also remove the bytes of deleted data from the write-ahead log, on all members; backups keep theirs
+    #[arg(long, conflicts_with = "member")]
+    purge: bool,
+
     #[command(flatten)]
     scope: ScopeArgs,
 
@@ -136,6 +144,9 @@ pub(crate) fn compact(args: CompactArgs) -> Result<(), CliError> {
 pub(crate) fn defrag(args: DefragArgs) -> Result<(), CliError> {
     args.endpoints.ask(async |nodes| {
         let timeout = args.endpoints.given_timeout().unwrap_or(DEFRAGMENTED_WITHIN);
+        if args.purge {
+            return purge(nodes, timeout).await;
+        }
         let mut failures = Vec::new();
         for (name, endpoint) in args.scope.each(nodes).await? {
             let client = nodes.client_of(&[endpoint], Options { timeout, ..nodes.options })?;
@@ -156,4 +167,56 @@ pub(crate) fn defrag(args: DefragArgs) -> Result<(), CliError> {
             _ => Err(ClientError::AllFailed(failures).into()),
         }
     })
+}
+
+/// `quorate defrag --purge`
+async fn purge(nodes: &Nodes, timeout: Duration) -> Result<(), CliError> {
+    let mut members = Vec::new();
+    for member in
+        nodes.client()?.member_list(MemberListRequest { linearizable: true }).await?.members
+    {
+        let name = member::shown(&member);
+        if member.client_ur_ls.is_empty() {
+            return Err(CliError::NotDone(format!(
+                "nothing is purged, because member {name} has not started; start it, or remove it"
+            )));
+        }
+        let options = Options { timeout, ..nodes.options };
+        members.push((name, nodes.client_of(&nodes.at(&member.client_ur_ls)?, options)?));
+    }
+    let points = committed_points(&members).await?;
+    for (name, client) in &members {
+        let timer = ProgressTimer::begin(&format!("purging {name}"));
+        client.purge(points.clone()).await.map_err(|error| not_purged(name, error))?;
+        drop(timer);
+        print(&format!("purged {name}\n"))?;
+    }
+    print(
+        "No member's files have the Redis keys, events and compacted etcd keys that were deleted before.\nBackups, archives, standbys and topics keep their own copies.\n",
+    )
+}
+
+/// For each group an entry that comes no earlier than any acknowledged write.
+async fn committed_points(members: &[(String, Client)]) -> Result<Vec<LogPoint>, CliError> {
+    for _ in 0..LEADER_LOOKS.0 {
+        let mut points = SortedMap::<u32, LogPoint>::new();
+        for (name, client) in members {
+            for point in client.purge(Vec::new()).await.map_err(|error| not_purged(name, error))? {
+                let known = points.entry(point.group).or_insert(point);
+                (known.index, known.is_leader) =
+                    (known.index.max(point.index), known.is_leader || point.is_leader);
+            }
+        }
+        if points.values().all(|point| point.is_leader) {
+            return Ok(points.values().copied().collect());
+        }
+        tokio::time::sleep(LEADER_LOOKS.1).await;
+    }
+    Err(CliError::NotDone(
+        "nothing is purged, because a shard has no leader; see `quorate doctor`".into(),
+    ))
+}
+
+fn not_purged(member: &str, error: ClientError) -> CliError {
+    CliError::NotDone(format!("member {member} is not purged: {}", CliError::from(error)))
 }

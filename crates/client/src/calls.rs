@@ -184,6 +184,7 @@ calls! {
     pub(crate) admin_adopt_behaviours: change ShardsClient.adopt_behaviours(AdoptBehavioursRequest) -> AdoptBehavioursResponse;
     pub(crate) admin_rotate_token_key: change ShardsClient.rotate_token_key(RotateTokenKeyRequest) -> RotateTokenKeyResponse;
     pub(crate) admin_release_time: change ShardsClient.release_time(ReleaseTimeRequest) -> ReleaseTimeResponse;
+    pub(crate) admin_purge: change ShardsClient.purge(PurgeRequest) -> PurgeResponse;
     pub(crate) admin_set_replicas: change ShardsClient.set_replicas(SetReplicasRequest) -> SetReplicasResponse;
     pub(crate) admin_add_data_node: change ShardsClient.add_data_node(AddDataNodeRequest) -> AddDataNodeResponse;
     pub(crate) admin_give_up_member: change ShardsClient.give_up_member(GiveUpMemberRequest) -> GiveUpMemberResponse;

@@ -38,6 +38,7 @@ const GUARDED: &[&str] = &[
     "RotateTokenKey",
     "RevokeCertificates",
     "ReleaseTime",
+    "Purge",
     "Recover",
     "CreateFeed",
     "SetQuota",

@@ -12,12 +12,12 @@ use crate::login::Connection;
 use crate::proto::shards::configure_request::Change;
 use crate::proto::shards::{
     AddDataNodeRequest, AdoptBehavioursRequest, BehaviourChange, BehavioursRequest,
-    ConfigureRequest, CreateRequest, HealthRequest, KeyspaceHealth, ListRequest, MoveRequest,
-    Opening, OpeningsRequest, Partition, PartitionsRequest, PlacementRequest, PlacementResponse,
-    Range, RangesRequest, RecoverRequest, RecoverResponse, RecoveryReport, ReleaseTimeRequest,
-    RotateTokenKeyRequest, ServicesRequest, ServicesResponse, SetReplicasRequest, Shard,
-    SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse, VersionRequest,
-    VersionResponse,
+    ConfigureRequest, CreateRequest, HealthRequest, KeyspaceHealth, ListRequest, LogPoint,
+    MoveRequest, Opening, OpeningsRequest, Partition, PartitionsRequest, PlacementRequest,
+    PlacementResponse, PurgeRequest, Range, RangesRequest, RecoverRequest, RecoverResponse,
+    RecoveryReport, ReleaseTimeRequest, RotateTokenKeyRequest, ServicesRequest, ServicesResponse,
+    SetReplicasRequest, Shard, SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse,
+    VersionRequest, VersionResponse,
 };
 
 impl Client {
@@ -170,6 +170,15 @@ impl Client {
     /// Ends the hold of time with which the cluster was restored. Returns whether there was one.
     pub fn release_time(&self) -> BoxFuture<'_, Result<bool, ClientError>> {
         Box::pin(async move { Ok(self.admin_release_time(ReleaseTimeRequest {}).await?.was_held) })
+    }
+
+    /// Has one node apply its groups' entries up to some points, and remove the bytes of deleted data from its files. Returns
+    /// where its replicas stand; without points it does nothing else.
+    pub fn purge(
+        &self,
+        points: Vec<LogPoint>,
+    ) -> BoxFuture<'_, Result<Vec<LogPoint>, ClientError>> {
+        Box::pin(async move { Ok(self.admin_purge(PurgeRequest { points }).await?.points) })
     }
 
     /// Lets shards that have lost their majority go on from what is left. Without `confirm` it only says how they would.

@@ -16,6 +16,7 @@ use tracing::{info, warn};
 use crate::codec::Codec;
 use crate::error::DriverError;
 use crate::log_thread::{Done, Job, LogThread};
+use crate::log_wipes::WipeProgress;
 use crate::metrics::Metrics;
 
 /// How long after its last sync a log counts as resting.
@@ -57,6 +58,7 @@ pub(crate) struct Journal<V: Vfs> {
     /// When to try again to write what there was no room for.
     retry_at: Option<Instant>,
     is_full: bool,
+    wipes: WipeProgress,
     /// Whether this is the first event loop's log.
     pub(crate) is_first: bool,
     pub(crate) allows_blobs: bool,
@@ -104,6 +106,7 @@ impl<V: Vfs> Journal<V> {
             last_slow_sync: None,
             retry_at: None,
             is_full: false,
+            wipes: WipeProgress::default(),
             is_first: false,
             allows_blobs: false,
         };
@@ -141,6 +144,24 @@ impl<V: Vfs> Journal<V> {
         }
     }
 
+    /// Takes the next step of a wipe, if the log is here. It must have all records.
+    fn follow_wipes(&mut self) -> Result<(), LogError> {
+        let (newest, before) = (self.metrics.wipes.newest(), self.wipes);
+        let Some(log) = self.log.as_mut().filter(|_| before.wiped < newest) else { return Ok(()) };
+        if before.sealed < newest {
+            self.wipes.sealed = if log.seal()? { newest } else { before.sealed };
+        } else if log.is_wiped() {
+            self.wipes.wiped = newest;
+        } else if log.first() == log.next() {
+            // No protocol releases a log that has no record.
+            log.release_before(log.next())?;
+        }
+        if self.wipes != before {
+            self.metrics.wipes.report(&self.dir, self.wipes);
+        }
+        Ok(())
+    }
+
     /// The bytes that a sync would write now; none while the log is busy, or waits for room.
     pub(crate) fn syncable_bytes(&self, now: Instant) -> Option<usize> {
         let log = self.log.as_ref().filter(|_| self.retry_at.is_none_or(|at| at <= now))?;
@@ -168,6 +189,7 @@ impl<V: Vfs> Journal<V> {
         if let Some(log) = &mut self.log {
             log.append_pending(&mut self.pending)?;
         }
+        self.follow_wipes()?;
         self.begin(Job::Sync, is_aside)?;
         if self.log.is_some() && self.retry_at.is_none() && self.last_took >= SLOW_SYNC {
             self.last_slow_sync = Some(self.began..self.last_sync);
@@ -270,6 +292,7 @@ impl<V: Vfs> Journal<V> {
         Log<V>: Send,
         V: 'static,
     {
+        self.follow_wipes()?;
         let is_due = now >= self.last_sync + REST_AFTER && now >= self.began + REST_STEP_EVERY;
         match &self.log {
             Some(log) if is_due => {

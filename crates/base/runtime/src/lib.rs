@@ -28,6 +28,7 @@ pub mod trace;
 mod error;
 mod journal;
 mod log_thread;
+pub mod log_wipes;
 mod main_task;
 mod peer;
 mod recovered;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, SortedMap, lock};
 
+use crate::log_wipes::LogWipes;
 use crate::pulse::LoopPulses;
 
 /// The upper bounds of the buckets for disks and networks, in seconds.
@@ -127,6 +128,8 @@ pub struct Metrics {
     pub syncs: Durations,
     /// The longest of them since the last [`Metrics::take_slowest_sync`].
     slowest_sync_nanos: AtomicU64,
+    /// The wipes of the logs.
+    pub wipes: LogWipes,
     /// The flushes of the stores to the disk.
     pub flushes: Durations,
 }

@@ -21,6 +21,11 @@
 //! has its own epoch, which every record in it carries, so that remains of an earlier use are never
 //! taken for records.
 //!
+//! # Wiping
+//!
+//! A released record stays readable in a file that is reused. [`Log::seal`] ends that for all records so far: the next record
+//! begins a segment in a new file, and each earlier file is removed at its release.
+//!
 //! # Blobs
 //!
 //! A caller may name long parts of a record that its store will keep as they are ([`Log::append_with_blobs`]). These go to files
@@ -154,6 +159,8 @@ pub struct Log<V: Vfs> {
     is_marked: bool,
     /// The bytes that were written to the second half of a segment since the last [`Log::prepare_ahead`].
     unprepared_bytes: u64,
+    /// The last segment that takes no further record, and is not reused: see [`Log::seal`].
+    sealed: Index,
     poison: Option<String>,
 }
 
@@ -224,6 +231,7 @@ impl<V: Vfs> Log<V> {
             durable: recovered.last,
             is_marked: tail.is_marked,
             unprepared_bytes: 0,
+            sealed: Index(0),
             poison: None,
             vfs,
             dir,
@@ -368,13 +376,36 @@ impl<V: Vfs> Log<V> {
         // gap.
         while self.retained.len() > 1 && self.retained[1].first <= sequence {
             let released = self.retained.pop_front().expect("there are two");
-            let outcome = self.pool.give(&self.vfs, &self.names, released.index, released.capacity);
+            let capacity = Some(released.capacity).filter(|_| released.index > self.sealed);
+            let outcome = self.pool.give(&self.vfs, &self.names, released.index, capacity);
             self.note_failure(outcome)?;
             // Only now, because a segment without its blobs is corrupt.
             let outcome = self.blobs.release(&self.vfs, &self.dir, released.index);
             self.note_failure(outcome)?;
         }
         Ok(())
+    }
+
+    /// Begins to [wipe](self#wiping) all records that were appended so far. The next batch or watermark begins a new segment.
+    /// Returns false if there is no room for that: the log then goes on in its present segment.
+    pub fn seal(&mut self) -> Result<bool> {
+        self.check_alive()?;
+        if self.is_full() {
+            return Ok(false);
+        }
+        let outcome = self.pool.clear(&self.vfs, &self.names);
+        let outcome = outcome.and_then(|()| self.pool.reserve(&self.vfs, self.cuts.len() + 1));
+        match self.note_failure(outcome) {
+            Err(LogError::Full { .. }) => return Ok(false),
+            outcome => outcome?,
+        }
+        (self.sealed, self.is_marked) = (self.last_index(), false);
+        Ok(true)
+    }
+
+    /// Whether no file has a record from before the last [`Log::seal`].
+    pub fn is_wiped(&self) -> bool {
+        self.retained[0].index > self.sealed
     }
 
     /// Does one bounded piece of the work that has to be done before the next segment is needed,
@@ -503,10 +534,9 @@ impl<V: Vfs> Log<V> {
         let payload = parts.clone().map(|part| part.len()).sum();
         let framed = record::framed_bytes(payload) as u64;
         let (start, capacity) = self.piece_at(at);
-        if start + framed > capacity {
+        if start + framed > capacity || self.last_index() <= self.sealed {
             let needed = (HEADER_BYTES + framed).next_multiple_of(SECTOR_BYTES);
-            let index = Index(self.active.header.index.0 + self.cuts.len() as u64).next();
-            let capacity = self.options.segment_bytes_at(index).max(needed);
+            let capacity = self.options.segment_bytes_at(self.last_index().next()).max(needed);
             self.cuts.push(Cut { at, first: self.next, capacity });
         }
         let sequence = if kind == Kind::Data { self.next } else { self.durable };
@@ -527,6 +557,11 @@ impl<V: Vfs> Log<V> {
             None => (self.active.end + at as u64, self.active.header.capacity),
             Some(cut) => (HEADER_BYTES + (at - cut.at) as u64, cut.capacity),
         }
+    }
+
+    /// The segment in which the batch now ends.
+    fn last_index(&self) -> Index {
+        Index(self.active.header.index.0 + self.cuts.len() as u64)
     }
 
     /// The epoch of the segment in which the batch now ends.

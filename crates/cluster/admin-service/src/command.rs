@@ -42,6 +42,7 @@ pub fn execute<'a>(
         Command::CertificateRevoke => call.run(|it| certificates::revoke(call, barrier, it)),
         Command::CertificateList => call.run(|it| certificates::list(node, it)),
         Command::TimeRelease => call.run(|it| restored::release_time(node, it)),
+        Command::Purge => call.run(|it| crate::purge::purge(endpoints, node, it)),
         Command::UserChange => call.run(|it| users::change(call, leader, barrier, it)),
         Command::UserDescribe => call.run(|it| users::describe(call, it)),
         Command::UserCheck => call.run(|it| users::check(call, it)),
@@ -126,6 +127,7 @@ pub fn subject(command: Command, message: Bytes) -> Option<String> {
             certificates::subject(&wire::RevokeCertificatesRequest::decode(message).ok()?)
         }
         Command::TimeRelease => "the hold of time".into(),
+        Command::Purge => "the deleted data".into(),
         Command::UserChange => users::subject(&wire::ChangeUserRequest::decode(message).ok()?),
         Command::RoleChange => {
             users::roles::subject(wire::ChangeRoleRequest::decode(message).ok()?)

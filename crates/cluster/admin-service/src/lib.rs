@@ -27,6 +27,7 @@ mod connections;
 pub mod console;
 mod health;
 pub mod hung;
+mod purge;
 mod quotas;
 mod recovery;
 mod recovery_concerns;

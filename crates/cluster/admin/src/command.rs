@@ -93,6 +93,8 @@ pub enum Command {
     CertificateList,
     /// Ends the hold of time of a restored cluster.
     TimeRelease,
+    /// Removes the bytes of deleted data from the node's files.
+    Purge,
     /// Lists the changes of behaviour that an upgrade leaves to the operator.
     BehaviourList,
     /// Adopts such changes.
@@ -184,6 +186,7 @@ impl Command {
         Command::CertificateRevoke,
         Command::CertificateList,
         Command::TimeRelease,
+        Command::Purge,
         Command::BehaviourList,
         Command::BehaviourAdopt,
     ];
@@ -229,6 +232,7 @@ impl Command {
             Command::CertificateRevoke => "RevokeCertificates",
             Command::CertificateList => "RevokedCertificates",
             Command::TimeRelease => "ReleaseTime",
+            Command::Purge => "Purge",
             Command::BehaviourList => "Behaviours",
             Command::BehaviourAdopt => "AdoptBehaviours",
         }
@@ -275,6 +279,7 @@ impl Command {
             Command::CertificateRevoke => "certificates/revoke",
             Command::CertificateList => "certificates/revoked",
             Command::TimeRelease => "time/release",
+            Command::Purge => "space/purge",
             Command::BehaviourList => "upgrade/behaviours",
             Command::BehaviourAdopt => "upgrade/adopt",
         }

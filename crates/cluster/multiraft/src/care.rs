@@ -21,6 +21,10 @@ pub enum Request {
     Find(GroupId),
     /// Sum up the replicas. The answer is [`Answer::Usage`]. Replicas at rest add nothing to its cost.
     Usage,
+    /// Have all replicas write what they need of the log again, so that none needs a present record.
+    RewriteLog,
+    /// Release the records that no replica needs, even if that was done before: the log may have begun a new file since.
+    ReleaseLog,
     /// Have one replica do something.
     Replica(GroupId, Task),
 }
@@ -34,6 +38,8 @@ pub enum Task {
     Collect,
     /// Free the space of deleted data. The answer is [`Answer::Reclaiming`].
     Reclaim(Effort),
+    /// Drop the entries up to this one from the log, whoever lacks them. The answer is [`Answer::Done`] or [`Answer::NotYet`].
+    DropEntries(Index),
     /// Give the [check](Answer::Scrub) of the file with the highest number below this one, or say [`Answer::Done`].
     Scrub(u64),
     /// Say how far the replica is, with [`Answer::Position`].
@@ -77,6 +83,8 @@ pub enum Answer {
 pub struct Position {
     /// The newest entry whose effect is in its state.
     pub applied: Index,
+    /// The newest entry of its log.
+    pub last: Index,
     /// Whether it leads.
     pub is_leader: bool,
     /// The voters of its group.
@@ -183,11 +191,14 @@ impl Replica {
                 self.state.commit(None);
                 Answer::Reclaiming(self.state.reclaim(effort))
             }
+            Task::DropEntries(upto) if self.drop_entries(upto, cx) => Answer::Done,
+            Task::DropEntries(_) => Answer::NotYet,
             Task::Scrub(below) => {
                 self.state.scrub(below).map_or(Answer::Done, |it| Answer::Scrub(Parcel::new(it)))
             }
             Task::Position => Answer::Position(Position {
                 applied: self.applied(),
+                last: self.raft.log().last_index(),
                 is_leader: self.raft.is_leader(),
                 voters: self.raft.membership().voters().iter().copied().collect(),
             }),

@@ -15,6 +15,14 @@ pub(crate) fn register(calls: &mut Handlers<'_, Hosts>) {
         Request::Usage => Some(Answer::Usage(usage(keyspaces, step.roots))),
         Request::List => Some(Answer::Replicas(list(keyspaces, step.roots, None))),
         Request::Find(group) => Some(Answer::Replicas(list(keyspaces, step.roots, Some(group)))),
+        Request::RewriteLog => {
+            step.cx.rewrite_whole_log();
+            Some(Answer::Done)
+        }
+        Request::ReleaseLog => {
+            step.cx.release_log_again();
+            Some(Answer::Done)
+        }
         Request::Replica(group, task) => tend(keyspaces, group, task, step),
     });
 }

@@ -1179,6 +1179,27 @@ pub struct ReleaseTimeResponse {
     #[prost(bool, tag = "1")]
     pub was_held: bool,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PurgeRequest {
+    /// The node first applies these entries, so that it knows of all deletions. With none it only answers where it stands.
+    #[prost(message, repeated, tag = "1")]
+    pub points: ::prost::alloc::vec::Vec<LogPoint>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PurgeResponse {
+    /// One for each replica of the node. A leader gives the end of its log, and any other its last applied entry.
+    #[prost(message, repeated, tag = "1")]
+    pub points: ::prost::alloc::vec::Vec<LogPoint>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogPoint {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(bool, tag = "3")]
+    pub is_leader: bool,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BehavioursRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2041,6 +2062,28 @@ pub mod shards_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.shards.Shards", "ReleaseTime"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// Removes the bytes of deleted data from all files of the node that answers, also from its log.
+        pub async fn purge(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PurgeRequest>,
+        ) -> std::result::Result<tonic::Response<super::PurgeResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.shards.Shards/Purge",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.shards.Shards", "Purge"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Changes one user on all APIs, in one step.

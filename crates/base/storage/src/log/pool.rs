@@ -122,17 +122,17 @@ impl<F: VfsFile> Pool<F> {
         self.preparing.push_front(Preparing { file, path, zeroed_bytes: self.segment_bytes });
     }
 
-    /// Takes in a segment whose records are released, or removes it if there are enough. When this
-    /// returns the change is durable.
+    /// Takes in a segment whose records are released, or removes it if there are enough. One without a `capacity` must not be
+    /// reused. When this returns the change is durable.
     pub(super) fn give<V: Vfs<File = F>>(
         &mut self,
         vfs: &V,
         names: &V::Dir,
         index: Index,
-        capacity: u64,
+        capacity: Option<u64>,
     ) -> Result<()> {
         let path = index.path(&self.dir);
-        let is_wanted = capacity == self.segment_bytes && self.free.len() < self.free_max;
+        let is_wanted = capacity == Some(self.segment_bytes) && self.free.len() < self.free_max;
         let opened = match is_wanted.then(|| vfs.open(&path).attempt_in_room("open", &path)) {
             None | Some(Err(LogError::Full { .. })) => None,
             Some(opened) => Some(opened?),
@@ -147,6 +147,16 @@ impl<F: VfsFile> Pool<F> {
             vfs.remove_lazily(&path).attempt("remove", &path)?;
         }
         self.is_full = false;
+        names.sync().attempt("sync directory", &self.dir)
+    }
+
+    /// Removes all files. One that is being prepared may have been taken back, with its old records.
+    pub(super) fn clear<V: Vfs<File = F>>(&mut self, vfs: &V, names: &V::Dir) -> Result<()> {
+        let preparing = self.preparing.drain(..).map(|it| (it.file, it.path));
+        for (file, path) in self.free.drain(..).chain(preparing) {
+            drop(file);
+            vfs.remove(&path).attempt("remove", &path)?;
+        }
         names.sync().attempt("sync directory", &self.dir)
     }
 

@@ -10,3 +10,4 @@ mod memory_disk;
 mod pending;
 mod restoring;
 mod set_aside;
+mod wiping;

@@ -216,6 +216,7 @@ impl Context<'_> {
 
     /// The log is durable up to a record.
     pub fn on_synced(&mut self, owners: &mut Owners<'_>, upto: u64) {
+        self.host.releases.synced = upto;
         let waiting: Vec<GroupId> = self.host.unsynced.keys().copied().collect();
         self.host.unsynced.retain(|_, last| *last > upto);
         waiting.into_iter().for_each(|group| self.step(owners, group, Input::Synced { upto }));

@@ -57,6 +57,8 @@ impl Logs {
 pub(crate) struct LogLength {
     /// The bytes that were ever written.
     written: u64,
+    /// The number of the newest record.
+    last: u64,
     /// Some records, oldest first, each with the bytes that were written before it.
     marks: VecDeque<(u64, u64)>,
 }
@@ -68,7 +70,7 @@ impl LogLength {
         if self.marks.is_empty() || (self.written - newest) * PRECISION > self.whole() {
             self.marks.push_back((number, self.written));
         }
-        self.written += bytes;
+        (self.written, self.last) = (self.written + bytes, number);
     }
 
     fn whole(&self) -> u64 {
@@ -96,12 +98,20 @@ pub(crate) struct Releases {
     /// The same pairs, in the order of the records.
     oldest: SortedSet<(u64, GroupId)>,
     released: u64,
+    /// The records before this one are to go, however short the log is.
+    unwanted_before: u64,
+    /// The newest record that is durable.
+    pub(super) synced: u64,
     length: LogLength,
 }
 
 impl Releases {
     pub(crate) fn new(logs: &Logs, groups: Vec<GroupId>) -> Self {
-        let mut releases = Releases { length: logs.length.clone(), ..Releases::default() };
+        let mut releases = Releases {
+            synced: logs.length.last,
+            length: logs.length.clone(),
+            ..Releases::default()
+        };
         groups.into_iter().for_each(|group| releases.begin(group));
         releases
     }
@@ -153,16 +163,15 @@ impl Releases {
     }
 
     /// Some of the replicas without which the log would not be too long, those first that need the oldest records. One that
-    /// is alone keeps what it needs.
+    /// is alone keeps what it needs, unless that is unwanted.
     pub(super) fn hindering(&self, config: &Config) -> Vec<GroupId> {
-        if self.needed.len() < 2 || self.length.whole() <= config.log_bytes_max {
-            return Vec::new();
-        }
+        let is_long = self.needed.len() > 1 && self.length.whole() > config.log_bytes_max;
+        let hinders = |before: u64| {
+            before < self.unwanted_before
+                || (is_long && self.length.from(before) > config.log_bytes_max)
+        };
         let asked = self.oldest.iter().take(ASKED_AT_ONCE.max(self.needed.len() / ROUND_TICKS_MAX));
-        asked
-            .take_while(|(before, _)| self.length.from(*before) > config.log_bytes_max)
-            .map(|(_, group)| *group)
-            .collect()
+        asked.take_while(|(before, _)| hinders(*before)).map(|(_, group)| *group).collect()
     }
 }
 
@@ -181,6 +190,18 @@ impl Record {
 }
 
 impl Context<'_> {
+    /// See [`Request::RewriteLog`](crate::care::Request::RewriteLog). The next ticks do it.
+    pub fn rewrite_whole_log(&mut self) {
+        self.host.releases.unwanted_before = self.host.releases.length.last + 1;
+    }
+
+    /// See [`Request::ReleaseLog`](crate::care::Request::ReleaseLog).
+    pub fn release_log_again(&mut self) {
+        let releases = &self.host.releases;
+        let needed = releases.oldest.first().map(|(before, _)| *before);
+        self.out.release(needed.unwrap_or(releases.synced + 1));
+    }
+
     /// Has the log shortened, if it is too long: see the module.
     pub(crate) fn shorten_log(&mut self, owners: &mut Owners<'_>) {
         let config = &self.host.config.clone();

@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 
 use quorate_engine::{BatchNumber, EngineError};
-use quorate_raft::Index;
+use quorate_raft::{Index, KeptRoom};
 
 use super::Replica;
 use crate::Context;
@@ -199,6 +199,18 @@ impl Replica {
             self.maintenance.flushed = applied;
             self.state.flush();
         }
+    }
+
+    /// Makes the state durable up to an applied entry, and then drops the log up to there. Returns whether that is done.
+    pub(crate) fn drop_entries(&mut self, upto: Index, cx: &mut Context<'_>) -> bool {
+        let upto = upto.min(self.applied_to_state());
+        if self.maintenance.durable >= upto {
+            let room = KeptRoom { bytes: 0, silent_bytes: 0, spare_bytes: 0 };
+            self.with_raft(cx, |raft, config, out| raft.compact_within(config, upto, room, out));
+        } else if self.maintenance.flushed < upto {
+            self.flush();
+        }
+        self.raft.log().base().index >= upto
     }
 
     /// How many new bytes are due to be made durable. All members hold the same, and would always do so at the same time, which

@@ -99,7 +99,9 @@ impl EventualHost {
     pub(super) fn care(&mut self, task: Task, host: &Host) -> Answer {
         let Some(machine) = &mut self.machine else { return Answer::Unusable };
         match task {
-            Task::Wake | Task::Collect | Task::ForgetDigest(_) => Answer::Done,
+            Task::Wake | Task::Collect | Task::DropEntries(_) | Task::ForgetDigest(_) => {
+                Answer::Done
+            }
             Task::Reclaim(effort) => Answer::Reclaiming(machine.engine_mut().reclaim(effort)),
             Task::Scrub(below) => machine
                 .engine()
@@ -111,7 +113,12 @@ impl EventualHost {
                     host.directory().eventual().filter(|keys| keys.active().all(|it| it.n > 1));
                 let voters =
                     keys.map_or_else(|| vec![self.config.me], |keys| keys.members().collect());
-                Answer::Position(Position { applied: Index(0), is_leader: false, voters })
+                Answer::Position(Position {
+                    applied: Index(0),
+                    last: Index(0),
+                    is_leader: false,
+                    voters,
+                })
             }
             // The machines compare their keys themselves.
             Task::DigestAt(_) | Task::Replace => Answer::Unusable,

@@ -79,6 +79,7 @@ pub(super) static METHODS: &[Signature] = &[
     Signature { service: "quorate.shards.Shards", name: "RevokeCertificates", input: &QUORATE_SHARDS__REVOKE_CERTIFICATES_REQUEST, output: &QUORATE_SHARDS__REVOKE_CERTIFICATES_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "RevokedCertificates", input: &QUORATE_SHARDS__REVOKED_CERTIFICATES_REQUEST, output: &QUORATE_SHARDS__REVOKED_CERTIFICATES_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "ReleaseTime", input: &QUORATE_SHARDS__RELEASE_TIME_REQUEST, output: &QUORATE_SHARDS__RELEASE_TIME_RESPONSE },
+    Signature { service: "quorate.shards.Shards", name: "Purge", input: &QUORATE_SHARDS__PURGE_REQUEST, output: &QUORATE_SHARDS__PURGE_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "ChangeUser", input: &QUORATE_SHARDS__CHANGE_USER_REQUEST, output: &QUORATE_SHARDS__CHANGE_USER_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "DescribeUser", input: &QUORATE_SHARDS__DESCRIBE_USER_REQUEST, output: &QUORATE_SHARDS__DESCRIBE_USER_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "CheckUser", input: &QUORATE_SHARDS__CHECK_USER_REQUEST, output: &QUORATE_SHARDS__CHECK_USER_RESPONSE },
@@ -850,6 +851,11 @@ pub(super) static QUORATE_SHARDS__LIST_REQUEST: Message = Message { fields: &[
 pub(super) static QUORATE_SHARDS__LIST_RESPONSE: Message = Message { fields: &[
     Field { number: 1, name: "shards", json_name: "shards", kind: Kind::Message(&QUORATE_SHARDS__SHARD), label: Label::Repeated },
 ] };
+pub(super) static QUORATE_SHARDS__LOG_POINT: Message = Message { fields: &[
+    Field { number: 1, name: "group", json_name: "group", kind: Kind::Integer(Integer::U32), label: Label::Single },
+    Field { number: 2, name: "index", json_name: "index", kind: Kind::Integer(Integer::U64), label: Label::Single },
+    Field { number: 3, name: "is_leader", json_name: "isLeader", kind: Kind::Bool, label: Label::Single },
+] };
 pub(super) static QUORATE_SHARDS__LOOP_MOVE: Message = Message { fields: &[
     Field { number: 1, name: "id", json_name: "id", kind: Kind::Integer(Integer::U32), label: Label::Single },
     Field { number: 2, name: "data_loop", json_name: "dataLoop", kind: Kind::Integer(Integer::U32), label: Label::Single },
@@ -916,6 +922,12 @@ pub(super) static QUORATE_SHARDS__PLACEMENT_RESPONSE: Message = Message { fields
     Field { number: 15, name: "split_load", json_name: "splitLoad", kind: Kind::Integer(Integer::U32), label: Label::Oneof("_split_load") },
     Field { number: 16, name: "move_bytes_per_second", json_name: "moveBytesPerSecond", kind: Kind::Integer(Integer::U64), label: Label::Single },
     Field { number: 17, name: "merge_after_seconds", json_name: "mergeAfterSeconds", kind: Kind::Integer(Integer::U32), label: Label::Oneof("_merge_after_seconds") },
+] };
+pub(super) static QUORATE_SHARDS__PURGE_REQUEST: Message = Message { fields: &[
+    Field { number: 1, name: "points", json_name: "points", kind: Kind::Message(&QUORATE_SHARDS__LOG_POINT), label: Label::Repeated },
+] };
+pub(super) static QUORATE_SHARDS__PURGE_RESPONSE: Message = Message { fields: &[
+    Field { number: 1, name: "points", json_name: "points", kind: Kind::Message(&QUORATE_SHARDS__LOG_POINT), label: Label::Repeated },
 ] };
 pub(super) static QUORATE_SHARDS__QUOTAS_REQUEST: Message = Message { fields: &[
 ] };
