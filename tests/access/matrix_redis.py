@@ -48,7 +48,7 @@ NAMES = {
         sscan ssubscribe strlen subscribe substr sunion sunionstore swapdb sync task.add task.cancel task.claim task.done
         task.extend task.fail task.info task.list task.retry touch ttl type unlink watch xack xackdel xadd xautoclaim xclaim
         event.delete event.streams event.version task.forget task.limit task.pause task.queues task.resume task.retryall
-        bgsave save task.stats clusterscan commandlog|get commandlog|len commandlog|reset
+        bgsave save task.release task.signal task.stats clusterscan commandlog|get commandlog|len commandlog|reset
         xdel xdelex xgroup|create xgroup|createconsumer xgroup|delconsumer xgroup|destroy xgroup|setid xinfo|consumers
         xinfo|groups xinfo|stream xlen xnack xpending xrange xrevrange xsetid xtrim zadd zcard zcount zincrby zlexcount
         zmscore zpopmax zpopmin zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem zremrangebylex

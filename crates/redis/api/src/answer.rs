@@ -378,6 +378,10 @@ pub(crate) fn stream_refused(refusal: StreamRefusal) -> &'static str {
         StreamRefusal::IdRepeated => "ERR two events of the append have the same id",
         StreamRefusal::EventTooLong => "ERR the data of an event has at most 1 MiB",
         StreamRefusal::TooManyEvents => "ERR an append has at most 4096 events",
+        StreamRefusal::MetadataTooLong => "ERR the metadata of an event has at most 64 KiB",
+        StreamRefusal::OrderedGroup => {
+            "ERR an ordered group takes no NOACK, FORCE, LASTID or SETID"
+        }
         StreamRefusal::EventName => {
             "ERR the name of a stream, and the id and the type of an event, have 1 to 1024 bytes"
         }

@@ -9,7 +9,7 @@ pub(crate) const UNCERTAIN: &str = "UNCERTAIN";
 /// The code of an error whose first word is not among the codes.
 const OTHER: &str = "OTHER";
 
-const FIRST_WORDS: [&str; 19] = [
+const FIRST_WORDS: [&str; 20] = [
     "BUSY",
     "CLUSTERDOWN",
     "CROSSSLOT",
@@ -25,6 +25,7 @@ const FIRST_WORDS: [&str; 19] = [
     "OOM",
     "READONLY",
     "STALETOKEN",
+    "TOOLATE",
     "TRYAGAIN",
     "WRONGPASS",
     "WRONGTYPE",

@@ -95,6 +95,12 @@ pub const TASK_MUTANTS: &[&str] = &[
     "forgets_recent_claims",
     "claims_during_a_pause",
     "sleeps_through_a_due_time",
+    "ends_a_wait_early",
+    "goes_on_without_its_signal",
+    "forgets_an_early_signal",
+    "gives_up_an_endless_undo",
+    "forgets_a_released_step",
+    "mixes_step_queues",
 ];
 
 /// The names of the deliberate bugs that show in Pub/Sub and client tracking.

@@ -56,7 +56,8 @@ pub enum StoreLevel {
     Prefixes = 12,
     /// Queues and event logs can be managed, and tasks have priorities and a history. Large values, and 256 databases.
     Managed = 19,
-    /// Keys, fields and members may be as long as values, and a command may visit any number of them.
+    /// Keys, fields and members may be as long as values, and a command may visit any number of them. Sagas have
+    /// workflows. Event logs have metadata and ordered groups, and remember the versions that they have erased.
     Unbounded = 21,
 }
 
@@ -133,7 +134,7 @@ impl Command {
     /// Rewrites a request into the best form that a level has for it.
     pub fn adapt_to(&mut self, level: StoreLevel) {
         if level < StoreLevel::Unbounded {
-            drop_length_limits(self);
+            drop_implied_parts(self);
         }
         if level < StoreLevel::ShardWide {
             confine_scripts(self);
@@ -159,20 +160,29 @@ impl Command {
     }
 }
 
-/// Takes the node's limit on strings out of each command, for a level that knows only its own.
-fn drop_length_limits(command: &mut Command) {
+/// Takes out of each command what it gets at level 21 without asking, such as the node's limit on strings. That is part of the
+/// command, because a transaction across shards is executed twice, and the level may rise in between.
+fn drop_implied_parts(command: &mut Command) {
     let command = command.unwrapped_mut();
     if let Command::Batch(commands)
     | Command::Transaction(commands)
     | Command::Guarded { commands, .. } = command
     {
-        commands.iter_mut().for_each(drop_length_limits);
+        commands.iter_mut().for_each(drop_implied_parts);
     } else if let Command::Extended(extended) = command {
         if let Extended::CrossShard(CrossShard::Step { step: Step::Run(run), .. }) = &mut **extended
         {
-            run.commands.iter_mut().for_each(drop_length_limits);
+            run.commands.iter_mut().for_each(drop_implied_parts);
         } else if let Extended::Script(Script::Call(call)) = &mut **extended {
             call.length_max = None;
+        } else if let Extended::Task(task) = &mut **extended {
+            if let Some(earlier) = task.earlier_form() {
+                *task = earlier;
+            }
+        } else if let Extended::Stream(Stream::Entries { action, .. }) = &mut **extended {
+            if let Action::EraseForGood { stream, count } = action {
+                *action = Action::Erase { stream: stream.clone(), count: *count };
+            }
         } else if let Extended::Bitmap(Bitmap::Write { key, offset, value, .. }) = &**extended {
             let (key, value) = (key.clone(), value.clone());
             *command = match *offset {
@@ -503,6 +513,15 @@ pub(crate) fn task(command: &Task) -> StoreLevel {
         | Task::RetryAll { .. }
         | Task::Configure { .. }
         | Task::Figures { .. } => StoreLevel::Managed,
+        Task::Define { .. }
+        | Task::ClaimStep { .. }
+        | Task::AwaitStep { .. }
+        | Task::Postpone { .. }
+        | Task::Release { .. }
+        | Task::Signal { .. }
+        | Task::GiveUp { .. }
+        | Task::RetryFailed { .. }
+        | Task::ListFailing { .. } => StoreLevel::Unbounded,
     }
 }
 
@@ -522,6 +541,10 @@ fn stream_entries(command: &Action) -> StoreLevel {
         | Action::Version { .. }
         | Action::Streams { .. }
         | Action::Erase { .. } => StoreLevel::Managed,
+        Action::AppendWithMetadata { .. }
+        | Action::EventsWithMetadata { .. }
+        | Action::EraseForGood { .. }
+        | Action::AwaitEvent { .. } => StoreLevel::Unbounded,
         Action::Remove { .. } | Action::TrimReferenced { .. } | Action::AddAndTrim { .. } => {
             StoreLevel::Counted
         }
@@ -542,5 +565,6 @@ fn stream_group(command: &GroupAction) -> StoreLevel {
         | GroupAction::RemoveConsumer(_)
         | GroupAction::Acknowledge(_) => StoreLevel::Extended,
         GroupAction::GiveBack { .. } => StoreLevel::Counted,
+        GroupAction::CreateOrdered { .. } => StoreLevel::Unbounded,
     }
 }

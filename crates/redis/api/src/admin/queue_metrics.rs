@@ -41,11 +41,15 @@ pub(super) fn encode(
     }
     let gauge = |value: u64| ConstGauge::new(value.cast_signed());
 
-    let (name, help) = ("quorate_tasks", "Tasks of a queue in each state");
+    let (name, help) = (
+        "quorate_tasks",
+        "Tasks of a queue in each state; undos that have failed for long also count as stuck",
+    );
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
     for queue @ (_, _, figures) in shown() {
         for (state, count) in State::ALL.into_iter().zip(figures.counts) {
-            gauge(count)
+            // Such an undo used to end as stuck, and operators have their alerts on that.
+            gauge(count + if state == State::Stuck { figures.failing_undos } else { 0 })
                 .encode(family.encode_family(&labels(queue, Some(("state", state.name()))))?)?;
         }
     }

@@ -129,7 +129,7 @@ pub(super) static SPECS: &[Spec] = table! {
         "event.append" -7 [DenyOom Fast Write] First, Packed, Keyed(events::append),
             "Appends events to a stream of an event log, if it has the expected version";
         "event.delete" -3 [Write] First, Managed, Keyed(events::delete), "Erases one stream of an event log";
-        "event.read" -4 [ReadOnly] First, Packed, Keyed(events::read), "Reads the events of one stream of an event log";
+        "event.read" -4 [ReadOnly] First, Packed, Mixed(events::read), "Reads the events of one stream, and may wait for one";
         "event.streams" -2 [ReadOnly] First, Managed, Keyed(events::streams), "Lists the streams of an event log";
         "event.version" 3 [Fast ReadOnly] First, Managed, Keyed(events::version), "Tells the version of a stream of events";
         "eventual.alter" 3 [Admin NoMulti NoScript] None, Managed, Session(Local::ChangeEventual),
@@ -150,7 +150,7 @@ pub(super) static SPECS: &[Spec] = table! {
         "rate.window" -4 [DenyOom Fast Write] First, Extended, Keyed(rate_limit::window),
             "Counts a request against a sliding window";
         "task.add" -4 [DenyOom Fast Write] First, Packed, Keyed(task::add), "Adds a task or a saga to a queue, once for each id";
-        "task.cancel" 3 [Fast Write] First, Packed, Keyed(task::cancel), "Stops a task, and undoes a saga that has begun";
+        "task.cancel" -3 [Fast Write] First, Packed, Keyed(task::cancel), "Stops a task, and undoes a saga that has begun";
         "task.claim" -3 [Blocking Write] First, Packed, Mixed(task::claim), "Leases a task that is due, and may wait for one";
         "task.done" -4 [Fast Write] First, Packed, Keyed(task::done), "Records the result of a step if its lease still holds";
         "task.extend" 5 [Fast Write] First, Packed, Keyed(task::extend), "Holds the lease on a task for longer";
@@ -161,9 +161,11 @@ pub(super) static SPECS: &[Spec] = table! {
         "task.list" -3 [ReadOnly] First, Packed, Keyed(task::list), "Lists the tasks in one state";
         "task.pause" 2 [DenyOom Fast Write] First, Managed, Keyed(task::pause), "Stops the claims of a queue";
         "task.queues" -1 [ReadOnly] None, Packed, Walk(task::queues), "Lists the queues of tasks";
+        "task.release" -4 [Fast Write] First, Unbounded, Keyed(task::release), "Gives a task back without using a try";
         "task.resume" 2 [Fast Write] First, Managed, Keyed(task::pause), "Ends the pause of a queue";
         "task.retry" 3 [Fast Write] First, Packed, Keyed(task::retry), "Gives a dead or stuck task its tries again";
-        "task.retryall" -2 [Write] First, Managed, Keyed(task::retry_all), "Gives the dead tasks of a queue their tries again";
+        "task.retryall" -2 [Write] First, Managed, Keyed(task::retry_all), "Gives all failed tasks of a queue their tries again";
+        "task.signal" -4 [Fast Write] First, Unbounded, Keyed(task::signal), "Gives a saga a signal that one of its steps waits for";
         "task.stats" 2 [ReadOnly] First, Managed, Keyed(task::stats), "Tells the counts, limits and delay of a queue";
     }
     Transactions {

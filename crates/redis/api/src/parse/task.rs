@@ -1,13 +1,15 @@
 //! Commands on queues of tasks.
 
+mod steps;
+
 use bytes::Bytes;
 use quorate_core::SortedSet;
 use quorate_frontend::clock;
 use quorate_redis::command::UnixMillis;
 use quorate_redis::task::{
     Cron, ID_BYTES_MAX, LISTED_MAX, Options, PAYLOAD_BYTES_MAX, PRIORITY_MAX, Plan,
-    REASON_BYTES_MAX, Rank, Rate, STEP_BYTES_MAX, STEPS_MAX, Schedule, Setting, Start, State,
-    TIME_MAX, Task, TaskRefusal,
+    REASON_BYTES_MAX, Rank, Rate, SIGNAL_BYTES_MAX, Schedule, Setting, Start, State, TIME_MAX,
+    Task, TaskRefusal, Workflow,
 };
 use quorate_redis::{Command, Refusal, Reply};
 
@@ -16,12 +18,14 @@ use super::time_zone;
 use super::words::{Parsed, Request, SYNTAX, integer, timeout_ms, wrong_arity};
 use crate::answer::{self, Form, Teller};
 use crate::operation::{Blocking, Keyed, Operation, Walk};
-use crate::resp::value::{ErrorText, Value};
+use crate::resp::value::Value;
 
 /// How many tasks `TASK.LIST` answers without `COUNT`.
 const LISTED: u32 = 100;
-const OPTIONS: [&str; 11] =
-    ["AT", "IN", "EVERY", "CRON", "TZ", "TRIES", "BACKOFF", "KEEP", "PRIORITY", "REPLACE", "STEPS"];
+const OPTIONS: [&str; 13] = [
+    "AT", "IN", "EVERY", "CRON", "TZ", "TRIES", "BACKOFF", "JITTER", "KEEP", "PRIORITY", "REPLACE",
+    "STEPS", "STEP",
+];
 
 /// The names of the fields of a [`Claimed`](quorate_redis::task::Claimed) and an [`Info`](quorate_redis::task::Info).
 const CLAIMED: &[&str] = &["id", "step", "action", "payload", "results", "token", "try", "due"];
@@ -29,18 +33,28 @@ const INFO: &[&str] =
     &["id", "state", "step", "action", "try", "due", "until", "runs", "failed-runs", "reason"];
 /// These follow [`INFO`], except in a list of tasks.
 const CONTENTS: &[&str] = &["payload", "results", "result"];
-/// These come last, from feature level 19 on. A list of tasks has no history.
-const DETAILS: &[&str] =
-    &["priority", "schedule", "time-zone", "next-run", "undo-reason", "history"];
+/// These follow from feature level 19 on, and then `history`, except in a list of tasks.
+const DETAILS: &[&str] = &["priority", "schedule", "time-zone", "next-run", "undo-reason"];
+/// These come last, from feature level 21 on.
+const FLOW: &[&str] = &["waits-for", "step-queue", "failing-since"];
 const TRY: &[&str] = &["step", "action", "try", "began", "ended", "outcome", "reason"];
 /// These follow the counts in [`QueueFigures`](quorate_redis::task::QueueFigures).
-const FIGURES: &[&str] =
-    &["paused", "concurrency", "rate", "rate-window", "delay", "tries-done", "tries-failed"];
+const FIGURES: &[&str] = &[
+    "paused",
+    "concurrency",
+    "rate",
+    "rate-window",
+    "delay",
+    "tries-done",
+    "tries-failed",
+    "failing-undos",
+];
 
 pub(crate) fn add(request: &Request) -> Parsed {
     let (id, payload) = (id(request)?, text(request.word(3), "payload")?);
     let (mut start, mut plan, mut given) = (None, Plan::default(), SortedSet::new());
     let (mut rest, mut options) = (&request[4..], Options::default());
+    let mut workflow = Workflow::default();
     while let [option, arguments @ ..] = rest {
         let option = option_named(option).ok_or_else(|| {
             format!("ERR syntax error: the options of TASK.ADD are {}", OPTIONS.join(", "))
@@ -61,8 +75,7 @@ pub(crate) fn add(request: &Request) -> Parsed {
             "EVERY" | "CRON" if plan.schedule.is_some() => {
                 return Err("ERR EVERY and CRON exclude each other".into());
             }
-            "AT" => start = Some(Start::At(UnixMillis(time(argument, option, 0)?))),
-            "IN" => start = Some(Start::In(time(argument, option, 0)?)),
+            "AT" | "IN" => start = Some(moment(argument, option, option == "AT")?),
             "EVERY" => plan.schedule = Some(Schedule::Every(time(argument, option, 1)?)),
             "CRON" => {
                 let cron = Cron::parse(argument);
@@ -77,16 +90,25 @@ pub(crate) fn add(request: &Request) -> Parsed {
             "TRIES" => plan.tries = above_zero(argument, option)?.get(),
             "BACKOFF" => plan.backoff_ms = time(argument, option, 0)?,
             "KEEP" => plan.keep_ms = time(argument, option, 0)?,
-            _ => (plan.steps, rest) = (steps(arguments)?, &[]),
+            "JITTER" => workflow.jitter_percent = between(argument, option, 0, 100)?,
+            "STEP" => ((plan.steps, workflow.steps), rest) = (steps::with_rules(arguments)?, &[]),
+            _ => (plan.steps, rest) = (steps::names(arguments)?, &[]),
         }
     }
     if given.contains("TZ") && !given.contains("CRON") {
         return Err("ERR TZ needs CRON".into());
     }
-    let (key, start) = (request.key(), start.unwrap_or(Start::In(0)));
-    let command = match options == Options::default() {
-        true => Task::Add { key, id, payload, start, plan },
-        false => Task::Put { key, id, payload, start, plan, options: Box::new(options) },
+    if plan.schedule.is_some() && !workflow.may_be_periodic() {
+        return Err("ERR a periodic saga takes no signal, and its first step cannot wait".into());
+    }
+    let (key, start, options) = (request.key(), start.unwrap_or(Start::In(0)), Box::new(options));
+    let command = if !plan.steps.is_empty() || workflow.jitter_percent > 0 {
+        workflow.has_endless_undos = !given.contains("TRIES");
+        Task::Define { key, id, payload, start, plan, options, workflow }
+    } else if *options == Options::default() {
+        Task::Add { key, id, payload, start, plan }
+    } else {
+        Task::Put { key, id, payload, start, plan, options }
     };
     Ok(Keyed::plain(command.into()))
 }
@@ -100,23 +122,24 @@ pub(crate) fn claim(request: &Request) -> Parsed<Operation> {
         );
     }
     let (key, lease_ms) = (request.key(), lease_ms(&request[2])?);
-    let (claim, options) = match &request[3..] {
-        [option, others @ ..] | [others @ .., option]
-            if option.eq_ignore_ascii_case(b"confirm") =>
-        {
-            (Task::ClaimTentatively { key, lease_ms }, others)
+    let (mut is_tentative, mut block, mut queue, mut words) =
+        (false, None, None, request[3..].iter());
+    while let Some(option) = words.next() {
+        match option.to_ascii_lowercase().as_slice() {
+            b"confirm" if !is_tentative => is_tentative = true,
+            b"block" if block.is_none() => block = Some(timeout_ms(words.next().ok_or(SYNTAX)?)?),
+            b"queue" if queue.is_none() => queue = Some(steps::queue(words.next().ok_or(SYNTAX)?)?),
+            _ => return Err(SYNTAX),
         }
-        options => (Task::Claim { key, lease_ms }, options),
+    }
+    let claim = match queue {
+        Some(queue) => Task::ClaimStep { key, lease_ms, is_tentative, queue },
+        None if is_tentative => Task::ClaimTentatively { key, lease_ms },
+        None => Task::Claim { key, lease_ms },
     };
     let attempt = told(claim, |reply| map(CLAIMED, reply));
-    match options {
-        [] => Ok(Operation::Keyed(attempt)),
-        [option, ms] if option.eq_ignore_ascii_case(b"block") => {
-            let timeout = Some(timeout_ms(ms)?).filter(|timeout| !timeout.is_zero());
-            Ok(Operation::Blocking(Blocking::new(attempt, timeout)))
-        }
-        _ => Err(SYNTAX),
-    }
+    let Some(timeout) = block else { return Ok(Operation::Keyed(attempt)) };
+    Ok(Operation::Blocking(Blocking::new(attempt, Some(timeout).filter(|it| !it.is_zero()))))
 }
 
 pub(crate) fn extend(request: &Request) -> Parsed {
@@ -135,21 +158,60 @@ pub(crate) fn done(request: &Request) -> Parsed {
 }
 
 pub(crate) fn fail(request: &Request) -> Parsed {
-    let (mut is_final, mut reason) = (false, Bytes::new());
+    let (mut is_final, mut reason, mut next) = (false, Bytes::new(), None);
     let mut options = request[4..].iter();
     while let Some(option) = options.next() {
         match option.to_ascii_lowercase().as_slice() {
             b"final" => is_final = true,
             b"reason" => reason = shortened(options.next().ok_or(SYNTAX)?),
+            _ if next.is_none() => next = Some(next_try(option, options.next().ok_or(SYNTAX)?)?),
             _ => return Err(SYNTAX),
         }
     }
+    let (key, id, token) = (request.key(), id(request)?, token(&request[3])?);
+    let command = match next {
+        None => Task::Fail { key, id, token, is_final, reason },
+        Some(_) if is_final => return Err("ERR FINAL leaves no try for IN or AT".into()),
+        Some(next) => Task::Postpone { key, id, token, next, reason },
+    };
+    Ok(told(command, reported))
+}
+
+pub(crate) fn release(request: &Request) -> Parsed {
+    let next = match &request[4..] {
+        [] => Start::In(0),
+        [option, time] => next_try(option, time)?,
+        _ => return Err(SYNTAX),
+    };
     let (id, token) = (id(request)?, token(&request[3])?);
-    Ok(told(Task::Fail { key: request.key(), id, token, is_final, reason }, reported))
+    Ok(told(Task::Release { key: request.key(), id, token, next }, reported))
+}
+
+fn next_try(option: &[u8], time: &[u8]) -> Parsed<Start> {
+    let option = option_named(option).filter(|it| matches!(*it, "AT" | "IN")).ok_or(SYNTAX)?;
+    moment(time, option, option == "AT")
+}
+
+pub(crate) fn signal(request: &Request) -> Parsed {
+    let data = match &request[4..] {
+        [] => Bytes::new(),
+        [data] if data.len() <= SIGNAL_BYTES_MAX => data.clone(),
+        [_] => return Err("ERR the data of a signal has at most 64 KiB".into()),
+        _ => return Err(wrong_arity(request.name)),
+    };
+    let (key, id, name) = (request.key(), id(request)?, request.word(3));
+    Ok(Keyed::plain(Task::Signal { key, id, name, data }.into()))
 }
 
 pub(crate) fn cancel(request: &Request) -> Parsed {
-    Ok(Keyed::plain(Task::Cancel { key: request.key(), id: id(request)? }.into()))
+    let (key, id) = (request.key(), id(request)?);
+    match &request[3..] {
+        [] => Ok(Keyed::plain(Task::Cancel { key, id }.into())),
+        [option] if option.eq_ignore_ascii_case(b"noundo") => {
+            Ok(Keyed::plain(Task::GiveUp { key, id }.into()))
+        }
+        _ => Err(SYNTAX),
+    }
 }
 
 pub(crate) fn retry(request: &Request) -> Parsed {
@@ -164,7 +226,9 @@ pub(crate) fn retry_all(request: &Request) -> Parsed {
         }
         _ => return Err(SYNTAX),
     };
-    Ok(told(Task::RetryAll { key: request.key(), count }, |reply| map(&["retried", "left"], reply)))
+    Ok(told(Task::RetryFailed { key: request.key(), count }, |reply| {
+        map(&["retried", "left"], reply)
+    }))
 }
 
 pub(crate) fn forget(request: &Request) -> Parsed {
@@ -215,7 +279,7 @@ pub(crate) fn info(request: &Request) -> Parsed {
     match request.len() {
         2 => Ok(told(Task::Count { key }, |reply| map(&State::ALL.map(State::name), reply))),
         3 => Ok(told(Task::Info { key, id: id(request)? }, |reply| {
-            map(&[INFO, CONTENTS, DETAILS].concat(), reply)
+            map(&[INFO, CONTENTS, DETAILS, &["history"], FLOW].concat(), reply)
         })),
         _ => Err(wrong_arity(request.name)),
     }
@@ -223,19 +287,16 @@ pub(crate) fn info(request: &Request) -> Parsed {
 
 pub(crate) fn list(request: &Request) -> Parsed {
     let states = || format!("ERR a state is one of {}", State::ALL.map(State::name).join(", "));
-    let state = State::named(&request[2]).ok_or_else(states)?;
-    let (mut after, mut count) = (None, LISTED);
-    let mut options = request[3..].iter();
-    while let Some(option) = options.next() {
-        let argument = options.next().ok_or(SYNTAX)?;
-        match option.to_ascii_lowercase().as_slice() {
-            b"after" if argument.is_empty() => after = None,
-            b"after" => after = Some(Rank::parse(argument).ok_or("ERR invalid cursor")?),
-            b"count" => count = between(argument, "COUNT", 1, LISTED_MAX)?,
-            _ => return Err(SYNTAX),
-        }
-    }
-    Ok(told(Task::List { key: request.key(), state, after, count }, page))
+    let state = match request[2].eq_ignore_ascii_case(b"failing") {
+        true => None,
+        false => Some(State::named(&request[2]).ok_or_else(states)?),
+    };
+    let (key, (after, count)) = (request.key(), page_options(&request[3..])?);
+    let command = match state {
+        Some(state) => Task::List { key, state, after, count },
+        None => Task::ListFailing { key, after, count },
+    };
+    Ok(told(command, page))
 }
 
 /// What a client is told of a refusal.
@@ -274,12 +335,19 @@ pub(crate) fn refused(refusal: TaskRefusal) -> &'static str {
         TaskRefusal::InProgress => {
             "ERR the task is running, or is a saga that has begun; cancel it, or wait for its end"
         }
+        TaskRefusal::NoSuchSignal => "ERR no step of the task waits for a signal with this name",
+        TaskRefusal::SignalTooLate => {
+            "TOOLATE the wait for this signal has ended, or the saga was cancelled or has turned back"
+        }
+        TaskRefusal::TooManyStepQueues => {
+            "ERR the sagas of a queue name at most 32 step queues; use another queue for more"
+        }
         TaskRefusal::BeyondLimit => {
             "ERR an argument is beyond its limit, or the schedule has no period before the year 10000"
         }
         TaskRefusal::ResultsTooLong => "ERR the results of a saga have at most 8 MiB together",
         TaskRefusal::Overdue => {
-            "TRYAGAIN more than 10000 leases or finished tasks have just expired, and the queue is catching up"
+            "TRYAGAIN more than 10000 leases, waits or finished tasks have just expired, and the queue is catching up"
         }
     }
 }
@@ -288,7 +356,9 @@ pub(crate) fn refused(refusal: TaskRefusal) -> &'static str {
 /// repeating its other writes.
 pub(crate) fn form_in_script(command: &Command, form: Form) -> Form {
     match Task::of(command.unwrapped().1) {
-        Some(Task::Done { .. } | Task::Fail { .. }) => Form::Plain,
+        Some(
+            Task::Done { .. } | Task::Fail { .. } | Task::Postpone { .. } | Task::Release { .. },
+        ) => Form::Plain,
         _ => form,
     }
 }
@@ -338,25 +408,25 @@ fn lease_ms(text: &[u8]) -> Parsed<u32> {
     above_zero(text, "the time of a lease").map(|ms| ms.get())
 }
 
-fn steps(names: &[Bytes]) -> Result<Vec<Bytes>, ErrorText> {
-    if names.len() > STEPS_MAX {
-        return Err(format!("ERR a saga has at most {STEPS_MAX} steps").into());
+/// A time since 1970, or one that counts from now.
+fn moment(text: &[u8], option: &str, is_absolute: bool) -> Parsed<Start> {
+    let ms = time(text, option, 0)?;
+    Ok(if is_absolute { Start::At(UnixMillis(ms)) } else { Start::In(ms) })
+}
+
+/// Where a page of tasks begins, and its most tasks.
+fn page_options(options: &[Bytes]) -> Parsed<(Option<Rank>, u32)> {
+    let (mut after, mut count, mut options) = (None, LISTED, options.iter());
+    while let Some(option) = options.next() {
+        let argument = options.next().ok_or(SYNTAX)?;
+        match option.to_ascii_lowercase().as_slice() {
+            b"after" if argument.is_empty() => after = None,
+            b"after" => after = Some(Rank::parse(argument).ok_or("ERR invalid cursor")?),
+            b"count" => count = between(argument, "COUNT", 1, LISTED_MAX)?,
+            _ => return Err(SYNTAX),
+        }
     }
-    if names.iter().any(|name| !(1..=STEP_BYTES_MAX).contains(&name.len())) {
-        return Err(
-            format!("ERR the name of a step has between 1 and {STEP_BYTES_MAX} bytes").into()
-        );
-    }
-    // `STEPS a b TRIES 3` would otherwise be a saga of four steps.
-    if names.windows(2).any(|it| option_named(&it[0]).is_some() && integer(&it[1]).is_ok())
-        || names.iter().any(|name| name == "CRON")
-    {
-        return Err("ERR syntax error: STEPS must be the last option".into());
-    }
-    if names.iter().collect::<SortedSet<_>>().len() < names.len() {
-        return Err("ERR two steps have the same name".into());
-    }
-    Ok(names.to_vec())
+    Ok((after, count))
 }
 
 /// A failure is not refused for its long reason. The cut splits no character of UTF-8.
@@ -386,7 +456,7 @@ fn map(names: &[&'static str], reply: Reply) -> Value {
 
 fn page(reply: Reply) -> Value {
     let Reply::List(parts) = reply else { return answer::value(reply, Form::Plain) };
-    let names = [INFO, DETAILS].concat();
+    let names = [INFO, DETAILS, FLOW].concat();
     let part = |part| match part {
         Reply::List(tasks) => Value::Array(tasks.into_iter().map(|it| map(&names, it)).collect()),
         cursor => answer::value(cursor, Form::Plain),

@@ -1,7 +1,9 @@
 //! Fences. A key with waiters is closed to other requests from the proposal of a write that may feed it until they are served.
 
 use quorate_core::RequestId;
-use quorate_redis::blocking::{Demand, correct_lengths, fed_by, is_addition, uninterrupted_length};
+use quorate_redis::blocking::{
+    Demand, correct_lengths, event_stream, fed_by, is_addition, uninterrupted_length,
+};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::slot::Position;
 use quorate_redis::{Command, Reply};
@@ -90,12 +92,17 @@ impl Waiters {
         let feeds_several =
             keys.len() > 1 && (is_atomic || writes.iter().any(|write| fed_by(write).is_whole));
         for key in &keys {
-            self.mark_ready(*key);
+            self.mark_fed(*key);
             self.queues.entry(*key).and_modify(|queue| queue.is_one_of_several |= feeds_several);
         }
-        for write in writes.iter().filter(|write| !keys.is_empty() && !is_addition(write)) {
+        for write in writes.iter().filter(|_| !keys.is_empty()) {
             for key in self.fed_keys(std::slice::from_ref(write)) {
-                self.queues.entry(key).and_modify(|queue| queue.was_only_added_to = false);
+                let Some(queue) = self.queues.get_mut(&key) else { continue };
+                queue.was_only_added_to &= is_addition(write);
+                match (event_stream(write), &mut queue.fed_streams) {
+                    (Some(stream), Some(fed)) => fed.extend([stream.clone()]),
+                    (_, fed) => *fed = None,
+                }
             }
         }
         id.into_iter().for_each(|id| self.end_feed(id, &keys));

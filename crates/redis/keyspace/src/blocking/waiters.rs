@@ -8,7 +8,7 @@ use std::mem::take;
 use bytes::Bytes;
 use quorate_core::{NodeId, RequestId, SortedMap, SortedSet, UnixMillis};
 use quorate_redis::blocking::{
-    Demand, Offer, Poll, Status, WaiterId, elements_max, questions, ticket_after,
+    Demand, Offer, Poll, Status, WaiterId, elements_max, event_stream, questions, ticket_after,
 };
 use quorate_redis::footprint::Footprint;
 use quorate_redis::slot::Position;
@@ -88,6 +88,8 @@ pub(super) struct Queue {
     pub(super) ready_ticks: Option<u32>,
     /// Whether the writes that have made it ready only added elements. Any other may have set a deadline.
     pub(super) was_only_added_to: bool,
+    /// If those writes only appended events, their streams. The subscribers of all other streams need not be asked.
+    pub(super) fed_streams: Option<SortedSet<Bytes>>,
     /// For how many ticks locks have let no attempt go on.
     locked_ticks: u32,
     /// The last proposal in flight that may feed the key, and whether all such proposals only add elements.
@@ -363,8 +365,15 @@ impl Waiters {
     }
 
     pub(super) fn mark_ready(&mut self, key: Position) {
+        self.mark_fed(key);
+        self.queues.entry(key).and_modify(|queue| queue.fed_streams = None);
+    }
+
+    /// The same after a write, which the caller adds to [`Queue::fed_streams`].
+    pub(super) fn mark_fed(&mut self, key: Position) {
         if let Some(queue) = self.queues.get_mut(&key).filter(|it| it.ready_ticks.is_none()) {
             (queue.ready_ticks, queue.was_only_added_to) = (Some(0), true);
+            queue.fed_streams = Some(SortedSet::new());
             self.ready.push(key);
         }
     }
@@ -480,6 +489,12 @@ impl Waiters {
 /// Makes offers to the first waiters of each line, as far as the elements go. None if a question has no answer.
 fn offer(queue: &mut Queue, waiters: &mut SortedMap<WaiterId, Waiter>, ask: Ask<'_>) -> Option<()> {
     for line in queue.lines.values() {
+        if event_stream(&line.question)
+            .zip(queue.fed_streams.as_ref())
+            .is_some_and(|(stream, fed)| !fed.contains(stream))
+        {
+            continue;
+        }
         // None if the reply is for all: an entry that is only read, or an error.
         let mut left = match ask(&line.question)? {
             Reply::Missing | Reply::Moved(_) => continue,
@@ -522,6 +537,7 @@ mod tests {
     use quorate_redis::SlotRange;
     use quorate_redis::collection::{Collection, End};
     use quorate_redis::command::Kind;
+    use quorate_redis::stream::{Action, Stream};
 
     use super::*;
 
@@ -540,6 +556,38 @@ mod tests {
         let found = Reply::List(vec![Reply::Value("queue".into()), Reply::Integer(1)]);
         waiters.make_offers(&|_| Some(found.clone()), |_| false);
         assert!(waiters.has_offer(id));
+    }
+
+    #[test]
+    fn an_append_asks_only_the_subscribers_of_its_stream() {
+        let on_log = |action| Command::from(Stream::Entries { key: "log".into(), action });
+        let (mut waiters, asked) = (Waiters::default(), std::cell::Cell::new(0));
+        for id in 0..100 {
+            let stream = id.to_string().into();
+            let attempt = on_log(Action::EventsWithMetadata {
+                stream,
+                from: 1,
+                count: 1,
+                is_reversed: false,
+            });
+            waiters.join(
+                &Poll { id: WaiterId(id), ticket: None, slots: SlotRange::ALL, attempt },
+                false,
+                None,
+                UnixMillis(0),
+            );
+        }
+        let append =
+            on_log(Action::Append { stream: "7".into(), expected: None, events: Vec::new() });
+        for (write, questions) in [(append, 1), (Command::Delete { keys: vec!["log".into()] }, 100)]
+        {
+            waiters.note_applied(&[write], false, None);
+            waiters.make_offers(
+                &|_| Some(Reply::Missing).inspect(|_| asked.set(asked.get() + 1)),
+                |_| false,
+            );
+            assert_eq!(asked.take(), questions);
+        }
     }
 
     #[test]

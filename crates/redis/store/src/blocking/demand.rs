@@ -1,5 +1,6 @@
 //! Which writes may feed a blocked client, and which commands can follow them before that client is served.
 
+use bytes::Bytes;
 use quorate_core::SortedMap;
 
 use super::{claimed_queue, elements_max, questions};
@@ -139,8 +140,28 @@ pub fn is_addition(command: &Command) -> bool {
         (_, Some(Stream::Entries { action: Action::Add { trim, .. }, .. })) => {
             trim.as_ref().is_none_or(|trim| trim.length >= KEPT_MIN)
         }
-        (_, Some(Stream::Entries { action: Action::Append { .. }, .. })) => true,
+        (
+            _,
+            Some(Stream::Entries {
+                action: Action::Append { .. } | Action::AppendWithMetadata { .. },
+                ..
+            }),
+        ) => true,
         _ => false,
+    }
+}
+
+/// The stream of an event log that a single command appends to, or whose next event a question asks for.
+pub fn event_stream(command: &Command) -> Option<&Bytes> {
+    match Stream::of(command.unwrapped().1)? {
+        Stream::Entries {
+            action:
+                Action::Append { stream, .. }
+                | Action::AppendWithMetadata { stream, .. }
+                | Action::AwaitEvent { stream, .. },
+            ..
+        } => Some(stream),
+        _ => None,
     }
 }
 

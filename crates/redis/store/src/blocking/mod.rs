@@ -13,9 +13,11 @@ use crate::extended::{Extended, Family};
 use crate::footprint::Footprint;
 use crate::reply::Reply;
 use crate::slot::SlotRange;
-use crate::stream::{Id, Start, Stream};
+use crate::stream::{Action, Id, Start, Stream};
 use crate::task::Task;
-pub use demand::{Demand, correct_lengths, fed_by, is_addition, uninterrupted_length};
+pub use demand::{
+    Demand, correct_lengths, event_stream, fed_by, is_addition, uninterrupted_length,
+};
 
 /// Tickets follow the time, so those of a later leader are higher.
 const TICKETS_PER_MS: u64 = 1 << 10;
@@ -239,7 +241,19 @@ pub fn question(attempt: &Command, since: u64) -> Option<Command> {
             let streams = streams.iter().map(|(key, _)| (key.clone(), Id::ZERO)).collect();
             Stream::Await { group: Some(group.clone()), streams, since }.into()
         }
-        _ => Task::Await { key: claimed_queue(attempt)?.clone() }.into(),
+        (_, Some(Stream::Entries { key, action })) => {
+            let Action::EventsWithMetadata { stream, from, is_reversed: false, .. } = action else {
+                return None;
+            };
+            let action = Action::AwaitEvent { stream: stream.clone(), from: *from };
+            Stream::Entries { key: key.clone(), action }.into()
+        }
+        _ => match (claimed_queue(attempt)?.clone(), Task::of(attempt)) {
+            (key, Some(Task::ClaimStep { queue, .. })) => {
+                Task::AwaitStep { key, queue: queue.clone() }.into()
+            }
+            (key, _) => Task::Await { key }.into(),
+        },
     };
     Some(question.in_database(database))
 }
@@ -262,7 +276,9 @@ pub fn elements_max(attempt: &Command) -> u64 {
 /// The key of an attempt that claims a task.
 fn claimed_queue(attempt: &Command) -> Option<&Bytes> {
     match Task::of(attempt)? {
-        Task::Claim { key, .. } | Task::ClaimTentatively { key, .. } => Some(key),
+        Task::Claim { key, .. }
+        | Task::ClaimTentatively { key, .. }
+        | Task::ClaimStep { key, .. } => Some(key),
         _ => None,
     }
 }
@@ -290,6 +306,7 @@ fn attempt_on_key(attempt: &Command, place: usize) -> Option<Command> {
             let streams = vec![streams.get(place)?.clone()];
             Stream::ReadGroup { group, consumer, streams, count, needs_ack }.into()
         }
+        (_, Some(Stream::Entries { .. })) if place == 0 => attempt.clone(),
         _ if place == 0 && claimed_queue(attempt).is_some() => attempt.clone(),
         _ => return None,
     };

@@ -135,6 +135,7 @@ use message::Changes;
 use meta::Meta;
 pub use notifications::stored_event;
 use pending::Pending;
+pub(crate) use random::mix;
 use removal::Deadlines;
 pub use removal::{AT_A_TICK, LONG_STEP_RECORDS};
 pub use script::Leader;

@@ -207,14 +207,19 @@ impl Change {
                     &["xadd"]
                 }
                 Action::Add { .. } | Action::AddAndTrim { .. } => &["xadd", "xtrim"],
-                Action::Append { .. } => &["xadd"],
+                Action::Append { .. } | Action::AppendWithMetadata { .. } => &["xadd"],
                 Action::SetId { .. } => &["xsetid"],
                 _ if length(&self.after) == length(&self.before) => &[],
-                Action::Delete { .. } | Action::Remove { .. } | Action::Erase { .. } => &["xdel"],
+                Action::Delete { .. }
+                | Action::Remove { .. }
+                | Action::Erase { .. }
+                | Action::EraseForGood { .. } => &["xdel"],
                 _ => &["xtrim"],
             },
             Stream::Group { action, .. } => match action {
-                GroupAction::Create { .. } => &["xgroup-create"],
+                GroupAction::Create { .. } | GroupAction::CreateOrdered { .. } => {
+                    &["xgroup-create"]
+                }
                 GroupAction::Move(_) => &["xgroup-setid"],
                 GroupAction::Destroy => &["xgroup-destroy"],
                 GroupAction::AddConsumer(_) => &["xgroup-createconsumer"],
@@ -266,13 +271,15 @@ fn replaces_key(command: &Command) -> bool {
 /// Commands on tasks have the class that Redis gives to modules.
 fn of_task(command: &Task) -> Option<Name> {
     let name = match command {
-        Task::Add { .. } | Task::Put { .. } => "task.add",
-        Task::Claim { .. } | Task::ClaimTentatively { .. } => "task.claim",
+        Task::Add { .. } | Task::Put { .. } | Task::Define { .. } => "task.add",
+        Task::Claim { .. } | Task::ClaimTentatively { .. } | Task::ClaimStep { .. } => "task.claim",
         Task::Extend { .. } => "task.extend",
         Task::Done { .. } => "task.done",
-        Task::Fail { .. } => "task.fail",
-        Task::Cancel { .. } => "task.cancel",
-        Task::Retry { .. } | Task::RetryAll { .. } => "task.retry",
+        Task::Fail { .. } | Task::Postpone { .. } => "task.fail",
+        Task::Release { .. } => "task.release",
+        Task::Signal { .. } => "task.signal",
+        Task::Cancel { .. } | Task::GiveUp { .. } => "task.cancel",
+        Task::Retry { .. } | Task::RetryAll { .. } | Task::RetryFailed { .. } => "task.retry",
         Task::Forget { .. } => "task.forget",
         Task::Configure { .. } => "task.limit",
         _ => return None,

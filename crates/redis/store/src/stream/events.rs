@@ -1,7 +1,7 @@
 //! The events of an event log, and their limits.
 //!
 //! A *log* is a Redis stream whose entries are events. Each event belongs to a named *stream* of the log, such as one order, and
-//! has a version in it. Versions begin at 1 and have no gaps. The id of its entry is the event's *position*.
+//! has a version in it. Versions begin at 1, and leave out only those that were erased. The id of its entry is the event's *position*.
 
 use bytes::Bytes;
 use quorate_core::SortedSet;
@@ -10,6 +10,8 @@ use super::StreamRefusal;
 
 /// The most bytes of an event's data.
 pub const EVENT_DATA_BYTES_MAX: usize = 1 << 20;
+/// The most bytes of an event's metadata.
+pub const EVENT_METADATA_BYTES_MAX: usize = 64 << 10;
 /// The most bytes of a stream's name, an event's id, and its type.
 pub const EVENT_NAME_BYTES_MAX: usize = 1 << 10;
 /// The most events of one append.

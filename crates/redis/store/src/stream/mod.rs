@@ -15,8 +15,8 @@ use crate::{Command, Refusal};
 pub use contents::{Consumer, Contents, Delivery, Entry, Group};
 pub(crate) use events::is_event_name;
 pub use events::{
-    APPENDED_EVENTS_MAX, ERASED_EVENTS_MAX, EVENT_DATA_BYTES_MAX, EVENT_NAME_BYTES_MAX, Event,
-    check_events,
+    APPENDED_EVENTS_MAX, ERASED_EVENTS_MAX, EVENT_DATA_BYTES_MAX, EVENT_METADATA_BYTES_MAX,
+    EVENT_NAME_BYTES_MAX, Event, check_events,
 };
 pub use id::Id;
 
@@ -172,6 +172,42 @@ pub enum Action {
         /// How many at most. With `u64::MAX` it removes all and answers only their number, or is refused.
         count: u64,
     },
+    /// As [`Action::Erase`], and no later event of the stream gets one of the erased versions.
+    EraseForGood {
+        /// The name of the stream.
+        stream: Bytes,
+        /// How many at most.
+        count: u64,
+    },
+    /// As [`Action::Append`]. A repeat may have other metadata, and the first stays.
+    AppendWithMetadata {
+        /// The name of their stream.
+        stream: Bytes,
+        /// The version that the stream must have, if any.
+        expected: Option<u64>,
+        /// The events.
+        events: Vec<Event>,
+        /// That of each event.
+        metadata: Vec<Bytes>,
+    },
+    /// As [`Action::Events`] or [`Action::EventsBack`], with the metadata behind the data. A client can wait for this read.
+    EventsWithMetadata {
+        /// The name of their stream.
+        stream: Bytes,
+        /// The first version.
+        from: u64,
+        /// How many at most.
+        count: u64,
+        /// Whether the newest comes first.
+        is_reversed: bool,
+    },
+    /// The [question](crate::blocking::question) of that read. Answers `Done` if the stream has such an event, and else `Missing`.
+    AwaitEvent {
+        /// The name of the stream.
+        stream: Bytes,
+        /// The lowest version.
+        from: u64,
+    },
     /// Deletes entries. Answers for each id 1 if it was deleted, 2 if a group still refers to it, and -1 if it was not found.
     Remove {
         /// Their ids.
@@ -223,6 +259,13 @@ pub enum GroupAction {
         /// Where it begins.
         position: GroupPosition,
         /// Whether a missing stream is created.
+        creates_stream: bool,
+    },
+    /// Creates it in an event log. It delivers an event only when the one before it in its stream is acknowledged.
+    CreateOrdered {
+        /// Where it begins.
+        position: GroupPosition,
+        /// Whether a missing log is created.
         creates_stream: bool,
     },
     /// Moves it to another place in the stream.
@@ -413,11 +456,18 @@ pub enum StreamRefusal {
     /// The name of a stream, an id or a type is empty, or longer than [`EVENT_NAME_BYTES_MAX`].
     #[error("a name is empty or too long")]
     EventName,
+    /// The command would break the order of an ordered group.
+    #[error("the group is ordered")]
+    OrderedGroup,
+    /// The metadata of an event is longer than [`EVENT_METADATA_BYTES_MAX`].
+    #[error("the metadata is too long")]
+    MetadataTooLong,
 }
 
 impl StreamRefusal {
     /// The refusals whose cause is a [limit](Refusal::is_limit).
-    pub const LIMITS: [StreamRefusal; 4] = [
+    pub const LIMITS: [StreamRefusal; 5] = [
+        StreamRefusal::MetadataTooLong,
         StreamRefusal::EntryTooLong,
         StreamRefusal::EventTooLong,
         StreamRefusal::TooManyEvents,
@@ -471,7 +521,9 @@ impl Family for Stream {
                 action,
                 Action::Add { .. }
                     | Action::Append { .. }
+                    | Action::AppendWithMetadata { .. }
                     | Action::Erase { .. }
+                    | Action::EraseForGood { .. }
                     | Action::Delete { .. }
                     | Action::Trim(_)
                     | Action::SetId { .. }
@@ -505,10 +557,15 @@ impl Family for Stream {
         matches!(
             self,
             Stream::Entries {
-                action: Action::Add { .. } | Action::AddAndTrim { .. } | Action::Append { .. },
+                action: Action::Add { .. }
+                    | Action::AddAndTrim { .. }
+                    | Action::Append { .. }
+                    | Action::AppendWithMetadata { .. },
                 ..
             } | Stream::Group {
-                action: GroupAction::Create { .. } | GroupAction::AddConsumer(_),
+                action: GroupAction::Create { .. }
+                    | GroupAction::CreateOrdered { .. }
+                    | GroupAction::AddConsumer(_),
                 ..
             }
         )
@@ -525,6 +582,9 @@ impl Family for Stream {
 
     fn bytes(&self) -> usize {
         let of_ids = |count: usize| count * size_of::<Id>();
+        let of_events = |events: &[Event]| {
+            events.iter().map(|it| it.id.len() + it.kind.len() + it.data.len() + 3).sum::<usize>()
+        };
         match self {
             Stream::Entries {
                 action: Action::Add { fields, .. } | Action::AddAndTrim { fields, .. },
@@ -535,15 +595,25 @@ impl Family for Stream {
                 of_ids(ids.len()) + group.as_ref().map_or(0, Bytes::len)
             }
             Stream::Entries { action: Action::Append { stream, events, .. }, .. } => {
-                let bytes = |it: &Event| it.id.len() + it.kind.len() + it.data.len() + 3;
-                stream.len() + events.iter().map(bytes).sum::<usize>()
+                stream.len() + of_events(events)
+            }
+            Stream::Entries {
+                action: Action::AppendWithMetadata { stream, events, metadata, .. },
+                ..
+            } => {
+                stream.len()
+                    + of_events(events)
+                    + metadata.iter().map(|it| it.len() + 1).sum::<usize>()
             }
             Stream::Entries {
                 action:
                     Action::Events { stream, .. }
                     | Action::EventsBack { stream, .. }
+                    | Action::EventsWithMetadata { stream, .. }
+                    | Action::AwaitEvent { stream, .. }
                     | Action::Version { stream }
                     | Action::Streams { after: stream, .. }
+                    | Action::EraseForGood { stream, .. }
                     | Action::Erase { stream, .. },
                 ..
             } => stream.len(),

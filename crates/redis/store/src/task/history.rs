@@ -38,6 +38,7 @@ pub(crate) enum Ending {
     Failed { checksum: u32, is_final: bool },
     Expired,
     Cancelled,
+    Released,
 }
 
 impl History {
@@ -71,6 +72,7 @@ impl Ending {
             Ending::Failed { .. } => "failed",
             Ending::Expired => "expired",
             Ending::Cancelled => "cancelled",
+            Ending::Released => "released",
         }
     }
 }

@@ -21,8 +21,10 @@ use bytes::Bytes;
 use quorate_core::Mutants;
 
 use super::history::{Ending, History, Try};
+use super::workflow::Flow;
 use super::{
-    Action, BACKOFF_MS_MAX, Options, PRIORITY_MAX, Plan, Schedule, Start, State, TaskRefusal, Zone,
+    Action, BACKOFF_MS_MAX, Options, PRIORITY_MAX, Plan, Schedule, Start, State, TaskRefusal,
+    UNDO_BACKOFF_MS_MAX, Wait, Zone,
 };
 use crate::command::UnixMillis;
 
@@ -47,7 +49,7 @@ pub(crate) struct Life {
     pub(crate) steps_done: u32,
     /// The time that this run stands for.
     pub(crate) due: UnixMillis,
-    /// When a waiting task can be claimed, a lease ends, or a finished task is forgotten. Else when the state began.
+    /// When a waiting task can be claimed, a wait or a lease ends, or a finished task is forgotten. Else when the state began.
     pub(crate) until: UnixMillis,
     /// The time from which `until` was counted.
     pub(crate) changed_at: UnixMillis,
@@ -69,6 +71,8 @@ pub(crate) struct Life {
     /// Whether it follows the rules of feature level 19. Only then are its `details` stored.
     pub(crate) is_managed: bool,
     pub(crate) details: Details,
+    /// None if it follows the rules from before feature level 21. Only a managed task has one.
+    pub(crate) flow: Option<Flow>,
 }
 
 /// What only a task in a managed queue has.
@@ -96,10 +100,7 @@ impl Life {
         options: &Options,
     ) -> Option<Life> {
         let (priority, zone) = (options.priority, options.zone.clone());
-        let earliest = match start {
-            Start::In(ms) => now.after(ms),
-            Start::At(time) => time,
-        };
+        let earliest = start.time_from(now);
         let due =
             plan.schedule.map_or(Some(earliest), |schedule| schedule.first(&zone, earliest))?;
         Some(Life {
@@ -122,6 +123,7 @@ impl Life {
             has_fixed_start: matches!(start, Start::At(_)),
             is_managed: false,
             details: Details { priority, zone, ..Details::default() },
+            flow: None,
         })
     }
 
@@ -139,11 +141,19 @@ impl Life {
             }
             self.has_timed_out = true;
         }
+        self.pass_waits(now, mutants);
     }
 
     /// Whether it has finished so long ago that its id is free.
     pub(crate) fn is_forgotten(&self, now: UnixMillis) -> bool {
-        self.state.is_finished() && self.until <= now
+        let has_finished_meanwhile = || {
+            let mut later = self.clone();
+            later.pass_waits(now, Mutants::NONE);
+            later.state.is_finished() && later.until <= now
+        };
+        self.until <= now
+            && (self.state.is_finished()
+                || (self.present_wait().is_some() && has_finished_meanwhile()))
     }
 
     /// Begins a try of a task that is due.
@@ -194,7 +204,9 @@ impl Life {
             Ending::Failed { is_final, .. } => self.fail(now, is_final, reason.clone(), mutants),
             Ending::Expired => self.fail(now, false, reason.clone(), mutants),
             Ending::Cancelled => self.enter(State::Cancelled, now, self.plan.keep_ms),
+            Ending::Released => self.release(now, mutants),
         }
+        self.pass_waits(now, mutants);
         let (token, began, state) = (self.token, self.details.claimed_at, self.state);
         self.details.history.push(Try {
             token,
@@ -209,8 +221,26 @@ impl Life {
         });
     }
 
-    /// Ends the present try, which has done or undone its step.
-    fn succeed(&mut self, now: UnixMillis, mutants: Mutants) {
+    /// Sets the time of the next try, if the last one has left the task waiting for that.
+    pub(crate) fn postpone(&mut self, now: UnixMillis, next: Start) {
+        if self.state == State::Waiting && self.was_tried() {
+            self.until = next.time_from(now).max(now);
+        }
+    }
+
+    /// Ends the present try as if it had not begun, except that its step may have happened.
+    fn release(&mut self, now: UnixMillis, mutants: Mutants) {
+        self.flow.get_or_insert(Flow::beginning(now)).was_released =
+            !mutants.has("forgets_a_released_step");
+        if self.awaits_undo() {
+            return self.turn_back(now, mutants);
+        }
+        self.tries = self.tries.saturating_sub(1);
+        self.enter(State::Waiting, now, 0);
+    }
+
+    /// Ends the present try or wait, which has done or undone its step.
+    pub(super) fn succeed(&mut self, now: UnixMillis, mutants: Mutants) {
         match self.action {
             Action::Do if self.awaits_undo() => {
                 // The undo gets the step's result. That of a last step has overwritten the result of the run before.
@@ -234,7 +264,8 @@ impl Life {
     fn fail(&mut self, now: UnixMillis, is_final: bool, why: Bytes, mutants: Mutants) {
         self.reason = Some(why);
         match self.action {
-            _ if !is_final && self.tries < self.plan.tries && !self.awaits_undo() => {
+            _ if !is_final && self.has_tries_left(mutants) && !self.awaits_undo() => {
+                self.note_failure(now);
                 self.enter(State::Waiting, now, self.backoff_ms());
             }
             Action::Do if self.plan.steps.is_empty() => self.end_run(now, State::Dead, mutants),
@@ -263,12 +294,29 @@ impl Life {
         Ok(())
     }
 
-    /// Gives the step that has run out of tries all of them again.
+    /// Ends the task and its schedule now. Nothing more is undone.
+    pub(crate) fn give_up(&mut self, now: UnixMillis, mutants: Mutants) -> Result<(), TaskRefusal> {
+        if self.state.is_finished() {
+            return Err(TaskRefusal::NotCancellable(self.state));
+        }
+        self.is_cancelled = true;
+        match self.state {
+            State::Running => self.end_try(now, Ending::Cancelled, Bytes::new(), mutants),
+            _ => self.enter(State::Cancelled, now, self.plan.keep_ms),
+        }
+        Ok(())
+    }
+
+    /// Gives all tries again to a step that has run out of them, or to an undo that has failed for long.
     pub(crate) fn retry(&mut self, now: UnixMillis) -> Result<(), TaskRefusal> {
-        if !matches!(self.state, State::Dead | State::Stuck) {
+        if !matches!(self.state, State::Dead | State::Stuck) && self.failing_since().is_none() {
             return Err(TaskRefusal::NotRetriable(self.state));
         }
+        let lease = (self.state == State::Running).then_some(self.until);
         self.begin_step(now, self.step, self.action);
+        if let Some(until) = lease {
+            (self.state, self.tries, self.until) = (State::Running, 1, until);
+        }
         Ok(())
     }
 
@@ -306,6 +354,10 @@ impl Life {
         }
         (self.details.priority, self.details.zone) = (new.details.priority, new.details.zone);
         self.plan = new.plan;
+        if self.flow.is_some() || new.flow.is_some() {
+            self.flow.get_or_insert(Flow::beginning(now)).workflow =
+                new.flow.unwrap_or_default().workflow;
+        }
     }
 
     /// The period of the next run that has not begun.
@@ -341,14 +393,22 @@ impl Life {
         self.plan.steps.get(step as usize).cloned().unwrap_or_default()
     }
 
-    /// Whether a step has a result that clients can see.
+    /// Whether a step has a result, or the signal that will become its result.
     pub(crate) fn has_result_of(&self, step: u32) -> bool {
-        step < self.steps_done || (step == self.plan.last_step() && self.has_result)
+        step < self.steps_done
+            || (step == self.plan.last_step() && self.has_result)
+            || self.has_signal(step)
     }
 
-    /// Whether a worker has had any step of this run.
+    /// Whether a worker has had any step of this run, or its first wait has begun.
     pub(crate) fn has_begun(&self) -> bool {
-        self.step > 0 || self.tries > 0 || self.action == Action::Undo
+        self.step > 0 || self.tries > 0 || self.was_tried() || self.action == Action::Undo
+    }
+
+    /// Whether a worker has had the present step or undo.
+    fn was_tried(&self) -> bool {
+        (self.tries > 0 && self.wait_of(self.step).is_none())
+            || self.flow.as_ref().is_some_and(|flow| flow.was_released)
     }
 
     pub(crate) fn is_begun_saga(&self) -> bool {
@@ -368,10 +428,10 @@ impl Life {
     }
 
     /// Begins to undo a saga. A step that was ever tried may have happened, so it is undone too.
-    fn turn_back(&mut self, now: UnixMillis, mutants: Mutants) {
+    pub(super) fn turn_back(&mut self, now: UnixMillis, mutants: Mutants) {
         self.details.undo_reason =
             if self.is_cancelled { Some(CANCELLED.into()) } else { self.reason.clone() };
-        if self.tries > 0 && !mutants.has("skips_the_undo_of_a_failed_step") {
+        if self.was_tried() && !mutants.has("skips_the_undo_of_a_failed_step") {
             self.begin_step(now, self.step, Action::Undo);
         } else {
             self.undo_earlier_steps(now, mutants);
@@ -379,7 +439,7 @@ impl Life {
     }
 
     fn undo_earlier_steps(&mut self, now: UnixMillis, mutants: Mutants) {
-        match self.step.checked_sub(1) {
+        match (0..self.step).rfind(|earlier| self.wait_of(*earlier).is_none()) {
             Some(earlier) => self.begin_step(now, earlier, Action::Undo),
             None => self.end_run(now, State::Undone, mutants),
         }
@@ -387,6 +447,9 @@ impl Life {
 
     fn begin_step(&mut self, now: UnixMillis, step: u32, action: Action) {
         (self.step, self.action, self.tries) = (step, action, 0);
+        if let Some(flow) = &mut self.flow {
+            (flow.began, flow.was_released, flow.has_failed_for_long) = (now, false, false);
+        }
         self.enter(State::Waiting, now, 0);
     }
 
@@ -410,15 +473,17 @@ impl Life {
         }
     }
 
-    fn enter(&mut self, state: State, now: UnixMillis, for_ms: u64) {
+    pub(super) fn enter(&mut self, state: State, now: UnixMillis, for_ms: u64) {
         (self.state, self.changed_at, self.until) = (state, now, now.after(for_ms));
     }
 
     /// The pause after the present try.
     fn backoff_ms(&self) -> u64 {
         let doubled = 2_u64.saturating_pow(self.tries.saturating_sub(1));
-        let first = self.plan.backoff_ms;
-        first.saturating_mul(doubled).min(BACKOFF_MS_MAX.max(first))
+        // An undo that never gives up must slow down, or it would take all claims during an outage.
+        let first = self.plan.backoff_ms.max(self.is_endless_undo().into());
+        let longest = if self.is_endless_undo() { UNDO_BACKOFF_MS_MAX } else { BACKOFF_MS_MAX };
+        self.with_jitter(first.saturating_mul(doubled).min(longest.max(first)))
     }
 
     /// The shard's time was in the future at the last change. The pause or the lease begins again now.
@@ -426,6 +491,14 @@ impl Life {
         let length = self.until.0.saturating_sub(self.changed_at.0);
         self.enter(self.state, now, length);
         self.details.next_due = None;
+        if let Some(flow) = &mut self.flow {
+            flow.began = flow.began.min(now);
+        }
+        if let Some(Wait { end: Start::At(end), .. }) =
+            self.present_wait().filter(|_| self.tries > 0)
+        {
+            self.until = end.max(now);
+        }
         if self.state == State::Waiting && !self.has_begun() {
             self.due = match self.plan.schedule {
                 _ if self.runs == 0 && self.has_fixed_start => self.due,

@@ -3,6 +3,7 @@
 //! | file | what it has |
 //! |---|---|
 //! | `life.rs` | the life of one task, as a state machine |
+//! | `workflow.rs` | steps that wait or have rules of their own, and undos that never give up |
 //! | `history.rs` | the latest tries of a task |
 //! | `schedule.rs`, `cron.rs`, `zone.rs` | when the periods of a task begin |
 //! | `limits.rs` | how many claims a queue allows |
@@ -16,6 +17,7 @@ pub(crate) mod limits;
 pub(crate) mod records;
 mod replies;
 mod schedule;
+pub(crate) mod workflow;
 mod zone;
 
 use bytes::Bytes;
@@ -29,6 +31,7 @@ pub use cron::{Cron, CronError};
 pub use limits::{Limits, Rate, Setting};
 pub use replies::{Claimed, Contents, Info, QueueFigures};
 pub use schedule::Schedule;
+pub use workflow::{Awaited, SIGNAL_BYTES_MAX, STEP_QUEUES_MAX, StepRules, Wait, Workflow};
 pub use zone::Zone;
 
 /// The longest id of a task, in bytes.
@@ -51,6 +54,8 @@ pub const LISTED_MAX: u32 = 1000;
 pub const OVERDUE_MAX: usize = 10_000;
 /// The pause between two tries doubles up to this many milliseconds, unless the first pause is longer.
 pub const BACKOFF_MS_MAX: u64 = 3_600_000;
+/// The same for an undo that never gives up, so that a saga goes on soon after a long outage.
+pub const UNDO_BACKOFF_MS_MAX: u64 = 300_000;
 /// The last millisecond of the year 9999. No due time and no duration is higher.
 pub const TIME_MAX: u64 = 253_402_300_799_999;
 
@@ -119,7 +124,7 @@ pub enum Task {
         /// The task.
         id: Bytes,
     },
-    /// Gives a dead or stuck task all its tries again. Answers the new [`State`].
+    /// Gives a dead or stuck task all its tries again, or has an undo that has failed for long tried now. Answers the new [`State`].
     Retry {
         /// The key of the queue.
         key: Bytes,
@@ -210,6 +215,99 @@ pub enum Task {
         /// The key of the queue.
         key: Bytes,
     },
+    /// As [`Task::Put`], with a workflow.
+    Define {
+        /// The key of the queue.
+        key: Bytes,
+        /// Names the task in its queue.
+        id: Bytes,
+        /// The input of the workers.
+        payload: Bytes,
+        /// When it is first due.
+        start: Start,
+        /// How it is run.
+        plan: Plan,
+        /// The options.
+        options: Box<Options>,
+        /// The rest of the plan.
+        workflow: Workflow,
+    },
+    /// As [`Task::Claim`], for the steps of one [step queue](StepRules::queue).
+    ClaimStep {
+        /// The key of the queue.
+        key: Bytes,
+        /// After how many milliseconds the lease ends.
+        lease_ms: u32,
+        /// See [`Task::ClaimTentatively`].
+        is_tentative: bool,
+        /// The step queue.
+        queue: Bytes,
+    },
+    /// As [`Task::Await`], for such a claim.
+    AwaitStep {
+        /// The key of the queue.
+        key: Bytes,
+        /// The step queue.
+        queue: Bytes,
+    },
+    /// As [`Task::Fail`], and says when the next try is due.
+    Postpone {
+        /// The key of the queue.
+        key: Bytes,
+        /// The task.
+        id: Bytes,
+        /// The token of the claim.
+        token: u64,
+        /// When the next try is due, if one is left.
+        next: Start,
+        /// A text for operators.
+        reason: Bytes,
+    },
+    /// Ends a lease without using a try. Answers the new [`State`].
+    Release {
+        /// The key of the queue.
+        key: Bytes,
+        /// The task.
+        id: Bytes,
+        /// The token of the claim.
+        token: u64,
+        /// When the task is due again.
+        next: Start,
+    },
+    /// Gives a saga the signal that one of its steps waits for, or will. Answers 1, or 0 if that signal has come before.
+    Signal {
+        /// The key of the queue.
+        key: Bytes,
+        /// The saga.
+        id: Bytes,
+        /// The name of the step.
+        name: Bytes,
+        /// It becomes the result of the step.
+        data: Bytes,
+    },
+    /// As [`Task::Cancel`], but nothing more is undone.
+    GiveUp {
+        /// The key of the queue.
+        key: Bytes,
+        /// The task.
+        id: Bytes,
+    },
+    /// As [`Task::RetryAll`], for all tasks that [`Task::Retry`] takes.
+    RetryFailed {
+        /// The key of the queue.
+        key: Bytes,
+        /// The most tasks to change.
+        count: u32,
+    },
+    /// As [`Task::List`], for the sagas whose undo has failed for long and is still being tried.
+    ListFailing {
+        /// The key of the queue.
+        key: Bytes,
+        /// Where the previous page has ended.
+        after: Option<Rank>,
+        /// The most tasks to answer.
+        count: u32,
+    },
 }
 
 /// The options of [`Task::Put`].
@@ -223,7 +321,7 @@ pub struct Options {
     pub replaces: bool,
 }
 
-/// When a task is first due.
+/// When a task is due, or a wait ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// So many milliseconds after the command's time.
@@ -250,7 +348,7 @@ pub struct Plan {
 /// The state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// It waits for its time or for a worker, also between steps, tries and periods.
+    /// It waits for its time, a signal or a worker, also between steps, tries and periods.
     Waiting,
     /// A worker has its lease.
     Running,
@@ -327,6 +425,29 @@ pub enum TaskRefusal {
     /// Replacing or forgetting the task would abandon a lease, or a saga that has begun.
     #[error("the task is in progress")]
     InProgress,
+    /// No step of the task waits for a signal with this name.
+    #[error("the task takes no such signal")]
+    NoSuchSignal,
+    /// The wait for the signal has ended, or the saga will not reach it.
+    #[error("the signal comes too late")]
+    SignalTooLate,
+    /// The sagas of the queue would name more than [`STEP_QUEUES_MAX`] step queues.
+    #[error("the queue has too many step queues")]
+    TooManyStepQueues,
+}
+
+impl Start {
+    /// Its time, if a duration counts from `now`.
+    pub(crate) fn time_from(self, now: UnixMillis) -> UnixMillis {
+        match self {
+            Start::In(ms) => now.after(ms),
+            Start::At(time) => time,
+        }
+    }
+
+    pub(crate) fn is_valid(self) -> bool {
+        self.time_from(UnixMillis(0)).0 <= TIME_MAX
+    }
 }
 
 impl Default for Plan {
@@ -441,7 +562,30 @@ impl Task {
             | Task::Forget { key, .. }
             | Task::RetryAll { key, .. }
             | Task::Configure { key, .. }
+            | Task::Define { key, .. }
+            | Task::ClaimStep { key, .. }
+            | Task::AwaitStep { key, .. }
+            | Task::Postpone { key, .. }
+            | Task::Release { key, .. }
+            | Task::Signal { key, .. }
+            | Task::GiveUp { key, .. }
+            | Task::RetryFailed { key, .. }
+            | Task::ListFailing { key, .. }
             | Task::Figures { key } => key,
+        }
+    }
+
+    /// The form that it has below feature level 21, if it needs that level only for what it gets without asking.
+    pub(crate) fn earlier_form(&self) -> Option<Task> {
+        match self.clone() {
+            Task::RetryFailed { key, count } => Some(Task::RetryAll { key, count }),
+            Task::Define { key, id, payload, start, plan, options, workflow } => {
+                workflow.is_implied().then(|| match *options == Options::default() {
+                    true => Task::Add { key, id, payload, start, plan },
+                    false => Task::Put { key, id, payload, start, plan, options },
+                })
+            }
+            _ => None,
         }
     }
 
@@ -461,6 +605,11 @@ impl Task {
             | Task::Retry { id, .. }
             | Task::Put { id, .. }
             | Task::Forget { id, .. }
+            | Task::Define { id, .. }
+            | Task::Postpone { id, .. }
+            | Task::Release { id, .. }
+            | Task::Signal { id, .. }
+            | Task::GiveUp { id, .. }
             | Task::Info { id, .. } => Some(id),
             _ => None,
         }
@@ -487,6 +636,8 @@ impl Family for Task {
                 | Task::Count { .. }
                 | Task::List { .. }
                 | Task::Await { .. }
+                | Task::AwaitStep { .. }
+                | Task::ListFailing { .. }
                 | Task::Figures { .. }
         )
     }
@@ -496,6 +647,8 @@ impl Family for Task {
             self,
             Task::Claim { .. }
                 | Task::ClaimTentatively { .. }
+                | Task::ClaimStep { .. }
+                | Task::ListFailing { .. }
                 | Task::Info { .. }
                 | Task::List { .. }
         )
@@ -505,7 +658,7 @@ impl Family for Task {
     fn takes_room(&self) -> bool {
         match self {
             Task::Configure { settings, .. } => Limits::default().with(settings).restricts(),
-            _ => matches!(self, Task::Add { .. } | Task::Put { .. }),
+            _ => matches!(self, Task::Add { .. } | Task::Put { .. } | Task::Define { .. }),
         }
     }
 
@@ -520,7 +673,16 @@ impl Family for Task {
                 Task::Put { payload, plan, options, .. } => {
                     payload.len() + plan.bytes() + size_of_val(&options.zone.offsets[..])
                 }
-                Task::Done { result: text, .. } | Task::Fail { reason: text, .. } => text.len(),
+                Task::Define { payload, plan, options, workflow, .. } => {
+                    let queues: usize = workflow.steps.iter().map(|step| step.queue.len()).sum();
+                    payload.len() + plan.bytes() + size_of_val(&options.zone.offsets[..]) + queues
+                }
+                Task::Done { result: text, .. }
+                | Task::Fail { reason: text, .. }
+                | Task::Postpone { reason: text, .. }
+                | Task::ClaimStep { queue: text, .. }
+                | Task::AwaitStep { queue: text, .. } => text.len(),
+                Task::Signal { name, data, .. } => name.len() + data.len(),
                 _ => 0,
             }
     }

@@ -4,8 +4,9 @@ use bytes::Bytes;
 
 use super::history::Try;
 use super::life::Life;
-use super::{Action, Limits, State};
+use super::{Action, Awaited, Limits, State};
 use crate::command::UnixMillis;
+use crate::level::StoreLevel;
 use crate::reply::Reply;
 
 /// The reply to [`Task::Claim`](super::Task::Claim).
@@ -44,7 +45,7 @@ pub struct Info {
     pub tries: u32,
     /// See [`Claimed::due`].
     pub due: UnixMillis,
-    /// When a waiting task can be claimed, a lease ends, or a finished task is forgotten. None if it waits for an operator.
+    /// When a waiting task can be claimed, a wait or a lease ends, or a finished task is forgotten. None if it waits for an operator.
     pub until: Option<UnixMillis>,
     /// How many periods have ended.
     pub runs: u64,
@@ -80,14 +81,17 @@ pub struct QueueFigures {
     pub tries_done: u64,
     /// How many have failed, or have lost their leases.
     pub tries_failed: u64,
+    /// How many sagas have an undo that has failed for long, and is still being tried.
+    pub failing_undos: u64,
 }
 
 impl QueueFigures {
-    pub(crate) fn to_reply(&self) -> Reply {
+    pub(crate) fn to_reply(&self, rules: StoreLevel) -> Reply {
         let Limits { is_paused, concurrency, rate } = self.limits;
         let limits =
             [u32::from(is_paused), concurrency, rate.claims, rate.window_ms].map(u64::from);
-        let others = [self.delay_ms, self.tries_done, self.tries_failed];
+        let failing = (rules >= StoreLevel::Unbounded).then_some(self.failing_undos);
+        let others = [self.delay_ms, self.tries_done, self.tries_failed].into_iter().chain(failing);
         Reply::List(self.counts.into_iter().chain(limits).chain(others).map(integer).collect())
     }
 }
@@ -109,6 +113,19 @@ impl Life {
             fields.push(Reply::List(details.history.tries.iter().map(try_reply).collect()));
         }
         fields
+    }
+
+    /// The fields that follow those from feature level 21 on: what the step waits for, its step queue, and since when its undo
+    /// has been failing.
+    pub(crate) fn flow_replies(&self) -> [Reply; 3] {
+        let awaited = self.present_wait().map(|wait| match wait.awaited {
+            Awaited::Time => "time".into(),
+            Awaited::Signal | Awaited::OptionalSignal => "signal".into(),
+        });
+        let step_queue = Some(self.step_queue()).filter(|name| !name.is_empty());
+        let [awaited, step_queue] =
+            [awaited, step_queue].map(|it| it.map_or(Reply::Missing, Reply::Value));
+        [awaited, step_queue, self.failing_since().map_or(Reply::Missing, |time| integer(time.0))]
     }
 }
 

@@ -27,8 +27,13 @@ const SCORE: u8 = 11;
 const TASK_REFUSAL: u8 = 100;
 
 /// The refusals whose numbers do not follow those of [`REFUSALS`].
-const NUMBERED_REFUSALS: &[(u8, Refusal)] =
-    &[(59, Refusal::BeyondLength), (60, Refusal::TooLongToErase), (70, Refusal::ScriptMemory)];
+const NUMBERED_REFUSALS: &[(u8, Refusal)] = &[
+    (59, Refusal::BeyondLength),
+    (60, Refusal::TooLongToErase),
+    (70, Refusal::ScriptMemory),
+    (80, Refusal::Stream(StreamRefusal::OrderedGroup)),
+    (81, Refusal::Stream(StreamRefusal::MetadataTooLong)),
+];
 
 /// The number of a refusal is its place here, counted from 1.
 const REFUSALS: &[Refusal] = &[

@@ -36,6 +36,10 @@ variants!(Action, "action on a stream" {
     16 => Version { stream },
     17 => Streams { after, count },
     18 => Erase { stream, count },
+    19 => AppendWithMetadata { stream, expected, events, metadata },
+    20 => EventsWithMetadata { stream, from, count, is_reversed },
+    21 => AwaitEvent { stream, from },
+    22 => EraseForGood { stream, count },
     = 9 => Trim(trim),
 });
 
@@ -54,6 +58,7 @@ variants!(GroupAction, "action on a consumer group" {
     6 => AutoClaim { claim, from, count },
     7 => Consumers {},
     12 => GiveBack { ids, deliveries, undoes_delivery, is_forced },
+    13 => CreateOrdered { position, creates_stream },
     = 8 => Move(position),
     = 9 => AddConsumer(name),
     = 10 => RemoveConsumer(name),

@@ -81,6 +81,7 @@ const OPTIONS: &[(&str, Accepts)] = &[
     ("task-start", accepts::<task::Start>),
     ("task-schedule", accepts::<task::Schedule>),
     ("task-state", accepts::<task::State>),
+    ("task-wait", accepts::<task::Awaited>),
     ("task-action", accepts::<task::Action>),
     ("task-refusal", accepts::<task::TaskRefusal>),
     ("restore", |tag| is_known(decode(&[31, 3, 3, 0, 0, 0, tag]))),

@@ -8,10 +8,11 @@ use super::token::Reader;
 use crate::task::history::{Ending, History, Try};
 use crate::task::life::{Details, Life};
 use crate::task::limits::Limiter;
-use crate::task::records::{Exported, Head, Index, Management, Record};
+use crate::task::records::{Exported, FlowIndexes, Head, Index, Management, Record};
+use crate::task::workflow::Flow;
 use crate::task::{
-    Action, Cron, Limits, Options, Plan, Rank, Rate, Schedule, Setting, Start, State, Task,
-    TaskRefusal, Zone,
+    Action, Awaited, Cron, Limits, Options, Plan, Rank, Rate, Schedule, Setting, Start, State,
+    StepRules, Task, TaskRefusal, Wait, Workflow, Zone,
 };
 
 /// A record of a queue or of a feed.
@@ -61,6 +62,21 @@ variants!(Task, "kind of command on a task" {
     16 => RetryAll { key, count },
     17 => Configure { key, settings },
     18 => Figures { key },
+    19 => Define { key, id, payload, start, plan, options, workflow },
+    20 => ClaimStep { key, lease_ms, is_tentative, queue },
+    21 => AwaitStep { key, queue },
+    22 => Postpone { key, id, token, next, reason },
+    23 => Release { key, id, token, next },
+    24 => Signal { key, id, name, data },
+    25 => GiveUp { key, id },
+    26 => ListFailing { key, after, count },
+    27 => RetryFailed { key, count },
+});
+
+variants!(Awaited, "kind of wait" {
+    1 => Time {},
+    2 => Signal {},
+    3 => OptionalSignal {},
 });
 
 variants!(Setting, "setting of a queue" {
@@ -74,6 +90,7 @@ variants!(Ending, "ending of a try" {
     2 => Failed { checksum, is_final },
     3 => Expired {},
     4 => Cancelled {},
+    5 => Released {},
 });
 
 variants!(Start, "start of a task" {
@@ -111,6 +128,9 @@ variants!(TaskRefusal, "refusal of a command on a task" {
     7 => Overdue {},
     11 => Cancelling {},
     12 => InProgress {},
+    14 => NoSuchSignal {},
+    15 => SignalTooLate {},
+    16 => TooManyStepQueues {},
     = 8 => TryEnded(state),
     = 9 => NotCancellable(state),
     = 10 => NotRetriable(state),
@@ -131,11 +151,18 @@ fields!(Management { lanes, limiter, tries_done, tries_failed });
 fields!(Limiter { limits, slices });
 fields!(Limits { is_paused, concurrency, rate });
 fields!(Rate { claims, window_ms });
+fields!(Workflow { steps, jitter_percent, has_endless_undos });
+fields!(StepRules { tries, queue, wait });
+fields!(Wait { awaited, end });
+fields!(Flow { workflow, signals, began, was_released, has_failed_for_long });
+fields!(FlowIndexes { parked, failing, step_queues });
 
 /// Stands where a record from before feature level 19 has a flag, which is 0 or 1.
 const MANAGED: u8 = 2;
+/// Stands there too, behind the field of level 19, in a record that needs feature level 21.
+const HAS_FLOW: u8 = 3;
 
-/// As `fields!`, for a record that has one more field if it `is_managed`. The last field begins with a flag.
+/// As `fields!`, for a record that has one more field if it `is_managed`, and may have a `flow`. The last field begins with a flag.
 macro_rules! managed_fields {
     ($type:ident { $($field:ident),*; $managed:ident; $last:ident }) => {
         impl Field for $type {
@@ -145,6 +172,10 @@ macro_rules! managed_fields {
                     into.put_u8(MANAGED);
                     self.$managed.put(into);
                 }
+                if let Some(flow) = &self.flow {
+                    into.put_u8(HAS_FLOW);
+                    flow.put(into);
+                }
                 self.$last.put(into);
             }
 
@@ -152,7 +183,8 @@ macro_rules! managed_fields {
                 $(let $field = Field::take(reader)?;)*
                 let is_managed = reader.skip(MANAGED);
                 let $managed = if is_managed { Field::take(reader)? } else { Default::default() };
-                Ok($type { $($field,)* is_managed, $managed, $last: Field::take(reader)? })
+                let flow = (is_managed && reader.skip(HAS_FLOW)).then(|| Field::take(reader)).transpose()?;
+                Ok($type { $($field,)* is_managed, $managed, flow, $last: Field::take(reader)? })
             }
         }
     };

@@ -1,5 +1,8 @@
 //! Event logs: versions, repeats, and what keeps a log whole.
 
+mod erasure;
+mod ordered;
+
 use bytes::Bytes;
 use quorate_engine::AnyEngine;
 use quorate_redis::command::{Expiry, UnixMillis};
@@ -101,6 +104,24 @@ fn assert_is_the_log(store: &mut Store, key: &'static str) {
 
 fn restore(key: &'static str, payload: Bytes, existing: Existing) -> Dump {
     Dump::Restore { key: key.into(), payload, expiry: Expiry::Never, existing }
+}
+
+/// Replaces `log` by a copy of it, which is made in one of the two ways.
+fn move_log(store: &mut Store, is_dumped: bool) {
+    if is_dumped {
+        let payload = bytes(&apply(store, Dump::Whole { key: "log".into() }));
+        assert_eq!(apply(store, restore("{log}copy", payload, Existing::Replace)), Reply::Done);
+    } else {
+        apply(store, Command::Copy { from: "log".into(), to: "{log}copy".into(), replace: true });
+    }
+    apply(
+        store,
+        Command::Rename { from: "{log}copy".into(), to: "log".into(), only_if_missing: false },
+    );
+}
+
+fn erase(stream: &str, count: u64) -> Command {
+    on("log", Action::EraseForGood { stream: stream.to_owned().into(), count })
 }
 
 #[test]

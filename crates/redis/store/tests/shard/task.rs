@@ -3,6 +3,7 @@
 mod managed;
 mod random;
 mod transfer;
+mod workflows;
 
 use bytes::Bytes;
 use quorate_engine::{AnyEngine, View};
@@ -92,6 +93,20 @@ impl Shard {
                 return all;
             }
         }
+    }
+
+    /// The tasks among some ids, which must be all. Their descriptions, the lists and the counts agree.
+    fn tasks(&mut self, ids: impl Iterator<Item = Bytes>) -> Vec<Info> {
+        let tasks: Vec<_> = ids.filter_map(|id| self.info(id)).collect();
+        let counts = State::ALL.map(|state| {
+            let mut listed = self.list(state);
+            listed.sort_by_key(|info| info.id.clone());
+            let described = tasks.iter().filter(|info| info.state == state);
+            assert!(described.map(|it| Info { contents: None, ..it.clone() }).eq(listed.clone()));
+            Reply::Integer(listed.len() as i64)
+        });
+        assert_eq!(self.ask(Task::Count { key: KEY }), Reply::List(counts.into()));
+        tasks
     }
 
     /// Does each step that is due, and returns their actions and names.

@@ -14,8 +14,9 @@ export function tasksPage(place) {
   const { element, list, link, reopen } = panes("Choose a queue to see its tasks.", describe);
   const row = (queue, reply) => {
     if (reply instanceof Error) return [[link(queue), h("small", reply.message)], UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN];
-    const { waiting, running, done, dead, stuck, paused } = record(reply);
-    return [[link(queue), paused > 0 && badge("warning", "paused")], count(waiting), count(running), count(done), dead + stuck ? badge("bad", count(dead + stuck)) : "0"];
+    const { waiting, running, done, dead, stuck, paused, "failing-undos": failing = 0 } = record(reply);
+    const name = [link(queue), paused > 0 && badge("warning", "paused"), failing > 0 && badge("bad", `${count(failing)} undos keep failing`)];
+    return [name, count(waiting), count(running), count(done), dead + stuck ? badge("bad", count(dead + stuck)) : "0"];
   };
   const search = () => {
     const pattern = typed(parameter("find") ?? "");

@@ -26,12 +26,24 @@ fn on_group(key: &Bytes, group: &Bytes, action: GroupAction, teller: fn(Reply) -
 pub(crate) fn xgroup(request: &Request) -> Parsed {
     let action = match (request[1].to_ascii_lowercase().as_slice(), &request[2..]) {
         (b"create", [_, _, start, options @ ..]) => {
+            let (is_ordered, options) = match options {
+                [word, others @ ..] | [others @ .., word]
+                    if word.eq_ignore_ascii_case(b"ordered") =>
+                {
+                    (true, others)
+                }
+                options => (false, options),
+            };
             let (entries_read, creates_stream) = position_options(request, options, true)?;
             if options.len() > 3 {
                 return Err(wrong_options(request));
             }
             let id = (start != "$").then(|| id(start)).transpose()?;
-            GroupAction::Create { position: GroupPosition { id, entries_read }, creates_stream }
+            let position = GroupPosition { id, entries_read };
+            match is_ordered {
+                true => GroupAction::CreateOrdered { position, creates_stream },
+                false => GroupAction::Create { position, creates_stream },
+            }
         }
         (b"setid", [_, _, start, options @ ..]) => {
             let (entries_read, _) = position_options(request, options, false)?;

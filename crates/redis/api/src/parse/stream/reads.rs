@@ -62,7 +62,8 @@ pub(crate) fn keys_in<'a>(name: &str, request: &'a [Bytes]) -> &'a [Bytes] {
 /// If an attempt has found nothing, replaces each `$` and `+` by the id that it stood for, and returns true. So later attempts
 /// find all that was added meanwhile, whichever node leads by then.
 pub(in crate::parse) fn pin(command: &mut Command, told: &Value) -> bool {
-    let (Some(read), Value::Array(ids)) = (Stream::of(command), told) else { return false };
+    let read = Stream::of(command).filter(|it| !matches!(it, Stream::Entries { .. }));
+    let (Some(read), Value::Array(ids)) = (read, told) else { return false };
     // An attempt on only one of the keys comes after the ids are pinned.
     if let Stream::Read { streams, count } = read
         && streams.len() == ids.len()

@@ -1,7 +1,7 @@
 //! From payloads to values. A payload is read and checked whole before anything is written.
 
 use bytes::Bytes;
-use quorate_core::SortedSet;
+use quorate_core::{SortedMap, SortedSet};
 use quorate_rdb::read::Payload;
 use quorate_rdb::{self as rdb, Element};
 
@@ -20,8 +20,8 @@ use crate::score::Score;
 use crate::store::elements::Outcome;
 use crate::store::names::check_names;
 use crate::store::pages::WHOLE_BYTES_MAX;
-use crate::store::stream::{LOG_MARK_BYTES, is_mark_of_log};
-use crate::store::task::level_of_queue_field;
+use crate::store::stream::{LOG_MARK_BYTES, is_mark_of_log, is_new_in_logs};
+use crate::store::task::{is_field_of_limits, level_of_queue_field};
 use crate::store::{Found, Store};
 use crate::stream::StreamRefusal;
 
@@ -44,7 +44,7 @@ impl Command {
     pub fn restores_too_early(&self, level: StoreLevel) -> bool {
         let any = |commands: &[Command]| commands.iter().any(|it| it.restores_too_early(level));
         match self.unwrapped().1 {
-            _ if level >= StoreLevel::Managed => false,
+            _ if level >= StoreLevel::Unbounded => false,
             Command::Batch(commands)
             | Command::Transaction(commands)
             | Command::Guarded { commands, .. } => any(commands),
@@ -202,16 +202,27 @@ fn level_of_payload(encoded: &[u8]) -> Option<StoreLevel> {
         && encoded.windows(LOG_MARK_BYTES.len()).any(|bytes| bytes == LOG_MARK_BYTES);
     // A log without entries needs the level at which streams can be deleted.
     let (mut level, mut of_log) = (None, StoreLevel::Managed);
+    let (mut needs_latest, mut versions) = (false, SortedMap::new());
     if may_be_log || payload.kind() == rdb::Kind::Hash {
-        // An error ends the reading at the first element that is no entry of a stream.
+        // An error ends the reading at the first task of a queue, or at the first field of another hash.
         let _ = payload.elements_within(EXPANDED_BYTES_MAX, &mut |element| {
-            level = level_of_queue_field(&element).or(is_mark_of_log(&element).then_some(of_log));
+            if !may_be_log {
+                let of_field = level_of_queue_field(&element);
+                level = of_field.and(level.max(of_field));
+                return if is_field_of_limits(&element) {
+                    Ok(())
+                } else {
+                    Err(Refusal::Unsupported)
+                };
+            }
             if matches!(element, Element::Entry { .. }) {
                 of_log = StoreLevel::Packed;
-                Ok(())
-            } else {
-                Err(Refusal::Unsupported)
             }
+            needs_latest |= is_new_in_logs(&element, &mut versions);
+            if level.is_some() || is_mark_of_log(&element) {
+                level = Some(if needs_latest { StoreLevel::Unbounded } else { of_log });
+            }
+            Ok(())
         });
     }
     level

@@ -15,7 +15,7 @@ use crate::reply::Reply;
 use crate::store::Store;
 use crate::store::elements::{ExecuteError, Outcome};
 use crate::store::names::check_names;
-use crate::stream::{Claim, ClaimOptions, Id, Start};
+use crate::stream::{Claim, ClaimOptions, Id, Start, StreamRefusal};
 
 /// How many pending entries a search for idle ones looks at for each that it may claim.
 const LOOKS_PER_CLAIM: u64 = 10;
@@ -81,10 +81,18 @@ impl Store {
                 (None, None) => {}
                 (Some(stream), None) if has_entry(stream, *after)?.is_none() => {}
                 (Some(stream), Some(name)) => match self.load_group(stream, name)? {
-                    Some(group) if has_entry(stream, group.last_id)?.is_none() => {}
                     Some(group) => {
-                        let lag = Reply::Integer(stream.lag(&group).unwrap_or(1).max(1));
-                        return Ok(Reply::List(vec![Reply::Value(key.clone()), lag]));
+                        let order = group.order.unwrap_or_default();
+                        if order.ready == 0 && has_entry(stream, group.last_id)?.is_none() {
+                            continue;
+                        }
+                        let out_of_turn = order.held.saturating_sub(order.ready).cast_signed();
+                        let count =
+                            stream.lag(&group).unwrap_or(1).saturating_sub(out_of_turn).max(1);
+                        return Ok(Reply::List(vec![
+                            Reply::Value(key.clone()),
+                            Reply::Integer(count),
+                        ]));
                     }
                     None => return Ok(Reply::Done),
                 },
@@ -106,8 +114,12 @@ impl Store {
             budget.spend(key.len() + reader.group.len() + reader.consumer.len())?;
             let stream = self.look_stream(self.meta.now, key)?;
             let group = stream.map(|stream| self.load_group(&stream, reader.group)).transpose()?;
-            if group.flatten().is_none() {
-                return Ok(no_group(key, reader.group));
+            match group.flatten() {
+                None => return Ok(no_group(key, reader.group)),
+                Some(group) if group.order.is_some() && !reader.needs_ack => {
+                    return Err(StreamRefusal::OrderedGroup.into());
+                }
+                Some(_) => {}
             }
         }
         let mut budget = Budget::of_reply(self);
@@ -119,6 +131,9 @@ impl Store {
             let (entries, is_full) = match after {
                 Some(after) => {
                     self.deliver_again(&stream, &mut group, reader, (key, *after), &mut budget)?
+                }
+                None if group.record.order.is_some() => {
+                    self.deliver_in_order(&stream, &mut group, reader, key, &mut budget)?
                 }
                 None => self.deliver_new(&stream, &mut group, reader, key, &mut budget)?,
             };
@@ -340,7 +355,7 @@ impl Store {
     }
 
     /// Makes an entry pending at a consumer, which has been active then.
-    fn hand_over(
+    pub(super) fn hand_over(
         &mut self,
         stream: &State,
         group: &mut OpenGroup,
@@ -354,7 +369,7 @@ impl Store {
 
 /// Up to `count` entries as replies, and whether the budget has ended them early. They cost so many more bytes together, and
 /// so many more each.
-fn gather(
+pub(super) fn gather(
     entries: ById<'_>,
     count: u64,
     mut bytes_together: usize,
@@ -374,7 +389,7 @@ fn gather(
 }
 
 /// None if the budget has refused a reply.
-fn if_it_fits(outcome: Outcome) -> Result<Option<Reply>, EngineError> {
+pub(super) fn if_it_fits(outcome: Outcome) -> Result<Option<Reply>, EngineError> {
     match outcome {
         Ok(reply) => Ok(Some(reply)),
         Err(ExecuteError::Refused(_)) => Ok(None),

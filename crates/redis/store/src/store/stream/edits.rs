@@ -135,5 +135,11 @@ fn of_family(written: &[Bytes], family: u8) -> impl Iterator<Item = &Bytes> {
 fn creates_group(command: &Command) -> Option<bool> {
     let Command::Extended(command) = command else { return None };
     let Extended::Stream(command) = &**command else { return None };
-    Some(matches!(command, Stream::Group { action: GroupAction::Create { .. }, .. }))
+    Some(matches!(
+        command,
+        Stream::Group {
+            action: GroupAction::Create { .. } | GroupAction::CreateOrdered { .. },
+            ..
+        }
+    ))
 }

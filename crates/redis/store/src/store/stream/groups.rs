@@ -4,7 +4,8 @@ use bytes::Bytes;
 use quorate_core::SortedMap;
 use quorate_engine::EngineError;
 
-use super::records::{ConsumerRecord, GroupRecord, PendingRecord, State};
+use super::notes::NOTES;
+use super::records::{ConsumerRecord, GroupRecord, Order, PendingRecord, Role, State};
 use super::{ById, first_id, no_group, number_reply};
 use crate::command::UnixMillis;
 use crate::level::StoreLevel;
@@ -39,6 +40,7 @@ impl OpenGroup {
             consumers: 0,
             pending: 0,
             pending_from: Id::MAX,
+            order: None,
         };
         OpenGroup::new(name.clone(), record)
     }
@@ -59,7 +61,11 @@ impl Store {
         name: &Bytes,
         action: &GroupAction,
     ) -> Outcome {
-        let creates = matches!(action, GroupAction::Create { creates_stream: true, .. });
+        let creates = matches!(
+            action,
+            GroupAction::Create { creates_stream: true, .. }
+                | GroupAction::CreateOrdered { creates_stream: true, .. }
+        );
         let Some((open, mut stream)) = self.open_stream(key, creates)? else {
             return match action {
                 GroupAction::Acknowledge(_) => Ok(Reply::Integer(0)),
@@ -69,11 +75,26 @@ impl Store {
                 _ => Err(StreamRefusal::NoStream.into()),
             };
         };
+        let is_reserved = name == NOTES && self.rules() >= StoreLevel::Unbounded;
         let mut group = match (self.open_group(&stream, name)?, action) {
-            (None, GroupAction::Create { position, .. }) => {
+            (None, GroupAction::Create { position, .. }) if !is_reserved => {
                 OpenGroup::create(&mut stream, name, *position)
             }
-            (Some(_), GroupAction::Create { .. }) => return Err(StreamRefusal::GroupExists.into()),
+            (None, GroupAction::CreateOrdered { position, .. }) if !is_reserved => {
+                if stream.head.role != Role::Log && !stream.head.is_blank() {
+                    return Err(StreamRefusal::NotALog.into());
+                }
+                stream.head.role = Role::Log;
+                let mut group = OpenGroup::create(&mut stream, name, *position);
+                group.record.order = Some(Order::default());
+                group
+            }
+            (_, GroupAction::Create { .. } | GroupAction::CreateOrdered { .. }) => {
+                return Err(StreamRefusal::GroupExists.into());
+            }
+            (Some(group), action) if group.record.order.is_some() && action.breaks_order() => {
+                return Err(StreamRefusal::OrderedGroup.into());
+            }
             (None, GroupAction::Destroy | GroupAction::Acknowledge(_)) => {
                 return Ok(Reply::Integer(0));
             }
@@ -109,7 +130,7 @@ impl Store {
         action: &GroupAction,
     ) -> Outcome {
         match action {
-            GroupAction::Create { .. } => Ok(Reply::Done),
+            GroupAction::Create { .. } | GroupAction::CreateOrdered { .. } => Ok(Reply::Done),
             GroupAction::Destroy => Ok(Reply::Integer(1)),
             GroupAction::Move(position) => {
                 group.record.last_id = position.id.unwrap_or(stream.head.last_id);
@@ -127,7 +148,11 @@ impl Store {
             GroupAction::Acknowledge(ids) => {
                 let before = group.record.pending;
                 for id in ids {
+                    let pending = group.record.pending;
                     self.remove_pending(stream, group, *id)?;
+                    if group.record.order.is_some() && group.record.pending < pending {
+                        self.end_turn(stream, &mut group.record, *id)?;
+                    }
                 }
                 Ok(number_reply(before - group.record.pending))
             }
@@ -155,6 +180,9 @@ impl Store {
         let owned = self.pending_of(stream, &group.record, &consumer, Id::ZERO, Id::MAX);
         for id in owned.map(|record| record.map(|(id, _)| id)).collect::<Result<Vec<_>, _>>()? {
             self.remove_pending(stream, group, id)?;
+            if group.record.order.is_some() {
+                self.repeat_turn(stream, &mut group.record, id)?;
+            }
         }
         group.consumers.remove(name);
         group.record.consumers = group.record.consumers.saturating_sub(1);

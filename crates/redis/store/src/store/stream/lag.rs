@@ -7,14 +7,14 @@ use super::records::{GroupRecord, State};
 use crate::stream::Id;
 
 impl State {
-    /// The lag of a group, if it is known. A client that sets the counters can make it negative.
+    /// The lag of a group with its held events, if it is known. A client that sets the counters can make it negative.
     pub(super) fn lag(&self, group: &GroupRecord) -> Option<i64> {
         let added = self.head.entries_added;
         let read = match group.entries_read {
             Some(read) if added > 0 && self.is_whole_from(group.last_id) => read,
             _ => self.added_upto(group.last_id)?,
         };
-        Some(added.wrapping_sub(read) as i64)
+        Some(added.wrapping_sub(read).wrapping_add(group.order.map_or(0, |it| it.held)) as i64)
     }
 
     /// Moves a group on to the next entry.

@@ -10,9 +10,11 @@
 //! | `events.rs` | appends, reads and erases the events of an event log |
 //! | `groups.rs` | keeps groups, consumers and pending entries |
 //! | `delivery.rs` | gives entries to readers and consumers |
+//! | `ordered.rs` | gives the events of each stream to an ordered group one after the other |
 //! | `lag.rs` | counts how far a group has come |
 //! | `info.rs` | describes streams and groups |
 //! | `transfer.rs` | exports and imports whole streams |
+//! | `notes.rs` | exports and imports what an event log knows beside its entries |
 //! | `edits.rs` | describes changes for Redis replicas |
 
 mod delivery;
@@ -22,6 +24,8 @@ mod events;
 mod groups;
 mod info;
 mod lag;
+mod notes;
+mod ordered;
 mod parts;
 mod records;
 mod references;
@@ -40,6 +44,7 @@ use crate::command::{Kind, UnixMillis};
 use crate::reply::{Refusal, Reply};
 use crate::stream::{Action, GroupAction, Id, Stream, StreamRefusal};
 pub(super) use events::{LOG_MARK_BYTES, is_mark_of_log};
+pub(super) use notes::is_new_in_logs;
 pub(super) use records::{ENTRIES, decode_entry, id_in};
 use records::{Head, State};
 
@@ -114,13 +119,21 @@ impl Store {
     fn answer_on_stream(&self, now: UnixMillis, command: &Stream) -> Outcome {
         match command {
             Stream::Entries { key, action: Action::Events { stream, from, count } } => {
-                self.read_events(now, key, stream, *from, *count, false)
+                self.read_events(now, key, stream, (*from, *count, false), false)
             }
             Stream::Entries { key, action: Action::EventsBack { stream, from, count } } => {
-                self.read_events(now, key, stream, *from, *count, true)
+                self.read_events(now, key, stream, (*from, *count, true), false)
+            }
+            Stream::Entries {
+                key,
+                action: Action::EventsWithMetadata { stream, from, count, is_reversed },
+            } => self.read_events(now, key, stream, (*from, *count, *is_reversed), true),
+            Stream::Entries { key, action: Action::AwaitEvent { stream, from } } => {
+                let has_event = self.stream_tip(now, key, stream)?.version >= (*from).max(1);
+                Ok(if has_event { Reply::Done } else { Reply::Missing })
             }
             Stream::Entries { key, action: Action::Version { stream } } => {
-                self.stream_version(now, key, stream).map(number_reply)
+                Ok(number_reply(self.stream_tip(now, key, stream)?.version))
             }
             Stream::Entries { key, action: Action::Streams { after, count } } => {
                 self.list_event_streams(now, key, after, *count)
@@ -160,10 +173,17 @@ impl Store {
     fn carry_out_on_stream(&mut self, command: &Stream) -> Outcome {
         match command {
             Stream::Entries { key, action: Action::Append { stream, expected, events } } => {
-                self.append_events(key, stream, *expected, events)
+                self.append_events(key, stream, *expected, events, &[])
             }
+            Stream::Entries {
+                key,
+                action: Action::AppendWithMetadata { stream, expected, events, metadata },
+            } => self.append_events(key, stream, *expected, events, metadata),
             Stream::Entries { key, action: Action::Erase { stream, count } } => {
-                self.erase_events(key, stream, *count)
+                self.erase_events(key, stream, *count, false)
+            }
+            Stream::Entries { key, action: Action::EraseForGood { stream, count } } => {
+                self.erase_events(key, stream, *count, true)
             }
             Stream::Entries { key, action } => self.change_entries(key, action),
             Stream::Group { key, group, action } => {

@@ -6,6 +6,7 @@ use quorate_rdb::{self as rdb, Element};
 
 use super::Budget;
 use super::groups::OpenGroup;
+use super::notes::NOTES;
 use super::records::{Head, PendingRecord, Role, State, decode_entry, encode_entry};
 use crate::command::UnixMillis;
 use crate::reply::{Refusal, Reply};
@@ -67,6 +68,19 @@ impl Store {
                 }
             }
         }
+        let notes = self.notes_of(stream, &mut budget)?;
+        if !notes.is_empty() {
+            into.push(Element::Group {
+                name: NOTES.into(),
+                last_id: exported(Id::ZERO),
+                read: None,
+            });
+            into.extend(notes.into_iter().map(|name| Element::Consumer {
+                name,
+                seen_at: 0,
+                active_at: None,
+            }));
+        }
         Ok(())
     }
 
@@ -102,6 +116,11 @@ impl Store {
                         stream.elements.length,
                         self.rules(),
                     );
+                }
+                Element::Group { name, .. } if self.are_notes(&stream, name) => {
+                    for note in section[1..].iter().filter_map(Element::name) {
+                        self.import_note(&mut stream, note)?;
+                    }
                 }
                 Element::Group { name, last_id, read } => {
                     let position =

@@ -9,7 +9,10 @@
 //! | `m` | group's number, `c`, name | a [`ConsumerRecord`] |
 //! | `m` | group's number, `p`, id | a [`PendingRecord`] |
 //! | `m` | group's number, `o`, consumer's number, id | nothing: finds the pending entries of one consumer |
-//! | `l` | stream | of an event log (`events.rs`): the stream's last version |
+//! | `m` | group's number, `t`, hash of a stream | of an ordered group (`ordered.rs`): the position of the event that has the turn |
+//! | `m` | group's number, `r`, id | nothing: that event is ready to be delivered |
+//! | `l` | stream | of an event log (`events.rs`): the stream's [`Tip`] |
+//! | `x` | hash of a stream | its highest erased version, until it has a higher one |
 //! | `v` | stream behind its length in 2 bytes, version | the position of an event |
 //! | `k` | stream behind its length in 2 bytes, event's id | the same |
 //!
@@ -19,6 +22,7 @@ use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_engine::EngineError;
+use sha2::{Digest, Sha256};
 
 use crate::command::UnixMillis;
 use crate::level::StoreLevel;
@@ -35,6 +39,7 @@ pub(super) const MEMBERS: u8 = b'm';
 const LAST_VERSIONS: u8 = b'l';
 const VERSIONS: u8 = b'v';
 const EVENT_IDS: u8 = b'k';
+const ERASED: u8 = b'x';
 
 /// The most fields of an entry. With more, it might not fit into any reply.
 const FIELDS_MAX: usize = 1 << 19;
@@ -88,7 +93,30 @@ pub(super) struct GroupRecord {
     pub(super) pending: u64,
     /// No lower id is pending. A search that begins here does not pass what the engine still has of acknowledged entries.
     pub(super) pending_from: Id,
+    /// None unless the group is ordered. It ends the record.
+    pub(super) order: Option<Order>,
 }
+
+/// What an ordered group has passed over.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Order {
+    /// How many events up to its last id it has yet to deliver.
+    pub(super) held: u64,
+    /// How many of those have their turn.
+    pub(super) ready: u64,
+    /// No lower id is ready.
+    pub(super) ready_from: Id,
+}
+
+/// Where a stream of events stands. The number of its events is stored only if some versions are left out.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Tip {
+    pub(super) version: u64,
+    pub(super) events: u64,
+}
+
+/// Stands for the name of a stream of events where that must not outlast an erasure.
+pub(super) type NameHash = [u8; 16];
 
 /// A consumer.
 pub(super) struct ConsumerRecord {
@@ -147,6 +175,27 @@ impl State {
     pub(super) fn owned_key(&self, group: &GroupRecord, consumer: u64, id: Id) -> Bytes {
         let number = group.number.to_be_bytes();
         self.elements.key(MEMBERS, &[&number, b"o", &consumer.to_be_bytes(), &id.to_be_bytes()])
+    }
+
+    pub(super) fn turn_key(&self, group: &GroupRecord, stream: &[u8]) -> Bytes {
+        self.member_key(group, b't', &hash_of(stream))
+    }
+
+    pub(super) fn turns(&self, group: &GroupRecord) -> Bounds {
+        let [first, end] = [b't', b't' + 1].map(|kind| self.member_key(group, kind, &[]));
+        (Bound::Included(first), Bound::Excluded(end))
+    }
+
+    pub(super) fn ready_key(&self, group: &GroupRecord, id: Id) -> Bytes {
+        self.member_key(group, b'r', &id.to_be_bytes())
+    }
+
+    pub(super) fn erased_key(&self, stream: NameHash) -> Bytes {
+        self.elements.key(ERASED, &[&stream])
+    }
+
+    pub(super) fn erased(&self) -> Bounds {
+        self.elements.family(ERASED)
     }
 
     pub(super) fn last_version_key(&self, stream: &[u8]) -> Bytes {
@@ -215,15 +264,44 @@ impl GroupRecord {
     pub(super) fn encode(&self) -> Bytes {
         let read = self.entries_read.unwrap_or(NONE);
         let numbers = [self.number, read, self.consumers, self.pending];
-        encode(&[self.last_id, self.pending_from], &numbers, &[])
+        let order = self.order.map(|it| encode(&[it.ready_from], &[it.held, it.ready], &[]));
+        encode(&[self.last_id, self.pending_from], &numbers, &order.unwrap_or_default())
     }
 
     pub(super) fn decode(mut record: Bytes) -> Result<Self, EngineError> {
         let [last_id, pending_from] = take_ids(&mut record)?;
         let [number, read, consumers, pending] = take_numbers(&mut record)?;
         let entries_read = (read != NONE).then_some(read);
-        Ok(GroupRecord { number, last_id, entries_read, consumers, pending, pending_from })
+        let mut order = None;
+        if !record.is_empty() {
+            let ([ready_from], [held, ready]) =
+                (take_ids(&mut record)?, take_numbers(&mut record)?);
+            order = Some(Order { held, ready, ready_from });
+        }
+        Ok(GroupRecord { number, last_id, entries_read, consumers, pending, pending_from, order })
     }
+}
+
+impl Tip {
+    pub(super) fn encode(self) -> Bytes {
+        let has_gaps = self.events != self.version;
+        encode(&[], &[self.version, self.events][..1 + usize::from(has_gaps)], &[])
+    }
+
+    pub(super) fn decode(mut record: Bytes) -> Result<Self, EngineError> {
+        let [version] = take_numbers(&mut record)?;
+        let [events] = if record.is_empty() { [version] } else { take_numbers(&mut record)? };
+        Ok(Tip { version, events })
+    }
+}
+
+pub(super) fn hash_of(stream: &[u8]) -> NameHash {
+    let hash = Sha256::digest(stream);
+    std::array::from_fn(|at| hash[at])
+}
+
+pub(super) fn encode_id(id: Id) -> Bytes {
+    Bytes::copy_from_slice(&id.to_be_bytes())
 }
 
 impl ConsumerRecord {

@@ -6,8 +6,9 @@ use quorate_core::SortedSet;
 use super::Budget;
 use super::events::LOG_MARK;
 use super::groups::OpenGroup;
+use super::notes::NOTES;
 use super::records::{GroupRecord, Head, PendingRecord, State, encode_entry};
-use crate::command::Kind;
+use crate::command::{Kind, UnixMillis};
 use crate::level::StoreLevel;
 use crate::reply::Refusal;
 use crate::slot::Slot;
@@ -34,6 +35,17 @@ impl Store {
             let consumers = self.export_consumers(&stream, &group, &mut budget)?;
             let GroupRecord { last_id: last_delivered_id, entries_read, .. } = group;
             groups.push(Group { name, last_delivered_id, entries_read, consumers });
+        }
+        let note =
+            |name| Consumer { name, seen_at: UnixMillis(0), active_at: None, pending: Vec::new() };
+        let consumers = Vec::from_iter(self.notes_of(&stream, &mut budget)?.into_iter().map(note));
+        if !consumers.is_empty() {
+            groups.push(Group {
+                name: NOTES.into(),
+                last_delivered_id: Id::ZERO,
+                entries_read: None,
+                consumers,
+            });
         }
         let Head { last_id, entries_added, .. } = stream.head;
         let max_deleted_id = stream.head.exported_deleted_id();
@@ -83,17 +95,23 @@ impl Store {
             }
             self.append_entry(&mut stream, entry.id, record)?;
         }
+        let Contents { last_id, max_deleted_id, entries_added, .. } = *contents;
+        stream.head = Head { last_id, entries_added, ..stream.head };
+        stream.head.import_deleted_id(max_deleted_id, stream.elements.length, self.rules());
         for group in &contents.groups {
             self.import_group(&mut stream, group)?;
         }
-        let Contents { last_id, max_deleted_id, entries_added, .. } = *contents;
-        let mut head = Head { last_id, entries_added, ..stream.head };
-        head.import_deleted_id(max_deleted_id, stream.elements.length, self.rules());
-        self.pending.set(State::head_key(&stream.elements), Some(head.encode()));
+        self.pending.set(State::head_key(&stream.elements), Some(stream.head.encode()));
         Ok(stream.elements)
     }
 
     fn import_group(&mut self, stream: &mut State, group: &Group) -> Outcome<()> {
+        if self.are_notes(stream, &group.name) {
+            return Ok(group
+                .consumers
+                .iter()
+                .try_for_each(|note| self.import_note(stream, &note.name))?);
+        }
         let position =
             GroupPosition { id: Some(group.last_delivered_id), entries_read: group.entries_read };
         let mut open = OpenGroup::create(stream, &group.name, position);

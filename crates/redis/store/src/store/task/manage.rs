@@ -1,4 +1,4 @@
-//! Replaces and forgets tasks, retries all dead ones, and sets the limits of a queue.
+//! Replaces and forgets tasks, retries all that have failed, and sets the limits of a queue.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use crate::reply::Reply;
 use crate::store::Store;
 use crate::store::elements::Outcome;
 use crate::task::life::Life;
-use crate::task::records::{NEVER, Record};
+use crate::task::records::{NEVER, Record, Section};
 use crate::task::{LISTED_MAX, Setting, Start, State, Task, TaskRefusal};
 
 impl Store {
@@ -21,9 +21,9 @@ impl Store {
         start: Start,
         new: Life,
     ) -> Outcome<()> {
-        let (now, before, payload_key) = (self.meta.now, task.entry(), queue.payload_key(id));
+        let (now, before, payload_key) = (self.meta.now, task.listing(), queue.payload_key(id));
         self.advance_task(now, queue, &mut task.life);
-        let has_other_steps = task.life.plan.steps != new.plan.steps;
+        let has_other_steps = !task.life.has_steps_of(&new);
         // An undo must get the payload that its step had.
         if (has_other_steps && task.life.has_begun())
             || (task.life.is_begun_saga() && self.load_text(&payload_key)? != *payload)
@@ -50,7 +50,7 @@ impl Store {
         id: &[u8],
         task: &mut Record,
     ) -> Result<(), TaskRefusal> {
-        let before = task.entry();
+        let before = task.listing();
         self.advance_task(self.meta.now, queue, &mut task.life);
         if task.life.is_in_progress() {
             return Err(TaskRefusal::InProgress);
@@ -72,30 +72,38 @@ impl Store {
     }
 
     /// See [`Task::RetryAll`].
-    pub(super) fn retry_dead_tasks(&mut self, command: &Task, count: u32) -> Outcome {
+    pub(super) fn retry_tasks(
+        &mut self,
+        command: &Task,
+        sections: &[Section],
+        count: u32,
+    ) -> Outcome {
         let reply =
             |counts: [u64; 2]| Reply::List(counts.map(|it| Reply::Integer(it as i64)).into());
         let Some(mut open) = self.open_queue_for(command)? else { return Ok(reply([0, 0])) };
         let (now, queue) = (self.meta.now, &mut open.queue);
-        self.sweep_state(queue, State::Running, LISTED_MAX as usize)?;
-        let dead: Vec<_> = self
-            .due_entries(NEVER, queue, State::Dead.into())
-            .take(count.min(LISTED_MAX) as usize)
-            .collect::<Result<_, _>>()?;
-        for (rank, id) in &dead {
-            let mut task = self.indexed_task(queue, id)?;
-            let before = task.entry();
-            self.advance_task(now, queue, &mut task.life);
-            task.life.retry(now)?;
-            queue.head.index_mut(State::Dead.into()).floor = *rank;
-            self.save_task(queue, id, Some(before), &task);
+        self.sweep_section(queue, State::Running.into(), LISTED_MAX as usize)?;
+        let mut retried = 0;
+        for section in sections {
+            let entries = self.due_entries(NEVER, queue, *section);
+            let entries: Vec<_> =
+                entries.take(count.min(LISTED_MAX) as usize - retried).collect::<Result<_, _>>()?;
+            for (rank, id) in &entries {
+                let mut task = self.indexed_task(queue, id)?;
+                let before = task.listing();
+                self.advance_task(now, queue, &mut task.life);
+                task.life.retry(now)?;
+                queue.head.index_mut(*section).floor = *rank;
+                self.save_task(queue, id, Some(before), &task);
+            }
+            retried += entries.len();
         }
-        let counts = [dead.len() as u64, queue.head.count(State::Dead)];
-        match dead.is_empty() {
-            true => self.close_swept(command.key(), open)?,
-            false => self.close_queue(command.key(), open)?,
+        let left = sections.iter().map(|section| queue.head.index(*section).count).sum();
+        match retried {
+            0 => self.close_swept(command.key(), open)?,
+            _ => self.close_queue(command.key(), open)?,
         }
-        Ok(reply(counts))
+        Ok(reply([retried as u64, left]))
     }
 
     /// See [`Task::Configure`].

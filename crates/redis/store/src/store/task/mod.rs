@@ -4,7 +4,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `manage.rs` | replaces and forgets tasks, retries all dead ones, and sets limits |
+//! | `manage.rs` | replaces and forgets tasks, retries all that have failed, and sets limits |
 //! | `queue.rs` | reads and writes the records of a queue |
 //! | `reads.rs` | describes, counts and lists tasks |
 //! | `sweeps.rs` | stores what time has done, and finds the queues that need that |
@@ -24,21 +24,26 @@ use super::elements::{ExecuteError, Outcome};
 use crate::reply::{Refusal, Reply};
 use crate::task::history::Ending;
 use crate::task::life::Life;
-use crate::task::records::{NEVER, Record};
+use crate::task::records::{NEVER, Record, Section, number_of_step_queue};
+use crate::task::workflow::Flow;
 use crate::task::{
     Action, Claimed, ID_BYTES_MAX, Options, PAYLOAD_BYTES_MAX, PRIORITY_MAX, Plan,
-    REASON_BYTES_MAX, RESULTS_BYTES_MAX, Rank, Start, State, Task, TaskRefusal,
+    REASON_BYTES_MAX, RESULTS_BYTES_MAX, Rank, SIGNAL_BYTES_MAX, STEP_BYTES_MAX, Start, State,
+    Task, TaskRefusal,
 };
 use queue::{Entry, Queue};
 pub(super) use queue::{RECORDS_OF_A_TASK, TASKS};
 pub(super) use sweeps::Sweeps;
-pub(super) use transfer::level_of_queue_field;
+pub(super) use transfer::{is_field_of_limits, level_of_queue_field};
 
 /// How many forgotten tasks of each state an addition removes. So they go at least as fast as they come.
 const REMOVED_BY_AN_ADDITION: usize = 2;
-/// How many ended leases a claim stores at a time, and how often it does while it finds no task that is due.
+/// How many ended leases or waits a claim stores at a time, and how often it does while it finds no task that is due.
 const ENDED_BY_A_CLAIM: usize = 16;
 const ROUNDS_OF_A_CLAIM: usize = 64;
+
+/// Changes one stored task.
+type Change<'a> = &'a mut dyn FnMut(&mut Store, &Queue, &mut Record) -> Result<(), TaskRefusal>;
 
 impl From<TaskRefusal> for ExecuteError {
     fn from(refusal: TaskRefusal) -> Self {
@@ -56,40 +61,73 @@ impl Store {
             Task::Add { id, payload, start, plan, .. } => {
                 self.add_task(command, id, payload, *start, plan, &Options::default())
             }
-            Task::Put { id, payload, start, plan, options, .. } => {
+            Task::Put { id, payload, start, plan, options, .. }
+            | Task::Define { id, payload, start, plan, options, .. } => {
                 self.add_task(command, id, payload, *start, plan, options)
             }
-            Task::Claim { lease_ms, .. } => self.claim_task(command, *lease_ms, false),
-            Task::ClaimTentatively { lease_ms, .. } => self.claim_task(command, *lease_ms, true),
-            Task::Extend { key, id, token, lease_ms } => {
-                self.on_task(key, id, TaskRefusal::TaskGone, |_, _, task| {
+            Task::Claim { lease_ms, .. } => self.claim_task(command, *lease_ms, false, b""),
+            Task::ClaimTentatively { lease_ms, .. } => {
+                self.claim_task(command, *lease_ms, true, b"")
+            }
+            Task::ClaimStep { lease_ms, is_tentative, queue, .. } => {
+                self.claim_task(command, *lease_ms, *is_tentative, queue)
+            }
+            Task::Extend { id, token, lease_ms, .. } => {
+                self.on_task(command, id, TaskRefusal::TaskGone, &mut |_, _, task| {
                     task.life.check(*token, mutants)?;
                     task.life.extend(now, *lease_ms)
                 })?;
                 Ok(Reply::Done)
             }
-            Task::Done { key, id, token, result } => {
+            Task::Done { id, token, result, .. } => {
                 let ending = Ending::Done { checksum: crc32c::crc32c(result) };
-                self.report_try(key, id, *token, ending, result)
+                self.report_try(command, id, *token, ending, result, None)
             }
-            Task::Fail { key, id, token, is_final, reason } => {
+            Task::Fail { id, token, is_final, reason, .. } => {
                 let ending =
                     Ending::Failed { checksum: crc32c::crc32c(reason), is_final: *is_final };
-                self.report_try(key, id, *token, ending, reason)
+                self.report_try(command, id, *token, ending, reason, None)
             }
-            Task::Cancel { key, id } => self
-                .on_task(key, id, TaskRefusal::NoTask, |_, _, task| task.life.cancel(now, mutants)),
-            Task::Retry { key, id } => {
-                self.on_task(key, id, TaskRefusal::NoTask, |_, _, task| task.life.retry(now))
+            Task::Postpone { id, token, next, reason, .. } => {
+                let ending = Ending::Failed { checksum: crc32c::crc32c(reason), is_final: false };
+                self.report_try(command, id, *token, ending, reason, Some(*next))
+            }
+            Task::Release { id, token, next, .. } => {
+                self.report_try(command, id, *token, Ending::Released, &Bytes::new(), Some(*next))
+            }
+            Task::Signal { id, name, data, .. } => self.signal_task(command, id, name, data),
+            Task::Cancel { id, .. } => {
+                self.on_task(command, id, TaskRefusal::NoTask, &mut |_, _, task| {
+                    task.life.cancel(now, mutants)
+                })
+            }
+            Task::GiveUp { id, .. } => {
+                self.on_task(command, id, TaskRefusal::NoTask, &mut |_, _, task| {
+                    task.life.give_up(now, mutants)
+                })
+            }
+            Task::Retry { id, .. } => {
+                self.on_task(command, id, TaskRefusal::NoTask, &mut |_, _, task| {
+                    task.life.retry(now)
+                })
             }
             Task::Forget { id, .. } => self.forget_task(command, id),
-            Task::RetryAll { count, .. } => self.retry_dead_tasks(command, *count),
+            Task::RetryAll { count, .. } => {
+                self.retry_tasks(command, &[State::Dead.into()], *count)
+            }
+            Task::RetryFailed { count, .. } => self.retry_tasks(
+                command,
+                &[State::Dead.into(), State::Stuck.into(), Section::FAILING],
+                *count,
+            ),
             Task::Configure { settings, .. } => self.configure_queue(command, settings),
             Task::Sweep { key, limit } => self.sweep_queue(key, *limit),
             Task::Info { .. }
             | Task::Count { .. }
             | Task::List { .. }
             | Task::Await { .. }
+            | Task::AwaitStep { .. }
+            | Task::ListFailing { .. }
             | Task::Figures { .. } => Err(Refusal::Unsupported.into()),
         }
     }
@@ -109,6 +147,12 @@ impl Store {
         let mut open = self.open_queue_for(command)?.ok_or(Refusal::NoSuchKey)?;
         let queue = &mut open.queue;
         life.is_managed = queue.head.is_managed;
+        if let Task::Define { workflow, .. } = command {
+            life.flow = Some(Flow { workflow: workflow.clone(), ..Flow::beginning(now) });
+            // The first step may wait.
+            life.advance_to(now, self.mutants);
+        }
+        queue.head.add_step_queues(&life)?;
         if let Some(mut known) = self.load_task(queue, id)? {
             if options.replaces && known.life.is_periodic() && life.is_periodic() {
                 self.reschedule_task(queue, id, known, payload, start, life)?;
@@ -127,17 +171,23 @@ impl Store {
         self.save_text(queue.payload_key(id), payload);
         self.save_task(queue, id, None, &task);
         for state in State::ALL.into_iter().filter(|state| state.is_finished()) {
-            self.sweep_state(queue, state, REMOVED_BY_AN_ADDITION)?;
+            self.sweep_section(queue, state.into(), REMOVED_BY_AN_ADDITION)?;
         }
         self.close_queue(key, open)?;
         Ok(Reply::Integer(1))
     }
 
-    fn claim_task(&mut self, command: &Task, lease_ms: u32, is_tentative: bool) -> Outcome {
+    fn claim_task(
+        &mut self,
+        command: &Task,
+        lease_ms: u32,
+        is_tentative: bool,
+        step_queue: &[u8],
+    ) -> Outcome {
         let Some(mut open) = self.open_queue_for(command)? else { return Ok(Reply::Missing) };
         let (now, key, queue) = (self.meta.now, command.key(), &mut open.queue);
         let head = queue.head.clone();
-        let Some((_, id)) = self.next_due_task(queue)? else {
+        let Some((_, id)) = self.next_due_task(queue, number_of_step_queue(step_queue))? else {
             let is_unlisted = head.is_managed && queue.elements.sweep_at == NEVER;
             if queue.head != head || head.rewinding_from.is_some() || is_unlisted {
                 self.close_swept(key, open)?;
@@ -145,7 +195,7 @@ impl Store {
             return Ok(Reply::Missing);
         };
         let mut task = self.indexed_task(queue, &id)?;
-        let before = task.entry();
+        let before = task.listing();
         let token = match task.life.token {
             last if last > 0 && self.mutants.has("reuses_tokens") => last,
             _ => self.next_token().max(queue.head.last_token + 1),
@@ -169,14 +219,19 @@ impl Store {
         Ok(claimed.into_reply())
     }
 
-    /// The task to claim, if the limits allow one. Leases that have ended compete too, so they are stored first.
-    fn next_due_task(&mut self, queue: &mut Queue) -> Result<Option<Entry>, EngineError> {
+    /// The task to claim, if the limits allow one. Leases and waits that have ended compete too, so they are stored first.
+    fn next_due_task(
+        &mut self,
+        queue: &mut Queue,
+        step_queue: u64,
+    ) -> Result<Option<Entry>, EngineError> {
         let now = self.meta.now;
         for _ in 0..ROUNDS_OF_A_CLAIM {
-            let ended = self.sweep_state(queue, State::Running, ENDED_BY_A_CLAIM)?;
+            let ended = self.sweep_section(queue, State::Running.into(), ENDED_BY_A_CLAIM)?;
+            let ended = ended.max(self.sweep_section(queue, Section::PARKED, ENDED_BY_A_CLAIM)?);
             let leases = queue.head.count(State::Running);
             if queue.head.management.limiter.room(now, leases, self.mutants) > 0
-                && let Some(first) = self.first_due_task(queue)?
+                && let Some(first) = self.first_due_task(queue, step_queue)?
             {
                 return Ok(Some(first));
             }
@@ -191,13 +246,19 @@ impl Store {
     }
 
     /// The task that has been due for longest, in the highest lane that has one.
-    fn first_due_task(&self, queue: &mut Queue) -> Result<Option<Entry>, EngineError> {
-        let (now, mut lanes) = (self.meta.now, queue.head.sections(State::Waiting));
+    fn first_due_task(
+        &self,
+        queue: &mut Queue,
+        step_queue: u64,
+    ) -> Result<Option<Entry>, EngineError> {
+        let (now, mut lanes) = (self.meta.now, queue.head.lanes(step_queue));
         let begun = lanes.partition_point(|it| it.lane > PRIORITY_MAX);
         if self.mutants.has("begins_new_sagas_first") {
             lanes.rotate_left(begun);
         } else if self.mutants.has("inverts_priorities") {
             lanes[begun..].reverse();
+        } else if self.mutants.has("mixes_step_queues") && step_queue != 0 {
+            lanes.extend(queue.head.lanes(0));
         }
         for lane in lanes {
             let first = self.due_entries(now, queue, lane).next().transpose()?;
@@ -213,16 +274,17 @@ impl Store {
         Ok(None)
     }
 
-    /// Ends a try as its worker reports. `text` is the result or the reason.
+    /// Ends a try as its worker reports. `text` is the result or the reason, and `next` the time of the next try.
     fn report_try(
         &mut self,
-        key: &Bytes,
+        command: &Task,
         id: &Bytes,
         token: u64,
         ending: Ending,
         text: &Bytes,
+        next: Option<Start>,
     ) -> Outcome {
-        self.on_task(key, id, TaskRefusal::TaskGone, |store, queue, task| {
+        self.on_task(command, id, TaskRefusal::TaskGone, &mut |store, queue, task| {
             if let Err(stale) = task.life.check(token, store.mutants) {
                 let first =
                     task.life.details.history.of_token(token).filter(|it| it.ending == ending);
@@ -235,26 +297,42 @@ impl Store {
                 _ => text.clone(),
             };
             task.life.end_try(store.meta.now, ending, reason, store.mutants);
+            if let Some(next) = next {
+                task.life.postpone(store.meta.now, next);
+            }
             Ok(())
         })
+    }
+
+    /// See [`Task::Signal`].
+    fn signal_task(&mut self, command: &Task, id: &Bytes, name: &[u8], data: &Bytes) -> Outcome {
+        let mut is_new = false;
+        self.on_task(command, id, TaskRefusal::NoTask, &mut |store, queue, task| {
+            if let Some(step) = task.life.signal(store.meta.now, name, store.mutants)? {
+                store.save_text(queue.result_key(id, step), data);
+                is_new = true;
+            }
+            Ok(())
+        })?;
+        Ok(Reply::Integer(is_new.into()))
     }
 
     /// Changes a task, and answers its new state. `change` writes nothing if it refuses.
     fn on_task(
         &mut self,
-        key: &Bytes,
+        command: &Task,
         id: &Bytes,
         missing: TaskRefusal,
-        change: impl FnOnce(&mut Self, &Queue, &mut Record) -> Result<(), TaskRefusal>,
+        change: Change<'_>,
     ) -> Outcome {
-        let mut open = self.open_queue(key, false)?.ok_or(missing)?;
+        let mut open = self.open_queue_for(command)?.ok_or(missing)?;
         let task = self.load_task(&open.queue, id)?;
         let mut task = task.filter(|it| !it.life.is_forgotten(self.meta.now)).ok_or(missing)?;
-        let before = task.entry();
+        let before = task.listing();
         self.advance_task(self.meta.now, &open.queue, &mut task.life);
         change(self, &open.queue, &mut task)?;
         self.update_task(&mut open.queue, id, before, &task);
-        self.close_queue(key, open)?;
+        self.close_queue(command.key(), open)?;
         Ok(task.life.state.to_reply())
     }
 
@@ -269,7 +347,8 @@ impl Store {
         if task.life.action == Action::Undo {
             return Ok(());
         }
-        let earlier = if task.life.step == 0 { 0 } else { task.result_bytes };
+        let earlier =
+            if task.life.step == task.life.first_worked_step() { 0 } else { task.result_bytes };
         task.result_bytes = earlier + result.len() as u64;
         if task.result_bytes > RESULTS_BYTES_MAX {
             return Err(TaskRefusal::ResultsTooLong);
@@ -291,7 +370,9 @@ fn is_within_limits(command: &Task) -> bool {
             Task::Add { payload, plan, .. } => {
                 payload.len() <= PAYLOAD_BYTES_MAX && plan.is_valid()
             }
-            Task::Put { payload, plan, options, .. } => {
+            Task::Define { plan, workflow, .. } if !workflow.is_valid(plan) => false,
+            Task::Put { payload, plan, options, .. }
+            | Task::Define { payload, plan, options, .. } => {
                 payload.len() <= PAYLOAD_BYTES_MAX
                     && plan.is_valid()
                     && options.priority <= PRIORITY_MAX
@@ -299,6 +380,14 @@ fn is_within_limits(command: &Task) -> bool {
             }
             Task::Done { result, .. } => result.len() <= PAYLOAD_BYTES_MAX,
             Task::Fail { reason, .. } => reason.len() <= REASON_BYTES_MAX,
+            Task::Postpone { next, reason, .. } => {
+                next.is_valid() && reason.len() <= REASON_BYTES_MAX
+            }
+            Task::Release { next, .. } => next.is_valid(),
+            Task::Signal { data, .. } => data.len() <= SIGNAL_BYTES_MAX,
+            Task::ClaimStep { queue, .. } | Task::AwaitStep { queue, .. } => {
+                queue.len() <= STEP_BYTES_MAX
+            }
             _ => true,
         }
 }

@@ -3,9 +3,9 @@
 //! | family | key | value |
 //! |---|---|---|
 //! | `h` | | the [`Head`] |
-//! | `i` | section, time, number, id | nothing: this is the index |
+//! | `i` | section, time, number, id | nothing: this is the index. A step queue's section has its number too. |
 //! | `p` | id | the payload, unless it is empty |
-//! | `r` | step, id | the result of a step, unless it is empty |
+//! | `r` | step, id | the result of a step or the data of its signal, unless that is empty |
 //! | `t` | id | the task's [`Record`] |
 
 use std::ops::Bound;
@@ -25,7 +25,7 @@ use crate::store::value::Value;
 use crate::store::{Found, Store};
 use crate::task::history::Ending;
 use crate::task::life::{AHEAD_MS_MAX, Life};
-use crate::task::records::{Head, NEVER, Record, Section};
+use crate::task::records::{Head, Listing, NEVER, Record, Section};
 use crate::task::{Rank, State, Task};
 use crate::wire::Stored;
 
@@ -37,8 +37,17 @@ pub(in crate::store) const TASKS: u8 = b't';
 /// The families that have up to one record for each task.
 pub(in crate::store) const RECORDS_OF_A_TASK: [u8; 3] = [TASKS, INDEX, PAYLOADS];
 
-/// The states that a task leaves when its time comes.
-pub(super) const TIMED: [State; 4] = [State::Running, State::Done, State::Undone, State::Cancelled];
+/// The sections that a task leaves when its time comes.
+pub(super) const TIMED: [Section; 5] = [
+    Section::of(State::Running),
+    Section::PARKED,
+    Section::of(State::Done),
+    Section::of(State::Undone),
+    Section::of(State::Cancelled),
+];
+
+/// Stands for the state in the key of a section that belongs to a step queue.
+const IN_STEP_QUEUE: u8 = 7;
 
 /// The sweep of a managed queue that needs none. So the list of sweeps has all managed queues, and the metrics find them there.
 const IDLE: UnixMillis = UnixMillis(NEVER.0 - 1);
@@ -76,7 +85,7 @@ impl Queue {
 
     /// A time before which a sweep has nothing to do.
     pub(super) fn next_sweep(&self) -> UnixMillis {
-        let floors = TIMED.into_iter().map(|state| self.head.index(state.into()).floor.time);
+        let floors = TIMED.into_iter().map(|section| self.head.index(section).floor.time);
         let latest = if self.head.is_managed { IDLE } else { NEVER };
         floors
             .fold(if self.head.rewinding_from.is_some() { UnixMillis(0) } else { latest }, Ord::min)
@@ -84,8 +93,12 @@ impl Queue {
 
     fn index_key(&self, (section, rank): (Section, Rank), id: &[u8]) -> Bytes {
         let (time, number) = (rank.time.0.to_be_bytes(), rank.number.to_be_bytes());
-        let section = section.state as u8 | ((section.lane as u8) << 3);
-        self.elements.key(INDEX, &[&[section], &time, &number, id])
+        let (lane, step_queue) = ((section.lane as u8) << 3, section.step_queue.to_be_bytes());
+        let (state, step_queue) = match section.step_queue {
+            0 => (section.state as u8, &[][..]),
+            _ => (IN_STEP_QUEUE, &step_queue[..]),
+        };
+        self.elements.key(INDEX, &[&[state | lane], step_queue, &time, &number, id])
     }
 }
 
@@ -135,7 +148,7 @@ impl Store {
         Ok(open)
     }
 
-    /// Brings a stored task up to a time, and under the rules of its queue. That may change its [entry](Record::entry).
+    /// Brings a stored task up to a time, and under the rules of its queue. That may change its [listing](Record::listing).
     pub(super) fn advance_task(&self, now: UnixMillis, queue: &Queue, life: &mut Life) {
         life.is_managed |= queue.head.is_managed;
         life.advance_to(now, self.mutants);
@@ -236,22 +249,27 @@ impl Store {
         self.task_entries(queue, section, Rank::default(), now)
     }
 
-    /// Writes a task. `before` is the [entry](Record::entry) that it is stored with, unless it is new.
+    /// Writes a task. `before` is the [listing](Record::listing) that it is stored with, unless it is new.
     pub(super) fn save_task(
         &mut self,
         queue: &mut Queue,
         id: &[u8],
-        before: Option<(Section, Rank)>,
+        before: Option<Listing>,
         task: &Record,
     ) {
-        let entry = task.entry();
-        if before != Some(entry) {
+        let listing = task.listing();
+        if before != Some(listing) {
             if let Some(before) = before {
                 self.unlist_task(queue, id, before);
             }
-            self.pending.set(queue.index_key(entry, id), Some(Bytes::new()));
-            queue.head.index_mut(entry.0).insert(entry.1);
+            for (section, rank) in listing.entries() {
+                self.pending.set(queue.index_key((section, rank), id), Some(Bytes::new()));
+                queue.head.index_mut(section).insert(rank);
+            }
             queue.elements.length += 1;
+        }
+        if task.life.flow.is_some() {
+            queue.head.flow.get_or_insert_default();
         }
         self.pending.set(queue.elements.key(TASKS, &[id]), Some(task.encode()));
         queue.has_changed = true;
@@ -262,17 +280,17 @@ impl Store {
         &mut self,
         queue: &mut Queue,
         id: &[u8],
-        before: (Section, Rank),
+        before: Listing,
         task: &Record,
     ) {
-        if before.0.state == State::Running {
+        if before.section.state == State::Running {
             let counts = &mut queue.head.management;
             match task.life.details.history.of_token(task.life.token).map(|it| it.ending) {
                 Some(Ending::Done { .. }) => counts.tries_done = counts.tries_done.wrapping_add(1),
                 Some(Ending::Failed { .. } | Ending::Expired) => {
                     counts.tries_failed = counts.tries_failed.wrapping_add(1)
                 }
-                Some(Ending::Cancelled) | None => {}
+                Some(Ending::Cancelled | Ending::Released) | None => {}
             }
         }
         match task.life.is_forgotten(self.meta.now) {
@@ -281,15 +299,15 @@ impl Store {
         }
     }
 
-    /// Removes all records of a task that is stored with an entry.
+    /// Removes all records of a task that is stored with a listing.
     pub(super) fn remove_task(
         &mut self,
         queue: &mut Queue,
         id: &[u8],
-        entry: (Section, Rank),
+        listing: Listing,
         task: &Record,
     ) {
-        self.unlist_task(queue, id, entry);
+        self.unlist_task(queue, id, listing);
         self.pending.set(queue.elements.key(TASKS, &[id]), None);
         self.pending.set(queue.payload_key(id), None);
         self.remove_results(queue, id, task);
@@ -297,16 +315,18 @@ impl Store {
     }
 
     pub(super) fn remove_results(&mut self, queue: &Queue, id: &[u8], task: &Record) {
-        if task.result_bytes > 0 || task.life.plan.schedule.is_some() {
+        if task.result_bytes > 0 || task.life.signals() != 0 || task.life.plan.schedule.is_some() {
             for step in 0..=task.life.plan.last_step() {
                 self.pending.set(queue.result_key(id, step), None);
             }
         }
     }
 
-    fn unlist_task(&mut self, queue: &mut Queue, id: &[u8], entry: (Section, Rank)) {
-        self.pending.set(queue.index_key(entry, id), None);
-        queue.head.index_mut(entry.0).remove(entry.1);
+    fn unlist_task(&mut self, queue: &mut Queue, id: &[u8], listing: Listing) {
+        for (section, rank) in listing.entries() {
+            self.pending.set(queue.index_key((section, rank), id), None);
+            queue.head.index_mut(section).remove(rank);
+        }
         queue.elements.length = queue.elements.length.saturating_sub(1);
     }
 
@@ -340,7 +360,10 @@ fn decode<T: Stored>(record: Bytes) -> Result<T, EngineError> {
 
 fn entry_in(key: &Bytes) -> Result<Entry, EngineError> {
     let read = || {
-        let (time, rest) = key.get(ELEMENT_PREFIX_BYTES + 1..)?.split_first_chunk()?;
+        let (section, rest) = key.get(ELEMENT_PREFIX_BYTES..)?.split_first()?;
+        let has_step_queue = section & IN_STEP_QUEUE == IN_STEP_QUEUE;
+        let (time, rest) =
+            rest.get(usize::from(has_step_queue) * size_of::<u64>()..)?.split_first_chunk()?;
         let (number, id) = rest.split_first_chunk()?;
         let (time, number) = (UnixMillis(u64::from_be_bytes(*time)), u64::from_be_bytes(*number));
         Some((Rank { time, number }, key.slice_ref(id)))

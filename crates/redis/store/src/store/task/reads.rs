@@ -5,7 +5,7 @@ use quorate_core::StableSort;
 use quorate_engine::EngineError;
 
 use super::is_within_limits;
-use super::queue::Queue;
+use super::queue::{Entry, Queue};
 use super::sweeps::GAPS_MS;
 use crate::command::UnixMillis;
 use crate::level::StoreLevel;
@@ -13,7 +13,7 @@ use crate::reply::{Refusal, Reply};
 use crate::store::Store;
 use crate::store::elements::Outcome;
 use crate::task::life::Life;
-use crate::task::records::{NEVER, Record, Section};
+use crate::task::records::{NEVER, Record, Section, number_of_step_queue};
 use crate::task::{
     Contents, Info, LISTED_MAX, OVERDUE_MAX, QueueFigures, Rank, State, Task, TaskRefusal,
 };
@@ -27,30 +27,36 @@ impl Store {
             return Err(TaskRefusal::BeyondLimit.into());
         }
         match (command, &self.look_queue(now, command.key())?) {
-            (Task::Info { .. } | Task::Await { .. }, None) => Ok(Reply::Missing),
+            (Task::Info { .. } | Task::Await { .. } | Task::AwaitStep { .. }, None) => {
+                Ok(Reply::Missing)
+            }
             (Task::Count { .. }, None) => {
                 Ok(Reply::List(vec![Reply::Integer(0); State::ALL.len()]))
             }
-            (Task::List { .. }, None) => Ok(page(None, Vec::new())),
+            (Task::List { .. } | Task::ListFailing { .. }, None) => Ok(page(None, Vec::new())),
             (Task::Info { id, .. }, Some(queue)) => self.describe_task(now, queue, id),
             (Task::Count { .. }, Some(queue)) => {
                 Ok(Reply::List(self.count_tasks(now, queue)?.map(Reply::Integer).into()))
             }
-            (Task::Figures { .. }, None) => Ok(QueueFigures::default().to_reply()),
+            (Task::Figures { .. }, None) => Ok(QueueFigures::default().to_reply(self.rules())),
             (Task::Figures { .. }, Some(queue)) => {
                 let counts = self.count_tasks(now, queue)?.map(i64::cast_unsigned);
-                Ok(QueueFigures { counts, ..self.stored_figures(now, queue)? }.to_reply())
+                Ok(QueueFigures { counts, ..self.stored_figures(now, queue)? }
+                    .to_reply(self.rules()))
             }
             (Task::List { state, after, count, .. }, Some(queue)) => {
-                self.list_tasks(now, queue, *state, *after, (*count).clamp(1, LISTED_MAX) as usize)
+                let (from, count) = page_bounds(*after, *count);
+                self.list_tasks(now, queue, *state, from, count)
             }
-            (Task::Await { key }, Some(queue)) => {
-                Ok(match self.claims_worth_making(now, queue)? {
-                    0 => Reply::Missing,
-                    count => {
-                        Reply::List(vec![Reply::Value(key.clone()), Reply::Integer(count as i64)])
-                    }
-                })
+            (Task::ListFailing { after, count, .. }, Some(queue)) => {
+                let (from, count) = page_bounds(*after, *count);
+                let entries =
+                    self.task_entries(queue, Section::FAILING, from, NEVER).take(count + 1);
+                self.page_of(now, queue, entries.collect::<Result<_, _>>()?, Vec::new(), count)
+            }
+            (Task::Await { key }, Some(queue)) => self.await_task(now, key, queue, b""),
+            (Task::AwaitStep { key, queue: name }, Some(queue)) => {
+                self.await_task(now, key, queue, name)
             }
             _ => Err(Refusal::Unsupported.into()),
         }
@@ -76,7 +82,9 @@ impl Store {
         queue: &Queue,
     ) -> Result<QueueFigures, EngineError> {
         let (management, mut oldest) = (&queue.head.management, now);
-        for lane in queue.head.sections(State::Waiting) {
+        for lane in
+            queue.head.sections(State::Waiting).into_iter().filter(|it| *it != Section::PARKED)
+        {
             let first = self.due_entries(now, queue, lane).next().transpose()?;
             oldest = first.map_or(oldest, |(rank, _)| oldest.min(rank.time));
         }
@@ -86,6 +94,7 @@ impl Store {
             delay_ms: now.0 - oldest.0,
             tries_done: management.tries_done,
             tries_failed: management.tries_failed,
+            failing_undos: queue.head.index(Section::FAILING).count,
         })
     }
 
@@ -104,9 +113,11 @@ impl Store {
 
     fn count_tasks(&self, now: UnixMillis, queue: &Queue) -> Outcome<[i64; State::ALL.len()]> {
         let mut counts = State::ALL.map(|state| queue.head.count(state) as i64);
-        for (_, task) in self.overdue_tasks(now, queue)? {
-            counts[State::Running as usize] -= 1;
-            counts[task.life.state as usize] += 1;
+        for section in [State::Running.into(), Section::PARKED] {
+            for (_, task) in self.overdue_tasks(now, queue, section)? {
+                counts[section.state as usize] -= 1;
+                counts[task.life.state as usize] += i64::from(!task.life.is_forgotten(now));
+            }
         }
         for state in State::ALL.into_iter().filter(|state| state.is_finished()) {
             counts[state as usize] -= self.count_forgotten(now, queue, state)? as i64;
@@ -134,26 +145,39 @@ impl Store {
         now: UnixMillis,
         queue: &Queue,
         state: State,
-        after: Option<Rank>,
+        mut from: Rank,
         count: usize,
     ) -> Outcome {
-        let next = |last: Rank| Rank { number: last.number.saturating_add(1), ..last };
-        let (mut from, mut found) = (after.map(next).unwrap_or_default(), Vec::new());
+        let (mut overdue, later) =
+            (self.overdue_tasks(now, queue, Section::PARKED)?, Rank::after(now));
         if state == State::Running || state.is_finished() {
-            from = from.max(Rank::after(now));
+            from = from.max(later);
         } else {
-            // A task gets the same rank when the end of its lease is stored, so no page repeats or misses it.
-            for (id, task) in self.overdue_tasks(now, queue)? {
-                let (section, rank) = task.entry();
-                found.extend((section.state == state && rank >= from).then_some((rank, id, task)));
-            }
+            overdue.extend(self.overdue_tasks(now, queue, State::Running.into())?);
         }
+        // A task gets the same rank when the end of its lease or wait is stored, so no page repeats or misses it.
+        let mut found: Vec<_> =
+            overdue.into_iter().map(|(id, task)| (task.listing().rank, id, task)).collect();
+        found.retain(|(rank, _, task)| task.life.state == state && *rank >= from);
         let mut entries = Vec::new();
         for section in queue.head.sections(state) {
+            let from = if section == Section::PARKED { from.max(later) } else { from };
             for entry in self.task_entries(queue, section, from, NEVER).take(count + 1) {
                 entries.push(entry?);
             }
         }
+        self.page_of(now, queue, entries, found, count)
+    }
+
+    /// The first so many of the tasks of some entries, and of some tasks that are loaded.
+    fn page_of(
+        &self,
+        now: UnixMillis,
+        queue: &Queue,
+        mut entries: Vec<Entry>,
+        mut found: Vec<(Rank, Bytes, Record)>,
+        count: usize,
+    ) -> Outcome {
         entries.sort_unstable();
         for (rank, id) in entries.into_iter().take(count + 1) {
             let task = self.indexed_task(queue, &id)?;
@@ -166,9 +190,14 @@ impl Store {
         Ok(page(cursor, infos.collect()))
     }
 
-    /// The tasks that are stored as running although their leases have ended, as they are now.
-    fn overdue_tasks(&self, now: UnixMillis, queue: &Queue) -> Outcome<Vec<(Bytes, Record)>> {
-        let entries = self.due_entries(now, queue, State::Running.into()).take(OVERDUE_MAX + 1);
+    /// The tasks that are stored as running or parked although their leases or waits have ended, as they are now.
+    fn overdue_tasks(
+        &self,
+        now: UnixMillis,
+        queue: &Queue,
+        section: Section,
+    ) -> Outcome<Vec<(Bytes, Record)>> {
+        let entries = self.due_entries(now, queue, section).take(OVERDUE_MAX + 1);
         let entries = entries.collect::<Result<Vec<_>, _>>()?;
         if entries.len() > OVERDUE_MAX {
             return Err(TaskRefusal::Overdue.into());
@@ -182,21 +211,31 @@ impl Store {
         Ok(tasks)
     }
 
-    /// One for each task that may be due, within the limits. A single claim is also worth making if it spares the next reads
-    /// their tombstones, or begins to rewind the queue.
-    fn claims_worth_making(&self, now: UnixMillis, queue: &Queue) -> Result<usize, EngineError> {
+    /// One claim is worth making for each task that may be due, within the limits. A single claim is also worth making if it
+    /// spares the next reads their tombstones, or begins to rewind the queue.
+    fn await_task(
+        &self,
+        now: UnixMillis,
+        key: &Bytes,
+        queue: &Queue,
+        step_queue: &[u8],
+    ) -> Outcome {
         let ended = self.count_due(now, queue, State::Running.into(), WOKEN_MAX)?;
         let leases = queue.head.count(State::Running).saturating_sub(ended as u64);
         let room = queue.head.management.limiter.room(now, leases, self.mutants);
         let room = room.min(WOKEN_MAX as u64) as usize;
         let (mut claims, mut needs_claim) = (ended.min(room), queue.is_ahead_of(now));
-        for lane in queue.head.sections(State::Waiting) {
+        claims += self.count_due(now, queue, Section::PARKED, room - claims)?;
+        for lane in queue.head.lanes(number_of_step_queue(step_queue)) {
             let waiting = queue.head.index(lane);
             needs_claim |=
                 room > 0 && waiting.has_gaps() && waiting.floor.time.after(GAPS_MS) <= now;
             claims += self.count_due(now, queue, lane, room - claims)?;
         }
-        Ok(claims.max(needs_claim.into()))
+        Ok(match claims.max(needs_claim.into()) {
+            0 => Reply::Missing,
+            count => Reply::List(vec![Reply::Value(key.clone()), Reply::Integer(count as i64)]),
+        })
     }
 
     fn count_due(
@@ -217,16 +256,25 @@ impl Store {
         life: Life,
         contents: Option<Contents>,
     ) -> Reply {
-        let details = match self.rules() >= StoreLevel::Managed {
+        let mut details = match self.rules() >= StoreLevel::Managed {
             true => life.detail_replies(now, contents.is_some()),
             false => Vec::new(),
         };
+        if self.rules() >= StoreLevel::Unbounded {
+            details.extend(life.flow_replies());
+        }
         let step = life.step_name(self.mutants);
         let Life { state, action, tries, due, until, runs, failed_runs, reason, .. } = life;
         let until = (!matches!(state, State::Dead | State::Stuck)).then_some(until);
         Info { id, state, step, action, tries, due, until, runs, failed_runs, reason, contents }
             .into_reply(details)
     }
+}
+
+/// The first rank of a page, and its most tasks.
+fn page_bounds(after: Option<Rank>, count: u32) -> (Rank, usize) {
+    let next = |last: Rank| Rank { number: last.number.saturating_add(1), ..last };
+    (after.map(next).unwrap_or_default(), count.clamp(1, LISTED_MAX) as usize)
 }
 
 fn page(cursor: Option<Rank>, infos: Vec<Reply>) -> Reply {

@@ -1,4 +1,4 @@
-//! A sweep stores what time has done to a queue: it ends leases, removes forgotten tasks, and follows a rewind of the shard.
+//! A sweep stores what time has done to a queue: it ends leases and waits, removes forgotten tasks, and follows a rewind of the shard.
 //!
 //! Unlike the removal of expired keys, a sweep is a command of the log. So all replicas have the same records and counts, and a
 //! transaction's lock holds a sweep back as it does any write.
@@ -27,13 +27,15 @@ use crate::store::layout::{self, ELEMENT_PREFIX_BYTES, damaged};
 use crate::store::names::{Name, record_with_name};
 use crate::store::value::Value;
 use crate::store::{Store, map};
-use crate::task::records::NEVER;
-use crate::task::{QueueFigures, Rank, State, Task};
+use crate::task::records::{NEVER, Section};
+use crate::task::{QueueFigures, Rank, Task};
 
 const QUEUES: u8 = b'q';
 
 /// A scan of an index passes the tombstones of about so many milliseconds.
 pub(super) const GAPS_MS: u64 = 1000;
+/// The same for the waits of a quiet queue. Signals leave tombstones far in the future, which would keep its shard from resting.
+const QUIET_GAPS_MS: u64 = 60_000;
 /// How many queues are swept together, and how many tasks they change in all.
 const QUEUES_MAX: usize = 64;
 const TASKS_MAX: usize = 2048;
@@ -185,30 +187,31 @@ impl Store {
         let Some(mut open) = self.open_queue(key, false)? else { return Ok(Reply::Done) };
         let (queue, mut left) = (&mut open.queue, TASKS_MAX.min(limit as usize));
         left -= self.rewind_tasks(queue, left)?;
-        for state in TIMED {
-            left -= self.sweep_state(queue, state, left)?;
+        for section in TIMED {
+            left -= self.sweep_section(queue, section, left)?;
         }
         queue.elements.sweep_at = queue.next_sweep();
         self.close_queue(key, open)?;
         Ok(Reply::Done)
     }
 
-    /// Stores the change of up to so many tasks whose time in one of the [`TIMED`] states is over. Returns how many.
-    pub(super) fn sweep_state(
+    /// Stores the change of up to so many tasks whose time in one of the [`TIMED`] sections is over. Returns how many.
+    pub(super) fn sweep_section(
         &mut self,
         queue: &mut Queue,
-        state: State,
+        section: Section,
         limit: usize,
     ) -> Result<usize, EngineError> {
-        let (now, index) = (self.meta.now, queue.head.index(state.into()));
+        let (now, index) = (self.meta.now, queue.head.index(section));
         if index.floor.time > now {
             return Ok(0);
         }
         // The next entry may lie behind the tombstones of many leases that ended early.
-        let near = now.after(GAPS_MS);
+        let is_quiet = section == Section::PARKED && queue.head.changed_at.after(GAPS_MS) <= now;
+        let near = now.after(if is_quiet { QUIET_GAPS_MS } else { GAPS_MS });
         let horizon = if index.last_removed.time > near { near } else { NEVER };
         let (mut floor, mut ids) = (Rank::after(horizon), Vec::new());
-        for entry in self.due_entries(horizon, queue, state.into()) {
+        for entry in self.due_entries(horizon, queue, section) {
             let (rank, id) = entry?;
             if rank.time > now || ids.len() == limit {
                 floor = rank;
@@ -216,10 +219,10 @@ impl Store {
             }
             ids.push(id);
         }
-        queue.head.index_mut(state.into()).floor = floor;
+        queue.head.index_mut(section).floor = floor;
         for id in &ids {
             let mut task = self.indexed_task(queue, id)?;
-            let before = task.entry();
+            let before = task.listing();
             self.advance_task(now, queue, &mut task.life);
             self.update_task(queue, id, before, &task);
         }
@@ -238,7 +241,7 @@ impl Store {
             let mut task = stored.clone();
             self.advance_task(self.meta.now, queue, &mut task.life);
             if task != *stored {
-                self.update_task(queue, id, stored.entry(), &task);
+                self.update_task(queue, id, stored.listing(), &task);
             }
         }
         Ok(tasks.len())

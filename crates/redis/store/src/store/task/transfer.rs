@@ -16,10 +16,11 @@ use crate::store::dump::{Page, PageLimit};
 use crate::store::elements::{Elements, Outcome};
 use crate::store::layout::ELEMENT_PREFIX_BYTES;
 use crate::store::value::Value;
-use crate::task::records::{Exported, Record};
+use crate::task::records::{Exported, Head, Record};
+use crate::task::workflow::Flow;
 use crate::task::{
     Action, ID_BYTES_MAX, Limits, PAYLOAD_BYTES_MAX, PRIORITY_MAX, REASON_BYTES_MAX,
-    RESULTS_BYTES_MAX,
+    RESULTS_BYTES_MAX, SIGNAL_BYTES_MAX,
 };
 use crate::wire::Stored;
 
@@ -52,11 +53,18 @@ impl QueuePart {
                 _ => part.tasks.push(task_in(element)?),
             }
         }
-        Some(part)
+        let mut head = Head::default();
+        part.tasks
+            .iter()
+            .all(|(_, it)| head.add_step_queues(&it.record.life).is_ok())
+            .then_some(part)
     }
 
     /// Below this level, some replica would take the part for a plain hash.
     fn level(&self) -> StoreLevel {
+        if self.tasks.iter().any(|(_, it)| it.record.life.flow.is_some()) {
+            return StoreLevel::Unbounded;
+        }
         let is_managed =
             self.limits.is_some() || self.tasks.iter().any(|(_, it)| it.record.life.is_managed);
         if is_managed { StoreLevel::Managed } else { StoreLevel::Packed }
@@ -126,6 +134,9 @@ impl Store {
     fn export_task(&self, queue: &Queue, id: &[u8], mut record: Record) -> Outcome<Bytes> {
         // So the first field tells which level all of them need.
         record.life.is_managed |= queue.head.is_managed;
+        if queue.head.flow.is_some() {
+            record.life.flow.get_or_insert(Flow::beginning(record.life.changed_at));
+        }
         let results =
             (0..=record.life.plan.last_step()).map(|step| match record.life.has_result_of(step) {
                 true => self.load_text(&queue.result_key(id, step)),
@@ -152,7 +163,8 @@ impl Store {
     pub(in crate::store) fn extend_queue(&mut self, key: &Bytes, part: &QueuePart) -> Outcome {
         let mut open = self.open_queue(key, true)?.ok_or(Refusal::NoSuchKey)?;
         let queue = &mut open.queue;
-        for (id, _) in &part.tasks {
+        for (id, task) in &part.tasks {
+            queue.head.add_step_queues(&task.record.life)?;
             if self.load_task(queue, id)?.is_some() {
                 return Err(Refusal::PayloadFormat.into());
             }
@@ -183,6 +195,10 @@ pub(in crate::store) fn level_of_queue_field(element: &Element) -> Option<StoreL
     QueuePart::of(std::slice::from_ref(element)).map(|part| part.level())
 }
 
+pub(in crate::store) fn is_field_of_limits(element: &Element) -> bool {
+    element.name().is_some_and(|name| name == LIMITS)
+}
+
 fn field_name(id: &[u8]) -> Bytes {
     [MARK, id].concat().into()
 }
@@ -196,14 +212,17 @@ fn task_in(element: &Element) -> Option<(Bytes, Exported)> {
 /// Whether a task from a client is within the limits, and its parts agree.
 fn is_sound(Exported { last_token, record, payload, results }: &Exported) -> bool {
     let Record { number, result_bytes, life } = record;
-    let numbers = [*last_token, *number, life.due.0, life.until.0, life.changed_at.0];
+    let began = life.failing_since().unwrap_or_default();
+    let numbers = [*last_token, *number, life.due.0, life.until.0, life.changed_at.0, began.0];
     // A periodic task also has the last result of an earlier run.
     let earlier = if life.plan.schedule.is_some() { PAYLOAD_BYTES_MAX as u64 } else { 0 };
+    let signals = u64::from(life.signals().count_ones()) * SIGNAL_BYTES_MAX as u64;
     // A step that ends counts only the results up to its own. Later ones would stay behind when the task is removed.
     let has_only_earlier_results =
         life.steps_done == life.step && (!life.has_result || life.plan.schedule.is_some());
     let details = &life.details;
     life.plan.is_valid()
+        && life.has_sound_flow()
         && details.priority <= PRIORITY_MAX
         && details.zone.is_valid()
         && details.history.is_valid()
@@ -219,5 +238,6 @@ fn is_sound(Exported { last_token, record, payload, results }: &Exported) -> boo
         && results.iter().chain([payload]).all(|text| text.len() <= PAYLOAD_BYTES_MAX)
         && (0..).zip(results).all(|(step, text)| text.is_empty() || life.has_result_of(step))
         && *result_bytes <= RESULTS_BYTES_MAX
-        && results.iter().map(|text| text.len() as u64).sum::<u64>() <= result_bytes + earlier
+        && results.iter().map(|text| text.len() as u64).sum::<u64>()
+            <= result_bytes + earlier + signals
 }

@@ -124,20 +124,6 @@ impl World {
         assert!(state != State::Undone || seen.begun.is_empty());
         Ok(state)
     }
-
-    /// All tasks. Their descriptions, the lists and the counts agree.
-    fn tasks(&mut self) -> Vec<Info> {
-        let tasks: Vec<_> = (0..IDS).filter_map(|number| self.shard.info(id(number))).collect();
-        let counts = State::ALL.map(|state| {
-            let mut listed = self.shard.list(state);
-            listed.sort_by_key(|info| info.id.clone());
-            let described = tasks.iter().filter(|info| info.state == state);
-            assert!(described.map(|it| Info { contents: None, ..it.clone() }).eq(listed.clone()));
-            Reply::Integer(listed.len() as i64)
-        });
-        assert_eq!(self.shard.ask(Task::Count { key: KEY }), Reply::List(counts.into()));
-        tasks
-    }
 }
 
 proptest! {
@@ -159,7 +145,7 @@ proptest! {
                 _ => prop_assert_eq!(plain.step(event), swept.step(event)),
             }
             if place % 5 == 4 {
-                prop_assert_eq!(plain.tasks(), swept.tasks());
+                prop_assert_eq!(plain.shard.tasks((0..IDS).map(id)), swept.shard.tasks((0..IDS).map(id)));
             }
         }
         prop_assert!(swept.claims.is_sorted_by(|one, next| one.token < next.token));

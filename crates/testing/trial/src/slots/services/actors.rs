@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_redis::blocking::{Block, Poll, Status, WaiterId};
+use quorate_redis::task::Action;
 use quorate_redis::{Command, Reply, SlotRange};
 use quorate_redis_transaction::{Cluster, Transport, Unavailable};
 use quorate_sim::Rng;
@@ -13,7 +14,8 @@ use super::history::{
     Append, Claim, History, Lease, Operation, Outcome, Progress, Queue, Report, ReportKind,
     STREAMS, Task,
 };
-use super::{commands, managed};
+use super::workflows::Ending;
+use super::{commands, managed, workflows};
 use crate::slots::transactions::Client;
 
 /// How often a request is sent at most.
@@ -24,6 +26,9 @@ pub(super) enum Role {
     Producer,
     Worker(Queue),
     ManagedWorker,
+    WorkflowProducer,
+    /// With whether it is one of the step queue.
+    WorkflowWorker(bool),
     Appender,
     Auditor,
 }
@@ -40,6 +45,8 @@ impl Actor {
             Role::Producer => self.produce().await,
             Role::Worker(queue) => self.work(queue).await,
             Role::ManagedWorker => self.work_and_cancel().await,
+            Role::WorkflowProducer => self.add_workflow().await,
+            Role::WorkflowWorker(is_for_payments) => self.work_on_workflow(is_for_payments).await,
             Role::Appender => self.append().await,
             Role::Auditor => self.audit().await,
         }
@@ -120,10 +127,60 @@ impl Actor {
         self.call(|it| &mut it.turn_ends, lent.claim.token, &lent.done(), |_| Some(())).await;
     }
 
+    /// Adds a saga, and mostly sends its signal: early, during the wait, or too late.
+    async fn add_workflow(&mut self) {
+        self.pause(600).await;
+        let saga = self.history.borrow().workflows.adds.len();
+        if saga == workflows::SAGAS {
+            return;
+        }
+        self.call(|it| &mut it.workflows.adds, saga, &workflows::add(saga), commands::is_new).await;
+        let latest_ms = *self.rng.pick(&[50, 50, 1_500, 3_000]);
+        self.pause(latest_ms).await;
+        if !self.is_drawn(5) {
+            self.call(
+                |it| &mut it.workflows.signals,
+                saga,
+                &workflows::signal(saga),
+                workflows::has_signal,
+            )
+            .await;
+        }
+    }
+
+    /// Half of all undos fail. A step that is given back may be cancelled before its next claim.
+    async fn work_on_workflow(&mut self, is_for_payments: bool) {
+        let attempt = workflows::claim(is_for_payments);
+        let mut command = attempt.clone();
+        let claim = loop {
+            match self
+                .call(|it| &mut it.workflows.claims, is_for_payments, &command, workflows::claimed)
+                .await
+            {
+                None => return self.pause(1_000).await,
+                Some(None) => command = self.await_offer(&attempt).await,
+                Some(Some(claim)) => break claim,
+            }
+        };
+        self.pause(50).await;
+        let ending = match self.rng.below(8) {
+            0 => Ending::Release,
+            1 => Ending::Fail,
+            2..5 if claim.action == Action::Undo => Ending::Fail,
+            _ => Ending::Done,
+        };
+        let (report, saga) = (workflows::report(&claim, ending), commands::named(&claim.id));
+        self.call(|it| &mut it.workflows.reports, (claim, ending), &report, commands::is_accepted)
+            .await;
+        if let Some(saga) = saga.filter(|_| ending == Ending::Release && self.is_drawn(2)) {
+            self.call(|it| &mut it.workflows.cancels, saga, &workflows::cancel(saga), |_| Some(()))
+                .await;
+        }
+    }
+
     /// Waits without a timeout, as the Redis API does. None if a request has failed.
     async fn claim(&mut self, lease: Lease) -> Option<Claim> {
         let attempt = commands::claim(lease);
-        let slot = attempt.slot().expect("a claim has a key");
         let mut command = attempt.clone();
         loop {
             let claim = self.call(|it| &mut it.claims, lease, &command, commands::claimed).await?;
@@ -131,17 +188,24 @@ impl Actor {
                 self.history.borrow_mut().wake_ups += usize::from(command != attempt);
                 return claim;
             }
-            let (id, slots) = (WaiterId(self.client.random()), SlotRange::ALL);
-            let mut poll = Poll { id, ticket: None, slots, attempt: attempt.clone() };
-            let offer = loop {
-                let reply = self.client.ask(slot, Block::Poll(poll.clone()).into()).await;
-                match reply.ok().as_ref().and_then(Status::from_reply) {
-                    Some(Status { offer: Some(offer), .. }) => break offer,
-                    Some(Status { ticket, .. }) => poll.ticket = Some(ticket),
-                    None => self.pause(300).await,
+            command = self.await_offer(&attempt).await;
+        }
+    }
+
+    /// Returns the request that takes the offer.
+    async fn await_offer(&mut self, attempt: &Command) -> Command {
+        let (id, slots) = (WaiterId(self.client.random()), SlotRange::ALL);
+        let mut poll = Poll { id, ticket: None, slots, attempt: attempt.clone() };
+        let slot = attempt.slot().expect("a claim has a key");
+        loop {
+            let reply = self.client.ask(slot, Block::Poll(poll.clone()).into()).await;
+            match reply.ok().as_ref().and_then(Status::from_reply) {
+                Some(Status { offer: Some(offer), .. }) => {
+                    return Block::Take { id, attempt: offer.attempt(attempt) }.into();
                 }
-            };
-            command = Block::Take { id, attempt: offer.attempt(&attempt) }.into();
+                Some(Status { ticket, .. }) => poll.ticket = Some(ticket),
+                None => self.pause(300).await,
+            }
         }
     }
 
@@ -176,6 +240,12 @@ impl Actor {
     }
 
     async fn audit(&mut self) {
+        let sagas = self
+            .call(|it| &mut it.workflows.audits, (), &workflows::audit(), workflows::audited)
+            .await;
+        if sagas.is_none_or(|sagas| sagas.iter().any(workflows::is_open)) {
+            return self.sleep(500).await;
+        }
         let tasks = self.history.borrow().tasks.len();
         let appends = self.history.borrow().appends.len();
         let (command, place) =

@@ -200,11 +200,11 @@ fn key(queue: Queue) -> Bytes {
 }
 
 /// Tasks, steps and streams are named by their numbers.
-fn name(number: usize) -> Bytes {
+pub(super) fn name(number: usize) -> Bytes {
     number.to_string().into()
 }
 
-fn named(name: &[u8]) -> Option<usize> {
+pub(super) fn named(name: &[u8]) -> Option<usize> {
     str::from_utf8(name).ok()?.parse().ok()
 }
 

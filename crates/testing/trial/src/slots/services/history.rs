@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_redis::stream::Id;
 
 use super::managed::Lent;
+use super::workflows;
 
 /// The first due time of the periodic task is a multiple of its period.
 pub(super) const PERIOD_MS: u64 = 300;
@@ -155,6 +156,7 @@ pub(super) struct History {
     pub(super) cancels: Vec<Operation<(), bool>>,
     /// The reports on the managed queue, by their tokens.
     pub(super) turn_ends: Vec<Operation<u64, ()>>,
+    pub(super) workflows: workflows::Record,
     pub(super) appends: Vec<Append>,
     /// By the append's place.
     pub(super) append_tries: Vec<Operation<usize, Appended>>,

@@ -9,6 +9,7 @@
 //! | `history.rs` | what they have sent, and what they were told |
 //! | `task_rules.rs`, `event_rules.rs` | the checks |
 //! | `managed.rs` | a queue with priorities, limits and cancellations, and its checks |
+//! | `workflows.rs` | sagas with a timer, a signal and endless undos, and their checks |
 
 mod actors;
 mod commands;
@@ -16,6 +17,7 @@ mod event_rules;
 mod history;
 mod managed;
 mod task_rules;
+mod workflows;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -40,7 +42,7 @@ const TURNS: u32 = 30;
 const TURNS_WHEN_HEALED: u32 = 5;
 /// How many periods must be finished once all is well. Only the due time wakes their workers.
 const PERIODS_WHEN_CALM: usize = 3;
-const ROLES: [Role; 14] = [
+const ROLES: [Role; 18] = [
     Role::Producer,
     Role::Producer,
     Role::Worker(Queue::Jobs),
@@ -55,6 +57,10 @@ const ROLES: [Role; 14] = [
     Role::ManagedWorker,
     Role::ManagedWorker,
     Role::ManagedWorker,
+    Role::WorkflowProducer,
+    Role::WorkflowProducer,
+    Role::WorkflowWorker(false),
+    Role::WorkflowWorker(true),
 ];
 
 /// The frame of a seed's plan.
@@ -128,6 +134,10 @@ impl Services {
             Role::Producer => is_served && self.producer_turns > 0,
             Role::Appender => is_served && self.appender_turns > 0,
             Role::ManagedWorker => is_served && self.history.borrow().turns.len() < managed::TURNS,
+            Role::WorkflowProducer => {
+                is_served && self.history.borrow().workflows.adds.len() < workflows::SAGAS
+            }
+            Role::WorkflowWorker(_) => !self.history.borrow().workflows.adds.is_empty(),
             Role::Auditor => self.unfinished().is_none(),
         }
     }
@@ -135,7 +145,8 @@ impl Services {
     /// What must happen before the audit.
     fn unfinished(&self) -> Option<&'static str> {
         let is_writing = |(place, role)| {
-            matches!(role, Role::Producer | Role::Appender) && self.is_running(place)
+            matches!(role, Role::Producer | Role::WorkflowProducer | Role::Appender)
+                && self.is_running(place)
         };
         let periods = |since| self.history.borrow().periods_finished_since(since);
         if self.calm_since.is_none_or(|since| periods(since) < PERIODS_WHEN_CALM) {
@@ -153,9 +164,13 @@ impl Services {
 impl Part for Services {
     fn tally(&self) -> Vec<(&'static str, u64)> {
         let history = self.history.borrow();
-        let own =
-            [task_rules::tally(&history), event_rules::tally(&history), managed::tally(&history)]
-                .concat();
+        let own = [
+            task_rules::tally(&history),
+            event_rules::tally(&history),
+            managed::tally(&history),
+            history.workflows.tally(),
+        ]
+        .concat();
         let own = own.into_iter().map(|(name, count)| (name, count as u64));
         own.chain(self.transactions.tally()).collect()
     }
@@ -223,6 +238,7 @@ impl Workload<Node> for Services {
         task_rules::check_ends(&history, reading, audit)?;
         event_rules::check(&history, audit)?;
         managed::check(&history, self.transactions.profile.has_exact_clocks)?;
+        history.workflows.check(self.transactions.profile.has_exact_clocks)?;
         self.transactions.verdict(cluster)
     }
 }
