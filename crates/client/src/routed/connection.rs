@@ -268,7 +268,7 @@ fn refusal(endpoint: &str, code: &str, details: &str) -> ClientError {
         "NOAUTH" | "WRONGPASS" => Code::Unauthenticated,
         "NOPERM" => Code::PermissionDenied,
         "OOM" | "MISCONF" => Code::ResourceExhausted,
-        "READONLY" | "WRONGTYPE" | "WRONGVERSION" | "EVENTCONFLICT" | "STALETOKEN" => {
+        "READONLY" | "WRONGTYPE" | "WRONGVERSION" | "EVENTCONFLICT" | "STALETOKEN" | "TOOLATE" => {
             Code::FailedPrecondition
         }
         "NOTASK" => Code::NotFound,

@@ -2,9 +2,12 @@
 //!
 //! Begin with [`RedisClient::event_log`]. `docs/services/events.md` has the guarantees.
 
+mod aggregate;
+
 use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_resp_client::Resp3Value as Value;
@@ -12,9 +15,11 @@ use quorate_resp_client::Resp3Value as Value;
 use super::command::Cmd;
 use super::replies::{Fields, bytes, list, number, optional, pairs, parsed, tuple};
 use super::request::{BLOCK_MAX, Request};
+use super::tasks::millis;
 use super::{RedisClient, ServiceError, Transaction, invalid};
 use crate::client::Repeat;
 use crate::error::ClientError;
+pub use aggregate::Aggregate;
 
 /// How many events one request reads.
 const PAGE_EVENTS: usize = 256;
@@ -53,7 +58,7 @@ pub struct Position {
 /// Where an event is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// In its stream, from 1 on.
+    /// In its stream, from 1 on. Versions that were erased are left out.
     pub version: u64,
     /// In the log.
     pub position: Position,
@@ -69,6 +74,8 @@ pub struct Recorded {
     pub place: Place,
     /// What was appended.
     pub event: Event,
+    /// Its metadata; none from the calls that do not read it, such as [`EventLog::read`].
+    pub metadata: Option<Bytes>,
 }
 
 /// A stream as a snapshot, and the events behind it.
@@ -109,6 +116,15 @@ impl Event {
     }
 }
 
+impl Expected {
+    fn word(self) -> String {
+        match self {
+            Expected::Any => "ANY".into(),
+            Expected::Version(version) => version.to_string(),
+        }
+    }
+}
+
 impl RedisClient {
     /// The event log under a key. Its first event creates it.
     pub fn event_log(&self, key: &[u8]) -> EventLog {
@@ -141,6 +157,55 @@ impl EventLog {
     ) -> Result<Place, ServiceError> {
         let command = self.append_command(stream, expected, events);
         writes.commit_behind(&self.key, command, Repeat::Idempotent, place).await
+    }
+
+    /// As [`EventLog::append`], with up to 64 KiB of metadata for each event. A repeat may have other metadata.
+    pub async fn append_with_metadata(
+        &self,
+        stream: &[u8],
+        expected: Expected,
+        events: &[(Event, Bytes)],
+    ) -> Result<Place, ServiceError> {
+        let mut command = Cmd::new("EVENT.APPEND");
+        command.arg(&self.key[..]).arg(stream).arg("WITHMETADATA").arg(expected.word());
+        for (Event { id, kind, data }, metadata) in events {
+            command.arg(&id[..]).arg(&kind[..]).arg(&data[..]).arg(&metadata[..]);
+        }
+        self.client.ask(&self.key, Request::Shared(command), Repeat::Idempotent, place).await
+    }
+
+    /// Some events of a stream from a version on, with their metadata. It waits for one for up to `wait` or 5 s, whichever is less.
+    pub async fn follow(
+        &self,
+        stream: &[u8],
+        from: u64,
+        wait: Duration,
+    ) -> Result<Vec<Recorded>, ServiceError> {
+        let (mut command, wait) = (Cmd::new("EVENT.READ"), wait.min(BLOCK_MAX));
+        command
+            .arg(&self.key[..])
+            .arg(stream)
+            .arg(from)
+            .arg("COUNT")
+            .arg(SAFE_PAGE_EVENTS)
+            .arg("WITHMETADATA");
+        command.arg((!wait.is_zero()).then(|| ("BLOCK", millis(wait))));
+        let read = |reply| optional(reply, |events| list(events, |event| recorded(stream, event)));
+        let events = self
+            .client
+            .ask(&self.key, Request::Blocking(command, wait), Repeat::Harmless, read)
+            .await?;
+        Ok(events.unwrap_or_default())
+    }
+
+    /// The state that `apply` builds from the events of a stream.
+    pub fn aggregate<T>(
+        &self,
+        stream: &[u8],
+        initial: fn() -> T,
+        apply: fn(T, &Event) -> T,
+    ) -> Aggregate<T> {
+        Aggregate { log: self.clone(), stream: Bytes::copy_from_slice(stream), initial, apply }
     }
 
     /// The events of a stream from a version on, at most `count` of them.
@@ -219,13 +284,14 @@ impl EventLog {
         count: usize,
         is_reversed: bool,
     ) -> Result<Vec<Recorded>, ServiceError> {
-        let step = if is_reversed { -1 } else { 1 };
         let (mut events, mut page_max) = (Vec::<Recorded>::new(), PAGE_EVENTS);
         loop {
-            let from =
-                events.last().map_or(from, |last| last.place.version.saturating_add_signed(step));
+            // Each page begins with the last event again. If that was erased meanwhile, the pages would not fit together.
+            let last = events.pop();
+            let from = last.as_ref().map_or(from, |last| last.place.version);
             let wanted = page_max.min(count - events.len());
             match self.read_page(stream, from, wanted, is_reversed).await {
+                Ok(page) if last.is_some() && page.first() != last.as_ref() => events.clear(),
                 Ok(page) => {
                     let is_last = page.len() < wanted;
                     events.extend(page);
@@ -238,6 +304,7 @@ impl EventLog {
                         && message.starts_with("ERR the answer would have") =>
                 {
                     page_max = SAFE_PAGE_EVENTS;
+                    events.extend(last);
                 }
                 Err(error) => return Err(error),
             }
@@ -267,13 +334,13 @@ impl EventLog {
         if let Some((place, state)) = saved {
             let mut events = self.read(stream, place.version, usize::MAX).await?;
             if events.first().is_some_and(|first| first.place == place) {
+                let version = version_of(&events);
                 events.remove(0);
-                let version = place.version + events.len() as u64;
                 return Ok(Loaded { snapshot: Some(state), events, version });
             }
         }
         let events = self.read(stream, 1, usize::MAX).await?;
-        Ok(Loaded { snapshot: None, version: events.len() as u64, events })
+        Ok(Loaded { snapshot: None, version: version_of(&events), events })
     }
 
     /// Subscribes to the events of all streams behind a position.
@@ -288,11 +355,7 @@ impl EventLog {
 
     fn append_command(&self, stream: &[u8], expected: Expected, events: &[Event]) -> Cmd {
         let mut command = Cmd::new("EVENT.APPEND");
-        command.arg(&self.key[..]).arg(stream);
-        match expected {
-            Expected::Any => command.arg("ANY"),
-            Expected::Version(version) => command.arg(version),
-        };
+        command.arg(&self.key[..]).arg(stream).arg(expected.word());
         for Event { id, kind, data } in events {
             command.arg(&id[..]).arg(&kind[..]).arg(&data[..]);
         }
@@ -309,14 +372,7 @@ impl EventLog {
         let mut command = Cmd::new("EVENT.READ");
         command.arg(&self.key[..]).arg(stream).arg(from).arg("COUNT").arg(count);
         command.arg(is_reversed.then_some("REV"));
-        let stream = Bytes::copy_from_slice(stream);
-        let recorded = |reply| {
-            let [version, position, id, kind, data] = tuple(reply)?;
-            let place = Place { version: number(version)?, position: parsed(position)? };
-            let event = Event { id: bytes(id)?, kind: bytes(kind)?, data: bytes(data)? };
-            Some(Recorded { stream: stream.clone(), place, event })
-        };
-        let read = |reply| list(reply, recorded);
+        let read = |reply| list(reply, |event| recorded(stream, event));
         self.client.ask(&self.key, Request::Shared(command), Repeat::Harmless, read).await
     }
 
@@ -388,6 +444,19 @@ impl FromStr for Position {
     }
 }
 
+fn version_of(events: &[Recorded]) -> u64 {
+    events.last().map_or(0, |last| last.place.version)
+}
+
+/// An event in a reply to `EVENT.READ`.
+fn recorded(stream: &[u8], reply: Value) -> Option<Recorded> {
+    let mut parts = list(reply, Some)?.into_iter();
+    let place = Place { version: number(parts.next()?)?, position: parsed(parts.next()?)? };
+    let [id, kind, data, metadata] = std::array::from_fn(|_| parts.next().and_then(bytes));
+    let event = Event { id: id?, kind: kind?, data: data? };
+    Some(Recorded { stream: Bytes::copy_from_slice(stream), place, event, metadata })
+}
+
 fn place(reply: Value) -> Option<Place> {
     let [version, position] = tuple(reply)?;
     Some(Place { version: number(version)?, position: parsed(position)? })
@@ -406,5 +475,11 @@ fn entry(reply: Value) -> Option<Recorded> {
     let place = Place { version: number(fields.take("version"))?, position: parsed(position)? };
     let [stream, id, kind, data] =
         ["stream", "id", "type", "data"].map(|name| bytes(fields.take(name)));
-    Some(Recorded { stream: stream?, place, event: Event { id: id?, kind: kind?, data: data? } })
+    let metadata = Some(bytes(fields.take("metadata")).unwrap_or_default());
+    Some(Recorded {
+        stream: stream?,
+        place,
+        event: Event { id: id?, kind: kind?, data: data? },
+        metadata,
+    })
 }

@@ -1,6 +1,7 @@
 //! Why a call on tasks, events or a transaction has failed.
 
 use thiserror::Error;
+use tonic::Code;
 
 use crate::error::{ClientError, Outcome};
 
@@ -23,6 +24,17 @@ pub enum ServiceError {
     /// The queue has no task with this id.
     #[error("{0}")]
     NoTask(String),
+    /// The wait for the signal has ended, or the saga will not reach it.
+    #[error("{0}")]
+    TooLate(String),
+    /// A task has ended without a result.
+    #[error("the task is {state}{}", if reason.is_empty() { String::new() } else { format!(": {reason}") })]
+    TaskFailed {
+        /// Dead, undone, stuck or cancelled.
+        state: super::tasks::State,
+        /// Why its last try has failed, or why it was undone.
+        reason: String,
+    },
     /// A key that the transaction has read was changed. Nothing was written.
     #[error("a key that the transaction has read was changed; read it again")]
     Conflict,
@@ -51,7 +63,20 @@ impl ServiceError {
             | ServiceError::EventConflict(_)
             | ServiceError::StaleToken(_)
             | ServiceError::NoTask(_)
+            | ServiceError::TooLate(_)
+            | ServiceError::TaskFailed { .. }
             | ServiceError::Conflict => Outcome::DidNotHappen,
+        }
+    }
+
+    /// Whether a later request would fail in the same way. A full cluster may get room again.
+    pub fn is_lasting(&self) -> bool {
+        match self {
+            ServiceError::Client(ClientError::Refused { code, .. }) => {
+                *code != Code::ResourceExhausted
+            }
+            ServiceError::Client(_) => false,
+            _ => true,
         }
     }
 }
@@ -68,6 +93,7 @@ impl From<ClientError> for ServiceError {
             "EVENTCONFLICT" => Some(ServiceError::EventConflict(why.into())),
             "STALETOKEN" => Some(ServiceError::StaleToken(why.into())),
             "NOTASK" => Some(ServiceError::NoTask(why.into())),
+            "TOOLATE" => Some(ServiceError::TooLate(why.into())),
             _ => None,
         });
         typed.unwrap_or(ServiceError::Client(error))

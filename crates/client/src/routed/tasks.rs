@@ -3,6 +3,9 @@
 //! Begin with [`RedisClient::queue`]. `docs/services/tasks.md` has the guarantees.
 
 mod management;
+mod steps;
+mod worker;
+mod workflows;
 
 use std::fmt;
 use std::str::FromStr;
@@ -22,6 +25,8 @@ use super::{RedisClient, ServiceError, Transaction};
 use crate::client::Repeat;
 use crate::error::Outcome;
 pub use management::{QueueStats, Rate};
+pub use steps::{Step, StepRules};
+pub use worker::{Failure, Job, Worker};
 
 /// An id that is kept for less may be forgotten between two attempts to add its task.
 const KEEP_OF_REPEATS_MIN: Duration = Duration::from_secs(600);
@@ -43,7 +48,7 @@ pub struct Task {
     pub start: Option<Start>,
     /// When it is due again.
     pub schedule: Option<Schedule>,
-    /// The tries of each step, in each direction.
+    /// The tries of each step, in each direction. Without a number, an undo is tried until it succeeds.
     pub tries: Option<u32>,
     /// The pause after the first failed try. It doubles with each further one.
     pub backoff: Option<Duration>,
@@ -57,9 +62,13 @@ pub struct Task {
     pub time_zone: Option<String>,
     /// Whether it replaces a known task with its id. Such an addition is not repeated after an unknown outcome.
     pub replaces: bool,
+    /// Each pause after a failed try is shortened by a random share, up to so many percent.
+    pub jitter: Option<u32>,
+    /// The rules of the steps, in their order. See [`Task::with_steps`].
+    pub step_rules: Vec<StepRules>,
 }
 
-/// When a task is first due.
+/// When a task is due, or a wait ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// At this time of the cluster.
@@ -169,6 +178,12 @@ pub struct Info {
     pub undo_reason: Option<Bytes>,
     /// Its latest tries that have ended, the oldest first; empty in a [list](Queue::list).
     pub history: Vec<EndedTry>,
+    /// `time` or `signal`, if its step waits for that.
+    pub waits_for: Option<String>,
+    /// The step queue of its step.
+    pub step_queue: Option<Bytes>,
+    /// Since when its undo is due, in milliseconds since 1970, if that has failed for long and is still being tried.
+    pub failing_since_ms: Option<u64>,
 }
 
 /// A try in the history of a task.
@@ -185,7 +200,7 @@ pub struct EndedTry {
     pub began_ms: u64,
     /// When it has ended.
     pub ended_ms: u64,
-    /// `done`, `failed`, `expired` or `cancelled`.
+    /// `done`, `failed`, `expired`, `released` or `cancelled`.
     pub outcome: String,
     /// The first 256 bytes of the reason for a failure.
     pub reason: Bytes,
@@ -206,6 +221,7 @@ pub struct Page {
 pub struct Queue {
     client: RedisClient,
     key: Bytes,
+    step_queue: Option<Bytes>,
     /// When the cluster has last refused a claim with confirmation as unknown.
     refused_at: Arc<Mutex<Option<Instant>>>,
 }
@@ -269,7 +285,12 @@ impl Action {
 impl RedisClient {
     /// The queue of tasks under a key. Its first task creates it.
     pub fn queue(&self, key: &[u8]) -> Queue {
-        Queue { client: self.clone(), key: Bytes::copy_from_slice(key), refused_at: Arc::default() }
+        Queue {
+            client: self.clone(),
+            key: Bytes::copy_from_slice(key),
+            step_queue: None,
+            refused_at: Arc::default(),
+        }
     }
 }
 
@@ -308,7 +329,7 @@ impl Queue {
         }
         let mut claim = match self.claim_with(lease, wait, Some("CONFIRM")).await {
             Ok(Some(claim)) => claim,
-            Err(error) if is_unknown_option(&error) => {
+            Err(error) if is_unknown_option(&error) && self.step_queue.is_none() => {
                 *lock(&self.refused_at) = Some(Instant::now());
                 return self.claim(lease, wait).await;
             }
@@ -345,7 +366,10 @@ impl Queue {
             let (asked_at, block) =
                 (Instant::now(), wait.saturating_sub(began.elapsed()).min(BLOCK_MAX));
             let mut command = self.command("TASK.CLAIM");
-            command.arg(millis(lease)).arg(option);
+            command
+                .arg(millis(lease))
+                .arg(option)
+                .arg(self.step_queue.as_deref().map(|it| ("QUEUE", it)));
             let request = if block.is_zero() {
                 Request::Shared(command)
             } else {
@@ -433,13 +457,17 @@ impl Queue {
         cursor: Option<&[u8]>,
         count: usize,
     ) -> Result<Page, ServiceError> {
+        self.list_of(state.name(), cursor, count).await
+    }
+
+    async fn list_of(
+        &self,
+        state: &str,
+        cursor: Option<&[u8]>,
+        count: usize,
+    ) -> Result<Page, ServiceError> {
         let mut command = self.command("TASK.LIST");
-        command
-            .arg(state.name())
-            .arg("AFTER")
-            .arg(cursor.unwrap_or_default())
-            .arg("COUNT")
-            .arg(count);
+        command.arg(state).arg("AFTER").arg(cursor.unwrap_or_default()).arg("COUNT").arg(count);
         let read = |reply| {
             let [next, tasks] = tuple(reply)?;
             Some(Page {
@@ -458,7 +486,7 @@ impl Queue {
         self.ask(self.on_task("TASK.CANCEL", id), Repeat::OnlyIfItDidNotHappen, parsed).await
     }
 
-    /// Gives a dead or stuck task new tries. Returns its new state.
+    /// Gives a dead or stuck task new tries, or has an undo that has failed for long tried now. Returns its new state.
     ///
     /// # Errors
     /// As [`Queue::cancel`].
@@ -496,10 +524,7 @@ impl Queue {
     fn add_command(&self, task: &Task) -> Cmd {
         let mut command = self.on_task("TASK.ADD", &task.id);
         command.arg(&task.payload[..]);
-        command.arg(task.start.map(|start| match start {
-            Start::At(time) => ("AT", millis(time.duration_since(UNIX_EPOCH).unwrap_or_default())),
-            Start::In(delay) => ("IN", millis(delay)),
-        }));
+        command.arg(task.start.map(start_words));
         command.arg(task.schedule.as_ref().map(|schedule| match schedule {
             Schedule::Every(interval) => ("EVERY", millis(*interval).to_string()),
             Schedule::Cron(expression) => ("CRON", expression.clone()),
@@ -510,9 +535,8 @@ impl Queue {
         command.arg(task.priority.map(|priority| ("PRIORITY", priority)));
         command.arg(task.time_zone.as_deref().map(|zone| ("TZ", zone)));
         command.arg(task.replaces.then_some("REPLACE"));
-        if !task.steps.is_empty() {
-            command.arg("STEPS").arg(Vec::from_iter(task.steps.iter().map(|step| &step[..])));
-        }
+        command.arg(task.jitter.map(|percent| ("JITTER", percent)));
+        task.add_steps(&mut command);
         command
     }
 }
@@ -531,8 +555,15 @@ impl FromStr for State {
     }
 }
 
+fn start_words(start: Start) -> (&'static str, u64) {
+    match start {
+        Start::At(time) => ("AT", millis(time.duration_since(UNIX_EPOCH).unwrap_or_default())),
+        Start::In(delay) => ("IN", millis(delay)),
+    }
+}
+
 /// Rounded up, since 0 has a meaning of its own in some options.
-fn millis(time: Duration) -> u64 {
+pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
@@ -610,5 +641,8 @@ fn info(reply: Value) -> Option<Info> {
         next_run_ms: number(fields.take("next-run")),
         undo_reason: bytes(fields.take("undo-reason")),
         history: list(fields.take("history"), ended_try).unwrap_or_default(),
+        waits_for: parsed(fields.take("waits-for")),
+        step_queue: bytes(fields.take("step-queue")),
+        failing_since_ms: number(fields.take("failing-since")),
     })
 }

@@ -3,6 +3,7 @@
 mod program;
 mod queues;
 pub(crate) mod show;
+mod steps;
 mod work;
 
 use std::ffi::OsString;
@@ -11,8 +12,8 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use quorate_client::ServiceError;
-use quorate_client::tasks::{Queue, Schedule, Start, State, Task};
+use quorate_client::tasks::{Queue, Schedule, Start, State, StepRules, Task};
+use quorate_client::{ClientError, ServiceError};
 use quorate_command::error::CliError;
 use quorate_command::numbers::unix_ms;
 use quorate_command::output::print_json;
@@ -20,6 +21,7 @@ use quorate_command::units::time;
 use quorate_command::{print, wait_for};
 use quorate_quoting as quoting;
 use serde_json::json;
+use tonic::Code;
 
 use crate::login::LoginArgs;
 
@@ -54,12 +56,15 @@ quorate task add jobs report daily --cron '0 6 * * *'")]
         after_help = "Examples:\n  quorate task info mail\n  quorate task info mail welcome-17"
     )]
     Info(InfoArgs),
-    /// Give a dead or stuck task new tries, or all dead tasks
+    /// Give a saga the signal that one of its steps waits for
+    #[command(after_help = "Example:\n  quorate task signal orders order-7 approval ann")]
+    Signal(SignalArgs),
+    /// Give a dead or stuck task new tries, or all of them
     #[command(after_help = "Example:\n  quorate task retry mail welcome-17")]
     Retry(RetryArgs),
     /// Give a task up; a saga that has begun is undone
     #[command(after_help = "Example:\n  quorate task cancel mail welcome-17")]
-    Cancel(OneTaskArgs),
+    Cancel(CancelArgs),
     /// Remove a task that is not in progress, and free its id
     #[command(after_help = "Example:\n  quorate task forget jobs report")]
     Forget(OneTaskArgs),
@@ -148,13 +153,17 @@ struct PlanArgs {
     #[arg(long)]
     replace: bool,
 
-    /// The tries of each step [default: 5]
+    /// The tries of each step and undo [default: 5, and no limit for an undo]
     #[arg(long, value_name = "COUNT")]
     tries: Option<u32>,
 
     /// The pause after the first failed try; it doubles with each further one [default: 1s]
     #[arg(long, value_name = "TIME", value_parser = time)]
     backoff: Option<Duration>,
+
+    /// Shorten each pause by a random share, up to so many percent [default: 0]
+    #[arg(long, value_name = "PERCENT")]
+    jitter: Option<u32>,
 
     /// How long its id is known after it has finished [default: 24h]
     #[arg(long, value_name = "TIME", value_parser = time)]
@@ -163,6 +172,10 @@ struct PlanArgs {
     /// The steps that make it a saga, NAME,…
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     steps: Vec<String>,
+
+    /// One step with its rules, as in charge,tries=10,queue=payments or approval,signal,wait=24h; repeat it for each step
+    #[arg(long, value_name = "STEP", value_parser = steps::parse, conflicts_with = "steps")]
+    step: Vec<(String, StepRules)>,
 }
 
 #[derive(Debug, Args)]
@@ -173,6 +186,10 @@ struct ListArgs {
     /// Only those in this state: waiting, running, done, dead, undone, stuck or cancelled
     #[arg(long)]
     state: Option<State>,
+
+    /// Only the sagas whose undo has failed for long, and is still being tried
+    #[arg(long, conflicts_with = "state")]
+    failing: bool,
 
     /// At most so many of each state
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
@@ -195,7 +212,7 @@ struct InfoArgs {
     #[arg(help_heading = None)]
     id: Option<OsString>,
 
-    /// Exit with 1 if the queue has a dead or stuck task
+    /// Exit with 1 if the queue has a dead or stuck task, or an undo that has failed for long
     #[arg(long, conflicts_with = "id", help_heading = None)]
     check: bool,
 }
@@ -214,6 +231,30 @@ struct OneTaskArgs {
 }
 
 #[derive(Debug, Args)]
+struct CancelArgs {
+    #[command(flatten)]
+    task: OneTaskArgs,
+
+    /// Undo nothing more; this gives up an undo that keeps failing
+    #[arg(long, help_heading = None)]
+    no_undo: bool,
+}
+
+#[derive(Debug, Args)]
+struct SignalArgs {
+    #[command(flatten)]
+    task: OneTaskArgs,
+
+    /// The name of the step that waits
+    #[arg(help_heading = None)]
+    name: OsString,
+
+    /// It becomes the result of that step
+    #[arg(help_heading = None, default_value = "", hide_default_value = true)]
+    data: OsString,
+}
+
+#[derive(Debug, Args)]
 struct RetryArgs {
     #[command(flatten)]
     output: JsonArgs,
@@ -225,7 +266,7 @@ struct RetryArgs {
     #[arg(help_heading = None, required_unless_present = "all")]
     id: Option<OsString>,
 
-    /// Retry all dead tasks
+    /// Retry all dead tasks, stuck sagas, and undos that have failed for long
     #[arg(long, conflicts_with = "id", help_heading = None)]
     all: bool,
 }
@@ -245,7 +286,13 @@ pub fn run(args: TaskArgs) -> Result<(), CliError> {
         TaskCommand::List(args) => list(args),
         TaskCommand::Info(args) => info(args),
         TaskCommand::Retry(args) => retry(args),
-        TaskCommand::Cancel(args) => change(args, async |queue, id| queue.cancel(id).await),
+        TaskCommand::Signal(args) => signal(args),
+        TaskCommand::Cancel(CancelArgs { task, no_undo }) => {
+            change(task, async |queue, id| match no_undo {
+                true => queue.give_up(id).await,
+                false => queue.cancel(id).await,
+            })
+        }
         TaskCommand::Forget(args) => forget(args),
         TaskCommand::Queues(args) => queues::list(args),
         TaskCommand::Limit(args) => queues::limit(args),
@@ -263,7 +310,9 @@ fn add(AddArgs { target, id, payload, plan, output }: AddArgs) -> Result<(), Cli
     task.schedule = plan.every.map(Schedule::Every).or(plan.cron.map(Schedule::Cron));
     (task.tries, task.backoff, task.keep) = (plan.tries, plan.backoff, plan.keep);
     (task.priority, task.time_zone, task.replaces) = (plan.priority, plan.tz, plan.replace);
-    task.steps = plan.steps.into_iter().map(Into::into).collect();
+    let (names, rules): (Vec<_>, _) = plan.step.into_iter().unzip();
+    task.steps = plan.steps.into_iter().chain(names).map(Into::into).collect();
+    (task.step_rules, task.jitter) = (rules, plan.jitter);
     match wait_for(async { Ok(queue.add(&task).await?) })? {
         is_new if output.json => print_json(json!({ "added": is_new })),
         true => print("added\n"),
@@ -280,13 +329,23 @@ fn read_payload() -> Result<Vec<u8>, CliError> {
     }
 }
 
-fn list(ListArgs { output, state: only, limit, target }: ListArgs) -> Result<(), CliError> {
+fn list(
+    ListArgs { output, state: only, failing, limit, target }: ListArgs,
+) -> Result<(), CliError> {
     let (queue, mut tasks) = (target.open()?, Vec::new());
     wait_for(async {
-        for state in State::ALL.into_iter().filter(|state| only.is_none_or(|only| only == *state)) {
+        let states = State::ALL
+            .into_iter()
+            .filter(|state| !failing && only.is_none_or(|only| only == *state));
+        for state in states.map(Some).chain(failing.then_some(None)) {
             let (mut cursor, mut left) = (None, limit as usize);
             while left > 0 {
-                let page = queue.list(state, cursor.as_deref(), left.min(PAGE_TASKS)).await?;
+                let page = match state {
+                    Some(state) => {
+                        queue.list(state, cursor.as_deref(), left.min(PAGE_TASKS)).await?
+                    }
+                    None => queue.list_failing(cursor.as_deref(), left.min(PAGE_TASKS)).await?,
+                };
                 (cursor, left) = (page.next, left.saturating_sub(page.tasks.len()));
                 tasks.extend(page.tasks);
                 if cursor.is_none() {
@@ -294,6 +353,7 @@ fn list(ListArgs { output, state: only, limit, target }: ListArgs) -> Result<(),
                 }
             }
             if cursor.is_some() {
+                let state = state.map_or("failing", State::name);
                 quorate_command::complain(&format!(
                     "only the first {limit} {state} tasks are listed; --limit shows more"
                 ));
@@ -337,7 +397,52 @@ fn count(queue: &Queue, output: &JsonArgs, check: bool) -> Result<(), CliError> 
         Some((state, _)) if check => Err(CliError::NotDone(format!(
             "the queue has {state} tasks; `quorate task list` shows why, and `retry` or `cancel` resolves them"
         ))),
+        _ if check => check_undos(queue),
         _ => Ok(()),
+    }
+}
+
+fn check_undos(queue: &Queue) -> Result<(), CliError> {
+    let failing = wait_for(async {
+        match queue.list_failing(None, 1).await {
+            // Below feature level 21, every undo ends as stuck.
+            Err(error)
+                if ["a state is one of", "members are upgraded"]
+                    .iter()
+                    .any(|it| error.to_string().contains(it)) =>
+            {
+                Ok(false)
+            }
+            Err(ServiceError::Client(ClientError::Refused {
+                code: Code::PermissionDenied,
+                ..
+            })) => {
+                quorate_command::complain(
+                    "undos that keep failing are not checked, because the user may not run TASK.LIST",
+                );
+                Ok(false)
+            }
+            page => Ok(!page?.tasks.is_empty()),
+        }
+    })?;
+    match failing {
+        false => Ok(()),
+        true => Err(CliError::NotDone(
+            "the queue has undos that have failed for long; `quorate task list --failing` shows why, and `cancel --no-undo` gives one up".into(),
+        )),
+    }
+}
+
+fn signal(
+    SignalArgs { task: OneTaskArgs { output, target, id }, name, data }: SignalArgs,
+) -> Result<(), CliError> {
+    let queue = target.open()?;
+    match wait_for(async {
+        Ok(queue.signal(id.as_bytes(), name.as_bytes(), data.as_bytes()).await?)
+    })? {
+        is_new if output.json => print_json(json!({ "signalled": is_new })),
+        true => print("signalled\n"),
+        false => print("that signal has come before, and its data stays\n"),
     }
 }
 

@@ -13,9 +13,10 @@ mod services;
 use super::{FIRST, endpoint, first_port, in_time, redis_endpoints, start_with_redis};
 
 const PAGE: &str = include_str!("../../../../docs/services/rust-client.md");
-const EXAMPLES: [&str; 3] = [
+const EXAMPLES: [&str; 4] = [
     include_str!("../../../../crates/client/examples/coordination.rs"),
     include_str!("../../../../crates/client/examples/keys.rs"),
+    include_str!("../../../../crates/client/examples/orders.rs"),
     include_str!("../../../../crates/client/examples/services.rs"),
 ];
 

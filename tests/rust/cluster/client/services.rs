@@ -1,10 +1,13 @@
 //! Tasks, events and transactions: what is repeated, and what happens once.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_client::events::{Event, Expected, Position};
-use quorate_client::tasks::{Action, Schedule, State, Task};
+use quorate_client::tasks::{Action, Failure, Job, Schedule, State, Task};
 use quorate_client::{CacheOptions, Outcome, RedisClient, ServiceError, Transaction};
+use tokio::sync::{oneshot, watch};
 
 use super::{FIRST, LONG, first_port, in_time, redis, start_with_redis, until};
 
@@ -175,4 +178,93 @@ async fn a_stream_is_loaded_in_pages_from_a_snapshot_that_fits_its_log() {
     log.append(b"a", Expected::Any, &events[..3]).await.expect("an append");
     let loaded = log.load(b"a", b"snapshot").await.expect("it loads");
     assert_eq!((loaded.snapshot, loaded.version, loaded.events.len()), (None, 3, 3));
+}
+
+#[tokio::test]
+async fn a_worker_keeps_a_slow_job_drops_a_cancelled_one_and_records_each_outcome() {
+    let cluster = start_with_redis(&[]).await;
+    let client = first_port(&cluster);
+    let queue = client.queue(b"jobs");
+    until("the shard serves", async || queue.counts().await.is_ok()).await;
+    let (go, started) = (watch::Sender::new(false), Arc::new(AtomicUsize::new(0)));
+    let (released, count) = (go.subscribe(), started.clone());
+    let worker = queue.worker(move |job: Job| {
+        let (mut released, count) = (released.clone(), count.clone());
+        async move {
+            count.fetch_add(1, Ordering::Relaxed);
+            match &job.work.payload[..] {
+                b"hold" => released.wait_for(|it| *it).await.map(|_| "held").map_err(Failure::from),
+                b"retry" => Err(Failure::Retry("busy".into(), LONG * 99)),
+                b"release" => Err(Failure::Release(LONG * 99)),
+                _ => Err(Failure::Final("never".into())),
+            }
+        }
+    });
+    let (lease, (stop, stopped)) = (Duration::from_secs(9), oneshot::channel::<()>());
+    let running =
+        tokio::spawn(worker.concurrency(2).lease(lease).run_until(async { drop(stopped.await) }));
+    let add = async |id: &'static str, payload: &'static str| {
+        queue.add(&Task::new(id, payload)).await.expect("it is added")
+    };
+    let info =
+        async |id: &str| queue.info(id.as_bytes()).await.expect("an answer").expect("a task");
+    add("slow", "hold").await;
+    add("cancelled", "hold").await;
+    until("both jobs run", async || started.load(Ordering::Relaxed) == 2).await;
+    let first_end = info("slow").await.until_ms;
+    queue.cancel(b"cancelled").await.expect("it is cancelled");
+    for payload in ["retry", "release", "final"] {
+        add(payload, payload).await;
+    }
+    let failed = ServiceError::TaskFailed { state: State::Dead, reason: "never".into() };
+    assert_eq!(
+        in_time(queue.result(b"final")).await,
+        Err(failed),
+        "the cancelled job has made room"
+    );
+    for (id, attempt) in [("retry", 1), ("release", 0)] {
+        let task = info(id).await;
+        assert_eq!(
+            (task.state, task.work.attempt, task.history.len()),
+            (State::Waiting, attempt, 1)
+        );
+    }
+    until("the lease is renewed", async || info("slow").await.until_ms > first_end).await;
+    drop(stop);
+    go.send_replace(true);
+    assert_eq!(in_time(running).await.expect("it does not panic"), Ok(()));
+    assert_eq!(queue.result(b"slow").await, Ok("held".into()));
+}
+
+#[tokio::test]
+async fn writers_share_an_aggregate_and_a_lock_across_an_erasure() {
+    let cluster = start_with_redis(&[]).await;
+    let client = first_port(&cluster);
+    let log = client.event_log(b"bank");
+    until("the shard serves", async || log.version(b"ann").await.is_ok()).await;
+    let old = Vec::from_iter((0..300).map(|id| (event(id), "why".into())));
+    log.append_with_metadata(b"ann", Expected::Any, &old).await.expect("an append");
+    let account = log.aggregate(b"ann", || 0, |count, _| count + 1);
+    assert_eq!(account.load().await, Ok(300));
+    assert_eq!(
+        log.follow(b"ann", 300, LONG).await.expect("a read")[0].metadata,
+        Some("why".into())
+    );
+    log.delete(b"ann").await.expect("an erasure");
+    let tokens = Mutex::new(Vec::new());
+    let write = async |request: &str| {
+        account.update(request, |count| vec![("from".into(), count.to_string().into())]).await?;
+        let hold = async |token| {
+            tokens.lock().unwrap().push(token);
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokens.lock().unwrap().push(token);
+        };
+        client.lock(b"lock", LONG, hold).await
+    };
+    in_time(async { tokio::try_join!(write("one"), write("other"), write("one")) })
+        .await
+        .expect("all run");
+    let loaded = log.load(b"ann", b"no snapshot").await.expect("it loads");
+    assert_eq!((loaded.version, &loaded.events[1].event.data), (302, &"1".into()));
+    assert!(tokens.into_inner().unwrap().is_sorted());
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_resp_client::Resp3Value as Value;
 
-use super::{Queue, State, counts, millis};
+use super::{Page, Queue, State, counts, millis};
 use crate::client::Repeat;
 use crate::routed::command::Cmd;
-use crate::routed::replies::{Fields, bytes, list, number, ok};
+use crate::routed::replies::{Fields, bytes, list, number, ok, parsed};
 use crate::routed::request::Request;
 use crate::routed::{RedisClient, ServiceError};
 
@@ -38,6 +38,8 @@ pub struct QueueStats {
     pub rate: Rate,
     /// The longest time for which a task has been due without a claim.
     pub delay: Duration,
+    /// How many sagas have an undo that has failed for long, and is still being tried.
+    pub failing_undos: u64,
 }
 
 impl RedisClient {
@@ -60,8 +62,24 @@ impl Queue {
             > 0)
     }
 
-    /// Gives all dead tasks new tries, and returns how many. It sends a request for each 1,000 tasks, and an error is about the
-    /// last request only.
+    /// As [`Queue::cancel`], but nothing more is undone. That is how an operator gives up an undo that keeps failing.
+    pub async fn give_up(&self, id: &[u8]) -> Result<State, ServiceError> {
+        let mut command = self.on_task("TASK.CANCEL", id);
+        command.arg("NOUNDO");
+        self.ask(command, Repeat::OnlyIfItDidNotHappen, parsed).await
+    }
+
+    /// As [`Queue::list`], for the sagas whose undo has failed for long and is still being tried.
+    pub async fn list_failing(
+        &self,
+        cursor: Option<&[u8]>,
+        count: usize,
+    ) -> Result<Page, ServiceError> {
+        self.list_of("failing", cursor, count).await
+    }
+
+    /// Gives all dead tasks new tries, and from feature level 21 on all others that [`Queue::retry`] takes. Returns how many. It
+    /// sends a request for each 1,000 tasks, and an error is about the last request only.
     pub async fn retry_dead(&self) -> Result<u64, ServiceError> {
         let read = |reply| {
             let mut fields = Fields::of(reply)?;
@@ -115,5 +133,6 @@ fn stats(reply: Value) -> Option<QueueStats> {
         concurrency: number(fields.take("concurrency"))?,
         rate: Rate { claims: number(fields.take("rate"))?, window },
         delay: Duration::from_millis(number(fields.take("delay"))?),
+        failing_undos: number(fields.take("failing-undos")).unwrap_or(0),
     })
 }

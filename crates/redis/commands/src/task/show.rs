@@ -40,6 +40,9 @@ pub(super) fn info_fields(task: &Info) -> Fields {
     fields.insert("time_zone".into(), task.time_zone.as_deref().into());
     fields.insert("next_run".into(), task.next_run_ms.into());
     add_bytes(&mut fields, "undo_reason", task.undo_reason.as_deref());
+    fields.insert("waits_for".into(), task.waits_for.as_deref().into());
+    add_bytes(&mut fields, "step_queue", task.step_queue.as_deref());
+    fields.insert("failing_since".into(), task.failing_since_ms.into());
     fields
 }
 
@@ -83,7 +86,13 @@ pub(super) fn description(task: &Info) -> String {
         ("id", quoting::bytes(&work.id)),
         ("state", task.state.to_string()),
         ("step", step(work)),
+        ("waits for", quoting::printable(task.waits_for.as_deref().unwrap_or_default())),
+        ("queue", text(task.step_queue.as_deref())),
         ("try", work.attempt.to_string()),
+        (
+            "failing",
+            task.failing_since_ms.map(|ms| format!("since {}", utc(ms))).unwrap_or_default(),
+        ),
         ("due", due(task)),
         ("schedule", schedule(task)),
         ("next run", task.next_run_ms.map(utc).unwrap_or_default()),

@@ -1,7 +1,6 @@
 //! `quorate task work`: claims tasks, runs a program for each, and keeps its lease meanwhile.
 //!
-//! A lease counts from before the request that has granted or extended it. The cluster began to count later, so the program is
-//! killed before another worker can get its task. One case remains: this process may be paused. The token is for that.
+//! A program is killed before its lease ends, and so before another worker can get its task.
 //!
 //! All output is written by other threads, because a reader that stalls would pause this one.
 
@@ -9,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
@@ -26,7 +25,7 @@ use quorate_terminal::Stop;
 use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 use tonic::Code;
 
 use super::program::{self, AttemptResult, Program};
@@ -59,6 +58,10 @@ pub(super) struct WorkArgs {
     /// How long a task waits for another worker if this one dies; the lease is extended while the program runs
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = lease)]
     lease: Duration,
+
+    /// Run only the steps of sagas that name this step queue
+    #[arg(long, value_name = "NAME")]
+    step_queue: Option<String>,
 
     /// Stop a program after this time, as in 10m, and fail its try
     #[arg(long, value_name = "TIME", value_parser = time)]
@@ -93,10 +96,11 @@ struct Ending {
 
 /// `quorate task work`
 pub(super) fn run(args: WorkArgs) -> Result<(), CliError> {
-    let WorkArgs { concurrency, lease, time_limit, target, program } = args;
+    let WorkArgs { concurrency, lease, step_queue, time_limit, target, program } = args;
     program::check(&program[0])?;
     let (name, is_aborted) = (target.queue.clone(), watch::Sender::new(false));
-    let worker = Worker { queue: target.open()?, name, program, lease, time_limit, is_aborted };
+    let queue = step_queue.into_iter().fold(target.open()?, |queue, name| queue.step_queue(name));
+    let worker = Worker { queue, name, program, lease, time_limit, is_aborted };
     wait_for(worker.serve(concurrency.into()))
 }
 
@@ -116,7 +120,7 @@ impl Worker {
             tokio::select! {
                 claimed = &mut claiming, if !claiming.is_terminated() => {
                     match &claimed {
-                        Err(error) if is_lasting(error) => ending.error = Some(error.clone().into()),
+                        Err(error) if error.is_lasting() => ending.error = Some(error.clone().into()),
                         Err(error) if !is_cut_off => {
                             warn(format!("cannot claim a task, and will try again: {}", CliError::from(error.clone())));
                         }
@@ -124,10 +128,10 @@ impl Worker {
                         _ => {}
                     }
                     is_cut_off = claimed.is_err();
-                    if let Ok(Some((claim, since))) = claimed {
+                    if let Ok(Some(claim)) = claimed {
                         let started = Program::start(&self.program, self.name.as_bytes(), &claim);
                         let started = started.map_err(|error| ending.cannot_start(&self.program[0], &error));
-                        running.push(self.work(claim, since, started));
+                        running.push(self.work(claim, started));
                     }
                 }
                 Some((id, has_started)) = running.next() => ending.note(id, has_started),
@@ -146,38 +150,31 @@ impl Worker {
         }
     }
 
-    /// Returns a claim, with the time from which its lease counts.
-    async fn claim(&self, after_failure: bool) -> Result<Option<(Claim, Instant)>, ServiceError> {
+    async fn claim(&self, after_failure: bool) -> Result<Option<Claim>, ServiceError> {
         if after_failure {
             sleep(RETRY_PAUSE).await;
         }
-        let Some(claim) = self.queue.claim_confirmed(self.lease, CLAIM_WAIT).await? else {
+        let Some(mut claim) = self.queue.claim_confirmed(self.lease, CLAIM_WAIT).await? else {
             return Ok(None);
         };
-        let since = Instant::from_std(claim.asked_at);
-        if since.elapsed() < self.lease / 3 {
-            return Ok(Some((claim, since)));
+        if claim.asked_at.elapsed() < self.lease / 3 {
+            return Ok(Some(claim));
         }
         // The claim has waited, so it is not known how much of its lease is left.
-        let since = Instant::now();
+        claim.asked_at = Instant::now();
         match self.queue.extend(&claim, self.lease).await {
             Err(ServiceError::StaleToken(_)) => Ok(None),
-            extended => extended.map(|()| Some((claim, since))),
+            extended => extended.map(|()| Some(claim)),
         }
     }
 
     /// Sees one try to its end. Returns the task's id, and whether the program has started.
-    async fn work(
-        &self,
-        claim: Claim,
-        mut since: Instant,
-        started: Result<Program, String>,
-    ) -> (Bytes, bool) {
+    async fn work(&self, mut claim: Claim, started: Result<Program, String>) -> (Bytes, bool) {
         let mut verdict = match started {
-            Ok(program) => self.supervise(program, &claim, &mut since).await,
+            Ok(program) => self.supervise(program, &mut claim).await,
             Err(why) => AttemptResult::NotStarted(why.into()),
         };
-        let mut recorded = self.record(&claim, &verdict, since).await;
+        let mut recorded = self.record(&claim, &verdict).await;
         // The results of a saga have a limit together. Each further try would be refused too.
         if let (
             AttemptResult::Done(_),
@@ -189,7 +186,7 @@ impl Worker {
         ) = (&verdict, &recorded)
         {
             verdict = AttemptResult::Final(format!("the result was refused: {message}").into());
-            recorded = self.record(&claim, &verdict, since).await;
+            recorded = self.record(&claim, &verdict).await;
         }
         let outcome = match &verdict {
             AttemptResult::Done(_) => "succeeded".into(),
@@ -213,18 +210,13 @@ impl Worker {
     }
 
     /// Waits for a program, and stops it if its lease is lost, its time is up, or the worker is told to.
-    async fn supervise(
-        &self,
-        program: Program,
-        claim: &Claim,
-        since: &mut Instant,
-    ) -> AttemptResult {
+    async fn supervise(&self, program: Program, claim: &mut Claim) -> AttemptResult {
         let (group, mut finished) = (program.group(), pin!(program.finish()));
         let mut is_aborted = self.is_aborted.subscribe();
         let why = tokio::select! {
             biased;
             verdict = &mut finished => return verdict,
-            why = self.keep_lease(claim, since) => why,
+            why = self.queue.keep_lease(claim, self.lease, self.kill_after()) => why,
             () = sleep(self.time_limit.unwrap_or(Duration::MAX)) => "it has reached the time limit".into(),
             _ = is_aborted.wait_for(|is_aborted| *is_aborted) => "the worker was told to stop".into(),
         };
@@ -242,31 +234,8 @@ impl Worker {
         KILL_AFTER_MAX.min(self.lease / 6)
     }
 
-    /// Extends a lease again and again. Returns the cause once it is lost, or will be when a program has had its time to stop.
-    async fn keep_lease(&self, claim: &Claim, since: &mut Instant) -> String {
-        let mut next = *since + self.lease / 3;
-        loop {
-            let last_moment = *since + self.lease - self.kill_after();
-            sleep_until(next.min(last_moment)).await;
-            let asked_at = Instant::now();
-            match timeout_at(last_moment, self.queue.extend(claim, self.lease)).await {
-                Ok(Ok(())) => (*since, next) = (asked_at, asked_at + self.lease / 3),
-                Ok(Err(ServiceError::StaleToken(why))) => {
-                    return format!("its lease is lost: {why}");
-                }
-                Ok(Err(_)) if Instant::now() < last_moment => next = Instant::now() + RETRY_PAUSE,
-                _ => return "its lease could not be extended in time".into(),
-            }
-        }
-    }
-
     /// Tells the cluster how a try has ended. It keeps trying while the lease may last.
-    async fn record(
-        &self,
-        claim: &Claim,
-        verdict: &AttemptResult,
-        since: Instant,
-    ) -> Result<State, ServiceError> {
+    async fn record(&self, claim: &Claim, verdict: &AttemptResult) -> Result<State, ServiceError> {
         let mut unknown = None;
         loop {
             let recorded = match verdict {
@@ -277,7 +246,10 @@ impl Worker {
                 AttemptResult::Final(why) => self.queue.fail_finally(claim, why).await,
             };
             let Err(error) = recorded else { return recorded };
-            if is_lasting(&error) || since.elapsed() > self.lease || *self.is_aborted.borrow() {
+            if error.is_lasting()
+                || claim.asked_at.elapsed() > self.lease
+                || *self.is_aborted.borrow()
+            {
                 return Err(unknown.unwrap_or(error));
             }
             if error.outcome() == Outcome::MayHaveHappened {
@@ -312,15 +284,6 @@ impl Ending {
 
 fn warn(what: String) {
     drop(spawn_blocking(move || complain(&what)));
-}
-
-/// Whether a later request would fail in the same way. A full cluster may get room again.
-fn is_lasting(error: &ServiceError) -> bool {
-    match error {
-        ServiceError::Client(ClientError::Refused { code, .. }) => *code != Code::ResourceExhausted,
-        ServiceError::Client(_) => false,
-        _ => true,
-    }
 }
 
 fn lease(text: &str) -> Result<Duration, String> {
