@@ -66,10 +66,13 @@ def mypy() -> int:
     status = 0
     for folders in runs(set(map(folder_of, files)), shared):
         flags = ["--disallow-untyped-defs", "--follow-imports=silent", "--explicit-package-bases", "--scripts-are-modules"]
+        libraries = list(shared)
         if (requirements := folders[0] / "requirements.txt").exists():
             python = python_with(folders[0].name, *requirements.read_text().split())
             flags += ["--follow-untyped-imports", f"--python-executable={python}"]
-        environment = os.environ | {"MYPYPATH": os.pathsep.join(map(str, dict.fromkeys([*folders, *shared])))}
+            # The shop imports the library from its source.
+            libraries.append(Path("sdk/python"))
+        environment = os.environ | {"MYPYPATH": os.pathsep.join(map(str, dict.fromkeys([*folders, *libraries])))}
         checked = [path for path in files if folder_of(path) in folders]
         status |= subprocess.call([linters(), "-m", "mypy", *flags, *checked], env=environment)
     return status

@@ -5,6 +5,8 @@ from dataclasses import asdict, dataclass
 
 # The common tag puts both keys into one shard, so a step and its event take one log entry. It works without the tag too.
 SAGAS, EVENTS = "{shop}sagas", "{shop}events"
+# The steps of an order's saga.
+PARTICIPANTS = "stock", "payment"
 
 
 @dataclass(frozen=True)

@@ -10,15 +10,17 @@ from typing import Any
 
 from flask import Response, abort, jsonify, make_response, redirect, render_template, request, url_for
 from flask.typing import ResponseReturnValue
-from model import EVENTS, SAGAS, Order
+from model import EVENTS, PARTICIPANTS, SAGAS, Order
 from opentelemetry import propagate
 from prometheus_client import Counter
+from quorate import Step
 from redis.client import Pipeline
-from service import app, call, db, serve
+from service import app, call, db, quorate, serve
 
 # Bursts of 10 orders for each customer, and 2 a second in the long run.
 RATE_LIMIT = (10, 2, 1000)
-SAGA = ("TRIES", 12, "BACKOFF", 100, "STEPS", "stock", "payment")
+# A producer needs no functions. An undo is tried until it succeeds.
+STEPS = [Step[None](name, tries=12) for name in PARTICIPANTS]
 FIELDS = {"id": "[A-Za-z0-9-]{1,64}", "customer": ".{1,40}", "product": ".+", "quantity": "[1-9][0-9]?", "note": ".{0,200}"}
 PRICE_LOOKUPS = Counter("shop_price_lookups", "Lookups of the price list, by the cache's answer", ["result"])
 # The cache and the registry need a majority of the nodes, and a cart must not. So it uses the last prices that were seen.
@@ -105,7 +107,7 @@ def place() -> ResponseReturnValue:
         if known is None:
             transaction.multi()
             transaction.set(key, order.to_json())
-            transaction.execute_command("TASK.ADD", SAGAS, order.id, payload, *SAGA)
+            quorate.queue(SAGAS).add_to(transaction, order.id, payload, steps=STEPS, backoff=0.1, jitter=20)
             transaction.execute_command("EVENT.APPEND", EVENTS, order.id, "NONE", "placed", "placed", order.to_json())
         elif known != order.to_json():
             abort(refusal(409, "Another order has this id."))
@@ -134,7 +136,8 @@ def page() -> str:
     for order_id in recent:
         reads.hgetall(f"{{view}}order:{order_id}")
     totals, *orders = reads.execute()
-    stuck = db.execute_command("TASK.INFO", SAGAS)["stuck"]
+    sagas = db.execute_command("TASK.STATS", SAGAS)
+    stuck = sagas["stuck"] + sagas["failing-undos"]
     return render_template(
         "orders.html", prices=prices(), totals=totals, orders=orders, stuck=stuck, new_id=uuid.uuid4().hex[:12]
     )

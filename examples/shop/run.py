@@ -19,7 +19,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 sys.dont_write_bytecode = True
 sys.path.append(str(HERE.parents[1] / "tools"))
-from local_cluster import TARGET, prometheus_program, python_with, traefik_program
+from local_cluster import ROOT, TARGET, prometheus_program, python_with, traefik_program
 from rights import GRANTS
 
 SERVICES = ("orders", "stock", "payment", "saga", "subscribers")
@@ -183,6 +183,7 @@ def start_prometheus(processes: Processes, program: str, ports: Ports) -> None:
 
 def start_services(processes: Processes, python: str, ports: Ports, instances: int, otlp: str | None) -> None:
     shared = {"SHOP_REDIS_HOST": HOST, "SHOP_REDIS_PORT": str(ports.redis), "SHOP_KAFKA": ",".join(ports.of_nodes(6))}
+    shared["PYTHONPATH"] = str(ROOT / "sdk" / "python")
     shared |= {"CONSUL_HTTP_ADDR": f"https://{HOST}:{ports.registry}"} | (
         {"OTEL_EXPORTER_OTLP_ENDPOINT": f"http://{otlp}"} if otlp else {}
     )

@@ -21,6 +21,7 @@ from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
+from quorate import Quorate
 from waitress.server import create_server
 
 NAME, PORT = os.environ["SHOP_SERVICE"], int(os.environ["SHOP_PORT"])
@@ -33,6 +34,7 @@ OUTAGES = (redis.RedisError, requests.RequestException, consul.ConsulException)
 
 REDIS = os.environ["SHOP_REDIS_HOST"], int(os.environ["SHOP_REDIS_PORT"])
 db = redis.Redis(*REDIS, decode_responses=True, ssl=True, ssl_ca_certs=CACERT, ssl_certfile=CERT, ssl_keyfile=KEY)
+quorate = Quorate(f"rediss://{REDIS[0]}:{REDIS[1]}", ssl_ca_certs=CACERT, ssl_certfile=CERT, ssl_keyfile=KEY)
 registry = consul.Consul(verify=CACERT, cert=(CERT, KEY))  # at CONSUL_HTTP_ADDR
 app = Flask(NAME, root_path=str(Path(__file__).parent))
 log = logging.getLogger(NAME)

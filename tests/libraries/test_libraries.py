@@ -13,6 +13,7 @@ from clients import PACKAGE
 from local_cluster import node_modules_with, python_with
 from nodes import WITHIN_S, ask
 from tracked_orders import fields
+from wire import Status
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -25,10 +26,10 @@ class Program:
     def __init__(self, cluster, home, *arguments):
         self.cluster, number = cluster, next(home.numbers)
         self.output, self.errors = home.path / f"{number}.out", home.path / f"{number}.err"
-        interpreter = "node" if arguments[0].endswith(".mjs") else python_with("redis-py", PACKAGE)
+        interpreter = {".mjs": ["node"], ".py": [python_with("redis-py", PACKAGE)], "": []}[Path(arguments[0]).suffix]
         with self.output.open("w") as output, self.errors.open("w") as errors:
-            environment = os.environ | {"PYTHONPATH": str(home.path / "site")}
-            self.process = subprocess.Popen([interpreter, *arguments], cwd=home.path, env=environment, stdout=output, stderr=errors)
+            environment = os.environ | {"PYTHONPATH": str(home.path / "site"), "TMPDIR": str(cluster.directory)}
+            self.process = subprocess.Popen([*interpreter, *arguments], cwd=home.path, env=environment, stdout=output, stderr=errors)
         cluster.cleanup.enter_context(self.process)
         cluster.cleanup.callback(self.process.kill)
 
@@ -101,6 +102,21 @@ def test_each_outcome_of_a_handler_is_recorded(cluster, home, node):
         assert [task(node, kind, name)["try"] for name in ("flaky", "final", "long", "number")] == [2, 1, 1, 1]
         assert task(node, kind, "final")["reason"] == b"never"
         assert all(task(node, kind, name)["reason"].startswith(b"the result was refused") for name in ("long", "number"))
+
+
+def test_waits_step_queues_and_later_tries_reach_the_cluster(cluster, home, node):
+    workers = {kind: [home.start(cluster, kind, role) for role in ("flow", "jobs")] for kind in KINDS}
+    for kind in KINDS:
+        for payload in "retry", "release":
+            ask(node, "TASK.ADD", kind, payload, payload, "BACKOFF", 0)
+    cluster.until("the sagas end", lambda: counts(node, "flows") == {"done": 3})
+    for kind, (saga_worker, _) in workers.items():
+        assert [line.split()[1] for line in saga_worker.lines()] == [kind]
+        assert task(node, "flows", kind)["results"] == [b"nap", b"", b"past", b"", b"skipped", b"", b"go", b"data", b"pay", b"payd"]
+        for payload, tries in ("retry", 1), ("release", 0):
+            cluster.until("a try ends", lambda kind=kind, payload=payload: task(node, kind, payload)["history"])
+            later = task(node, kind, payload)
+            assert (later["state"], later["try"]) == (b"waiting", tries) and later["until"] >= later["due"] + 3_600_000
 
 
 def test_a_slow_job_runs_once_a_cancelled_one_stops_and_a_signal_lets_jobs_end(cluster, home, node):
@@ -200,10 +216,79 @@ def test_orders_end_done_or_undone_while_workers_and_nodes_are_killed(cluster, h
         cluster.until("the transaction's other write is read", lambda kind=kind: ask(nodes[0], "GET", f"placed:{kind}") == b"yes")
 
 
+def build_with_cargo(folder):
+    """The Rust example, as a package of its own outside the checkout. The lock file spares the download."""
+    (folder / "src").mkdir(parents=True)
+    shutil.copy(ROOT / "crates/client/examples/orders.rs", folder / "src/main.rs")
+    shutil.copy(ROOT / "Cargo.lock", folder)
+    client = f'quorate-client.path = "{ROOT / "crates/client"}"\ntokio = {{ version = "1", features = ["macros"] }}'
+    package = '[package]\nname = "orders"\nedition = "2024"\n[profile.dev]\ndebug = false\nincremental = false'
+    (folder / "Cargo.toml").write_text(f"{package}\n[dependencies]\n{client}\n")
+    subprocess.run(["cargo", "build", "--offline", "--target-dir", "target"], cwd=folder, check=True)
+    return str(folder / "target/debug/orders")
+
+
+@pytest.mark.parametrize("has_rust", [False, pytest.param(True, marks=pytest.mark.full)], ids=["scripts", "with-rust"])
+def test_an_order_reserves_waits_for_its_approval_and_charges_through_kills(cluster, home, has_rust):
+    programs = ["orders_threads.py", "orders_asyncio.py", "orders_node.mjs"]
+    rust = (ROOT / "crates/client/examples/orders.rs").read_text().split("#[tokio::main")[1].split("///")[0]
+    for text in [rust, *((home.path / name).read_text() for name in programs)]:
+        assert len(list(filter(str.strip, text.splitlines()))) <= 15
+    programs += [build_with_cargo(home.path / "rust")] if has_rust else []
+    nodes, effects = cluster.start(3, ["--redis", "--redis-shards=2"]), cluster.directory / "effects"
+    effects.mkdir()
+    orders, approvals = [], {}
+
+    def send(node, *words):
+        """Repeats a command until it has an outcome."""
+        replies = []
+        cluster.until("a command has an outcome", lambda: replies.append(ask(node, *words)) or isinstance(replies[-1], int | Status) or "TOOLATE" in str(replies[-1]))
+        return replies[-1]
+
+    def start(program, names):
+        urls = [f"{'redis://' * bool(Path(program).suffix)}127.0.0.1:{node.redis_port}" for node in nodes]
+        return Program(cluster, home, program, " ".join(names), *urls)
+
+    def approve(node, names):
+        for name, approver in zip(names, itertools.cycle(["ann", "ann", "nobody", None])):
+            if approver and isinstance(send(node, "TASK.SIGNAL", "orders", name, "approval", approver), int):
+                approvals[name] = approver
+
+    for program, node, other in zip(programs, nodes + nodes, nodes[1:] + nodes):
+        names = [str(len(orders) + number) for number in range(40)]
+        orders += names
+        send(other, "TASK.PAUSE", "orders")
+        doomed = start(program, names)
+        cluster.until("the orders are added", lambda last=names[-1], other=other: isinstance(ask(other, "TASK.INFO", "orders", last), list))
+        approve(other, names[:20])
+        before = len(os.listdir(effects))
+        send(other, "TASK.RESUME", "orders")
+        cluster.until("the worker is busy", lambda before=before: len(os.listdir(effects)) > before + 8)
+        node.kill()
+        approve(other, names[20:])
+        cluster.until("the worker goes on", lambda last=names[-1]: any(it.read_text().startswith(f"{last} ") for it in effects.iterdir()))
+        doomed.process.kill()
+        node.start()
+        cluster.await_ready(node)
+    for program in programs:
+        start(program, orders[:1])
+    done = sum(approver == "ann" for approver in approvals.values())
+    cluster.until("all orders end", lambda: counts(nodes[0], "orders") == {"done": done, "undone": len(orders) - done})
+
+    wanted = []
+    for order in orders:
+        approver = approvals.get(order, "-")
+        steps = {"ann": ["charge do"], "nobody": ["charge do", "charge undo", "reserve undo"], "-": ["reserve undo"]}[approver]
+        wanted += [f"{order} reserve do -", *(f"{order} {step} {approver}" for step in steps)]
+    assert sorted(effect.read_text() for effect in effects.iterdir()) == sorted(wanted)
+    print(f"{len(orders)} orders: {done} done, {len(orders) - done} undone; {len(wanted)} effects, each under one key")
+
+
 def test_writers_share_an_aggregate_and_a_lock(cluster, home, node):
     for writer in [home.start(cluster, kind, "share") for kind in 2 * KINDS]:
         writer.finish()
     assert [event[3] for event in ask(node, "EVENT.READ", "bank", "ann", 1)] == [b"from %d" % it for it in range(61)]
+    assert [event[5] for event in ask(node, "EVENT.READ", "bank", "ann", 1, "WITHMETADATA") if event[5]] == [b"why"]
     tokens = [int(it) for it in ask(node, "GET", "tokens").split()]
     assert len(tokens) == 60 and tokens == sorted(set(tokens))
     assert ask(node, "LOCK.INFO", "counting") is None
@@ -226,6 +311,7 @@ def test_the_recipes_of_the_manual_run(cluster, home, node):
         running.process.terminate()
         running.finish()
     home.start_text(cluster, "py", connected + "reserve = release = charge = refund = lambda job: None\n" + saga)
+    cluster.until("the order is approved", lambda: ask(node, "TASK.SIGNAL", "orders", "order-7", "approval", "ann") == 1)
     for writer in [home.start_text(cluster, "py", connected + "write_report = dict\n" + aggregate + lock) for _ in range(2)]:
         writer.finish()
     assert ask(node, "EVENT.VERSION", "bank", "ann") == 4

@@ -6,7 +6,7 @@ docs/services/libraries.md is the manual. The modules with an underscore decide 
 from ._events import Event
 from ._leases import Lease
 from ._requests import QuorateError, Refused, Unavailable
-from ._tasks import Final, Job, Step, TaskFailed
+from ._tasks import Final, Job, Release, Retry, Signal, Sleep, Step, TaskFailed
 from .threads import Aggregate, Queue, Quorate
 
 __all__ = [
@@ -19,6 +19,10 @@ __all__ = [
     "Quorate",
     "QuorateError",
     "Refused",
+    "Release",
+    "Retry",
+    "Signal",
+    "Sleep",
     "Step",
     "TaskFailed",
     "Unavailable",

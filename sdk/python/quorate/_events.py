@@ -16,6 +16,7 @@ PAGE_EVENTS = 1000
 class Event(NamedTuple):
     type: str
     data: str = ""
+    metadata: str = ""
 
 
 @dataclass(frozen=True)
@@ -28,11 +29,17 @@ class Stream(Generic[T]):
     def load(self) -> Plan[tuple[T, int, set[str]]]:
         """The state, the version, and the ids of all events."""
         state, version, ids = self.initial(), 0, set[str]()
-        while page := (yield from ask("EVENT.READ", self.log, self.name, version + 1, "COUNT", PAGE_EVENTS)):
-            for version, _, id, type, data in page:
-                state = self.apply(state, Event(type, data))
+        while True:
+            # Each page begins with the last event again. If that was erased meanwhile, the pages would not fit together.
+            page = yield from ask("EVENT.READ", self.log, self.name, version, "COUNT", PAGE_EVENTS, "WITHMETADATA")
+            if version and (not page or page[0][0] != version):
+                return (yield from self.load())
+            new = page[1:] if version else page
+            for version, _, id, *event in new:
+                state = self.apply(state, Event(*event))
                 ids.add(id)
-        return state, version, ids
+            if len(page) < PAGE_EVENTS:
+                return state, version, ids
 
     def update(self, decide: Callable[[T], Sequence[Event]], request: str | None) -> Plan[T]:
         """The ids of the events come from the request, never from the version. Equal events of two writers then both count."""
@@ -43,9 +50,9 @@ class Stream(Generic[T]):
             state, version, ids = yield from self.load()
             if f"{request}/0" in ids or not (events := list(decide(state))):
                 return state
-            words = [word for at, (type, data) in enumerate(events) for word in (f"{request}/{at}", type, checked(data))]
+            words = [word for at, event in enumerate(events) for word in (f"{request}/{at}", *map(checked, event))]
             try:
-                yield from ask("EVENT.APPEND", self.log, self.name, version, *words)
+                yield from ask("EVENT.APPEND", self.log, self.name, "WITHMETADATA", version, *words)
                 return reduce(self.apply, events, state)
             except Refused as error:
                 # The second code means that another attempt of this request has come first, and has decided otherwise.

@@ -29,13 +29,29 @@ CLAIM_WAIT_MS = 1000
 # An id that is kept for fewer seconds may be forgotten between two attempts to add its task.
 KEEP_OF_REPEATS_MIN = 600
 WORDS_OF_TIMES = {"delay": "IN", "at": "AT", "every": "EVERY", "backoff": "BACKOFF", "keep": "KEEP"}
-WORDS_OF_OTHERS = {"cron": "CRON", "time_zone": "TZ", "tries": "TRIES", "priority": "PRIORITY"}
+WORDS_OF_OTHERS = {"cron": "CRON", "time_zone": "TZ", "tries": "TRIES", "priority": "PRIORITY", "jitter": "JITTER"}
 
 log = logging.getLogger("quorate")
 
 
 class Final(Exception):
     """A handler raises this to fail without a further try."""
+
+
+class Retry(Exception):
+    """A handler raises this to fail, and to have the next try after so many seconds."""
+
+    def __init__(self, reason: str, after: float) -> None:
+        super().__init__(reason)
+        self.after = after
+
+
+class Release(Exception):
+    """A handler raises this to give its job back without using a try. It is due again after so many seconds."""
+
+    def __init__(self, after: float = 0) -> None:
+        super().__init__()
+        self.after = after
 
 
 class TaskFailed(QuorateError):
@@ -73,14 +89,50 @@ class Step(Generic[T]):
     """A step of a saga. Its undo also runs if the step has failed, so it must accept that the step never happened."""
 
     name: str
-    do: Callable[[Job], T]
+    # A producer may leave it out.
+    do: Callable[[Job], T] | None = None
     undo: Callable[[Job], T] | None = None
+    tries: int | None = None
+    # Only the workers of this step queue get the step and its undo.
+    queue: str | None = None
+
+    def words(self) -> Command:
+        return (*(() if self.tries is None else ("TRIES", self.tries)), *(() if self.queue is None else ("QUEUE", self.queue)))
+
+
+@dataclass(frozen=True)
+class Sleep:
+    """A step that waits for so many seconds, or until a time that is counted from 1970."""
+
+    name: str
+    seconds: float | None = None
+    until: float | None = None
+
+    def words(self) -> Command:
+        if (self.seconds is None) == (self.until is None):
+            raise TypeError("give either `seconds` or `until`")
+        return ("WAIT", ms(self.seconds or 0)) if self.until is None else ("UNTIL", ms(self.until))
+
+
+@dataclass(frozen=True)
+class Signal:
+    """A step that waits for the signal with its name, whose data is its result. Without it the saga is undone, or goes on."""
+
+    name: str
+    timeout: float
+    optional: bool = False
+
+    def words(self) -> Command:
+        return ("SIGNAL", "WAIT", ms(self.timeout), *(["OPTIONAL"] if self.optional else []))
+
+
+Saga = Sequence[Step[T] | Sleep | Signal]
 
 
 class Options(TypedDict, total=False):
     """The options of `TASK.ADD`. Times are in seconds, and `at` counts them from 1970."""
 
-    steps: Sequence[Step[Any] | str]
+    steps: Sequence[Step[Any] | Sleep | Signal | str]
     delay: float
     at: float
     every: float
@@ -88,6 +140,7 @@ class Options(TypedDict, total=False):
     time_zone: str
     tries: int
     backoff: float
+    jitter: int
     keep: float
     priority: int
     replace: bool
@@ -104,8 +157,9 @@ def addition(queue: str, id: str, payload: str, options: Options) -> Command:
             command += [WORDS_OF_OTHERS[name], str(value)]
         else:
             raise TypeError(f"a task has no option {name!r}")
-    names = [step if isinstance(step, str) else step.name for step in steps]
-    return (*command, "STEPS", *names) if names else tuple(command)
+    for step in steps:
+        command += ["STEP", step] if isinstance(step, str) else ["STEP", step.name, *map(str, step.words())]
+    return tuple(command)
 
 
 def add(queue: str, id: str, payload: str, options: Options) -> Plan[bool]:
@@ -135,10 +189,14 @@ def result(queue: str, id: str, timeout: float) -> Plan[str]:
         yield pause()
 
 
-def claim(queue: str, seconds: float) -> Plan[Job | None]:
+def signal(queue: str, id: str, name: str, data: str) -> Plan[bool]:
+    return bool((yield from ask("TASK.SIGNAL", queue, id, name, checked(data))))
+
+
+def claim(queue: str, seconds: float, step_queue: str | None) -> Plan[Job | None]:
     """Waits a moment for a job. A claim whose reply is lost costs no try, because only `begin` confirms it."""
     try:
-        reply = yield ("TASK.CLAIM", queue, ms(seconds), "BLOCK", CLAIM_WAIT_MS, "CONFIRM")
+        reply = yield ("TASK.CLAIM", queue, ms(seconds), "BLOCK", CLAIM_WAIT_MS, "CONFIRM", *(() if step_queue is None else ("QUEUE", step_queue)))
     except Unavailable as error:
         log.warning("cannot claim a task of %r, and will try again: %s", queue, error)
         yield 5 * pause()
@@ -150,7 +208,7 @@ def claim(queue: str, seconds: float) -> Plan[Job | None]:
     return job
 
 
-def function_of(handler: Callable[[Job], T] | Sequence[Step[T]], job: Job) -> Callable[[Job], T] | None:
+def function_of(handler: Callable[[Job], T] | Saga[T], job: Job) -> Callable[[Job], T] | None:
     """The function for a job; None for the undo of a step that has none."""
     if job.is_lost:
         raise RuntimeError("the lease was lost before the job began")
@@ -159,7 +217,7 @@ def function_of(handler: Callable[[Job], T] | Sequence[Step[T]], job: Job) -> Ca
             raise LookupError("this worker runs no sagas")
         return handler
     for step in handler:
-        if step.name == job.step:
+        if isinstance(step, Step) and step.do and step.name == job.step:
             return step.undo if job.is_undo else step.do
     raise LookupError(f"this worker has no step {job.step!r}")
 
@@ -176,10 +234,13 @@ def report(job: Job, outcome: object) -> Plan[None]:
                 if isinstance(error, Refused) and error.code != "ERR":
                     raise
                 outcome = Final(f"the result was refused: {error}")
+        if isinstance(outcome, Release):
+            yield from ask("TASK.RELEASE", *lease, "IN", max(0, ms(outcome.after)), until=until)
+            return
         log.warning("try %d of task %r has failed", job.attempt, job.id, exc_info=outcome)
         reason = (str(outcome) or type(outcome).__name__).encode(errors="backslashreplace").decode()
-        finality = ["FINAL"] if isinstance(outcome, Final) else []
-        yield from ask("TASK.FAIL", *lease, *finality, "REASON", reason, until=until)
+        next_try = ["IN", str(max(0, ms(outcome.after)))] if isinstance(outcome, Retry) else []
+        yield from ask("TASK.FAIL", *lease, *(["FINAL"] if isinstance(outcome, Final) else next_try), "REASON", reason, until=until)
     except QuorateError as error:
         if isinstance(error, Refused) and error.code not in ENDED:
             raise

@@ -19,9 +19,11 @@ from ._events import Event, Stream
 from ._leases import Lease
 from ._requests import CONNECTION_OPTIONS, Nodes, Plan, T, ask, decoded, encoded
 from ._signals import stop_at_signal
-from ._tasks import Job, Options, Step
+from ._tasks import Job, Options, Saga
 
-Handler = Callable[[Job], Awaitable[str | None]] | Sequence[Step[Awaitable[str | None]]]
+Handler = Callable[[Job], Awaitable[str | None]] | Saga[Awaitable[str | None]]
+# A cancellation can get lost, for example in `asyncio.wait_for` of Python 3.11. So it is repeated after so many seconds.
+CANCEL_EVERY = 5
 
 
 class Quorate:
@@ -92,7 +94,17 @@ class Queue:
     async def result(self, id: str, timeout: float = math.inf) -> str:
         return await self._db._run(_tasks.result(self.key, id, timeout))
 
-    async def work(self, handler: Handler, concurrency: int = 1, lease: float = 30, stop: asyncio.Event | None = None) -> None:
+    async def signal(self, id: str, name: str, data: str = "") -> bool:
+        return await self._db._run(_tasks.signal(self.key, id, name, data))
+
+    async def work(
+        self,
+        handler: Handler,
+        concurrency: int = 1,
+        lease: float = 30,
+        stop: asyncio.Event | None = None,
+        step_queue: str | None = None,
+    ) -> None:
         """As for threads. A handler is cancelled when its lease is lost."""
         if concurrency < 1:
             raise ValueError("the concurrency must be at least 1")
@@ -103,7 +115,7 @@ class Queue:
             async def loop() -> None:
                 try:
                     while not is_stopped() and not errors:
-                        if job := await self._db._run(_tasks.claim(self.key, lease)):
+                        if job := await self._db._run(_tasks.claim(self.key, lease, step_queue)):
                             await self._run_job(handler, job)
                 except Exception as error:  # noqa: BLE001 - it is raised when the other jobs have ended
                     errors.append(error)
@@ -121,11 +133,13 @@ class Queue:
         try:
             while not running.done() and not job.is_lost:
                 await asyncio.wait([running, keeper], timeout=job.ends - monotonic(), return_when=asyncio.FIRST_COMPLETED)
-            running.cancel()
-            await asyncio.wait([running])
+            while running.cancel():
+                await asyncio.wait([running], timeout=CANCEL_EVERY)
             outcome = RuntimeError("the job was stopped") if running.cancelled() else running.exception() or running.result()
             await self._db._run(_tasks.report(job, outcome))
         finally:
+            # That ends the keeper even if it misses its cancellation.
+            job.ends = -math.inf
             running.cancel()
             keeper.cancel()
 

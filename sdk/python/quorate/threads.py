@@ -18,9 +18,9 @@ from ._events import Event, Stream
 from ._leases import Lease
 from ._requests import CONNECTION_OPTIONS, Nodes, Plan, T, ask, decoded, encoded
 from ._signals import stop_at_signal
-from ._tasks import Job, Options, Step
+from ._tasks import Job, Options, Saga
 
-Handler = Callable[[Job], str | None] | Sequence[Step[str | None]]
+Handler = Callable[[Job], str | None] | Saga[str | None]
 
 
 class Quorate:
@@ -111,7 +111,18 @@ class Queue:
         """Waits for a task's result, or raises `TaskFailed`."""
         return self._db._run(_tasks.result(self.key, id, timeout))
 
-    def work(self, handler: Handler, concurrency: int = 1, lease: float = 30, stop: threading.Event | None = None) -> None:
+    def signal(self, id: str, name: str, data: str = "") -> bool:
+        """Gives a saga a signal. Returns False if it has come before, and raises `Refused` with the code `TOOLATE` if it is late."""
+        return self._db._run(_tasks.signal(self.key, id, name, data))
+
+    def work(
+        self,
+        handler: Handler,
+        concurrency: int = 1,
+        lease: float = 30,
+        stop: threading.Event | None = None,
+        step_queue: str | None = None,
+    ) -> None:
         """Runs jobs until `stop` is set, and waits for those that have begun. Without `stop`, SIGINT and SIGTERM do that."""
         with ExitStack() as stack:
             if stop is None:
@@ -121,7 +132,7 @@ class Queue:
 
             def loop() -> None:
                 while not stop.is_set() and not is_ending.is_set():
-                    if job := self._db._run(_tasks.claim(self.key, lease)):
+                    if job := self._db._run(_tasks.claim(self.key, lease, step_queue)):
                         self._run_job(handler, job)
 
             loops = [threads.submit(loop) for _ in range(concurrency)]

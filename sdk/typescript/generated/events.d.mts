@@ -2,6 +2,7 @@ import { type Nodes } from './requests.mjs';
 export interface Event {
     type: string;
     data: string;
+    metadata?: string;
 }
 /** The state that `apply` builds from the events of a stream. */
 export declare class Aggregate<T> {

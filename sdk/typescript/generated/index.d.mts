@@ -5,7 +5,8 @@ import { Queue } from './tasks.mjs';
 export type { Aggregate, Event } from './events.mjs';
 export type { Lease } from './leases.mjs';
 export { QuorateError, Refused, Unavailable } from './requests.mjs';
-export { Final, type Handler, type Job, type Queue, type Step, TaskFailed, type TaskOptions, type WorkOptions } from './tasks.mjs';
+export { Final, Release, Retry, TaskFailed } from './tasks.mjs';
+export type { Handler, Job, Queue, Saga, Signal, Sleep, Step, TaskOptions, WorkOptions } from './tasks.mjs';
 /** A cluster. It takes ioredis' clients of some first Redis ports, and opens connections of its own with their settings. */
 export declare class Quorate {
     #private;

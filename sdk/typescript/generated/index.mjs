@@ -4,7 +4,7 @@ import { lock } from './leases.mjs';
 import { Nodes } from './requests.mjs';
 import { Queue } from './tasks.mjs';
 export { QuorateError, Refused, Unavailable } from './requests.mjs';
-export { Final, TaskFailed } from './tasks.mjs';
+export { Final, Release, Retry, TaskFailed } from './tasks.mjs';
 /** A cluster. It takes ioredis' clients of some first Redis ports, and opens connections of its own with their settings. */
 export class Quorate {
     #nodes;

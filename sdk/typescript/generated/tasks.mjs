@@ -9,10 +9,27 @@ const KEEP_OF_REPEATS_MIN_MS = 600_000;
 const SIGNALS = ['SIGINT', 'SIGTERM'];
 const WORDS = {
     delayMs: 'IN', atMs: 'AT', everyMs: 'EVERY', cron: 'CRON', timeZone: 'TZ',
-    tries: 'TRIES', backoffMs: 'BACKOFF', keepMs: 'KEEP', priority: 'PRIORITY',
+    tries: 'TRIES', backoffMs: 'BACKOFF', keepMs: 'KEEP', priority: 'PRIORITY', jitter: 'JITTER',
 };
+const WORDS_OF_STEPS = { tries: 'TRIES', queue: 'QUEUE', sleepMs: 'WAIT', timeoutMs: 'WAIT', untilMs: 'UNTIL' };
 /** A handler throws this to fail without a further try. */
 export class Final extends Error {
+}
+/** A handler throws this to fail, and to have the next try after so long. */
+export class Retry extends Error {
+    afterMs;
+    constructor(reason, afterMs) {
+        super(reason);
+        this.afterMs = afterMs;
+    }
+}
+/** A handler throws this to give its job back without using a try. It is due again after so long. */
+export class Release extends Error {
+    afterMs;
+    constructor(afterMs = 0) {
+        super();
+        this.afterMs = afterMs;
+    }
 }
 /** A task has ended without a result. `state` is `dead`, `undone`, `stuck` or `cancelled`. */
 export class TaskFailed extends QuorateError {
@@ -57,8 +74,12 @@ export class Queue {
             await pause();
         }
     }
+    /** Gives a saga a signal. Returns false if it has come before, and throws `Refused` with the code `TOOLATE` if it is late. */
+    async signal(id, name, data = '') {
+        return Boolean(await this.nodes.ask(['TASK.SIGNAL', this.key, id, name, checked(data)]));
+    }
     /** Runs jobs until it is stopped, and waits for those that have begun. */
-    async work(handler, { concurrency = 1, leaseMs = 30_000, stop } = {}) {
+    async work(handler, { concurrency = 1, leaseMs = 30_000, stop, stepQueue } = {}) {
         if (!(concurrency >= 1))
             throw new RangeError('the concurrency must be at least 1');
         let isEnding = false;
@@ -71,24 +92,18 @@ export class Queue {
             SIGNALS.forEach(name => process.on(name, end));
         const loop = async () => {
             while (!isEnding && !stop?.aborted)
-                await this.#runNext(handler, leaseMs);
+                await this.#runNext(handler, leaseMs, stepQueue === undefined ? [] : ['QUEUE', stepQueue]);
         };
         const loops = Array.from({ length: concurrency }, () => loop().finally(end));
         await Promise.allSettled(loops);
         await Promise.all(loops);
     }
     #addition(id, payload, { steps = [], replace, ...others }) {
-        const words = Object.entries(others).flatMap(([name, value]) => {
-            if (!Object.hasOwn(WORDS, name))
-                throw new TypeError(`a task has no option ${name}`);
-            return value === undefined ? [] : [WORDS[name], value];
-        });
-        const names = steps.map(step => (typeof step === 'string' ? step : step.name));
-        return [this.key, id, checked(payload), ...words, ...(replace ? ['REPLACE'] : []), ...(names.length ? ['STEPS', ...names] : [])];
+        return [this.key, id, checked(payload), ...wordsOf('task', others, WORDS), ...(replace ? ['REPLACE'] : []), ...steps.flatMap(wordsOfStep)];
     }
     /** Waits a moment for a job, and runs it. A claim whose reply is lost costs no try, because only its first renewal confirms it. */
-    async #runNext(handler, leaseMs) {
-        const reply = await this.nodes.send(['TASK.CLAIM', this.key, leaseMs, 'BLOCK', CLAIM_WAIT_MS, 'CONFIRM']).catch(error => {
+    async #runNext(handler, leaseMs, options) {
+        const reply = await this.nodes.send(['TASK.CLAIM', this.key, leaseMs, 'BLOCK', CLAIM_WAIT_MS, 'CONFIRM', ...options]).catch(error => {
             if (!(error instanceof Unavailable))
                 throw error;
             console.warn('quorate: cannot claim a task of %j, and will try again: %s', this.key, error.message);
@@ -117,11 +132,31 @@ export class Queue {
         }
     }
     async #fail(job, error, patienceMs) {
+        const [lease, until] = [[this.key, job.id, job.token], performance.now() + patienceMs];
+        const next = error instanceof Retry || error instanceof Release ? ['IN', Math.max(0, Math.round(error.afterMs))] : [];
+        if (error instanceof Release)
+            return void (await this.nodes.ask(['TASK.RELEASE', ...lease, ...next], { until }));
         console.warn('quorate: try %d of task %j has failed:', job.attempt, job.id, error);
         const reason = error instanceof Error ? error.message || error.name : String(error);
-        const command = ['TASK.FAIL', this.key, job.id, job.token, ...(error instanceof Final ? ['FINAL'] : []), 'REASON', reason];
-        await this.nodes.ask(command, { until: performance.now() + patienceMs });
+        await this.nodes.ask(['TASK.FAIL', ...lease, ...(error instanceof Final ? ['FINAL'] : next), 'REASON', reason], { until });
     }
+}
+function wordsOf(what, options, words) {
+    return Object.entries(options).flatMap(([name, value]) => {
+        if (!Object.hasOwn(words, name))
+            throw new TypeError(`a ${what} has no option ${name}`);
+        return value === undefined ? [] : [words[name], value];
+    });
+}
+function wordsOfStep(step) {
+    if (typeof step === 'string')
+        return ['STEP', step];
+    if ('signal' in step) {
+        const { signal, optional, ...options } = step;
+        return ['STEP', signal, 'SIGNAL', ...wordsOf('signal', options, WORDS_OF_STEPS), ...(optional ? ['OPTIONAL'] : [])];
+    }
+    const options = Object.entries(step).filter(([name]) => !['name', 'do', 'undo'].includes(name));
+    return ['STEP', step.name, ...wordsOf('step', Object.fromEntries(options), WORDS_OF_STEPS)];
 }
 function jobOf(queue, claim, lease) {
     const { id, payload, due } = claim;
@@ -138,8 +173,8 @@ async function run(handler, job) {
             throw new RangeError('this worker runs no sagas');
         return handler(job);
     }
-    const step = handler.find(({ name }) => name === job.step);
+    const step = handler.find((each) => 'do' in each && !!each.do && each.name === job.step);
     if (!step)
         throw new RangeError(`this worker has no step ${job.step}`);
-    return job.isUndo ? step.undo?.(job) : step.do(job);
+    return job.isUndo ? step.undo?.(job) : step.do?.(job);
 }

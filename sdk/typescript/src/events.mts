@@ -9,9 +9,10 @@ const CONFLICTS = ['WRONGVERSION', 'EVENTCONFLICT'];
 export interface Event {
   type: string;
   data: string;
+  metadata?: string;
 }
 
-type Stored = [version: number, position: string, id: string, type: string, data: string];
+type Stored = [version: number, position: string, id: string, type: string, data: string, metadata: string];
 
 /** The state that `apply` builds from the events of a stream. */
 export class Aggregate<T> {
@@ -39,9 +40,9 @@ export class Aggregate<T> {
       const events = ids.has(`${request}/0`) ? [] : [...(await decide(state))];
       if (!events.length) return state;
       // The ids come from the request, never from the version. Equal events of two writers then both count.
-      const words = events.flatMap(({ type, data }, at) => [`${request}/${at}`, type, checked(data)]);
+      const words = events.flatMap(({ type, data, metadata = '' }, at) => [`${request}/${at}`, type, checked(data), checked(metadata)]);
       try {
-        await this.nodes.ask(['EVENT.APPEND', ...this.stream, version, ...words]);
+        await this.nodes.ask(['EVENT.APPEND', ...this.stream, 'WITHMETADATA', version, ...words]);
         return events.reduce((before, event) => this.apply(before, event), state);
       } catch (error) {
         if (!(error instanceof Refused && CONFLICTS.includes(error.code)) || performance.now() >= until) throw error;
@@ -53,13 +54,15 @@ export class Aggregate<T> {
   async #read(): Promise<{ state: T; version: number; ids: Set<string> }> {
     const read = { state: this.initial(), version: 0, ids: new Set<string>() };
     for (;;) {
-      const page = await this.nodes.ask<Stored[]>(['EVENT.READ', ...this.stream, read.version + 1, 'COUNT', PAGE_EVENTS]);
-      if (!page.length) return read;
-      for (const [version, , id, type, data] of page) {
-        read.state = this.apply(read.state, { type, data });
+      // Each page begins with the last event again. If that was erased meanwhile, the pages would not fit together.
+      const page = await this.nodes.ask<Stored[]>(['EVENT.READ', ...this.stream, read.version, 'COUNT', PAGE_EVENTS, 'WITHMETADATA']);
+      if (read.version && page[0]?.[0] !== read.version) return this.#read();
+      for (const [version, , id, type, data, metadata] of page.slice(read.version ? 1 : 0)) {
+        read.state = this.apply(read.state, { type, data, metadata });
         read.version = version;
         read.ids.add(id);
       }
+      if (page.length < PAGE_EVENTS) return read;
     }
   }
 }

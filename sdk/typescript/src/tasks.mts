@@ -10,8 +10,9 @@ const KEEP_OF_REPEATS_MIN_MS = 600_000;
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 const WORDS: Record<string, string> = {
   delayMs: 'IN', atMs: 'AT', everyMs: 'EVERY', cron: 'CRON', timeZone: 'TZ',
-  tries: 'TRIES', backoffMs: 'BACKOFF', keepMs: 'KEEP', priority: 'PRIORITY',
+  tries: 'TRIES', backoffMs: 'BACKOFF', keepMs: 'KEEP', priority: 'PRIORITY', jitter: 'JITTER',
 };
+const WORDS_OF_STEPS: Record<string, string> = { tries: 'TRIES', queue: 'QUEUE', sleepMs: 'WAIT', timeoutMs: 'WAIT', untilMs: 'UNTIL' };
 
 /** One try of a task, or of a saga's step or undo. */
 export interface Job extends Lease {
@@ -33,13 +34,29 @@ export type Handler = (job: Job) => string | void | Promise<string | void>;
 /** A step of a saga. Its undo also runs if the step has failed, so it must accept that the step never happened. */
 export interface Step {
   name: string;
-  do: Handler;
+  /** A producer may leave it out. */
+  do?: Handler;
   undo?: Handler;
+  tries?: number;
+  /** Only the workers of this step queue get the step and its undo. */
+  queue?: string;
 }
+
+/** A step that waits for so long, or until a time that is counted from 1970. */
+export type Sleep = { name: string; sleepMs: number } | { name: string; untilMs: number };
+
+/** A step that waits for the signal with its name, whose data is its result. Without it the saga is undone, or goes on. */
+export interface Signal {
+  signal: string;
+  timeoutMs: number;
+  optional?: boolean;
+}
+
+export type Saga = readonly (Step | Sleep | Signal)[];
 
 /** The options of `TASK.ADD`. */
 export interface TaskOptions {
-  steps?: readonly (Step | string)[];
+  steps?: readonly (Step | Sleep | Signal | string)[];
   delayMs?: number;
   atMs?: number;
   everyMs?: number;
@@ -47,6 +64,7 @@ export interface TaskOptions {
   timeZone?: string;
   tries?: number;
   backoffMs?: number;
+  jitter?: number;
   keepMs?: number;
   priority?: number;
   replace?: boolean;
@@ -57,10 +75,25 @@ export interface WorkOptions {
   leaseMs?: number;
   /** Without it, the first SIGINT or SIGTERM stops the worker. */
   stop?: AbortSignal;
+  stepQueue?: string;
 }
 
 /** A handler throws this to fail without a further try. */
 export class Final extends Error {}
+
+/** A handler throws this to fail, and to have the next try after so long. */
+export class Retry extends Error {
+  constructor(reason: string, readonly afterMs: number) {
+    super(reason);
+  }
+}
+
+/** A handler throws this to give its job back without using a try. It is due again after so long. */
+export class Release extends Error {
+  constructor(readonly afterMs = 0) {
+    super();
+  }
+}
 
 /** A task has ended without a result. `state` is `dead`, `undone`, `stuck` or `cancelled`. */
 export class TaskFailed extends QuorateError {
@@ -101,8 +134,13 @@ export class Queue {
     }
   }
 
+  /** Gives a saga a signal. Returns false if it has come before, and throws `Refused` with the code `TOOLATE` if it is late. */
+  async signal(id: string, name: string, data = ''): Promise<boolean> {
+    return Boolean(await this.nodes.ask(['TASK.SIGNAL', this.key, id, name, checked(data)]));
+  }
+
   /** Runs jobs until it is stopped, and waits for those that have begun. */
-  async work(handler: Handler | readonly Step[], { concurrency = 1, leaseMs = 30_000, stop }: WorkOptions = {}): Promise<void> {
+  async work(handler: Handler | Saga, { concurrency = 1, leaseMs = 30_000, stop, stepQueue }: WorkOptions = {}): Promise<void> {
     if (!(concurrency >= 1)) throw new RangeError('the concurrency must be at least 1');
     let isEnding = false;
     // A second signal finds no listener, and ends the process.
@@ -112,7 +150,7 @@ export class Queue {
     };
     if (!stop) SIGNALS.forEach(name => process.on(name, end));
     const loop = async () => {
-      while (!isEnding && !stop?.aborted) await this.#runNext(handler, leaseMs);
+      while (!isEnding && !stop?.aborted) await this.#runNext(handler, leaseMs, stepQueue === undefined ? [] : ['QUEUE', stepQueue]);
     };
     const loops = Array.from({ length: concurrency }, () => loop().finally(end));
     await Promise.allSettled(loops);
@@ -120,17 +158,12 @@ export class Queue {
   }
 
   #addition(id: string, payload: string, { steps = [], replace, ...others }: TaskOptions): Word[] {
-    const words = Object.entries(others).flatMap(([name, value]) => {
-      if (!Object.hasOwn(WORDS, name)) throw new TypeError(`a task has no option ${name}`);
-      return value === undefined ? [] : [WORDS[name], value];
-    });
-    const names = steps.map(step => (typeof step === 'string' ? step : step.name));
-    return [this.key, id, checked(payload), ...words, ...(replace ? ['REPLACE'] : []), ...(names.length ? ['STEPS', ...names] : [])];
+    return [this.key, id, checked(payload), ...wordsOf('task', others, WORDS), ...(replace ? ['REPLACE'] : []), ...steps.flatMap(wordsOfStep)];
   }
 
   /** Waits a moment for a job, and runs it. A claim whose reply is lost costs no try, because only its first renewal confirms it. */
-  async #runNext(handler: Handler | readonly Step[], leaseMs: number): Promise<void> {
-    const reply = await this.nodes.send(['TASK.CLAIM', this.key, leaseMs, 'BLOCK', CLAIM_WAIT_MS, 'CONFIRM']).catch(error => {
+  async #runNext(handler: Handler | Saga, leaseMs: number, options: Word[]): Promise<void> {
+    const reply = await this.nodes.send(['TASK.CLAIM', this.key, leaseMs, 'BLOCK', CLAIM_WAIT_MS, 'CONFIRM', ...options]).catch(error => {
       if (!(error instanceof Unavailable)) throw error;
       console.warn('quorate: cannot claim a task of %j, and will try again: %s', this.key, error.message);
       return pause(5);
@@ -157,11 +190,30 @@ export class Queue {
   }
 
   async #fail(job: Job, error: unknown, patienceMs: number): Promise<void> {
+    const [lease, until] = [[this.key, job.id, job.token], performance.now() + patienceMs];
+    const next = error instanceof Retry || error instanceof Release ? ['IN', Math.max(0, Math.round(error.afterMs))] : [];
+    if (error instanceof Release) return void (await this.nodes.ask(['TASK.RELEASE', ...lease, ...next], { until }));
     console.warn('quorate: try %d of task %j has failed:', job.attempt, job.id, error);
     const reason = error instanceof Error ? error.message || error.name : String(error);
-    const command = ['TASK.FAIL', this.key, job.id, job.token, ...(error instanceof Final ? ['FINAL'] : []), 'REASON', reason];
-    await this.nodes.ask(command, { until: performance.now() + patienceMs });
+    await this.nodes.ask(['TASK.FAIL', ...lease, ...(error instanceof Final ? ['FINAL'] : next), 'REASON', reason], { until });
   }
+}
+
+function wordsOf(what: string, options: object, words: Record<string, string>): Word[] {
+  return Object.entries(options).flatMap(([name, value]) => {
+    if (!Object.hasOwn(words, name)) throw new TypeError(`a ${what} has no option ${name}`);
+    return value === undefined ? [] : [words[name], value];
+  });
+}
+
+function wordsOfStep(step: Step | Sleep | Signal | string): Word[] {
+  if (typeof step === 'string') return ['STEP', step];
+  if ('signal' in step) {
+    const { signal, optional, ...options } = step;
+    return ['STEP', signal, 'SIGNAL', ...wordsOf('signal', options, WORDS_OF_STEPS), ...(optional ? ['OPTIONAL'] : [])];
+  }
+  const options = Object.entries(step).filter(([name]) => !['name', 'do', 'undo'].includes(name));
+  return ['STEP', step.name, ...wordsOf('step', Object.fromEntries(options), WORDS_OF_STEPS)];
 }
 
 function jobOf(queue: string, claim: Claim, lease: Lease): Job {
@@ -173,13 +225,13 @@ function jobOf(queue: string, claim: Claim, lease: Lease): Job {
   return Object.assign(lease, { queue, id, payload, step, isUndo: claim.action === 'undo', results, attempt: claim.try, dueMs: due, key });
 }
 
-async function run(handler: Handler | readonly Step[], job: Job): Promise<unknown> {
+async function run(handler: Handler | Saga, job: Job): Promise<unknown> {
   job.signal.throwIfAborted();
   if (typeof handler === 'function') {
     if (job.step) throw new RangeError('this worker runs no sagas');
     return handler(job);
   }
-  const step = handler.find(({ name }) => name === job.step);
+  const step = handler.find((each): each is Step => 'do' in each && !!each.do && each.name === job.step);
   if (!step) throw new RangeError(`this worker has no step ${job.step}`);
-  return job.isUndo ? step.undo?.(job) : step.do(job);
+  return job.isUndo ? step.undo?.(job) : step.do?.(job);
 }

@@ -1,10 +1,11 @@
 """The same application for asyncio: with_asyncio.py ROLE LEASE_SECONDS URL..."""
 
 import asyncio
+import contextlib
 import sys
 from typing import Any
 
-from quorate import Event, Final, Step, TaskFailed  # type: ignore[import-not-found]
+from quorate import Event, Final, Release, Retry, Signal, Sleep, Step, TaskFailed  # type: ignore[import-not-found]
 from quorate.asyncio import Quorate  # type: ignore[import-not-found]
 
 role, lease, db = sys.argv[1], float(sys.argv[2]), Quorate(*sys.argv[3:])
@@ -19,6 +20,10 @@ async def handle(job: Any) -> object:
     if job.payload in ("hold", "idle"):
         redis = await db.client()
         try:
+            if job.id == "cancelled":
+                # The first cancellation gets lost, as it may in `asyncio.wait_for`.
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.Event().wait()
             while job.payload == "idle" or not await redis.exists(f"{job.queue}:go"):
                 await asyncio.sleep(0.05)
         finally:
@@ -27,6 +32,8 @@ async def handle(job: Any) -> object:
         raise Final("never")
     elif job.payload == "flaky" and job.attempt == 1:
         raise ValueError("not yet")
+    elif job.payload in ("retry", "release"):
+        raise Retry("busy", after=3600) if job.payload == "retry" else Release(after=3600)
     return {"long": "x" * (2 << 20), "number": 7}.get(job.payload, job.payload)
 
 
@@ -55,12 +62,19 @@ async def main() -> None:
             await orders.result("asyncio-poor")
         except TaskFailed as error:
             say(error.state, error.reason)
+    elif role == "flow":
+        flows = db.queue("flows")
+        waits = [Sleep("nap", 0.01), Sleep("past", until=1), Signal("skipped", 0.01, optional=True), Signal("go", 3600)]
+        steps = [*waits, Step("pay", effect, queue="asyncio")]
+        await flows.add("asyncio", steps=steps, jitter=50)
+        await flows.signal("asyncio", "go", "data")
+        await flows.work(steps, step_queue="asyncio")
     elif role == "share":
         redis = await db.client()
         account = db.aggregate("bank", "ann", int, lambda balance, event: balance + int(event.data))
         for _ in range(10):
             await account.update(lambda balance: [Event(f"from {balance}", "1")])
-            await account.update(lambda balance: [Event(f"from {balance}", "1")], "only once")
+            await account.update(lambda balance: [Event(f"from {balance}", "1", "why")], "only once")
             async with db.lock("counting", lease) as lock:
                 await redis.set("tokens", (await redis.get("tokens") or b"") + b" %d" % lock.token)
     await db.close()

@@ -1,7 +1,7 @@
 // The same application for Node.js: node with_node.mjs ROLE LEASE_SECONDS URL...
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Redis } from 'ioredis';
-import { Final, Quorate } from 'quorate';
+import { Final, Quorate, Release, Retry } from 'quorate';
 
 const [role, seconds, ...urls] = process.argv.slice(2);
 const clients = urls.map(url => new Redis(url, { lazyConnect: true }));
@@ -16,6 +16,8 @@ async function handle(job) {
   }
   if (job.payload === 'final') throw new Final('never');
   if (job.payload === 'flaky' && job.attempt === 1) throw new Error('not yet');
+  if (job.payload === 'retry') throw new Retry('busy', 3_600_000);
+  if (job.payload === 'release') throw new Release(3_600_000);
   return { long: 'x'.repeat(2 << 20), number: 7 }[job.payload] ?? job.payload;
 }
 
@@ -40,11 +42,17 @@ if (role === 'jobs') {
   say(await orders.add('node-poor', 'poor', options), await orders.add('node-poor', 'poor', options));
   say(await orders.result('node-rich'));
   await orders.result('node-poor').catch(error => say(error.state, error.reason));
+} else if (role === 'flow') {
+  const waits = [{ name: 'nap', sleepMs: 10 }, { name: 'past', untilMs: 1000 }, { signal: 'skipped', timeoutMs: 10, optional: true }];
+  const [flows, steps] = [db.queue('flows'), [...waits, { signal: 'go', timeoutMs: 3_600_000 }, { name: 'pay', do: effect, queue: 'node' }]];
+  await flows.add('node', '', { steps, jitter: 50 });
+  await flows.signal('node', 'go', 'data');
+  await flows.work(steps, { stepQueue: 'node' });
 } else if (role === 'share') {
   const account = db.aggregate('bank', 'ann', () => 0, (balance, event) => balance + Number(event.data));
   for (let round = 0; round < 10; round++) {
     await account.update(async balance => [{ type: `from ${balance}`, data: '1' }], null);
-    await account.update(balance => [{ type: `from ${balance}`, data: '1' }], 'only once');
+    await account.update(balance => [{ type: `from ${balance}`, data: '1', metadata: 'why' }], 'only once');
     await db.lock('counting', async lock => redis.set('tokens', `${(await redis.get('tokens')) ?? ''} ${lock.token}`), { leaseMs });
   }
 }

@@ -4,7 +4,7 @@ import sys
 import time
 from typing import Any
 
-from quorate import Event, Final, Quorate, Step, TaskFailed  # type: ignore[import-not-found]
+from quorate import Event, Final, Quorate, Release, Retry, Signal, Sleep, Step, TaskFailed  # type: ignore[import-not-found]
 
 role, lease, db = sys.argv[1], float(sys.argv[2]), Quorate(*sys.argv[3:])
 
@@ -24,6 +24,8 @@ def handle(job: Any) -> object:
         raise Final("never")
     elif job.payload == "flaky" and job.attempt == 1:
         raise ValueError("not yet")
+    elif job.payload in ("retry", "release"):
+        raise Retry("busy", after=3600) if job.payload == "retry" else Release(after=3600)
     return {"long": "x" * (2 << 20), "number": 7}.get(job.payload, job.payload)
 
 
@@ -51,10 +53,17 @@ elif role == "order":
         orders.result("threads-poor")
     except TaskFailed as error:
         say(error.state, error.reason)
+elif role == "flow":
+    flows = db.queue("flows")
+    waits = [Sleep("nap", 0.01), Sleep("past", until=1), Signal("skipped", 0.01, optional=True), Signal("go", 3600)]
+    steps = [*waits, Step("pay", effect, queue="threads")]
+    flows.add("threads", steps=steps, jitter=50)
+    flows.signal("threads", "go", "data")
+    flows.work(steps, step_queue="threads")
 elif role == "share":
     account = db.aggregate("bank", "ann", int, lambda balance, event: balance + int(event.data))
     for _ in range(10):
         account.update(lambda balance: [Event(f"from {balance}", "1")])
-        account.update(lambda balance: [Event(f"from {balance}", "1")], "only once")
+        account.update(lambda balance: [Event(f"from {balance}", "1", "why")], "only once")
         with db.lock("counting", lease) as lock:
             db.client().set("tokens", (db.client().get("tokens") or b"") + b" %d" % lock.token)
