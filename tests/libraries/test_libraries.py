@@ -3,6 +3,7 @@
 import itertools
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -88,6 +89,12 @@ def counts(node, queue):
     return {state: count for state, count in fields(reply).items() if count} if isinstance(reply, list) else {}
 
 
+def catches_sigterm(pid):
+    """A worker gives its handlers up at the first signal, so that a second one ends it."""
+    (line,) = (line for line in Path(f"/proc/{pid}/status").read_text().splitlines() if line.startswith("SigCgt"))
+    return int(line.split()[1], 16) >> (signal.SIGTERM - 1) & 1
+
+
 def test_each_outcome_of_a_handler_is_recorded(cluster, home, node):
     for kind in KINDS:
         home.start(cluster, kind, "jobs")
@@ -95,13 +102,38 @@ def test_each_outcome_of_a_handler_is_recorded(cluster, home, node):
             ask(node, "TASK.ADD", kind, payload, payload, "BACKOFF", 0)
         ask(node, "TASK.ADD", kind, "bytes", b"\xff")
         ask(node, "TASK.ADD", kind, "saga", "", "TRIES", 1, "STEPS", "unknown")
+        ask(node, "TASK.ADD", kind, "no delay", "no delay", "TRIES", 1)
     for kind in KINDS:
-        cluster.until("all tasks end", lambda kind=kind: counts(node, kind) == {"done": 3, "dead": 3, "stuck": 1})
+        cluster.until("all tasks end", lambda kind=kind: counts(node, kind) == {"done": 3, "dead": 4, "stuck": 1})
         assert task(node, kind, "ü %s\n")["result"] == "ü %s\n".encode()
         assert task(node, kind, "bytes")["result"] == ("\ufffd".encode() if kind == "node" else b"\xff")
         assert [task(node, kind, name)["try"] for name in ("flaky", "final", "long", "number")] == [2, 1, 1, 1]
         assert task(node, kind, "final")["reason"] == b"never"
         assert all(task(node, kind, name)["reason"].startswith(b"the result was refused") for name in ("long", "number"))
+    ask(node, "TASK.ADD", "threads", "child", "child")
+    cluster.until("a job ends its child, and exits", lambda: task(node, "threads", "child")["reason"] == b"the child has ended")
+
+
+def test_a_stopped_worker_gives_back_what_its_last_claim_brings(cluster, home, node):
+    for kind in KINDS:
+        worker = home.start(cluster, kind, "jobs")
+        ask(node, "TASK.ADD", kind, "held", "hold")
+        worker.await_line("began held 1")
+        worker.process.terminate()
+        cluster.until("the signal is delivered", lambda worker=worker: not catches_sigterm(worker.process.pid))
+        ask(node, "TASK.ADD", kind, "late", "")
+        ask(node, "SET", f"{kind}:go", "")
+        assert worker.finish() == ["began held 1", "held held"]
+        assert (task(node, kind, "late")["state"], task(node, kind, "late")["try"]) == (b"waiting", 0)
+
+
+@pytest.mark.full
+def test_an_aggregate_is_longer_than_one_reply(cluster, home, node):
+    for number in range(150):
+        ask(node, "EVENT.APPEND", "bank", "ann", "ANY", number, "opened", "0".ljust(1 << 20))
+    for kind in KINDS:
+        home.start(cluster, kind, "share").finish()
+    assert ask(node, "EVENT.VERSION", "bank", "ann") == 181
 
 
 def test_waits_step_queues_and_later_tries_reach_the_cluster(cluster, home, node):

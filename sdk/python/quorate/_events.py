@@ -11,6 +11,8 @@ from ._requests import PATIENCE, Plan, Refused, T, ask, pause
 from ._tasks import checked
 
 PAGE_EVENTS = 1000
+# So many events of any size fit into one reply.
+SAFE_PAGE_EVENTS = 28
 
 
 class Event(NamedTuple):
@@ -26,19 +28,25 @@ class Stream(Generic[T]):
     initial: Callable[[], T]
     apply: Callable[[T, Event], T]
 
-    def load(self) -> Plan[tuple[T, int, set[str]]]:
+    def load(self, count: int = PAGE_EVENTS) -> Plan[tuple[T, int, set[str]]]:
         """The state, the version, and the ids of all events."""
         state, version, ids = self.initial(), 0, set[str]()
         while True:
             # Each page begins with the last event again. If that was erased meanwhile, the pages would not fit together.
-            page = yield from ask("EVENT.READ", self.log, self.name, version, "COUNT", PAGE_EVENTS, "WITHMETADATA")
+            try:
+                page = yield from ask("EVENT.READ", self.log, self.name, version, "COUNT", count, "WITHMETADATA")
+            except Refused as error:
+                if count == SAFE_PAGE_EVENTS or "the answer would have" not in str(error):
+                    raise
+                count = SAFE_PAGE_EVENTS
+                continue
             if version and (not page or page[0][0] != version):
-                return (yield from self.load())
+                return (yield from self.load(count))
             new = page[1:] if version else page
             for version, _, id, *event in new:
                 state = self.apply(state, Event(*event))
                 ids.add(id)
-            if len(page) < PAGE_EVENTS:
+            if len(page) < count:
                 return state, version, ids
 
     def update(self, decide: Callable[[T], Sequence[Event]], request: str | None) -> Plan[T]:

@@ -1,5 +1,6 @@
 """Stops all workers of a process at SIGINT or SIGTERM. A second signal ends the process."""
 
+import os
 import signal
 import threading
 from collections.abc import Iterator
@@ -16,6 +17,16 @@ def on_signal(*_: object) -> None:
     stop.set()
     for number in NUMBERS:
         signal.signal(number, signal.SIG_DFL)
+
+
+def restore_in_child() -> None:
+    """A process that a job has forked must end at a signal, as it would without a worker."""
+    for number, handler in earlier[0].items() if earlier else ():
+        signal.signal(number, handler)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=restore_in_child)
 
 
 @contextmanager

@@ -2,10 +2,11 @@
 
 import hashlib
 import logging
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from time import monotonic
-from typing import Any, Generic, TypedDict
+from typing import Any, Generic, TypedDict, TypeVar
 
 from ._leases import ENDED, Lease, begin
 from ._requests import (
@@ -28,6 +29,7 @@ from ._requests import (
 CLAIM_WAIT_MS = 1000
 # An id that is kept for fewer seconds may be forgotten between two attempts to add its task.
 KEEP_OF_REPEATS_MIN = 600
+DELAY_MAX = 10**11
 WORDS_OF_TIMES = {"delay": "IN", "at": "AT", "every": "EVERY", "backoff": "BACKOFF", "keep": "KEEP"}
 WORDS_OF_OTHERS = {"cron": "CRON", "time_zone": "TZ", "tries": "TRIES", "priority": "PRIORITY", "jitter": "JITTER"}
 
@@ -43,7 +45,7 @@ class Retry(Exception):
 
     def __init__(self, reason: str, after: float) -> None:
         super().__init__(reason)
-        self.after = after
+        self.after_ms = delay_ms(after)
 
 
 class Release(Exception):
@@ -51,7 +53,7 @@ class Release(Exception):
 
     def __init__(self, after: float = 0) -> None:
         super().__init__()
-        self.after = after
+        self.after_ms = delay_ms(after)
 
 
 class TaskFailed(QuorateError):
@@ -84,14 +86,17 @@ class Job(Lease):
         return hashlib.sha256("/".join(part.hex() for part in parts).encode()).hexdigest()[:32]
 
 
+Result_co = TypeVar("Result_co", covariant=True)
+
+
 @dataclass(frozen=True)
-class Step(Generic[T]):
+class Step(Generic[Result_co]):
     """A step of a saga. Its undo also runs if the step has failed, so it must accept that the step never happened."""
 
     name: str
     # A producer may leave it out.
-    do: Callable[[Job], T] | None = None
-    undo: Callable[[Job], T] | None = None
+    do: Callable[[Job], Result_co] | None = None
+    undo: Callable[[Job], Result_co] | None = None
     tries: int | None = None
     # Only the workers of this step queue get the step and its undo.
     queue: str | None = None
@@ -228,23 +233,30 @@ def report(job: Job, outcome: object) -> Plan[None]:
     try:
         if not isinstance(outcome, BaseException):
             try:
-                yield from ask("TASK.DONE", *lease, "" if outcome is None else checked(outcome), until=until)
+                yield from ask("TASK.DONE", *lease, "" if outcome is None or job.is_undo else checked(outcome), until=until)
                 return
             except (Refused, TypeError, UnicodeError) as error:
                 if isinstance(error, Refused) and error.code != "ERR":
                     raise
                 outcome = Final(f"the result was refused: {error}")
         if isinstance(outcome, Release):
-            yield from ask("TASK.RELEASE", *lease, "IN", max(0, ms(outcome.after)), until=until)
+            yield from ask("TASK.RELEASE", *lease, "IN", outcome.after_ms, until=until)
             return
         log.warning("try %d of task %r has failed", job.attempt, job.id, exc_info=outcome)
         reason = (str(outcome) or type(outcome).__name__).encode(errors="backslashreplace").decode()
-        next_try = ["IN", str(max(0, ms(outcome.after)))] if isinstance(outcome, Retry) else []
+        next_try = ["IN", str(outcome.after_ms)] if isinstance(outcome, Retry) else []
         yield from ask("TASK.FAIL", *lease, *(["FINAL"] if isinstance(outcome, Final) else next_try), "REASON", reason, until=until)
     except QuorateError as error:
         if isinstance(error, Refused) and error.code not in ENDED:
             raise
         log.warning("try %d of task %r was not recorded: %s", job.attempt, job.id, error)
+
+
+def delay_ms(seconds: float) -> int:
+    """A wrong delay raises an error in its handler, which fails only that try."""
+    if not -math.inf < seconds <= DELAY_MAX:
+        raise ValueError(f"{seconds} seconds is no delay")
+    return max(0, ms(seconds))
 
 
 def checked(text: object) -> str:

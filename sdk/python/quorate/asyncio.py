@@ -19,7 +19,7 @@ from ._events import Event, Stream
 from ._leases import Lease
 from ._requests import CONNECTION_OPTIONS, Nodes, Plan, T, ask, decoded, encoded
 from ._signals import stop_at_signal
-from ._tasks import Job, Options, Saga
+from ._tasks import Job, Options, Release, Saga
 
 Handler = Callable[[Job], Awaitable[str | None]] | Saga[Awaitable[str | None]]
 # A cancellation can get lost, for example in `asyncio.wait_for` of Python 3.11. So it is repeated after so many seconds.
@@ -115,7 +115,10 @@ class Queue:
             async def loop() -> None:
                 try:
                     while not is_stopped() and not errors:
-                        if job := await self._db._run(_tasks.claim(self.key, lease, step_queue)):
+                        job = await self._db._run(_tasks.claim(self.key, lease, step_queue))
+                        if job and is_stopped():
+                            await self._db._run(_tasks.report(job, Release()))
+                        elif job:
                             await self._run_job(handler, job)
                 except Exception as error:  # noqa: BLE001 - it is raised when the other jobs have ended
                     errors.append(error)

@@ -18,7 +18,7 @@ from ._events import Event, Stream
 from ._leases import Lease
 from ._requests import CONNECTION_OPTIONS, Nodes, Plan, T, ask, decoded, encoded
 from ._signals import stop_at_signal
-from ._tasks import Job, Options, Saga
+from ._tasks import Job, Options, Release, Saga
 
 Handler = Callable[[Job], str | None] | Saga[str | None]
 
@@ -132,7 +132,10 @@ class Queue:
 
             def loop() -> None:
                 while not stop.is_set() and not is_ending.is_set():
-                    if job := self._db._run(_tasks.claim(self.key, lease, step_queue)):
+                    job = self._db._run(_tasks.claim(self.key, lease, step_queue))
+                    if job and stop.is_set():
+                        self._db._run(_tasks.report(job, Release()))
+                    elif job:
                         self._run_job(handler, job)
 
             loops = [threads.submit(loop) for _ in range(concurrency)]
@@ -146,7 +149,7 @@ class Queue:
             try:
                 function = _tasks.function_of(handler, job)
                 outcome = function(job) if function else None
-            except Exception as error:  # noqa: BLE001 - any error of a handler fails its try
+            except BaseException as error:  # noqa: BLE001 - any error of a handler fails its try, and Ctrl-C never comes here
                 outcome = error
             self._db._run(_tasks.report(job, outcome))
 

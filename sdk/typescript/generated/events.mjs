@@ -2,6 +2,8 @@
 import { randomUUID } from 'node:crypto';
 import { PATIENCE_MS, Refused, checked, pause } from './requests.mjs';
 const PAGE_EVENTS = 1000;
+/** So many events of any size fit into one reply. */
+const SAFE_PAGE_EVENTS = 28;
 /** The second code means that another attempt of the same request has come first, and has decided otherwise. */
 const CONFLICTS = ['WRONGVERSION', 'EVENTCONFLICT'];
 /** The state that `apply` builds from the events of a stream. */
@@ -46,19 +48,24 @@ export class Aggregate {
             await pause();
         }
     }
-    async #read() {
+    async #read(count = PAGE_EVENTS) {
         const read = { state: this.initial(), version: 0, ids: new Set() };
         for (;;) {
             // Each page begins with the last event again. If that was erased meanwhile, the pages would not fit together.
-            const page = await this.nodes.ask(['EVENT.READ', ...this.stream, read.version, 'COUNT', PAGE_EVENTS, 'WITHMETADATA']);
+            const page = await this.nodes.ask(['EVENT.READ', ...this.stream, read.version, 'COUNT', count, 'WITHMETADATA']).catch(error => {
+                if (count === SAFE_PAGE_EVENTS || !(error instanceof Refused && error.message.includes('the answer would have')))
+                    throw error;
+            });
+            if (!page)
+                return this.#read(SAFE_PAGE_EVENTS);
             if (read.version && page[0]?.[0] !== read.version)
-                return this.#read();
+                return this.#read(count);
             for (const [version, , id, type, data, metadata] of page.slice(read.version ? 1 : 0)) {
                 read.state = this.apply(read.state, { type, data, metadata });
                 read.version = version;
                 read.ids.add(id);
             }
-            if (page.length < PAGE_EVENTS)
+            if (page.length < count)
                 return read;
         }
     }

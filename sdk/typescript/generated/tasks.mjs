@@ -6,6 +6,7 @@ import { PATIENCE_MS, QuorateError, Refused, Unavailable, checked, fields, pause
 const CLAIM_WAIT_MS = 1000;
 /** An id that is kept for less may be forgotten between two attempts to add its task. */
 const KEEP_OF_REPEATS_MIN_MS = 600_000;
+const DELAY_MAX_MS = 1e14;
 const SIGNALS = ['SIGINT', 'SIGTERM'];
 const WORDS = {
     delayMs: 'IN', atMs: 'AT', everyMs: 'EVERY', cron: 'CRON', timeZone: 'TZ',
@@ -20,7 +21,7 @@ export class Retry extends Error {
     afterMs;
     constructor(reason, afterMs) {
         super(reason);
-        this.afterMs = afterMs;
+        this.afterMs = delay(afterMs);
     }
 }
 /** A handler throws this to give its job back without using a try. It is due again after so long. */
@@ -28,7 +29,7 @@ export class Release extends Error {
     afterMs;
     constructor(afterMs = 0) {
         super();
-        this.afterMs = afterMs;
+        this.afterMs = delay(afterMs);
     }
 }
 /** A task has ended without a result. `state` is `dead`, `undone`, `stuck` or `cancelled`. */
@@ -90,9 +91,10 @@ export class Queue {
         };
         if (!stop)
             SIGNALS.forEach(name => process.on(name, end));
+        const isStopped = () => isEnding || !!stop?.aborted;
         const loop = async () => {
-            while (!isEnding && !stop?.aborted)
-                await this.#runNext(handler, leaseMs, stepQueue === undefined ? [] : ['QUEUE', stepQueue]);
+            while (!isStopped())
+                await this.#runNext(handler, leaseMs, stepQueue === undefined ? [] : ['QUEUE', stepQueue], isStopped);
         };
         const loops = Array.from({ length: concurrency }, () => loop().finally(end));
         await Promise.allSettled(loops);
@@ -102,7 +104,7 @@ export class Queue {
         return [this.key, id, checked(payload), ...wordsOf('task', others, WORDS), ...(replace ? ['REPLACE'] : []), ...steps.flatMap(wordsOfStep)];
     }
     /** Waits a moment for a job, and runs it. A claim whose reply is lost costs no try, because only its first renewal confirms it. */
-    async #runNext(handler, leaseMs, options) {
+    async #runNext(handler, leaseMs, options, isStopped) {
         const reply = await this.nodes.send(['TASK.CLAIM', this.key, leaseMs, 'BLOCK', CLAIM_WAIT_MS, 'CONFIRM', ...options]).catch(error => {
             if (!(error instanceof Unavailable))
                 throw error;
@@ -115,7 +117,8 @@ export class Queue {
         await keeping(this.nodes, ['TASK.EXTEND', this.key, claim.id], claim.token, leaseMs, async (lease) => {
             const [job, patienceMs] = [jobOf(this.key, claim, lease), Math.max(leaseMs, PATIENCE_MS)];
             // The report is sent with a lost lease too, since a cancelled saga waits for it.
-            await run(handler, job).then(result => this.#succeed(job, result, patienceMs), error => this.#fail(job, error, patienceMs)).catch(error => {
+            const running = isStopped() ? Promise.reject(new Release()) : run(handler, job);
+            await running.then(result => this.#succeed(job, result, patienceMs), error => this.#fail(job, error, patienceMs)).catch(error => {
                 throwIfLasting(error);
                 console.warn('quorate: try %d of task %j was not recorded: %s', job.attempt, job.id, error.message);
             });
@@ -123,7 +126,7 @@ export class Queue {
     }
     async #succeed(job, result, patienceMs) {
         try {
-            await this.nodes.ask(['TASK.DONE', this.key, job.id, job.token, checked(result ?? '')], { until: performance.now() + patienceMs });
+            await this.nodes.ask(['TASK.DONE', this.key, job.id, job.token, job.isUndo ? '' : checked(result ?? '')], { until: performance.now() + patienceMs });
         }
         catch (error) {
             if (error instanceof Unavailable || (error instanceof Refused && error.code !== 'ERR'))
@@ -133,13 +136,19 @@ export class Queue {
     }
     async #fail(job, error, patienceMs) {
         const [lease, until] = [[this.key, job.id, job.token], performance.now() + patienceMs];
-        const next = error instanceof Retry || error instanceof Release ? ['IN', Math.max(0, Math.round(error.afterMs))] : [];
+        const next = error instanceof Retry || error instanceof Release ? ['IN', error.afterMs] : [];
         if (error instanceof Release)
             return void (await this.nodes.ask(['TASK.RELEASE', ...lease, ...next], { until }));
         console.warn('quorate: try %d of task %j has failed:', job.attempt, job.id, error);
         const reason = error instanceof Error ? error.message || error.name : String(error);
         await this.nodes.ask(['TASK.FAIL', ...lease, ...(error instanceof Final ? ['FINAL'] : next), 'REASON', reason], { until });
     }
+}
+/** A wrong delay throws an error in its handler, which fails only that try. */
+function delay(ms) {
+    if (!Number.isFinite(ms) || ms > DELAY_MAX_MS)
+        throw new RangeError(`${ms} milliseconds is no delay`);
+    return Math.max(0, Math.round(ms));
 }
 function wordsOf(what, options, words) {
     return Object.entries(options).flatMap(([name, value]) => {

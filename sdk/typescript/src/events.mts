@@ -3,6 +3,8 @@ import { randomUUID } from 'node:crypto';
 import { type Nodes, PATIENCE_MS, Refused, checked, pause } from './requests.mjs';
 
 const PAGE_EVENTS = 1000;
+/** So many events of any size fit into one reply. */
+const SAFE_PAGE_EVENTS = 28;
 /** The second code means that another attempt of the same request has come first, and has decided otherwise. */
 const CONFLICTS = ['WRONGVERSION', 'EVENTCONFLICT'];
 
@@ -51,18 +53,21 @@ export class Aggregate<T> {
     }
   }
 
-  async #read(): Promise<{ state: T; version: number; ids: Set<string> }> {
+  async #read(count = PAGE_EVENTS): Promise<{ state: T; version: number; ids: Set<string> }> {
     const read = { state: this.initial(), version: 0, ids: new Set<string>() };
     for (;;) {
       // Each page begins with the last event again. If that was erased meanwhile, the pages would not fit together.
-      const page = await this.nodes.ask<Stored[]>(['EVENT.READ', ...this.stream, read.version, 'COUNT', PAGE_EVENTS, 'WITHMETADATA']);
-      if (read.version && page[0]?.[0] !== read.version) return this.#read();
+      const page = await this.nodes.ask<Stored[]>(['EVENT.READ', ...this.stream, read.version, 'COUNT', count, 'WITHMETADATA']).catch(error => {
+        if (count === SAFE_PAGE_EVENTS || !(error instanceof Refused && error.message.includes('the answer would have'))) throw error;
+      });
+      if (!page) return this.#read(SAFE_PAGE_EVENTS);
+      if (read.version && page[0]?.[0] !== read.version) return this.#read(count);
       for (const [version, , id, type, data, metadata] of page.slice(read.version ? 1 : 0)) {
         read.state = this.apply(read.state, { type, data, metadata });
         read.version = version;
         read.ids.add(id);
       }
-      if (page.length < PAGE_EVENTS) return read;
+      if (page.length < count) return read;
     }
   }
 }

@@ -7,6 +7,7 @@ import { type Nodes, type Word, PATIENCE_MS, QuorateError, Refused, Unavailable,
 const CLAIM_WAIT_MS = 1000;
 /** An id that is kept for less may be forgotten between two attempts to add its task. */
 const KEEP_OF_REPEATS_MIN_MS = 600_000;
+const DELAY_MAX_MS = 1e14;
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 const WORDS: Record<string, string> = {
   delayMs: 'IN', atMs: 'AT', everyMs: 'EVERY', cron: 'CRON', timeZone: 'TZ',
@@ -83,15 +84,21 @@ export class Final extends Error {}
 
 /** A handler throws this to fail, and to have the next try after so long. */
 export class Retry extends Error {
-  constructor(reason: string, readonly afterMs: number) {
+  readonly afterMs: number;
+
+  constructor(reason: string, afterMs: number) {
     super(reason);
+    this.afterMs = delay(afterMs);
   }
 }
 
 /** A handler throws this to give its job back without using a try. It is due again after so long. */
 export class Release extends Error {
-  constructor(readonly afterMs = 0) {
+  readonly afterMs: number;
+
+  constructor(afterMs = 0) {
     super();
+    this.afterMs = delay(afterMs);
   }
 }
 
@@ -149,8 +156,9 @@ export class Queue {
       SIGNALS.forEach(name => process.off(name, end));
     };
     if (!stop) SIGNALS.forEach(name => process.on(name, end));
+    const isStopped = () => isEnding || !!stop?.aborted;
     const loop = async () => {
-      while (!isEnding && !stop?.aborted) await this.#runNext(handler, leaseMs, stepQueue === undefined ? [] : ['QUEUE', stepQueue]);
+      while (!isStopped()) await this.#runNext(handler, leaseMs, stepQueue === undefined ? [] : ['QUEUE', stepQueue], isStopped);
     };
     const loops = Array.from({ length: concurrency }, () => loop().finally(end));
     await Promise.allSettled(loops);
@@ -162,7 +170,7 @@ export class Queue {
   }
 
   /** Waits a moment for a job, and runs it. A claim whose reply is lost costs no try, because only its first renewal confirms it. */
-  async #runNext(handler: Handler | Saga, leaseMs: number, options: Word[]): Promise<void> {
+  async #runNext(handler: Handler | Saga, leaseMs: number, options: Word[], isStopped: () => boolean): Promise<void> {
     const reply = await this.nodes.send(['TASK.CLAIM', this.key, leaseMs, 'BLOCK', CLAIM_WAIT_MS, 'CONFIRM', ...options]).catch(error => {
       if (!(error instanceof Unavailable)) throw error;
       console.warn('quorate: cannot claim a task of %j, and will try again: %s', this.key, error.message);
@@ -173,7 +181,8 @@ export class Queue {
     await keeping(this.nodes, ['TASK.EXTEND', this.key, claim.id], claim.token, leaseMs, async lease => {
       const [job, patienceMs] = [jobOf(this.key, claim, lease), Math.max(leaseMs, PATIENCE_MS)];
       // The report is sent with a lost lease too, since a cancelled saga waits for it.
-      await run(handler, job).then(result => this.#succeed(job, result, patienceMs), error => this.#fail(job, error, patienceMs)).catch(error => {
+      const running = isStopped() ? Promise.reject(new Release()) : run(handler, job);
+      await running.then(result => this.#succeed(job, result, patienceMs), error => this.#fail(job, error, patienceMs)).catch(error => {
         throwIfLasting(error);
         console.warn('quorate: try %d of task %j was not recorded: %s', job.attempt, job.id, error.message);
       });
@@ -182,7 +191,7 @@ export class Queue {
 
   async #succeed(job: Job, result: unknown, patienceMs: number): Promise<void> {
     try {
-      await this.nodes.ask(['TASK.DONE', this.key, job.id, job.token, checked(result ?? '')], { until: performance.now() + patienceMs });
+      await this.nodes.ask(['TASK.DONE', this.key, job.id, job.token, job.isUndo ? '' : checked(result ?? '')], { until: performance.now() + patienceMs });
     } catch (error) {
       if (error instanceof Unavailable || (error instanceof Refused && error.code !== 'ERR')) throw error;
       await this.#fail(job, new Final(`the result was refused: ${(error as Error).message}`), patienceMs);
@@ -191,12 +200,18 @@ export class Queue {
 
   async #fail(job: Job, error: unknown, patienceMs: number): Promise<void> {
     const [lease, until] = [[this.key, job.id, job.token], performance.now() + patienceMs];
-    const next = error instanceof Retry || error instanceof Release ? ['IN', Math.max(0, Math.round(error.afterMs))] : [];
+    const next = error instanceof Retry || error instanceof Release ? ['IN', error.afterMs] : [];
     if (error instanceof Release) return void (await this.nodes.ask(['TASK.RELEASE', ...lease, ...next], { until }));
     console.warn('quorate: try %d of task %j has failed:', job.attempt, job.id, error);
     const reason = error instanceof Error ? error.message || error.name : String(error);
     await this.nodes.ask(['TASK.FAIL', ...lease, ...(error instanceof Final ? ['FINAL'] : next), 'REASON', reason], { until });
   }
+}
+
+/** A wrong delay throws an error in its handler, which fails only that try. */
+function delay(ms: number): number {
+  if (!Number.isFinite(ms) || ms > DELAY_MAX_MS) throw new RangeError(`${ms} milliseconds is no delay`);
+  return Math.max(0, Math.round(ms));
 }
 
 function wordsOf(what: string, options: object, words: Record<string, string>): Word[] {

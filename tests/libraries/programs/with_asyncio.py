@@ -34,15 +34,17 @@ async def handle(job: Any) -> object:
         raise ValueError("not yet")
     elif job.payload in ("retry", "release"):
         raise Retry("busy", after=3600) if job.payload == "retry" else Release(after=3600)
+    elif job.payload == "no delay":
+        raise Retry("busy", after=float("nan"))
     return {"long": "x" * (2 << 20), "number": 7}.get(job.payload, job.payload)
 
 
-async def effect(job: Any) -> str:
+async def effect(job: Any) -> object:
     say("effect", job.id, job.step, "undo" if job.is_undo else "do", job.key, job.results.get("reserve", "-"))
     await asyncio.sleep(0.02)
     if job.step == "charge" and job.payload == "poor" and not job.is_undo:
         raise Final("no money")
-    return f"{job.step}d"
+    return {"not": "text"} if job.is_undo else f"{job.step}d"
 
 
 async def main() -> None:

@@ -18,6 +18,7 @@ async function handle(job) {
   if (job.payload === 'flaky' && job.attempt === 1) throw new Error('not yet');
   if (job.payload === 'retry') throw new Retry('busy', 3_600_000);
   if (job.payload === 'release') throw new Release(3_600_000);
+  if (job.payload === 'no delay') throw new Retry('busy', NaN);
   return { long: 'x'.repeat(2 << 20), number: 7 }[job.payload] ?? job.payload;
 }
 
@@ -26,7 +27,7 @@ async function effect(job) {
   job.signal.addEventListener('abort', () => job.isLost || process.exit(1));
   await sleep(20);
   if (job.step === 'charge' && job.payload === 'poor' && !job.isUndo) throw new Final('no money');
-  return `${job.step}d`;
+  return job.isUndo ? { not: 'text' } : `${job.step}d`;
 }
 
 const saga = [{ name: 'reserve', do: effect, undo: effect }, { name: 'pack', do: effect }, { name: 'charge', do: effect, undo: effect }];

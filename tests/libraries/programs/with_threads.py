@@ -1,5 +1,6 @@
 """The application of test_libraries.py for threads: with_threads.py ROLE LEASE_SECONDS URL..."""
 
+import multiprocessing
 import sys
 import time
 from typing import Any
@@ -26,15 +27,24 @@ def handle(job: Any) -> object:
         raise ValueError("not yet")
     elif job.payload in ("retry", "release"):
         raise Retry("busy", after=3600) if job.payload == "retry" else Release(after=3600)
+    elif job.payload == "no delay":
+        raise Retry("busy", after=float("nan"))
+    elif job.payload == "child":
+        child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[3600])
+        child.start()
+        while child.is_alive():
+            child.terminate()
+            child.join(0.1)
+        sys.exit("the child has ended")
     return {"long": "x" * (2 << 20), "number": 7}.get(job.payload, job.payload)
 
 
-def effect(job: Any) -> str:
+def effect(job: Any) -> object:
     say("effect", job.id, job.step, "undo" if job.is_undo else "do", job.key, job.results.get("reserve", "-"))
     time.sleep(0.02)
     if job.step == "charge" and job.payload == "poor" and not job.is_undo:
         raise Final("no money")
-    return f"{job.step}d"
+    return {"not": "text"} if job.is_undo else f"{job.step}d"
 
 
 SAGA = [Step("reserve", effect, effect), Step("pack", effect), Step("charge", effect, effect)]

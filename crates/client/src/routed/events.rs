@@ -24,7 +24,7 @@ pub use aggregate::Aggregate;
 /// How many events one request reads.
 const PAGE_EVENTS: usize = 256;
 /// So many events of any size fit into one reply.
-const SAFE_PAGE_EVENTS: usize = 30;
+const SAFE_PAGE_EVENTS: usize = 28;
 
 /// An event to be appended.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -180,7 +180,11 @@ impl Worker {
         while !*is_ending.borrow() {
             match self.queue.claim_confirmed(self.lease, CLAIM_WAIT).await {
                 Ok(Some(mut claim)) => {
-                    let outcome = self.supervise(&mut claim).await;
+                    let is_stopped = *is_ending.borrow();
+                    let outcome = match is_stopped {
+                        true => Err(Failure::Release(Duration::ZERO)),
+                        false => self.supervise(&mut claim).await,
+                    };
                     self.report(&claim, outcome).await?;
                 }
                 Ok(None) => {}
@@ -241,6 +245,7 @@ impl Worker {
         outcome: &Result<Bytes, Failure>,
     ) -> Result<State, ServiceError> {
         match outcome {
+            Ok(_) if claim.work.action == Action::Undo => self.queue.done(claim, b"").await,
             Ok(result) => self.queue.done(claim, result).await,
             Err(Failure::Failed(why)) => self.queue.fail(claim, why.as_bytes()).await,
             Err(Failure::Final(why)) => self.queue.fail_finally(claim, why.as_bytes()).await,
