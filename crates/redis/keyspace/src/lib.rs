@@ -260,7 +260,9 @@ impl Slots {
                 Event::Finished(mut client, result) => {
                     self.polls -= usize::from(client.is_poll);
                     let id = client.id;
-                    if let Some(stray) = client.take_stray() {
+                    if let Some(question) = &client.question {
+                        self.take_verdict(**question, &result, cx);
+                    } else if let Some(stray) = client.take_stray() {
                         self.strays.push(stray);
                     } else if let Some(result) = self.end_publishing(client, result, cx) {
                         return Some((id, result));

@@ -1,11 +1,12 @@
 //! A shard's leader as a participant of transactions across shards. `docs/internals/redis-transactions.md` has the protocol.
 //!
 //! This file keeps the [lock table](crate::locks) in step with the log, the term and the time. `steps.rs` answers the
-//! coordinator, and `runs.rs` evaluates its commands.
+//! coordinator, and `runs.rs` evaluates its commands. `verdicts.rs` is for the mirrors of a standby.
 
 mod copies;
 mod runs;
 mod steps;
+mod verdicts;
 
 use quorate_core::{GroupId, NodeId, RequestId, SortedMap, UnixMillis};
 use quorate_multiraft::router::{Access, Origin};
@@ -21,6 +22,8 @@ use crate::locks::{LEASE_TICKS, Lock, Parked, Stage};
 use crate::requests::{BACKGROUND, Purpose};
 use crate::{Answer, SlotShard, SlotState, Slots, waits};
 use runs::Workspace;
+pub(crate) use verdicts::Question;
+use verdicts::Verdicts;
 
 /// For how many ticks a coordinator's request is held. That is less than the time after which its sender takes it for late.
 const POLL_TICKS: u32 = 2;
@@ -46,6 +49,7 @@ pub(crate) struct Participant {
     decision_ticks: SortedMap<TransactionId, u32>,
     /// The decisions that the next tick drops, all in one entry.
     to_forget: Vec<(TransactionId, bool)>,
+    pub(crate) verdicts: Verdicts,
 }
 
 struct HeldStep {
@@ -311,6 +315,7 @@ impl Slots {
 
     /// Ends leases, and answers requests that were held for long. Returns whether the next tick has more to do.
     pub(crate) fn tick_transactions(&mut self, group: GroupId, cx: &mut Context<'_>) -> bool {
+        self.ask_for_verdicts(group, cx);
         let Some(replica) = self.shards.get_mut(group).filter(|it| it.raft.is_leader()) else {
             return false;
         };

@@ -47,9 +47,10 @@ impl SlotState {
             self.replacements.insert(id, Some(Err(Failure::Unavailable)));
             return Ok(None);
         }
-        let reply = self.store.read_briefly(at, command)?;
-        if reply.is_some() {
-            return Ok(reply);
+        if !self.participant.verdicts.concern(command)
+            && let Some(reply) = self.store.read_briefly(at, command)?
+        {
+            return Ok(Some(reply));
         }
         // A fork knows no watches.
         if let Some(changed) = self.store.check_watches(at.max(self.store.now()), command)? {
@@ -62,7 +63,9 @@ impl SlotState {
         let is_full = self.long_reads.waiting.len() >= WAITING_MAX;
         self.replacements.insert(id, is_full.then_some(Err(Failure::Overloaded)));
         if !is_full {
-            let mut fork = self.store.fork(at, Footprint::of(&command).is_whole);
+            let keys = Footprint::of(&command);
+            let mut fork =
+                self.participant.verdicts.fork(&mut self.store, at, keys.is_whole, Some(&keys))?;
             fork.see_subscribers(self.store.feed());
             self.long_reads.waiting.push_back((id, fork, command));
         }
@@ -82,8 +85,9 @@ impl SlotState {
         }
         let footprint = Footprint::of(&read.command);
         // A transaction with an earlier time may yet extend a deadline that has passed for this read.
-        self.store.journal().prepared().any(|set| set.footprint.conflicts_with(&footprint))
-            || (self.locks.exclude(&footprint) && self.store.may_see_stored_expiry(&read.command))
+        (self.store.journal().prepared()).any(|set| {
+            set.footprint.conflicts_with(&footprint) && !self.participant.verdicts.has(set.id)
+        }) || (self.locks.exclude(&footprint) && self.store.may_see_stored_expiry(&read.command))
     }
 }
 

@@ -13,6 +13,7 @@ use quorate_redis::{Command, Reply, Slot, StoreLevel};
 
 use crate::audience::Publishing;
 use crate::levels::{has_shared_waits, remembers_scripts, store_level};
+use crate::participant::Question;
 use crate::receivers::Receivers;
 use crate::{SlotShard, Slots, eviction, glances, machine};
 
@@ -42,6 +43,8 @@ pub struct Client {
     sent_at_tick: u64,
     /// Its command, if the router has given that back.
     pub(crate) returned: Option<Box<Command>>,
+    /// What a mirror asks, if the request is its own.
+    pub(crate) question: Option<Box<Question>>,
 }
 
 /// A request that has not happened, because its slot has gone to another event loop. The fields are those of [`Slots::ask`].
@@ -57,6 +60,20 @@ pub struct Stray {
 }
 
 impl Client {
+    pub(crate) fn new(id: RequestId, slot: Slot, sent_at_tick: u64) -> Self {
+        Client {
+            id,
+            slot,
+            has_moved: false,
+            is_poll: false,
+            publishing: None,
+            departure: None,
+            sent_at_tick,
+            returned: None,
+            question: None,
+        }
+    }
+
     /// The request, if it must be sent to another loop. One that has its reply was only waiting for listeners.
     pub(crate) fn take_stray(&mut self) -> Option<Stray> {
         let command = *self.returned.take()?;
@@ -138,17 +155,8 @@ impl Slots {
         self.presence.has_listened |= matches!(command.as_message(), Some(Message::Listen(_)));
         let departure =
             departure.filter(|_| !self.config.mutants().has("routes_an_abandoned_request"));
-        let sent_at_tick = self.shards.ticks();
-        let mut client = Client {
-            id,
-            slot,
-            has_moved: false,
-            is_poll,
-            publishing: None,
-            departure,
-            sent_at_tick,
-            returned: None,
-        };
+        let mut client =
+            Client { is_poll, departure, ..Client::new(id, slot, self.shards.ticks()) };
         client.publishing = self.begin_publishing(&client, &command, cx.host);
         self.shards.send(
             client,
@@ -167,6 +175,9 @@ impl Slots {
         command: Command,
         cx: &mut Context<'_>,
     ) {
+        if self.config.is_standby {
+            self.ask_for_verdicts(group, cx);
+        }
         let Some(command) = self.pass_merge(group, origin, command, cx) else { return };
         if let Some(replica) = self.shards.get_mut(group) {
             replica.state.is_mirror = self.config.is_standby;

@@ -223,6 +223,7 @@ impl Slots {
         let is_free: &mut dyn FnMut(&Command) -> bool = &mut |command| {
             has_fed.set(has_fed.get() || !waiters.fed_keys(command.commands()).is_empty());
             (waiters.is_empty() || !waiters.is_fenced(&Footprint::of(command)))
+                && !replica.state.participant.verdicts.concern(command)
                 && (ignores_locks || uses.try_use(&mut replica.state.locks, command))
         };
         let is_free = (replica.state.store.rules() >= StoreLevel::CrossShard).then_some(is_free);

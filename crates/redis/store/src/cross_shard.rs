@@ -113,6 +113,8 @@ pub enum Step {
         /// Whether the coordinator knows the decision.
         is_acknowledged: bool,
     },
+    /// Asks a standby's mirror whether it has the decision. The reply is 1 or 0.
+    IsDecided,
 }
 
 /// Commands to be evaluated after those of the transaction's earlier runs.

@@ -323,7 +323,7 @@ fn extended(command: &Extended) -> StoreLevel {
         Extended::CrossShard(
             CrossShard::ScriptAge { .. }
             | CrossShard::RemoveRanks { .. }
-            | CrossShard::Step { step: Step::Page { .. }, .. },
+            | CrossShard::Step { step: Step::Page { .. } | Step::IsDecided, .. },
         ) => StoreLevel::Unbounded,
         Extended::CrossShard(
             CrossShard::Step { .. } | CrossShard::Kill | CrossShard::Install(_),

@@ -12,7 +12,9 @@ impl Slots {
     /// A fork of this event loop's replica of a slot, unless that replica is known to be far behind.
     pub fn copy_replica(&mut self, slot: Slot, at: UnixMillis, host: &Host) -> Option<Fork> {
         let replica = self.shards.get_mut(host.directory().shard_of(slot.number())?.group())?;
-        let is_usable = replica.why_unusable().is_none() && replica.has_caught_up();
+        let is_usable = replica.why_unusable().is_none()
+            && replica.has_caught_up()
+            && replica.state.participant.verdicts.are_in_store();
         is_usable.then(|| replica.state.store.fork_at(at))
     }
 

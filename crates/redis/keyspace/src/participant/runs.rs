@@ -277,7 +277,9 @@ fn read_pipeline(
 ) -> Option<Reply> {
     let locked = state.locks.get(id)?.footprint();
     let has_key = |command: &Command| command.as_message().is_none() && command.slot().is_some();
-    if locked.writes || locked.is_whole || !commands.iter().all(has_key) {
+    let is_in_store =
+        |command: &Command| has_key(command) && !state.participant.verdicts.concern(command);
+    if locked.writes || locked.is_whole || !commands.iter().all(is_in_store) {
         return None;
     }
     state.store.read_locked(fork.now(), commands)

@@ -42,7 +42,7 @@ impl SlotState {
         match step {
             _ if !has_merged_it => Some(shard),
             // That shard had no writes and no decisions when it merged, and neither has this one under its name.
-            Step::Commit | Step::Abort { .. } | Step::Forget { .. } => None,
+            Step::Commit | Step::Abort { .. } | Step::Forget { .. } | Step::IsDecided => None,
             // The router would repeat a request for its own slot, but the coordinator must get the new shards.
             _ => Some(first),
         }
@@ -254,6 +254,9 @@ impl Slots {
                 done
             }
             Step::Renew => done,
+            Step::IsDecided => {
+                Next::Answer(Ok(Reply::Integer(state.store.journal().is_decided(id).into())))
+            }
             Step::Running => {
                 Next::Answer(Ok(state.participant.workspaces.get_mut(&id)?.note_running()))
             }
@@ -306,8 +309,14 @@ impl Slots {
                     state.locks.release(id);
                     return moved.map(|slot| Next::Answer(Ok(Reply::Moved(slot))));
                 }
-                let mut fork =
-                    state.store.fork(self.now.max(lock.since), lock.footprint().is_whole);
+                let keys = Some(lock.footprint()).filter(|_| !lock.is_open());
+                let (at, is_whole) = (self.now.max(lock.since), lock.footprint().is_whole);
+                let Ok(mut fork) =
+                    state.participant.verdicts.fork(&mut state.store, at, is_whole, keys)
+                else {
+                    state.locks.release(id);
+                    return None;
+                };
                 let evaluator = self.options.evaluator.filter(|_| lock.is_open());
                 if let Some(memory) = evaluator.and_then(|it| it.memory()) {
                     fork.use_memory(memory);

@@ -31,6 +31,7 @@ variants!(Step, "step of a transaction" {
     7 => Running {},
     8 => Forget { is_acknowledged },
     10 => Page { grant, number, offset },
+    11 => IsDecided {},
     = 9 => Run(run),
 });
 

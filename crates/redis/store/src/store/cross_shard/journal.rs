@@ -14,6 +14,7 @@ use bytes::{Buf, Bytes};
 use quorate_core::SortedMap;
 use quorate_engine::{EngineError, View};
 
+use super::Fork;
 use crate::command::UnixMillis;
 use crate::cross_shard::{Record, TransactionId, Verdict, WriteSet};
 use crate::level::StoreLevel;
@@ -136,6 +137,21 @@ impl Store {
                 Ok(Reply::Done)
             }
         })
+    }
+
+    /// Gives a new fork of this store the prepared writes of a transaction that the store has yet to apply.
+    ///
+    /// # Errors
+    /// If the engine could not be read.
+    pub fn commit_on(&self, fork: &mut Fork, id: TransactionId) -> Result<(), EngineError> {
+        let Some(prepared) = self.journal.prepared.get(&id) else { return Ok(()) };
+        let (mut set, mut applied) = (prepared.set.clone(), prepared.applied);
+        while applied < set.writes.len() {
+            applied += fork.store.replay(&mut set, applied)?;
+        }
+        fork.store.feed.roll_back_to(0);
+        fork.store.pending.budget.reset();
+        Ok(())
     }
 
     fn prepare(&mut self, set: WriteSet) {
