@@ -233,12 +233,7 @@ pub async fn delete(node: &LocalNode, topic: &str) -> Result<(), FeedError> {
             "to delete another user's feed needs an ACL that allows ALTER_CONFIGS on its topic",
         ));
     }
-    let id = feed.id;
-    if node.write_gate().is_closed() {
-        return Err(quorate_root::error::Error::Fenced.into());
-    }
-    KafkaClient::new(node).change_feeds(|directory| directory.delete_feed(id)).await?;
-    Ok(())
+    Ok(KafkaClient::new(node).delete_feed(feed.id).await?)
 }
 
 /// The feeds whose topics the user may see, in the order of those; or only that of one topic.

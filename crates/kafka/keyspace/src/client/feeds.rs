@@ -48,6 +48,18 @@ impl KafkaClient {
         .await
     }
 
+    /// Deletes a feed for a client.
+    ///
+    /// # Errors
+    /// As [`KafkaClient::change_feeds`]; also if the cluster is fenced.
+    pub async fn delete_feed(&self, id: u64) -> Result<(), Error> {
+        let changed = self.change(|cluster: &ClusterView| {
+            super::changes::check_fence(cluster)?;
+            Ok((cluster.directory.delete_feed(id), ()))
+        });
+        changed.await.map_err(node_error)
+    }
+
     /// Commits the directory that `change` makes from the newest one, and returns whether it has made one.
     ///
     /// # Errors
@@ -61,9 +73,13 @@ impl KafkaClient {
             let is_change = next.is_some();
             Ok((next, is_change))
         });
-        changed.await.map_err(|error| match error {
-            TopicError::Node(error) => error,
-            TopicError::Refused(_) | TopicError::NotReady => Error::NoLeader,
-        })
+        changed.await.map_err(node_error)
+    }
+}
+
+fn node_error(error: TopicError) -> Error {
+    match error {
+        TopicError::Node(error) => error,
+        TopicError::Refused(_) | TopicError::NotReady => Error::NoLeader,
     }
 }

@@ -57,6 +57,10 @@ impl DeclarationStep {
         members: &Membership,
         level: Level,
     ) -> Result<Option<Directory>, PrefixChangeError> {
+        // The fence is in the same directory, so no step can pass it and be missing from the last point of a switch.
+        if directory.catalog().write_fence().is_some() {
+            return Err(quorate_root::error::Error::Fenced.into());
+        }
         if level < levels::EVENTUAL {
             return Err(PrefixChangeError::BeforeUpgrade);
         }
@@ -142,5 +146,23 @@ impl EventualHost {
                 step.answers.give::<AwaitDirectory>(id, directory.clone());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::NodeId;
+    use quorate_root::error::Error;
+
+    use super::*;
+
+    #[test]
+    fn no_step_follows_a_directory_with_a_fence() {
+        let (mut directory, members) = (Directory::default(), Membership::of_voters([NodeId(1)]));
+        let confirm =
+            |it: &Directory| DeclarationStep::Confirm(1).apply(it, &members, levels::EVENTUAL);
+        assert!(confirm(&directory).is_ok());
+        directory.catalog_mut().archive.get_or_insert_default().fence = Some(Default::default());
+        assert!(matches!(confirm(&directory), Err(PrefixChangeError::Node(Error::Fenced))));
     }
 }
