@@ -105,7 +105,8 @@ impl Root {
             let operation = KeyOperation::Query { query, serializable };
             return Admitted::Answer(Answer::ForShards(KeyRequest { user, operation }));
         }
-        if serializable {
+        // The standby's own log orders nothing that a query reads, so its members need no majority.
+        if serializable || self.standby.is_some() {
             let term = self.raft().term().0;
             return match self.why_unusable() {
                 Some(error) => self.refuse(error),
@@ -142,6 +143,8 @@ impl Root {
 
     /// Lists the members.
     pub fn members(&mut self, id: RequestId, is_linearizable: bool) -> Admitted {
+        // The members of a standby never change.
+        let is_linearizable = is_linearizable && self.standby.is_none();
         self.membership_requests.read(id, is_linearizable).map_or(Admitted::Kept, Admitted::Control)
     }
 
