@@ -68,6 +68,8 @@ pub(crate) fn ask(endpoints: &EndpointArgs) -> Result<ArchiveResponse, CliError>
 pub(super) fn show(state: &ArchiveResponse, is_json: bool) -> Result<(), CliError> {
     if is_json {
         return print_json(as_json(state));
+    } else if state.standby.is_some() {
+        return print(&lines(state));
     } else if !state.is_on {
         return print(&format!("{OFF}\n"));
     }

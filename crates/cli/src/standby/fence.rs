@@ -89,7 +89,12 @@ pub(super) fn becomes_standby(name: &str) -> String {
 }
 
 pub(super) fn release(args: &ReleaseArgs) -> Result<(), CliError> {
-    let fence = status::ask(&args.endpoints)?.fence;
+    let ArchiveResponse { fence, standby, .. } = status::ask(&args.endpoints)?;
+    if standby.is_some() {
+        return Err(CliError::not_done(
+            "the cluster is a standby, and takes writes only after `quorate standby promote` or `switch`",
+        ));
+    }
     if let Some(fence) = &fence {
         if !args.yes {
             return Err(CliError::misuse(match fence.point {

@@ -12,6 +12,8 @@ use crate::calls;
 calls! {
     /// Keeps reads out until the next [`OpenPoint`].
     ClosePoint -> ();
+    /// Is answered once the node has a whole restore point.
+    AwaitPoint -> ();
     /// Gives a mirror one step towards a restore point.
     FeedMirror {
         /// The shard's data model; none for root.

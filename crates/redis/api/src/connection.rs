@@ -10,9 +10,11 @@
 //!
 //! Messages and invalidations are added to the output between two groups of requests. Invalidations may also precede a reply.
 
+use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -30,6 +32,7 @@ use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
 use tokio::time::{timeout, timeout_at};
 
+use crate::access::{Access, REVOKED};
 use crate::batcher::Departure;
 use crate::clients::Gauge;
 use crate::fairness::FairShare;
@@ -105,9 +108,27 @@ pub(crate) struct Connection {
 struct Lookout {
     socket: Socket,
     departure: Departure,
+    /// The connection's access, if the node is a member of a standby.
+    standby_access: Option<Arc<Access>>,
 }
 
 impl Lookout {
+    /// As [`Lookout::during`], for requests. In a standby, one that was admitted at a restore point may read a later point.
+    /// So the connection ends before it takes a reply, if its user has lost rights meanwhile.
+    async fn serving<T>(
+        &self,
+        mut requests: Pin<&mut impl Future<Output = io::Result<T>>>,
+    ) -> io::Result<T> {
+        let admitted = self.standby_access.as_deref().map(|it| (it, it.version()));
+        let checked = poll_fn(|cx| match admitted {
+            Some((access, version)) if access.version() != version && !access.is_valid() => {
+                Poll::Ready(Err(io::Error::other(REVOKED)))
+            }
+            _ => requests.as_mut().poll(cx),
+        });
+        self.during(pin!(checked)).await
+    }
+
     /// Runs commands to their end.
     async fn during<F: Future>(&self, mut commands: Pin<&mut F>) -> F::Output {
         if !self.departure.cancellation.is_cancelled() {
@@ -137,11 +158,12 @@ impl Connection {
         let cancellation = session.access.departure().clone();
         let departure = Departure { cancellation, batcher: session.batcher.clone() };
         client.departure.get_or_init(|| departure.clone());
+        let standby_access = service.keyspace.is_standby().then(|| session.access.clone());
         Connection {
             users_changed: FuturesUnordered::from_iter([session.access.next_change().boxed()]),
             quota: ConnectionQuota::new(&session),
             share: FairShare::new(gate),
-            lookout: Lookout { socket: socket.clone(), departure },
+            lookout: Lookout { socket: socket.clone(), departure, standby_access },
             session,
             reader: socket.clone(),
             input: BytesMut::new(),
@@ -246,10 +268,10 @@ impl Connection {
         let Connection { session, output, lookout, .. } = self;
         self.postponed = match (span, arrived) {
             (None, Arrived::Run(run)) => {
-                lookout.during(pin!(session.serve_run(run, output))).await?
+                lookout.serving(pin!(session.serve_run(run, output))).await?
             }
             (None, Arrived::Requests(all)) => {
-                lookout.during(pin!(session.serve(all, output))).await?
+                lookout.serving(pin!(session.serve(all, output))).await?
             }
             // A shared batch belongs to no trace.
             (Some(span), all) => Box::pin(self.serve_sampled(all.into_requests(), span)).await?,
@@ -346,7 +368,7 @@ impl Connection {
         let span = span.with("quorate.batch", Attribute::Number(requests.len() as u64));
         let postponed = {
             let serving = pin!(self.session.serve(requests, &mut self.output));
-            spans::within(Some(span.context()), self.lookout.during(serving)).await?
+            spans::within(Some(span.context()), self.lookout.serving(serving)).await?
         };
         self.end_or_keep(Some(span));
         Ok(postponed)
@@ -405,7 +427,7 @@ impl Connection {
                 let Some(due) = self.session.unless_paused(due) else { return Ok(()) };
                 self.session.track_again();
                 let batch = self.quota.begin(&self.session, None);
-                self.lookout.during(pin!(self.session.try_again(due, &mut self.output))).await?;
+                self.lookout.serving(pin!(self.session.try_again(due, &mut self.output))).await?;
                 if let Some(batch) = batch {
                     batch.end(&self.session, &[]);
                 }

@@ -14,6 +14,7 @@ const LONG: [&str; 2] = ["Commandstats", "Latencystats"];
 /// The sections that a request asks for. `figures` gives more lines for a section.
 pub(crate) fn render(
     is_cluster: bool,
+    is_read_only: bool,
     figures: impl Fn(&str) -> String,
     request: &[Bytes],
 ) -> Value {
@@ -31,7 +32,7 @@ pub(crate) fn render(
         ("Memory", ""),
         ("Persistence", "loading:0\r\naof_enabled:1\r\naof_rewrite_in_progress:0\r\n"),
         ("Stats", ""),
-        ("Replication", "role:master\r\n"),
+        ("Replication", if is_read_only { "role:slave\r\n" } else { "role:master\r\n" }),
         ("CPU", ""),
         ("Modules", ""),
         ("Commandstats", ""),

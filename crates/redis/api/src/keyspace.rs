@@ -103,6 +103,16 @@ pub trait Keyspace: Send + Sync + 'static {
     /// Notes that a write got no reply. A connection's keyspace refuses the writes that were pipelined behind it.
     fn break_pipeline(&self) {}
 
+    /// Whether the node is a member of a standby.
+    fn is_standby(&self) -> bool {
+        false
+    }
+
+    /// Whether the node refuses all writes, as in a standby or a fenced cluster.
+    fn is_read_only(&self) -> bool {
+        false
+    }
+
     /// The shards and members, as far as this node knows. It may be old.
     fn topology(&self) -> Arc<Topology>;
 }

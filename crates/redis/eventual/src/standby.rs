@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use quorate_core::{UnixMillis, lock};
 use quorate_duties::LocalNode;
+use quorate_duties::standby::AwaitPoint;
 use quorate_engine::{AnyEngine, AnyView, Engine, EngineError};
 use quorate_eventual::{Record, Request, Response, Topology, import, read_view};
 use quorate_multiraft::backup::ChunkStream;
@@ -67,6 +68,8 @@ pub fn publish(node: &LocalNode, engine: &AnyEngine, directory: &Directory, time
 }
 
 pub(crate) async fn read(node: &LocalNode, request: Request) -> Result<Response, Error> {
+    // Between two points, the users may be those of the next one.
+    node.call(AwaitPoint).await?;
     let keys = lock(&node.state::<KeysAtPoint>().0).clone().ok_or(Error::NoLeader)?;
     node.run_blocking(move || read_view(&keys.0, &keys.1, request, keys.2)).await
 }

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use quorate_core::RequestId;
 use quorate_duties::standby::{
-    CheckMirror, ClosePoint, Fed, FeedMirror, GetOwnRecords, GetSourceDirectory, OpenPoint,
-    ProposeOwn,
+    AwaitPoint, CheckMirror, ClosePoint, Fed, FeedMirror, GetOwnRecords, GetSourceDirectory,
+    OpenPoint, ProposeOwn,
 };
 use quorate_duties::table::{Handlers, Responses};
 use quorate_engine::EngineError;
@@ -63,6 +63,8 @@ pub(crate) fn register(calls: &mut Handlers<'_, Hosts>) {
         step.cx.host.close_point();
         Some(())
     });
+    calls.on(|_, AwaitPoint, _| Some(()));
+    calls.await_point(|_: &AwaitPoint| true);
     calls.on(|keyspaces, FeedMirror { kind, group, feed }, step| {
         Some(match kind {
             None => step.roots.0.get_mut(&ROOT)?.feed(feed, &mut step.cx),

@@ -138,11 +138,19 @@ async fn run_node(
         (started.client.local(), threads.run(started.client.clone(), &mut data_dir));
     // The handlers of peer calls end with the last such handle. A node without a peer port needs them too, for its own calls.
     let _own_calls = started.enquiries.clone();
-    let NodeTasks { mut listeners, last_save, stop, maintenance, wrong_guess, refused, manager } =
-        wiring::start(&config, keyspaces, &node_identity, started, &mut ports)
-            .map_err(EventLoopError::Io)?;
+    let NodeTasks {
+        mut listeners,
+        last_save,
+        stop,
+        maintenance,
+        wrong_guess,
+        refused,
+        manager,
+        users,
+    } = wiring::start(&config, keyspaces, &node_identity, started, &mut ports)
+        .map_err(EventLoopError::Io)?;
     let removed = maintenance.run();
-    let role_changed = standby::await_change(&config, &local, member);
+    let role_changed = standby::await_change(&config, &local, users, member);
 
     let mut end = End::Asked;
     let run = driver.run(Box::pin(async {

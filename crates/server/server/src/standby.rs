@@ -13,9 +13,11 @@ mod reading;
 mod transition;
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
+use quorate_access::AuthCache;
 use quorate_admin::service_manager::ServiceManager;
 use quorate_archive::{
     ArchiveError, ArchiveTail, OwnReport, StandbyRecord, StandbyReport, StandbyStep, Standbys,
@@ -145,10 +147,11 @@ pub(crate) async fn prepare(
 pub(crate) async fn await_change(
     config: &Config,
     node: &LocalNode,
+    users: Arc<AuthCache>,
     member: Option<&StandbyMember>,
 ) -> ServerError {
     let changed = match member {
-        Some(member) => member.follow(node).await,
+        Some(member) => member.follow(node, users).await,
         None => {
             let succession = await_succession(node.clone()).await;
             let written = StandbyFolder::of(&config.data_dir).begin_succession(&succession);
@@ -182,7 +185,11 @@ impl StandbyMember {
         }
     }
 
-    async fn follow(&self, node: &LocalNode) -> Result<ServerError, StandbyError> {
+    async fn follow(
+        &self,
+        node: &LocalNode,
+        users: Arc<AuthCache>,
+    ) -> Result<ServerError, StandbyError> {
         let (standbys, report) = (
             Standbys(open_store(&self.config, &self.config.standby.url)?),
             node.state::<OwnReport>(),
@@ -190,7 +197,7 @@ impl StandbyMember {
         *lock(&report.0) = first_report(&self.config, &self.record);
         let (config, record, node) = (self.config.clone(), self.record.clone(), node.clone());
         tokio::select! {
-            changed = on_thread(move || Follower::run(&config, &node, record)) => changed.map(ServerError::RoleChanged),
+            changed = on_thread(move || Follower::run(&config, &node, &users, record)) => changed.map(ServerError::RoleChanged),
             never = keep_reporting(&standbys, &report) => match never {},
         }
     }

@@ -207,7 +207,7 @@ pub(super) static SPECS: &[Spec] = table! {
         "replicaof" 3 [Admin NoAsyncLoading NoScript Stale] None, Strings, Refused, "replicas are placed by the cluster";
         "restore-asking" -4 [Asking DenyOom Write] First, Extended, Keyed(dump::restore), "The same as RESTORE";
         "role" 1 [Fast Loading NoScript Stale] None, Strings, Session(Local::Role),
-            "Tells master, since every node takes writes, and lists this node's replicas";
+            "Tells master with this node's replicas, or slave in a standby or a fenced cluster";
         "save" 1 [Admin NoAsyncLoading NoMulti NoScript] None, Extended, Session(Local::Save),
             "Writes all keys to an RDB file on this node";
         "sentinel" -2 [] None, Strings, Session(Local::Sentinel), "Tells Sentinel clients of a live node";

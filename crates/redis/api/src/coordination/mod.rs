@@ -94,6 +94,14 @@ impl Keyspace for Coordinated {
         self.shards.check_shard(slot)
     }
 
+    fn is_standby(&self) -> bool {
+        self.shards.is_standby()
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.shards.is_read_only()
+    }
+
     fn topology(&self) -> Arc<Topology> {
         self.shards.topology()
     }

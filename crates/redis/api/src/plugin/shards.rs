@@ -268,6 +268,14 @@ impl Keyspace for NodeKeyspace {
         })
     }
 
+    fn is_standby(&self) -> bool {
+        self.client.is_standby()
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.client.write_gate().is_closed()
+    }
+
     fn copy_replica(&self, slot: Slot, at: UnixMillis) -> Asking<'_, Option<Fork>> {
         Box::pin(async move { Ok(SlotsClient(&self.client).copy_replica(slot, at).await) })
     }

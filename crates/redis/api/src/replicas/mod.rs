@@ -74,6 +74,7 @@ enum Stage {
 pub(crate) struct Survey {
     offset: u64,
     replicas: Vec<(Arc<Replica>, u64)>,
+    is_read_only: bool,
 }
 
 impl Replicas {
@@ -84,7 +85,8 @@ impl Replicas {
         let offset = distances.iter().map(|(end, _)| *end).max().unwrap_or(0);
         // Each replica has a stream of its own, so the offsets are counted back from the longest.
         let offsets = distances.iter().map(|(_, behind)| behind.map_or(0, |it| offset - it));
-        Survey { offset, replicas: links.into_iter().zip(offsets).collect() }
+        let replicas = links.into_iter().zip(offsets).collect();
+        Survey { offset, replicas, is_read_only: keyspace.is_read_only() }
     }
 
     /// Waits until so many replicas have every write that was acknowledged before this call, and returns how many have.
@@ -184,8 +186,12 @@ impl Survey {
         lines + &format!("master_repl_offset:{}\r\n", self.offset)
     }
 
-    /// The reply to `ROLE`. Every node takes writes.
+    /// The reply to `ROLE`. Proxies and clients find the cluster that takes writes by it. A standby knows no primary's address.
     pub(crate) fn role(&self) -> Value {
+        if self.is_read_only {
+            let [role, host, state] = ["slave", "", "connect"].map(Value::bulk);
+            return Value::Array(vec![role, host, Value::Integer(0), state, Value::Integer(-1)]);
+        }
         let describe = |(replica, offset): &(Arc<Replica>, u64)| {
             let words = [replica.host.clone(), replica.port.to_string(), offset.to_string()];
             Value::Array(words.map(Value::bulk).into())

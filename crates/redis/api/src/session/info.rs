@@ -88,7 +88,12 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
         }
         lines.0
     };
-    info_text::render(session.port == Port::Cluster, figures, request)
+    info_text::render(
+        session.port == Port::Cluster,
+        service.keyspace.is_read_only(),
+        figures,
+        request,
+    )
 }
 
 /// The lines that count and name the shards that need attention.

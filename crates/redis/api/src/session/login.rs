@@ -171,13 +171,14 @@ async fn greet(session: &mut Session, request: &[Bytes]) -> Result<(), Value> {
 fn describe(session: &Session) -> Value {
     let mode = if session.port == Port::Cluster { "cluster" } else { "standalone" };
     let version = if session.resp == Resp::V2 { 2 } else { 3 };
+    let role = if session.service.keyspace.is_read_only() { "replica" } else { "master" };
     let pairs = [
         ("server", Value::bulk("redis")),
         ("version", Value::bulk(REDIS_VERSION)),
         ("proto", Value::Integer(version)),
         ("id", Value::Integer(session.client.id as i64)),
         ("mode", Value::bulk(mode)),
-        ("role", Value::bulk("master")),
+        ("role", Value::bulk(role)),
         ("modules", Value::Array(Vec::new())),
     ];
     Value::Map(pairs.into_iter().map(|(key, value)| (Value::bulk(key), value)).collect())

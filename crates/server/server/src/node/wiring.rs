@@ -54,6 +54,7 @@ pub(super) struct NodeTasks {
     /// The duty that ends if the node has the disk of another cluster. It has yet to run.
     pub(super) refused: BoxFuture<'static, Refusal>,
     pub(super) manager: Option<Arc<ServiceManager>>,
+    pub(super) users: Arc<AuthCache>,
 }
 
 pub(super) fn start(
@@ -117,7 +118,8 @@ pub(super) fn start(
     }
     let maintenance = maintenance(config, node.member, node.metrics);
     let last_save = keyspaces.redis.take_last_save();
-    Ok(NodeTasks { listeners, last_save, stop, maintenance, wrong_guess, refused, manager })
+    let users = node.users;
+    Ok(NodeTasks { listeners, last_save, stop, maintenance, wrong_guess, refused, manager, users })
 }
 
 fn start_duties(

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_access::AuthCache;
 use quorate_archive::{ArchiveError, Chain, ChainId, PointSource};
 use quorate_core::{GroupId, SortedMap, SortedSet, StableSort, UnixMillis};
 use quorate_duties::standby::{
@@ -32,6 +33,7 @@ type MirrorId = (Option<Kind>, GroupId);
 pub(super) struct Feeder<'a> {
     config: &'a Config,
     node: &'a LocalNode,
+    users: &'a AuthCache,
     runtime: &'a Runtime,
     /// The mirrors that this process has fed, each with the entry that it has durably. A damaged one has none.
     mirrors: SortedMap<GroupId, (Option<Kind>, Option<u64>)>,
@@ -41,11 +43,17 @@ pub(super) struct Feeder<'a> {
 }
 
 impl<'a> Feeder<'a> {
-    pub(super) fn new(config: &'a Config, node: &'a LocalNode, runtime: &'a Runtime) -> Self {
+    pub(super) fn new(
+        config: &'a Config,
+        node: &'a LocalNode,
+        users: &'a AuthCache,
+        runtime: &'a Runtime,
+    ) -> Self {
         let guests = GuestMirror::new(StandbyFolder::of(&config.data_dir).guests(), node);
         Feeder {
             config,
             node,
+            users,
             runtime,
             mirrors: SortedMap::new(),
             directories: Default::default(),
@@ -94,6 +102,7 @@ impl<'a> Feeder<'a> {
         for (kind, shard) in own_shards(&directory, self.config) {
             bring(self, (Some(kind), shard.group()), Some(shard))?;
         }
+        self.load_users()?;
         let time = UnixMillis(source.point.head.start_ms);
         self.guests.publish(self.node, &directory, time);
         self.call(OpenPoint { time, directory: directory.clone() })?;
@@ -195,6 +204,15 @@ impl<'a> Feeder<'a> {
         match self.call(CheckMirror { kind, shard })? {
             Fed::At(Some(_)) => Ok(()),
             _ => Err(unfit(id.1).into()),
+        }
+    }
+
+    /// The APIs check a read's rights again when it has its data. So they get a point's users before any read gets its data.
+    fn load_users(&self) -> Result<(), ArchiveError> {
+        match self.runtime.block_on(self.users.load()) {
+            // Root gives no users before its first point, and the APIs admit no client without them.
+            Err(_) if self.users.table().is_none() => Ok(()),
+            loaded => loaded.map_err(ArchiveError::Node),
         }
     }
 

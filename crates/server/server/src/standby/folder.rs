@@ -6,10 +6,11 @@
 //! | `members` | the number of the standby's members, for a command that reads the folder |
 //! | `promotion` | the [`Promotion`], once the member knows it |
 //! | `succession` | the [`Succession`], in a member that was one of the source |
-//! | `begin-again` | the timeline that the member goes on with, once it has deleted its mirrors |
+//! | `begin-again` | the timeline that the member goes on with, once it has moved its mirrors aside |
 //! | `node` | the data directory of the member's node, with the mirrors |
 //! | `guests` | the [merged states of the guests](super::guests) |
 //! | `downloads` | the objects of the point that is being applied |
+//! | `earlier` | the `record`, mirrors and downloads from before `begin-again`, until the member has a whole point again |
 //! | `former` | the member's data as one of the source, until it has a whole point |
 //! | `inherited` | the mirrors that were made from that data, until the node starts |
 
@@ -48,6 +49,7 @@ impl StandbyFolder {
     }
 
     /// Has this member promote itself without the store. It takes the point with a number, or else its present one.
+    /// While it loads another timeline, that is the last point of the one before.
     ///
     /// Returns the head of the member's present point.
     ///
@@ -66,7 +68,7 @@ impl StandbyFolder {
             ));
         }
         let Some(StandbyRecord { standby_id, timeline, point: Some(present), .. }) =
-            self.record()?
+            self.earlier().record()?.or(self.record()?)
         else {
             return refused(format!(
                 "{path} is not the data directory of a standby that has a restore point"
@@ -144,9 +146,13 @@ impl StandbyFolder {
         [PROMOTION, BEGIN_AGAIN, RECORD].into_iter().try_for_each(|name| self.remove(name))
     }
 
-    /// Decides that the member deletes its mirrors at its next start, and then follows a timeline.
-    pub(super) fn begin_again(&self, timeline: u64) -> io::Result<()> {
-        replace_file(&self.path, BEGIN_AGAIN, timeline.to_string())
+    /// Decides that the member gives up its mirrors at its next start, and then follows a timeline.
+    pub(super) fn begin_again(&self, timeline: u64) -> Result<(), StandbyError> {
+        let earlier = self.earlier();
+        if !earlier.has_record() {
+            clear(&earlier.path)?;
+        }
+        Ok(replace_file(&self.path, BEGIN_AGAIN, timeline.to_string())?)
     }
 
     /// Does what [`Self::begin_again`] has decided, if it has. Returns the member's record.
@@ -155,20 +161,35 @@ impl StandbyFolder {
         record: StandbyRecord,
     ) -> Result<StandbyRecord, StandbyError> {
         let Some(text) = self.read(BEGIN_AGAIN)? else { return Ok(record) };
+        let earlier = self.earlier();
+        // If there is an earlier copy still, the present one has never been whole.
+        if record.point.is_some() && !earlier.has_record() {
+            fs::create_dir_all(earlier.node())?;
+            for (from, to) in self.copy().iter().zip(earlier.copy()).filter(|it| it.0.exists()) {
+                fs::rename(from, to)?;
+            }
+            [&earlier.node(), &earlier.path, &self.path]
+                .into_iter()
+                .try_for_each(|it| sync_dir(it))?;
+            earlier.set_record(&record)?;
+        }
         let record =
             record.in_timeline(String::from_utf8_lossy(&text).parse().unwrap_or(record.timeline));
-        for folder in [
-            self.node().join(DIRECTORY),
-            self.node().join(PARTITIONS),
-            self.guests(),
-            self.inherited(),
-        ] {
-            clear(&folder)?;
-        }
+        self.copy().iter().chain([&self.inherited()]).try_for_each(|it| clear(it))?;
         sync_dir(&self.node())?;
         self.set_record(&record)?;
         self.remove(BEGIN_AGAIN)?;
         Ok(record)
+    }
+
+    /// The folders from which the record's point can be promoted.
+    fn copy(&self) -> [PathBuf; 4] {
+        [self.node().join(DIRECTORY), self.node().join(PARTITIONS), self.guests(), self.downloads()]
+    }
+
+    /// The copy that the member has given up last. It counts only while it has a record.
+    pub(super) fn earlier(&self) -> Self {
+        StandbyFolder { data_dir: self.data_dir.clone(), path: self.path.join("earlier") }
     }
 
     pub(crate) fn node(&self) -> PathBuf {
@@ -202,8 +223,11 @@ impl StandbyFolder {
         Ok(())
     }
 
-    /// Deletes the data that the node had as a member of the source, with its logs on another disk.
-    pub(super) fn delete_former(&self) -> Result<(), StandbyError> {
+    /// Deletes the earlier copy, and the data that the node had as a member of the source, with its logs on another disk.
+    pub(super) fn delete_replaced(&self) -> Result<(), StandbyError> {
+        let earlier = self.earlier();
+        earlier.remove(RECORD)?;
+        clear(&earlier.path)?;
         let logs = (0..=EVENT_LOOPS_MAX).map(|number| loop_dir(&self.former(), number).join("log"));
         logs.filter_map(|it| fs::read_link(it).ok()).try_for_each(|it| clear(&it))?;
         Ok(clear(&self.former())?)
@@ -214,7 +238,7 @@ impl StandbyFolder {
         for folder in [self.node(), self.guests(), self.downloads(), self.inherited()] {
             clear(&folder)?;
         }
-        self.delete_former()
+        self.delete_replaced()
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {

@@ -10,6 +10,7 @@
 use std::thread;
 use std::time::Duration;
 
+use quorate_access::AuthCache;
 use quorate_archive::{ArchiveTail, OwnReport, Promotion, StandbyRecord, StandbyStep};
 use quorate_core::lock;
 use quorate_duties::LocalNode;
@@ -45,15 +46,17 @@ impl Follower<'_> {
     pub(super) fn run(
         config: &Config,
         node: &LocalNode,
+        users: &AuthCache,
         record: StandbyRecord,
     ) -> Result<&'static str, StandbyError> {
-        let (archive, mut failures) = (&ArchiveAccess::open(config)?, Failures::default());
+        let folder = StandbyFolder::of(&config.data_dir);
+        let (archive, mut failures) = (&ArchiveAccess::open(config, &folder)?, Failures::default());
         let mut follower = Follower {
             node,
             archive,
             tail: ArchiveTail::new(archive.store.clone(), config.standby.delay_ms),
-            folder: StandbyFolder::of(&config.data_dir),
-            feeder: Feeder::new(config, node, &archive.runtime),
+            folder,
+            feeder: Feeder::new(config, node, users, &archive.runtime),
             record,
             is_whole: false,
         };
@@ -152,7 +155,7 @@ impl Follower<'_> {
         drop(report);
         if is_first {
             info!(point = head.number, "the standby has a whole restore point");
-            self.folder.delete_former()?;
+            self.folder.delete_replaced()?;
         }
         Ok(clear(&self.folder.downloads())?)
     }

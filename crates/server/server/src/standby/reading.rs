@@ -1,5 +1,6 @@
 //! How a standby's thread reads the archive, and how it waits after a failure.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
@@ -21,6 +22,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(4);
 /// One thread's way to the archive.
 pub(super) struct ArchiveAccess<'a> {
     config: &'a Config,
+    downloads: PathBuf,
     pub(super) runtime: Runtime,
     pub(super) store: Arc<dyn ObjectStore>,
 }
@@ -34,10 +36,10 @@ pub(super) struct Failures {
 
 impl<'a> ArchiveAccess<'a> {
     /// It fails if the URL or the file of the private key is wrong.
-    pub(super) fn open(config: &'a Config) -> Result<Self, StandbyError> {
+    pub(super) fn open(config: &'a Config, folder: &StandbyFolder) -> Result<Self, StandbyError> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let access =
-            ArchiveAccess { config, runtime, store: open_store(config, &config.standby.url)? };
+        let (downloads, store) = (folder.downloads(), open_store(config, &config.standby.url)?);
+        let access = ArchiveAccess { config, downloads, runtime, store };
         access.identities().map(|_| access)
     }
 
@@ -58,7 +60,7 @@ impl<'a> ArchiveAccess<'a> {
 
     /// Reads the record's point. Only a member that has had a point keeps downloads, so a first copy needs no second space.
     pub(super) fn reader(&self, record: &StandbyRecord) -> Result<PointReader, StandbyError> {
-        let store = match StandbyFolder::of(&self.config.data_dir).downloads().exists() {
+        let store = match self.downloads.exists() {
             true => self.downloading_store()?,
             false => self.store.clone(),
         };
@@ -75,7 +77,7 @@ impl<'a> ArchiveAccess<'a> {
 
     /// The store, which keeps each object that it gives among the folder's downloads.
     pub(super) fn downloading_store(&self) -> Result<Arc<dyn ObjectStore>, StandbyError> {
-        let folder = std::path::absolute(StandbyFolder::of(&self.config.data_dir).downloads())?;
+        let folder = std::path::absolute(&self.downloads)?;
         Ok(keeping_downloads(
             self.store.clone(),
             open_store(self.config, &folder.to_string_lossy())?,

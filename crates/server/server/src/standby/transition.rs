@@ -4,7 +4,7 @@
 //! |---|---|
 //! | nothing | finds the archive and its newest timeline |
 //! | a succession, and no record | moves its data of the source aside, and inherits from it what it can |
-//! | `begin-again` | deletes its mirrors |
+//! | `begin-again` | moves its mirrors aside |
 //! | a promotion | makes the data directory of the new cluster |
 //!
 //! Each of these is repeated after a crash, and after a failure of the store or the disk.
@@ -81,7 +81,8 @@ pub(super) fn is_member(config: &mut Config) -> Result<bool, StandbyError> {
 
 /// See the module. It blocks its thread.
 pub(super) fn prepare(config: Config) -> Result<Prepared, StandbyError> {
-    let (folder, archive) = (StandbyFolder::of(&config.data_dir), ArchiveAccess::open(&config)?);
+    let folder = StandbyFolder::of(&config.data_dir);
+    let archive = ArchiveAccess::open(&config, &folder)?;
     let mut first = None;
     if let Some(succession) = folder.succession()?.filter(|_| !folder.has_record()) {
         rebuild::move_data(&config.data_dir, &folder.former())?;
@@ -136,8 +137,13 @@ pub(super) fn prepare(config: Config) -> Result<Prepared, StandbyError> {
     };
     let failing =
         |error: Option<String>| report(StandbyReport { error, ..first_report(&config, &record) });
+    let earlier = folder.earlier();
+    let (copy, of_copy) = match earlier.record()?.filter(|it| it.has_point_of(&promotion)) {
+        Some(of_earlier) => (&earlier, of_earlier),
+        None => (&folder, record.clone()),
+    };
     let complete_until_ms =
-        until_done(&mut || promote(&config, &archive, &record, &promotion), &failing);
+        until_done(&mut || promote(&config, copy, &of_copy, &promotion), &failing);
     let (point, promoted_by) = (promotion.point, Some(promotion.id));
     info!(point, complete_until_ms, timeline = promotion.next_timeline, "the standby is promoted");
     report(StandbyReport {
@@ -152,10 +158,11 @@ pub(super) fn prepare(config: Config) -> Result<Prepared, StandbyError> {
 /// Returns the start of the promotion's point.
 fn promote(
     config: &Config,
-    archive: &ArchiveAccess<'_>,
+    folder: &StandbyFolder,
     present: &StandbyRecord,
     promotion: &Promotion,
 ) -> Result<u64, StandbyError> {
+    let archive = ArchiveAccess::open(config, folder)?;
     let (mut record, mut is_related) = (present.clone(), true);
     if !present.has_point_of(promotion) {
         let tail = ArchiveTail::new(archive.store.clone(), 0);
@@ -171,7 +178,6 @@ fn promote(
             ))
         })?;
     archive.runtime.block_on(claim_timeline(&archive.store, record.owner, promotion))?;
-    let folder = StandbyFolder::of(&config.data_dir);
     let mirrors = Mirrors {
         node_dir: folder.node(),
         chains: SortedSet::from_iter(

@@ -185,7 +185,7 @@ impl<'a> Commands<'a> {
                     "Replication" => "connected_slaves:0\r\n".into(),
                     _ => String::new(),
                 };
-                info_text::render(self.call.scope == Scope::Slot, figures, request)
+                info_text::render(self.call.scope == Scope::Slot, false, figures, request)
             }
             (Local::PubSub, _) => match message::query(request) {
                 Ok(query) => self.pubsub(query)?,
