@@ -8,11 +8,13 @@ from contextlib import closing
 from pathlib import Path
 
 from clusters import http
+from eventual_keys import OK, await_replies, declare
 from kafka_connection import Connection, error_codes, produce_request
 from kafka_protocol import batch
 from nodes import KAFKA_PORT_OFFSET, WITHIN_S, ask, wait_until
 from restore_points import archive_to_folder, next_point, restore_point
 from restoring import at, b64, etcd, etcd_keys, ranges, redis, run
+from s3_relay import Relay
 from standbys import Standby, await_fence, kept_shards, start_standby
 from wire import Error
 
@@ -55,6 +57,7 @@ def data_dir(node):
 def test_a_promotion_fences_the_old_cluster_on_all_apis_until_it_is_released(cluster):
     old, archive = source(cluster, arguments=ALL_APIS)
     cluster.until("the topic exists", lambda: old.command("topic", "create", "orders", "--partitions=1") is not None)
+    command(cluster, old, "feed", "create", "--keyspace=redis", "--prefix=fed:", "--topic=changes")
     standby = start_standby(cluster, archive, 1, ALL_APIS)
     standby.catch_up()
     revision, token = put(cluster, "second", "2"), redis(cluster, old).ask("LOCK.ACQUIRE", "lock", "me", 3_600_000)
@@ -81,7 +84,9 @@ def test_a_promotion_fences_the_old_cluster_on_all_apis_until_it_is_released(clu
     assert "takes no writes" in command(cluster, old, "lease", "grant", "60", code=1)
     assert "takes no writes" in command(cluster, old, "user", "add", "late", "--no-password", code=1)
     assert "takes no writes" in command(cluster, old, "topic", "create", "late", code=1)
+    assert "takes no writes" in command(cluster, old, "feed", "delete", "changes", code=1)
     assert "fenced" in command(cluster, old, "backup", "new-timeline", code=1)
+    assert [redis(cluster, it).ask("ROLE")[0] for it in (old, new)] == [b"slave", b"master"]
     assert http(old, "/v1/kv/k", b"v", method="PUT")[0] == 503
     with closing(Connection(old.kafka_port)) as broker:
         [topic] = broker.ask("Produce", 9, **produce_request("orders", batch(b"two")))["Responses"]
@@ -94,7 +99,7 @@ def test_a_promotion_fences_the_old_cluster_on_all_apis_until_it_is_released(clu
     command(cluster, old, "standby", "release", "--yes")
     assert not isinstance(client.ask("SET", "k", 1), Error)
     cluster.until("its archive has stopped", lambda: old.metric("quorate_backup_diverged") == 1)
-    assert old.metric("quorate_fenced") == 0
+    assert (old.metric("quorate_fenced"), client.ask("ROLE")[0]) == (0, b"master")
 
     next_point(cluster, archive)
     command(cluster, new, "backup", "status", "--check")
@@ -121,6 +126,7 @@ def test_a_standby_follows_new_bases_and_a_new_timeline_and_replaces_a_damaged_s
     put(cluster, "last", "x")
     new.start()
     standby.catch_up()
+    assert not (data_dir(new) / "standby/earlier").exists()
     expected = contents(cluster)
     assert standby.switch()[0]["timeline"] == 3
     assert contents(cluster) == expected
@@ -387,6 +393,77 @@ def test_a_promotion_that_fails_keeps_the_last_copy(cluster):
     new.start()
     standby.take_over()
     assert contents(cluster) == {"first": "1"}
+
+
+def test_the_last_copy_is_kept_until_the_next_timeline_is_loaded(cluster):
+    old, archive = source(cluster)
+    declare(cluster, "cart:", 1, 1, 1)
+    redis(cluster, old).ask("SET", "cart:1", "full")
+    standby = start_standby(cluster, archive, 1, REDIS)
+    standby.catch_up()
+    [new] = standby.nodes
+    new.kill()
+    command(cluster, old, "backup", "new-timeline")
+    cluster.until("the timeline has begun", lambda: any(archive.glob("timelines/2/points/*")))
+    next_point(cluster, archive)
+    old.kill()
+    cluster.nodes = []
+    shutil.rmtree(archive / "timelines/2/data")
+    new.start()
+    standby.until("it cannot load the next timeline", lambda it: it["timeline"] == 2 and it["state"] == "failing")
+    archive.rename(cluster.directory / "lost")
+    run(cluster, "standby", "promote", "--detach", f"--data-dir={data_dir(new)}")
+    standby.take_over()
+    await_replies(cluster, new, [("GET", "first"), ("GET", "cart:1")], [b"1", b"full"])
+    assert etcd_keys(cluster, new) == {"first": "1"}
+    assert not (data_dir(new) / "standby/earlier").exists()
+
+
+def test_a_recorded_point_needs_no_store_after_a_member_of_the_source_has_restarted(cluster, s3, relay):
+    nodes = cluster.start(2, REDIS)
+    cluster.await_level()
+    declare(cluster, "cart:", 1, 1, 1)
+    carts = [f"cart:{number}" for number in range(20)]
+    redis(cluster, nodes[0]).ask_all([("SET", cart, 1) for cart in carts])
+    command(cluster, nodes[0], "backup", "set", relay.url(), "--interval=500ms")
+    own_relay = cluster.cleanup.enter_context(closing(Relay(s3.port)))
+    standby = start_standby(cluster, own_relay.url(), 1, REDIS)
+    standby.catch_up()
+    [new] = standby.nodes
+    own_relay.rule = lambda _: (403, "AccessDenied")
+    cluster.until("the standby stands still", lambda: new.metric("quorate_standby_failing") == 1)
+
+    nodes[1].kill()
+    nodes[1].start()
+    await_replies(cluster, nodes[0], [("SET", cart, 2) for cart in carts], [OK] * len(carts))
+    point = next_point(cluster, relay.url())["point"]
+    record = data_dir(new) / "standby/record"
+    before = record.read_bytes()
+    own_relay.rule = lambda _: None if record.read_bytes() == before else (403, "AccessDenied")
+    cluster.until("the standby has the point", lambda: new.metric("quorate_standby_point") >= point)
+    await_replies(cluster, new, [("GET", cart) for cart in carts], [b"2"] * len(carts))
+
+
+def test_a_standby_catches_up_after_the_points_since_its_own_were_pruned(cluster):
+    _, archive = source(cluster)
+    standby = start_standby(cluster, archive, 1, REDIS)
+    standby.catch_up()
+    [new] = standby.nodes
+    new.kill()
+    put(cluster, "second", "2")
+    missed = next_point(cluster, archive)["point"]
+    command(cluster, cluster.nodes[0], "backup", "rebase")
+    put(cluster, "third", "3")
+
+    def is_pruned():
+        run(cluster, "backup", "prune", archive, "--retention=1s", "--yes")
+        return min(int(it.name) for it in (archive / "points").iterdir() if it.name.isdigit()) > missed
+
+    cluster.until("the missed points are gone", is_pruned)
+    new.start()
+    standby.catch_up()
+    standby.promote("--detach")
+    assert contents(cluster) == {"first": "1", "second": "2", "third": "3"}
 
 
 def test_an_encrypted_archive_needs_its_key(cluster):

@@ -1,20 +1,26 @@
 """What a standby answers before its promotion."""
 
 import json
+import os
+import random
 import re
 import shutil
+import signal
 import time
 from base64 import b64decode
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from pathlib import Path
+from threading import Event
 
+import pytest
 from clusters import FOUR_SHARDS, http
 from doctor_findings import await_findings
 from eventual_keys import declare
-from kafka_connection import Connection
+from kafka_connection import SECRET, Connection
 from kafka_protocol import batch
 from local_cluster import ROOT
-from nodes import KAFKA_PORT_OFFSET, ask
+from nodes import KAFKA_PORT_OFFSET, WITHIN_S, ask
 from restore_points import archive_to_folder, next_point
 from restoring import (
     ACCOUNTS,
@@ -31,9 +37,12 @@ from restoring import (
     try_etcd,
 )
 from standbys import start_standby
+from wire import Connection as RedisConnection
+from wire import Error, Push
 
 ALL_APIS = [*FOUR_SHARDS, "--consul", "--kafka", f"--kafka-port-offset={KAFKA_PORT_OFFSET}"]
 POLICY_VIOLATION = 44
+SUM_SCRIPT = "local sum = 0; for _, key in ipairs(KEYS) do sum = sum + redis.call('GET', key) end; return sum"
 
 
 def stale_keys(node):
@@ -74,7 +83,196 @@ def test_all_apis_answer_stale_reads_and_refuse_writes(cluster):
     assert "standby" in run(cluster, "get", "key", *at(new), code=1).stderr
     assert http(new, "/v1/kv/setting?consistent")[0] >= 500
     assert "standby" in run(cluster, "snapshot", "save", cluster.directory / "file", *at(new), code=1).stderr
+    assert "is a standby" in run(cluster, "standby", "release", "--yes", *at(new), code=1).stderr
+    assert "standby: this member is" in run(cluster, "backup", "status", *at(new)).stdout
+    # Proxies and clients look for the primary in these replies.
+    assert client.ask("ROLE")[0] == b"slave" and b"role:slave" in client.ask("INFO", "replication") and b"replica" in client.ask("HELLO")
     assert not re.findall(".*(?:WARN|ERROR).*", new.log.read_text())
+
+
+@pytest.mark.parametrize("layout", [[], ["--shards=2"]], ids=["root", "shards"])
+def test_watches_blocked_reads_and_caches_get_the_changes_of_each_point(cluster, layout):
+    arguments = [*ALL_APIS, *layout]
+    [old] = cluster.start(1, arguments)
+    cluster.await_level()
+    first = etcd(cluster, old, "kv/put", key=b64("!watched"), value=b64("first"))["header"]["revision"]
+    assert http(old, "/v1/kv/setting", b"first", method="PUT")[0] == 200
+    source = redis(cluster, old)
+    source.ask("SET", "cached", "first")
+    standby = start_standby(cluster, archive_to_folder(cluster), 1, arguments)
+    standby.catch_up()
+    [new] = standby.nodes
+    watch = cluster.prepare_program("watch", [cluster.binary, "watch", "!", "~~", f"--rev={first}", *at(new)])
+    watch.start()
+    blocked, cache = redis(cluster, new), redis(cluster, new)
+    blocked.send("XREAD", "BLOCK", 0, "STREAMS", "stream", 0)
+    assert cache.ask_all([("HELLO", 3), ("CLIENT", "TRACKING", "ON"), ("GET", "cached")])[-1] == b"first"
+    index = json.loads(http(new, "/v1/kv/setting?stale")[1])[0]["ModifyIndex"]
+
+    with ThreadPoolExecutor(1) as pool:
+        query = pool.submit(http, new, f"/v1/kv/setting?stale&raw&index={index}&wait={WITHIN_S}s")
+        source.ask_all([("XADD", "stream", "1-1", "a", "b"), ("SET", "cached", "second")])
+        assert http(old, "/v1/kv/setting", b"second", method="PUT")[0] == 200
+        assert query.result() == (200, "second")
+    assert blocked.read() == [[b"stream", [[b"1-1", [b"a", b"b"]]]]]
+    assert isinstance(push := cache.read(), Push) and "invalidate" in str(push)
+
+    # A new base replaces the mirrors between two changes.
+    for number in range(20):
+        etcd(cluster, old, "kv/put", key=b64("~watched" if number % 2 else "!watched"), value=b64(f"value-{number}"))
+        if number == 10:
+            run(cluster, "backup", "rebase", *at(old))
+    watch.await_output("value-19")
+    values = list(dict.fromkeys(re.findall(r"first|value-\d+", watch.log.read_text())))
+    assert values == ["first", *(f"value-{number}" for number in range(20))]
+
+
+def test_a_member_answers_all_apis_without_a_majority(cluster):
+    [old] = cluster.start(1, ALL_APIS)
+    cluster.await_level()
+    cluster.until("the topic exists", lambda: old.command("topic", "create", "orders", "--partitions=1") is not None)
+    standby = start_standby(cluster, archive_to_folder(cluster), 3, ALL_APIS)
+    standby.catch_up()
+    new, *others = standby.nodes
+    cluster.until("the brokers are known", lambda: new.command("topic", "consume", "orders") is not None)
+    for node in others:
+        node.kill()
+    # By then, a lease on the users that needs a majority is over.
+    new.await_output("no leader: this node")
+    redis(cluster, old).ask("SET", "key", "late")
+    etcd(cluster, old, "kv/put", key=b64("key"), value=b64("late"))
+    assert http(old, "/v1/kv/setting", b"late", method="PUT")[0] == 200
+    run(cluster, "topic", "produce", "orders", "late", *at(old))
+    standby.catch_up()
+    assert ask(new, "GET", "key") == b"late"
+    assert stale_keys(new)["key"] == http(new, "/v1/kv/setting?raw&stale")[1] == "late"
+    assert "late" in run(cluster, "topic", "consume", "orders", *at(new)).stdout
+    assert http(new, "/readyz")[0] == 200
+
+
+@pytest.mark.parametrize("members", [1, 4])
+def test_each_point_is_readable_although_transactions_are_prepared_in_it(cluster, members):
+    [old] = cluster.start(1, FOUR_SHARDS)
+    cluster.await_level()
+    open_accounts(cluster, old)
+    movers, stop = range(6), Event()
+    redis(cluster, old).ask_all([("SET", f"token:{mover}:0", 1) for mover in movers])
+    archive = archive_to_folder(cluster)
+    first = next_point(cluster, archive)["point"]
+
+    def move(mover):
+        """Each transaction moves money between its own accounts, and a token to a new key."""
+        client, count = redis(cluster, old), 0
+        while not stop.is_set():
+            source, target = random.sample(ACCOUNTS[mover :: len(movers)], 2)
+            moves = [("DECRBY", source, 7), ("INCRBY", target, 7), ("RENAME", f"token:{mover}:{count}", f"token:{mover}:{count + 1}")]
+            count += isinstance(client.pipeline([("MULTI",), *moves, ("EXEC",)])[-1], list)
+
+    with ThreadPoolExecutor(len(movers)) as pool:
+        work = [pool.submit(move, mover) for mover in movers]
+        try:
+            cluster.until("there are enough points", lambda: len(list((archive / "points").iterdir())) > first + 12)
+        finally:
+            stop.set()
+    assert [it.result() for it in work] == [None] * len(movers)
+    old.kill()
+    cluster.nodes = []
+
+    # The standby gets one point after the other, so no later point ends a transaction for a read.
+    manifests = (archive / "points").rename(cluster.directory / "points")
+    (archive / "points").mkdir()
+    standby, total, keys = None, BALANCE * len(ACCOUNTS), len(ACCOUNTS) + len(movers)
+    for manifest in sorted(it for it in manifests.iterdir() if it.name.isdigit()):
+        manifest.rename(archive / "points" / manifest.name)
+        if (point := int(manifest.name)) < first:
+            continue
+        standby = standby or start_standby(cluster, archive, members, FOUR_SHARDS)
+        standby.until("all have the point", lambda it: it["point"] == point)
+        client = redis(cluster, standby.nodes[point % members])
+        values = client.ask("MGET", *ACCOUNTS)
+        assert isinstance(values, list) and sum(map(int, values)) == total
+        assert [client.ask("GET", it) for it in ACCOUNTS] == client.ask_all([("GET", it) for it in ACCOUNTS]) == values
+        assert client.ask("EVAL_RO", SUM_SCRIPT, len(ACCOUNTS), *ACCOUNTS) == total
+        assert [client.ask("EVAL_RO", SUM_SCRIPT, 1, it) for it in ACCOUNTS] == list(map(int, values))
+        assert (len(client.ask("KEYS", "token:*")), client.ask("DBSIZE")) == (len(movers), keys)
+
+
+def test_no_read_passes_a_right_that_was_revoked_before_the_write(cluster):
+    arguments = [*ALL_APIS, "--bcrypt-cost=4"]
+    [old] = cluster.start(1, arguments)
+    cluster.await_level()
+    declare(cluster, "cart:", 1, 1, 1)
+    cluster.until("the topic exists", lambda: old.command("topic", "create", "orders", "--partitions=1") is not None)
+    archive, as_root = archive_to_folder(cluster, interval="1s"), ["--user", f"root:{SECRET}", *at(old)]
+    for words in ("user", "add", f"root:{SECRET}"), ("user", "add", f"app:{SECRET}"), ("auth", "enable"):
+        run(cluster, *words, *at(old))
+    run(cluster, "grant", "app", "--redis=other", "--topic=other", *as_root)
+    grants = ["--redis=key*", "--redis=cart:*", "--topic=orders", "--etcd=key"]
+    standby = start_standby(cluster, archive, 1, arguments)
+    [new] = standby.nodes
+
+    def poll_redis(words, has_begun, secret):
+        """Reads until the connection or its right ends."""
+        with closing(RedisConnection(new.redis_port)) as client, suppress(ConnectionError):
+            client.ask("AUTH", "app", SECRET)
+            while not (isinstance(reply := client.ask(*words), Error) and "NOPERM" in reply.text):
+                assert secret not in str(reply), words
+                has_begun.set()
+
+    def poll_kafka(_, has_begun, secret):
+        with closing(Connection(new.kafka_port, "app")) as broker:
+            broker.await_partitions("orders", 1)
+            while not (answer := broker.fetch("orders", 0))["ErrorCode"]:
+                assert secret.encode() not in (answer["Records"] or b"")
+                has_begun.set()
+
+    reads = [("GET", "key"), ("MGET", "key", "key-2", "key-3"), ("GET", "cart:1")]
+    polls = [*((poll_redis, words) for words in reads), (poll_kafka, None)]
+    for secret in "first secret", "second secret", "third secret":
+        run(cluster, "grant", "app", *grants, *as_root)
+        revision = json.loads(run(cluster, "put", "key", "open", "--json", *as_root).stdout)["header"]["revision"]
+        standby.catch_up()
+        watch = cluster.prepare_program(secret, [cluster.binary, "watch", "key", f"--rev={revision}", f"--user=app:{SECRET}", *at(new)])
+        watch.start()
+        watch.await_output("open")
+        with ThreadPoolExecutor(len(polls)) as pool, closing(RedisConnection(old.redis_port)) as root:
+            begun = [Event() for _ in polls]
+            work = [pool.submit(poll, words, has_begun, secret) for (poll, words), has_begun in zip(polls, begun, strict=True)]
+            assert all(it.wait(WITHIN_S) for it in begun)
+            run(cluster, "revoke", "app", *grants, *as_root)
+            assert not any(isinstance(it, Error) for it in root.pipeline([("AUTH", "root", SECRET), *(("SET", it, secret) for it in ("key", "cart:1"))]))
+            run(cluster, "put", "key", secret, *as_root)
+            run(cluster, "topic", "produce", "orders", secret, *as_root)
+            assert [it.result() for it in work] == [None] * len(polls)
+        assert watch.process.wait(WITHIN_S) != 0 and secret not in watch.log.read_text()
+
+
+@pytest.mark.full
+def test_a_member_loads_and_follows_more_data_than_its_memory(cluster):
+    [old] = cluster.start(1, FOUR_SHARDS)
+    cluster.await_level()
+    source, budget_mib, value = redis(cluster, old), 256, os.urandom(1 << 16)
+
+    def write(name):
+        """As many bytes as the budget."""
+        for part in range(budget_mib):
+            source.ask_all([("SET", f"{name}:{part}:{number}", value) for number in range(16)])
+
+    write("base")
+    archive = archive_to_folder(cluster, interval="1s")
+    standby = start_standby(cluster, archive, 1, [*FOUR_SHARDS, f"--memory={budget_mib}MiB"])
+    standby.catch_up()
+    [new] = standby.nodes
+    # All of these come with one point.
+    new.pause()
+    write("entries")
+    next_point(cluster, archive)
+    new.process.send_signal(signal.SIGCONT)
+    standby.catch_up()
+    assert redis(cluster, new).ask_all([("DBSIZE",), ("GET", "entries:0:0")]) == [2 * 16 * budget_mib, value]
+    peak_mib = int(re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{new.process.pid}/status").read_text())[1]) >> 10
+    print(f"the member has used at most {peak_mib} MiB")
+    assert peak_mib < budget_mib
 
 
 def test_no_read_sees_a_part_of_a_transaction_while_members_are_lost(cluster):

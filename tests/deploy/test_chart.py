@@ -152,7 +152,7 @@ def test_three_pods_start_grow_to_five_and_are_updated_under_load(cluster, api, 
     for ordinal in reversed(range(5)):
         pods.delete(ordinal)
         if ordinal in (0, 4):
-            shutil.rmtree(cluster.directory / f"data-quorate-{ordinal}")
+            shutil.rmtree(pods.folder / f"data-quorate-{ordinal}")
         pods.start_missing()
         await_writes()
     (first.volumes["tmp"] / "stop").touch()
@@ -164,6 +164,46 @@ def test_three_pods_start_grow_to_five_and_are_updated_under_load(cluster, api, 
     assert not any("no flag has the name" in log.read_text() for log in cluster.directory.glob("*.log"))
     restore = "quorate backup restore /archive/shop --dry-run || true"
     cluster.until("the archive has a point", lambda: "has all writes" in pods.pods[0].exec(restore))
+
+
+@pytest.mark.full
+def test_pods_take_over_as_a_standby_and_others_restore_an_earlier_point(cluster, api, image):
+    def install(namespace, values):
+        api.add_namespace(namespace)
+        api.release(namespace, f"redis=true,settings.bcrypt-cost=4,settings.event-loops=1,archive.claim=backups,{values}")
+        pods = StatefulSet(cluster, api, image, namespace)
+        pods.start_missing()
+        return pods
+
+    def await_output(pods, line, text):
+        cluster.until(f"{line} prints {text}", lambda: all(text in it.exec(f"{line} || true") for it in pods.pods.values()))
+
+    lone = "replicas=1,initialMembers=1,voters=1"
+    east = install("east", f"{lone},archive.url=/archive/shop,settings.backup-interval=1s")
+    password = b64decode(east.get("secrets/quorate-password")["data"]["password"]).decode()
+    east.pods[0].exec("quorate put greeting first --timeout 60")
+    west = install("west", "standby.of=/archive/shop,standby.name=west")
+    await_output(west, "quorate get greeting --consistency s", "first")
+    point = json.loads(west.pods[0].exec("quorate backup restore /archive/shop --dry-run --json"))["point"]
+    east.pods[0].exec("quorate put greeting second --timeout 60")
+    await_output(west, "quorate get greeting --consistency s", "second")
+
+    restored = install("restored", f"{lone},standby.of=/archive/shop,standby.name=restored")
+    restored.pods[0].exec(f"quorate standby promote /archive/shop --name restored --detach --point {point}")
+    assert "first" in run(*client(restored, "quorate get greeting --timeout 60", password))
+
+    west.delete(2)
+    west.start_missing()
+    west.pods[0].exec("quorate standby promote /archive/shop --name west --yes")
+    await_output(west, "quorate get greeting", "second")
+    await_output(east, "quorate status", "fenced")
+    run(*client(west, "quorate put greeting third --timeout 60", password))
+    west.delete(1)
+    shutil.rmtree(west.folder / "data-quorate-1")
+    api.release("west", "replicas=4")
+    west.start_missing()
+    await_output(west, "quorate get greeting --consistency s", "third")
+    assert len(members(west)) == 4
 
 
 @pytest.mark.full

@@ -125,9 +125,9 @@ def test_the_chart_adopts_a_cluster_of_the_earlier_manifest_while_it_serves(clus
         operator.kubectl("delete", "pod", f"quorate-{ordinal}", "--force")
         pods.start_missing()
         await_writes()
-    assert not any("joining" in log.read_text() for log in cluster.directory.glob("quorate-*.log")), "each pod has found its data"
+    assert not any("joining" in log.read_text() for log in cluster.directory.glob("earlier-quorate-*.log")), "each pod has found its data"
     pods.delete(1)
-    shutil.rmtree(cluster.directory / "data-quorate-1")
+    shutil.rmtree(pods.folder / "data-quorate-1")
     pods.start_missing()
     (first.volumes["data"] / "stop").touch()
     cluster.until("the client has stopped", lambda: writer.poll() is not None)
@@ -167,10 +167,10 @@ def test_a_pod_with_a_volume_of_root_names_the_value_that_gives_it_the_volume(cl
     pods.start_missing()
     pods.pods[0].exec("quorate put greeting hello --timeout 60")
     pods.delete(0)
-    run("chown", "-R", "0:0", cluster.directory / "data-quorate-0")
+    run("chown", "-R", "0:0", pods.folder / "data-quorate-0")
     with pytest.raises(AssertionError, match="has ended with 1"):
         pods.start_missing()
-    (values,) = re.findall(r"--set (\w+=true)", (cluster.directory / "quorate-0.log").read_text())
+    (values,) = re.findall(r"--set (\w+=true)", (cluster.directory / "owners-quorate-0.log").read_text())
     api.release("owners", values)
     pods.pods.clear()
     pods.start_missing()

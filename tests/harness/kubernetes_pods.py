@@ -56,7 +56,10 @@ class StatefulSet:
     def __init__(self, cluster: Cluster, api: ApiServer, image: Image, namespace: str, is_ipv6: bool = False) -> None:
         self.cluster, self.api, self.image, self.namespace, self.is_ipv6 = cluster, api, image, namespace, is_ipv6
         self.pods: dict[int, Pod] = {}
-        self.numbers, self.hosts = itertools.count(1), cluster.directory / "hosts"
+        # It has the claims of the pods. The namespaces of a test share all other claims.
+        self.folder = cluster.directory / f"namespace-{namespace}"
+        self.folder.mkdir()
+        self.numbers, self.hosts = itertools.count(1), self.folder / "hosts"
         self.hosts.touch(0o644)
         self.bridge = self._add_network("bridge")
         run("ip", "-n", self.bridge, "-batch", "-", input="link add name bridge0 up type bridge\n")
@@ -112,7 +115,7 @@ class StatefulSet:
             file.write("\n".join(lines).ljust(4000, "\n"))
 
     def _add_network(self, suffix: str) -> str:
-        name = f"quorate-{os.getpid()}-{suffix}"
+        name = f"quorate-{os.getpid()}-{self.namespace}-{suffix}"
         run("ip", "netns", "add", name)
         self.cluster.cleanup.callback(run, "ip", "netns", "delete", name)
         return name
@@ -149,7 +152,7 @@ class Pod:
         if code is not None:
             assert code == 0 and self.pending, f"a container of {self.name} has ended with {code}"
             container = self.pending.pop(0)
-            self.process = self.spawn(self.name, self.command(container["command"], container))
+            self.process = self.spawn(f"{self.owner.namespace}-{self.name}", self.command(container["command"], container))
         elif not self.pending and not self.is_ready:
             self.is_ready = all(self._passes(it) for it in ("readinessProbe", "startupProbe", "livenessProbe") if it in self.main)
         return self.is_ready
@@ -194,7 +197,7 @@ class Pod:
 
     def _fill(self, volume: Any) -> Path:
         name = volume.get("persistentVolumeClaim", {}).get("claimName", f"{self.network}-{volume['name']}")
-        folder, files = self.owner.cluster.directory / name, {}
+        folder, files = (self.owner.folder if volume["name"] == "data" else self.owner.cluster.directory) / name, {}
         # An existing volume keeps its owner, as on storage without support for `fsGroup`.
         if not folder.exists():
             folder.mkdir()
