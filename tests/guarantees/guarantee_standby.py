@@ -94,8 +94,10 @@ def writes_until_refused(table: Table, node: Node) -> Iterator[Times]:
 
     def write(column: Column) -> None:
         with closing(Client(node)) as client:
-            number = next(column.numbers)
+            number = 0
             while not stop.wait(PAUSE_BETWEEN_WRITES_S):
+                # A group's offset stands for all numbers up to it, so the writer must draw none that it does not try.
+                number = number or next(column.numbers)
                 column.uncertain.add(number)
                 try:
                     column.put(client, number)
@@ -105,7 +107,7 @@ def writes_until_refused(table: Table, node: Node) -> Iterator[Times]:
                     continue
                 times[column][number] = time.time() * 1000
                 column.acknowledged.add(number)
-                number = next(column.numbers)
+                number = 0
 
     threads = [Thread(target=write, args=[column]) for column in times]
     for thread in threads:
