@@ -138,19 +138,11 @@ async fn run_node(
         (started.client.local(), threads.run(started.client.clone(), &mut data_dir));
     // The handlers of peer calls end with the last such handle. A node without a peer port needs them too, for its own calls.
     let _own_calls = started.enquiries.clone();
-    let NodeTasks {
-        mut listeners,
-        last_save,
-        stop,
-        maintenance,
-        wrong_guess,
-        refused,
-        manager,
-        users,
-    } = wiring::start(&config, keyspaces, &node_identity, started, &mut ports)
+    let tasks = wiring::start(&config, keyspaces, &node_identity, started, &mut ports)
         .map_err(EventLoopError::Io)?;
-    let removed = maintenance.run();
-    let role_changed = standby::await_change(&config, &local, users, member);
+    let removed = tasks.maintenance.run();
+    let role_changed = standby::await_change(&config, &local, tasks.users, member);
+    let NodeTasks { mut listeners, last_save, stop, wrong_guess, refused, manager, .. } = tasks;
 
     let mut end = End::Asked;
     let run = driver.run(Box::pin(async {

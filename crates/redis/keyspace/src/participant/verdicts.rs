@@ -8,7 +8,7 @@
 //! | no decision | uses the store, because no shard has applied any write of the transaction |
 //! | the decision | uses a fork with the prepared writes |
 //!
-//! A verdict holds for one point. The next point drops it together with all locks, even if that point has no entry for this shard.
+//! A verdict holds for one point. The next point drops it with all locks, even if that point has no entry for this shard.
 
 use quorate_core::{GroupId, RequestId, SortedMap, SortedSet, UnixMillis};
 use quorate_engine::EngineError;
