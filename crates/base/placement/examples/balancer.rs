@@ -10,7 +10,7 @@
 
 use quorate_core::NodeId;
 use quorate_placement::balancer::{
-    Health, Member, Rules, Shard, Step, Zone, next_steps, place_new,
+    Health, Member, Rules, Shard, Step, Zone, is_unsettled, next_steps, place_new,
 };
 use quorate_placement::consistent_hashing::{self, place};
 use quorate_placement::hash;
@@ -60,8 +60,11 @@ impl Cluster {
         let mut cost = Cost::default();
         // When each change ends, its shard, and whether it replaces a replica of a node that is not up.
         let mut under_way: Vec<(u64, usize, bool)> = Vec::new();
+        let mut rules = RULES;
         loop {
-            for (shard, step) in next_steps(&self.members, &self.shards, &RULES) {
+            let steps = next_steps(&self.members, &self.shards, &rules);
+            rules.is_settling = is_unsettled(&self.shards, &steps);
+            for (shard, step) in steps {
                 self.shards[shard].begin(step);
                 if matches!(step, Step::Lead(_)) {
                     cost.transfers += 1;
@@ -74,8 +77,11 @@ impl Cluster {
                 cost.copies += copies;
                 under_way.push((cost.total_ms + CHANGE_MS + COPY_MS * copies as u64, shard, heals));
             }
-            let Some((next, ..)) = under_way.iter().min() else { return cost };
-            let now = next.next_multiple_of(ROUND_MS);
+            if !rules.is_settling {
+                return cost;
+            }
+            let next = under_way.iter().map(|(end, ..)| *end).min();
+            let now = next.unwrap_or(cost.total_ms + ROUND_MS).next_multiple_of(ROUND_MS);
             for (end, shard, heals) in under_way.extract_if(.., |(end, ..)| *end <= now) {
                 self.shards[shard].complete();
                 cost.healed_ms = cost.healed_ms.max(if heals { end } else { 0 });

@@ -31,8 +31,9 @@
 //! With [`Rules::follows_load`], these rules hold too:
 //!
 //! - *Load.* The leaders of busy shards are spread by their load, and then the other leaders by their number in each keyspace
-//!   (`leader_loads.rs`). Busy replicas move from a member with much load to one with little (`rebalance.rs`). Each step must
-//!   gain a margin, so a load that wavers moves nothing back.
+//!   (`leader_loads.rs`). Busy replicas move from a member with much load to one with little (`rebalance.rs`). The first step
+//!   must gain a wide margin. The balancer then uses narrow ones until it is at rest, so a load that wavers moves nothing.
+//! - A cluster changes at least one shard at a time for each four members, so that a large one settles as fast as a small one.
 //! - *Disks.* A member whose disk is small for the cluster's data gets fewer replicas and bytes (`shares.rs`).
 //! - An impaired member gets a replica only if a repair has no other place for it.
 //! - No move for the sake of balance lowers the number of zones that a shard can lose. A shard grows or shrinks by two replicas
@@ -146,6 +147,8 @@ pub struct Rules {
     pub is_balancing: bool,
     /// Whether the rules for load and disks hold: see the [module](self).
     pub follows_load: bool,
+    /// Whether the last call has left the cluster [unsettled](is_unsettled). The margins for load are narrow then.
+    pub is_settling: bool,
 }
 
 /// One change of one shard.
@@ -184,6 +187,7 @@ impl Rules {
         copies_max: 2,
         is_balancing: true,
         follows_load: false,
+        is_settling: false,
     };
 }
 
@@ -266,6 +270,11 @@ pub fn next_steps(members: &[Member], shards: &[Shard], rules: &Rules) -> Vec<(u
         round.spread_leaders();
     }
     round.into_steps()
+}
+
+/// Whether the balancer has yet to come to rest, after a call with these shards has returned these steps.
+pub fn is_unsettled(shards: &[Shard], steps: &[(usize, Step)]) -> bool {
+    !steps.is_empty() || shards.iter().any(Shard::is_changing)
 }
 
 /// The nodes for `count` new shards beside `loads`: the emptiest members that are up, as far as their zones allow. A shard gets

@@ -76,6 +76,8 @@ pub(crate) struct Balancing {
     ran_at: Duration,
     /// The state for which it had nothing to do.
     at_rest: Option<Seen>,
+    /// See [`Rules::is_settling`].
+    is_settling: bool,
     /// Until when in its term a new directory alone causes no run.
     rests_until: Duration,
 }
@@ -143,12 +145,14 @@ impl Root {
         }
         let Some(placement) = directory.placement() else { return Some(directory.adopt()) };
         let members = directory.complete_members(seen.holders.clone());
-        let rules = Rules { is_balancing: placement.is_balancing, follows_load, ..Rules::DEFAULT };
+        let (is_balancing, is_settling) = (placement.is_balancing, self.balancing.is_settling);
+        let rules = Rules { is_balancing, follows_load, is_settling, ..Rules::DEFAULT };
         let shards = match self.config.mutants().has("repairs_no_shard_with_a_planned_split") {
             true => directory.for_balancer(),
             false => directory.for_repair(&members),
         };
         let mut steps = balancer::next_steps(&members, &shards, &rules);
+        self.balancing.is_settling = balancer::is_unsettled(&shards, &steps);
         steps.truncate(STEPS_MAX);
         if self.config.mutants().has("never_cancels_a_copy") {
             steps.retain(|(_, step)| !matches!(step, balancer::Step::Cancel { .. }));

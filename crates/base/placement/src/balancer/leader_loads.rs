@@ -1,11 +1,11 @@
 //! Spreads the leaders of busy shards by their load, and those of quiet shards by their number.
 //!
-//! A busy leader moves only if each member that gains load ends at or below 7/8 of what the donor had. Sort the members' loads
-//! of one data model from the highest down: each such move makes that list smaller, in the order of a dictionary. So the moves
-//! end, and the way back opens only when the loads have changed by more than that margin.
+//! A busy leader moves only if each member that gains load ends clearly below what the donor had. Sort the members' loads of one
+//! data model from the highest down: each such move makes that list smaller, in the order of a dictionary. So the moves end.
 //!
-//! A member that has given a leader away then goes on down to a margin of 1/16, so that it does not rest on the threshold. That
-//! margin also holds for a chain of moves, which only a member far above the mean begins.
+//! At rest, the margin is 1/8. After one move, all members go on down to a margin of 1/32, so that none rests near the threshold.
+//! The loads must then change by a tenth until a leader moves again. A chain of moves has the same margins, and only a member far
+//! above the mean begins one.
 //!
 //! A move that leaves a model's list as it is, or makes it smaller, is also made for the sum over all models. So two models with
 //! one busy shard each do not share a leader. Numbers are spread in the same way: first in each keyspace, and then over all.
@@ -15,8 +15,10 @@ use quorate_core::{SortedMap, SortedSet};
 use super::model_sums::ModelSums;
 use super::round::Round;
 
-/// A member with so many of a hundred above the mean load is worth a chain of several moves.
-const CHAIN_ABOVE_PERCENT: i128 = 15;
+/// A member with so many of a hundred above the mean load is worth a chain of several moves: at rest, and while settling.
+const CHAIN_ABOVE_PERCENT: [i128; 2] = [18, 12];
+/// A member so far above the mean takes a chain with the narrow margin, even at rest.
+const CROWDED_ABOVE_PERCENT: i128 = 30;
 /// How many moves the search for one chain considers.
 const CHAIN_LINKS_MAX: usize = 128;
 
@@ -29,8 +31,8 @@ struct Leaders<'a> {
     model_loads: ModelSums,
     loads: Vec<i128>,
     counts: Vec<usize>,
-    /// Whether a member has given a busy leader away.
-    is_donor: Vec<bool>,
+    /// Whether the margins are narrow.
+    is_settling: bool,
 }
 
 /// One move of a chain, in which each member passes a shard on to make room for the one that it gets.
@@ -52,7 +54,7 @@ pub(super) fn spread(round: &Round<'_>, present: Vec<Option<usize>>) -> Vec<Opti
         model_loads: ModelSums::new(members),
         loads: vec![0; members],
         counts: vec![0; members],
-        is_donor: vec![false; members],
+        is_settling: round.is_settling(),
     };
     let (mut busy, mut by_keyspace) = (Vec::new(), SortedMap::<u32, Vec<usize>>::new());
     for (shard, leader) in present.into_iter().enumerate() {
@@ -95,17 +97,16 @@ impl Leaders<'_> {
             let own = |member: usize| self.model_loads.at(self.round.shards[shard].model, member);
             let gains = |to: &usize| {
                 self.of_shard[shard].is_none_or(|from| {
-                    own(*to) + load <= limit(own(from), self.is_donor[from])
+                    own(*to) + load <= limit(own(from), self.is_settling)
                         || (own(*to) + load <= own(from)
-                            && self.loads[*to] + load <= limit(self.loads[from], false))
+                            && self.loads[*to] + load <= limit(self.loads[from], self.is_settling))
                 })
             };
             let gaining = self.candidates[shard].iter().copied().filter(gains);
             if let Some(to) = gaining.min_by_key(|it| (own(*it), self.loads[*it], self.counts[*it]))
             {
-                self.of_shard[shard].into_iter().for_each(|from| self.is_donor[from] = true);
                 self.lead(shard, to);
-                has_moved = true;
+                (has_moved, self.is_settling) = (true, true);
             }
         }
         has_moved
@@ -125,30 +126,36 @@ impl Leaders<'_> {
             }
             let able = is_able.iter().filter(|it| **it).count() as i128;
             for member in 0..led.len() {
-                if 100 * self.model_loads.at(model, member) * able
-                    <= (100 + CHAIN_ABOVE_PERCENT) * total
-                {
+                let own = self.model_loads.at(model, member);
+                let is_above = |percent: i128| 100 * own * able > (100 + percent) * total;
+                if !is_above(CHAIN_ABOVE_PERCENT[usize::from(self.is_settling)]) {
                     continue;
                 }
+                let limit = limit(own, self.is_settling || is_above(CROWDED_ABOVE_PERCENT));
                 for Link { shard, to, .. } in
-                    self.chain_from(member, model, &led).unwrap_or_default()
+                    self.chain_from(member, (model, limit), &led).unwrap_or_default()
                 {
                     self.of_shard[shard]
                         .into_iter()
                         .for_each(|old| led[old].retain(|it| *it != shard));
                     led[to].push(shard);
                     self.lead(shard, to);
-                    has_moved = true;
+                    (has_moved, self.is_settling) = (true, true);
                 }
             }
         }
         has_moved
     }
 
-    /// The shortest chain after which all its members are within the limit of the first. `led` has each member's busy shards.
-    fn chain_from(&self, first: usize, model: u8, led: &[Vec<usize>]) -> Option<Vec<Link>> {
+    /// The shortest chain after which all its members are within a limit. `led` has each member's busy shards.
+    fn chain_from(
+        &self,
+        first: usize,
+        (model, limit): (u8, i128),
+        led: &[Vec<usize>],
+    ) -> Option<Vec<Link>> {
         let own = |member: usize| self.model_loads.at(model, member);
-        let (limit, mut links) = (limit(own(first), true), Vec::<Link>::new());
+        let mut links = Vec::<Link>::new();
         for previous in [None].into_iter().chain((0..CHAIN_LINKS_MAX).map(Some)) {
             let last = match previous {
                 Some(place) => Some(*links.get(place)?),
@@ -199,5 +206,5 @@ impl Leaders<'_> {
 
 /// The most load that a member may have after it has relieved one with this load.
 fn limit(load: i128, is_narrow: bool) -> i128 {
-    load * if is_narrow { 15 } else { 14 } / 16
+    load * if is_narrow { 31 } else { 28 } / 32
 }

@@ -5,7 +5,8 @@
 //! size reverses no move.
 //!
 //! If the rules follow the load, the sum also has (load / unit)² for each data model, and each member's part of it is divided by
-//! the member's [share](super::shares).
+//! the member's [share](super::shares). While the balancer is at rest, the donor's load counts an eighth less, so that the
+//! first move needs more than a waver.
 
 use std::cmp::Reverse;
 
@@ -102,7 +103,7 @@ impl Round<'_> {
             donors.retain(|member| !movable.busy_of_member[*member].is_empty());
         }
         let mut is_done = true;
-        while self.changes < self.rules.changes_max {
+        while self.may_change_more() {
             let fullness = |member: &usize| match reason {
                 Reason::LoadGap(model) => (self.scaled_load(model, *member, 0), *member),
                 Reason::BytesGap => (self.scaled_bytes(*member), *member),
@@ -143,7 +144,12 @@ impl Round<'_> {
     /// Whether the receiver has far less load than the donor, even with `moved`.
     fn has_load_gap(&self, model: u8, from: usize, to: usize, moved: u32) -> bool {
         100 * self.scaled_load(model, to, moved)
-            < (100 - LOAD_GAP_PERCENT) * self.scaled_load(model, from, 0)
+            < (100 - LOAD_GAP_PERCENT) * self.sure_load(self.scaled_load(model, from, 0))
+    }
+
+    /// The part of a donor's load that counts.
+    fn sure_load(&self, load: i128) -> i128 {
+        if self.is_settling() { load } else { load * 7 / 8 }
     }
 
     /// The shard to move: for load and bytes the one that helps most. Otherwise it is of the model that the receiver lacks most,
@@ -203,7 +209,11 @@ impl Round<'_> {
         };
         let of_load = movable.load_units.get(&shard.model).map_or(0, |load_unit| {
             let in_bytes = |load: i128| load * unit / load_unit;
-            term(&|it| in_bytes(self.model_loads.at(shard.model, it)), in_bytes(shard.load.into()))
+            let load = |it: usize| match self.model_loads.at(shard.model, it) {
+                load if it == from => self.sure_load(load),
+                load => load,
+            };
+            term(&|it| in_bytes(load(it)), in_bytes(shard.load.into()))
         });
         let of_count = term(&|it| self.loads[it] as i128 * unit, unit);
         of_load.saturating_add(of_count + term(&|it| self.bytes[it], shard.size()))

@@ -21,7 +21,7 @@ impl Round<'_> {
         faulty.sort_unstable();
         let mut has_begun = false;
         for (is_only_misplaced, _, place) in faulty {
-            if self.changes >= self.rules.changes_max {
+            if !self.may_change_more() {
                 break;
             }
             let shard = &self.shards[place];

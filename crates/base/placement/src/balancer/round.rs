@@ -12,6 +12,8 @@ use crate::consistent_hashing;
 
 /// The mean size of the shards counts as at least this, so that small shards are balanced by their number.
 const SHARD_BYTES_MEAN_MIN: i128 = 64 << 20;
+/// With the rules for load, one shard may be changing for each so many members, if that is more than the rules say.
+const MEMBERS_PER_CHANGE: usize = 4;
 
 /// The cluster as it will be once the steps so far have begun. Members and shards are named by their positions.
 pub(super) struct Round<'a> {
@@ -38,7 +40,7 @@ pub(super) struct Round<'a> {
     pub(super) model_replicas: ModelSums,
     pub(super) model_loads: ModelSums,
     /// How many shards are changing.
-    pub(super) changes: usize,
+    changes: usize,
     steps: Vec<(usize, Step)>,
 }
 
@@ -257,6 +259,17 @@ impl<'a> Round<'a> {
                 }
             }
         }
+    }
+
+    pub(super) fn may_change_more(&self) -> bool {
+        let by_size =
+            if self.rules.follows_load { self.members.len() / MEMBERS_PER_CHANGE } else { 0 };
+        self.changes < self.rules.changes_max.max(by_size)
+    }
+
+    /// Whether the balancer has left its rest, in an earlier call or by a step of this one.
+    pub(super) fn is_settling(&self) -> bool {
+        self.rules.is_settling || !self.steps.is_empty()
     }
 
     pub(super) fn has_time(&self, member: usize) -> bool {

@@ -39,6 +39,7 @@ impl Cluster {
     /// Begins the next steps. Returns those that change replicas.
     fn begin(&mut self) -> Vec<Step> {
         let steps = next_steps(&self.members, &self.shards, &self.rules);
+        self.rules.is_settling = is_unsettled(&self.shards, &steps);
         steps.iter().for_each(|(shard, step)| self.shards[*shard].begin(*step));
         steps.into_iter().map(|(_, step)| step).filter(|it| !matches!(it, Step::Lead(_))).collect()
     }
@@ -49,11 +50,11 @@ impl Cluster {
         for _ in 0..10_000 {
             self.shards.iter_mut().for_each(Shard::complete);
             let steps = self.begin();
-            if steps.is_empty() {
+            if !self.rules.is_settling {
                 assert_eq!(next_steps(&self.members, &self.shards, &self.rules), []);
                 return copied;
             }
-            assert!(steps.len() <= self.rules.changes_max);
+            assert!(steps.len() <= self.rules.changes_max.max(self.members.len() / 4));
             for member in &self.members {
                 let copies = self.shards.iter().filter(|it| it.joining.contains(&member.node));
                 assert!(copies.count() <= self.rules.copies_max);

@@ -65,8 +65,8 @@ impl Cluster {
 }
 
 #[test]
-fn a_skewed_load_that_moves_is_spread_and_its_wavering_moves_nothing_back() {
-    for (nodes, replicas) in [(3, 3), (6, 3), (6, 5), (9, 3), (9, 5), (30, 3)] {
+fn a_skewed_load_that_moves_is_spread_and_its_wavering_moves_nothing() {
+    for (nodes, replicas) in [(3, 3), (6, 3), (6, 5), (9, 3), (9, 5), (30, 3), (60, 5)] {
         let mut cluster = Cluster::new(nodes, 12 * nodes as u32, replicas).following_load();
         for first in (0..4).map(|quarter| quarter * 3 * nodes as usize) {
             cluster.skew(first);
@@ -76,7 +76,7 @@ fn a_skewed_load_that_moves_is_spread_and_its_wavering_moves_nothing_back() {
             let loads = Vec::from_iter(cluster.shards.iter().map(|shard| shard.load));
             let mut waver = |round: u64| {
                 for (shard, load) in cluster.shards.iter_mut().zip(&loads) {
-                    shard.load = load + load / 12 * ((hash((*load).into()) ^ round) % 2) as u32;
+                    shard.load = load + load / 20 * ((hash((*load).into()) ^ round) % 2) as u32;
                 }
                 let is_at_rest =
                     next_steps(&cluster.members, &cluster.shards, &cluster.rules).is_empty();
@@ -84,8 +84,18 @@ fn a_skewed_load_that_moves_is_spread_and_its_wavering_moves_nothing_back() {
                 is_at_rest
             };
             let rests = Vec::from_iter((0..6).map(&mut waver));
-            assert_eq!(rests[4..], [true; 2], "{nodes} nodes: {rests:?}");
+            assert_eq!(rests, [true; 6], "{nodes} nodes");
         }
+    }
+}
+
+#[test]
+fn a_large_cluster_changes_more_shards_at_a_time() {
+    for (follows_load, changes) in [(false, 32), (true, 50)] {
+        let mut cluster = Cluster::new(3, 100, 3);
+        cluster.rules.follows_load = follows_load;
+        (4..=200).for_each(|node| cluster.join(node));
+        assert_eq!(cluster.begin().len(), changes);
     }
 }
 
