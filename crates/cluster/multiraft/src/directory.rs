@@ -198,6 +198,9 @@ pub struct ShardEntry {
     /// The merge that it takes part in. Since level 21.
     #[prost(message, optional, boxed, tag = "77")]
     merge: Option<Box<MergePlan>>,
+    /// The last merge that has given this group slots; else 0. Since level 21.
+    #[prost(uint32, tag = "78")]
+    merged: u32,
 }
 
 /// How an empty shard begins. This never changes, so that a replica that begins late begins in the same way.

@@ -280,8 +280,9 @@ impl<'a> Planner<'a> {
     fn visit(&mut self, keyspace: KeyspaceRef<'_>, shard: &ShardEntry, is_named: bool) {
         let is_split = shard.plan().is_some_and(|plan| {
             self.survivors().any(|it| {
-                let Description { last_slot, is_frozen, .. } = it.remains.description;
-                let has_split = it.remains.has_split || last_slot < plan.at || is_frozen;
+                let Description { last_slot, merged, is_frozen, .. } = it.remains.description;
+                let has_split =
+                    it.remains.has_split || shard.is_split_in(last_slot, merged) || is_frozen;
                 it.group.0 == plan.group || (it.group == shard.group() && has_split)
             })
         });

@@ -55,7 +55,7 @@ impl Directory {
         if let Some(place) = self.shards.iter().position(is_upper).filter(|place| *place > 0) {
             let upper = next.shards.remove(place);
             let lower = &mut next.shards[place - 1];
-            lower.last_slot = upper.last_slot;
+            (lower.last_slot, lower.merged) = (upper.last_slot, id);
             lower.bytes = lower.bytes.saturating_add(upper.bytes);
             lower.load = lower.load.saturating_add(upper.load);
             lower.is_pinned |= upper.is_pinned;
@@ -109,7 +109,11 @@ impl Directory {
 impl ShardEntry {
     /// The same shard with the only slot that no split and no merge changes.
     pub(crate) fn with_first_slot_only(&self) -> Self {
-        ShardEntry { last_slot: self.first_slot, ..self.clone() }
+        self.with_only_slot(self.first_slot)
+    }
+
+    pub(crate) fn with_only_slot(&self, slot: u32) -> Self {
+        ShardEntry { first_slot: slot, last_slot: slot, ..self.clone() }
     }
 
     /// The merge that it takes part in.

@@ -103,7 +103,7 @@ impl Directory {
         };
         next.version += 1;
         if at == old.first_slot {
-            let new = ShardEntry { group, data_loop, bootstrap: None, ..old.clone() };
+            let new = ShardEntry { group, data_loop, bootstrap: None, merged: 0, ..old.clone() };
             next.former.push(std::mem::replace(old, new));
             return next;
         }
@@ -156,6 +156,12 @@ impl ShardEntry {
     /// How it is to be split, if it is.
     pub fn plan(&self) -> Option<Plan> {
         self.plan
+    }
+
+    /// Whether a state of its group has made the planned split, by the state's last slot and its last merge. A state that has
+    /// missed a merge lacks the upper slots too.
+    pub fn is_split_in(&self, last_slot: u32, merged: u32) -> bool {
+        self.plan.is_some_and(|plan| last_slot < plan.at) && merged >= self.merged
     }
 
     /// The data loop that it was given, counted from 0. A node with fewer data loops counts round. It never changes for a group.

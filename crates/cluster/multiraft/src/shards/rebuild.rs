@@ -4,8 +4,14 @@
 //! have been acknowledged. The old replica is only read, and the new one starts only when its state is durable. So after a crash
 //! or an error all of this begins again.
 //!
+//! A split in that log may take slots of the shard away, and a later merge may bring them back. The new state is the last one
+//! that had all the slots.
+//!
 //! A node that is cut off from root may still send requests to the old group, until its [lease](crate::recovery::lease) ends. The
 //! new replica waits for that, so the two groups never both take new requests.
+
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -16,7 +22,7 @@ use quorate_raft::{self as raft, Index, Raft};
 
 use super::Shards;
 use super::lifecycle::check_readable;
-use crate::directory::{Directory, Recovery, ShardEntry};
+use crate::directory::{Directory, Kind, Recovery, ShardEntry};
 use crate::erased::{AnyExport, AnyState};
 use crate::model::Import;
 use crate::recovery::lease_over;
@@ -50,15 +56,18 @@ enum Phase {
 struct Source {
     export: Box<dyn AnyExport>,
     import: Box<dyn Import>,
-    tail: Box<Tail>,
-    /// Keeps the old volume, whose files the export reads.
-    _pin: Arc<()>,
+    /// None if the export is the final state.
+    tail: Option<Box<Tail>>,
+    /// Keeps the old volume, if the export reads its files.
+    _pin: Option<Arc<()>>,
 }
 
 /// The entries that the old replica had not applied.
 struct Tail {
     raft: Raft,
     applied: Index,
+    /// The state before a split, while it lacks slots of the shard.
+    before_split: Option<Box<dyn AnyExport>>,
 }
 
 impl Shards {
@@ -145,14 +154,16 @@ impl Shards {
         let skips_tail = self.config.mutants().has("recovers_only_applied_entries");
         let next = match phase {
             Phase::Copying(mut source) => match source.read() {
-                Ok(true) => install(&mut *state, *source),
+                Ok(true) => install(&mut *state, *source)
+                    .map(|tail| tail.map_or(self.copied(), Phase::Replaying)),
                 Ok(false) => Ok(Phase::Copying(source)),
+                Err(error) if source.tail.is_none() => Err(error),
                 Err(error) => return self.on_unreadable(recovery, error, cx),
             },
             Phase::Replaying(_) if skips_tail => Ok(self.copied()),
             Phase::Replaying(tail) => tail
-                .replay(&mut *state, shard)
-                .map(|rest| rest.map_or(self.copied(), Phase::Replaying)),
+                .replay(&mut *state, (self.kind, shard))
+                .map(|next| next.unwrap_or(self.copied())),
             Phase::CatchingUp => Ok(Phase::CatchingUp),
             Phase::Adapting => adapt(&mut *state, shard, recovery),
             Phase::Flushing(batch) => match state.poll() {
@@ -198,10 +209,11 @@ impl Shards {
             return Some(Rebuild { state, phase: self.copied(), starts_at });
         };
         let (import, old) = (state.import_any()?, self.find_mut(from)?);
-        let tail = Box::new(Tail { raft: old.raft.clone(), applied: old.applied() });
+        let tail = Tail { raft: old.raft.clone(), applied: old.applied(), before_split: None };
         match old.state.export_any(None, CHUNK_BYTES) {
             Ok(export) => {
-                let source = Source { export, import, tail, _pin: old.pins.clone() };
+                let (tail, _pin) = (Some(Box::new(tail)), Some(old.pins.clone()));
+                let source = Source { export, import, tail, _pin };
                 Some(Rebuild { state, phase: Phase::Copying(Box::new(source)), starts_at })
             }
             Err(error) => {
@@ -259,32 +271,47 @@ impl Source {
 }
 
 impl Tail {
-    /// Applies entries until the storage is saturated. Returns the rest, if it was.
+    /// Applies entries until the storage is saturated. Returns the next phase, unless the state is final.
     fn replay(
         mut self: Box<Self>,
         state: &mut dyn AnyState,
-        shard: &ShardEntry,
-    ) -> Result<Option<Box<Self>>, EngineError> {
+        (kind, shard): (Kind, &ShardEntry),
+    ) -> Result<Option<Phase>, EngineError> {
         while let Some(entry) = self.raft.log().get(self.applied.next()) {
             let index = self.applied.next();
-            if !replay_entry(state, &self.raft, index, entry, shard).map_err(stopped)? {
-                break;
+            let replay = |state: &mut dyn AnyState, shard: &ShardEntry| {
+                replay_entry(state, &self.raft, index, entry, shard).map_err(stopped)
+            };
+            if self.before_split.is_none() && !replay(state, shard)? {
+                state.commit(None);
+                self.before_split = Some(state.export_any(None, CHUNK_BYTES)?);
+            }
+            if self.before_split.is_some() {
+                let lowest = shard.with_only_slot(state.describe().first_slot);
+                if !replay(state, &lowest)? {
+                    break;
+                }
+                self.before_split.take_if(|_| state.describe().covers(kind, shard));
             }
             self.applied = index;
             if state.is_saturated() {
                 state.commit(None);
                 state.flush();
                 state.poll()?;
-                return Ok(Some(self));
+                return Ok(Some(Phase::Replaying(self)));
             }
         }
-        Ok(None)
+        let Some(export) = self.before_split else { return Ok(None) };
+        state.commit(None);
+        let import = state.import_any().ok_or_else(|| failed("no copy could be begun".into()))?;
+        Ok(Some(Phase::Copying(Box::new(Source { export, import, tail: None, _pin: None }))))
     }
 }
 
-fn install(state: &mut dyn AnyState, source: Source) -> Result<Phase, EngineError> {
+/// Returns the entries that are yet to be applied.
+fn install(state: &mut dyn AnyState, source: Source) -> Result<Option<Box<Tail>>, EngineError> {
     match state.install_any(source.import)? {
-        true => Ok(Phase::Replaying(source.tail)),
+        true => Ok(source.tail),
         false => Err(failed("the copy could not be installed".into())),
     }
 }

@@ -226,3 +226,17 @@ fn a_split_in_flight_loses_no_slots() {
     let half = Cluster::new().with(1, [replica(SHARD, 0..=99, (2, 8))]).noticed();
     assert_eq!(Cluster { allows_empty: true, ..half }.refusal(SHARD), Refusal::Divided);
 }
+
+#[test]
+fn a_survivor_that_has_missed_a_merge_does_not_show_that_a_later_split_was_made() {
+    let mut cluster = Cluster::new();
+    let halves =
+        cluster.directory.plan_split(SHARD, Some(100)).expect("idle").complete_split(SHARD);
+    let merged = halves.plan_merge(GroupId(1025)).expect("they are idle").complete_merge(1026);
+    cluster.directory = merged.plan_split(SHARD, Some(100)).expect("it is idle");
+    let stale = replica(SHARD, 0..=99, (2, 8));
+    assert_eq!(cluster.clone().with(1, [stale.clone()]).noticed().refusal(SHARD), Refusal::Divided);
+    let split = changed(stale, |it| it.description.merged = 1026);
+    let child = replica(GroupId(1027), 100..=16_383, (1, 1));
+    assert_eq!(cluster.with(1, [split, child]).noticed().recover().len(), 2);
+}
