@@ -250,3 +250,21 @@ def test_the_shards_that_have_split_by_themselves_merge_once_nine_in_ten_keys_ar
         cluster.until("the halves have merged", lambda: boundaries(first) == [0, 8192])
         assert client.pipeline([("GET", key) for key in kept]) == list(kept.values())
         assert client.ask("DBSIZE") == len(kept) + len(ACCOUNTS)
+
+
+@pytest.mark.full
+def test_a_merge_right_after_a_large_split_brings_back_no_key_that_the_upper_half_has_deleted(cluster):
+    first, second, _ = cluster.start(3)
+    cluster.await_level()
+    client = connect(cluster, first)
+    # So many that the lower shard needs several steps to delete its old copies. It has more bytes, so it does not rewrite its files.
+    keys = [f"{UPPER_TAG}{number}" for number in range(60_000)]
+    for start in range(0, len(keys), 1000):
+        assert client.ask("MSET", *(word for key in keys[start : start + 1000] for word in (key, 1))) == Status("OK")
+        assert client.ask("SET", f"{{{ACCOUNTS[0]}}}{start}", os.urandom(MIB // 8)) == Status("OK")
+    with ledger_at(cluster, second):
+        split(cluster, 8192)
+        assert sum(client.ask("DEL", *keys[start + 1 : start + 1000]) for start in range(0, len(keys), 1000)) == len(keys) - 60
+        merge(cluster, 8192)
+    assert sorted(client.ask("KEYS", f"{UPPER_TAG}*")) == sorted(key.encode() for key in keys[::1000])
+    assert client.ask("DBSIZE") == 2 * 60 + len(ACCOUNTS)

@@ -102,11 +102,11 @@ impl AnyEngine {
         with_writable!(self, |engine| engine.drop_ranges(ranges))
     }
 
-    /// Lets a dropped range take keys again, as one batch. The range is empty then. It visits the dropped keys that no merge
-    /// has discarded yet.
+    /// Lets the first dropped part of a range take keys again, as one batch. That part is empty then. A call visits a bounded
+    /// number of the keys that no merge has discarded yet, so it is repeated while [some](AnyEngine::has_dropped) are dropped.
     ///
     /// # Errors
-    /// If those could not be read. Then the range stays dropped.
+    /// If those could not be read. Then the part stays dropped.
     pub fn reopen_range(&mut self, range: &Range<Bytes>) -> Result<BatchNumber> {
         match self {
             AnyEngine::Lsm(engine) => engine.reopen_range(range),
@@ -134,6 +134,26 @@ impl AnyEngine {
         }
     }
 
+    /// As [`Engine::import`], but the engine keeps the map up to its last [checkpoint](AnyImport::checkpoint) if the import is
+    /// dropped or the process ends. It keeps at most two such maps, until it adopts one or they are discarded.
+    pub fn import_resumably(&mut self) -> Result<AnyImport> {
+        with_writable!(self, |engine| engine.import_resumably().map(AnyImport::from))
+    }
+
+    /// The one of those maps that reaches the highest key.
+    pub fn partial_import(&self) -> Option<AnyView> {
+        match self {
+            AnyEngine::Lsm(engine) => engine.partial_import().map(AnyView::Lsm),
+            AnyEngine::Memory(engine) => engine.partial_import().map(Arc::new).map(AnyView::Memory),
+            AnyEngine::ReadOnly(_) => None,
+        }
+    }
+
+    /// Frees their space once their views are dropped.
+    pub fn discard_partial_imports(&mut self) {
+        with_writable!(self, |engine| engine.discard_partial_imports());
+    }
+
     /// Has the flushes that have begun take no pauses, because clients wait for them.
     pub fn hurry_flush(&mut self) {
         if let AnyEngine::Lsm(engine) = self {
@@ -149,6 +169,16 @@ impl AnyEngine {
 }
 
 impl AnyImport {
+    /// Has the engine keep all that was added, if the import is [resumable](AnyEngine::import_resumably). A long import also does
+    /// that by itself.
+    pub fn checkpoint(&mut self) -> Result<()> {
+        match self {
+            AnyImport::Lsm(import) => return import.checkpoint(),
+            AnyImport::Memory(import) => import.checkpoint(),
+        }
+        Ok(())
+    }
+
     /// Removes an [inherited](AnyEngine::inherit) key. Keys must rise, together with those that are added.
     pub fn remove(&mut self, key: Bytes) -> Result<()> {
         match self {

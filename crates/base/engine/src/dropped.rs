@@ -64,6 +64,12 @@ impl Dropped {
         &rest[..rest.partition_point(begins_in_time)]
     }
 
+    /// The first keys of a range that are dropped, up to one that is not.
+    pub(crate) fn first_part_of(&self, range: &Range<Bytes>) -> Option<Range<Bytes>> {
+        let first = self.within(range).first()?;
+        Some((&first.start).max(&range.start).clone()..(&first.end).min(&range.end).clone())
+    }
+
     /// What is left of some bounds, in order.
     pub(crate) fn rest_of(&self, bounds: &KeyRange) -> Vec<KeyRange> {
         let (mut pieces, mut start) = (Vec::new(), bounds.0.clone());

@@ -13,7 +13,8 @@
 //!
 //! *Life of an import.* [`Engine::import`] opens an empty map beside the one in use; sorted pairs are added to it; and
 //! [`Engine::adopt`] replaces the one in use with it, durably and atomically: a crash leaves the old map or the new one.
-//! [`snapshot`] carries a view to an import on another node, in chunks.
+//! [`snapshot`] carries a view to an import on another node, in chunks. The engine keeps what a
+//! [resumable](AnyEngine::import_resumably) import has received, so that the next one needs only the rest.
 //!
 //! *Life of a split.* [`AnyEngine::inherit`] begins an import with some ranges of a view, and shares the view's files.
 //! [`AnyEngine::drop_ranges`] removes those ranges from the old map. Neither visits the keys in files.

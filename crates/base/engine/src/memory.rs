@@ -30,6 +30,8 @@ pub struct MemoryDisk {
 struct Kept {
     map: Arc<Map>,
     dropped: Dropped,
+    /// The resumable import that has come furthest, at its last checkpoint.
+    partial: Option<Arc<Map>>,
     /// Why nothing can be read from it, if so.
     damage: Option<EngineError>,
     /// The pairs that cannot be read, while the others can.
@@ -229,10 +231,29 @@ impl MemoryEngine {
         self.write(&mut Batch::default())
     }
 
+    /// No key is left to visit. It still takes three steps, so that simulated stores meet a range that is open in part.
     pub(crate) fn reopen_range(&mut self, range: &Range<Bytes>) -> BatchNumber {
-        self.drop_ranges(std::slice::from_ref(range));
-        self.dropped = self.dropped.without(range);
+        if let Some(mut part) = self.dropped.first_part_of(range) {
+            if part.start.strip_prefix(&range.start[..]).is_some_and(|it| matches!(it, [] | [0])) {
+                part.end = [&part.start[..], &[0]].concat().into();
+            }
+            self.dropped = self.dropped.without(&part);
+        }
         self.write(&mut Batch::default())
+    }
+
+    pub(crate) fn import_resumably(&mut self) -> Result<MemoryImport> {
+        Ok(MemoryImport { keeper: Some(self.disk.clone()), ..self.import()? })
+    }
+
+    pub(crate) fn partial_import(&self) -> Option<MemoryView> {
+        let map = lock(&self.disk.kept).partial.clone()?;
+        let (found, dropped, disk) = (Found::default(), Dropped::default(), self.disk.clone());
+        Some(MemoryView { found, map, dropped, disk, trouble: None, rotten: None })
+    }
+
+    pub(crate) fn discard_partial_imports(&mut self) {
+        lock(&self.disk.kept).partial = None;
     }
 
     pub(crate) fn dropped(&self) -> &Dropped {
@@ -391,6 +412,7 @@ impl Engine for MemoryEngine {
 
     fn adopt(&mut self, import: MemoryImport) -> Result<()> {
         self.check_writable()?;
+        self.discard_partial_imports();
         (self.map, self.dropped) = (Arc::new(import.map), import.dropped);
         self.found = Found::default();
         self.flushing = None;
@@ -474,9 +496,19 @@ pub struct MemoryImport {
     map: Map,
     dropped: Dropped,
     last: Bytes,
+    /// The disk that keeps it, if it is resumable.
+    keeper: Option<MemoryDisk>,
 }
 
 impl MemoryImport {
+    pub(crate) fn checkpoint(&self) {
+        let Some(disk) = self.keeper.as_ref().filter(|_| !self.map.is_empty()) else { return };
+        let partial = &mut lock(&disk.kept).partial;
+        if partial.as_ref().is_none_or(|it| it.keys().next_back() <= Some(&self.last)) {
+            *partial = Some(Arc::new(self.map.clone()));
+        }
+    }
+
     pub(crate) fn change(&mut self, key: Bytes, value: Option<Bytes>) -> Result<()> {
         crate::assert_key(&key);
         assert!(self.last < key, "imported keys must rise");
@@ -486,6 +518,9 @@ impl MemoryImport {
             Some(value) => self.map.insert(key, value),
             None => self.map.remove(&key),
         };
+        if self.map.len().is_power_of_two() {
+            self.checkpoint();
+        }
         Ok(())
     }
 }

@@ -7,8 +7,12 @@
 //! *Life of a snapshot.* A [`Reader`] cuts its chunks from a view, on any thread, and goes back to any chunk that it has passed.
 //! A [`Writer`] fills a map beside the one in use, and takes each chunk once and in its turn. A chunk that is damaged or out of
 //! turn leaves it as it was. Only a map that is whole is adopted. The store checks the meaning of the bytes, as [`Contents`].
+//!
+//! *Resumption.* A reader may [leave out](Reader::leave_out) the records that its writer has in a [`Remnant`]. In their place it
+//! sends a *reference*: a record with an empty key, whose value is their hash. Versions before feature level 21 refuse that.
 
 mod reader;
+mod remnant;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -17,6 +21,7 @@ use thiserror::Error;
 
 use crate::EngineError;
 pub use reader::{KeyRange, Position, Reader, Salvage, Salvaged};
+pub use remnant::Remnant;
 pub use writer::{Contents, Flaw, Writer};
 
 /// The version of the stream. A newer one is refused.

@@ -51,6 +51,8 @@ pub struct Config {
     pub flush_entries: u64,
     /// How many bytes may be new in a store until they are made durable. The first time, each member begins earlier.
     pub flush_bytes: u64,
+    /// The size of a chunk of a snapshot.
+    pub snapshot_chunk_bytes: usize,
     /// Root's memory for log entries and unflushed writes.
     pub root_memory: ReplicaMemory,
     /// The same for the shards that have root's keys, which must not wait for the flushes of other keyspaces.
@@ -127,6 +129,7 @@ impl Config {
             ends_leases_on_time: false,
             flush_entries: 1_000_000,
             flush_bytes: 64 << 20,
+            snapshot_chunk_bytes: 128 << 10,
             root_memory: ReplicaMemory::default(),
             key_shard_memory: ReplicaMemory::default(),
             shard_memory: ReplicaMemory::default(),
@@ -167,6 +170,7 @@ impl Config {
             event_loop: self.event_loop,
             flush_entries: self.flush_entries,
             flush_bytes: self.flush_bytes,
+            snapshot_chunk_bytes: self.snapshot_chunk_bytes,
             memory: self.root_memory.clone(),
             log_bytes_max: self.log_bytes_max,
             deferral: self.deferral,

@@ -39,6 +39,8 @@ pub struct Config {
     pub flush_entries: u64,
     /// After how many new bytes a state is flushed.
     pub flush_bytes: u64,
+    /// The size of a chunk of a snapshot. Reading one must not hold up anything else for long.
+    pub snapshot_chunk_bytes: usize,
     /// The memory that the replicas share with each other, and with those of other event loops.
     pub memory: ReplicaMemory,
     /// How long the shared log may be, until replicas that need its oldest records write those again.

@@ -157,7 +157,7 @@ pub enum Notice {
         /// The shard.
         group: GroupId,
     },
-    /// The sender is about to send an incremental snapshot, and asks for [`Notice::Holds`].
+    /// The sender is about to send an incremental or a resumable snapshot, and asks for [`Notice::Holds`].
     WhatIsHeld {
         /// The shard.
         group: GroupId,

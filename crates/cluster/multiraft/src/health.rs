@@ -203,10 +203,18 @@ impl Replica {
             followers,
             is_mirror: self.config.is_standby,
             work: self.work.requests(),
-            dividing_slot: self.work.keys.dividing_slot().map(u32::from),
+            dividing_slot: self.dividing_slot(),
             hot_slot: self.work.keys.hot_slot().map(u32::from),
             ..ReplicaReport::default()
         }
+    }
+
+    fn dividing_slot(&self) -> Option<u32> {
+        let (slot, mutants) = (self.work.keys.dividing_slot()?, self.config.mutants());
+        if mutants.has("splits_beside_the_load") {
+            return Some(self.state.describe().last_slot);
+        }
+        (!mutants.has("never_splits_for_load")).then_some(slot.into())
     }
 }
 

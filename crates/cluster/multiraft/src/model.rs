@@ -15,10 +15,13 @@ mod engine_state;
 mod table;
 
 use std::any::Any;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, RequestId};
+use quorate_engine::AnyView;
+use quorate_engine::snapshot::Remnant;
 pub use quorate_engine::{BatchNumber, Effort, EngineError, Reclaim, Scrub, Size};
 use quorate_raft::{Index, Raft, Term};
 
@@ -195,6 +198,20 @@ pub trait Storage: Any {
         false
     }
 
+    /// Whether a snapshot can leave out the records that the follower has from one that broke off. [`Storage::export_beyond`] is
+    /// then given what that [`Remnant`] holds.
+    fn is_resumable(&self) -> bool {
+        false
+    }
+
+    /// The records that such a snapshot has left, also before a restart.
+    fn partial_import(&self) -> Option<AnyView> {
+        None
+    }
+
+    /// Frees their space.
+    fn discard_partial_imports(&mut self) {}
+
     /// The last marker; empty if there is no state yet.
     fn marker(&self) -> &[u8];
 
@@ -353,6 +370,17 @@ pub trait Import: Any {
     /// Whether no chunk is still to be written. The import begins to write those that are.
     fn is_settled(&mut self) -> bool {
         true
+    }
+
+    /// Has the [partial import](Storage::partial_import) include all chunks so far.
+    fn checkpoint(&mut self) {}
+
+    /// Takes the records that a [resumed](Storage::is_resumable) export leaves out from a remnant.
+    fn reuse(&mut self, _remnant: Arc<Remnant>) {}
+
+    /// How many bytes it has taken from there.
+    fn reused_bytes(&self) -> u64 {
+        0
     }
 
     /// The marker of the state, once all chunks were taken and the import [is settled](Import::is_settled).

@@ -10,6 +10,7 @@ mod apply;
 mod integrity;
 mod maintenance;
 mod mirror;
+mod resumption;
 mod transfers;
 
 use std::collections::VecDeque;
@@ -136,6 +137,7 @@ impl<S: StateMachine> Replica<S> {
     ) -> Self {
         let (raft, start) = Start::read(group, &config, durable, &mut state, stop, cx);
         let mut replica = Replica {
+            transfers: Transfers::beginning(&raft),
             raft,
             hash: None,
             state,
@@ -160,7 +162,6 @@ impl<S: StateMachine> Replica<S> {
             is_throttled: false,
             has_space_alarm: false,
             halted: None,
-            transfers: Transfers::default(),
             maintenance: Maintenance::beginning(start.applied.index),
             integrity: Integrity::default(),
             unconfirmed: VecDeque::new(),

@@ -15,7 +15,9 @@ use quorate_multiraft::archive::{ArchivedGroups, LogPosition, ROOT_KIND};
 use quorate_multiraft::backup::{Description, Exported};
 use quorate_multiraft::host::Signal;
 use quorate_multiraft::host::readiness::Vote;
-use quorate_multiraft::{self as multiraft, Context, Failure, Groups, Replica, RootState, care};
+use quorate_multiraft::{
+    self as multiraft, Context, Failure, Groups, Notice, Replica, RootState, care,
+};
 use quorate_raft::{self as raft, Raft, Refusal};
 
 use crate::balancing::Balancing;
@@ -385,8 +387,15 @@ impl Groups for Roots {
     }
 
     fn signal(&mut self, signal: Signal, cx: &mut Context<'_>) {
-        if let Signal::Tick = signal {
-            self.0.values_mut().for_each(|root| root.tick(cx));
+        match signal {
+            Signal::Tick => self.0.values_mut().for_each(|root| root.tick(cx)),
+            Signal::Notice(from, Notice::WhatIsHeld { group }) => {
+                self.with(group, cx, |root, cx| root.replica.on_inquiry(from, cx));
+            }
+            Signal::Notice(from, Notice::Holds { group, held }) => {
+                self.with(group, cx, |root, cx| root.replica.on_held(from, held, cx));
+            }
+            _ => {}
         }
     }
 }

@@ -12,7 +12,7 @@ use quorate_duties::{LocalNode, calls};
 use quorate_multiraft::care::Parcel;
 use quorate_multiraft::directory::ShardEntry;
 use quorate_redis::extended::Family;
-use quorate_redis::merge::{Merge, MergeStep};
+use quorate_redis::merge::{Merge, MergeStep, NOT_YET};
 use quorate_redis::store::MergePage;
 use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_keyspace::{MergeAnswer, MergeQuestion};
@@ -107,12 +107,15 @@ impl Merger {
             return Err(NOT_LED);
         };
         self.step(self.lower, MergeStep::Begin { summary }).await.filter(|it| *it).ok_or(DIFFER)?;
+        // Even an empty shard must not freeze before the lower one is ready for pages.
+        self.store(MergeStep::Store { restarted: Vec::new(), records: Vec::new() }).await?;
         for _ in 0..PASSES {
             self.copy_pass(usize::MAX).await?;
         }
         self.freeze().await?;
         let summary = self.drain().await?;
-        while !self.copy_pass(FROZEN_BYTES_MAX).await? {}
+        let skips_pass = self.node.mutants().has("merges_without_the_last_writes");
+        while !skips_pass && !self.copy_pass(FROZEN_BYTES_MAX).await? {}
         self.step(self.lower, MergeStep::Commit { summary })
             .await
             .filter(|it| *it)
@@ -132,12 +135,17 @@ impl Merger {
             let page = Merge { id: self.id, step };
             bytes_left =
                 bytes_left.checked_sub(page.bytes()).ok_or("large values are being written")?;
-            if self.step(self.lower, page.step).await != Some(true) {
-                return Err("the lower shard has cancelled it, or has no leader or no space");
-            }
+            self.store(page.step).await?;
             if ends_pass {
                 return Ok(false);
             }
+        }
+    }
+
+    async fn store(&self, page: MergeStep) -> Result<(), &'static str> {
+        match self.step(self.lower, page).await {
+            Some(true) => Ok(()),
+            _ => Err("the lower shard has cancelled it, or has no leader or no space"),
         }
     }
 
@@ -169,8 +177,14 @@ impl Merger {
 
     /// Sends a step to the shard of a slot. Returns whether it was done; none if that is not known.
     async fn step(&self, slot: Slot, step: MergeStep) -> Option<bool> {
-        let reply = SlotsClient(&self.node).command(slot, step.of(self.id)).await;
-        reply.ok().map(|it| it == Reply::Done)
+        let command = step.of(self.id);
+        loop {
+            let reply = SlotsClient(&self.node).command(slot, command.clone()).await.ok()?;
+            if reply != NOT_YET {
+                return Some(reply == Reply::Done);
+            }
+            self.node.sleep(PAUSE).await;
+        }
     }
 
     async fn ask(&self, question: MergeQuestion) -> MergeAnswer {

@@ -118,9 +118,6 @@ pub const REPLAY_MUTANTS: &[&str] =
 pub const PLACEMENT_MUTANTS: &[&str] =
     &["follows_old_directories", "never_cancels_a_copy", "removes_a_member_that_a_shard_needs"];
 
-/// The names of the deliberate bugs in merges. The store has more, which its own tests catch.
-pub const MERGE_MUTANTS: &[&str] = &["serves_while_frozen"];
-
 /// The names of the deliberate bugs in event logs.
 pub const EVENT_MUTANTS: &[&str] = &[
     "ignores_the_expected_version",

@@ -37,7 +37,7 @@ use crate::receivers::Receivers;
 use crate::requests::{Client, Purpose};
 use crate::scripts::Scripts;
 use crate::size::Growth;
-use crate::split::{Child, Split, slot_range};
+use crate::split::{Child, Split, is_split, slot_range};
 use crate::transfer::Transfer;
 use crate::waits::{self, Waits};
 
@@ -202,6 +202,11 @@ impl SlotState {
     }
 
     fn apply_merge(&mut self, merge: &Merge, index: Index, raft: &Raft) -> Result<Reply, Stop> {
+        if merge.step.needs_upper_slots() && self.merging.may_lag && !self.store.reopen_some()? {
+            // The store would delete all of them at once. The replica tries again at its next tick.
+            let why = "the records that a split has left are still being deleted".into();
+            return Err(EngineError::Io { action: "apply", what: "a merge yet".into(), why }.into());
+        }
         self.commit_before(index, raft);
         self.merging.ticks = 0;
         self.merging.is_unflushed |= matches!(merge.step, MergeStep::Commit { .. });
@@ -532,8 +537,9 @@ impl Model for SlotState {
         }
         let shard = directory.shard_of(client.slot.number())?;
         let is_split = |replica: &SlotShard| {
-            replica.applied() >= FIRST_INDEX
-                && !replica.state.store.slots().iter().any(|own| own.contains(client.slot))
+            let store = &replica.state.store;
+            // A replaced shard keeps its requests until the directory has the new one.
+            replica.applied() >= FIRST_INDEX && !store.is_replaced() && is_split(store, shard)
         };
         let plan = shard.plan().filter(|plan| {
             u32::from(client.slot.number()) >= plan.at

@@ -8,6 +8,9 @@
 //! The lower shard's leader cancels a merge that makes no progress, by another entry of the same log. The upper shard serves
 //! again only when root has dropped the plan, so two shards never serve the same slot.
 //!
+//! An earlier split may have left millions of the upper slots' records in the lower shard's files. Each replica deletes some at
+//! each tick, and the leader takes no page until it has none left. Both shards serve meanwhile.
+//!
 //! The records are in the log. So the shards need not share a node or a loop, and a replica that lags, a recovery and the replay
 //! of an archive need nothing of the upper shard.
 
@@ -17,7 +20,7 @@ use quorate_multiraft::directory::{Directory, ShardEntry};
 use quorate_multiraft::router::{Access, Origin};
 use quorate_multiraft::{Context, Failure, Host};
 use quorate_redis::cross_shard::{CrossShard, Step};
-use quorate_redis::merge::{Merge, MergeStep};
+use quorate_redis::merge::{Merge, MergeStep, NOT_YET};
 use quorate_redis::message::Message;
 use quorate_redis::store::MergePage;
 use quorate_redis::{Command, Reply, Slot};
@@ -39,6 +42,8 @@ pub(crate) struct Merging {
     pub(crate) ticks: u32,
     /// Whether it has committed a merge since its last tick. A recovery needs the new slots in the flushed state.
     pub(crate) is_unflushed: bool,
+    /// Whether an entry may wait for a later tick. That is not so in a replay.
+    pub(crate) may_lag: bool,
     /// The last proposal to cancel a split or a merge.
     cancellation: Option<RequestId>,
 }
@@ -82,8 +87,7 @@ impl SlotState {
             Some(_) => !self.store.is_replaced(),
             None => matches!(command.as_message(), Some(Message::Listen(_))),
         };
-        (!is_served && !self.mutants.has("serves_while_frozen"))
-            .then_some(Err(Failure::Unavailable))
+        (!is_served && !self.store.ignores_freeze()).then_some(Err(Failure::Unavailable))
     }
 }
 
@@ -170,8 +174,14 @@ impl Slots {
         {
             replica.flush();
         }
+        let is_reopening = replica.failure().is_none() && replica.state.store.is_reopening();
         let (leads, SlotState { store, merging, .. }) =
             (replica.raft.is_leader() && !self.config.is_standby, &mut replica.state);
+        merging.may_lag = !self.config.is_standby;
+        // The engine reports damage by itself. After other errors, the merge stalls and is cancelled.
+        if is_reopening && !store.is_saturated() && store.reopen_some().is_ok() {
+            merging.ticks = 0;
+        }
         let open = store.collects_for().or(store.frozen_for());
         let has_change =
             leads && (open.is_some() || shard.merge().is_some() || shard.plan().is_some());
@@ -195,7 +205,7 @@ impl Slots {
                 .into_iter()
                 .for_each(|it| it.state.merging.cancellation = proposal);
         }
-        has_change
+        has_change || is_reopening
     }
 
     /// Notes since when each former shard is one. To be called at each tick.
@@ -214,7 +224,9 @@ impl Slots {
             |shard: &ShardEntry| self.shards.get(shard.group()).filter(|it| it.raft().is_leader());
         let ended = directory.merges().find_map(|(plan, lower, _)| {
             let store = &led(lower)?.state.store;
-            store.has_ended(plan.id).then(|| match store.last_merge() == plan.id {
+            let is_committed = store.last_merge() == plan.id
+                || self.config.mutants().has("completes_a_cancelled_merge");
+            store.has_ended(plan.id).then(|| match is_committed {
                 true => directory.complete_merge(plan.id),
                 false => directory.drop_merge(plan.id),
             })
@@ -243,6 +255,11 @@ impl Slots {
         // A shard that was recovered without any state does not know which merges have ended.
         if *step != MergeStep::Cancel && cx.host.directory().has_ended_merge(*change) {
             self.shards.answer(group, origin, Ok(Reply::Missing), cx);
+            return None;
+        }
+        let is_reopening = |it: &SlotShard| it.state.store.is_reopening();
+        if step.needs_upper_slots() && self.shards.get(group).is_some_and(is_reopening) {
+            self.shards.answer(group, origin, Ok(NOT_YET), cx);
             return None;
         }
         let (freezes, commits) =

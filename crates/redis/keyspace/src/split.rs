@@ -160,7 +160,7 @@ impl Split {
             copy: None,
             parent: None,
             first_slot: upper.first,
-            data_loop: self.data_loop,
+            data_loop: self.data_loop.filter(|_| !shard.mutants.has("stays_in_its_loop")),
             handed_over: None,
         });
         Ok(())
@@ -206,11 +206,10 @@ fn parts(store: &Store, at: u32, id: u32) -> Option<(Option<SlotRange>, SlotRang
     (lower.is_some() || store.may_share()).then_some((lower, SlotRange::new(at, range.last)?))
 }
 
-/// Whether a store has made the planned split with this id that begins at a slot. A store that has missed a merge lacks the slot
-/// too, so the id decides. Only a store from before feature level 21 has recorded no id.
-fn is_split(store: &Store, at: u32, id: u32) -> bool {
-    let lacks_slot = store.slots().last().is_some_and(|it| u32::from(it.last.number()) < at);
-    store.is_replaced() || (lacks_slot && (store.has_ended(id) || !store.has_ended(1)))
+/// Whether a store has made the split that is planned for its shard.
+pub(crate) fn is_split(store: &Store, shard: &ShardEntry) -> bool {
+    let last_slot = store.slots().last().map(|it| u32::from(it.last.number()));
+    store.is_replaced() || last_slot.is_some_and(|last| shard.is_split_in(last, store.last_merge()))
 }
 
 /// Whether the new shard of a split would have little to write, or further flushes are unlikely to help.
@@ -302,8 +301,9 @@ impl Slots {
                 it.raft().is_leader() && it.has_caught_up() && it.applied() >= FIRST_INDEX
             };
             let store = &self.shards.get(group).filter(leads)?.state.store;
-            let plan = directory.shard(group).and_then(ShardEntry::plan)?;
-            if !is_split(store, plan.at, plan.group) {
+            let shard = directory.shard(group)?;
+            let plan = shard.plan()?;
+            if !is_split(store, shard) {
                 return store.has_ended(plan.group).then(|| directory.drop_split(group));
             }
             // No listener reaches a replaced shard once the directory has the new one.
@@ -367,7 +367,8 @@ impl Slots {
                 match cx.host.layout().map(|it| it.of_first_slot(directory, slot, child.data_loop))
                 {
                     Some(home) if home != self.config.event_loop => {
-                        !child.is_copied_in(home, parent, cx.host)
+                        !self.config.mutants().has("hands_no_shard_to_its_loop")
+                            && !child.is_copied_in(home, parent, cx.host)
                     }
                     _ => {
                         self.shards.await_half(child.group, parent, cx);
@@ -502,6 +503,20 @@ fn not_begun(error: SnapshotError) -> EngineError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_store_that_has_missed_a_merge_has_not_made_the_next_split() -> Result<(), &'static str> {
+        let [lower, upper] = [1024, 1025].map(GroupId);
+        let halves = Directory::default().create_slots(2, 1, &Membership::of_voters([NodeId(1)]));
+        let mut store = Store::in_memory();
+        store.own(&[slot_range(halves.shards()[0].slots())]).or(Err("the store is sound"))?;
+        let merged = halves.plan_merge(upper)?.complete_merge(1026).plan_split(lower, None)?;
+        assert!(!is_split(&store, &merged.shards()[0]));
+        // The same slots do show a split of a shard that has never merged.
+        let whole = Directory::default().create_slots(1, 1, &Membership::of_voters([NodeId(1)]));
+        assert!(is_split(&store, &whole.plan_split(lower, None)?.shards()[0]));
+        Ok(())
+    }
 
     #[test]
     fn a_recovery_follows_the_log_beyond_a_split_unless_that_takes_its_slots()

@@ -7,7 +7,11 @@ use bytes::Bytes;
 
 use crate::command::Command;
 use crate::extended::{Extended, Family};
+use crate::reply::Reply;
 use crate::slot::Slot;
+
+/// The reply of a leader that cannot take a step yet, and has proposed nothing.
+pub const NOT_YET: Reply = Reply::Integer(0);
 
 /// A step of a change. The reply is `Done`, or `Missing` if the step does not fit the shard's state and has done nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +58,11 @@ impl Command {
 }
 
 impl MergeStep {
+    /// Whether the lower shard must have [deleted](crate::Store::reopen_some) its old records of the upper slots first.
+    pub fn needs_upper_slots(&self) -> bool {
+        matches!(self, MergeStep::Store { .. } | MergeStep::Commit { .. })
+    }
+
     /// The command for this step of a change.
     pub fn of(self, id: u32) -> Command {
         Extended::Merge(Merge { id, step: self }).into()

@@ -8,15 +8,19 @@ use lsm_tree::{InternalValue, Table, ValueType};
 
 use super::background::{OpenTree, highest_number, take_up, write_tables};
 use super::memtable::Change;
+use super::partial::Keeper;
 use crate::dropped::Dropped;
 use crate::{Import, Result};
 
 /// The most that is gathered before it is written. It is what an import takes of memory, and the least size of a table.
 const CHUNK_BYTES: usize = 16 << 20;
 
-/// A map that is to take the place of an [`LsmEngine`](super::LsmEngine)'s. Dropped, it takes its files with it.
+/// A map that is to take the place of an [`LsmEngine`](super::LsmEngine)'s. Dropped, it takes its files with it, unless
+/// the engine keeps it.
 pub struct LsmImport {
     tree: OpenTree,
+    keeper: Keeper,
+    /// Those that the tree does not list yet.
     tables: Vec<Table>,
     /// The inherited changes that are in no table and not in the chunk yet, keys rising.
     unflushed: Peekable<vec::IntoIter<Change>>,
@@ -36,6 +40,7 @@ impl LsmImport {
         let (tables, unflushed) = (Vec::new(), unflushed.into_iter().peekable());
         LsmImport {
             tree,
+            keeper: Keeper::default(),
             tables,
             unflushed,
             dropped,
@@ -43,6 +48,21 @@ impl LsmImport {
             chunk_bytes: 0,
             last: None,
         }
+    }
+
+    pub(super) fn kept_by(self, keeper: Keeper) -> Self {
+        LsmImport { keeper, ..self }
+    }
+
+    /// Writes what is gathered. If the engine keeps this import, that becomes a durable part of the tree.
+    pub(crate) fn checkpoint(&mut self) -> Result<()> {
+        self.write_chunk()?;
+        if self.keeper.is_there() && !self.tables.is_empty() {
+            take_up(&self.tree, &self.tables)?;
+            self.tables.clear();
+            self.keeper.keep(&self.tree)?;
+        }
+        Ok(())
     }
 
     /// Sets or removes a key. Keys must rise.
@@ -67,6 +87,7 @@ impl LsmImport {
         if !self.tables.is_empty() {
             take_up(&self.tree, &self.tables)?;
         }
+        Keeper::end(&self.tree);
         Ok((self.tree, self.dropped))
     }
 
@@ -75,7 +96,7 @@ impl LsmImport {
         self.chunk.push((key, value));
         // Several shards may receive snapshots at a time.
         let bytes_max = CHUNK_BYTES.min(self.tree.resources.limits.merge_bytes as usize / 4);
-        if self.chunk_bytes >= bytes_max { self.write_chunk() } else { Ok(()) }
+        if self.chunk_bytes >= bytes_max { self.checkpoint() } else { Ok(()) }
     }
 
     fn write_chunk(&mut self) -> Result<()> {

@@ -52,6 +52,7 @@ mod long_merges;
 mod memtable;
 mod memtables;
 mod merge_plan;
+mod partial;
 mod ranges;
 mod resources;
 mod rows;
@@ -85,6 +86,7 @@ use cut::Cut;
 use memtable::Usage;
 use memtable::prefetch::GROUP;
 use memtables::Memtables;
+use partial::Partials;
 use ranges::{Ranges, Share};
 use rows::{RowReader, Rows};
 use scan::Snapshot;
@@ -208,6 +210,7 @@ pub struct LsmEngine {
     leaving: Vec<Background>,
     /// Trees that were not adopted after all, and that the pointer may name.
     doubtful: Vec<Arc<TreeDir>>,
+    partials: Partials,
 }
 
 impl LsmEngine {
@@ -220,7 +223,8 @@ impl LsmEngine {
             tree_dir::point_to(&dir, &tree.tree_dir)?;
         }
         let dropped = sharing::recorded_in(&tables::Tables::of(&tree))?;
-        tree_dir::remove_others(&dir, &tree.tree_dir)?;
+        let partials = Partials::open(&dir, &tree.tree_dir, &options);
+        tree_dir::remove_others(&dir, &tree.tree_dir, &|other| partials.has(other))?;
         let (background, tables) = Background::start(tree, BatchNumber(0), &dropped);
         let share = options.resources.ranges.share();
         let (ranges, steps) = (share.open(), options.resources.steps.clone());
@@ -244,6 +248,7 @@ impl LsmEngine {
             background,
             leaving: Vec::new(),
             doubtful: Vec::new(),
+            partials,
         })
     }
 
@@ -482,6 +487,7 @@ impl Engine for LsmEngine {
     }
 
     fn adopt(&mut self, import: LsmImport) -> Result<()> {
+        self.discard_partial_imports();
         let (tree, dropped) = import.finish()?;
         let tree_dir = tree.tree_dir.clone();
         let adopted = BatchNumber(self.written.0 + 1);

@@ -9,7 +9,7 @@
 //! record is in a table, because a crash before that must find all keys. No key is written to a dropped range, so a merge
 //! needs no tombstone to keep older values hidden. A file has a second copy of the record (`spare_record`).
 //!
-//! *Reopening.* One batch takes a range out of the record, and has a tombstone for each key that is left there. That includes
+//! *Reopening.* Each batch takes a part of a range out of the record, and has a tombstone for each key left there. That includes
 //! deleted keys, because a merge that is running may discard their earlier tombstones. While a new record is being flushed, no
 //! merge discards anything: it might meet the keys that were written after that record.
 //!
@@ -38,6 +38,10 @@ use crate::{Batch, BatchNumber, Engine, EngineError, Result};
 /// The key of the record. It is in a dropped range itself, so no reader of the map finds it.
 pub(super) const RECORD_KEY: &[u8] = b"\xff\xffquorate engine: dropped ranges";
 
+/// How many keys, and how many bytes of them and their values, one step of a reopening visits.
+const REOPENED_KEYS_MAX: usize = 16 << 10;
+const REOPENED_BYTES_MAX: usize = 8 << 20;
+
 impl LsmEngine {
     /// See [`AnyEngine::drop_ranges`](crate::AnyEngine::drop_ranges).
     pub(crate) fn drop_ranges(&mut self, ranges: &[Range<Bytes>]) -> BatchNumber {
@@ -53,12 +57,20 @@ impl LsmEngine {
 
     /// See [`AnyEngine::reopen_range`](crate::AnyEngine::reopen_range).
     pub(crate) fn reopen_range(&mut self, range: &Range<Bytes>) -> Result<BatchNumber> {
-        let bounds = (Bound::Included(range.start.clone()), Bound::Excluded(range.end.clone()));
-        let mut batch = Batch::default();
+        let Some(mut part) = self.now.dropped.first_part_of(range) else { return Ok(self.written) };
+        let bounds = (Bound::Included(part.start.clone()), Bound::Excluded(part.end.clone()));
+        let (mut batch, mut bytes) = (Batch::default(), 0);
         for change in Merge::new(self.now.all_sources(&bounds, true), true) {
-            batch.delete(Bytes::copy_from_slice(&change?.0));
+            let (key, value) = change?;
+            let key = Bytes::copy_from_slice(&key);
+            if batch.changes().len() >= REOPENED_KEYS_MAX || bytes >= REOPENED_BYTES_MAX {
+                part.end = key;
+                break;
+            }
+            bytes += key.len() + value.map_or(0, |it| it.len());
+            batch.delete(key);
         }
-        let dropped = with_record(&self.now.dropped.without(range), &[]);
+        let dropped = with_record(&self.now.dropped.without(&part), &[]);
         batch.put(RECORD_KEY, encode(&dropped));
         // The removal of the range's rows may still be running, and would take the rows of new keys too.
         self.rows = None;

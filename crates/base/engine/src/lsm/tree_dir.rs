@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The pointer is replaced by renaming, so a crash leaves the old tree in use or the new one. What it does not point to
-//! is removed once the engine has been opened.
+//! is removed once the engine has been opened, except for [partial imports](super::partial).
 
 use std::fmt;
 use std::fs::{self, File};
@@ -153,13 +153,27 @@ pub(super) fn open(dir: &Path) -> Result<(Arc<TreeDir>, bool)> {
 }
 
 /// Removes what is left of other trees than the one in use, which has been opened. What cannot be removed stays until next time.
-pub(super) fn remove_others(dir: &Path, tree_dir: &TreeDir) -> Result<()> {
-    for other in trees(dir)?.into_iter().filter(|tree| *tree != tree_dir.number) {
+pub(super) fn remove_others(
+    dir: &Path,
+    tree_dir: &TreeDir,
+    is_kept: &dyn Fn(&Path) -> bool,
+) -> Result<()> {
+    let others = trees(dir)?.into_iter().filter(|tree| *tree != tree_dir.number);
+    for other in others.map(|tree| dir.join(tree.to_string())).filter(|it| !is_kept(it)) {
         // The last run may have ended before the pointer was durable.
         sync_directory(dir).map_err(|error| fault::of_system(&error, "sync", dir))?;
-        let _ = fs::remove_dir_all(dir.join(other.to_string()));
+        let _ = fs::remove_dir_all(other);
     }
     Ok(())
+}
+
+/// The sound trees that were begun after one, and have a file with this name. The oldest comes first.
+pub(super) fn later_with(dir: &Path, tree_dir: &TreeDir, file: &str) -> Vec<Arc<TreeDir>> {
+    let mut numbers = trees(dir).unwrap_or_default();
+    numbers.sort_unstable();
+    let later = numbers.into_iter().filter(|it| *it > tree_dir.number);
+    let later = later.map(|number| TreeDir::new(dir, number));
+    later.filter(|it| it.path.join(file).exists() && verify(&it.path).is_ok()).collect()
 }
 
 /// A place for another tree, which is given up until it is pointed to.

@@ -1,5 +1,6 @@
 //! From a view to chunks.
 
+use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use prost::encoding::encode_varint;
 
+use super::remnant::{Held, Segment};
 use super::{CHECKSUM_BYTES, FIRST, Framing, LAST, MAGIC, PAIRS, SNAPSHOT_FORMAT};
 use crate::{AnyView, Result, View};
 
@@ -26,6 +28,7 @@ pub struct Reader {
     /// Given if the store is valid without its damaged parts.
     pub salvage: Option<Arc<dyn Salvage>>,
     salvaged: Option<Salvaged>,
+    held: Option<Held>,
     view: AnyView,
     framing: Framing,
     body_bytes_max: usize,
@@ -57,8 +60,8 @@ pub struct Position {
     /// The range that is being read, and its last record that was begun.
     range: usize,
     last_key: Option<Bytes>,
-    /// The parts of the head or of that record which are in no chunk yet. A long value is not read again for each chunk.
-    rest: [Bytes; 2],
+    /// The parts of the head or of the last records which are in no chunk yet. A long value is not read again for each chunk.
+    rest: VecDeque<Bytes>,
     is_over: bool,
 }
 
@@ -70,10 +73,14 @@ impl Position {
 
     /// Moves as much of the rest into a chunk as fits before `end`. Returns whether that was all.
     fn drain_into(&mut self, chunk: &mut Vec<u8>, end: usize) -> bool {
-        for part in &mut self.rest {
+        while let Some(part) = self.rest.front_mut() {
             chunk.put(part.split_to(part.len().min(end - chunk.len())));
+            if !part.is_empty() {
+                return false;
+            }
+            self.rest.pop_front();
         }
-        self.rest.iter().all(Bytes::is_empty)
+        true
     }
 }
 
@@ -91,10 +98,11 @@ impl Reader {
             replacement: None,
             salvage: None,
             salvaged: None,
+            held: None,
             view,
             framing,
             body_bytes_max: room.clamp(body_bytes_min, u32::MAX as usize),
-            at: Position { rest: [length, head], ..Position::default() },
+            at: Position { rest: [length, head].into(), ..Position::default() },
         }
     }
 
@@ -104,6 +112,11 @@ impl Reader {
             let (ranges, salvaged) = salvage.examine(&self.view);
             (self.ranges, self.salvaged) = (ranges, Some(salvaged));
         }
+    }
+
+    /// Sends references for the records that the writer [holds](super::Remnant::held). It must precede the first chunk.
+    pub fn leave_out(&mut self, held: Bytes) {
+        self.held = Held::decode(held);
     }
 
     /// What [`Reader::skip_damage`] has found.
@@ -180,28 +193,55 @@ impl Reader {
 
     /// Adds as much of the records as fits. Returns whether that was all.
     fn add_records(&self, at: &mut Position, chunk: &mut Vec<u8>) -> Result<bool> {
-        let end = chunk.len() + self.body_bytes_max;
-        let mut goes_on = |at: &mut Position| {
-            at.drain_into(chunk, end) && (chunk.len() < end || self.framing != Framing::Plain)
+        let mut end = chunk.len() + self.body_bytes_max;
+        // The records that are left out take room too, because they cost both sides as much work as the others.
+        let mut goes_on = |at: &mut Position, left_out: usize| {
+            let fits = at.drain_into(chunk, end);
+            end = end.saturating_sub(left_out);
+            fits && (chunk.len() < end || (self.framing != Framing::Plain && left_out == 0))
         };
-        if !goes_on(at) {
+        if !goes_on(at, 0) {
             return Ok(false);
         }
         while let Some((first, last)) = self.ranges.get(at.range).cloned() {
+            let mut segment = Segment::default();
             for record in self.view.scan((at.last_key.clone().map_or(first, Bound::Excluded), last))
             {
                 let (key, value) = record?;
                 let other = self.replacement.as_ref().filter(|it| it.0 == key);
                 let value = other.map_or(value, |it| it.1.clone());
-                at.rest = [self.lengths_and_key(&key, &value), value];
-                (at.last_key, at.records) = (Some(key), at.records + 1);
-                if !goes_on(at) {
+                if !segment.add((key, value), self.held.as_ref().map(|it| it.mean_bytes)) {
+                    continue;
+                }
+                let left_out = self.begin(&mut segment, at);
+                if !goes_on(at, left_out) {
+                    return Ok(false);
+                }
+            }
+            if !segment.records.is_empty() {
+                let left_out = self.begin(&mut segment, at);
+                if !goes_on(at, left_out) {
                     return Ok(false);
                 }
             }
             (at.range, at.last_key) = (at.range + 1, None);
         }
         Ok(true)
+    }
+
+    /// Empties a segment into the rest of a position, as its records or as a reference. Returns how many bytes it has left out.
+    fn begin(&self, segment: &mut Segment, at: &mut Position) -> usize {
+        let hash = self.held.as_ref().and_then(|held| held.find(segment));
+        let (bytes, is_held) = (std::mem::take(&mut segment.bytes), hash.is_some());
+        at.last_key = segment.records.last().map(|(key, _)| key.clone());
+        if let Some(hash) = hash {
+            segment.records = vec![(Bytes::new(), hash)];
+        }
+        for (key, value) in segment.records.drain(..) {
+            at.rest.extend([self.lengths_and_key(&key, &value), value]);
+            at.records += 1;
+        }
+        if is_held { bytes } else { 0 }
     }
 
     fn lengths_and_key(&self, key: &[u8], value: &[u8]) -> Bytes {

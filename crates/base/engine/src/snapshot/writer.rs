@@ -1,10 +1,12 @@
 //! From chunks to a map.
 
 use std::ops::Deref;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use prost::encoding::decode_varint;
 
+use super::remnant::{HASH_BYTES, Remnant};
 use super::{
     CHECKSUM_BYTES, FIRST, Framing, LAST, PAIRS, SNAPSHOT_FORMAT, SnapshotError, chunk_bytes,
 };
@@ -80,6 +82,9 @@ struct Decoder {
     /// The beginning of a record whose end is in a later chunk.
     partial: BytesMut,
     last_key: Bytes,
+    /// Where the records of references are, and how many bytes were taken from there.
+    remnant: Option<Arc<Remnant>>,
+    reused_bytes: u64,
     is_whole: bool,
     /// Why nothing more can be taken.
     failed: Option<SnapshotError>,
@@ -112,6 +117,32 @@ impl<C: Contents> Writer<C> {
         C: Default,
     {
         Self::new(engine, C::default())
+    }
+
+    /// As [`Writer::new`], for a map that [outlasts](AnyEngine::import_resumably) a transfer that breaks off.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn resumable(engine: &mut AnyEngine, contents: C) -> Result<Self, SnapshotError> {
+        let import = engine.import_resumably()?;
+        Ok(Writer { decoder: Decoder::new(import, contents.framing()), contents })
+    }
+
+    /// Takes the records that the reader leaves out from a remnant.
+    pub fn reuse(&mut self, remnant: Arc<Remnant>) {
+        self.decoder.remnant = Some(remnant);
+    }
+
+    /// How many bytes of keys and values it has taken from there.
+    pub fn reused_bytes(&self) -> u64 {
+        self.decoder.reused_bytes
+    }
+
+    /// See [`AnyImport::checkpoint`]. After an error, no further chunk is taken.
+    pub fn checkpoint(&mut self) {
+        if self.decoder.failed.is_none() {
+            self.decoder.failed = self.decoder.import.checkpoint().err().map(Into::into);
+        }
     }
 
     /// The chunk that is expected next.
@@ -165,6 +196,8 @@ impl Decoder {
             awaits_head: framing != Framing::Plain,
             partial: BytesMut::new(),
             last_key: Bytes::new(),
+            remnant: None,
+            reused_bytes: 0,
             is_whole: false,
             failed: None,
         }
@@ -268,14 +301,34 @@ impl Decoder {
             self.take_head(head, contents)?;
         }
         while let Some((skipped, key_bytes, value_bytes)) = self.next_lengths()? {
-            if !(1..=KEY_BYTES_MAX).contains(&key_bytes) || value_bytes > contents.value_bytes_max()
-            {
+            let is_reference = (key_bytes, value_bytes) == (0, HASH_BYTES);
+            let is_record = (1..=KEY_BYTES_MAX).contains(&key_bytes)
+                && value_bytes <= contents.value_bytes_max();
+            if !is_record && !is_reference {
                 return Err(Flaw::Inconsistent("a record has a length that no store writes"));
             }
             let Some((key, value)) = self.split(skipped, key_bytes, value_bytes) else { break };
+            if is_reference {
+                self.take_reference(&value, contents)?;
+            } else {
+                contents.take_record(&key, &value)?;
+                self.store(key, value)?;
+            }
+            self.records += 1;
+        }
+        Ok(())
+    }
+
+    fn take_reference(&mut self, hash: &[u8], contents: &mut dyn Contents) -> Result<(), Flaw> {
+        let segment = self.remnant.as_ref().map_or(Ok(None), |it| it.segment(hash))?;
+        let segment =
+            segment.ok_or(Flaw::Inconsistent("it leaves out records that are not here"))?;
+        self.reused_bytes += segment.bytes as u64;
+        for (key, value) in segment.records {
+            // Copies, so that the import's memory does not keep whole blocks of the remnant.
+            let (key, value) = (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
             contents.take_record(&key, &value)?;
             self.store(key, value)?;
-            self.records += 1;
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ mod conformance;
 mod damage;
 mod history;
 mod long_values;
+mod resumption;
 mod rows;
 mod scrub;
 mod shared;

@@ -111,7 +111,10 @@ impl Shard {
     /// Takes the keys above its own back, without their values.
     fn reopen_rest(&mut self) {
         let (map, owned) = self.now();
-        let batch = self.engine.reopen_range(&(key(owned.end)..key(KEYS))).expect("no damage");
+        let (rest, mut batch) = (key(owned.end)..key(KEYS), self.states[self.states.len() - 1].0);
+        while self.engine.has_dropped(&rest) {
+            batch = self.engine.reopen_range(&rest).expect("no damage");
+        }
         self.states.push((batch, map, owned.start..KEYS));
     }
 
@@ -272,6 +275,23 @@ fn a_split_visits_no_key_and_counts_no_byte_twice_and_merges_free_the_other_half
         check(&shard.engine, &shard.now().0, &mut Dice(1));
     }
     assert_eq!(resources.table_reads(), reads, "both halves have all their rows");
+}
+
+#[test]
+fn a_large_range_is_reopened_in_bounded_steps_and_none_of_its_keys_comes_back() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut engine, mut batch) = (open(dir.path(), &Resources::default()), Batch::default());
+    (0..40_000_u32).for_each(|number| batch.put(number.to_be_bytes().to_vec(), "value"));
+    engine.write(&mut batch);
+    let range = Bytes::from_static(&[0])..Bytes::from_static(&[1]);
+    engine.drop_ranges(std::slice::from_ref(&range));
+    let mut steps = 0;
+    while engine.has_dropped(&range) {
+        engine.reopen_range(&range).expect("no damage");
+        steps += 1;
+        assert!(engine.scan(..).next().is_none());
+    }
+    assert_eq!(steps, 3);
 }
 
 #[test]

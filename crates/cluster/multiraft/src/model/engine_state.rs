@@ -1,10 +1,13 @@
 //! The one [`Storage`] of all states that live in an engine.
 
 use std::any::Any;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_engine::snapshot::{Contents, Position, Reader, Writer};
-use quorate_engine::{AnyEngine, BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size};
+use quorate_engine::snapshot::{Contents, Position, Reader, Remnant, Writer};
+use quorate_engine::{
+    AnyEngine, AnyView, BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size,
+};
 
 use super::{Digest, Export, Import, Storage};
 
@@ -74,6 +77,29 @@ impl<S: EngineState> Storage for S {
         Writer::new(self.engine_mut(), contents).ok()
     }
 
+    fn is_resumable(&self) -> bool {
+        true
+    }
+
+    fn partial_import(&self) -> Option<AnyView> {
+        self.engine().partial_import()
+    }
+
+    fn discard_partial_imports(&mut self) {
+        self.engine_mut().discard_partial_imports();
+    }
+
+    fn export_beyond(&mut self, held: Bytes, chunk_bytes: usize) -> Result<Reader, EngineError> {
+        let mut reader = EngineState::export(self, chunk_bytes)?;
+        reader.leave_out(held);
+        Ok(reader)
+    }
+
+    fn import_beyond(&mut self) -> Option<Self::Import> {
+        let contents = self.new_contents();
+        Writer::resumable(self.engine_mut(), contents).ok()
+    }
+
     fn marker(&self) -> &[u8] {
         EngineState::marker(self)
     }
@@ -135,6 +161,18 @@ impl<C: Contents + Any> Import for Writer<C> {
     fn add(&mut self, chunk: &[u8]) -> Result<bool, String> {
         let taken = Writer::add(self, chunk);
         self.why_unknown(&taken).map_or(Ok(taken.is_ok()), Err)
+    }
+
+    fn checkpoint(&mut self) {
+        Writer::checkpoint(self);
+    }
+
+    fn reuse(&mut self, remnant: Arc<Remnant>) {
+        Writer::reuse(self, remnant);
+    }
+
+    fn reused_bytes(&self) -> u64 {
+        Writer::reused_bytes(self)
     }
 
     fn marker(&self) -> Option<Bytes> {

@@ -7,6 +7,8 @@
 //! Before an [incremental](crate::model::Storage::is_incremental) snapshot, the leader asks what the follower holds, and leaves
 //! that out. The follower answers once it has written the chunks of the last transfer. So a transfer that begins again, for any
 //! reason and with any leader, is a further round of the same work. An answer that is out of date costs one refused round.
+//!
+//! From feature level 21 on, the leader also asks before the snapshot of a large state in an engine (`resumption.rs`).
 
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -15,17 +17,26 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_engine::EngineError;
-use quorate_raft::{Chunk, ChunkWanted, Incoming, Snapshot};
+use quorate_raft::{Chunk, ChunkWanted, Incoming, Raft, Snapshot};
 
 use super::Replica;
+use super::resumption::Resumption;
 use crate::erased::{AnyExport, AnyPosition};
 use crate::model::Import;
 use crate::repair_rate::RepairTurn;
 use crate::wire::decode_snapshot;
 use crate::{Context, Notice, ROOT};
 
-/// The size of a chunk. Reading one must not hold up anything else for long.
-const CHUNK_BYTES: usize = 128 << 10;
+/// The feature level from which on followers say what they hold of a resumable snapshot.
+const RESUMPTION_LEVEL: u32 = 21;
+/// A state that occupies fewer chunks is sent whole, without the round trip of an inquiry.
+const RESUMED_CHUNKS_MIN: u64 = 4;
+/// The answer of a follower that is still hashing its remnant, or ignores the inquiry. What a remnant holds is empty or longer.
+const ASK_AGAIN: &[u8] = &[0];
+/// A follower ignores one inquiry for each so many bytes of its last answer. Copies of a long answer would fill a slow link.
+const ANSWER_BYTES_PER_IGNORED_INQUIRY: usize = 32 << 10;
+/// After how many unanswered inquiries root is sent whole. A new member of an earlier version learns its level from that.
+const ROOT_INQUIRIES_MAX: u32 = 8;
 /// How many places between chunks are remembered, to go back to: more than Raft has in flight.
 const POSITIONS_MAX: usize = 64;
 /// After how many heartbeats a follower is asked again what it holds.
@@ -43,6 +54,11 @@ pub(crate) struct Transfers {
     /// The leader that waits to hear what this replica holds.
     inquirer: Option<NodeId>,
     inquiries_to_ignore: u32,
+    /// How many of this leader's inquiries have expired since the last answer.
+    unanswered: u32,
+    resumption: Resumption,
+    /// See [`Replica::reused_snapshot_bytes`].
+    reused_bytes: u64,
 }
 
 #[derive(Default)]
@@ -52,10 +68,16 @@ struct Inquiry {
 }
 
 impl Transfers {
+    pub(super) fn beginning(raft: &Raft) -> Self {
+        Transfers { resumption: Resumption::beginning(raft), ..Transfers::default() }
+    }
+
     /// Forgets the inquiries that may be lost, so that they are repeated.
     pub(super) fn on_heartbeat(&mut self) {
         self.inquiries.values_mut().for_each(|it| it.heartbeats += 1);
+        let open = self.inquiries.len();
         self.inquiries.retain(|_, it| it.heartbeats < INQUIRY_HEARTBEATS);
+        self.unanswered = self.unanswered.saturating_add(u32::from(self.inquiries.len() < open));
     }
 }
 
@@ -124,6 +146,7 @@ impl Replica {
         {
             self.receive(incoming, cx);
         }
+        self.transfers.resumption.discard_if_overtaken(&self.raft, &mut self.state);
         self.answer_inquiry(cx);
         if !self.transfers.outgoing.is_empty() {
             let wanted: SortedMap<NodeId, Snapshot> = self
@@ -140,17 +163,31 @@ impl Replica {
         self.transfers.incoming.as_ref().is_some_and(|it| it.snapshot.index > self.applied())
     }
 
+    /// How many bytes of the installed snapshots did not travel, because earlier transfers had brought them.
+    pub fn reused_snapshot_bytes(&self) -> u64 {
+        self.transfers.reused_bytes
+    }
+
     /// A leader asks what this replica holds.
-    pub(crate) fn on_inquiry(&mut self, leader: NodeId, cx: &mut Context<'_>) {
+    pub fn on_inquiry(&mut self, leader: NodeId, cx: &mut Context<'_>) {
+        let is_ignored = self.transfers.inquiries_to_ignore > 0;
         match self.transfers.inquiries_to_ignore.checked_sub(1) {
             Some(fewer) => self.transfers.inquiries_to_ignore = fewer,
             None => self.transfers.inquirer = Some(leader),
         }
         self.transfer(cx);
+        if (is_ignored || self.transfers.inquirer.is_some()) && self.state.is_resumable() {
+            let held = Bytes::from_static(ASK_AGAIN);
+            cx.host.notify(leader, Notice::Holds { group: self.group, held });
+        }
     }
 
     /// A follower says what it holds.
-    pub(crate) fn on_held(&mut self, peer: NodeId, held: Bytes, cx: &mut Context<'_>) {
+    pub fn on_held(&mut self, peer: NodeId, held: Bytes, cx: &mut Context<'_>) {
+        self.transfers.unanswered = 0;
+        if self.state.is_resumable() && held == ASK_AGAIN {
+            return;
+        }
         if let Some(inquiry) = self.transfers.inquiries.get_mut(&peer) {
             inquiry.held = Some(held);
             self.transfer(cx);
@@ -159,7 +196,18 @@ impl Replica {
 
     fn answer_inquiry(&mut self, cx: &mut Context<'_>) {
         let Some(leader) = self.transfers.inquirer else { return };
-        if self.transfers.incoming.as_mut().is_none_or(|it| it.writer.is_settled()) {
+        if self.state.is_resumable() {
+            let Transfers { resumption, incoming, .. } = &mut self.transfers;
+            let import = incoming.as_mut().map(|it| &mut it.writer);
+            let chunk_bytes = self.config.snapshot_chunk_bytes;
+            let Some(held) = resumption.held(&mut self.state, import, chunk_bytes) else {
+                return cx.arm_transfers(self.group);
+            };
+            self.transfers.inquirer = None;
+            self.transfers.inquiries_to_ignore =
+                (held.len() / ANSWER_BYTES_PER_IGNORED_INQUIRY) as u32;
+            cx.host.notify(leader, Notice::Holds { group: self.group, held });
+        } else if self.transfers.incoming.as_mut().is_none_or(|it| it.writer.is_settled()) {
             self.transfers.inquirer = None;
             // A late inquiry of a former leader does not show that the group can do without this state.
             if self.raft.leader(&self.config.raft) == Some(leader)
@@ -175,7 +223,14 @@ impl Replica {
 
     /// What a follower holds; none until it has said so.
     fn inquire(&mut self, peer: NodeId, cx: &mut Context<'_>) -> Option<Bytes> {
-        if !self.state.is_incremental() {
+        let bytes_min = RESUMED_CHUNKS_MIN * self.config.snapshot_chunk_bytes as u64;
+        let may_resume = self.state.is_resumable()
+            && cx.host.root().level >= RESUMPTION_LEVEL
+            && self.occupied_bytes() >= bytes_min
+            && (self.group != ROOT || self.transfers.unanswered < ROOT_INQUIRIES_MAX);
+        if !self.state.is_incremental() && !may_resume {
+            self.transfers.unanswered = 0;
+            self.transfers.inquiries.remove(&peer);
             return Some(Bytes::new());
         }
         let inquiry = self.transfers.inquiries.entry(peer).or_insert_with(|| {
@@ -242,7 +297,7 @@ impl Replica {
         }
         let Some(snapshot) = self.applied_snapshot() else { return false };
         let Some(held) = self.inquire(peer, cx) else { return false };
-        match self.state.export_any(Some(held), CHUNK_BYTES) {
+        match self.state.export_any(Some(held), self.config.snapshot_chunk_bytes) {
             Ok(reader) => {
                 let going = Sending {
                     snapshot: snapshot.clone(),
@@ -265,11 +320,11 @@ impl Replica {
 
     /// Installs a state that has arrived whole. Returns whether the next chunk can be taken without a wait for the disk.
     fn prepare_for_chunk(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.state.is_incremental()
+        if self.transfers.incoming.is_some()
             && !self.raft.needs_snapshot()
             && !self.is_receiving_snapshot()
         {
-            // The log has overtaken the import, which would keep the files that it shares with the state.
+            // The log has overtaken the import, which would keep its files.
             self.transfers.incoming = None;
         }
         let Some(Receiving { writer, has_last_chunk, .. }) = self.transfers.incoming.as_deref_mut()
@@ -299,12 +354,14 @@ impl Replica {
     /// Adds a piece to the map that is being filled. None if nothing can be made of it.
     fn take_in(&mut self, snapshot: Snapshot, chunk: &Chunk) -> Option<()> {
         if chunk.number == 0 {
-            let (snapshot, writer) = (snapshot.clone(), self.state.import_any_beyond()?);
+            let (snapshot, mut writer) = (snapshot.clone(), self.state.import_any_beyond()?);
+            self.transfers.resumption.remnant().into_iter().for_each(|it| writer.reuse(it));
             self.transfers.incoming =
                 Some(Box::new(Receiving { snapshot, writer, has_last_chunk: false }));
         }
         let receiving = self.transfers.incoming.as_mut().filter(|r| r.snapshot == snapshot)?;
         receiving.has_last_chunk = chunk.is_last;
+        self.transfers.resumption.note_chunk(&self.raft);
         receiving.writer.add(&chunk.bytes).map_err(|why| self.halt(why)).ok()?.then_some(())
     }
 
@@ -317,9 +374,13 @@ impl Replica {
         if said.as_ref() != Some(&snapshot) || !is_wanted {
             return self.refuse(cx);
         }
-        match self.state.install_any(writer) {
+        let reused_bytes = writer.reused_bytes();
+        let is_installed = self.state.install_any(writer);
+        self.transfers.resumption.discard(&mut self.state);
+        match is_installed {
             Ok(true) => {
                 self.transfers.inquirer = None;
+                self.transfers.reused_bytes += reused_bytes;
                 self.installed(snapshot, cx);
             }
             Ok(false) => self.refuse(cx),
@@ -333,7 +394,9 @@ impl Replica {
         }
     }
 
+    /// The remnant goes too: it may be what the disk has no room beside, or what cannot be read.
     fn refuse(&mut self, cx: &mut Context<'_>) {
+        self.transfers.resumption.discard(&mut self.state);
         (self.transfers.incoming, self.transfers.inquiries_to_ignore) = (None, INQUIRIES_IGNORED);
         self.with_raft(cx, |raft, _, out| raft.chunk_refused(out));
     }

@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use super::databases::Databases;
 use super::{Store, layout};
-use crate::command::Command;
+use crate::command::{Command, UnixMillis};
 use crate::level::StoreLevel;
 use crate::message::Message;
 use crate::reply::Reply;
@@ -22,6 +22,9 @@ pub(super) struct Lineage {
     /// The number of the first change in the feeds of a shard that is split off. A topic keeps a cursor for each first slot, so
     /// this is above the numbers of all shards that were merged into this one.
     pub(super) first_change: u64,
+    /// The latest time of a decision that a merged shard has dropped unacknowledged. Any shard that is split off later may be
+    /// asked under that shard's name.
+    pub(super) forgotten_upto: Option<UnixMillis>,
     pub(super) role: Role,
 }
 
@@ -66,6 +69,7 @@ impl Lineage {
         };
         [self.origin, self.merged, self.ended, id].into_iter().for_each(|it| record.put_u32_le(it));
         record.put_u64_le(self.first_change);
+        record.put_u64_le(self.forgotten_upto.map_or(0, |at| at.0.saturating_add(1)));
         record.put_u8(role);
         if let Some(Collection { slots, databases, .. }) = self.collection() {
             record.put_u16_le(slots.first.number());
@@ -82,6 +86,7 @@ impl Lineage {
         let mut number = || rest.try_get_u32_le().ok();
         let (origin, merged, ended, id) = (number()?, number()?, number()?, number()?);
         let first_change = rest.try_get_u64_le().ok()?;
+        let forgotten_upto = rest.try_get_u64_le().ok()?.checked_sub(1).map(UnixMillis);
         let role = match rest.try_get_u8().ok()? {
             0 => Role::None,
             1 => {
@@ -98,7 +103,7 @@ impl Lineage {
             3 => Role::Replaced(id),
             _ => return None,
         };
-        Some(Lineage { origin, merged, ended, first_change, role })
+        Some(Lineage { origin, merged, ended, first_change, forgotten_upto, role })
     }
 }
 
@@ -130,6 +135,12 @@ impl Store {
     /// Whether a split has given all its slots to a new shard.
     pub fn is_replaced(&self) -> bool {
         matches!(self.meta.lineage.role, Role::Replaced(_))
+    }
+
+    /// Whether a deliberate bug lets a frozen store serve.
+    pub fn ignores_freeze(&self) -> bool {
+        self.mutants.has("serves_while_frozen")
+            || (self.mutants.has("serves_after_a_loop_move") && self.is_replaced())
     }
 
     /// Notes the split that has [shared](Store::share) some slots. If it has taken all, the store is frozen for good.
@@ -175,8 +186,8 @@ impl Store {
     /// The reply of a frozen store.
     #[cold]
     pub(super) fn refuse_frozen(&self, command: &Command) -> Option<Reply> {
-        let is_served = matches!(command.as_message(), Some(Message::Enroll { .. }))
-            || self.mutants.has("serves_while_frozen");
+        let is_served =
+            matches!(command.as_message(), Some(Message::Enroll { .. })) || self.ignores_freeze();
         (!is_served).then(|| Reply::Moved(command.slot().unwrap_or(self.first_slot())))
     }
 

@@ -131,6 +131,9 @@ impl Store {
         if self.rules() < StoreLevel::Unbounded {
             return Ok(Reply::Missing);
         }
+        if step.needs_upper_slots() {
+            while !self.reopen_some()? {}
+        }
         self.begin();
         let is_new = self.meta.lineage.role == Role::None && !self.has_ended(*id);
         let collection = self.meta.lineage.collection().filter(|it| it.id == *id).cloned();
@@ -153,6 +156,24 @@ impl Store {
             _ => false,
         };
         Ok(if is_done { Reply::Done } else { Reply::Missing })
+    }
+
+    /// Whether the engine still refuses some of the slots that the store collects.
+    pub fn is_reopening(&self) -> bool {
+        let collection = self.meta.lineage.collection();
+        collection.is_some_and(|it| self.engine.has_dropped(&layout::slot_keys(it.slots)))
+    }
+
+    /// Deletes a bounded number of the records that a split has left in those slots. Returns whether none is left. No command
+    /// sees these records, so each replica does this at its own pace.
+    ///
+    /// # Errors
+    /// If they could not be read.
+    pub fn reopen_some(&mut self) -> Result<bool, EngineError> {
+        if let Some(collection) = self.meta.lineage.collection().filter(|_| self.is_reopening()) {
+            self.engine.reopen_range(&layout::slot_keys(collection.slots))?;
+        }
+        Ok(!self.is_reopening())
     }
 
     /// Prepared writes and undelivered changes are kept under the shard's first slot, and could not go on in another shard.
@@ -243,9 +264,10 @@ impl Store {
         let changes = upper.captures.outboxes.iter().map(|it| it.next);
         let known = lineage.first_change.max(upper.lineage.first_change);
         lineage.first_change = changes.fold(known, u64::max);
+        lineage.forgotten_upto =
+            lineage.forgotten_upto.max(upper.lineage.forgotten_upto).max(forgotten);
         (lineage.merged, lineage.ended, lineage.role) = (*id, *id, Role::None);
         (self.meta, self.is_meta_stale) = (meta, true);
-        forgotten.into_iter().for_each(|at| self.note_forgotten(at));
         Ok(true)
     }
 

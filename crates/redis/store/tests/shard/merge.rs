@@ -6,7 +6,7 @@ use quorate_engine::AnyEngine;
 use quorate_redis::all_keys::AllKeys;
 use quorate_redis::capture::{Capture, Page, Wanted};
 use quorate_redis::command::{Expiry, Set, SetCondition, UnixMillis};
-use quorate_redis::cross_shard::{Record, WriteSet};
+use quorate_redis::cross_shard::{Record, TransactionId, Verdict, WriteSet};
 use quorate_redis::database::Database;
 use quorate_redis::extended::Extended;
 use quorate_redis::merge::{Merge, MergeStep};
@@ -189,4 +189,31 @@ fn a_shard_freezes_only_when_its_feed_is_delivered_and_its_numbers_are_not_used_
         "a late acknowledgement of the upper shard drops nothing"
     );
     assert_eq!(numbers(&split_off(&mut lower, ID + 1)), Some(1..1));
+}
+
+#[test]
+fn a_shard_that_is_split_off_below_a_merged_one_knows_what_that_has_forgotten() {
+    let (id, at) = (TransactionId(5), UnixMillis(1));
+    let (mut lower, mut upper) = halves(|store, first| {
+        let last = WriteSet { id, at, ..WriteSet::default() };
+        let records =
+            [Record::Decide { last, peers: Vec::new() }, Record::Forget(vec![(id, false)])];
+        for record in records.into_iter().filter(|_| first == MIDDLE) {
+            store.apply_record(at, at, record).unwrap();
+        }
+    });
+    assert!(commit(&mut lower, &mut upper));
+    let (slots, mut engine) = (SlotRange { first: LOWER.last, ..UPPER }, AnyEngine::in_memory());
+    lower.share(slots, (ID + 1, b"note")).fill(&mut engine).unwrap();
+    for mut store in [lower, Store::open(engine).unwrap()] {
+        let reply = store.apply_record(at, at, Record::Abort { id, at });
+        assert_eq!(reply, Ok(Verdict::Forgotten.to_reply()));
+    }
+}
+
+#[test]
+fn the_first_step_of_a_merge_leaves_the_old_records_to_later_steps() {
+    let (mut lower, mut upper) = halves(|_, _| ());
+    assert!(lower.is_reopening());
+    assert!(commit(&mut lower, &mut upper) && !lower.is_reopening());
 }

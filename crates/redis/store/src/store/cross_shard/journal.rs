@@ -233,7 +233,8 @@ impl Store {
             return Verdict::Committed;
         }
         self.discard(id);
-        if Some(at) <= self.journal.forgotten_upto { Verdict::Forgotten } else { Verdict::Aborted }
+        let forgotten_upto = self.journal.forgotten_upto.max(self.meta.lineage.forgotten_upto);
+        if Some(at) <= forgotten_upto { Verdict::Forgotten } else { Verdict::Aborted }
     }
 
     fn discard(&mut self, id: TransactionId) {
@@ -255,7 +256,7 @@ impl Store {
     }
 
     /// A decision of this time was dropped without an acknowledgement.
-    pub(in crate::store) fn note_forgotten(&mut self, at: UnixMillis) {
+    fn note_forgotten(&mut self, at: UnixMillis) {
         if Some(at) > self.journal.forgotten_upto {
             self.journal.forgotten_upto = Some(at);
             self.set_journal_record(
