@@ -54,6 +54,8 @@ pub(crate) struct Hazards {
     pub(crate) has_slow_replica: bool,
     /// Whether clients keep some Redis shards busy.
     pub(crate) has_skew: bool,
+    /// Whether only that load splits shards, so that the rules for such splits can be checked.
+    pub(crate) splits_only_for_load: bool,
     /// Whether the quota is filled only once all duties rest. No scrub runs then, because it would keep them awake.
     pub(crate) begins_idle: bool,
     /// Whether members judge their own progress.
@@ -190,9 +192,10 @@ pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     run(mutants, plan, hazards)
 }
 
-/// Runs one plan with only root and the Redis keyspace, in which some shards are busy, and checks it.
+/// Runs one plan with only root and the Redis keyspace, in which some shards are busy, and checks it. It has subscribers, and by
+/// turns transactions or blocked clients.
 pub fn judge_skew(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
-    run(mutants, plan, Hazards { has_skew: true, ..Hazards::default() })
+    run(mutants, plan, Hazards { has_skew: true, splits_only_for_load: true, ..Hazards::default() })
 }
 
 /// Runs one plan without its faults, beside a Redis replica that reads nothing, and checks it.
@@ -211,8 +214,14 @@ pub fn judge_idle(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
 fn run(mutants: Mutants, plan: &Plan, hazards: Hazards) -> Outcome<Tallies> {
     let (testbed, duties) = (Testbed::new(plan, 1, LEVEL), AllDuties::new(hazards));
     let operations = if hazards.has_skew { 120 } else { 50 };
-    let parts = Ensemble::of(duties.processes(mutants))
-        .with_if(!hazards.has_slow_replica, SlotTrial::new(operations, 3, None, testbed.machines));
+    // An operator's splits would often divide the load first.
+    let trial = SlotTrial::new(operations, 3, None, testbed.machines)
+        .with_idle_operator(hazards.has_skew && plan.replay.seed % 3 < 2);
+    let parts = Ensemble::of(duties.processes(mutants)).with_if(!hazards.has_slow_replica, trial);
+    let parts = match hazards.has_skew {
+        true => slots::with_other_clients(parts, mutants, plan, testbed.machines),
+        false => parts,
+    };
     testbed.run(duties.install(&testbed, parts), &|config| {
         slots::configure(plan.replay.seed, mutants, config);
         config.has_clock_readings = true;

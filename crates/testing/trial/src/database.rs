@@ -40,6 +40,8 @@ const REPLICAS: u32 = 3;
 const UPGRADE_FROM: Level = Level(12);
 /// The first seed whose shards may merge. The runs of lower seeds are those that tests name.
 pub const RESHAPING_FROM: u64 = crate::reads::THRIFTY_READS_FROM + 1_000_000;
+/// From this seed on, some runs have snapshots of many chunks, which faults break.
+const LONG_SNAPSHOTS_FROM: u64 = 2_300_000_000_000;
 /// The last level at which no replica keeps events for listeners.
 const WITHOUT_BACKLOGS: Level = Level(20);
 
@@ -158,6 +160,9 @@ impl Setting {
         if !self.is_calm && seed.is_multiple_of(3) {
             // Listeners miss some messages, and are told of their channels.
             config.settings.change(|it: &mut SlotSettings| it.backlog_bytes_max = 4 << 10);
+        }
+        if seed >= LONG_SNAPSHOTS_FROM && Rng::for_purpose(seed, PURPOSE + 2).below(3) == 0 {
+            config.snapshot_chunk_bytes = 256;
         }
         config.has_clock_readings = !self.has_timed;
         if self.has_member_changes {

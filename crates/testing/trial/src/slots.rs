@@ -5,11 +5,13 @@
 //! node answers for every key, replicas are equal, and each slot has exactly one shard. One key is a set that members are
 //! drawn from by chance: all replicas must have drawn the same. The balancer runs, and must leave replicas and leaders spread.
 
+mod broken_snapshots;
 mod cache;
 mod clocks;
 mod growth;
 mod pubsub;
 mod queues;
+mod replica_counts;
 mod reshaping;
 mod scripts;
 pub mod services;
@@ -48,11 +50,13 @@ use crate::ensemble::{Ensemble, Part, Tallies};
 use crate::replicas::Replicas;
 use crate::testbed::Testbed;
 use crate::{members, outages};
+pub use broken_snapshots::judge_broken_snapshots;
 pub use cache::judge_cache;
 pub use clocks::judge_clocks;
 pub use pubsub::failovers::judge_failovers;
 pub use pubsub::slow_link::judge_slow_link;
 pub use queues::judge_queues;
+use replica_counts::ReplicaCounts;
 pub use stops::judge_stops;
 use texts::{Text, TextInput, TextOutput};
 pub use timed::judge_timed;
@@ -127,21 +131,38 @@ pub fn judge_growth(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
 /// Runs one plan in which shards merge, split and change their loops, and judges it. It has subscribers, and by turns
 /// transactions, blocked clients, or locks.
 pub fn judge_reshaping(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    let parts = |trial| {
+        let parts = with_other_clients(Ensemble::of(trial), mutants, plan, machines(plan))
+            .with_if(plan.replay.seed % 4 == 3, Timed::new());
+        Reshaping::install(parts, mutants, false)
+    };
+    run(mutants, plan, None, |_| (), parts)
+}
+
+/// Adds subscribers, and by turns transactions, blocked clients, or neither.
+pub(crate) fn with_other_clients(
+    parts: Ensemble,
+    mutants: Mutants,
+    plan: &Plan,
+    machines: Machines,
+) -> Ensemble {
     let (seed, profile) = (plan.replay.seed, transactions::Profile::of(plan));
-    run(
-        mutants,
-        plan,
-        None,
-        |_| (),
-        |trial| {
-            let parts = Ensemble::of(trial)
-                .with(PubSub::new(plan.bounds.operations, machines(plan), false))
-                .with_if(seed % 4 < 2, Transactions::new(profile, mutants))
-                .with_if(seed % 4 == 2, Queues::new())
-                .with_if(seed % 4 == 3, Timed::new());
-            Reshaping::install(parts, mutants, false)
-        },
-    )
+    parts
+        .with(PubSub::new(plan.bounds.operations, machines, false))
+        .with_if(seed % 4 < 2, Transactions::new(profile, mutants))
+        .with_if(seed % 4 == 2, Queues::new())
+}
+
+/// The frame of a seed's plan for [`judge_replica_counts`].
+pub fn five_machines(seed: u64, command: &str) -> Bounds {
+    Bounds { nodes: event_loops(seed) * 5, ..growth_bounds(seed, command) }
+}
+
+/// Runs one plan in which shards gain and lose two replicas at a time, and judges it.
+pub fn judge_replica_counts(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    run(mutants, plan, None, Growth::configure, |trial| {
+        Ensemble::of(SlotTrial { replicas: 3, ..trial }).with(ReplicaCounts::default())
+    })
 }
 
 /// Runs the trial and another part.
@@ -241,6 +262,8 @@ pub(crate) struct SlotTrial {
     places: SortedMap<GroupId, Vec<NodeId>>,
     /// The shards that two members have joined together, and those that two have left.
     double_moves: [SortedSet<GroupId>; 2],
+    /// The replicas that have installed a snapshot which went on from an earlier one.
+    resumed: SortedSet<(NodeId, GroupId)>,
     /// What the run came to.
     tally: SlotTally,
 }
@@ -299,8 +322,14 @@ impl SlotTrial {
             is_over: false,
             places: SortedMap::new(),
             double_moves: Default::default(),
+            resumed: SortedSet::new(),
             tally: SlotTally::default(),
         }
+    }
+
+    /// Whether its operator leaves splits and moves to the cluster.
+    pub(crate) fn with_idle_operator(self, is_idle: bool) -> Self {
+        SlotTrial { changes_left: if is_idle { 0 } else { self.changes_left }, ..self }
     }
 
     fn think(client: u64, clients: &mut Clients<'_, Node>) {
@@ -612,10 +641,13 @@ impl Part for SlotTrial {
             ("Redis replicas moved", moves),
             (UNDECIDED, undecided),
         ];
-        // Only runs with zones have these, so they are left out where there are none.
-        let names = ["Redis shards that two members joined", "Redis shards that two members left"];
-        let doubles = names.into_iter().zip(self.double_moves.iter().map(|it| it.len() as u32));
-        let all = own.into_iter().chain(doubles.filter(|it| it.1 > 0));
+        // Only some kinds of runs have these, so they are left out where there are none.
+        let rare = [
+            ("Redis shards that two members joined", self.double_moves[0].len() as u32),
+            ("Redis shards that two members left", self.double_moves[1].len() as u32),
+            ("Redis replicas that resumed a snapshot", self.resumed.len() as u32),
+        ];
+        let all = own.into_iter().chain(rare.into_iter().filter(|it| it.1 > 0));
         let all = all.chain(self.growth.iter().flat_map(Growth::tally));
         all.map(|(name, count)| (name, count.into())).collect()
     }
@@ -688,6 +720,7 @@ impl Workload<Node> for SlotTrial {
             let begin = || Properties::beginning_with(Term(1));
             let properties = self.properties.entry(group).or_insert_with(begin);
             properties.observe_member(self.machines.machine_of(stepped), shard.raft())?;
+            self.resumed.extend((shard.reused_snapshot_bytes() > 0).then_some((stepped, group)));
             // A replica that has applied nothing waits for a state anyway.
             let is_in_use = shard.failure().is_none() && shard.applied().0 > 0;
             if is_in_use && shard.state.store.is_unread() {

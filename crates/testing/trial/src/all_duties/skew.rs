@@ -2,6 +2,7 @@
 //! Their shards split too.
 //!
 //! They go on after healing until the directory has a load. Once they have stopped, the directory must forget it.
+//! Where only load splits shards, each such split must have some of their keys on both sides, and they go on until one has come.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +39,8 @@ pub(super) struct SkewedLoad {
     in_flight: Arc<()>,
     /// The newest directory that any node has had.
     newest: Directory,
+    /// Whether one shard has all keys, and must split.
+    awaits_split: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,6 +58,7 @@ impl SkewedLoad {
             keys: keys.filter(|key| Slot::of(key).number() < SLOTS / 4).take(KEYS).collect(),
             in_flight: Arc::default(),
             newest: Directory::default(),
+            awaits_split: false,
         }
     }
 
@@ -69,11 +73,19 @@ impl SkewedLoad {
             if !clients.is_healed() && automatic_splits(next) > automatic_splits(&self.newest) {
                 duties.count("splits beside a skewed load under faults");
             }
+            if duties.hazards.splits_only_for_load {
+                self.check_splits(next, duties);
+            }
             self.newest = next.clone();
         }
         let is_busy = load_of(&self.newest) >= SETTINGS.busy_load;
+        let has_all = |it: &ShardEntry| self.keys_in(it) == KEYS && !it.is_pinned();
+        self.awaits_split =
+            duties.hazards.splits_only_for_load && self.newest.shards().iter().any(has_all);
         match self.stage {
-            Stage::Reading if is_busy && clients.is_healed() => self.stage = Stage::Stopped,
+            Stage::Reading if is_busy && !self.awaits_split && clients.is_healed() => {
+                self.stage = Stage::Stopped;
+            }
             Stage::Reading if Arc::strong_count(&self.in_flight) <= REQUESTS_IN_FLIGHT_MAX => {
                 let Some(member) = duties.member(clients.any_machine()) else { return };
                 let (node, in_flight) = (member.node.clone(), self.in_flight.clone());
@@ -93,8 +105,29 @@ impl SkewedLoad {
         }
     }
 
+    fn keys_in(&self, shard: &ShardEntry) -> usize {
+        self.keys.iter().filter(|key| shard.slots().contains(&Slot::of(key).number())).count()
+    }
+
+    /// Checks the shards that the directory has split off since its last version.
+    fn check_splits(&self, next: &Directory, duties: &AllDuties) {
+        let is_new = |it: &ShardEntry| {
+            it.is_split_off_automatically() && self.newest.shard(it.group()).is_none()
+        };
+        for pair in next.shards().windows(2).filter(|pair| is_new(&pair[1])) {
+            if self.keys_in(&pair[0]) + self.keys_in(&pair[1]) == KEYS
+                && pair.iter().any(|half| self.keys_in(half) == 0)
+            {
+                duties.complain(format!("a split for load leaves all load in one half: {pair:?}"));
+            }
+        }
+    }
+
     pub(super) fn unsettled(&self) -> Option<&'static str> {
         match self.stage {
+            Stage::Reading if self.awaits_split && load_of(&self.newest) > 0 => {
+                Some("one shard keeps all the load")
+            }
             Stage::Reading => Some("the directory lacks the load of busy shards"),
             Stage::Stopped => Some("the directory keeps a load that has ended"),
             Stage::Forgotten => None,

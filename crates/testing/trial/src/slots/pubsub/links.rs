@@ -50,6 +50,9 @@ pub(super) struct News {
     pub(super) is_first: bool,
     /// Whether the link had listened before this registration, here or at the shard that was split.
     pub(super) is_resumed: bool,
+    /// Whether the link's shard has ended in order, but its slots have changed again before the link's next request. The link
+    /// cannot know what the shard in between has published.
+    pub(super) is_overtaken: bool,
     pub(super) events: Vec<Event>,
 }
 
@@ -86,7 +89,7 @@ impl Links {
         self.by_first_slot.values().map(|link| link.confirmed).min().unwrap_or_default()
     }
 
-    /// The registration for a slot, if it is with the present leader and the shard was not split since.
+    /// The registration for a slot, if it is with the present leader and the shard was not split, merged or replaced since.
     pub(super) fn registration(
         &self,
         slot: Slot,
@@ -94,12 +97,13 @@ impl Links {
     ) -> Option<(Slot, Registration)> {
         let (first, link) = self.by_first_slot.range(..=slot).next_back()?;
         let registration = link.request.registration?;
-        let mut replicas = cluster.live().flat_map(|(_, node)| node.slot_shards());
-        let is_current = replicas.any(|(_, it)| {
-            it.raft().is_leader()
-                && it.raft().term().0 == registration.0
-                && it.state.store.slots() == [link.slots]
-        });
+        let replicas = cluster.live().flat_map(|(_, node)| node.slot_shards()).map(|(_, it)| it);
+        let leaders =
+            replicas.filter(|it| it.raft().is_leader() && it.state.store.slots() == [link.slots]);
+        let leaders = Vec::from_iter(leaders);
+        // A former shard keeps its slots and its leader for a while, and the one that replaces it may have the same term.
+        let is_current = leaders.iter().any(|it| it.raft().term().0 == registration.0)
+            && leaders.iter().all(|it| it.state.store.frozen_for().is_none());
         is_current.then_some((*first, registration))
     }
 
@@ -152,7 +156,7 @@ impl Links {
             link.slots.last = delivery.last;
             self.add(rest, complete_upto, confirmed);
         }
-        Some(News { slot, gap, is_first, is_resumed, events: delivery.events })
+        Some(News { slot, gap, is_first, is_resumed, is_overtaken: false, events: delivery.events })
     }
 
     /// A link's shard is gone.
@@ -170,7 +174,9 @@ impl Links {
         }
         let is_resumed = link.request.complete_upto.is_some();
         let gap = (is_resumed && !is_seamless).then_some(Gap::Messages);
-        Some(News { slot, gap, is_first: false, is_resumed, events: Vec::new() })
+        let (Successor::Lower(id) | Successor::InPlace(id)) = successor;
+        let is_overtaken = (1..id).contains(&link.lineage.final_for);
+        Some(News { slot, gap, is_first: false, is_resumed, is_overtaken, events: Vec::new() })
     }
 
     fn add(&mut self, slots: SlotRange, complete_upto: Option<u64>, confirmed: u64) {

@@ -264,7 +264,7 @@ impl PubSub {
         let must_stay = self.keeps_subscribers && !listener.is_stopping;
         let lacks_backlog =
             || (news.is_first && self.may_lack_backlogs) || news.is_first_after_snapshot(cluster);
-        if disconnects > 0 && must_stay && !lacks_backlog() {
+        if disconnects > 0 && must_stay && !lacks_backlog() && !news.is_overtaken {
             return Err(format!("{node} disconnects a subscriber without need: {:?}", news.gap));
         }
         for event in &news.events {

@@ -89,6 +89,9 @@ fn the_balancer_follows_a_skewed_load_under_faults() {
         "loads recorded under faults",
         "splits beside a skewed load under faults",
         "loads forgotten",
+        "Redis transactions committed",
+        "blocked clients woken",
+        "Pub/Sub messages received",
     ] {
         assert!(tallies.get(name).is_some_and(|count| *count > 0), "no {name}: {tallies:?}");
     }

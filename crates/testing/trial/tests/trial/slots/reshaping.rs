@@ -1,7 +1,6 @@
-//! Redis shards merge, split again and change their event loops under faults.
+//! Redis shards merge, split again and change their event loops and their replicas under faults.
 
 use quorate_core::Mutants;
-use quorate_redis_keyspace::MERGE_MUTANTS;
 use quorate_trial::{Suite, database, slots};
 
 use super::{SEEDS_MAX, Trial};
@@ -13,6 +12,35 @@ const RESHAPING: Trial = Trial {
     bounds: slots::bounds,
     judge: slots::judge_reshaping,
 };
+
+const REPLICA_COUNTS: Trial = Trial {
+    prefix: "REPLICA_COUNTS",
+    arguments: "--test trial reshaping::two_replicas",
+    seeds: 16,
+    bounds: slots::five_machines,
+    judge: slots::judge_replica_counts,
+};
+const BROKEN_SNAPSHOTS: Trial = Trial {
+    prefix: "BROKEN_SNAPSHOTS",
+    arguments: "--test trial reshaping::broken_snapshots",
+    seeds: 32,
+    bounds: slots::bounds,
+    judge: slots::judge_broken_snapshots,
+};
+
+#[test]
+fn two_replicas_join_and_leave_together_under_faults() {
+    let Some(tallies) = REPLICA_COUNTS.stand() else { return };
+    for name in ["Redis shards that two members joined", "Redis shards that two members left"] {
+        assert!(tallies.contains_key(name), "no {name}: {tallies:?}");
+    }
+}
+
+#[test]
+fn broken_snapshots_resume_under_faults() {
+    let Some(tallies) = BROKEN_SNAPSHOTS.stand() else { return };
+    assert!(tallies.contains_key("Redis replicas that resumed a snapshot"), "{tallies:?}");
+}
 
 #[test]
 fn shards_merge_split_and_change_their_loops_under_faults() {
@@ -33,7 +61,12 @@ fn shards_merge_split_and_change_their_loops_under_faults() {
 
 #[test]
 fn bugs_of_merges_are_caught() {
-    RESHAPING.catch(MERGE_MUTANTS, SEEDS_MAX);
+    RESHAPING.catch(&["serves_while_frozen"], SEEDS_MAX);
+}
+
+#[test]
+fn bugs_of_moves_between_loops_are_caught() {
+    RESHAPING.catch(&["serves_after_a_loop_move"], SEEDS_MAX);
 }
 
 #[test]
