@@ -5,6 +5,7 @@ mod checks;
 mod deferral;
 mod fences;
 mod foreign_disks;
+mod reshaping;
 mod script;
 mod slow_members;
 
@@ -45,7 +46,7 @@ pub struct Scenario {
     steps: &'static [Step],
 }
 
-/// All scenarios but [those of the archiver](ARCHIVE_SCENARIOS) and [of foreign disks](FOREIGN_DISK_SCENARIOS).
+/// The scenarios that are in no other list.
 pub const SCENARIOS: [Scenario; 15] = [
     Scenario::of("leads_with_a_full_disk", 3, |_| {}, FULL_DISK),
     Scenario::of(
@@ -67,6 +68,12 @@ pub const SCENARIOS: [Scenario; 15] = [
     Scenario::of("ignores_pauses", 3, slow_members::be_patient, slow_members::FREEZING_LEADER),
     Scenario::of("blames_without_comparing", 3, slow_members::be_patient, slow_members::ALL_SLOW),
     Scenario::of("ends_although_it_is_needed", 5, slow_members::be_patient, slow_members::NEEDED),
+];
+
+/// The scenarios of merges, and of moves between event loops.
+pub const RESHAPING_SCENARIOS: [Scenario; 2] = [
+    Scenario::of("merges_without_the_last_writes", 3, |_| {}, reshaping::MERGE),
+    Scenario::of("serves_after_a_loop_move", 3, |_| {}, reshaping::LOOP_MOVES),
 ];
 
 /// The first shard of a cluster.

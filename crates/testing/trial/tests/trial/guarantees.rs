@@ -1,7 +1,9 @@
 //! Single faults, each with the mutant that it catches.
 
 use quorate_core::Mutants;
-use quorate_trial::guarantees::{ARCHIVE_SCENARIOS, FOREIGN_DISK_SCENARIOS, SCENARIOS, Scenario};
+use quorate_trial::guarantees::{
+    ARCHIVE_SCENARIOS, FOREIGN_DISK_SCENARIOS, RESHAPING_SCENARIOS, SCENARIOS, Scenario,
+};
 
 #[test]
 fn each_scenario_holds_and_catches_its_mutant() {
@@ -17,6 +19,11 @@ fn each_mutant_of_the_archiver_is_caught_by_its_rule() {
 #[test]
 fn a_disk_of_another_cluster_is_refused_and_harms_nobody() {
     check(&FOREIGN_DISK_SCENARIOS);
+}
+
+#[test]
+fn no_write_is_lost_in_the_moment_of_a_merge_or_of_a_move_to_another_loop() {
+    check(&RESHAPING_SCENARIOS);
 }
 
 fn check(scenarios: &[Scenario]) {

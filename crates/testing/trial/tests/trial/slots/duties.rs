@@ -104,6 +104,12 @@ fn bugs_of_the_measure_of_load_are_caught() {
 }
 
 #[test]
+fn bugs_of_splits_for_load_are_caught() {
+    SKEW.catch_by_rule("never_splits_for_load", "keeps all the load", 16);
+    SKEW.catch_by_rule("splits_beside_the_load", "all load in one half", 16);
+}
+
+#[test]
 fn a_slow_redis_replica_is_dropped_before_it_fills_the_quota() {
     SLOW_REPLICA.stand();
     assert!(SLOW_REPLICA.run(Mutants::NONE, 0).workload["key counts"] > 0);
