@@ -89,6 +89,9 @@ fn the_balancer_follows_a_skewed_load_under_faults() {
         "loads recorded under faults",
         "splits beside a skewed load under faults",
         "loads forgotten",
+        "Redis transactions committed",
+        "blocked clients woken",
+        "Pub/Sub messages received",
     ] {
         assert!(tallies.get(name).is_some_and(|count| *count > 0), "no {name}: {tallies:?}");
     }
@@ -98,6 +101,12 @@ fn the_balancer_follows_a_skewed_load_under_faults() {
 fn bugs_of_the_measure_of_load_are_caught() {
     SKEW.catch_by_rule("records_no_load", "lacks the load", 4);
     SKEW.catch_by_rule("keeps_old_loads", "keeps a load", 4);
+}
+
+#[test]
+fn bugs_of_splits_for_load_are_caught() {
+    SKEW.catch_by_rule("never_splits_for_load", "keeps all the load", 16);
+    SKEW.catch_by_rule("splits_beside_the_load", "all load in one half", 16);
 }
 
 #[test]
