@@ -3,11 +3,12 @@
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_core::{NodeId, ignore_poison};
 use quorate_duties::LocalNode;
 use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::Revision;
+use quorate_kv::request::{Command, LeaseId, Revision};
 use quorate_kv::store::AuthTable;
 use quorate_registry::records::Instance;
 use quorate_registry::rights::Rights;
@@ -23,6 +24,8 @@ use crate::waiters::{Waiter, Waiters};
 
 /// How long a request waits for the view to catch up with the node's store.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(7);
+/// For one write. The removal of a host may free a thousand leases, and the leader's next duties wait for it.
+const REVOCATIONS_IN_FLIGHT_MAX: usize = 64;
 
 /// The registry on one node.
 #[derive(Debug)]
@@ -191,7 +194,11 @@ impl Agent {
                     }
                 }
                 Step::Reach(revision) => {
-                    if let Err(error) = self.reach(revision).await {
+                    let mut result = self.reach(revision).await;
+                    if result.is_ok() {
+                        result = revoke(node, writer.take_revocations()).await;
+                    }
+                    if let Err(error) = result {
                         return writer.abandon().ok_or(error.into());
                     }
                 }
@@ -238,4 +245,16 @@ impl Agent {
         };
         self.root.timeout(CATCH_UP_WITHIN, caught_up).await.ok_or(Error::TimedOut)
     }
+}
+
+/// Ends leases that have no keys any more. One that has ended by itself is no error.
+async fn revoke(node: &LocalNode, leases: Vec<LeaseId>) -> Result<(), Error> {
+    for some in leases.chunks(REVOCATIONS_IN_FLIGHT_MAX) {
+        let sending = Vec::from_iter(some.iter().map(|it| node.command(Command::LeaseRevoke(*it))));
+        let mut errors = join_all(sending).await.into_iter().filter_map(Result::err);
+        if let Some(error) = errors.find(|it| !matches!(it, Error::Store(_))) {
+            return Err(error);
+        }
+    }
+    Ok(())
 }

@@ -20,7 +20,7 @@ use crate::view::{Entry, Name, Stored, View};
 
 /// The most checks of one instance, of the shared node, of one session, or in one request. One transaction may write them all.
 pub const CHECKS_MAX: usize = 128;
-/// The most checks of a host itself. Range deletions remove them, so only the length of health answers bounds their number.
+/// The most checks of a host itself. Range deletions remove their records, but each TTL's lease needs its own revocation.
 pub const HOST_CHECKS_MAX: usize = 1024;
 /// Past this [size](View::bytes), a write that makes the registry larger is refused.
 pub const REGISTRY_BYTES_MAX: usize = 256 << 20;
@@ -368,6 +368,16 @@ impl Writer {
             self.renewing = Some(lease);
         }
         step
+    }
+
+    /// Removes the next steps if they revoke the leases that a commit has freed. The caller may send them together.
+    pub fn take_revocations(&mut self) -> Vec<LeaseId> {
+        let mut leases = Vec::new();
+        while let Some(Step::Command(Command::LeaseRevoke(lease))) = self.steps.front() {
+            leases.push(*lease);
+            self.steps.pop_front();
+        }
+        leases
     }
 
     /// Takes the result of a [`Step::Command`].
