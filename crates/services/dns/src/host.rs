@@ -10,6 +10,7 @@ use hickory_proto::rr::rdata::CNAME;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::cache::Cache;
@@ -21,6 +22,8 @@ use crate::records::{Answer, TTL_SECONDS_MAX};
 const RECURSION: (usize, u8) = (3, 0x80);
 /// The most targets of one SRV answer that are resolved. Each takes a socket.
 const TARGETS_MAX: usize = 16;
+/// The sockets for the targets of all SRV answers together. Like the limit on open files, this belongs to the process.
+static TARGET_SOCKETS: Semaphore = Semaphore::const_new(16 * TARGETS_MAX);
 
 /// One host's settings for DNS. The default changes no answer.
 #[derive(Debug, Default)]
@@ -124,6 +127,8 @@ impl HostDns {
                 targets.push(&location.target);
             }
         }
+        // A client that gets no addresses asks for them itself.
+        let Ok(_sockets) = TARGET_SOCKETS.try_acquire_many(targets.len() as u32) else { return };
         let asked = Vec::from_iter(targets.iter().map(|it| self.resolve(query, it, RecordType::A)));
         answer.additional.extend(join_all(asked).await.into_iter().flatten().flatten());
     }
