@@ -285,10 +285,13 @@ def test_checks_that_fail_together_are_reported_together(cluster):
     agent = HostAgent(cluster, "a").configure(checks=aliases).behind_proxies().start()
     agent.api.register("web", "web", Check=PASSING)
     cluster.until("all pass", lambda: list(statuses(member, "health/node/a").values()) == ["passing"] * 21)
-    agent.proxies[0].pieces.clear()
+    (proxy,) = agent.proxies
+    proxy.sent.clear()
+    proxy.drops_replies_after = b'"critical"'
     agent.api.put("agent/check/fail/service:web")
+    cluster.until("no report waits for a reply", lambda: proxy.sent.count(b'"critical"') >= len(aliases))
+    proxy.drops_replies_after = None
     cluster.until("all fail", lambda: set(statuses(member, "health/node/a").values()) == {"critical"})
-    assert max(it.count(b'"critical"') for it in agent.proxies[0].pieces) > 1
 
 
 def test_a_link_without_a_target_fails_the_reload(cluster):

@@ -14,6 +14,20 @@ from probed import Probed
 from registries import PASSING, await_registry, start_quorate
 
 AGENT_RULES = 'node_prefix "" { policy = "write" } service_prefix "" { policy = "read" }'
+# The TTL in each check that an agent registers at a member.
+LONG_TTL = b"8760h"
+TTL_CHECKS = [{"name": f"c{it}", "ttl": "1h", "status": "passing"} for it in range(20)]
+
+
+def await_sync(cluster, member):
+    """Waits for a whole sync of the host `a`, which ends with the removal of what its agent does not know."""
+    member._replace(host="a").register("stray", "stray")
+    cluster.until("the agent has synced", lambda: member.get("catalog/service/stray") == [])
+
+
+def gated_script(gate):
+    """A check that runs once, and passes as soon as a file exists."""
+    return {"args": ["/bin/sh", "-c", f"for i in $(seq 3000); do [ -e {gate} ] && break; sleep 0.1; done"], "interval": "1h", "timeout": "5m"}
 
 
 def await_absence(cluster, agent):
@@ -214,6 +228,22 @@ def test_a_status_reaches_the_catalog_with_the_token_that_has_set_it(cluster):
     cluster.until("the catalog has the status", lambda: healthy_hosts(root) == ["a"])
 
 
+def test_a_status_whose_token_has_ended_goes_with_that_of_the_registration(cluster):
+    start_quorate(cluster, 1, ("--bcrypt-cost", "4"))
+    root = enable_users(cluster)
+    lasting, ending = (new_token(root, it, 'service "web" { policy = "write" }') for it in ("lasting", "ending"))
+    agent = HostAgent(cluster, "a").configure(acl={"tokens": {"agent": new_token(root, "agent", AGENT_RULES)["SecretID"]}})
+    agent.behind_proxies().start().api._replace(token=lasting["SecretID"]).register("web", "web", Check={"TTL": "10m"})
+    api = agent.api._replace(token=ending["SecretID"])
+    assert list(api.get("agent/services")) == ["web"]
+    agent.cut_off()
+    api.put("agent/check/pass/service:web")
+    root.call("DELETE", f"acl/token/{ending['AccessorID']}").json()
+    assert healthy_hosts(root) == []
+    agent.cut_off(False)
+    cluster.until("the catalog has the status", lambda: healthy_hosts(root) == ["a"])
+
+
 def test_an_agent_lists_itself_and_leaves_while_the_members_are_away(cluster):
     start_quorate(cluster, 1, ("--bcrypt-cost", "4"))
     root, (node,) = enable_users(cluster), cluster.nodes
@@ -237,7 +267,7 @@ def test_a_stop_that_should_leave_succeeds_without_an_answer(cluster):
 
 def test_a_dead_host_returns_only_after_its_checks_have_reached_the_catalog(cluster):
     (member,), gate = start_quorate(cluster), cluster.directory / "gate"
-    script = {"args": ["/bin/sh", "-c", f"for i in $(seq 3000); do [ -e {gate} ] && break; sleep 0.1; done"], "interval": "1h", "timeout": "5m"}
+    script = gated_script(gate)
     gate.touch()
     agent = HostAgent(cluster, "a", "--ttl=10s").configure(enable_script_checks=True, services=[{"name": "web", "check": script}, {"name": "old"}])
     agent.start()
@@ -246,12 +276,71 @@ def test_a_dead_host_returns_only_after_its_checks_have_reached_the_catalog(clus
     cluster.until("the host is dead", lambda: healthy_hosts(member) == [])
     gate.unlink()
     agent.configure(enable_script_checks=True, services=[{"name": "web", "check": script}]).start()
-    agent.api.put("session/create")
+    cluster.until("the host is back", lambda: agent.api.call("PUT", "session/create").status == 200)
     check, alive = (next(it for it in member.get("health/node/a") if it["CheckID"] == name) for name in ("service:web", "serfHealth"))
     assert (check["Status"], alive["Status"]) == ("critical", "passing") and check["ModifyIndex"] < alive["ModifyIndex"]
     assert member.get("catalog/service/old") == []
     gate.touch()
     cluster.until("the script's first result counts", lambda: healthy_hosts(member) == ["a"])
+
+
+def test_a_host_that_has_left_returns_without_the_results_of_its_last_run(cluster):
+    (member,), gate = start_quorate(cluster), cluster.directory / "gate"
+    gate.touch()
+    agent = HostAgent(cluster, "a").configure(enable_script_checks=True, leave_on_terminate=True, service={"name": "web", "check": gated_script(gate)})
+    agent.start()
+    cluster.until("the instance is healthy", lambda: healthy_hosts(member) == ["a"])
+    assert agent.stop() == 0
+    gate.unlink()
+    agent.start()
+    cluster.until("the instance is back", lambda: member.get("catalog/service/web") != [])
+    assert statuses(member, "health/node/a") == {"service:web": "critical"}
+    gate.touch()
+    cluster.until("the script's first result counts", lambda: healthy_hosts(member) == ["a"])
+    member.put("catalog/deregister", {"Node": "a"})
+    cluster.until("a result of this run outlasts the catalog's records", lambda: healthy_hosts(member) == ["a"])
+
+
+def test_a_restarted_agent_registers_its_checks_together(cluster):
+    (member,), agent = start_quorate(cluster), HostAgent(cluster, "a")
+    (proxy,) = agent.configure(checks=TTL_CHECKS).behind_proxies().start().proxies
+    await_sync(cluster, member)
+    assert agent.stop() == 0
+    proxy.sent.clear()
+    proxy.drops_replies_after = LONG_TTL
+    agent.launch()
+    cluster.until("no registration waits for a reply", lambda: proxy.sent.count(LONG_TTL) >= len(TTL_CHECKS))
+
+
+def test_a_dead_host_registers_its_checks_once_when_it_returns(cluster):
+    (member,), agent = start_quorate(cluster), HostAgent(cluster, "a", "--ttl=10s")
+    (proxy,) = agent.configure(checks=TTL_CHECKS, service={"name": "web"}).behind_proxies().start().proxies
+    cluster.until("the instance is healthy", lambda: healthy_hosts(member) == ["a"])
+    assert agent.stop() == 0
+    cluster.until("the host is dead", lambda: healthy_hosts(member) == [])
+    proxy.sent.clear()
+    agent.flags.remove("--ttl=10s")
+    agent.start()
+    cluster.until("the host is back", lambda: healthy_hosts(member) == ["a"])
+    await_sync(cluster, member)
+    assert proxy.sent.count(LONG_TTL) == len(TTL_CHECKS)
+
+
+def test_a_refused_heartbeat_makes_the_agent_register_nothing_again(cluster):
+    start_quorate(cluster, 1, ("--bcrypt-cost", "4"))
+    root = enable_users(cluster)
+    own = new_token(root, "agent", AGENT_RULES)
+    agent = HostAgent(cluster, "a").configure(acl={"tokens": {"agent": own["SecretID"]}}).behind_proxies().start()
+    agent.api._replace(token=root.token).register("web", "web", Check=PASSING)
+    await_sync(cluster, root)
+    (proxy,), policy = agent.proxies, f"acl/policy/{own['Policies'][0]['ID']}"
+    assert LONG_TTL in proxy.sent
+    proxy.sent.clear()
+    root.put(policy, {"Name": "agent", "Rules": AGENT_RULES.replace("write", "read")})
+    await_absence(cluster, agent)
+    root.put(policy, {"Name": "agent", "Rules": AGENT_RULES})
+    await_sync(cluster, root)
+    assert LONG_TTL not in proxy.sent
 
 
 @pytest.mark.full

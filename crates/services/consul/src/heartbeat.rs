@@ -55,6 +55,11 @@ impl Service {
             reply["UsersVersion"] = users.version().into();
             reply["UsersEnabled"] = users.is_enabled().into();
             reply["TakesTypes"] = self.roster.takes_kinds().into();
+            // This is a state and no event, because the reply to the join may get lost.
+            reply["LacksChecks"] = self
+                .agent
+                .read(|view| view.checks_on(&node).all(|it| nodes::is_agent_check(&it.id)))
+                .into();
         }
         Ok(text(StatusCode::OK, JSON, json::encode(&reply)))
     }

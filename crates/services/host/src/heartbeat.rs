@@ -44,7 +44,7 @@ impl HostAgent {
         let (mut last, mut membership) = (Value::Null, self.membership.subscribe());
         loop {
             let began = Instant::now();
-            let pause = match self.beat().await {
+            let pause = match self.beat(&last["Lease"]).await {
                 Ok(reply) if reply["IsDead"] == true => {
                     self.needs_sync.notify_one();
                     self.interval()
@@ -52,7 +52,6 @@ impl HostAgent {
                 Ok(reply) => {
                     if reply["Lease"] != last["Lease"] {
                         tracing::info!("this host has joined the catalog");
-                        self.state().local.definitions.mark_unsent();
                     }
                     let has_changed =
                         reply["Lease"] != last["Lease"] || reply["Version"] != last["Version"];
@@ -182,7 +181,8 @@ impl HostAgent {
         Err(format!("nothing was changed, because this host has not joined ({why})"))
     }
 
-    async fn beat(self: &Arc<Self>) -> Result<Value, String> {
+    /// `lease` is that of the last reply that had one.
+    async fn beat(self: &Arc<Self>, lease: &Value) -> Result<Value, String> {
         let _beating = self.beating.lock().await;
         let (before, began) = (self.membership.borrow().clone(), Instant::now());
         if before == Membership::Left {
@@ -198,7 +198,12 @@ impl HostAgent {
             self.note_cluster(reply.as_ref().unwrap_or(&Value::Null));
         }
         let is_dead = reply.as_ref().is_ok_and(|it| it["IsDead"] == true);
-        if is_dead {
+        // Without its lease, the node may have had another agent. A returning host has sent its records since then.
+        let has_lost_lease = is_dead || reply.as_ref().is_ok_and(|it| it["Lease"] != *lease);
+        if has_lost_lease && !matches!(before, Membership::Returning(_)) {
+            self.state().local.definitions.mark_unsent();
+        }
+        if is_dead || reply.as_ref().is_ok_and(|it| it["LacksChecks"] == true) {
             self.state().local.forget_stored_results(self.clock.now_ms());
             self.tick();
         }
@@ -233,7 +238,11 @@ impl HostAgent {
         let (version, mut state) = (reply["UsersVersion"].as_u64(), self.state());
         state.rights.note_users(version, reply["UsersEnabled"] == false);
         let takes_types = reply["TakesTypes"] == true;
-        if !std::mem::replace(&mut state.local.sends_types, takes_types) && takes_types {
+        let is_refusal = reply.is_null();
+        if !is_refusal
+            && !std::mem::replace(&mut state.local.sends_types, takes_types)
+            && takes_types
+        {
             state.local.definitions.mark_unsent();
             state.is_synced = false;
         }

@@ -175,8 +175,8 @@ impl LocalState {
         definition.is_some_and(|it| self.reports.note(id, &it.check, status, output, now_ms))
     }
 
-    /// The host has been dead, and may have booted. The results that an earlier run of the agent has stored say nothing then.
-    /// A TTL ends by itself.
+    /// The host has been dead or out of the catalog, and may have booted. The results that an earlier run of the agent has stored
+    /// say nothing then. A TTL ends by itself.
     pub(crate) fn forget_stored_results(&mut self, now_ms: u64) {
         for (id, Definition { check, .. }) in &self.definitions.checks {
             let is_better = |it: &Report| it.is_stored && it.status < check.status();

@@ -12,8 +12,8 @@ use crate::local_check::{for_members, texts};
 use crate::removals::{CHECK, INSTANCE};
 use crate::reports::Report;
 
-/// The members commit the reports that arrive together with one write to their disks.
-const REPORTS_IN_FLIGHT_MAX: usize = 64;
+/// The members commit the calls that arrive together with one write to their disks.
+const CALLS_IN_FLIGHT_MAX: usize = 64;
 
 /// The catalog's records by their local ids. Each is null if the agent may not read them.
 pub(crate) struct Listed {
@@ -32,18 +32,22 @@ pub(crate) enum Depth {
 }
 
 pub(crate) enum Step {
-    /// Sends the definitions of an instance with its checks, or of one check.
-    Register {
-        instance: Option<String>,
-        checks: Vec<String>,
-        path: String,
-        body: Value,
-        source: Source,
-    },
+    /// Registrations that go out together.
+    Register(Vec<Registration>),
     /// Reports that go out together.
     Report(Vec<StatusReport>),
     /// `field` is `ServiceID` or `CheckID`.
     Remove { field: &'static str, id: String },
+}
+
+/// The definitions of an instance with its checks, or of one check.
+#[derive(Clone)]
+pub(crate) struct Registration {
+    pub(crate) instance: Option<String>,
+    pub(crate) checks: Vec<String>,
+    pub(crate) path: String,
+    pub(crate) body: Value,
+    pub(crate) source: Source,
 }
 
 #[derive(Clone)]
@@ -54,6 +58,8 @@ pub(crate) struct StatusReport {
     pub(crate) instance: String,
     /// The origin of the status.
     pub(crate) source: Source,
+    /// The origin of the check.
+    pub(crate) registered_by: Source,
     /// Whether the right to write the node is enough for the report.
     pub(crate) is_for_agent: bool,
 }
@@ -123,11 +129,12 @@ impl LocalState {
                         Some(token) => Source { token, is_file: false },
                         None => it.source.clone(),
                     },
+                    registered_by: it.source.clone(),
                     is_for_agent: status == Status::Critical || it.check.probe.is_some(),
                 })
             });
             let due = Vec::from_iter(due);
-            steps.extend(due.chunks(REPORTS_IN_FLIGHT_MAX).map(|it| Step::Report(it.into())));
+            steps.extend(due.chunks(CALLS_IN_FLIGHT_MAX).map(|it| Step::Report(it.into())));
         }
         steps
     }
@@ -150,7 +157,8 @@ impl LocalState {
             checks.map(|(id, it)| (id.clone(), self.check_body(id, it))).unzip();
         body.insert("Checks".into(), bodies.into());
         let (path, source) = (definition.path.clone(), definition.source.clone());
-        Some(Step::Register { instance: Some(id.into()), checks, path, body: body.into(), source })
+        let (instance, body) = (Some(id.into()), body.into());
+        Some(Step::Register(vec![Registration { instance, checks, path, body, source }]))
     }
 
     /// Registers the checks and the maintenance of an instance, or of the node, as far as the catalog needs them.
@@ -159,12 +167,21 @@ impl LocalState {
             let is_listed = it.is_sent && listed.checks[*id]["ServiceID"] == instance;
             it.check.instance == instance && !is_listed && (!has_sent_checks || it.is_maintenance())
         });
-        let step = |(id, it): (&String, &Definition)| {
+        let (mut steps, mut known) = (Vec::new(), Vec::new());
+        for (id, it) in needed {
             let (path, body, source) =
                 (it.path.clone(), self.check_body(id, it), it.source.clone());
-            Step::Register { instance: None, checks: vec![id.clone()], path, body, source }
-        };
-        needed.map(step).collect()
+            let call =
+                Registration { instance: None, checks: vec![id.clone()], path, body, source };
+            // New checks of one owner would conflict at the members, because each write counts the others.
+            if listed.checks[id]["ServiceID"] == instance {
+                known.push(call);
+            } else {
+                steps.push(Step::Register(vec![call]));
+            }
+        }
+        steps.extend(known.chunks(CALLS_IN_FLIGHT_MAX).map(|it| Step::Register(it.into())));
+        steps
     }
 
     fn check_body(&self, id: &str, definition: &Definition) -> Value {
@@ -204,7 +221,7 @@ mod tests {
 
     fn words(steps: Vec<Step>) -> Vec<String> {
         let word = |step| match step {
-            Step::Register { path, .. } => path,
+            Step::Register(all) => Vec::from_iter(all.into_iter().map(|it| it.path)).join(" "),
             Step::Report(all) => Vec::from_iter(all.iter().map(|it| it.status.word())).join(" "),
             Step::Remove { id, .. } => format!("remove {id}"),
         };
@@ -232,7 +249,8 @@ mod tests {
             &Listed { instances: json!({ "stray": {} }), checks: json!({}) },
             Depth::Statuses,
         );
-        let Step::Register { body, .. } = &steps[1] else { panic!("the instance comes second") };
+        let Step::Register(calls) = &steps[1] else { panic!("the instance comes second") };
+        let body = &calls[0].body;
         assert_eq!(
             [&body["Checks"][0]["Status"], &body["Checks"][0]["TTL"]],
             ["critical", "8760h"]

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::definitions::{Change, escaped};
 use crate::host::HostAgent;
 use crate::members::{MemberCall, Outcome, json_of};
-use crate::plan::{Depth, Listed, StatusReport, Step};
+use crate::plan::{Depth, Listed, Registration, StatusReport, Step};
 use crate::removals::INSTANCE;
 
 /// The longest time between two syncs.
@@ -61,7 +61,7 @@ impl HostAgent {
         state.is_behind = result.is_none();
         drop(state);
         if is_returning {
-            self.note_returning_sync(result.is_some());
+            self.note_returning_sync(result == Some(true));
         }
     }
 
@@ -179,13 +179,10 @@ impl HostAgent {
     /// Returns the id of each of the step's records, and the member's response.
     async fn execute(&self, step: Step) -> Result<Vec<(String, Response<Bytes>)>, String> {
         Ok(match step {
-            Step::Register { instance, checks, path, body, source } => {
-                let response = self
-                    .send_while_present(MemberCall::put(&path, &body, self.token_for(&source)))
-                    .await?;
-                let is_sent = response.status() == StatusCode::OK;
-                self.state().local.definitions.mark(instance.as_deref(), &checks, is_sent);
-                vec![(instance.unwrap_or_else(|| checks.concat()), response)]
+            Step::Register(calls) => {
+                let sending =
+                    Vec::from_iter(calls.into_iter().map(|it| self.send_registration(it)));
+                join_all(sending).await.into_iter().collect::<Result<_, _>>()?
             }
             Step::Report(reports) => {
                 let sending = Vec::from_iter(reports.into_iter().map(|it| self.report(it)));
@@ -202,19 +199,36 @@ impl HostAgent {
         })
     }
 
+    async fn send_registration(
+        &self,
+        call: Registration,
+    ) -> Result<(String, Response<Bytes>), String> {
+        let Registration { instance, checks, path, body, source } = call;
+        let response =
+            self.send_while_present(MemberCall::put(&path, &body, self.token_for(&source))).await?;
+        let is_sent = response.status() == StatusCode::OK;
+        self.state().local.definitions.mark(instance.as_deref(), &checks, is_sent);
+        Ok((instance.unwrap_or_else(|| checks.concat()), response))
+    }
+
     async fn report(&self, report: StatusReport) -> Result<(String, Response<Bytes>), String> {
-        let StatusReport { check, status, output, instance, source, is_for_agent } = report;
+        let StatusReport { check, status, output, instance, source, registered_by, is_for_agent } =
+            report;
         let (path, body) = (
             format!("agent/check/update/{}", escaped(&check)),
             json!({ "Status": status.word(), "Output": output }),
         );
         let send = |token| self.send_while_present(MemberCall::put(&path, &body, token));
-        // The agent's own token goes first where it is enough, because the other one may have ended.
+        // The agent's own token goes first where it is enough, because the others may have ended.
         let (given, own) = (self.token_for(&source), self.agent_token());
         let (first, second) = if is_for_agent { (own, given) } else { (given, own) };
         let mut response = send(first.clone()).await?;
         if response.status() == StatusCode::FORBIDDEN && second != first {
-            response = send(second).await?;
+            response = send(second.clone()).await?;
+        }
+        let third = self.token_for(&registered_by);
+        if response.status() == StatusCode::FORBIDDEN && third != first && third != second {
+            response = send(third).await?;
         }
         match (response.status(), status) {
             (StatusCode::OK, Status::Critical) => self.state().local.reports.mark_told(&check),
