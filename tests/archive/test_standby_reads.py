@@ -79,6 +79,10 @@ def test_all_apis_answer_stale_reads_and_refuse_writes(cluster):
     assert http(new, "/v1/kv/k", b"v", method="PUT")[0] == 503
     with closing(Connection(new.kafka_port)) as broker:
         assert broker.produce("orders", batch(b"late"))["ErrorCode"] == POLICY_VIOLATION
+        # librdkafka sends the epoch 0 if the metadata names none.
+        assert broker.fetch("orders", 0, CurrentLeaderEpoch=0)["ErrorCode"] == 0
+        wanted = [{"Name": "orders", "Partitions": [{"PartitionIndex": 0, "Timestamp": -1, "CurrentLeaderEpoch": 0}]}]
+        assert broker.ask("ListOffsets", 7, ReplicaId=-1, Topics=wanted)["Topics"][0]["Partitions"][0]["Offset"] == 2
     # These reads ask for the newest data.
     assert "standby" in run(cluster, "get", "key", *at(new), code=1).stderr
     assert http(new, "/v1/kv/setting?consistent")[0] >= 500

@@ -288,6 +288,11 @@ impl Context {
         &self.session.service.topics
     }
 
+    /// The leader epoch to check a read against. A standby announces none, and librdkafka then sends 0.
+    pub(crate) fn known_epoch(&self, sent: i32) -> i32 {
+        if self.node().is_standby() { -1 } else { sent }
+    }
+
     pub(crate) fn config(&self) -> &Config {
         &self.session.service.config
     }

@@ -160,7 +160,7 @@ async fn fetch_partitions(cx: &Context, request: FetchRequest) -> Result<FetchRe
             if cx.version >= LEADER_HINTS_VERSION {
                 data.current_leader = hints.hint(shard).unwrap_or_default();
             }
-            let leader = hints.leader(shard, partition.current_leader_epoch);
+            let leader = hints.leader(shard, cx.known_epoch(partition.current_leader_epoch));
             if *code == ErrorCode::NOT_LEADER_OR_FOLLOWER
                 && let Some(broker) = zone.and_then(|it| it.way_back(shard, leader))
             {
@@ -283,7 +283,7 @@ async fn find(
     let command = |partition: &FetchPartition| Command::Fetch {
         offset: partition.fetch_offset,
         bytes_max: bytes(partition.partition_max_bytes).min(response_bytes_max(cx)) as u32,
-        leader_epoch: partition.current_leader_epoch,
+        leader_epoch: cx.known_epoch(partition.current_leader_epoch),
         allows_follower,
     };
     let mut by_loop = SortedMap::<_, Vec<_>>::new();

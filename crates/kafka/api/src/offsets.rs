@@ -48,7 +48,7 @@ pub(crate) async fn list(cx: &Context, request: ListOffsetsRequest) -> ListOffse
                         return Err(ErrorCode::INVALID_REQUEST);
                     }
                     let target = target(cx.version, wanted.timestamp, is_committed)?;
-                    let leader_epoch = wanted.current_leader_epoch;
+                    let leader_epoch = cx.known_epoch(wanted.current_leader_epoch);
                     Ok(cx.read_partition(shard, Command::ListOffset { target, leader_epoch }))
                 },
             ));
@@ -123,7 +123,8 @@ pub(crate) async fn epoch_ends(
     let mut asked = Vec::new();
     for topic in &request.topics {
         for wanted in &topic.partitions {
-            let (epoch, leader_epoch) = (wanted.leader_epoch, wanted.current_leader_epoch);
+            let (epoch, leader_epoch) =
+                (wanted.leader_epoch, cx.known_epoch(wanted.current_leader_epoch));
             let permission = match cx.may(Operation::ClusterAction, Resource::Cluster) {
                 true => Ok(()),
                 false => cx.check(Operation::Describe, Resource::Topic(&topic.topic)),

@@ -119,7 +119,7 @@ impl Merger {
         self.step(self.lower, MergeStep::Commit { summary })
             .await
             .filter(|it| *it)
-            .ok_or(DIFFER)
+            .ok_or("a database or a setting has changed during the copy, or the lower shard has no leader or no space")
             .map(drop)
     }
 
