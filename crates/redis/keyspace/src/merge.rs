@@ -224,9 +224,7 @@ impl Slots {
             |shard: &ShardEntry| self.shards.get(shard.group()).filter(|it| it.raft().is_leader());
         let ended = directory.merges().find_map(|(plan, lower, _)| {
             let store = &led(lower)?.state.store;
-            let is_committed = store.last_merge() == plan.id
-                || self.config.mutants().has("completes_a_cancelled_merge");
-            store.has_ended(plan.id).then(|| match is_committed {
+            store.has_ended(plan.id).then(|| match store.last_merge() == plan.id {
                 true => directory.complete_merge(plan.id),
                 false => directory.drop_merge(plan.id),
             })

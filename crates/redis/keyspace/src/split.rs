@@ -160,7 +160,7 @@ impl Split {
             copy: None,
             parent: None,
             first_slot: upper.first,
-            data_loop: self.data_loop.filter(|_| !shard.mutants.has("stays_in_its_loop")),
+            data_loop: self.data_loop,
             handed_over: None,
         });
         Ok(())
@@ -367,8 +367,7 @@ impl Slots {
                 match cx.host.layout().map(|it| it.of_first_slot(directory, slot, child.data_loop))
                 {
                     Some(home) if home != self.config.event_loop => {
-                        !self.config.mutants().has("hands_no_shard_to_its_loop")
-                            && !child.is_copied_in(home, parent, cx.host)
+                        !child.is_copied_in(home, parent, cx.host)
                     }
                     _ => {
                         self.shards.await_half(child.group, parent, cx);

@@ -74,6 +74,7 @@ const CAUGHT_BY: &[(&str, u64)] = &[
     ("removes_a_member_that_a_shard_needs", 33),
     ("runs_scripts_during_a_transfer", 62),
     ("sends_what_the_partition_has", 3),
+    ("serves_after_a_loop_move", 2),
     ("serves_stale_reads", 108),
     ("serves_while_frozen", 2),
     ("skips_changes_beyond_the_bound", 1),

@@ -61,12 +61,12 @@ fn shards_merge_split_and_change_their_loops_under_faults() {
 
 #[test]
 fn bugs_of_merges_are_caught() {
-    RESHAPING.catch(&["serves_while_frozen", "completes_a_cancelled_merge"], SEEDS_MAX);
+    RESHAPING.catch(&["serves_while_frozen"], SEEDS_MAX);
 }
 
 #[test]
 fn bugs_of_moves_between_loops_are_caught() {
-    RESHAPING.catch(&["hands_no_shard_to_its_loop", "stays_in_its_loop"], SEEDS_MAX);
+    RESHAPING.catch(&["serves_after_a_loop_move"], SEEDS_MAX);
 }
 
 #[test]
