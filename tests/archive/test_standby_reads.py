@@ -91,6 +91,7 @@ def test_all_apis_answer_stale_reads_and_refuse_writes(cluster):
     assert "standby: this member is" in run(cluster, "backup", "status", *at(new)).stdout
     # Proxies and clients look for the primary in these replies.
     assert client.ask("ROLE")[0] == b"slave" and b"role:slave" in client.ask("INFO", "replication") and b"replica" in client.ask("HELLO")
+    assert len(client.ask("SENTINEL", "replicas", "mymaster")) == 1
     assert not re.findall(".*(?:WARN|ERROR).*", new.log.read_text())
 
 

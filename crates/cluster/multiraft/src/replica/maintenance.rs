@@ -201,7 +201,8 @@ impl Replica {
         }
     }
 
-    /// Makes the state durable up to an applied entry, and then drops the log up to there. Returns whether that is done.
+    /// Makes the state durable up to an applied entry, and drops the log up to there and all partial imports. Returns whether
+    /// that is done.
     pub(crate) fn drop_entries(&mut self, upto: Index, cx: &mut Context<'_>) -> bool {
         let upto = upto.min(self.applied_to_state());
         if self.maintenance.durable >= upto {
@@ -210,7 +211,7 @@ impl Replica {
         } else if self.maintenance.flushed < upto {
             self.flush();
         }
-        self.raft.log().base().index >= upto
+        self.raft.log().base().index >= upto && self.drop_partial_imports()
     }
 
     /// How many new bytes are due to be made durable. All members hold the same, and would always do so at the same time, which

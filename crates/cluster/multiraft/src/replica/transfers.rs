@@ -163,6 +163,16 @@ impl Replica {
         self.transfers.incoming.as_ref().is_some_and(|it| it.snapshot.index > self.applied())
     }
 
+    /// Deletes what earlier transfers have left. Returns false while a transfer needs it.
+    pub(crate) fn drop_partial_imports(&mut self) -> bool {
+        if self.raft.needs_snapshot() || self.is_receiving_snapshot() {
+            return false;
+        }
+        self.transfers.incoming = None;
+        self.transfers.resumption.discard(&mut self.state);
+        true
+    }
+
     /// How many bytes of the installed snapshots did not travel, because earlier transfers had brought them.
     pub fn reused_snapshot_bytes(&self) -> u64 {
         self.transfers.reused_bytes
@@ -354,6 +364,7 @@ impl Replica {
     /// Adds a piece to the map that is being filled. None if nothing can be made of it.
     fn take_in(&mut self, snapshot: Snapshot, chunk: &Chunk) -> Option<()> {
         if chunk.number == 0 {
+            self.transfers.inquiries_to_ignore = 0;
             let (snapshot, mut writer) = (snapshot.clone(), self.state.import_any_beyond()?);
             self.transfers.resumption.remnant().into_iter().for_each(|it| writer.reuse(it));
             self.transfers.incoming =

@@ -58,6 +58,10 @@ pub(super) fn respond(session: &Session, request: &[Bytes]) -> Value {
             let port = Value::bulk(member.port.to_string());
             Value::Array(vec![Value::bulk(host(session, member)), port])
         }),
+        Query::Replicas if service.keyspace.is_read_only() => {
+            let describe = |it: &Member| map(fields(session, it, &it.id.to_string(), "slave"));
+            Some(Value::Array(topology.members().iter().map(describe).collect()))
+        }
         // A client would send its reads to a replica, and some check that it says so in `ROLE`.
         Query::Replicas => Some(Value::Array(Vec::new())),
         Query::Sentinels => {

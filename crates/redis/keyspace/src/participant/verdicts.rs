@@ -23,7 +23,7 @@ use crate::requests::Client;
 use crate::{Answer, Slots};
 
 /// Each fork applies the writes again, on the event loop. A transaction with more bytes in one shard keeps its lock there.
-const WRITES_BYTES_MAX: usize = 4 << 20;
+const WRITES_BYTES_MAX: usize = 64 << 10;
 
 /// What a mirror knows of its prepared transactions. It is empty in any other replica.
 #[derive(Default)]

@@ -155,6 +155,9 @@ impl Follower<'_> {
         drop(report);
         if is_first {
             info!(point = head.number, "the standby has a whole restore point");
+        }
+        // A promotion that was given meanwhile may need the earlier copy.
+        if (is_first || self.folder.earlier().has_record()) && self.folder.promotion()?.is_none() {
             self.folder.delete_replaced()?;
         }
         Ok(clear(&self.folder.downloads())?)
