@@ -13,7 +13,9 @@ use quorate_lab_commands::{grouped, limits};
 use quorate_node::LEASES_ENDED_PER_TICK;
 use quorate_node::members::{AWAITING_MAX, DATA_NODES_MAX, MEMBER_BYTES_MAX};
 use quorate_raft as raft;
-use quorate_redis::stream::{APPENDED_EVENTS_MAX, EVENT_DATA_BYTES_MAX, EVENT_NAME_BYTES_MAX};
+use quorate_redis::stream::{
+    APPENDED_EVENTS_MAX, EVENT_DATA_BYTES_MAX, EVENT_METADATA_BYTES_MAX, EVENT_NAME_BYTES_MAX,
+};
 use quorate_runtime::open_files;
 use quorate_server::{Settings, TICK_EVERY};
 
@@ -116,8 +118,11 @@ fn node() -> Vec<Row> {
 fn event_logs() -> Vec<Row> {
     rows! {
         "the data of an event", bytes(EVENT_DATA_BYTES_MAX), "", "the error names the limit, and aborts a transaction or script";
+        "the metadata of an event", bytes(EVENT_METADATA_BYTES_MAX), "", "as above";
         "the name of a stream; the id and the type of an event", format!("1 byte to {}", bytes(EVENT_NAME_BYTES_MAX)), "", "as above";
         "events of one append", number(APPENDED_EVENTS_MAX), "", "as above";
+        "erased streams of a log that is exported by `DUMP` or to an RDB file",
+            "about a million, or a quarter of that with a small `--memory`", "", "the export is refused; backups have no such limit";
         "the reply to `EVENT.READ`", bytes(quorate_redis::large::LARGE_TOTAL_BYTES_MAX), "", "as above; read with `COUNT`";
     }
 }

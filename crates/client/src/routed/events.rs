@@ -174,7 +174,7 @@ impl EventLog {
         self.client.ask(&self.key, Request::Shared(command), Repeat::Idempotent, place).await
     }
 
-    /// Some events of a stream from a version on, with their metadata. It waits for one for up to `wait` or 5 s, whichever is less.
+    /// Some events of a stream from a version on, with their metadata. It waits for one for up to `wait`, and at most 5 s.
     pub async fn follow(
         &self,
         stream: &[u8],

@@ -1,4 +1,4 @@
-//! Strings, transactions, locks, [`tasks`] and [`events`] in the Redis keyspace. A command is sent to the leader of its key's slot.
+//! Strings, transactions, locks, [`tasks`] and [`events`] in the Redis keyspace. A command goes to the leader of its key's slot.
 //!
 //! `slots.rs` has the map, `router.rs` the retry rule, `request.rs` what one attempt sends, and `connection.rs` the wire.
 

@@ -48,7 +48,7 @@ pub(crate) async fn purge(
     let mut points = Vec::new();
     for replica in node.replicas().await? {
         let Position { applied, last, is_leader, .. } = position(&replica).await?;
-        // Eventual keys have no log of entries, and no leader.
+        // A keyspace without Raft has no log of entries, and no leader.
         if last > Index(0) {
             let index = if is_leader { last.0 } else { applied.0 };
             points.push(wire::LogPoint { group: replica.info.group.0, index, is_leader });

@@ -14,7 +14,8 @@ use crate::routed::command::Cmd;
 pub(super) type Function =
     Arc<dyn Fn(Job) -> BoxFuture<'static, Result<Bytes, Failure>> + Send + Sync>;
 
-/// A step of a saga. Producers give their steps to [`Task::with_steps`], and workers to [`Queue::saga_worker`](super::Queue::saga_worker).
+/// A step of a saga. Producers give their steps to [`Task::with_steps`], and workers to
+/// [`Queue::saga_worker`](super::Queue::saga_worker).
 #[derive(Clone)]
 pub struct Step {
     pub(super) name: Bytes,

@@ -26,8 +26,9 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Runs the tasks of a queue. Begin with [`Queue::worker`] or [`Queue::saga_worker`].
 ///
-/// It confirms each claim, and renews each lease after a third of its time. It drops the future of a job whose task was cancelled,
-/// or whose lease could not be renewed in time. It waits through any outage, and ends only at a refusal such as `NOPERM`.
+/// It confirms each claim, and renews each lease after a third of its time. It drops the future of a job whose task was
+/// cancelled, or whose lease could not be renewed in time. It waits through any outage, and ends only at a refusal
+/// such as `NOPERM`.
 #[derive(Clone)]
 pub struct Worker {
     queue: Queue,

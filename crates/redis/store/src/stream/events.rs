@@ -1,7 +1,7 @@
 //! The events of an event log, and their limits.
 //!
 //! A *log* is a Redis stream whose entries are events. Each event belongs to a named *stream* of the log, such as one order, and
-//! has a version in it. Versions begin at 1, and leave out only those that were erased. The id of its entry is the event's *position*.
+//! has a version in it. Versions begin at 1, and leave out only erased ones. The id of its entry is the event's *position*.
 
 use bytes::Bytes;
 use quorate_core::SortedSet;

@@ -201,7 +201,7 @@ pub enum Action {
         /// Whether the newest comes first.
         is_reversed: bool,
     },
-    /// The [question](crate::blocking::question) of that read. Answers `Done` if the stream has such an event, and else `Missing`.
+    /// The [question](crate::blocking::question) of that read. Answers `Done` if the stream has such an event, or `Missing`.
     AwaitEvent {
         /// The name of the stream.
         stream: Bytes,

@@ -124,7 +124,7 @@ pub enum Task {
         /// The task.
         id: Bytes,
     },
-    /// Gives a dead or stuck task all its tries again, or has an undo that has failed for long tried now. Answers the new [`State`].
+    /// Gives a dead or stuck task all its tries again, or has a long failing undo tried now. Answers the new [`State`].
     Retry {
         /// The key of the queue.
         key: Bytes,

@@ -45,7 +45,7 @@ pub struct Info {
     pub tries: u32,
     /// See [`Claimed::due`].
     pub due: UnixMillis,
-    /// When a waiting task can be claimed, a wait or a lease ends, or a finished task is forgotten. None if it waits for an operator.
+    /// When a waiting task can be claimed, a wait or a lease ends, or a finished task is forgotten. None if it needs an operator.
     pub until: Option<UnixMillis>,
     /// How many periods have ended.
     pub runs: u64,

@@ -162,7 +162,7 @@ const MANAGED: u8 = 2;
 /// Stands there too, behind the field of level 19, in a record that needs feature level 21.
 const HAS_FLOW: u8 = 3;
 
-/// As `fields!`, for a record that has one more field if it `is_managed`, and may have a `flow`. The last field begins with a flag.
+/// As `fields!`, for a record that has one more field if it `is_managed`, and may have a `flow`. The last field has a flag first.
 macro_rules! managed_fields {
     ($type:ident { $($field:ident),*; $managed:ident; $last:ident }) => {
         impl Field for $type {

@@ -1,4 +1,4 @@
-//! A sweep stores what time has done to a queue: it ends leases and waits, removes forgotten tasks, and follows a rewind of the shard.
+//! A sweep stores what time has done to a queue: it ends leases and waits, removes forgotten tasks, and follows a shard's rewind.
 //!
 //! Unlike the removal of expired keys, a sweep is a command of the log. So all replicas have the same records and counts, and a
 //! transaction's lock holds a sweep back as it does any write.
