@@ -116,6 +116,13 @@ def test_a_log_keeps_its_erased_versions_and_its_order_on_the_way_through_valkey
     assert client.ask("XACK", "copy", "über", first) == 1 and len(client.ask("XINFO", "GROUPS", "copy")) == 1
     assert client.ask("XREADGROUP", "GROUP", "über", "two", "STREAMS", "copy", ">")[0][1][0][0] == last
     assert client.ask("EVENT.APPEND", "copy", "ann", "NONE", "e1", "opened", "")[0] == 3
+    # An erasure explains the gap before version 3. It does not explain a trimmed event.
+    valkey.ask("RESTORE", "gap", 0, client.ask("DUMP", "copy"))
+    client.ask("RESTORE", "whole", 0, valkey.ask("DUMP", "gap"))
+    assert client.ask("EVENT.READ", "whole", "ann", 1)[0][0] == 3
+    assert valkey.ask("XTRIM", "gap", "MAXLEN", 2) == 1
+    client.ask("RESTORE", "trimmed", 0, valkey.ask("DUMP", "gap"))
+    assert "not an event log" in client.ask("EVENT.READ", "trimmed", "bob", 1).text
 
 
 def files_with(cluster, text):

@@ -95,10 +95,17 @@ impl Head {
         if self.role == Role::Log { LOG_MARK } else { self.max_deleted_id }
     }
 
+    /// Whether it is a copy whose versions have gaps. Only a note can tell that they were erased, and not trimmed away in Redis.
+    pub(super) fn awaits_note(&self) -> bool {
+        self.role == Role::Indexed && self.max_deleted_id == LOG_MARK
+    }
+
     /// Takes the highest deleted id of a copy, after its other counters and all its `length` entries.
     pub(super) fn import_deleted_id(&mut self, id: Id, length: u64, rules: StoreLevel) {
         let may_be_erased = rules >= StoreLevel::Managed;
-        if id == LOG_MARK && (self.role == Role::Indexed || (may_be_erased && self.epoch == 0)) {
+        let has_gaps = rules >= StoreLevel::Unbounded && self.max_deleted_id != Id::ZERO;
+        let is_whole = self.role == Role::Indexed && !has_gaps;
+        if id == LOG_MARK && (is_whole || (may_be_erased && self.epoch == 0)) {
             self.role = Role::Log;
             if may_be_erased && self.entries_added > length {
                 // The copy does not say where events were erased. A group's lag is then unknown, and never wrong.
@@ -335,6 +342,9 @@ impl Store {
         {
             self.index_event(copy, recorded, tip.events + 1);
             copy.head.role = Role::Indexed;
+            if *version > tip.version + 1 {
+                copy.head.max_deleted_id = id;
+            }
         }
         Ok(())
     }

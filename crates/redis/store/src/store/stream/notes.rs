@@ -3,6 +3,7 @@
 //!
 //! | note | meaning |
 //! |---|---|
+//! | `begins:ID:` | the first entry of a log that has lost events to an erasure; this note comes first |
 //! | `erased:HASH:VERSION` | the highest erased version of the stream whose name has this hash, in hex |
 //! | `ordered:HELD/ID:GROUP` | an ordered group, with the number of its held events, and its last id |
 //! | `ready:ID:GROUP`, `turn:ID:GROUP` | an event that has its turn in such a group, and is ready or pending |
@@ -28,13 +29,13 @@ impl Store {
     /// Whether a group with this name stands for the notes of a stream.
     pub(super) fn are_notes(&self, stream: &State, name: &[u8]) -> bool {
         name == NOTES.as_bytes()
-            && stream.head.role == Role::Log
+            && (stream.head.role == Role::Log || stream.head.awaits_note())
             && self.rules() >= StoreLevel::Unbounded
     }
 
     pub(super) fn notes_of(&self, log: &State, budget: &mut Budget) -> Outcome<Vec<Bytes>> {
         let mut notes = Vec::new();
-        if !self.are_notes(log, NOTES.as_bytes()) {
+        if log.head.role != Role::Log || self.rules() < StoreLevel::Unbounded {
             return Ok(notes);
         }
         let mut add = |head: String, group: &[u8]| {
@@ -42,6 +43,9 @@ impl Store {
                 .spend(head.len() + group.len())
                 .map(|()| notes.push([head.as_bytes(), group].concat().into()))
         };
+        if log.head.max_deleted_id != Id::ZERO && log.elements.length > 0 {
+            add(format!("begins:{}:", log.head.first_id), b"")?;
+        }
         for record in self.records(log.erased()) {
             let (key, version) = record?;
             let hash = u128::from_be_bytes(key.last_chunk().copied().unwrap_or_default());
@@ -68,7 +72,11 @@ impl Store {
         };
         let (text, name) = (str::from_utf8(value).unwrap_or_default(), note.slice_ref(rest));
         let number = |text: &str| text.parse().ok().filter(|number| *number <= VERSION_MAX);
-        if kind == b"erased"
+        if log.head.awaits_note() {
+            if kind == b"begins" && Id::parse(value, 0) == Some(log.head.first_id) {
+                (log.head.role, log.head.max_deleted_id) = (Role::Log, log.head.last_id);
+            }
+        } else if kind == b"erased"
             && let Ok(hash) = u128::from_str_radix(text, 16)
             && let Some(version) = str::from_utf8(rest).ok().and_then(number)
         {
