@@ -49,7 +49,8 @@ impl BackupPart for EtcdBackup {
     }
 }
 
-/// Replays a shard's log. It then applies the commits of `root` that the shard has only staged.
+/// Replays a shard's log. It then applies the commits of `root` that the shard has only staged, and drops what was staged
+/// below `floor`.
 ///
 /// # Errors
 /// As [`GroupHistory::replay`], or if the shard is not of the same moment as root.
@@ -59,6 +60,7 @@ pub fn replay_range(
     history: GroupHistory<'_>,
     shard: &ShardEntry,
     root: &Store,
+    floor: i64,
 ) -> Result<Store, EngineError> {
     let state = RangeState::open(engine, config).into_usable()?;
     let collect = |it: &mut RangeState| it.store.collect_garbage(COLLECTED_AT_ONCE);
@@ -71,7 +73,7 @@ pub fn replay_range(
     };
     let commits = ledger.due(group, store.revision()).collect();
     let (upto, compacted) = (root.revision().0, root.compact_revision().0);
-    store.advance(&Advance { commits, upto, floor: upto, compacted, ..Advance::default() })?;
+    store.advance(&Advance { commits, upto, floor, compacted, ..Advance::default() })?;
     store.commit();
     Ok(store)
 }

@@ -77,7 +77,20 @@ impl<'a> ClusterAtPoint<'a> {
         shard: &ShardEntry,
     ) -> Result<Store, EngineError> {
         let history = self.source.history((shard.group().0, 0))?;
-        replay_range(engine, &self.config, history, shard, &self.root)
+        replay_range(engine, &self.config, history, shard, &self.root, self.root.revision().0)
+    }
+
+    /// As [`ClusterAtPoint::replay_range`], but it keeps the staged writes, as a mirror does. A later point may commit them.
+    ///
+    /// # Errors
+    /// As [`ClusterAtPoint::replay`].
+    pub fn follow_range(
+        &self,
+        engine: AnyEngine,
+        shard: &ShardEntry,
+    ) -> Result<Store, EngineError> {
+        let history = self.source.history((shard.group().0, 0))?;
+        replay_range(engine, &self.config, history, shard, &self.root, 0)
     }
 
     /// The directory and the shards of a new cluster with these members. A feed goes on if the point has its source and its topic

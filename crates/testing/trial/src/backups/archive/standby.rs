@@ -97,7 +97,7 @@ impl States {
         let cluster = ClusterAtPoint::replay(source, self.engine(ROOT))?;
         let mut texts = Vec::from_iter(describes.then(|| (ROOT.0, contents(&cluster.root))));
         for range in cluster.directory.ranges() {
-            let store = cluster.replay_range(self.engine(range.group()), range)?;
+            let store = cluster.follow_range(self.engine(range.group()), range)?;
             texts.extend(describes.then(|| (range.group().0, contents(&store))));
             self.engines.insert((range.group().0, 0), store.into_engine());
         }
