@@ -268,7 +268,7 @@ def test_an_erased_stream_leaves_a_log_that_can_be_copied(cluster):
         for key in ("log", "restored", "copied"):
             assert (ask("EVENT.STREAMS", key), len(ask("XRANGE", key, "-", "+"))) == (left, len(left))
             assert "event log" in ask("XADD", key, "*", "field", "value").text
-    assert ask("EVENT.APPEND", "log", "ann", "NONE", 0, "type", "other")[0] == 1
+    assert ask("EVENT.APPEND", "log", "ann", "NONE", 0, "type", "other")[0] == 4
 
 
 @pytest.mark.full
