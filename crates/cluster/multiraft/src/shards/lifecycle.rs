@@ -9,6 +9,8 @@
 //! incarnation, so its new replica does not count until the others have admitted it again.
 //!
 //! *Removal* leaves a tombstone. A later replica of that shard does not vote before the others know that it remembers nothing.
+//! It numbers its runs from above those of the node's earlier replicas. Otherwise a follower could remember a higher run, and the
+//! replica would lose its vote again whenever it first heard from that follower, perhaps in an election.
 //!
 //! *Old directories.* After a restart, the node's replica of root may be behind, and show a directory from before a replica came
 //! here. So the node keeps the version of the newest directory that it has followed, and creates or removes by no older one.
@@ -258,6 +260,9 @@ impl Shards {
         } else {
             let (me, root) = (self.config.raft.me, cx.host.root());
             set_incarnation(opened.state.marker(), me, root.incarnation, root.run, &mut durable);
+            if durable.memory_lost && !self.config.mutants().has("returns_with_an_earlier_run") {
+                durable.boot = durable.boot.max(first_boot(cx.host.directory().version));
+            }
         }
         cx.host.releases.begin(group);
         let mut replica = self.model.recover(group, self.config.clone(), durable, opened, cx);
@@ -321,6 +326,12 @@ impl Shards {
             self.give_up_accepted(group, cx);
         }
     }
+}
+
+/// The lowest run of a replica that begins without memory under a directory. A node leaves and rejoins a shard in two versions at
+/// least, and each version has room for eight of Raft's leaps. Any number would be safe: the replica draws a new incarnation.
+fn first_boot(directory_version: u64) -> u64 {
+    directory_version.min(1 << 27) << 34
 }
 
 /// A state that cannot be read counts too: its replica reports the damage.

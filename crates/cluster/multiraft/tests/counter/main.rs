@@ -79,6 +79,7 @@ fn sum(runs: impl Iterator<Item = Result<Tally, String>>) -> Tally {
         unknown: all.unknown + one.unknown,
         moves: all.moves + one.moves,
         crashes: all.crashes + one.crashes,
+        rebirths: all.rebirths + one.rebirths,
     });
     println!("{all:?}");
     all
@@ -91,6 +92,15 @@ fn counters_survive_moves_and_crashes_and_a_dropped_keyspace_is_deleted() {
         (0..seeds).map(|seed| run(Plan::draw(seed, &bounds()), Mutants::NONE, Scenario::Moves))
     );
     assert!(all.answered > 5_000 && all.moves > 100 && all.crashes > 50);
+}
+
+#[test]
+fn a_replica_that_comes_back_keeps_its_first_incarnation() {
+    let rebirths = |mutants| {
+        sum((0..10).map(|seed| run(Plan::calm(seed, &bounds()), mutants, Scenario::Moves))).rebirths
+    };
+    assert_eq!(rebirths(Mutants::NONE), 0);
+    assert!(rebirths(Mutants::only("returns_with_an_earlier_run")) > 0);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::member::MemberInfo;
 use quorate_multiraft::{Failure, LEVEL, Model, RootState};
@@ -58,6 +58,8 @@ pub(crate) struct Tally {
     pub(crate) unknown: u32,
     pub(crate) moves: u32,
     pub(crate) crashes: u32,
+    /// How often a running replica has begun another incarnation, and so lost its vote.
+    pub(crate) rebirths: u32,
 }
 
 #[derive(Default)]
@@ -66,6 +68,7 @@ pub(crate) struct Counters {
     directory: Directory,
     bits: [Bits; COUNTERS],
     open: BTreeMap<RequestId, Open>,
+    incarnations: BTreeMap<NodeId, BTreeMap<GroupId, u64>>,
     scenario: Scenario,
     next_kill: Time,
     pub(crate) outage: Outage,
@@ -131,6 +134,15 @@ impl Counters {
         if let Some(id) = clients.ask(node, Request::Add { counter, amount }) {
             bits.sent |= amount;
             self.open.insert(id, Open { counter, amount, seen_before: bits.seen });
+        }
+    }
+
+    fn count_rebirths(&mut self, node: NodeId, cluster: &Cluster<'_, Node>) {
+        let replicas = cluster.state(node).into_iter().flat_map(|it| it.counters.iter());
+        let now = replicas.map(|(group, it)| (group, it.raft.incarnation())).collect();
+        for (group, before) in self.incarnations.insert(node, now).unwrap_or_default() {
+            let is_reborn = self.incarnations[&node].get(&group).is_some_and(|it| *it != before);
+            self.tally.rebirths += u32::from(is_reborn);
         }
     }
 
@@ -264,7 +276,8 @@ impl Workload<Node> for Counters {
         self.tally.crashes += 1;
     }
 
-    fn invariant(&mut self, _: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+    fn invariant(&mut self, node: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+        self.count_rebirths(node, cluster);
         if self.scenario == Scenario::LoneMoves && self.tally.crashes == 0 {
             self.check_voters(cluster)?;
         }
