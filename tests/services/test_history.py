@@ -4,7 +4,6 @@ import json
 import random
 import re
 import urllib.request
-from base64 import b64decode
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -16,6 +15,7 @@ from restoring import at, b64, etcd, restore, run
 VALUE_BYTES = 20 << 10
 BUSY = PREFIX + "kv/busy"
 EVERYTHING = {"key": "AA==", "range_end": "AA=="}
+AFTER_THE_REGISTRY = {"key": b64("0"), "range_end": "AA=="}
 
 
 def rewrite(agent, times):
@@ -43,11 +43,12 @@ def watch(node, revision, **keys):
 
 def check_history(cluster, node, old):
     assert is_compacted(node, old)
-    assert int(next(watch(node, old, key=b64(BUSY)))["compact_revision"]) > old
-    found = etcd(cluster, node, "kv/range", revision=old, **EVERYTHING)["kvs"]
-    values = {b64decode(kv["key"]).decode(): kv.get("value") for kv in found}
-    assert values["mine"] == b64("old") and PREFIX + "kv/quiet" in values and BUSY not in values
-    changes = (event["kv"] for response in watch(node, old, **EVERYTHING) for event in response["events"])
+    for keys in {"key": b64(BUSY)}, EVERYTHING:
+        assert int(next(watch(node, old, **keys))["compact_revision"]) > old
+    assert "has been compacted" in http(node, "/v3/kv/range", json.dumps({"revision": old, **EVERYTHING}).encode())[1]
+    (found,) = etcd(cluster, node, "kv/range", revision=old, **AFTER_THE_REGISTRY)["kvs"]
+    assert (found["key"], found["value"]) == (b64("mine"), b64("old"))
+    changes = (event["kv"] for response in watch(node, old, **AFTER_THE_REGISTRY) for event in response["events"])
     own = (kv["value"] for kv in changes if kv["key"] == b64("mine"))
     assert [next(own), next(own)] == [b64("old"), b64("new")]
     assert [Agent(node.port).call("GET", f"kv/{key}?raw").body for key in ("busy", "quiet")] == [b"last", b"first"]

@@ -2,17 +2,14 @@
 //!
 //! A [`PrefixCompaction`] at revision *p* keeps the version that each reserved key had at *p*, and all later versions.
 //!
-//! | a read or watch below *p*, of a range that | gets |
-//! |---|---|
-//! | has no reserved key | its whole history |
-//! | lies within the prefix | `Compacted` |
-//! | is wider | the whole history of users' keys, and the kept versions of reserved keys |
+//! A read or watch below *p* gets `Compacted` if its range may have a reserved key, and otherwise its whole history. Backups read
+//! the whole history of users' keys, and the kept versions of reserved keys.
 
 pub mod catalog;
 
 use bytes::Bytes;
 
-use crate::request::{KeyRange, Level, RangeEnd, Revision};
+use crate::request::{KeyRange, Level, PutRequest, RangeEnd, Revision};
 
 /// The beginning of every reserved key.
 pub const PREFIX: &str = "/quorate/registry/";
@@ -23,6 +20,13 @@ const NAME: (&str, &str) = ("/quorate/registry", "/quorate/registrz");
 
 /// The feature level from which on the prefix may be compacted.
 pub const LEVEL: Level = Level(16);
+
+/// The level from which on a transaction in the log is refused for a compacted read that is wider than the prefix. Earlier
+/// versions execute it, and all replicas must agree.
+pub(crate) const WIDE_READS_LEVEL: Level = Level(21);
+
+/// The longest value that [`tells_health`].
+const HEALTH_BYTES_MAX: usize = 64 << 10;
 
 /// The most conditions, and the most operations, of a transaction that only compares and writes reserved keys. Each of the 128
 /// operations of a Consul transaction reads and writes several keys.
@@ -38,7 +42,7 @@ impl PrefixCompaction {
 
     /// The compacted revision for reads and watches of a range, in a store that is compacted at `compacted`.
     pub fn of_range(self, range: &KeyRange, compacted: Revision) -> Revision {
-        if self.is_beyond(compacted) && is_named_by(range) { self.0 } else { compacted }
+        if self.is_beyond(compacted) && meets(range) { self.0 } else { compacted }
     }
 
     /// The compacted revision of one key, in a store that is compacted at `compacted`.
@@ -59,6 +63,14 @@ impl PrefixCompaction {
 /// Whether a key is reserved.
 pub fn holds(key: &[u8]) -> bool {
     key.starts_with(PREFIX.as_bytes())
+}
+
+/// Whether a put may be the result of a health check, or a note between its probers. No quota must stop those.
+pub fn tells_health(put: &PutRequest) -> bool {
+    let is_of_checks =
+        |path: &[u8]| path.starts_with(b"catalog/check/") || path.starts_with(b"internal/probes/");
+    put.value.len() <= HEALTH_BYTES_MAX
+        && put.key.strip_prefix(PREFIX.as_bytes()).is_some_and(is_of_checks)
 }
 
 /// The feature level that a key proves: only clusters of level 19 have further nodes and prepared queries.
@@ -99,7 +111,8 @@ pub fn is_covered_by(range: &KeyRange) -> bool {
     range.start < PREFIX && range.start != NAME.0 && range.within(&keys()) == Some(keys())
 }
 
-fn is_named_by(range: &KeyRange) -> bool {
+/// Whether a range lies within the prefix.
+pub(crate) fn is_named_by(range: &KeyRange) -> bool {
     let ends_within = match &range.end {
         RangeEnd::Single => true,
         RangeEnd::Before(end) => *end <= NAME.1,

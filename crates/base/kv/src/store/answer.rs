@@ -26,6 +26,8 @@ pub(super) struct State<'a> {
     pub(super) now: Revision,
     pub(super) compacted: Revision,
     pub(super) prefix_compaction: PrefixCompaction,
+    /// Whether that compaction refuses only the reads that lie within the prefix.
+    pub(super) spares_wide_reads: bool,
     /// The number of keys that hold a value, if that is known.
     pub(super) live_keys: Option<usize>,
 }
@@ -146,7 +148,7 @@ impl FrozenState {
     pub(super) fn state(&self) -> State<'_> {
         let map = Map::new(&self.view).hidden_by(&self.range_tombstones);
         let FrozenState { now, compacted, prefix_compaction, live_keys, .. } = *self;
-        State { map, now, compacted, prefix_compaction, live_keys }
+        State { map, now, compacted, prefix_compaction, spares_wide_reads: false, live_keys }
     }
 }
 
@@ -193,6 +195,7 @@ impl Store {
             now: self.meta.revision,
             compacted: self.meta.compacted,
             prefix_compaction: self.prefix_compaction(),
+            spares_wide_reads: false,
             live_keys: self.known_live_keys(),
         }
     }

@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::request::{
     Operation, PutRequest, RangeRequest, Response, Revision, TxnRequest, TxnResponse,
 };
+use crate::reserved;
 
 /// What a nested transaction answers as its revision: etcd fills in that of the outermost one alone.
 const NESTED_REVISION: Revision = Revision(0);
@@ -42,7 +43,9 @@ impl Store {
             self.check_kept(put)?;
             self.check_lease(put)
         };
-        let plan = self.state().plan(request, &mut { Allowance::UNBOUNDED }, &check_put)?;
+        let spares_wide_reads = self.level() < reserved::WIDE_READS_LEVEL;
+        let state = State { spares_wide_reads, ..self.state() };
+        let plan = state.plan(request, &mut { Allowance::UNBOUNDED }, &check_put)?;
         let mut response = self.carry_out_plan(&plan, step)?;
         response.revision = step.now();
         Ok(response)
@@ -111,7 +114,10 @@ impl State<'_> {
 
     /// Refuses a read at a revision that was not readable before the transaction, the transaction's own included.
     fn check_revision(self, request: &RangeRequest) -> Result<(), Error> {
-        let compacted = self.prefix_compaction.of_range(&request.range, self.compacted);
+        let compacted = match self.spares_wide_reads && !reserved::is_named_by(&request.range) {
+            true => self.compacted,
+            false => self.prefix_compaction.of_range(&request.range, self.compacted),
+        };
         match request.revision {
             None | Some(Revision(0)) => Ok(()),
             Some(revision) if revision > self.now => Err(Error::FutureRevision),

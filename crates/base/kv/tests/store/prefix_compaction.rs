@@ -79,8 +79,6 @@ fn compare_histories(store: &mut Store, whole: &mut Store) {
     for at in oldest..=whole.revision().0 {
         let mut expected = whole.range(get_at(from("\0"), at)).unwrap().kvs;
         expected.retain(|kv| !is_affected(kv) || kept.contains(kv));
-        let wide = store.range(get_at(from("\0"), at)).unwrap();
-        assert_eq!((&wide.kvs, wide.count), (&expected, expected.len()), "at {at}");
         let page = |range| {
             let request = PageRequest {
                 range,
@@ -94,11 +92,14 @@ fn compare_histories(store: &mut Store, whole: &mut Store) {
         assert_eq!(page(KeyRange::all()), expected);
         assert_eq!(KEYS.map(key).map(page).concat(), expected);
 
-        let named = get_at(reserved::keys(), at);
-        let expected =
-            if at < compacted.0 { Err(Error::Compacted) } else { whole.range(named.clone()) };
-        assert_eq!(store.range(named.clone()), expected);
-        assert_eq!(store.txn(always(vec![Operation::Range(named)])).err(), expected.err());
+        for range in [reserved::keys(), from("\0"), between("/a", "/quorate"), from("y")] {
+            let is_gone = at < compacted.0 && reserved::meets(&range);
+            let read = get_at(range, at);
+            let expected = if is_gone { Err(Error::Compacted) } else { whole.range(read.clone()) };
+            assert_eq!(store.range(read.clone()), expected);
+            let txn = Query::Txn(always(vec![Operation::Range(read)]));
+            assert_eq!(store.query(&txn).err(), expected.err());
+        }
     }
     let mut expected = events_from(whole, Revision(oldest + 1));
     expected.retain_mut(|Event { kv, prev_kv, .. }| {
@@ -204,7 +205,7 @@ fn a_watch_of_reserved_keys_is_cancelled_instead_of_missing_a_change() {
         (key(KEYS[1]), "compacted at 5"),
         (without_slash, "compacted at 5"),
         (key("z"), "3"),
-        (from("\0"), "3 5"),
+        (from("\0"), "compacted at 5"),
     ];
     // The watch is level and the hub lags, or the watch begins in the past.
     for first in [history(&mut Store::in_memory()), history(&mut store)] {
@@ -238,4 +239,17 @@ fn a_compaction_in_the_same_batch_does_not_change_the_answer_of_an_earlier_trans
     assert!(!applied.is_whole());
     compact_prefix(&mut store, 5);
     assert_eq!(store.prepare_rest(applied).answer(), rewritten().apply(&txn));
+}
+
+#[test]
+fn a_write_with_a_compacted_read_is_refused_unless_an_earlier_version_would_execute_it() {
+    for (level, range, is_refused) in
+        [(20, reserved::keys(), true), (20, from("\0"), false), (21, from("\0"), true)]
+    {
+        let mut store = rewritten();
+        store.apply(&Command::RaiseLevel(Level(level))).unwrap();
+        compact_prefix(&mut store, 5);
+        let txn = always(vec![Operation::Put(put("y", "")), Operation::Range(get_at(range, 3))]);
+        assert_eq!(store.txn(txn).err(), is_refused.then_some(Error::Compacted));
+    }
 }
