@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import json
+import random
 import re
 import signal
 import ssl
 import subprocess
+from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from clusters import http
 from probed import SECRET, Probed
 from registries import LOOPBACK_PROBES, Agent, await_registry, start_quorate
 
@@ -182,6 +186,29 @@ def test_a_failure_is_marked_and_no_healthy_instance_leaves_when_the_leader_is_k
     agent = next(agent for agent in agents if agent.port != leader.port)
     await_statuses(cluster, agent, fails="critical")
     assert checks(agent)["stays"] == before
+
+
+@pytest.mark.parametrize("arguments", [(), pytest.param(("--shards", "2"), marks=pytest.mark.full)])
+def test_results_are_stored_in_a_full_store_also_by_a_new_prober(cluster, arguments):
+    agents = start_quorate(cluster, 3, (*LOOPBACK_PROBES, "--quota-backend-bytes", "1000000", *arguments))
+    agent, service = agents[0], Probed(cluster)
+    agent.register("web", "flaps", Check=service.check("/flaps"))
+    await_statuses(cluster, agent, flaps="passing")
+    # With shards, this key is in the registry's shard.
+    filler = json.dumps({"key": b64encode(b"/quorate/a").decode(), "value": b64encode(random.randbytes(1_100_000)).decode()})
+    cluster.until("the store is full", lambda: "space exceeded" in http(cluster.nodes[0], "/v3/kv/put", filler.encode())[1])
+    cluster.until("the alarm is raised", lambda: "NOSPACE" in (cluster.nodes[0].command("alarm", "list") or ""))
+    service.statuses["/flaps"] = 500
+    await_statuses(cluster, agent, flaps="critical")
+
+    for node in cluster.nodes:
+        node.kill()
+    for node in cluster.nodes:
+        node.start()
+    service.statuses["/flaps"] = 200
+    await_registry(cluster, agents)
+    await_statuses(cluster, agent, flaps="passing")
+    cluster.until("clients are still refused", lambda: agent.call("PUT", "kv/b", b"x").status == 507)
 
 
 @pytest.mark.full

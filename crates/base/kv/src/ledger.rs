@@ -11,7 +11,7 @@ use bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::request::{Command, DirectoryRecord, KeyRange, Operation, RangeEnd, after};
-use crate::wire;
+use crate::{reserved, wire};
 pub use batch::{Attempt, BATCHES, Batch, Holder, RESERVATIONS_MAX, Reservation, Survey, Verdict};
 pub use cover::Cover;
 pub(crate) use cover::merged;
@@ -235,11 +235,15 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// Whether it takes room. One that only deletes is let through when there is none.
-    pub fn has_put(&self) -> bool {
-        let is_put = |operation: &Operation| matches!(operation, Operation::Put(_));
-        matches!(wire::decode(self.operations.clone()), Ok(Command::Txn(txn)) if txn.success.iter().any(is_put))
+    /// Whether one of its operations [needs room](needs_room).
+    pub fn needs_room(&self) -> bool {
+        matches!(wire::decode(self.operations.clone()), Ok(Command::Txn(txn)) if txn.success.iter().any(needs_room))
     }
+}
+
+/// Whether a full shard refuses to stage an operation. For the results of health checks, root's alarm alone decides.
+pub fn needs_room(operation: &Operation) -> bool {
+    matches!(operation, Operation::Put(put) if !reserved::tells_health(put))
 }
 
 /// What a shard learns from the ledger. All of it stays true, so it may be applied late, or twice.

@@ -34,7 +34,8 @@ impl LocalNode {
         self.state::<HasDefragmented>().0.store(true, Relaxed);
     }
 
-    pub(crate) fn is_disk_full_for_root(&self) -> bool {
+    /// Whether this node refuses the commands for root that take room.
+    pub fn is_disk_full_for_root(&self) -> bool {
         self.is_disk_full() && !self.state::<SparesRoot>().0.load(Relaxed)
     }
 }

@@ -16,6 +16,8 @@ use crate::calls;
 calls! {
     /// Executes a command. The reply comes once the effect is durable on a quorum and visible on this node.
     Execute(Command) -> StoreReply, urgent if |it| matches!(it.0, Command::LeaseRenew(_));
+    /// The same, also while the store is over its quota. No client's request becomes this call.
+    ExecuteBeyondQuota(Command) -> StoreReply;
     /// Goes on with a transaction after [`StoreReply::LongConditions`]. The reply is that again, or one for
     /// [`answer_of_guarded`](quorate_kv::store::answer_of_guarded).
     ExecuteEvaluated {

@@ -42,6 +42,11 @@ impl Alarms {
         self.is_corrupt
     }
 
+    /// The same alarms, as if no member were over its quota.
+    pub(crate) fn without_quota(self) -> Self {
+        Alarms { is_out_of_space: false, ..self }
+    }
+
     /// Why a command is refused, if it is. `has_no_room` says whether this node has none.
     pub(crate) fn objection(self, command: &Command, has_no_room: bool) -> Option<Error> {
         if self.is_corrupt && is_change(command) {

@@ -40,7 +40,7 @@ pub use balancing::PlacementConfig;
 pub use leases::ENDED_PER_TICK;
 pub use long_polls::HistoryOf;
 pub use names::OWN_REQUESTS;
-pub use requests::{Admitted, Answer, KeyOperation, KeyRequest, reads_keys};
+pub use requests::{Admitted, Answer, KeyOperation, KeyRequest, Quota, reads_keys};
 pub use root::{Root, Roots};
 pub use status::{Role, Status};
 

@@ -75,13 +75,27 @@ pub enum Admitted {
     Kept,
 }
 
+/// Whether a store over its quota refuses a command that takes room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Quota {
+    /// It does.
+    Applies,
+    /// Only a full disk refuses it.
+    Waived,
+}
+
 impl Root {
     /// Checks a client's command.
-    pub fn command(&mut self, user: Option<Principal>, mut command: Command) -> Admitted {
+    pub fn command(
+        &mut self,
+        user: Option<Principal>,
+        mut command: Command,
+        quota: Quota,
+    ) -> Admitted {
         if let Command::LeaseGrant(grant) = &mut command {
             grant.ttl_seconds = grant.ttl_seconds.max(self.config.lease_ttl_seconds_min);
         }
-        match self.check_command(&command) {
+        match self.check_command(&command, quota) {
             Ok(()) if self.store().ledger().is_some() && concerns_keys(&command) => {
                 let operation = KeyOperation::Command(command);
                 Admitted::Answer(Answer::ForShards(KeyRequest { user, operation }))
@@ -169,14 +183,14 @@ impl Root {
             // The keys went into shards meanwhile. The client may ask again.
             return self.refuse(Error::TooManyRequests);
         }
-        match self.check_command(&command) {
+        match self.check_command(&command, Quota::Applies) {
             Ok(()) => self.propose_command(principal, command, Some(findings)),
             Err(error) => self.refuse(error),
         }
     }
 
     /// Refuses a command that is invalid, or that an alarm forbids.
-    fn check_command(&self, command: &Command) -> Result<(), Error> {
+    fn check_command(&self, command: &Command, quota: Quota) -> Result<(), Error> {
         self.check_member()?;
         if matches!(
             command,
@@ -256,7 +270,11 @@ impl Root {
             return Err(Error::TooManyRequests);
         }
         let alarms = self.membership_requests.alarms();
-        match alarms.objection(command, self.replica.is_full()) {
+        let objection = match quota {
+            Quota::Applies => alarms.objection(command, self.replica.is_full()),
+            Quota::Waived => alarms.without_quota().objection(command, self.replica.is_disk_full()),
+        };
+        match objection {
             Some(refusal) => Err(refusal),
             None => Ok(validate::validate(command, self.config.operations_max)?),
         }

@@ -79,8 +79,8 @@ impl Ranges {
         cx: &mut Context<'_>,
     ) {
         match part {
-            Part::Stage(group, has_put, stage) => {
-                let (key, bytes) = ((group, has_put), stage.encoded_len());
+            Part::Stage(group, needs_room, stage) => {
+                let (key, bytes) = ((group, needs_room), stage.encoded_len());
                 if self
                     .batches
                     .stages

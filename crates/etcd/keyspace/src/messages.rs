@@ -43,10 +43,10 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// Whether it takes room in the shard.
-    pub(crate) fn stages_a_put(&self) -> bool {
+    pub(crate) fn needs_room(&self) -> bool {
         match self {
-            Kind::Stage(stage) => stage.has_put(),
-            Kind::Stages(all) => all.stages.iter().any(Stage::has_put),
+            Kind::Stage(stage) => stage.needs_room(),
+            Kind::Stages(all) => all.stages.iter().any(Stage::needs_room),
             _ => false,
         }
     }

@@ -125,7 +125,7 @@ impl Ranges {
         let id = self.shards.accept(group, origin);
         let failure = match self.shards.get(group).zip(question.kind) {
             None => Failure::Unavailable,
-            Some((replica, kind)) if replica.is_full_for_root(cx.host) && kind.stages_a_put() => {
+            Some((replica, kind)) if replica.is_full_for_root(cx.host) && kind.needs_room() => {
                 Failure::NoSpace
             }
             Some((_, Kind::Stage(stage))) => {

@@ -42,7 +42,7 @@ struct Staged {
 #[derive(PartialEq)]
 struct ShardPart {
     group: GroupId,
-    has_put: bool,
+    needs_room: bool,
     operations: Bytes,
     ranks: Vec<u32>,
 }
@@ -335,7 +335,7 @@ async fn stage(task: &Task, at: Revision, parts: Vec<ShardPart>) -> Result<Stage
         let (operations, ranks) = (part.operations.clone(), part.ranks.clone());
         let stage = Stage { id: id.clone(), operations, ranks };
         task.ask_by(match task.has_batches {
-            true => Call::Batch(Part::Stage(part.group, part.has_put, stage)),
+            true => Call::Batch(Part::Stage(part.group, part.needs_room, stage)),
             false => Call::Shard(part.group, Kind::Stage(stage)),
         })
     };
@@ -361,9 +361,9 @@ fn parts_of(view: &View, plan: &Plan<'_>) -> Vec<ShardPart> {
         }
     }
     let encoded = parts.into_iter().map(|(group, (success, ranks))| {
-        let has_put = success.iter().any(|operation| matches!(operation, Operation::Put(_)));
+        let needs_room = success.iter().any(quorate_kv::ledger::needs_room);
         let txn = Command::Txn(TxnRequest { success, ..TxnRequest::default() });
-        ShardPart { group, has_put, operations: wire::encode(&txn), ranks }
+        ShardPart { group, needs_room, operations: wire::encode(&txn), ranks }
     });
     encoded.collect()
 }

@@ -3,9 +3,9 @@
 use quorate_duties::cluster_identity::{GetRuns, Runs};
 use quorate_duties::levels::{GetLevels, MemberLevels, NoteEarlierMember};
 use quorate_duties::root_calls::{
-    ChangeMembers, ChangePlacement, Execute, ExecuteEvaluated, GetBackup, GetDigest, GetHistory,
-    GetMembers, GetReservedHistory, GetStatus, GiveUpMember, MoveReplica, ReadStore, SetReplicas,
-    Tick, TransferLeadership,
+    ChangeMembers, ChangePlacement, Execute, ExecuteBeyondQuota, ExecuteEvaluated, GetBackup,
+    GetDigest, GetHistory, GetMembers, GetReservedHistory, GetStatus, GiveUpMember, MoveReplica,
+    ReadStore, SetReplicas, Tick, TransferLeadership,
 };
 use quorate_duties::table::{Handlers, Reach};
 use quorate_hosting::Hosts;
@@ -13,7 +13,7 @@ use quorate_kv::request::Command;
 use quorate_multiraft::ROOT;
 use quorate_raft as raft;
 use quorate_root::members::MemberChange;
-use quorate_root::{Admitted, HistoryOf, Status};
+use quorate_root::{Admitted, HistoryOf, Quota, Status};
 
 use crate::loops::due_directory;
 
@@ -26,7 +26,11 @@ pub(crate) fn register(calls: &mut Handlers<'_, Hosts>) {
 fn register_store(calls: &mut Handlers<'_, Hosts>) {
     calls.on(|_, Execute(command), step| {
         let user = step.user.take();
-        step.ask_root(|root, _| root.command(user, command))
+        step.ask_root(|root, _| root.command(user, command, Quota::Applies))
+    });
+    calls.on(|_, ExecuteBeyondQuota(command), step| {
+        let user = step.user.take();
+        step.ask_root(|root, _| root.command(user, command, Quota::Waived))
     });
     calls.on(|_, ExecuteEvaluated { txn, findings }, step| {
         let user = step.user.take();

@@ -1,6 +1,9 @@
 //! Runs the HTTP, TCP and gRPC checks that [`Prober`] asks for, and stores their results.
 //!
 //! Probes have a thread of their own, so that TLS handshakes and name lookups delay no request of the node.
+//!
+//! The store's quota stops no write of a prober, because a dead instance would then look healthy. These writes add little: a
+//! result replaces the record of its check, a check has at most one suspicion, and the registry compacts its own history.
 
 mod dial;
 mod grpc;
@@ -184,10 +187,8 @@ impl Runner {
 
 /// Returns whether the transaction has certainly succeeded. It waits for the view, on which the next one is planned.
 async fn commit(agent: &Agent, txn: TxnRequest) -> bool {
-    match agent.node().command(Command::Txn(txn)).await {
-        Ok((_, Response::Txn(answer))) => {
-            agent.reach(answer.revision).await.is_ok() && answer.succeeded
-        }
+    match agent.node().command_beyond_quota(Command::Txn(txn)).await {
+        Ok(Response::Txn(answer)) => agent.reach(answer.revision).await.is_ok() && answer.succeeded,
         Ok(_) => false,
         Err(error) => {
             tracing::debug!(%error, "the result of a probe may not be stored");

@@ -13,7 +13,8 @@ use quorate_root::long_read::{LongDigest, LongRead};
 use super::write_gate::is_write;
 use crate::call::CallPayload;
 use crate::root_calls::{
-    Execute, GetBackup, GetDigest, GetHistory, GetReservedHistory, ReadStore, StoreReply,
+    Execute, ExecuteBeyondQuota, GetBackup, GetDigest, GetHistory, GetReservedHistory, ReadStore,
+    StoreReply,
 };
 use crate::store_requests::StoreRequest;
 use crate::{LocalNode, boxed};
@@ -84,6 +85,21 @@ impl LocalNode {
             let outcome = long.await;
             self.write_gate().acknowledge(is_write, outcome)
         }
+    }
+
+    /// Executes a command that takes room, also in a store over its quota. The caller bounds what such commands add.
+    ///
+    /// # Errors
+    /// As [`LocalNode::command`].
+    pub async fn command_beyond_quota(&self, command: Command) -> Result<Response, Error> {
+        if self.write_gate().is_closed() {
+            return Err(Error::Fenced);
+        } else if self.is_disk_full_for_root() {
+            return Err(Error::NoSpace);
+        }
+        let answer = self.call(ExecuteBeyondQuota(command)).await?;
+        let outcome = boxed(|| self.finish_long_command(answer)).await;
+        Ok(self.write_gate().acknowledge(true, outcome)?.1)
     }
 
     /// As [`LocalNode::command`], with the response that the request's type names.

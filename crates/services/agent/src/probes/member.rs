@@ -35,7 +35,8 @@ pub(super) async fn keep(
     }
 }
 
-/// Joins, and renews the lease until the key is not wanted any more, or is lost.
+/// Joins, and renews the lease until the key is not wanted any more, or is lost. A node with a full disk can store no result, so it
+/// leaves its role to another.
 async fn hold(
     agent: &Agent,
     has_networks: bool,
@@ -44,12 +45,15 @@ async fn hold(
 ) -> Result<(), Error> {
     let (node, me) = (agent.node(), agent.me());
     let grant = LeaseGrantRequest { id: lease, ttl_seconds: MEMBER_TTL_SECONDS };
-    node.command(Command::LeaseGrant(grant)).await?;
+    node.command_beyond_quota(Command::LeaseGrant(grant)).await?;
     let join = Command::Put(probing::join(me, lease, has_networks));
-    if let (_, Response::Put(put)) = node.command(join).await? {
+    if let Response::Put(put) = node.command_beyond_quota(join).await? {
         agent.reach(put.revision).await?;
     }
-    while *is_wanted.borrow() && agent.read(|view| probing::is_member(view, me, lease)) {
+    while *is_wanted.borrow()
+        && !node.is_disk_full_for_root()
+        && agent.read(|view| probing::is_member(view, me, lease))
+    {
         let next = Instant::now() + RENEW_EVERY;
         let renewal = timeout_at(next, node.command(Command::LeaseRenew(lease))).await;
         if let Ok(Err(ended @ Error::Store(StoreError::LeaseNotFound))) = renewal {
