@@ -296,7 +296,7 @@ tests:
           - exp_labels: {severity: critical, job: quorate, feed: "2"}
             exp_annotations:
               summary: Change feed 2 has stopped
-              description: "`quorate feed list` says why. Delete it, and create it again with --contents."
+              description: "`quorate feed list` says why. `quorate feed restart` starts it from a new copy."
   - name: one member has held hints and missed repairs for long, and another for a moment
     interval: 1m
     input_series:

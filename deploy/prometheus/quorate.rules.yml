@@ -216,7 +216,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Change feed {{ $labels.feed }} has stopped"
-          description: "`quorate feed list` says why. Delete it, and create it again with --contents."
+          description: "`quorate feed list` says why. `quorate feed restart` starts it from a new copy."
       - alert: QuorateEventualHintsPending
         expr: quorate_eventual_hints{job="quorate"} > 0
         for: 30m

@@ -86,6 +86,7 @@ METHODS: dict[str, tuple[Rule, dict[str, Any]]] = {
     "Shards.Feeds": (USERS, {}),
     "Shards.CreateFeed": (REDIS_OWNER, {"topic": "own-feed", "keyspace": "redis", "prefix": b"canary"}),
     "Shards.CreateFeed of etcd keys": (OWNER, {"topic": "own-feed", "keyspace": "etcd", "prefix": b"canary"}),
+    "Shards.RestartFeed": (REDIS_OWNER, {"topic": "canary", "keyspace": "redis", "prefix": b"canary"}),
     "Shards.DeleteFeed": (REDIS_OWNER, {"topic": "canary"}),
     "Shards.Archive": (USERS, {}),
     "Shards.SetArchive": (REDIS_OWNER, {"stop": True}),

@@ -127,7 +127,8 @@ def use_topics(it):
     it.do("group list --json", "group describe billing --json", "group delete billing", "topic settings --json")
     assert it.do("acl add ann --allow read --topic orders", "acl list ann --json")[0]["operation"] == "read"
     it.do("acl delete ann", "topic delete-records orders --all", "topic alter orders --partitions 2", "topic delete orders")
-    it.do("feed create --keyspace etcd --prefix a/ --topic changes", "feed list --json", "feed delete changes")
+    it.do("feed create --keyspace etcd --prefix a/ --topic changes", "feed list --json")
+    it.do("feed restart changes", "feed delete changes")
 
 
 def use_registry(it):

@@ -38,8 +38,12 @@ def records(cluster, node, topic):
 
 def rebuild_etcd(changes):
     """The value, revision and version of each key. Versions show a change that is missing, repeated or out of order."""
-    keys = {}
+    partitions = {}
     for change in changes:
+        keys = partitions.setdefault(change["partition"], {})
+        if change["op"] == "reset":
+            keys.clear()
+            continue
         key = raw(change["key"])
         _, revision, version = keys.get(key, (None, 0, 0))
         assert change["revision"] > revision, change
@@ -48,7 +52,7 @@ def rebuild_etcd(changes):
         else:
             assert change["txn"] == "contents" or change["version"] == version + 1, change
             keys[key] = raw(change["value"]), change["revision"], change["version"]
-    return keys
+    return {key: it for keys in partitions.values() for key, it in keys.items()}
 
 
 def etcd_keys(cluster, node, prefix):
@@ -64,7 +68,9 @@ def rebuild_redis(changes):
     partitions = {}
     for change in changes:
         keys = partitions.setdefault(change["partition"], {})
-        if "slots" in change:
+        if change["op"] == "reset":
+            keys.clear()
+        elif "slots" in change:
             moved = {name: keys.pop(name) for name, it in list(keys.items()) if is_concerned(change, name[0], it["slot"])}
             if change["op"] == "swap":
                 keys |= {(sum(change["dbs"]) - db, key): it for (db, key), it in moved.items()}

@@ -5,6 +5,7 @@ import random
 import threading
 from base64 import b64encode
 from contextlib import closing, contextmanager, suppress
+from itertools import pairwise
 
 import pytest
 from feed_consumer import etcd_keys, feeds, raw, rebuild_etcd, rebuild_redis, records, redis_keys
@@ -276,6 +277,35 @@ def test_a_feed_without_its_topic_holds_history_back_and_stops_at_its_bound(clus
     assert all("has passed its bound" in feeds(node)[topic]["error"] for topic in topics[2:])
     rebuild_etcd(records(cluster, node, "bounded-e"))
     rebuild_redis(records(cluster, node, "bounded-r"))
+
+    with load(cluster) as go_on:
+        run(cluster, "feed", "restart", "bounded-e", "--max-backlog-revisions", 100_000, *at(node))
+        run(cluster, "feed", "restart", "bounded-r", "--max-backlog-bytes", 1 << 30, *at(node))
+        go_on(10)
+    assert rebuild_etcd(records(cluster, node, "bounded-e")) == etcd_keys(cluster, node, "app/")
+    check_redis(cluster, node, "bounded-r")
+
+
+def test_a_restarted_feed_resets_each_partition_once_and_copies_the_keys(cluster):
+    [node] = cluster.start_kafka(1, REDIS)
+    create_both(cluster, node)
+    with load(cluster) as go_on:
+        go_on(10)
+        for topic in "erer":
+            run(cluster, "feed", "restart", topic, *at(node))
+            go_on(5)
+    node.kill()
+    node.start()
+    assert rebuild_etcd(records(cluster, node, "e")) == etcd_keys(cluster, node, "app/")
+    assert rebuild_redis(records(cluster, node, "r")) == redis_keys(redis(cluster, node), "app:")
+    for topic in "er":
+        for partition in 0, 1:
+            own = [it for it in records(cluster, node, topic) if it["partition"] == partition]
+            firsts = [it for before, it in pairwise(own) if it["feed"] != before["feed"]]
+            assert firsts == [it for it in own[1:] if it["op"] == "reset"]
+            assert sum(it["op"] == "reset" for it in own) == 2
+    assert "no feed writes" in run(cluster, "feed", "restart", "other", *at(node), code=1).stderr
+    assert "--max-backlog-bytes" in run(cluster, "feed", "restart", "r", "--max-backlog-revisions", 9, *at(node), code=2).stderr
 
 
 @pytest.mark.full

@@ -162,6 +162,7 @@ calls! {
     pub(crate) admin_revoked_certificates: ask ShardsClient.revoked_certificates(RevokedCertificatesRequest) -> RevokedCertificatesResponse;
     pub(crate) admin_connections: ask ShardsClient.connections(ConnectionsRequest) -> ConnectionsResponse;
     pub(crate) admin_create_feed: change ShardsClient.create_feed(CreateFeedRequest) -> CreateFeedResponse;
+    pub(crate) admin_restart_feed: change ShardsClient.restart_feed(CreateFeedRequest) -> CreateFeedResponse;
     pub(crate) admin_feeds: ask ShardsClient.feeds(FeedsRequest) -> FeedsResponse;
     pub(crate) admin_delete_feed: change ShardsClient.delete_feed(DeleteFeedRequest) -> DeleteFeedResponse;
     pub(crate) admin_set_quota: change ShardsClient.set_quota(SetQuotaRequest) -> SetQuotaResponse;

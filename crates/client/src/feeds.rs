@@ -13,6 +13,15 @@ impl Client {
         Box::pin(async move { Ok(self.admin_create_feed(request).await?.id) })
     }
 
+    /// Replaces the feed of a topic with one that begins with a `reset` record and the contents, and returns the new id. The
+    /// request must name the feed's keyspace and prefix.
+    pub fn restart_feed(
+        &self,
+        request: CreateFeedRequest,
+    ) -> BoxFuture<'_, Result<u64, ClientError>> {
+        Box::pin(async move { Ok(self.admin_restart_feed(request).await?.id) })
+    }
+
     /// Lists the feeds with their lag, or only the feed of one topic.
     pub fn feeds(&self, topic: Option<&str>) -> BoxFuture<'_, Result<Vec<Feed>, ClientError>> {
         let request = FeedsRequest { topic: topic.unwrap_or_default().to_owned() };

@@ -41,6 +41,7 @@ const GUARDED: &[&str] = &[
     "Purge",
     "Recover",
     "CreateFeed",
+    "RestartFeed",
     "SetQuota",
     "SetArchive",
     "ChangeUser",

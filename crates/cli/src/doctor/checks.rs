@@ -173,7 +173,7 @@ fn shards_and_feeds(facts: &Facts) -> Vec<Finding> {
     );
     let fix = "repair or replace the named members, and stop no other; a new replica catches up by itself";
     let shortage = Finding::warning("under-replicated", "some shards lack replicas", fix);
-    let fix = "remove the cause, delete the feed, and create it again with --contents";
+    let fix = "remove the cause, and run `quorate feed restart` with its topic";
     let stop = Finding::error("feed-stopped", "a change feed has stopped", fix);
     let stopped = facts.feeds.iter().filter(|it| it.state == "stopped");
     let mut findings = vec![

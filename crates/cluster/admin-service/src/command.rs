@@ -105,7 +105,7 @@ pub fn subject(command: Command, message: Bytes) -> Option<String> {
             Change::Undrain(id) => format!("undrain {}", member(id)),
             Change::Unpin(shard) => format!("unpin shard {shard}"),
         },
-        Command::FeedCreate => {
+        Command::FeedCreate | Command::FeedRestart => {
             let feed = wire::CreateFeedRequest::decode(message).ok()?;
             format!("{} {} to {}", part(&feed.keyspace), part(&feed.prefix), part(&feed.topic))
         }

@@ -47,6 +47,8 @@ pub enum Command {
     ShardRecover,
     /// Creates a change feed.
     FeedCreate,
+    /// Starts a change feed again, from a new copy of its keys.
+    FeedRestart,
     /// Lists the change feeds.
     FeedList,
     /// Deletes a change feed.
@@ -163,6 +165,7 @@ impl Command {
         Command::Health,
         Command::ShardRecover,
         Command::FeedCreate,
+        Command::FeedRestart,
         Command::FeedList,
         Command::FeedDelete,
         Command::PartitionList,
@@ -209,6 +212,7 @@ impl Command {
             Command::Health => "Health",
             Command::ShardRecover => "Recover",
             Command::FeedCreate => "CreateFeed",
+            Command::FeedRestart => "RestartFeed",
             Command::FeedList => "Feeds",
             Command::FeedDelete => "DeleteFeed",
             Command::PartitionList => "Partitions",
@@ -256,6 +260,7 @@ impl Command {
             Command::Health => "shards/health",
             Command::ShardRecover => "shards/recover",
             Command::FeedCreate => "feeds/create",
+            Command::FeedRestart => "feeds/restart",
             Command::FeedList => "feeds/list",
             Command::FeedDelete => "feeds/delete",
             Command::PartitionList => "shards/partitions",
@@ -314,7 +319,8 @@ impl Command {
     /// The users that may send the command.
     pub fn open_to(self) -> OpenTo {
         // Those on feeds check the permissions for their keys and their topic.
-        let is_on_feed = matches!(self, Command::FeedCreate | Command::FeedDelete);
+        let is_on_feed =
+            matches!(self, Command::FeedCreate | Command::FeedRestart | Command::FeedDelete);
         let needs_root = (self.is_change() && !is_on_feed)
             || matches!(
                 self,
@@ -329,7 +335,7 @@ impl Command {
     /// What the Redis users must permit to the client of a change, if anything.
     pub fn redis_need(self, node: &NodeClient, message: &Bytes) -> Option<RedisNeed> {
         match self {
-            Command::FeedCreate => {
+            Command::FeedCreate | Command::FeedRestart => {
                 let feed = wire::CreateFeedRequest::decode(message.clone()).ok()?;
                 (feed.keyspace == SLOT_KEYSPACE)
                     .then(|| RedisNeed::Prefix(feed.prefix, node.user().cloned()))

@@ -36,7 +36,7 @@ pub struct FeedEntry {
     /// The revision up to which it permits a compaction.
     #[prost(int64, tag = "8")]
     pub hold: i64,
-    /// Why it has stopped for good, if it has.
+    /// Why it has stopped, if it has. Only another feed can take its place.
     #[prost(string, optional, tag = "9")]
     pub error: Option<String>,
     /// The user of the cluster whose permissions it needs. None if authentication was off when it was created.
@@ -45,6 +45,9 @@ pub struct FeedEntry {
     /// The Redis user whose permission to read it needs, in place of that of the creator.
     #[prost(string, optional, tag = "11")]
     pub redis_user: Option<String>,
+    /// The id of the feed that it has replaced in a restart, or 0. It belongs to level 21.
+    #[prost(uint64, tag = "12")]
+    pub replaces: u64,
 }
 
 impl FeedEntry {

@@ -172,6 +172,9 @@ pub const HOSTS: Level = Level(19);
 /// The level from which on a cluster may have more than 4,096 partitions. Earlier versions cannot survey so many.
 pub const MANY_PARTITIONS: Level = Level(17);
 
+/// The level from which on a feed may be restarted. The relay of an earlier version would write no `reset` record.
+pub const FEED_RESTARTS: Level = Level(21);
+
 /// The level from which on a topic may have more than 1,024 partitions.
 pub const WIDE_TOPICS: Level = Level(21);
 

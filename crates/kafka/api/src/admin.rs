@@ -85,7 +85,7 @@ impl KeyspaceAdmin for KafkaAdmin {
 
     fn execute<'a>(&self, call: &'a CommandCall<'_>) -> Option<Executing<'a>> {
         Some(match call.command {
-            Command::FeedCreate => call.run(|it| feeds::create(call.node, call.redis_user, it)),
+            Command::FeedCreate | Command::FeedRestart => call.run(|it| feeds::create(call, it)),
             Command::FeedList => call.run(|it| feeds::list(call.node, it)),
             Command::FeedDelete => call.run(|it| feeds::delete(call.node, it)),
             _ => return None,

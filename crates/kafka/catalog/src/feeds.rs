@@ -32,8 +32,11 @@ pub enum FeedRefusal {
     #[error("the topic exists")]
     TopicExists,
     /// The topic has a feed.
-    #[error("the topic has a feed already; delete that first, or choose another topic")]
+    #[error("the topic has a feed already; restart or delete that, or choose another topic")]
     Exists,
+    /// The feed that is to be replaced is gone, or has other keys.
+    #[error("no feed of these keys writes to this topic; see `quorate feed list`")]
+    NothingToRestart,
     /// The topic has another writer.
     #[error("the topic follows another cluster; choose another topic")]
     Follows,
@@ -71,6 +74,7 @@ pub trait FeedDirectory {
     fn is_awaited_by_compaction(&self, id: u64) -> bool;
 
     /// This directory with a feed that has not started, and the feed's id. The caller makes it the next version.
+    /// The feed takes the place of the one that it [replaces](FeedEntry::replaces).
     ///
     /// # Errors
     /// See [`FeedRefusal`].
@@ -114,14 +118,19 @@ impl FeedDirectory for Directory {
     fn with_feed(&self, topic: &str, feed: &FeedEntry) -> Result<(Directory, u64), FeedRefusal> {
         let keyspace = self.topic(topic).ok_or(FeedRefusal::NoTopic)?;
         let eventual = self.catalog().eventual_overlap(&feed.prefix).filter(|_| feed.is_redis);
+        let is_replaced = |old: &FeedEntry| {
+            (old.id, old.is_redis, &old.prefix) == (feed.replaces, feed.is_redis, &feed.prefix)
+        };
+        let is_restart = keyspace.feed.as_deref().is_some_and(is_replaced);
         let refusals = [
+            (feed.replaces != 0 && !is_restart).then_some(FeedRefusal::NothingToRestart),
             (feed.prefix.len() > PREFIX_BYTES_MAX).then_some(FeedRefusal::PrefixTooLong),
-            keyspace.feed.is_some().then_some(FeedRefusal::Exists),
+            (keyspace.feed.is_some() && !is_restart).then_some(FeedRefusal::Exists),
             keyspace.settings.contains_key(FOLLOWS_SETTING).then_some(FeedRefusal::Follows),
             (feed.is_redis && self.is_empty()).then_some(FeedRefusal::NoRedis),
             (!permits(feed, &keyspace.settings)).then_some(FeedRefusal::Compacted),
             eventual.map(|it| FeedRefusal::Eventual(it.prefix.clone())),
-            (self.feeds().count() >= FEEDS_MAX).then_some(FeedRefusal::TooMany),
+            (self.feeds().count() >= FEEDS_MAX && !is_restart).then_some(FeedRefusal::TooMany),
         ];
         if let Some(refusal) = refusals.into_iter().flatten().next() {
             return Err(refusal);
@@ -250,6 +259,25 @@ mod tests {
             released.delete_topic([2; 16]).ok(),
         ] {
             assert_eq!(ended.map(|it| (it.history_hold(), it.feeds_version())), Some((None, 3)));
+        }
+    }
+
+    #[test]
+    fn a_restart_replaces_only_the_feed_that_it_names() {
+        let stopped = directory().stop_feed(1, "why").unwrap();
+        let restart = |directory: &Directory, topic, old: FeedEntry| {
+            directory.with_feed(topic, &FeedEntry { replaces: 1, ..old })
+        };
+        let (next, id) = restart(&stopped, "r", feed(true, "user:")).unwrap();
+        assert_eq!((id, live(&next).len()), (4, 2));
+        assert_eq!(next.fed_redis_prefix("r"), Some(Bytes::from("user:")));
+        for refused in [
+            restart(&next, "r", feed(true, "user:")),
+            restart(&stopped, "r", feed(true, "user:1")),
+            restart(&stopped, "r", feed(false, "user:")),
+            restart(&stopped, "free", feed(true, "user:")),
+        ] {
+            assert_eq!(refused, Err(FeedRefusal::NothingToRestart));
         }
     }
 

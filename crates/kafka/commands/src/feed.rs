@@ -39,6 +39,16 @@ enum FeedCommand {
         after_help = "Example:\n  quorate feed create --keyspace redis --prefix user: --topic users --contents"
     )]
     Create(CreateArgs),
+    /// Start a feed again on its topic: a `reset` record, then the keys that exist, then their changes
+    #[command(after_help = "Example:\n  quorate feed restart users")]
+    Restart {
+        /// The feed's topic
+        topic: String,
+        #[command(flatten)]
+        bound: Bound,
+        #[command(flatten)]
+        endpoints: EndpointArgs,
+    },
     /// List the feeds with their state and lag
     #[command(after_help = "Example:\n  quorate feed list --json")]
     List {
@@ -89,23 +99,43 @@ struct CreateArgs {
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     partitions: Option<u32>,
 
-    /// For Redis: stop when one shard has more undelivered bytes [default: 1073741824]
+    #[command(flatten)]
+    bound: Bound,
+
+    #[command(flatten)]
+    endpoints: EndpointArgs,
+}
+
+#[derive(Debug, Args)]
+struct Bound {
+    /// For Redis: stop when one shard has more undelivered bytes [default for a new feed: 1073741824]
     #[arg(long, value_name = "BYTES")]
     #[arg(value_parser = units::whole(units::Unit::Bytes, 1..=u64::MAX))]
     max_backlog_bytes: Option<u64>,
 
-    /// For etcd: stop when the feed is more revisions behind [default: 10000000]
+    /// For etcd: stop when the feed is more revisions behind [default for a new feed: 10000000]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
     max_backlog_revisions: Option<u64>,
+}
 
-    #[command(flatten)]
-    endpoints: EndpointArgs,
+impl Bound {
+    /// The bound that was given for a feed of this keyspace.
+    fn of(&self, keyspace: &str) -> Result<Option<u64>, CliError> {
+        match (keyspace == REDIS, self.max_backlog_bytes, self.max_backlog_revisions) {
+            (true, bound, None) | (false, None, bound) => Ok(bound),
+            _ => Err(CliError::Misuse(
+                "a Redis feed takes --max-backlog-bytes, and an etcd feed --max-backlog-revisions"
+                    .into(),
+            )),
+        }
+    }
 }
 
 /// `quorate feed`
 pub fn run(args: &FeedArgs) -> Result<(), CliError> {
     match &args.command {
         FeedCommand::Create(args) => create(args),
+        FeedCommand::Restart { topic, bound, endpoints } => restart(topic, bound, endpoints),
         FeedCommand::List { json, endpoints } => {
             let feeds = endpoints.inspect(async |nodes| Ok(nodes.client()?.feeds(None).await?))?;
             if *json {
@@ -122,26 +152,14 @@ pub fn run(args: &FeedArgs) -> Result<(), CliError> {
 }
 
 fn create(args: &CreateArgs) -> Result<(), CliError> {
-    let (keyspace, backlog_max) = match (
-        args.keyspace,
-        args.max_backlog_bytes,
-        args.max_backlog_revisions,
-    ) {
-        (Keyspace::Redis, bytes, None) => (REDIS, bytes),
-        (Keyspace::Etcd, None, revisions) => ("etcd", revisions),
-        _ => {
-            let why =
-                "a Redis feed takes --max-backlog-bytes, and an etcd feed --max-backlog-revisions";
-            return Err(CliError::Misuse(why.into()));
-        }
-    };
+    let keyspace = if args.keyspace == Keyspace::Redis { REDIS } else { "etcd" };
     let request = CreateFeedRequest {
         topic: args.topic.clone(),
         keyspace: keyspace.into(),
         prefix: args.prefix.clone().into_vec().into(),
         has_contents: args.contents,
         partitions: args.partitions.unwrap_or_default(),
-        backlog_max: backlog_max.unwrap_or_default(),
+        backlog_max: args.bound.of(keyspace)?.unwrap_or_default(),
     };
     let id = args.endpoints.ask(async |nodes| {
         let client = nodes.client()?;
@@ -149,6 +167,30 @@ fn create(args: &CreateArgs) -> Result<(), CliError> {
         await_running(&client, &args.topic, id).await.map(|()| id)
     })?;
     print(&format!("Feed {id} writes to the topic {}.\n", printable(&args.topic)))
+}
+
+fn restart(topic: &str, bound: &Bound, endpoints: &EndpointArgs) -> Result<(), CliError> {
+    let id = endpoints.ask(async |nodes| {
+        let client = nodes.client()?;
+        let feeds = client.feeds(Some(topic)).await?;
+        let Some(Feed { keyspace, prefix, backlog_max, .. }) =
+            feeds.into_iter().find(|it| it.topic == topic)
+        else {
+            let why = "no feed writes to this topic; see `quorate feed list`";
+            return Err(CliError::NotDone(why.into()));
+        };
+        let backlog_max = bound.of(&keyspace)?.unwrap_or(backlog_max);
+        let request = CreateFeedRequest {
+            topic: topic.into(),
+            keyspace,
+            prefix,
+            backlog_max,
+            ..CreateFeedRequest::default()
+        };
+        let id = client.restart_feed(request).await?;
+        await_running(&client, topic, id).await.map(|()| id)
+    })?;
+    print(&format!("Feed {id} writes to the topic {}, from a new copy.\n", printable(topic)))
 }
 
 /// When this succeeds, every later write is a change of its own in the topic.
@@ -244,7 +286,7 @@ fn as_text(feeds: &[Feed]) -> String {
     let mut text = table::render(&header, &feeds.iter().map(row).collect::<Vec<_>>());
     for feed in feeds.iter().filter(|it| !it.error.is_empty()) {
         let advice = if feed.state == "stopped" {
-            " Delete it, and create it again with --contents."
+            " `quorate feed restart` starts it from a new copy."
         } else {
             ""
         };

@@ -11,13 +11,15 @@ use quorate_kafka_catalog::{
 };
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::{NewTopic, TopicError, TopicRefusal};
+use quorate_kv::auth::AuthTable;
 use quorate_kv::auth::acl::{CLUSTER_NAME, Operation, ResourceType};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Query, RangeRequest};
+use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
 
 use crate::access::{may, may_deliver};
-use crate::{Interruption, Lag, duties, etcd};
+use crate::{Interruption, Lag, duties, etcd, reset};
 
 /// The bounds of a backlog unless its creator chooses others, and the lowest that it may choose.
 const BYTES_DEFAULT: u64 = 1 << 30;
@@ -44,6 +46,8 @@ pub struct NewFeed {
     pub has_contents: bool,
     /// See [`FeedEntry::backlog_max`]; none for the default.
     pub backlog_max: Option<u64>,
+    /// Whether it takes the place of the topic's feed of the same keys. It then begins with the contents.
+    pub is_restart: bool,
 }
 
 /// A feed at one moment.
@@ -72,6 +76,22 @@ pub enum FeedError {
     /// The node has failed. After a timeout the command may have happened.
     #[error(transparent)]
     Node(#[from] Error),
+}
+
+impl NewFeed {
+    fn validate(&self) -> Result<(), String> {
+        if !is_topic_name(&self.topic) {
+            Err("a topic's name has 1 to 249 of the characters a-z A-Z 0-9 . _ -".into())
+        } else if is_reserved_name(&self.topic) {
+            Err(format!("{} is the name of an internal topic", self.topic))
+        } else if self.partitions.is_some_and(|it| it > TOPIC_PARTITIONS_MAX) {
+            Err(format!("a topic has 1 to {TOPIC_PARTITIONS_MAX} partitions"))
+        } else if self.is_redis && self.backlog_max.is_some_and(|it| it < BYTES_MIN) {
+            Err(format!("the bound of the backlog is at least {BYTES_MIN} bytes"))
+        } else {
+            Ok(())
+        }
+    }
 }
 
 impl FeedSnapshot {
@@ -123,25 +143,19 @@ impl From<TopicError> for FeedError {
 /// # Errors
 /// See [`FeedError`].
 pub async fn create(node: &LocalNode, new: NewFeed) -> Result<u64, FeedError> {
-    let NewFeed { topic, partitions, is_redis, redis_user, prefix, has_contents, backlog_max } =
-        new;
+    new.validate().map_err(FeedError::Invalid)?;
+    let NewFeed {
+        topic,
+        partitions,
+        is_redis,
+        redis_user,
+        prefix,
+        has_contents,
+        backlog_max,
+        is_restart,
+    } = new;
     let backlog_max =
         backlog_max.unwrap_or(if is_redis { BYTES_DEFAULT } else { REVISIONS_DEFAULT });
-    if !is_topic_name(&topic) {
-        return Err(FeedError::Invalid(
-            "a topic's name has 1 to 249 of the characters a-z A-Z 0-9 . _ -".into(),
-        ));
-    } else if is_reserved_name(&topic) {
-        return Err(FeedError::Invalid(format!("{topic} is the name of an internal topic")));
-    } else if partitions.is_some_and(|it| it > TOPIC_PARTITIONS_MAX) {
-        return Err(FeedError::Invalid(format!(
-            "a topic has 1 to {TOPIC_PARTITIONS_MAX} partitions"
-        )));
-    } else if is_redis && backlog_max < BYTES_MIN {
-        return Err(FeedError::Invalid(format!(
-            "the bound of the backlog is at least {BYTES_MIN} bytes"
-        )));
-    }
     let (catalog, users) =
         (KafkaClient::new(node).catalog(true).await?, node.history(None).await?.auth);
     if let Some(user) = node.user().filter(|it| !it.groups.is_empty()) {
@@ -185,10 +199,13 @@ pub async fn create(node: &LocalNode, new: NewFeed) -> Result<u64, FeedError> {
     let replicas = catalog.directory().own_replicas();
     let new = NewTopic { name: topic.clone(), partitions, replicas, settings: [].into() };
     let creator = node.user().filter(|_| users.is_enabled()).map(|it| it.user.clone());
+    let replaces =
+        if is_restart { feed_to_end(node, &users, catalog.directory(), &topic)? } else { 0 };
     let feed = FeedEntry {
         is_redis,
         prefix,
-        has_contents,
+        has_contents: has_contents || is_restart,
+        replaces,
         backlog_max,
         creator,
         redis_user,
@@ -223,17 +240,28 @@ pub async fn delete(node: &LocalNode, topic: &str) -> Result<(), FeedError> {
             "to delete a feed needs an ACL that allows WRITE on its topic",
         ));
     }
-    let feed = catalog.directory().feeds().find(|(name, _)| *name == topic);
+    let id = feed_to_end(node, &users, catalog.directory(), topic)?;
+    Ok(KafkaClient::new(node).delete_feed(id).await?)
+}
+
+/// The id of a topic's feed, if the user may delete or replace that feed.
+fn feed_to_end(
+    node: &LocalNode,
+    users: &AuthTable,
+    directory: &Directory,
+    topic: &str,
+) -> Result<u64, FeedError> {
+    let feed = directory.feeds().find(|(name, _)| *name == topic);
     let (_, feed) = feed.ok_or_else(|| {
         FeedError::Refused("no feed writes to this topic; see `quorate feed list`".into())
     })?;
     let is_own = node.user().is_some_and(|it| feed.creator.as_ref() == Some(&it.user));
-    if !is_own && !may(&users, node, Operation::AlterConfigs, (ResourceType::Topic, topic)) {
+    if !is_own && !may(users, node, Operation::AlterConfigs, (ResourceType::Topic, topic)) {
         return Err(FeedError::Denied(
-            "to delete another user's feed needs an ACL that allows ALTER_CONFIGS on its topic",
+            "to delete or restart another user's feed needs an ACL that allows ALTER_CONFIGS on its topic",
         ));
     }
-    Ok(KafkaClient::new(node).delete_feed(feed.id).await?)
+    Ok(feed.id)
 }
 
 /// The feeds whose topics the user may see, in the order of those; or only that of one topic.
@@ -300,5 +328,7 @@ async fn lag(
         let changes = now.saturating_sub(delivered.unwrap_or(start)).max(0).unsigned_abs();
         return Ok(Lag { changes, is_copying: delivered.is_none(), ..Lag::default() });
     }
-    quorate_changes::source(node)?.lag(node, feed.id, is_linearizable).await
+    let lag = quorate_changes::source(node)?.lag(node, feed.id, is_linearizable).await?;
+    let is_copying = lag.is_copying || !reset::is_written(&KafkaClient::new(node), feed).await?;
+    Ok(Lag { is_copying, ..lag })
 }

@@ -4,6 +4,11 @@ use quorate_changes::json::{CONTENTS, bytes, finish};
 use quorate_kv::request::{KeyValue, Revision};
 use serde_json::{Value, json};
 
+/// The record with which a restarted feed of either keyspace begins.
+pub(crate) fn reset(feed: u64) -> Vec<u8> {
+    finish(json!({"op": "reset"}), feed, CONTENTS.into())
+}
+
 /// An etcd key that a feed begins with.
 pub(crate) fn etcd_contents(feed: u64, kv: &KeyValue) -> Vec<u8> {
     finish(etcd_put(kv), feed, CONTENTS.into())

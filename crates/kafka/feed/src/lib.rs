@@ -2,10 +2,11 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `commands.rs` | creates and deletes feeds, and measures their lag |
+//! | `commands.rs` | creates, restarts and deletes feeds, and measures their lag |
 //! | `supervisor.rs` | runs the *relay* of each feed on the node that leads its first partition |
 //! | `relay.rs`, `etcd.rs`, `redis.rs` | the relays: they read changes from the history, or from a [source](quorate_changes) |
 //! | `delivery.rs` | writes each record to its partition exactly once |
+//! | `reset.rs` | writes the record that begins a restarted feed |
 //! | `json.rs` | the form of etcd's records |
 //! | `duties.rs` | what root's leader does: it starts feeds, releases history, and enforces etcd's bound |
 //! | `access.rs` | stops a feed whose creator has lost a permission |
@@ -23,6 +24,7 @@ mod etcd;
 mod json;
 mod redis;
 mod relay;
+mod reset;
 mod supervisor;
 mod survey;
 

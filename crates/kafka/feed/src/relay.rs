@@ -7,7 +7,7 @@ use quorate_kafka_keyspace::KafkaClient;
 use quorate_root::error::Error;
 use quorate_tls::LogThrottle;
 
-use crate::{Interruption, RedisCheck, etcd, redis};
+use crate::{Interruption, RedisCheck, etcd, redis, reset};
 
 /// The pause after a failure.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -16,9 +16,10 @@ pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
 pub(crate) async fn run(node: KafkaClient, feed: FeedEntry, redis_check: RedisCheck) {
     let (node, feed, throttle) = (&node, &feed, LogThrottle::default());
     loop {
-        let Err(interruption) = match feed.is_redis {
-            true => redis::run(node, feed, &redis_check, &throttle).await,
-            false => etcd::run(node, feed).await,
+        let Err(interruption) = match reset::write(node, feed).await {
+            Ok(()) if feed.is_redis => redis::run(node, feed, &redis_check, &throttle).await,
+            Ok(()) => etcd::run(node, feed).await,
+            Err(interruption) => Err(interruption),
         };
         match interruption {
             Interruption::Ended => return,
@@ -48,7 +49,7 @@ pub(crate) async fn stop(node: &KafkaClient, feed: u64, why: &str) -> Result<(),
         tracing::error!(
             feed,
             why,
-            "a change feed has stopped; delete it, and create it again with --contents"
+            "a change feed has stopped; `quorate feed restart` starts it from a new copy"
         );
     }
     Ok(())

@@ -1,14 +1,14 @@
 //! The handlers of the commands on change feeds.
 
-use quorate_admin::command::CommandError;
+use quorate_admin::command::{Command, CommandCall, CommandError};
 use quorate_admin::wire;
 use quorate_feed::{FeedError, FeedSnapshot, NewFeed};
 use quorate_frontend::node_client::NodeClient;
 use quorate_multiraft::directory::{RANGE_KEYSPACE, SLOT_KEYSPACE};
 
+/// Creates or restarts a feed.
 pub(super) async fn create(
-    node: &NodeClient,
-    redis_user: Option<&str>,
+    call: &CommandCall<'_>,
     request: wire::CreateFeedRequest,
 ) -> Result<wire::CreateFeedResponse, CommandError> {
     if ![RANGE_KEYSPACE, SLOT_KEYSPACE].contains(&request.keyspace.as_str()) {
@@ -18,13 +18,14 @@ pub(super) async fn create(
         topic: request.topic,
         partitions: Some(request.partitions).filter(|it| *it > 0),
         is_redis: request.keyspace == SLOT_KEYSPACE,
-        redis_user: redis_user.map(str::to_owned),
+        redis_user: call.redis_user.map(str::to_owned),
         prefix: request.prefix,
         has_contents: request.has_contents,
         backlog_max: Some(request.backlog_max).filter(|it| *it > 0),
+        is_restart: call.command == Command::FeedRestart,
     };
     Ok(wire::CreateFeedResponse {
-        id: quorate_feed::create(node, new).await.map_err(command_error)?,
+        id: quorate_feed::create(call.node, new).await.map_err(command_error)?,
     })
 }
 

@@ -6,7 +6,7 @@ use quorate_kafka_catalog::{
 };
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
-use quorate_root::levels::KAFKA_TRANSACTIONS;
+use quorate_root::levels::{FEED_RESTARTS, KAFKA_TRANSACTIONS};
 
 use super::TopicError;
 use super::changes::{draw_topic_id, with_coordinators, with_deletions};
@@ -31,6 +31,12 @@ impl KafkaClient {
             let directory = with_coordinators(cluster)?;
             if cluster.level < KAFKA_TRANSACTIONS.0 {
                 return Err(Error::Unsupported("a feed before all members run this version").into());
+            }
+            if feed.replaces != 0 && cluster.level < FEED_RESTARTS.0 {
+                return Err(Error::Unsupported(
+                    "the restart of a feed before all members run this version",
+                )
+                .into());
             }
             if !may_close && directory.topic(topic).is_some_and(|it| it.feed.is_none()) {
                 return Ok((None, Err(FeedRefusal::TopicExists)));
