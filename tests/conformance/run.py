@@ -7,7 +7,7 @@
     tests/conformance/run.py target/release/quorate --record             the same, and write its answers and the page
     tests/conformance/run.py --list                                      the names of the cases
 
-`--live` also checks the recordings and the page docs/etcd/conformance.md. benches/etcd/go.mod names etcd's version.
+`--live` also checks the recordings and the page docs/internals/etcd-conformance.md. benches/etcd/go.mod names etcd's version.
 
 No case says what is right: etcd does. Both are clusters of three nodes. What may differ from run to run (ids, terms,
 measurements) is replaced before the comparison, as `transcript` tells; where Quorate is known to differ, `differences`
@@ -40,7 +40,7 @@ from compared_clusters import QuorateCluster
 from local_cluster import ROOT, ClusterError, python_with, stop_when_terminated
 from programs import ReferenceEtcd
 
-PAGE = ROOT / "docs" / "etcd" / "conformance.md"
+PAGE = ROOT / "docs" / "internals" / "etcd-conformance.md"
 PACKAGES = ("grpcio==1.85.1", "grpcio-tools==1.85.1")
 NODES = 3
 
@@ -151,9 +151,9 @@ def check_page(methods, ours, theirs, known, server, write):
     if write:
         PAGE.write_text(page)
     found = PAGE.read_text() if PAGE.exists() else ""
-    drift = list(difflib.unified_diff(found.splitlines(), page.splitlines(), "docs/etcd/conformance.md", "this run", lineterm="", n=0))
+    drift = list(difflib.unified_diff(found.splitlines(), page.splitlines(), "docs/internals/etcd-conformance.md", "this run", lineterm="", n=0))
     if drift:
-        print("docs/etcd/conformance.md is out of date; write it again with --record:\n" + "\n".join(drift[:40]))
+        print("docs/internals/etcd-conformance.md is out of date; write it again with --record:\n" + "\n".join(drift[:40]))
     return not drift
 
 
