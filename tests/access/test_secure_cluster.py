@@ -164,7 +164,11 @@ def test_an_open_cluster_does_not_pass_for_a_secure_one(cluster):
 def test_the_log_status_and_the_console_list_what_is_open(cluster):
     [node] = cluster.start_kafka(1, ["--redis", "--bcrypt-cost", "4"])
     cluster.until("the log has the list", lambda: "can act as a member; to close it" in node.log.read_text())
-    assert "quorate auth enable" in cluster.status()
+    assert [line for line in cluster.status().splitlines() if "open to" in line or "close it" in line] == [
+        "open to the same machine: `quorate doctor --strict` says what, and how to close it"
+    ]
+    doctor = [cluster.binary, "doctor", "--strict", f"--endpoints=127.0.0.1:{node.port}"]
+    assert "quorate auth enable" in subprocess.run(doctor, capture_output=True, text=True, check=False).stdout
     kinds = ["no-login", "no-client-tls", "no-peer-authentication"]
     report = json.loads(http(node, "/console/api/report", b"{}", {"Content-Type": "application/json"})[1])
     assert [it["kind"] for it in report["open"]] == kinds

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::endpoints::Nodes;
 use crate::quoting::printable;
 use crate::survey::SurveyedNode;
+use crate::user::grants::IDLE_ACLS;
 
 /// The answers in the order of the survey. A node that is silent, or of an earlier release, has `None`.
 pub(super) struct Openings(Vec<Option<Vec<Opening>>>);
@@ -26,7 +27,8 @@ impl Openings {
         rows
     }
 
-    /// Two lines for each risk: the nodes that have it, and how to close it.
+    /// Two lines for each risk: the nodes that have it, and how to close it. Loopback ports may be open on purpose, so their
+    /// risks share one line.
     pub(super) fn lines(&self, seen: &[SurveyedNode]) -> String {
         let mut risks: Vec<(&Opening, Vec<&str>)> = Vec::new();
         for (node, openings) in seen.iter().zip(&self.0) {
@@ -42,6 +44,9 @@ impl Openings {
             }
         }
         let mut lines = String::new();
+        if risks.extract_if(.., |(it, _)| it.is_local && it.kind != IDLE_ACLS).count() > 0 {
+            lines.push_str("open to the same machine: `quorate doctor --strict` says what, and how to close it\n");
+        }
         for (Opening { risk, fix, is_local, .. }, names) in risks {
             let reach = if *is_local { "the same machine" } else { "the network" };
             let (names, risk, fix) =
