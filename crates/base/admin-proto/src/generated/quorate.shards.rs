@@ -1767,6 +1767,31 @@ pub mod shards_client {
                 .insert(GrpcMethod::new("quorate.shards.Shards", "CreateFeed"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
+        /// Replaces a topic's feed, which must have this keyspace and prefix. The new feed begins with a `reset` record and the contents.
+        pub async fn restart_feed(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateFeedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateFeedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.shards.Shards/RestartFeed",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.shards.Shards", "RestartFeed"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
         /// Lists the change feeds with their lag.
         pub async fn feeds(
             &mut self,

@@ -67,6 +67,7 @@ pub(super) static METHODS: &[Signature] = &[
     Signature { service: "quorate.shards.Shards", name: "Health", input: &QUORATE_SHARDS__HEALTH_REQUEST, output: &QUORATE_SHARDS__HEALTH_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "Recover", input: &QUORATE_SHARDS__RECOVER_REQUEST, output: &QUORATE_SHARDS__RECOVER_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "CreateFeed", input: &QUORATE_SHARDS__CREATE_FEED_REQUEST, output: &QUORATE_SHARDS__CREATE_FEED_RESPONSE },
+    Signature { service: "quorate.shards.Shards", name: "RestartFeed", input: &QUORATE_SHARDS__CREATE_FEED_REQUEST, output: &QUORATE_SHARDS__CREATE_FEED_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "Feeds", input: &QUORATE_SHARDS__FEEDS_REQUEST, output: &QUORATE_SHARDS__FEEDS_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "DeleteFeed", input: &QUORATE_SHARDS__DELETE_FEED_REQUEST, output: &QUORATE_SHARDS__DELETE_FEED_RESPONSE },
     Signature { service: "quorate.shards.Shards", name: "Partitions", input: &QUORATE_SHARDS__PARTITIONS_REQUEST, output: &QUORATE_SHARDS__PARTITIONS_RESPONSE },
