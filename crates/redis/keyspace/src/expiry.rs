@@ -17,11 +17,16 @@ use crate::reads::Read;
 use crate::requests::BACKGROUND;
 use crate::{SlotShard, SlotState, Slots};
 
+/// The bytes of commands that wait in one shard. The leader's pool for requests does not count those of other nodes.
+const WAITING_BYTES_MAX: usize = 32 << 20;
+
 /// What waits for the store's time.
 #[derive(Default)]
 pub(crate) struct Expiry {
     /// Each read with the entry that is to bring its time.
     reads: Vec<(Read, Option<RequestId>)>,
+    /// The size of those reads' commands.
+    bytes: usize,
     /// The last such entry, and its time.
     last_entry: Option<(RequestId, UnixMillis)>,
 }
@@ -29,6 +34,19 @@ pub(crate) struct Expiry {
 impl Expiry {
     pub(crate) fn is_idle(&self) -> bool {
         self.reads.is_empty()
+    }
+
+    /// Counts a further command, unless the limit is reached. So a single command of any size can wait.
+    fn admit(&mut self, command: &Command) -> bool {
+        let has_room = self.bytes < WAITING_BYTES_MAX;
+        if has_room {
+            self.bytes += bytes_of(command);
+        }
+        has_room
+    }
+
+    fn release(&mut self, command: &Command) {
+        self.bytes = self.bytes.saturating_sub(bytes_of(command));
     }
 }
 
@@ -40,12 +58,15 @@ impl SlotState {
             && !self.mutants.has("shows_an_expiry_without_the_log")
     }
 
-    /// Takes a read that must wait. Its answer is [replaced](SlotState::replacements).
+    /// Takes a read that must wait, or refuses it if too many bytes wait. Its answer is [replaced](SlotState::replacements).
     pub(crate) fn postpone(&mut self, read: &Read) -> bool {
         let must_wait = self.is_ahead_of_log(read.at, &read.command);
         if must_wait {
-            self.replacements.insert(read.id, None);
-            self.expiry.reads.push((read.clone(), None));
+            let is_full = !self.expiry.admit(&read.command);
+            self.replacements.insert(read.id, is_full.then_some(Err(Failure::Overloaded)));
+            if !is_full {
+                self.expiry.reads.push((read.clone(), None));
+            }
         }
         must_wait
     }
@@ -64,6 +85,9 @@ impl Slots {
             else {
                 return;
             };
+            if !waits {
+                state.expiry.release(&read.command);
+            }
             if is_due {
                 answers.push((read.id, state.query(&read, raft).map_err(Failure::Storage)));
             } else if waits {
@@ -112,5 +136,29 @@ impl Slots {
         let command = if is_behind { Command::Transaction(Vec::new()) } else { tick };
         self.propose_command(group, id, &command, cx);
         true
+    }
+}
+
+fn bytes_of(command: &Command) -> usize {
+    command.commands().iter().map(Command::bytes).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn get(key_bytes: usize) -> Command {
+        Command::Get { key: vec![0_u8; key_bytes].into() }
+    }
+
+    #[test]
+    fn postponed_reads_are_refused_at_the_limit_until_one_is_answered() {
+        let (mut expiry, long, short) = (Expiry::default(), get(WAITING_BYTES_MAX + 1), get(1));
+        assert!(expiry.admit(&short));
+        assert!(expiry.admit(&long));
+        assert!(!expiry.admit(&short));
+        expiry.release(&long);
+        assert!(expiry.admit(&short));
+        assert_eq!(expiry.bytes, 2);
     }
 }
