@@ -3,6 +3,7 @@
 import json
 import random
 import re
+import subprocess
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
@@ -92,6 +93,23 @@ def test_one_member_with_the_registry_is_enough_and_all_members_agree(cluster):
     cluster.until("all members have compacted", lambda: all(is_compacted(node, old) for node in nodes))
     newest = put_own_key(cluster, "new")
     assert len({etcd(cluster, node, "maintenance/hashkv", revision=newest)["hash"] for node in nodes}) == 1
+
+
+def test_a_mirror_of_all_keys_has_those_around_the_registry(cluster):
+    (agent,) = start_quorate(cluster, 1)
+    (node,) = cluster.nodes
+    assert agent.put("kv/quiet", b"first")
+    own = ["/a", "/quorate/registry", "/quorate/registry0", "/z"]
+    for key in own:
+        etcd(cluster, node, "kv/put", key=b64(key), value=b64("1"))
+    command = [cluster.binary, "make-mirror", "--prefix=/", "--dest-prefix=copy/", *at(node), f"127.0.0.1:{node.port}"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as mirror:
+        try:
+            assert any("All keys are copied" in line for line in mirror.stderr)
+        finally:
+            mirror.kill()
+    found = etcd(cluster, node, "kv/range", key=b64("copy/"), range_end=b64("copy0"))["kvs"]
+    assert {b64(f"copy{key}") for key in (*own, PREFIX + "kv/quiet")} <= {kv["key"] for kv in found}
 
 
 @pytest.mark.full

@@ -20,6 +20,7 @@ use quorate_client::proto::etcdserverpb::{
 };
 use quorate_client::proto::mvccpb::event::EventType;
 use quorate_client::{Client, ClientError};
+use quorate_kv::reserved;
 use quorate_terminal::Progress;
 
 use crate::endpoints::{EndpointArgs, Nodes, TlsChoice, credentials};
@@ -166,6 +167,16 @@ impl DestinationArgs {
     }
 }
 
+/// The ranges of the keys with a prefix; the last is copied first. That is the registry's, whose history lasts only for seconds.
+fn ranges_to_copy(prefix: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let (start, end) = bounds(prefix.to_vec(), Span::Prefix);
+    if reserved::holds(prefix) || !reserved::meets_prefix(prefix) {
+        return vec![(start, end)];
+    }
+    let (first, after) = (reserved::PREFIX.as_bytes().to_vec(), reserved::END.as_bytes().to_vec());
+    vec![(after.clone(), end), (start, first.clone()), (first, after)]
+}
+
 /// Prints the number of copied changes from time to time. Returns only if it cannot.
 async fn report(copied: &Arc<AtomicU64>) -> CliError {
     loop {
@@ -236,23 +247,24 @@ impl Mirror {
 
     /// Copies all keys, page by page; returns none if their revision was compacted meanwhile.
     async fn copy_pages(&mut self, known: i64) -> Result<Option<i64>, CliError> {
-        let (key, range_end) = bounds(self.prefix.clone(), Span::Prefix);
-        let mut request = RangeRequest {
-            key: key.into(),
-            range_end: range_end.into(),
-            limit: PAGE_KEYS,
-            ..RangeRequest::default()
-        };
-        let (mut progress, mut copied) = (Progress::begin(), 0);
-        loop {
-            let page = match self.source.range(request.clone()).await {
+        let (mut progress, mut copied, mut revision) = (Progress::begin(), 0, 0);
+        let mut rest = ranges_to_copy(&self.prefix);
+        while let Some((key, range_end)) = rest.pop() {
+            let request = RangeRequest {
+                key: key.into(),
+                range_end: range_end.clone().into(),
+                limit: PAGE_KEYS,
+                revision,
+                ..RangeRequest::default()
+            };
+            let page = match self.source.range(request).await {
                 Err(ClientError::Refused { message, .. }) if message == COMPACTED => {
                     return Ok(None);
                 }
                 page => page?,
             };
-            if request.revision == 0 {
-                request.revision = page.header.map_or(0, |header| header.revision);
+            if revision == 0 {
+                revision = page.header.map_or(0, |header| header.revision);
             }
             let mut changes = Vec::new();
             for kv in &page.kvs {
@@ -266,11 +278,12 @@ impl Mirror {
             self.target.put_all(changes).await?;
             copied += page.kvs.len();
             progress.show(|| format!("{copied} keys copied"));
-            let last = page.kvs.last().filter(|_| page.more);
-            let Some(last) = last else { return Ok(Some(request.revision)) };
-            // The least key behind it.
-            request.key = [&last.key[..], &[0]].concat().into();
+            if let Some(last) = page.kvs.last().filter(|_| page.more) {
+                // The least key behind it.
+                rest.push(([&last.key[..], &[0]].concat(), range_end));
+            }
         }
+        Ok(Some(revision))
     }
 
     /// Copies each change from revision `next` on. Returns the first revision that was not copied, once that is compacted.

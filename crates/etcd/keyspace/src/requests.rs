@@ -275,7 +275,8 @@ async fn read_changes(task: &Task, call: ReadChanges) -> Result<Changes, Error> 
         match changes::read(task, (from, upto), portion, detail, &keys, is_urgent).await {
             Err(Error::Store(StoreError::Conflict)) if before > 0 => {
                 let view = task.view(true, Some(Vec::new())).await?;
-                readable(&view, &KeyRange::all(), from.revision)?;
+                let [of_users, _] = reserved::other_keys();
+                readable(&view, &of_users, from.revision)?;
                 if keys.iter().any(reserved::meets) {
                     readable(
                         &view,

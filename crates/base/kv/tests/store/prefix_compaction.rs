@@ -247,7 +247,8 @@ fn a_write_with_a_compacted_read_is_refused_unless_an_earlier_version_would_exec
         [(20, reserved::keys(), true), (20, from("\0"), false), (21, from("\0"), true)]
     {
         let mut store = rewritten();
-        store.apply(&Command::RaiseLevel(Level(level))).unwrap();
+        let raise = RaiseLevelRequest { level: Level(level), term: 1, kept: Default::default() };
+        store.apply(&Command::RaiseLevel(raise)).unwrap();
         compact_prefix(&mut store, 5);
         let txn = always(vec![Operation::Put(put("y", "")), Operation::Range(get_at(range, 3))]);
         assert_eq!(store.txn(txn).err(), is_refused.then_some(Error::Compacted));
