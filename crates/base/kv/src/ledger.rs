@@ -234,16 +234,37 @@ pub struct Stage {
     pub ranks: Vec<u32>,
 }
 
+/// What a write adds to a shard, and so which shards refuse it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Growth {
+    /// It only deletes, and every shard takes it.
+    Nothing,
+    /// It [tells health](reserved::tells_health), and full disks refuse it. Root's alarm enforces the quota for clients.
+    Health,
+    /// Full disks and the quota refuse it.
+    Data,
+}
+
 impl Stage {
-    /// Whether one of its operations [needs room](needs_room).
-    pub fn needs_room(&self) -> bool {
-        matches!(wire::decode(self.operations.clone()), Ok(Command::Txn(txn)) if txn.success.iter().any(needs_room))
+    /// What it adds to its shard.
+    pub fn growth(&self) -> Growth {
+        match wire::decode(self.operations.clone()) {
+            Ok(Command::Txn(txn)) => Growth::of(&txn.success),
+            _ => Growth::Nothing,
+        }
     }
 }
 
-/// Whether a full shard refuses to stage an operation. For the results of health checks, root's alarm alone decides.
-pub fn needs_room(operation: &Operation) -> bool {
-    matches!(operation, Operation::Put(put) if !reserved::tells_health(put))
+impl Growth {
+    /// The most that one of these puts and deletions adds.
+    pub fn of(operations: &[Operation]) -> Self {
+        let of_one = |operation: &Operation| match operation {
+            Operation::Put(put) if reserved::tells_health(put) => Growth::Health,
+            Operation::Put(_) => Growth::Data,
+            _ => Growth::Nothing,
+        };
+        operations.iter().map(of_one).max().unwrap_or(Growth::Nothing)
+    }
 }
 
 /// What a shard learns from the ledger. All of it stays true, so it may be applied late, or twice.

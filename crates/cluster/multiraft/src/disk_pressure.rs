@@ -23,6 +23,11 @@ impl Replica {
         if host.disk_pressure.spares_root { self.is_disk_full() } else { self.is_full() }
     }
 
+    /// The same, without the shard's quota.
+    pub fn lacks_disk_for_root(&self, host: &Host) -> bool {
+        self.is_disk_full() || (self.has_space_alarm && !host.disk_pressure.spares_root)
+    }
+
     /// Whether an input is a message of the leader that brings data, or whose answer would make the leader send data.
     pub(crate) fn brings_data(&self, input: &Input<Raft>) -> bool {
         let Input::Deliver { from, message } = input else { return false };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use prost::Message;
 use quorate_core::{GroupId, SortedMap};
-use quorate_kv::ledger::{Attempt, Batch, Holder, LedgerCommand, Reservation, Stage};
+use quorate_kv::ledger::{Attempt, Batch, Growth, Holder, LedgerCommand, Reservation, Stage};
 use quorate_kv::request::{Command, Response};
 use quorate_multiraft::tasks::{CallId, Work};
 use quorate_multiraft::{Context, Timer};
@@ -23,8 +23,8 @@ const BATCHES_PER_APPEND: usize = 4;
 
 /// What a task adds to a batch.
 pub(crate) enum Part {
-    /// With whether it has a put. A full shard refuses those, and must still take the others.
-    Stage(GroupId, bool, Stage),
+    /// With what it adds. A full shard refuses some stages, and must still take the others.
+    Stage(GroupId, Growth, Stage),
     Attempt(Box<Attempt>),
     Reservation(Reservation),
 }
@@ -32,7 +32,7 @@ pub(crate) enum Part {
 /// The batches that have not left.
 #[derive(Default)]
 pub(crate) struct Batches {
-    stages: SortedMap<(GroupId, bool), ForShard>,
+    stages: SortedMap<(GroupId, Growth), ForShard>,
     root: ForRoot,
 }
 
@@ -79,8 +79,8 @@ impl Ranges {
         cx: &mut Context<'_>,
     ) {
         match part {
-            Part::Stage(group, needs_room, stage) => {
-                let (key, bytes) = ((group, needs_room), stage.encoded_len());
+            Part::Stage(group, growth, stage) => {
+                let (key, bytes) = ((group, growth), stage.encoded_len());
                 if self
                     .batches
                     .stages

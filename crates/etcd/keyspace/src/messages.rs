@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::{Message, Oneof};
-use quorate_kv::ledger::{Span, Stage};
+use quorate_kv::ledger::{Growth, Span, Stage};
 use quorate_kv::request::{KeyValue, LeaseId, Revision};
 
 /// A question for one shard.
@@ -42,12 +42,14 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Whether it takes room in the shard.
-    pub(crate) fn needs_room(&self) -> bool {
+    /// What it adds to the shard.
+    pub(crate) fn growth(&self) -> Growth {
         match self {
-            Kind::Stage(stage) => stage.needs_room(),
-            Kind::Stages(all) => all.stages.iter().any(Stage::needs_room),
-            _ => false,
+            Kind::Stage(stage) => stage.growth(),
+            Kind::Stages(all) => {
+                all.stages.iter().map(Stage::growth).max().unwrap_or(Growth::Nothing)
+            }
+            _ => Growth::Nothing,
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{GroupId, RequestId, SortedMap};
 use quorate_kv::error::Error as StoreError;
+use quorate_kv::ledger::Growth;
 use quorate_kv::request::{KeyValue, LeaseId, Revision};
 use quorate_kv::reserved::{self, PrefixCompaction};
 use quorate_kv::store::{Allowance, Detail, PageRequest, Portion, Store};
@@ -125,7 +126,14 @@ impl Ranges {
         let id = self.shards.accept(group, origin);
         let failure = match self.shards.get(group).zip(question.kind) {
             None => Failure::Unavailable,
-            Some((replica, kind)) if replica.is_full_for_root(cx.host) && kind.needs_room() => {
+            Some((replica, kind))
+                if replica.is_full_for_root(cx.host)
+                    && match kind.growth() {
+                        Growth::Nothing => false,
+                        Growth::Health => replica.lacks_disk_for_root(cx.host),
+                        Growth::Data => true,
+                    } =>
+            {
                 Failure::NoSpace
             }
             Some((_, Kind::Stage(stage))) => {

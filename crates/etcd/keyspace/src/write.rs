@@ -8,7 +8,7 @@ use quorate_core::{GroupId, SortedMap};
 use quorate_kv::auth::{Access, Principal};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{
-    Attempt, Commit, LedgerCommand, Needs, Reservation, Span, Stage, Verdict, Write,
+    Attempt, Commit, Growth, LedgerCommand, Needs, Reservation, Span, Stage, Verdict, Write,
 };
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyRange, LeaseId, Operation, PutRequest, Response, Revision,
@@ -42,7 +42,7 @@ struct Staged {
 #[derive(PartialEq)]
 struct ShardPart {
     group: GroupId,
-    needs_room: bool,
+    growth: Growth,
     operations: Bytes,
     ranks: Vec<u32>,
 }
@@ -335,7 +335,7 @@ async fn stage(task: &Task, at: Revision, parts: Vec<ShardPart>) -> Result<Stage
         let (operations, ranks) = (part.operations.clone(), part.ranks.clone());
         let stage = Stage { id: id.clone(), operations, ranks };
         task.ask_by(match task.has_batches {
-            true => Call::Batch(Part::Stage(part.group, part.needs_room, stage)),
+            true => Call::Batch(Part::Stage(part.group, part.growth, stage)),
             false => Call::Shard(part.group, Kind::Stage(stage)),
         })
     };
@@ -361,9 +361,9 @@ fn parts_of(view: &View, plan: &Plan<'_>) -> Vec<ShardPart> {
         }
     }
     let encoded = parts.into_iter().map(|(group, (success, ranks))| {
-        let needs_room = success.iter().any(quorate_kv::ledger::needs_room);
+        let growth = Growth::of(&success);
         let txn = Command::Txn(TxnRequest { success, ..TxnRequest::default() });
-        ShardPart { group, needs_room, operations: wire::encode(&txn), ranks }
+        ShardPart { group, growth, operations: wire::encode(&txn), ranks }
     });
     encoded.collect()
 }
