@@ -140,7 +140,8 @@ def check_redis(cluster, node, topic):
         return rebuilt == keys
 
     cluster.until("the consumer has the keys", is_equal)
-    counts = [int(it["value"]) for it in changes if it.get("key") == COUNTER]
+    newest = max(it["feed"] for it in changes)
+    counts = [int(it["value"]) for it in changes if it.get("key") == COUNTER and it["feed"] == newest]
     assert counts == list(range(counts[0], counts[-1] + 1))
     return changes
 
@@ -296,8 +297,7 @@ def test_a_restarted_feed_resets_each_partition_once_and_copies_the_keys(cluster
             go_on(5)
     node.kill()
     node.start()
-    assert rebuild_etcd(records(cluster, node, "e")) == etcd_keys(cluster, node, "app/")
-    assert rebuild_redis(records(cluster, node, "r")) == redis_keys(redis(cluster, node), "app:")
+    check_both(cluster, node)
     for topic in "er":
         for partition in 0, 1:
             own = [it for it in records(cluster, node, topic) if it["partition"] == partition]

@@ -11,10 +11,10 @@ use quorate_kafka_catalog::{
 };
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::{NewTopic, TopicError, TopicRefusal};
-use quorate_kv::auth::AuthTable;
 use quorate_kv::auth::acl::{CLUSTER_NAME, Operation, ResourceType};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Query, RangeRequest};
+use quorate_kv::store::AuthTable;
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
 
