@@ -96,8 +96,10 @@ fn counters_survive_moves_and_crashes_and_a_dropped_keyspace_is_deleted() {
 
 #[test]
 fn a_replica_that_comes_back_keeps_its_first_incarnation() {
+    // A replica's first return is above the runs of an initial member in any case, so nodes must return many times.
+    let bounds = Bounds { nodes: 4, safety: Duration::from_secs(120), ..bounds() };
     let rebirths = |mutants| {
-        sum((0..10).map(|seed| run(Plan::calm(seed, &bounds()), mutants, Scenario::Moves))).rebirths
+        sum((0..3).map(|seed| run(Plan::calm(seed, &bounds), mutants, Scenario::Moves))).rebirths
     };
     assert_eq!(rebirths(Mutants::NONE), 0);
     assert!(rebirths(Mutants::only("returns_with_an_earlier_run")) > 0);
