@@ -55,6 +55,7 @@ install_for_other_cases() {
   call tests/harness/patroni_members.py 'postgres_binaries()' &&
     call tests/harness/kubernetes_api.py 'helm_program(); apiserver_program(); kubectl_program()' &&
     call tests/harness/kubernetes_pods.py 'buildah_program()' &&
+    call tests/harness/containers.py 'podman_folders(); compose_program()' &&
     call tests/harness/s3_server.py 'weed_program()' &&
     call tests/redis/servers.py 'import shutil; shutil.which("age") or install_from_debian("age")' &&
     call tools/local_cluster.py 'etcd_program(); etcd_go_clients()' &&

@@ -5,6 +5,7 @@ import subprocess
 
 import pytest
 from clusters import temporary_cluster
+from containers import Engine
 from kubernetes_api import ApiServer
 from kubernetes_pods import Image, buildah_program
 
@@ -22,3 +23,10 @@ def image(binary, tmp_path_factory):
     folder = tmp_path_factory.mktemp("image")
     yield Image(binary, folder)
     shutil.rmtree(folder)
+
+
+@pytest.fixture
+def engine(cluster):
+    if subprocess.run(["unshare", "--net", "--mount", "unshare", "--user", "true"], check=False).returncode:
+        pytest.skip("running containers needs root and user namespaces")
+    return Engine(cluster)

@@ -27,6 +27,7 @@ from local_cluster import ROOT
 from nodes import WITHIN_S
 from servers import install_from_debian
 
+DOCKER = ROOT / "deploy" / "docker"
 ZONE = "topology.kubernetes.io/zone"
 
 
@@ -36,15 +37,21 @@ def buildah_program() -> str | None:
     return shutil.which("buildah")
 
 
+def build_context(binary: str, folder: Path) -> Path:
+    """Makes the folder that replaces the Dockerfile's stage `build`."""
+    context = folder / "context"
+    context.mkdir()
+    run(DOCKER / "rootfs.sh", binary, context / "rootfs")
+    return context
+
+
 class Image:
     """The files and the configuration of the image that the Dockerfile makes of a binary."""
 
     def __init__(self, binary: str, folder: Path) -> None:
-        docker, context = ROOT / "deploy" / "docker", folder / "context"
-        context.mkdir()
-        run(docker / "rootfs.sh", binary, context / "rootfs")
+        context = build_context(binary, folder)
         buildah = [buildah_program(), "--root", folder / "store", "--runroot", folder / "run", "--storage-driver", "vfs"]
-        run(*buildah, "build", "--pull-never", "--build-context", f"build={context}", "-t", "quorate", docker)
+        run(*buildah, "build", "--pull-never", "--build-context", f"build={context}", "-t", "quorate", DOCKER)
         self.config = json.loads(run(*buildah, "inspect", "--type", "image", "quorate"))["OCIv1"]["config"]
         self.root = Path(run(*buildah, "mount", run(*buildah, "from", "--pull-never", "quorate").strip()).strip())
         (self.root / "etc" / "hosts").touch()
