@@ -120,3 +120,17 @@ def test_a_client_with_noloop_meets_the_limit_as_any_other(cluster):
     refused = errors(client, sets("{a}", 0.5))
     assert refused and all(error == OOM for error in refused)
     assert client.ask("SET", "{a}", 1) == OOM
+
+
+@pytest.mark.parametrize("shards", [1, 4])
+def test_a_script_that_frees_memory_can_be_loaded_at_the_limit(cluster, shards):
+    client = start(cluster, "noeviction", shards=shards, nodes=1)
+    assert client.ask("MSET", "{b}lock", "mine", *(word for words in sets("{b}", 0.8) for word in words[1:])) == OK
+    assert client.ask("CONFIG", "SET", "maxmemory", LIMIT // 2) == OK
+    cluster.until("the shard of the registry refuses writes", lambda: client.ask("SET", "{b}", 1) == OOM)
+    digest = client.ask("SCRIPT", "LOAD", "return redis.call('DEL', KEYS[1])")
+    assert isinstance(digest, bytes), digest
+    assert client.ask("EVALSHA", digest, 1, "{b}lock") == 1
+    assert client.ask("FUNCTION", "LOAD", "#!lua name=one\nredis.register_function('one', function() return 1 end)") == b"one"
+    assert client.ask("FUNCTION", "DELETE", "one") == OK
+    assert client.ask("SET", "{b}", 1) == OOM

@@ -260,6 +260,12 @@ impl Command {
         matches!(self, Command::Extended(it) if matches!(**it, Extended::Script(Script::Remember { .. })))
     }
 
+    /// Whether it is a command on the registry of scripts and functions.
+    pub(crate) fn is_for_registry(&self) -> bool {
+        let Command::Extended(extended) = self else { return false };
+        matches!(**extended, Extended::Script(_)) && self.as_call().is_none()
+    }
+
     /// Whether it is or holds a call of a script.
     pub fn has_call(&self) -> bool {
         match self {

@@ -40,6 +40,8 @@ pub(super) fn growth(command: &Command) -> u64 {
             commands.iter().map(growth).sum()
         }
         Command::Collection(Collection::MoveMember { .. }) => 0,
+        // The registry has its own bounds, and a client may need a script to free memory.
+        command if command.is_for_registry() => 0,
         command if command.takes_room() => command.bytes() as u64 + RECORD_BYTES,
         command => command.as_call().filter(|call| !call.is_read_only).map_or(0, |call| {
             call.arguments.iter().map(|it| it.len() as u64).sum::<u64>() + RECORD_BYTES
