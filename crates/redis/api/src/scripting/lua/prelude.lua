@@ -71,11 +71,26 @@ function table.sort(list, order)
   sort(list, order and function(a, b) return order(a, b) end or less)
 end
 
+-- These loop in Lua, where the time limit can stop them.
+function table.foreach(list, visit)
+  for key, value in next, list do
+    local result = visit(key, value)
+    if result ~= nil then return result end
+  end
+end
+
+function table.foreachi(list, visit)
+  for place = 1, table.getn(list) do
+    local result = visit(place, rawget(list, place))
+    if result ~= nil then return result end
+  end
+end
+
 for _, name in ipairs({ "math", "string", "table" }) do
   for key, value in pairs(globals[name] or {}) do _G[name][key] = value end
   globals[name] = _G[name]
 end
-string.dump, string.gfind, table.foreach, table.foreachi = nil
+string.dump, string.gfind = nil, string.gmatch
 
 -- A script gets empty tables that stand for the shared ones. What it puts into them by raw access is removed when it ends.
 local proxies, is_proxy = {}, {}

@@ -50,6 +50,9 @@ pub(super) fn fill(redis: &Library) -> mlua::Result<()> {
         _ => Err(coded("ERR wrong number of arguments")),
     })?;
     redis.add("log", |lua, _, (level, words)| log(lua, level, words))?;
+    // Redis ignores these outside its debugger, so scripts keep such calls.
+    redis.add("debug", |_, _, ()| Ok(()))?;
+    redis.add("breakpoint", |_, _, ()| Ok(false))?;
     // Effects are always what is replicated, and all of them are.
     redis.add("replicate_commands", |_, _, ()| Ok(true))?;
     redis.add("set_repl", |_, _, mode: f64| match mode {
