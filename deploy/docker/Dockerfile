@@ -24,7 +24,8 @@ CMD ["redis-server"]
 FROM scratch AS node
 COPY --from=build /rootfs /
 COPY --from=build --chown=65532:65532 /rootfs/var/empty /var/lib/quorate
-ENV PATH=/usr/local/bin:/bin QUORATE_DATA_DIR=/var/lib/quorate
+# With the second variable, a volume at ETCD_DATA_DIR wins while this folder is empty.
+ENV PATH=/usr/local/bin:/bin QUORATE_DATA_DIR=/var/lib/quorate QUORATE_IMAGE_DATA_DIR=/var/lib/quorate
 USER 65532:65532
 VOLUME /var/lib/quorate
 # 6379 and 6380 are open with --redis, 9092 with --kafka, and 8600 with --consul --listen-dns 0.0.0.0:8600.

@@ -131,3 +131,25 @@ def test_the_image_for_kafka_keeps_records_in_the_volumes_of_kafka(engine: Engin
     engine.compose(files, "down")
     engine.compose(files, *UP)
     engine.ask(kcat(), "-b", "127.0.0.1:9092", "-C", "-e", "-t", "words", expected="first")
+
+
+def test_a_compose_file_for_etcd_keeps_keys_in_its_own_volume(cluster: Cluster, engine: Engine) -> None:
+    urls = {"ETCD_LISTEN_CLIENT_URLS": "http://0.0.0.0:2379", "ETCD_ADVERTISE_CLIENT_URLS": "http://127.0.0.1:2379"}
+    etcd = {
+        "image": "quorate",
+        "container_name": "etcd",
+        "command": ["etcd"],
+        # A new volume at a folder that the image lacks belongs to root.
+        "user": "0",
+        "environment": urls | {"ETCD_DATA_DIR": "/etcd-data", "QUORATE_MEMORY": "1GiB"},
+        "healthcheck": {"test": ["CMD", "etcdctl", "endpoint", "health"]},
+        "ports": ["127.0.0.1:2379:2379"],
+        "volumes": ["data:/etcd-data"],
+    }
+    files = [engine.write_compose_file("etcd", {"services": {"etcd": etcd}, "volumes": {"data": None}})]
+    engine.compose(files, *UP)
+    engine.await_health(["etcd"])
+    engine.ask(cluster.binary, "put", "greeting", "hello", "--endpoints=127.0.0.1:2379")
+    engine.compose(files, "down")
+    engine.compose(files, *UP)
+    engine.ask(cluster.binary, "get", "greeting", "--endpoints=127.0.0.1:2379", expected="hello")

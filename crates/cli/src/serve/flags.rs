@@ -10,6 +10,8 @@
 //! [`read`] collects the values of all sources by flag. Clap then parses one command line with each flag once, so all sources
 //! accept the same values and give the same errors. [`Sources`] puts the name of the source into an error.
 
+mod image;
+
 use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -256,7 +258,7 @@ fn of_variables<'a>(
 fn is_for_others(command: &Command, variable: &str) -> bool {
     const PREFIXES: [&str; 3] = ["QUORATE_SERVICE_", "QUORATE_PORT", "QUORATE_LOCK_"];
     let mut args = command.get_subcommands().flat_map(Command::get_arguments);
-    matches!(variable, "QUORATE_RECORD" | "QUORATE_SEEDS" | "QUORATE_COMMIT")
+    matches!(variable, "QUORATE_RECORD" | "QUORATE_SEEDS" | "QUORATE_COMMIT" | image::VARIABLE)
         || PREFIXES.iter().any(|prefix| variable.starts_with(prefix))
         || args.any(|arg| arg.get_env() == Some(OsStr::new(variable)))
         || command.get_subcommands().any(|inner| is_for_others(inner, variable))
@@ -294,7 +296,8 @@ fn read_with(args: &[OsString], variables: &[(String, OsString)]) -> Result<Cli,
     let (mut warnings, mut review) = (Vec::new(), Review::default());
     let (said, unread) = of_command_line(flags, &args[2..]);
     gathered.add(said);
-    let (said, others) = of_variables(flags, "QUORATE_", variables);
+    let (mut said, others) = of_variables(flags, "QUORATE_", variables);
+    let of_image = image::take_data_dir(&mut said, variables);
     gathered.add(said);
     let (said, mut unknown) = of_variables(flags, "ETCD_", variables);
     gathered.add(said);
@@ -317,6 +320,15 @@ fn read_with(args: &[OsString], variables: &[(String, OsString)]) -> Result<Cli,
         gathered.add(said.collect());
         warnings.extend(file.warnings);
         review = file.review;
+    }
+    if let Some((_, folder, source)) = of_image {
+        let keeps_other = gathered.0.get(image::FLAG).is_some_and(|(other, source)| {
+            matches!(source, Source::CommandLine)
+                || image::yields_to(folder.as_ref(), other.as_ref())
+        });
+        if !keeps_other {
+            gathered.0.insert(image::FLAG.into(), (folder, source));
+        }
     }
     for (flag, (value, source)) in gathered.0.iter().filter(|(_, (value, _))| !value.is_empty()) {
         foreign::judge(flag, &value.to_string_lossy(), &source.origin(flag), &mut review);
@@ -478,6 +490,34 @@ mod tests {
         assert_eq!(of_variables.keyspaces.etcd.watch_progress_notify_interval, "5s");
         assert_eq!(of_variables.corrupt_check_time, "2h", "a flag's own name comes first");
         assert_eq!(settings(&["--name", "flags"], &variables).name, "flags");
+    }
+
+    #[test]
+    fn a_volume_of_etcd_wins_over_the_empty_folder_of_the_image() {
+        let root = tempfile::tempdir().expect("a folder");
+        let [own, beside] = ["own", "beside"].map(|it| root.path().join(it).display().to_string());
+        std::fs::create_dir(&own).expect("a folder");
+        let chosen = |line: &[&str], image: &str, etcds: &str| {
+            let variables = [
+                ("QUORATE_DATA_DIR", own.as_str()),
+                (image::VARIABLE, image),
+                ("ETCD_DATA_DIR", etcds),
+            ];
+            let args = serve(line, &variables).expect("it is right");
+            assert_eq!(args.warnings, [""; 0]);
+            args.settings.data_dir.expect("it is set").display().to_string()
+        };
+        // This folder is on another file system, as a volume is.
+        let volume = "/dev/etcd";
+        assert_eq!(chosen(&[], &own, volume), volume);
+        assert_eq!(chosen(&["--data-dir", &beside], &own, volume), beside);
+        for (image, etcds) in
+            [(own.as_str(), beside.as_str()), (&own, ""), ("", volume), ("/other", volume)]
+        {
+            assert_eq!(chosen(&[], image, etcds), own);
+        }
+        std::fs::write(root.path().join("own/IDENTITY"), "").expect("a file");
+        assert_eq!(chosen(&[], &own, volume), own);
     }
 
     #[test]
