@@ -40,6 +40,7 @@ mod unidentified;
 pub(crate) mod waiting;
 
 use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,6 +48,7 @@ use quorate_core::NodeId;
 use quorate_tls::{Dialer, Standing, Stream};
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
+use tokio::sync::oneshot;
 
 use asking::Dialled;
 use connections::ConnectionNumber;
@@ -119,10 +121,23 @@ const TLS_SCHEME: &str = "https://";
 
 /// Connects to the peer port at `host:port` or `https://host:port`.
 async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
-    let tcp = TcpStream::connect(address.strip_prefix(TLS_SCHEME).unwrap_or(address)).await?;
+    let addresses = resolve(address.strip_prefix(TLS_SCHEME).unwrap_or(address)).await?;
+    let tcp = TcpStream::connect(&addresses[..]).await?;
     tcp.set_nodelay(true)?;
     limit_silence(&tcp)?;
     Ok(tcp)
+}
+
+/// Looks up `host:port` on a thread of its own. A runtime that stops waits for its blocking tasks, and a resolver may take longer
+/// than a container's grace period.
+async fn resolve(authority: &str) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(address) = authority.parse() {
+        return Ok(vec![address]);
+    }
+    let (authority, (found, answer)) = (authority.to_owned(), oneshot::channel());
+    let look_up = move || drop(found.send(authority.to_socket_addrs().map(Iterator::collect)));
+    std::thread::Builder::new().name("resolver".into()).spawn(look_up)?;
+    answer.await.map_err(io::Error::other)?
 }
 
 /// Starts TLS on a connection to a peer port, if its address asks for that.
