@@ -131,6 +131,7 @@ def test_a_script_that_frees_memory_can_be_loaded_at_the_limit(cluster, shards):
     digest = client.ask("SCRIPT", "LOAD", "return redis.call('DEL', KEYS[1])")
     assert isinstance(digest, bytes), digest
     assert client.ask("EVALSHA", digest, 1, "{b}lock") == 1
+    assert client.ask("EVAL", "return redis.call('SMOVE', KEYS[1], KEYS[2], 'job')", 2, "{b}waiting", "{b}taken") == 0
     assert client.ask("FUNCTION", "LOAD", "#!lua name=one\nredis.register_function('one', function() return 1 end)") == b"one"
     assert client.ask("FUNCTION", "DELETE", "one") == OK
     assert client.ask("SET", "{b}", 1) == OOM

@@ -512,6 +512,12 @@ impl Command {
         }
     }
 
+    /// Whether `maxmemory` refuses it as the first write of a script. As in Redis, `SMOVE` passes.
+    pub(crate) fn needs_memory(&self) -> bool {
+        self.takes_room()
+            && !matches!(self.unwrapped().1, Command::Collection(Collection::MoveMember { .. }))
+    }
+
     /// Visits each of its keys. For a batch these are the keys of all its commands.
     pub fn for_each_key(&self, visit: &mut dyn FnMut(&Bytes)) {
         match self {

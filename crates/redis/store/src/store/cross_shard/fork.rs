@@ -428,7 +428,8 @@ impl Data for Running<'_> {
             self.needs_more_keys = true;
             return None;
         }
-        if self.scripting.is_out_of_memory && command.takes_room() && self.fork.writes.is_empty() {
+        if self.scripting.is_out_of_memory && command.needs_memory() && self.fork.writes.is_empty()
+        {
             return Some(Reply::Refused(Refusal::OutOfMemory));
         }
         self.fork.used.add(&self.fork.store, &mut command);

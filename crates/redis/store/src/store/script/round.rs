@@ -338,7 +338,7 @@ impl Data for Evaluating<'_> {
     fn carry_out(&mut self, command: Command) -> Option<Reply> {
         // As in Redis, a script that has begun to write may go on.
         let has_written = self.round.writes.len() > self.writes_before_script;
-        if command.takes_room() && !has_written && self.store.is_out_of_memory() {
+        if command.needs_memory() && !has_written && self.store.is_out_of_memory() {
             return Some(Reply::Refused(Refusal::OutOfMemory));
         }
         // A fork has memory for a longer reply.
