@@ -68,6 +68,17 @@ def test_a_production_topic_works_on_one_node_and_names_each_bad_record(broker):
     assert outcome(broker.produce("stamped", untimely)) == (0, [])
 
 
+def test_a_replay_of_old_events_is_not_deleted_on_arrival(cluster, broker):
+    broker.create_topic("replay")
+    broker.create_topic("witness", configs={"retention.ms": "1"})
+    assert broker.produce("replay", batch(b"old", times=[-20 * DAY_MS]))["ErrorCode"] == 0
+    # The second deletion shows that retention has checked all partitions since the old record arrived.
+    for end in (1, 2):
+        assert broker.produce("witness", batch(b"a", times=[-DAY_MS]))["ErrorCode"] == 0
+        cluster.until("the witness is deleted", lambda end=end: broker.offset("witness", EARLIEST)["Offset"] == end)
+    assert broker.offset("replay", EARLIEST)["Offset"] == 0
+
+
 def test_a_stored_record_with_a_timestamp_in_microseconds_expires(cluster, broker):
     broker.create_topic("orders")
     for time in (TIME * 1000, 0):

@@ -7,6 +7,9 @@ use crate::store::{STEP_BYTES_MAX, Span};
 
 /// A full partition is compacted for so many new bytes, whatever their ratio is.
 const URGENT_BYTES_MIN: u64 = STEP_BYTES_MAX / 128;
+/// How long a segment stays after its last append, however old its timestamps are. It is Kafka's default
+/// `log.retention.check.interval.ms`, within which consumers there can read a replay of old events.
+const GRACE_MS: u64 = 5 * 60 * 1_000;
 
 /// What a timestamp in the far future means for retention and compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +39,7 @@ fn due_trim(log: &Log, settings: &Settings, far: FarTimestamps, now_ms: u64) -> 
     let is_due = |span: &&Span| {
         left = left.saturating_sub(span.bytes);
         settings.retention_bytes.is_some_and(|bytes| left >= bytes)
-            || settings.retention_ms.is_some_and(|ms| age_ms(span, far, now_ms, ms) > ms)
+            || settings.retention_ms.is_some_and(|ms| is_past_retention(span, far, now_ms, ms))
     };
     stable_spans(log).take_while(is_due).last().map(|it| it.end_offset)
 }
@@ -91,6 +94,13 @@ fn spans(log: &Log) -> impl Iterator<Item = &Span> {
 fn stable_spans(log: &Log) -> impl Iterator<Item = &Span> {
     let stable_offset = log.stable_offset();
     spans(log).take_while(move |it| it.end_offset <= stable_offset)
+}
+
+/// Whether a segment is too old, and its grace period is over. A shorter retention shortens that period.
+fn is_past_retention(span: &Span, far: FarTimestamps, now_ms: u64, retention_ms: u64) -> bool {
+    // An append by a clock that was far ahead must not keep the segment.
+    let idle_ms = now_ms.abs_diff(span.last_time_ms);
+    age_ms(span, far, now_ms, retention_ms) > retention_ms && idle_ms >= retention_ms.min(GRACE_MS)
 }
 
 /// The age of a segment, for a comparison with `limit_ms`: the time since its highest timestamp.

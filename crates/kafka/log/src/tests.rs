@@ -379,6 +379,24 @@ fn retention_drops_whole_segments_by_age_and_by_size() {
 }
 
 #[test]
+fn a_segment_with_old_timestamps_stays_for_five_minutes_or_a_shorter_retention() {
+    const APPENDED_MS: u64 = 1_000_000_000;
+    let replica = filled(&MemoryVfs::new());
+    let mut log = replica.state.volume.log().clone();
+    log.segments.iter_mut().for_each(|it| it.span.last_time_ms = APPENDED_MS);
+    for (retention_ms, grace_ms) in [("3600000", 300_000_u64), ("1000", 1_000)] {
+        let mut topic = quorate_multiraft::directory::Keyspace::default();
+        topic.record_mut().settings.insert("retention.ms".into(), retention_ms.into());
+        let is_due = |now_ms: u64| {
+            retention::due(&log, &Settings::of(&topic), FarTimestamps::Ignored, now_ms).is_some()
+        };
+        assert!(!is_due(APPENDED_MS + grace_ms - 1) && is_due(APPENDED_MS + grace_ms));
+        // Here the clock was ahead at the append.
+        assert!(is_due(APPENDED_MS / 2));
+    }
+}
+
+#[test]
 fn a_segment_with_a_record_from_the_future_ages_from_its_last_append() {
     let replica = filled(&MemoryVfs::new());
     let mut log = replica.state.volume.log().clone();
