@@ -218,6 +218,12 @@ impl Call {
             true => Some(Arc::new(Box::pin(self.reserve(bytes)).await?)),
             false => None,
         };
+        // etcd never cancels an open watch for its permissions, so some JSON clients ignore `canceled`. Patroni 3 would keep a
+        // stale cache without noticing. An error that ends the stream makes such a client read again.
+        let denied = match &notice {
+            Notice::Denied { why, .. } if self.metadata.is_json => Some(*why),
+            _ => None,
+        };
         for response in self.responses(notice) {
             let mut framed = grpc::frame(&response)?;
             if let Some(memory) = &memory {
@@ -226,7 +232,10 @@ impl Call {
             self.messages.send(Ok(framed)).await.map_err(|_| End::Gone)?;
         }
         self.face.watch_server.order(Order::Sent { stream: self.stream, bytes });
-        Ok(())
+        match denied {
+            Some(why) => Err(End::Failed(self.denial_error(why))),
+            None => Ok(()),
+        }
     }
 
     /// Waits until a notice may be encoded, for as long as the client stays. Its watches fall behind meanwhile.
@@ -310,11 +319,15 @@ impl Call {
 
     /// A denial as clients look for it: in the words in which etcd's server prints a gRPC error.
     fn denial(&self, why: Denial) -> String {
-        let error = Error::from(match why {
+        let error = self.denial_error(why);
+        format!("rpc error: code = {:?} desc = {error}", error.code())
+    }
+
+    fn denial_error(&self, why: Denial) -> Error {
+        Error::from(match why {
             Denial::OldRevision => self.face.tokens.outdated(),
             why => why.into(),
-        });
-        format!("rpc error: code = {:?} desc = {error}", error.code())
+        })
     }
 }
 
