@@ -240,8 +240,8 @@ def test_members_are_promoted_one_by_one_after_the_store_is_lost(cluster):
     standby.nodes[0].start()
     for node in standby.nodes:
         words = "standby", "promote", "--detach", f"--data-dir={data_dir(node)}"
-        assert f"this one has point {point}" in run(cluster, *words, code=1).stderr
-        run(cluster, *words, f"--point={point}")
+        assert f"this one has point {point} of timeline 1" in run(cluster, *words, code=1).stderr
+        assert f"to point {point} of timeline 1" in run(cluster, *words, f"--point={point}").stdout
     standby.take_over()
     assert contents(cluster) == {"first": "1"}
 

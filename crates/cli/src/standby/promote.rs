@@ -272,14 +272,16 @@ fn detach_member(
     data_dir: &Path,
     raised_by: Option<u64>,
 ) -> Result<(), CliError> {
-    let present =
+    let (timeline, present) =
         StandbyFolder::of(data_dir).detach(args.point, raised_by).map_err(CliError::not_done)?;
     let point = args.point.unwrap_or(present.number);
     let is_present = point == present.number;
     if args.archive.json {
-        return print_json(
-            json!({ "point": point, "complete_until_ms": is_present.then_some(present.start_ms) }),
-        );
+        return print_json(json!({
+            "point": point,
+            "point_timeline": timeline,
+            "complete_until_ms": is_present.then_some(present.start_ms),
+        }));
     }
     let first_line = match is_present {
         true => describe(&present),
@@ -289,7 +291,7 @@ fn detach_member(
         ),
     };
     print(&format!(
-        "{first_line}\nthe member promotes itself when it runs; nothing is fenced, and the new cluster has no archive\n"
+        "{first_line}\nthe member promotes itself to point {point} of timeline {timeline} when it runs; nothing is fenced, and the new cluster has no archive\n"
     ))
 }
 

@@ -51,7 +51,7 @@ impl StandbyFolder {
     /// Has this member promote itself without the store. It takes the point with a number, or else its present one.
     /// While it loads another timeline, that is the last point of the one before.
     ///
-    /// Returns the head of the member's present point.
+    /// Returns the timeline and the head of the member's present point.
     ///
     /// # Errors
     /// If the directory is not that of a standby with a point, or other members could take another point.
@@ -59,7 +59,7 @@ impl StandbyFolder {
         &self,
         point: Option<u64>,
         raised_by: Option<u64>,
-    ) -> Result<PointHead, StandbyError> {
+    ) -> Result<(u64, PointHead), StandbyError> {
         let refused = |why: String| Err(StandbyError::Refused(why));
         let path = self.data_dir.display();
         if matches!(data_dir::identity_at(&DiskVfs, &self.data_dir), Ok(Some(_))) {
@@ -77,7 +77,7 @@ impl StandbyFolder {
         let is_alone = self.read(MEMBERS)?.is_some_and(|it| it == b"1\n");
         let Some(point) = point.or(is_alone.then_some(present.head.number)) else {
             return refused(format!(
-                "all members must take the same restore point, and this one has point {}; give each the same --point",
+                "all members must take the same restore point, and this one has point {} of timeline {timeline}; give each the same --point",
                 present.head.number
             ));
         };
@@ -88,7 +88,7 @@ impl StandbyFolder {
             raised_by,
             ..Promotion::default()
         })?;
-        Ok(present.head)
+        Ok((timeline, present.head))
     }
 
     /// Whether the node is a member of a standby, becomes one, or was one.
