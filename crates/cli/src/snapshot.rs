@@ -111,6 +111,7 @@ struct StatusArgs {
 pub(crate) fn run(args: SnapshotArgs) -> Result<(), CliError> {
     match args.command {
         SnapshotCommand::Save(args) => {
+            check_destination(&args.file)?;
             args.endpoints.inspect(async |nodes| save(nodes, &args).await)
         }
         SnapshotCommand::Status(args) => {
@@ -139,6 +140,20 @@ pub(crate) fn unpack(
         BackupFile::check(path, Plaintext::open(path, &identities.keys()?)?, DigestCheck::IfThere)?;
     backup.warn();
     backup.unpack(wanted, scratch)
+}
+
+/// Refuses a name that stands for no regular file. The rename would replace a device or a pipe instead of writing to it.
+fn check_destination(path: &Path) -> Result<(), CliError> {
+    let is_special = std::fs::metadata(path).is_ok_and(|it| !it.is_file());
+    // `/dev/stdout` is such a link, and leads to a regular file if the output is redirected.
+    let is_descriptor = std::fs::read_link(path).is_ok_and(|it| it.starts_with("/proc"));
+    if is_special || is_descriptor || path == Path::new("-") {
+        return Err(CliError::misuse(format!(
+            "{}: a backup needs a regular file, not a folder, a device, a pipe or the standard output",
+            crate::quoting::path(path)
+        )));
+    }
+    Ok(())
 }
 
 /// A client of the endpoints that have a leader, or else of all. A node that is cut off would give stale data.

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::Path;
 use std::rc::Rc;
 
@@ -41,6 +41,9 @@ impl Plaintext {
         let failed = |error| CliError::File { action: "read", path: path.into(), error };
         let refused = |why: &str| CliError::NotDone(format!("{}: {why}", quoting::path(path)));
         let file = File::open(path).map_err(failed)?;
+        if file.metadata().is_ok_and(|it| it.file_type().is_fifo()) {
+            return Err(refused("it is a pipe; copy the backup into a regular file first"));
+        }
         let mut start = [0; 32];
         // The check of the backup reports a file that is too short or unreadable.
         if file.read_exact_at(&mut start, 0).is_err() || !quorate_age::is_encrypted(&start) {
