@@ -1,5 +1,6 @@
 """The files that `quorate snapshot` writes and reads."""
 
+import fcntl
 import os
 import subprocess
 
@@ -22,3 +23,17 @@ def test_a_save_replaces_no_pipe_and_no_link_to_the_standard_output(cluster, tmp
 def test_a_backup_in_a_pipe_is_not_called_damaged(cluster):
     done = subprocess.run([cluster.binary, "snapshot", "status", "/dev/stdin"], input=b"x" * 100, capture_output=True, check=False)
     assert done.returncode == 1 and b"it is a pipe" in done.stderr
+
+
+def test_a_save_leaves_the_file_of_a_running_save_alone(cluster, tmp_path):
+    (node,) = cluster.start()
+    backup, part = tmp_path / "backup", tmp_path / "backup.part"
+    backup.write_text("of yesterday")
+    part.write_text("unfinished")
+    with part.open("r+b") as running:
+        fcntl.flock(running, fcntl.LOCK_EX)
+        assert "another save" in run(cluster, "snapshot", "save", backup, *at(node), code=1).stderr
+        assert (backup.read_text(), part.read_text()) == ("of yesterday", "unfinished")
+    # A save that was killed holds no lock.
+    run(cluster, "snapshot", "save", backup, *at(node))
+    assert "whole" in run(cluster, "snapshot", "status", backup).stdout and not part.exists()

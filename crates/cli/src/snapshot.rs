@@ -181,7 +181,7 @@ async fn save(nodes: &Nodes, args: &SaveArgs) -> Result<(), CliError> {
         else {
             return Ok(());
         };
-        part::remove(&part);
+        part::remove_abandoned(&part);
         let said = error.to_string();
         let is_of_replica = matches!(error, CliError::Client(_))
             && !said.contains(NO_OTHER_COPY)

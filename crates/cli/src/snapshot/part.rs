@@ -1,8 +1,8 @@
 //! The temporary files of a backup that is being saved or unpacked. They go when the command fails or is interrupted.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -21,13 +21,24 @@ pub(super) fn path_for(backup: &Path) -> PathBuf {
 
 /// Makes a file that other users cannot read: a backup holds all values, and the hashes of passwords.
 ///
+/// The file is locked while it is open. Otherwise a second save could replace it, and this one would rename that unfinished file.
+///
 /// From now on, a signal to stop removes the file, and then ends the process as it would without a handler.
 pub(super) fn create(path: &Path) -> io::Result<File> {
     // A signal that comes before the file is there waits for the thread.
     let signals = Signals::new(stop_signals())?;
     // A run that was killed may have left a file with other permissions. If it stays, the creation fails.
-    remove(path);
-    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
+    remove_abandoned(path);
+    let in_use = || io::Error::other("another save is writing it, or it cannot be removed");
+    let created = File::options().read(true).write(true).create_new(true).mode(0o600).open(path);
+    let file = match created {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Err(in_use()),
+        created => created?,
+    };
+    // Some file systems have no locks. Before the lock, another save may have taken the file for abandoned.
+    if file.lock().is_ok() && !has_name(&file, path) {
+        return Err(in_use());
+    }
     remove_on(signals, path.into(), remove)?;
     Ok(file)
 }
@@ -59,8 +70,34 @@ fn remove_on(mut signals: Signals, path: PathBuf, remove: fn(&Path)) -> io::Resu
     Ok(())
 }
 
+/// Removes the file, unless a save has it open.
+pub(super) fn remove_abandoned(path: &Path) {
+    let Ok(found) = fs::symlink_metadata(path) else { return };
+    if !found.is_file() {
+        return remove(path);
+    }
+    // On NFS, an exclusive lock needs the right to write.
+    match File::options().write(true).open(path) {
+        Ok(file) => {
+            let is_locked = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+            if !is_locked && has_name(&file, path) {
+                remove(path);
+            }
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(_) => remove(path),
+    }
+}
+
+fn has_name(file: &File, path: &Path) -> bool {
+    match (file.metadata(), fs::symlink_metadata(path)) {
+        (Ok(opened), Ok(named)) => (opened.dev(), opened.ino()) == (named.dev(), named.ino()),
+        _ => false,
+    }
+}
+
 /// Removes the file if that is possible. If it stays, its name says that it is not whole.
-pub(super) fn remove(path: &Path) {
+fn remove(path: &Path) {
     let _ = fs::remove_file(path);
 }
 
