@@ -114,6 +114,50 @@ def test_each_outcome_of_a_handler_is_recorded(cluster, home, node):
     cluster.until("a job ends its child, and exits", lambda: task(node, "threads", "child")["reason"] == b"the child has ended")
 
 
+ODD_ERRORS = {
+    "py": """
+import sys
+class Empty(Exception):
+    __len__ = lambda self: 0
+class Unprintable(Exception):
+    __str__ = lambda self: None
+def handle(job):
+    raise {"exit": SystemExit("exit"), "empty": Empty("empty"), "Unprintable": Unprintable(), "long": Exception("long" * 2**20)}[job.id]
+""",
+    "mjs": """
+const errors = {
+  list: Object.assign(new Error(), { message: ['list', 'of messages'] }),
+  bare: Object.assign(Object.create(null), { code: 'bare' }),
+  object: { code: 'object', status: 'declined' },
+  long: new Error('long'.repeat(2 ** 20)),
+};
+const handle = job => Promise.reject(errors[job.id]);
+""",
+}
+WORKERS = {
+    "threads": "from quorate import Quorate\nQuorate('redis://127.0.0.1:6379').queue('q').work(handle)",
+    "asyncio": """import asyncio, quorate.asyncio
+async def run(job):
+    return handle(job)
+asyncio.run(quorate.asyncio.Quorate('redis://127.0.0.1:6379').queue('q').work(run))""",
+    "node": """import { Redis } from 'ioredis';
+import { Quorate } from 'quorate';
+await new Quorate(new Redis('redis://127.0.0.1:6379', { lazyConnect: true })).queue('q').work(handle);""",
+}
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_any_error_of_a_handler_fails_only_its_try(cluster, home, node, kind):
+    suffix, names = ("mjs", ["list", "bare", "object", "long"]) if kind == "node" else ("py", ["exit", "empty", "Unprintable", "long"])
+    # A long reason must be cut before it is sent.
+    assert ask(node, "CONFIG", "SET", "proto-max-bulk-len", "1mb") == Status("OK")
+    worker = home.start_text(cluster, suffix, ODD_ERRORS[suffix] + WORKERS[kind])
+    for name in names:
+        ask(node, "TASK.ADD", "q", name, "", "TRIES", 1)
+        cluster.until("the try ends", lambda name=name: task(node, "q", name)["state"] == b"dead" or worker.process.poll() is not None)
+        assert name.encode() in (task(node, "q", name)["reason"] or b""), worker.errors.read_text()[-2000:]
+
+
 def test_a_stopped_worker_gives_back_what_its_last_claim_brings(cluster, home, node):
     for kind in KINDS:
         worker = home.start(cluster, kind, "jobs")

@@ -30,6 +30,8 @@ CLAIM_WAIT_MS = 1000
 # An id that is kept for fewer seconds may be forgotten between two attempts to add its task.
 KEEP_OF_REPEATS_MIN = 600
 DELAY_MAX = 10**11
+# The cluster keeps no more of a reason, and refuses a very long one.
+REASON_LENGTH_MAX = 4096
 WORDS_OF_TIMES = {"delay": "IN", "at": "AT", "every": "EVERY", "backoff": "BACKOFF", "keep": "KEEP"}
 WORDS_OF_OTHERS = {"cron": "CRON", "time_zone": "TZ", "tries": "TRIES", "priority": "PRIORITY", "jitter": "JITTER"}
 
@@ -243,13 +245,20 @@ def report(job: Job, outcome: object) -> Plan[None]:
             yield from ask("TASK.RELEASE", *lease, "IN", outcome.after_ms, until=until)
             return
         log.warning("try %d of task %r has failed", job.attempt, job.id, exc_info=outcome)
-        reason = (str(outcome) or type(outcome).__name__).encode(errors="backslashreplace").decode()
         next_try = ["IN", str(outcome.after_ms)] if isinstance(outcome, Retry) else []
-        yield from ask("TASK.FAIL", *lease, *(["FINAL"] if isinstance(outcome, Final) else next_try), "REASON", reason, until=until)
+        yield from ask("TASK.FAIL", *lease, *(["FINAL"] if isinstance(outcome, Final) else next_try), "REASON", reason_of(outcome), until=until)
     except QuorateError as error:
         if isinstance(error, Refused) and error.code not in ENDED:
             raise
         log.warning("try %d of task %r was not recorded: %s", job.attempt, job.id, error)
+
+
+def reason_of(error: BaseException) -> str:
+    try:
+        text = str(error)
+    except Exception:  # noqa: BLE001 - a faulty `__str__` must not end the worker
+        text = ""
+    return (text or type(error).__name__)[:REASON_LENGTH_MAX].encode(errors="backslashreplace").decode()
 
 
 def delay_ms(seconds: float) -> int:

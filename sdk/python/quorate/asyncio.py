@@ -129,8 +129,11 @@ class Queue:
 
     async def _run_job(self, handler: Handler, job: Job) -> None:
         async def run() -> object:
-            function = _tasks.function_of(handler, job)
-            return await function(job) if function else None
+            try:
+                function = _tasks.function_of(handler, job)
+                return await function(job) if function else None
+            except (Exception, SystemExit) as error:  # noqa: BLE001 - SystemExit in a task would end the event loop
+                return error
 
         running, keeper = asyncio.create_task(run()), asyncio.create_task(self._db._run(_leases.keep(job)))
         try:

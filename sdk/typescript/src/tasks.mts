@@ -1,5 +1,6 @@
 // Tasks and sagas, for producers and workers.
 import { createHash } from 'node:crypto';
+import { inspect } from 'node:util';
 import { type Lease, keeping, throwIfLasting } from './leases.mjs';
 import { type Nodes, type Word, PATIENCE_MS, QuorateError, Refused, Unavailable, checked, fields, pause, withinPatience } from './requests.mjs';
 
@@ -8,6 +9,8 @@ const CLAIM_WAIT_MS = 1000;
 /** An id that is kept for less may be forgotten between two attempts to add its task. */
 const KEEP_OF_REPEATS_MIN_MS = 600_000;
 const DELAY_MAX_MS = 1e14;
+/** The cluster keeps no more of a reason, and refuses a very long one. */
+const REASON_LENGTH_MAX = 4096;
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 const WORDS: Record<string, string> = {
   delayMs: 'IN', atMs: 'AT', everyMs: 'EVERY', cron: 'CRON', timeZone: 'TZ',
@@ -203,9 +206,14 @@ export class Queue {
     const next = error instanceof Retry || error instanceof Release ? ['IN', error.afterMs] : [];
     if (error instanceof Release) return void (await this.nodes.ask(['TASK.RELEASE', ...lease, ...next], { until }));
     console.warn('quorate: try %d of task %j has failed:', job.attempt, job.id, error);
-    const reason = error instanceof Error ? error.message || error.name : String(error);
-    await this.nodes.ask(['TASK.FAIL', ...lease, ...(error instanceof Final ? ['FINAL'] : next), 'REASON', reason], { until });
+    await this.nodes.ask(['TASK.FAIL', ...lease, ...(error instanceof Final ? ['FINAL'] : next), 'REASON', reasonOf(error)], { until });
   }
+}
+
+/** A handler can throw any value, and an error's message can be any value too. */
+function reasonOf(error: unknown): string {
+  const reason: unknown = error instanceof Error ? error.message || error.name : error;
+  return (typeof reason === 'string' ? reason : inspect(reason, { breakLength: Infinity })).slice(0, REASON_LENGTH_MAX);
 }
 
 /** A wrong delay throws an error in its handler, which fails only that try. */
