@@ -7,14 +7,15 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 from clients import PACKAGE
-from local_cluster import node_modules_with, python_with
+from local_cluster import free_base_port, node_modules_with, python_with
 from nodes import WITHIN_S, ask
 from tracked_orders import fields
-from wire import Status
+from wire import Connection, Status
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -122,7 +123,8 @@ class Empty(Exception):
 class Unprintable(Exception):
     __str__ = lambda self: None
 def handle(job):
-    raise {"exit": SystemExit("exit"), "empty": Empty("empty"), "Unprintable": Unprintable(), "long": Exception("long" * 2**20)}[job.id]
+    errors = {"exit": SystemExit("exit"), "base": BaseException("base"), "empty": Empty("empty"), "Unprintable": Unprintable()}
+    raise errors.get(job.id, Exception("long" * 2**20))
 """,
     "mjs": """
 const errors = {
@@ -148,7 +150,7 @@ await new Quorate(new Redis('redis://127.0.0.1:6379', { lazyConnect: true })).qu
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_any_error_of_a_handler_fails_only_its_try(cluster, home, node, kind):
-    suffix, names = ("mjs", ["list", "bare", "object", "long"]) if kind == "node" else ("py", ["exit", "empty", "Unprintable", "long"])
+    suffix, names = ("mjs", ["list", "bare", "object", "long"]) if kind == "node" else ("py", ["exit", "base", "empty", "Unprintable", "long"])
     # A long reason must be cut before it is sent.
     assert ask(node, "CONFIG", "SET", "proto-max-bulk-len", "1mb") == Status("OK")
     worker = home.start_text(cluster, suffix, ODD_ERRORS[suffix] + WORKERS[kind])
@@ -156,6 +158,43 @@ def test_any_error_of_a_handler_fails_only_its_try(cluster, home, node, kind):
         ask(node, "TASK.ADD", "q", name, "", "TRIES", 1)
         cluster.until("the try ends", lambda name=name: task(node, "q", name)["state"] == b"dead" or worker.process.poll() is not None)
         assert name.encode() in (task(node, "q", name)["reason"] or b""), worker.errors.read_text()[-2000:]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_worker_waits_while_a_node_takes_no_further_client(cluster, home, kind):
+    port, go = free_base_port(1), cluster.directory / "go"
+    server = cluster.prepare_program("redis", [cluster.link("redis-server"), "--bind", "127.0.0.1", "--port", str(port), "--maxclients", "2"])
+    server.working_directory = cluster.directory
+    server.start()
+    server.await_output("Ready to accept connections")
+    client, others = cluster.cleanup.enter_context(closing(Connection(port))), []
+
+    def takes_last_place():
+        others.append(cluster.cleanup.enter_context(closing(Connection(port))))
+        with suppress(OSError):
+            return others[-1].ask("PING") == Status("PONG")
+
+    def rejections():
+        return int(client.ask("INFO", "stats").split(b"rejected_connections:")[1].split()[0])
+
+    script = home.path / f"full_{kind}.{'mjs' if kind == 'node' else 'py'}"
+    handler = f"def handle(job):\n    print('began', flush=True)\n    return open('{go}').read()\n"
+    if kind == "node":
+        handler = f"import fs from 'node:fs';\nconst handle = () => (console.log('began'), fs.promises.readFile('{go}', 'utf8'));\n"
+    script.write_text(handler + WORKERS[kind].replace("6379", str(port)))
+    os.mkfifo(go)
+    assert client.ask("TASK.ADD", "q", "paid", "") == 1
+    worker = Program(cluster, home, script.name)
+    worker.await_line("began")
+    assert client.ask("CLIENT", "KILL", "TYPE", "normal") == 1
+    cluster.until("another client has the worker's place", takes_last_place)
+    before = rejections()
+    go.write_text("result")
+    cluster.until("the worker tries again", lambda: rejections() >= before + 3 or worker.process.poll() is not None)
+    others[-1].close()
+    assert worker.process.poll() is None, worker.errors.read_text()
+    cluster.until("the result is recorded", lambda: fields(client.ask("TASK.INFO", "q", "paid"))["result"] == b"result")
 
 
 def test_a_stopped_worker_gives_back_what_its_last_claim_brings(cluster, home, node):
