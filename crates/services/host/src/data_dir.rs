@@ -58,7 +58,13 @@ impl DataDir {
         if is_new {
             data.read_or_create(REPORTS, "{}")?;
         }
-        let uuid = data.read_or_create(UUID, &uuid(rand::random()))?.trim().to_owned();
+        let drawn = uuid(rand::random());
+        let mut uuid = data.read_or_create(UUID, &drawn)?.trim().to_owned();
+        // An empty or zeroed file names no host, and the members would refuse each heartbeat.
+        if uuid.bytes().all(|byte| byte == 0) {
+            data.save(UUID, drawn.clone(), true)?;
+            uuid = drawn;
+        }
         let unreadable = |name, why| {
             io::Error::other(format!(
                 "{name}: {why}; delete the file to start without its registrations"
@@ -128,4 +134,20 @@ impl DataDir {
 /// Null if the text is no JSON.
 fn json(text: &str) -> Value {
     serde_json::from_slice(text.as_bytes()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_or_zeroed_id_is_replaced_for_good() {
+        let folder = tempfile::tempdir().unwrap();
+        let id = || DataDir::open(folder.path(), false, 0).unwrap().1.uuid;
+        for text in ["", "\0\0\0"] {
+            fs::write(folder.path().join(UUID), text).unwrap();
+            let first = id();
+            assert_eq!((first.len(), id()), (36, first));
+        }
+    }
 }
