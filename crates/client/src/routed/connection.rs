@@ -265,6 +265,10 @@ fn refusal(endpoint: &str, code: &str, details: &str) -> ClientError {
         "CLUSTERDOWN" | "TRYAGAIN" | "BUSY" | "LOADING" => {
             return ClientError::NotServing { endpoint, message };
         }
+        // The node has refused the connection, and has not read the command.
+        "ERR" if details == "max number of clients reached" => {
+            return ClientError::NotServing { endpoint, message };
+        }
         "NOAUTH" | "WRONGPASS" => Code::Unauthenticated,
         "NOPERM" => Code::PermissionDenied,
         "OOM" | "MISCONF" => Code::ResourceExhausted,
@@ -290,6 +294,7 @@ mod tests {
             ("TRYAGAIN", "slot 7 is moving; the command did not happen", DidNotHappen, true),
             ("OOM", "command not allowed", DidNotHappen, false),
             ("ERR", "a key has at most 32768 bytes", DidNotHappen, false),
+            ("ERR", "max number of clients reached", DidNotHappen, true),
             ("ERR", "timed out; the command may have happened", MayHaveHappened, true),
             ("NEWS", "from a later version", MayHaveHappened, true),
         ] {
