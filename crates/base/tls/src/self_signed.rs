@@ -17,6 +17,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tracing::{info, warn};
 
 use crate::error::TlsError;
+use crate::key_files;
 use crate::options::PairFiles;
 use crate::provider::provider;
 use crate::x509;
@@ -32,10 +33,13 @@ pub fn files(dir: &Path) -> PairFiles {
     PairFiles { cert: dir.join(CERT_NAME), key: dir.join(KEY_NAME) }
 }
 
-/// Makes a certificate in `dir`, good for `hosts` for so many years, unless there is one that has not expired.
+/// Makes a certificate in `dir`, good for `hosts` for so many years, unless there is one that has its key and has not expired.
 pub fn ensure(dir: &Path, hosts: &[String], years: u32) -> Result<PairFiles, TlsError> {
     let files = files(dir);
-    if files.key.exists() && ends(&files.cert).is_some_and(|ends| ends > SystemTime::now()) {
+    if files.key.exists()
+        && ends(&files.cert).is_some_and(|ends| ends > SystemTime::now())
+        && !has_lost_key(&files)
+    {
         return Ok(files);
     }
     let failed = |path: PathBuf, fault: String| TlsError::SelfSigned { path, fault };
@@ -86,6 +90,17 @@ fn ends(cert: &Path) -> Option<SystemTime> {
     ends
 }
 
+/// Whether the key is empty, damaged or another certificate's. A key that cannot be opened may be sound, so it does not count.
+fn has_lost_key(files: &PairFiles) -> bool {
+    match key_files::read_pair(files, None) {
+        Ok(_) | Err(TlsError::Read { .. }) => false,
+        Err(error) => {
+            warn!(%error, "this certificate has no usable key; creating a new one");
+            true
+        }
+    }
+}
+
 /// Writes a file that other users cannot read: the key, and for simplicity also the certificate.
 fn write_secret(path: &Path, text: &str) -> std::io::Result<()> {
     let unfinished = path.with_extension("new");
@@ -116,6 +131,18 @@ mod tests {
         fs::write(&made.cert, params.self_signed(&key).unwrap().pem()).unwrap();
         ensure(dir.path(), &hosts, 1).unwrap();
         assert!(ends(&made.cert).unwrap() > SystemTime::now());
+    }
+
+    #[test]
+    fn a_certificate_is_replaced_if_its_key_is_empty_or_belongs_to_another() {
+        let dir = tempfile::tempdir().unwrap();
+        let hosts = ["localhost".to_string()];
+        let made = ensure(dir.path(), &hosts, 1).unwrap();
+        for key in [String::new(), KeyPair::generate().unwrap().serialize_pem()] {
+            fs::write(&made.key, key).unwrap();
+            ensure(dir.path(), &hosts, 1).unwrap();
+            assert!(key_files::read_pair(&made, None).is_ok());
+        }
     }
 
     #[test]
