@@ -1,5 +1,6 @@
 //! Accepts certificates that Go accepts and webpki refuses only for their form. `openssl x509 -req` without `-extfile` makes
-//! certificates of version 1. `openssl req -x509` makes certificates that may sign others.
+//! certificates of version 1. `openssl req -x509` makes certificates that may sign others. webpki also ignores the purpose
+//! `anyExtendedKeyUsage`.
 //!
 //! A trusted authority must have signed such a certificate, unless the certificate is a trusted one itself. It must be valid now,
 //! and for the purpose that it is used for. Its names are checked elsewhere.
@@ -48,7 +49,9 @@ pub(crate) fn is_good(
     now: UnixTime,
 ) -> bool {
     let Some(parts) = x509::parts(certificate) else { return false };
-    let is_legacy = parts.version == 1 || parts.is_authority;
+    let is_for_any =
+        parts.purposes.as_ref().is_some_and(|purposes| purposes.contains(&ANY_PURPOSE));
+    let is_legacy = parts.version == 1 || parts.is_authority || is_for_any;
     let now = UNIX_EPOCH + Duration::from_secs(now.as_secs());
     let is_for_purpose = parts.purposes.as_ref().is_none_or(|purposes| {
         purposes.iter().any(|known| *known == purpose.encoded() || *known == ANY_PURPOSE)

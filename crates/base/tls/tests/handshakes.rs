@@ -139,6 +139,22 @@ async fn a_caller_with_a_good_certificate_is_known_by_its_name() {
 }
 
 #[tokio::test]
+async fn a_certificate_for_any_purpose_is_accepted_only_from_a_trusted_authority() {
+    let (authority, stranger) = (Authority::new(), Authority::new());
+    for (signer, is_trusted) in [(&authority, true), (&stranger, false)] {
+        let mut params = CertificateParams::new(vec!["127.0.0.1".to_string()]).unwrap();
+        params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::Any];
+        let key = KeyPair::generate().unwrap();
+        let pair = PairFiles { cert: signer.file("any.pem"), key: signer.file("any.key") };
+        fs::write(&pair.cert, params.signed_by(&key, &signer.issuer).unwrap().pem()).unwrap();
+        fs::write(&pair.key, key.serialize_pem()).unwrap();
+        let caller = Caller { pair: Some(pair), ..authority.caller(None) };
+        let (accepted, _dialled) = meet(&authority.port(), &caller).await;
+        assert_eq!(accepted.is_ok(), is_trusted);
+    }
+}
+
+#[tokio::test]
 async fn a_caller_without_a_certificate_or_with_a_strangers_is_refused() {
     let authority = Authority::new();
     let (accepted, _) = meet(&authority.port(), &authority.caller(None)).await;
