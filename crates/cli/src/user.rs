@@ -42,11 +42,11 @@ enum UserCommand {
         #[arg(value_name = "NAME[:PASSWORD]")]
         name: String,
 
-        /// The password
+        /// The password; a colon is then part of the name
         #[arg(long, value_name = "PASSWORD", conflicts_with = "no_password")]
         new_user_password: Option<String>,
 
-        /// The user has no password, and logs in with a certificate
+        /// The user has no password, and logs in with a certificate; a colon is then part of the name
         #[arg(long)]
         no_password: bool,
 
@@ -146,11 +146,14 @@ struct WithRole {
 pub(crate) fn run(args: UserArgs) -> Result<(), CliError> {
     match args.command {
         UserCommand::Add { name, new_user_password, no_password, typed, flags } => {
-            let (name, written) = match name.split_once(':') {
+            // As in etcdctl, a colon is part of the name if a flag decides the password.
+            let is_whole =
+                no_password || new_user_password.as_ref().is_some_and(|it| !it.is_empty());
+            let (name, written) = match name.split_once(':').filter(|_| !is_whole) {
                 Some((name, password)) => (name.to_string(), Some(password.to_string())),
                 None => (name, None),
             };
-            let password = match new_user_password.or(written) {
+            let password = match written.or(new_user_password) {
                 _ if no_password => String::new(),
                 Some(password) => password,
                 None => typed.new_password(&name)?,
