@@ -1,4 +1,4 @@
-//! Runs the duty that [judges this member](quorate_members::progress), and ends a process whose disk hangs.
+//! Runs the duty that [judges this member](quorate_members::progress), and ends a process whose disk hangs or whose data is gone.
 //!
 //! The duty has a thread of its own, which touches no disk. So it goes on while any event loop hangs, and its own delays are
 //! pauses of the whole process.
@@ -23,6 +23,8 @@ use tracing::error;
 use crate::stand_in::StandIn;
 
 const CHECK_DISKS_EVERY: Duration = Duration::from_secs(1);
+/// A node that becomes a standby moves its own files after it has stopped. One check may overlap with that.
+const MISSED_CHECKS_MAX: u32 = 2;
 
 struct ThisMachine {
     metrics: Arc<Metrics>,
@@ -59,7 +61,12 @@ pub(crate) fn start(
         let duty = async move { local.judge_progress(&machine).await };
         let ended = tasks::supervise("progress", || run_as_task(&runtime, duty));
         if let Ended::Hung(time) = ended {
-            end_process(time);
+            error!(
+                seconds = time.as_secs(),
+                "an event loop hangs in its disk, and the other members can do without this one, so this node ends; repair or \
+                 replace the disk, and start the node again"
+            );
+            end_process();
         }
     })?;
     tasks::spawn("disk room", measure_disks(member.clone(), dirs));
@@ -105,12 +112,29 @@ impl Machine for ThisMachine {
 
 /// Ends when the node has stopped.
 async fn measure_disks(LocalMember { node, vitals, .. }: LocalMember, dirs: [PathBuf; 2]) {
+    // For how many checks the data has been missing; none until it was seen, because a standby's member has no identity.
+    let mut missed = None;
     while node.status().await.is_ok() {
-        let dirs = dirs.clone();
-        let Ok(room) = node.run_blocking(move || room_of(&dirs[0], &dirs[1])).await else { return };
+        let [data_dir, log_dir] = dirs.clone();
+        let check = move || (room_of(&data_dir, &log_dir), is_gone(&data_dir, &log_dir));
+        let Ok((room, is_gone)) = node.run_blocking(check).await else { return };
         vitals.room.send_replace(room);
+        missed = if is_gone { missed.map(|it| it + 1) } else { Some(0) };
+        if missed >= Some(MISSED_CHECKS_MAX) {
+            error!(
+                data_dir = %dirs[0].display(),
+                "the data directory or the log's directory was deleted or moved, so this node ends; move it back, or replace this \
+                 member's disk"
+            );
+            end_process();
+        }
         node.next_round(CHECK_DISKS_EVERY).await;
     }
+}
+
+/// The open files of a deleted directory still take writes and syncs, so the node would acknowledge what no restart finds.
+fn is_gone(data_dir: &Path, log_dir: &Path) -> bool {
+    [&data_dir.join("IDENTITY"), log_dir].iter().any(|it| it.try_exists().is_ok_and(|is| !is))
 }
 
 fn room_of(data_dir: &Path, log_dir: &Path) -> DiskRoom {
@@ -129,12 +153,7 @@ fn room_of(data_dir: &Path, log_dir: &Path) -> DiskRoom {
 }
 
 /// Ends as in a crash, because an orderly stop would wait for the disk.
-fn end_process(hung_for: Duration) -> ! {
-    error!(
-        seconds = hung_for.as_secs(),
-        "an event loop hangs in its disk, and the other members can do without this one, so this node ends; repair or replace the \
-         disk, and start the node again"
-    );
+fn end_process() -> ! {
     log_output::flush_all();
     // A thread that waits for a disk may not be killable. It would keep the sockets of the process open, and clients waiting.
     let files = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
