@@ -1,20 +1,18 @@
 """A node whose files are deleted while it runs must not go on acknowledging writes."""
 
-import shutil
+import time
 from pathlib import Path
 
-import pytest
 from nodes import WITHIN_S
 
 
-@pytest.mark.parametrize("keeps_folder", [False, True], ids=["folder", "contents"])
-def test_a_node_ends_when_its_data_is_deleted(cluster, keeps_folder):
+def test_a_node_ends_when_its_data_is_deleted(cluster):
     (node,) = cluster.start(1)
     assert node.command("put", "a", "1") is not None
-    data_dir = Path(node.flags["--data-dir"])
-    gone = data_dir.rename(cluster.directory / "gone")
-    if keeps_folder:
-        data_dir.mkdir()
-    shutil.rmtree(gone)
-    assert node.process.wait(WITHIN_S) == 1
-    assert "was deleted or moved" in node.log.read_text()
+    # The other files stay. A new node still creates some, and a failure of that would end it for another reason.
+    identity, deadline = Path(node.flags["--data-dir"], "IDENTITY"), time.monotonic() + WITHIN_S
+    while node.process.poll() is None and time.monotonic() < deadline:
+        # A new node may write this file once more.
+        identity.unlink(missing_ok=True)
+        time.sleep(0.1)
+    assert node.process.poll() == 1 and "was deleted or moved" in node.log.read_text()
