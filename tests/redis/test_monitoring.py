@@ -351,6 +351,9 @@ def test_each_node_counts_and_pauses_its_own_clients_and_answers_alone(cluster):
     assert b"keyspace_hits:1\r\n" in text
     assert b"shards_not_counted:4\r\n" in text
     assert b"expired_keys" not in text
+    began = time.monotonic()
+    assert b"shards_not_counted:4\r\n" in one.admin.ask("INFO", "keyspace")
+    assert time.monotonic() - began > 2, "a count alone waits for slow shards"
     for server in one, other:
         for connection in server.connections:
             connection.close()

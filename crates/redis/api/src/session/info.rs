@@ -58,6 +58,7 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
     let wanted = Wanted {
         keys: asks_for("keyspace") || asks_for("stats"),
         memory: asks_for("memory") || asks_for("stats"),
+        is_patient: matches!(request, [_, section] if section.eq_ignore_ascii_case(b"keyspace")),
     };
     let replication = async {
         match asks_for("replication") {

@@ -18,6 +18,8 @@ use crate::walk;
 
 /// For how long `INFO` waits. Monitoring needs it most on a node that is cut off and does not know that yet.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// The same for a client that asks only for the numbers of keys. A part of the sum is of little use to it.
+const COUNT_WITHIN: Duration = Duration::from_secs(10);
 const IN_FLIGHT_MAX: usize = 128;
 /// How long to wait before a slot that moves is asked for again.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -27,6 +29,8 @@ const PAUSE: Duration = Duration::from_millis(5);
 pub(super) struct Wanted {
     pub(super) keys: bool,
     pub(super) memory: bool,
+    /// Whether to wait for slow shards, and for those that were unavailable at the last survey.
+    pub(super) is_patient: bool,
 }
 
 /// What some shards have told.
@@ -56,11 +60,13 @@ impl ShardFigures {
         let unavailable = &topology.health().unavailable;
         // If the cluster has lost its majority too, each request would wait for the lease on the users.
         let may_ask = unavailable.is_empty() || session.access.is_confirmed();
-        let asked = shards().filter(|shard| may_ask && !unavailable.contains(&shard.id));
+        let asked =
+            shards().filter(|it| wanted.is_patient || (may_ask && !unavailable.contains(&it.id)));
         let questions: Vec<_> =
             asked.map(|shard| ask_shard(&*session.access, &shard.slots, wanted)).collect();
         let mut answers = stream::iter(questions).buffer_unordered(IN_FLIGHT_MAX);
-        let deadline = Instant::now() + ANSWER_WITHIN;
+        let deadline =
+            Instant::now() + if wanted.is_patient { COUNT_WITHIN } else { ANSWER_WITHIN };
         while let Ok(Some(answer)) = timeout_at(deadline, answers.next()).await {
             let Some(shard) = answer else { continue };
             all.add_keys(shard.databases);
