@@ -413,6 +413,8 @@ def damage_the_first_entry(log):
 
 def test_a_salvage_keeps_the_writes_behind_a_lost_first_entry(cluster):
     (node,) = cluster.start(1, ())
+    # The first entry is the only one that names the members, until the node has added its client URLs.
+    cluster.until("the node has introduced itself", lambda: etcd(cluster, node, "cluster/member/list")["members"][0].get("clientURLs"))
     etcd(cluster, node, "kv/put", key=b64("a"), value=b64("etcd-a"))
     node.kill()
     if in_loops(data_dir(node), "engine/1/*/tables/*"):
