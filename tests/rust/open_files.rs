@@ -152,6 +152,8 @@ async fn stores_that_most_can_not_write_for_a_while_are_kept_and_service_resumes
     let binary = env!("CARGO_BIN_EXE_quorate");
     let mut cluster = Cluster::start_with(binary, NODES, &flags).await.expect("a cluster starts");
     let mut client = cluster.client(NodeIndex(0)).await.expect("a client");
+    // It connects only now. A node without files could not accept the connection, and would have nothing to write.
+    client.put("before", "v", None).await.expect("it is served");
     for node in cluster.all() {
         limit_files(&mut cluster, node, Some(3));
     }
