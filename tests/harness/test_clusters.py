@@ -21,6 +21,8 @@ EXEMPT = (
     "tests/redis/nodes.py",
     "tests/compat/*/*",
     "tests/*-users/*",
+    # Its `up` is that of Docker Compose.
+    "tests/deploy/test_containers.py",
 )
 
 
