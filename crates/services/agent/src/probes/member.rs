@@ -35,8 +35,8 @@ pub(super) async fn keep(
     }
 }
 
-/// Joins, and renews the lease until the key is not wanted any more, or is lost. A node with a full disk can store no result, so it
-/// leaves its role to another.
+/// Joins, and renews the lease until the key is not wanted any more, or is lost. A node with a full disk can store no
+/// result, so it leaves its role to another.
 async fn hold(
     agent: &Agent,
     has_networks: bool,
