@@ -163,9 +163,10 @@ async fn stores_that_most_can_not_write_for_a_while_are_kept_and_service_resumes
     // Once most of them can't go on, the others have nothing left to write.
     while cluster.all().filter(|node| has_said(&cluster, *node)).count() <= NODES / 2 {
         assert!(began.elapsed() < DEADLINE, "the nodes do not say what they have run out of");
+        // A log that never rests asks for its next file only when its segment is half full, so the values are large.
+        let put = client.put("key", vec![7; 1 << 20], None);
         // Whether it is served now does not matter, nor whether there is an answer.
-        let _ =
-            tokio::time::timeout(Duration::from_millis(200), client.put("key", "v", None)).await;
+        let _ = tokio::time::timeout(Duration::from_secs(2), put).await;
     }
     for node in cluster.all() {
         limit_files(&mut cluster, node, None);
