@@ -109,10 +109,11 @@ def test_a_skewed_load_that_moves_is_spread_in_two_minutes_and_then_nothing_move
         load.await_rounds(2)
         before = load.peak()
         await_spread(cluster, load)
+        # The load may look even for a moment between two moves.
+        await_rest(cluster)
         took_s = time.monotonic() - began
         print(f"{count} nodes: the busiest has {before:.2f} times the mean, and {load.peak():.2f} after {took_s:.0f} s")
         assert before > PEAK_MAX and took_s < 120
-        await_rest(cluster)
         placed, until = placement(first), time.monotonic() + 35
         while time.monotonic() < until:
             load.await_rounds(5)
