@@ -25,6 +25,8 @@ use crate::{Answer, SlotShard, SlotState, Slots};
 
 /// For how many ticks a new leader awaits the audience.
 const AWAITED_TICKS: u32 = 15;
+/// For how many ticks a leader that has not caught up puts off a transfer for its audience. It may never catch up.
+const EARLY_TICKS_MAX: u32 = 5;
 /// For how many ticks a node stays in the audience without a listener. By then it has closed its subscribers.
 const AWAY_TICKS_MAX: u32 = 150;
 /// For how many ticks a node counts as gone after its connection has broken, unless it listens again.
@@ -38,6 +40,8 @@ pub(crate) struct Attendance {
     term: u64,
     /// Since the leader has applied the entries of earlier terms.
     ticks: u32,
+    /// The ticks before that.
+    early_ticks: u32,
     /// The nodes that have registered.
     arrived: SortedSet<NodeId>,
     /// For how many ticks each node of the audience has had no listener.
@@ -82,7 +86,14 @@ impl Attendance {
 
     /// Whether a transfer waits for the audience. A leader that is to leave its shard would use up its tries meanwhile.
     pub(crate) fn delays_transfer(&self) -> bool {
-        self.has_put_off_transfer && self.ticks < AWAITED_TICKS
+        self.has_put_off_transfer
+            && self.ticks < AWAITED_TICKS
+            && (self.ticks > 0 || self.early_ticks < EARLY_TICKS_MAX)
+    }
+
+    /// Whether a leader is so slow to catch up that its transfer must not wait for the audience.
+    pub(crate) fn is_stuck(replica: &mut SlotShard) -> bool {
+        !replica.has_caught_up() && Attendance::of(replica).early_ticks >= EARLY_TICKS_MAX
     }
 }
 
@@ -194,6 +205,9 @@ impl Slots {
                 *ticks = ticks.saturating_add(1);
             }
             self.propose_audience(group, cx);
+        } else {
+            let attendance = Attendance::of(replica);
+            attendance.early_ticks = attendance.early_ticks.saturating_add(1);
         }
         !nodes.is_empty()
     }

@@ -85,3 +85,9 @@ fn feeds_and_the_archive_go_on_through_merges_and_no_subscriber_is_disconnected(
         outcome.workload
     );
 }
+
+/// In this seed, a new shard's first leader stops before it has caught up. Its transferee awaited no listener.
+#[test]
+fn a_planned_stop_during_a_move_between_loops_closes_no_subscriber() {
+    Suite::Feeds.run_seed(2_661_032_922_123).result.unwrap_or_else(|failure| panic!("{failure}"));
+}
