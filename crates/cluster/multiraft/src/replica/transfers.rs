@@ -103,26 +103,37 @@ struct Receiving {
 }
 
 impl Sending {
-    /// The chunk with this number, if it is the next one or one of the last.
+    fn new(snapshot: Snapshot, reader: Box<dyn AnyExport>) -> Self {
+        let (next, turn, not_before, positions) = Default::default();
+        Sending { snapshot, reader, next, turn, not_before, positions }
+    }
+
+    /// The chunk with this number; none if it is too far back, or beyond the end.
+    ///
+    /// Chunks that counted as lost may be acknowledged after the reader has gone back for them. The reader then passes them
+    /// again. A new transfer would be of a later state, and might never overtake the writes.
     fn chunk(&mut self, number: u64) -> Result<Poll<Option<Chunk>>, EngineError> {
-        let back = self.next.checked_sub(number);
-        let kept = back.and_then(|back| self.positions.len().checked_sub(back as usize));
-        let Some(kept) = kept else { return Ok(Poll::Ready(None)) };
+        let back = self.next.saturating_sub(number) as usize;
+        let Some(kept) = self.positions.len().checked_sub(back) else {
+            return Ok(Poll::Ready(None));
+        };
         if let Some(position) = self.positions.drain(kept..).next() {
             self.reader.rewind_any(&position);
             self.next = number;
         }
-        if !self.reader.is_ready() {
-            return Ok(Poll::Pending);
+        while self.reader.is_ready() {
+            let position = self.reader.position_any();
+            let Some((bytes, is_last)) = self.reader.read()? else { return Ok(Poll::Ready(None)) };
+            self.next += 1;
+            self.positions.push_back(position);
+            if self.positions.len() > POSITIONS_MAX {
+                self.positions.pop_front();
+            }
+            if self.next > number {
+                return Ok(Poll::Ready(Some(Chunk { number, bytes, is_last })));
+            }
         }
-        let position = self.reader.position_any();
-        let Some((bytes, is_last)) = self.reader.read()? else { return Ok(Poll::Ready(None)) };
-        self.next += 1;
-        self.positions.push_back(position);
-        if self.positions.len() > POSITIONS_MAX {
-            self.positions.pop_front();
-        }
-        Ok(Poll::Ready(Some(Chunk { number, bytes, is_last })))
+        Ok(Poll::Pending)
     }
 }
 
@@ -287,7 +298,6 @@ impl Replica {
                 true
             }
             Ok(Poll::Ready(None)) => {
-                // A late acknowledgement can lead past the chunks that were read again.
                 self.with_raft(cx, |raft, _, _| raft.restart_transfer(peer));
                 false
             }
@@ -309,15 +319,7 @@ impl Replica {
         let Some(held) = self.inquire(peer, cx) else { return false };
         match self.state.export_any(Some(held), self.config.snapshot_chunk_bytes) {
             Ok(reader) => {
-                let going = Sending {
-                    snapshot: snapshot.clone(),
-                    reader,
-                    next: 0,
-                    turn: RepairTurn::default(),
-                    not_before: Duration::ZERO,
-                    positions: VecDeque::new(),
-                };
-                self.transfers.outgoing.insert(peer, going);
+                self.transfers.outgoing.insert(peer, Sending::new(snapshot.clone(), reader));
                 self.with_raft(cx, |raft, config, _| raft.offer_snapshot(config, peer, snapshot));
                 true
             }
@@ -410,5 +412,56 @@ impl Replica {
         self.transfers.resumption.discard(&mut self.state);
         (self.transfers.incoming, self.transfers.inquiries_to_ignore) = (None, INQUIRIES_IGNORED);
         self.with_raft(cx, |raft, _, out| raft.chunk_refused(out));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_raft::{Index, Membership, Term};
+
+    use super::*;
+    use crate::model::Export;
+
+    /// Ten chunks of one byte. After a rewind it is not ready at first, like an export that reads in the background.
+    #[derive(Default)]
+    struct Digits {
+        next: u8,
+        is_reading: bool,
+    }
+
+    impl Export for Digits {
+        type Position = u8;
+
+        fn position(&self) -> u8 {
+            self.next
+        }
+
+        fn rewind(&mut self, next: u8) {
+            *self = Digits { next, is_reading: true };
+        }
+
+        fn is_ready(&mut self) -> bool {
+            !std::mem::take(&mut self.is_reading)
+        }
+
+        fn read(&mut self) -> Result<Option<(Bytes, bool)>, EngineError> {
+            self.next += 1;
+            Ok((self.next <= 10).then(|| (vec![self.next - 1].into(), self.next == 10)))
+        }
+    }
+
+    #[test]
+    fn a_transfer_goes_on_if_chunks_are_acknowledged_while_they_are_read_again() {
+        let membership = Arc::new(Membership::of_voters([NodeId(1)]));
+        let snapshot = Snapshot { index: Index(1), term: Term(1), membership };
+        let mut sending = Sending::new(snapshot, Box::new(Digits::default()));
+        let mut digit = |number| sending.chunk(number).unwrap().map(|it| Some(it?.bytes[0]));
+        (0..6).for_each(|number| assert_eq!(digit(number), Poll::Ready(Some(number as u8))));
+        assert_eq!(digit(2), Poll::Pending);
+        assert_eq!(digit(6), Poll::Ready(Some(6)));
+        assert_eq!([digit(4), digit(4)], [Poll::Pending, Poll::Ready(Some(4))]);
+        assert_eq!(digit(10), Poll::Ready(None));
     }
 }
