@@ -213,6 +213,12 @@ impl Shards {
         }
         let mut nodes = host.directory().replicas_of(group);
         nodes.retain(|node| *node != me || !needs_leader);
+        // A node that has stopped would not say that it does not lead, so the request would wait until it is late.
+        let has_stopped =
+            |node: &NodeId| host.peers().is_stopping(*node) && !host.peers().is_connected(*node);
+        if needs_leader {
+            nodes.retain(|node| !has_stopped(node));
+        }
         let place_of = |node| nodes.iter().position(|other| *other == node);
         let first = self.router.preferred.get(&group).copied().or(leader.map(|it| it.node));
         // A replica that is leaving may get no entries any more.
