@@ -1,7 +1,7 @@
 //! Copies the upper shard of a planned merge into the lower one. `merge.rs` of `quorate-redis-keyspace` has the protocol.
 //!
 //! The duty runs at the upper shard's leader, and tries each merge once. It decides nothing: the lower shard lets only one node
-//! begin, and cancels the merge if that node falls silent.
+//! begin, and cancels the merge if a duty gives up, or if that node falls silent. So a change of leader ends the merge.
 
 use std::time::Duration;
 
@@ -101,11 +101,13 @@ impl Merger {
 
     async fn merge(&self) -> Result<(), &'static str> {
         const DIFFER: &str = "a Redis replica follows the shards, their settings or feeds differ, or one has no leader or no space";
-        // Any write gives a store the rules of the cluster's level, and an unused shard may have had none.
-        SlotsClient(&self.node).command(self.upper, Command::Tick).await.or(Err(NOT_LED))?;
-        let MergeAnswer::Summary(summary) = self.ask(MergeQuestion::Begin).await else {
-            return Err(NOT_LED);
-        };
+        let mut answer = self.ask(MergeQuestion::Begin).await;
+        if matches!(answer, MergeAnswer::NotYet) {
+            // Any write gives a store the rules of the cluster's level, and an unused shard may have had none.
+            SlotsClient(&self.node).command(self.upper, Command::Tick).await.or(Err(NOT_LED))?;
+            answer = self.ask(MergeQuestion::Begin).await;
+        }
+        let MergeAnswer::Summary(summary) = answer else { return Err(NOT_LED) };
         self.step(self.lower, MergeStep::Begin { summary }).await.filter(|it| *it).ok_or(DIFFER)?;
         // Even an empty shard must not freeze before the lower one is ready for pages.
         self.store(MergeStep::Store { restarted: Vec::new(), records: Vec::new() }).await?;
@@ -160,7 +162,7 @@ impl Merger {
             }
             self.node.sleep(PAUSE).await;
         }
-        Err("a feed has not delivered the shard's changes")
+        Err("a feed has not delivered the shard's changes, or a transaction awaits its recovery")
     }
 
     /// Waits until the frozen shard owes nothing, and returns its summary.

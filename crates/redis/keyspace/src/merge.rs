@@ -5,8 +5,8 @@
 //! 3. It freezes the upper shard, lets the listeners receive the last events, and copies what has changed meanwhile.
 //! 4. It has the lower shard commit. That entry decides, and its leader has root complete the directory.
 //!
-//! The lower shard's leader cancels a merge that makes no progress, by another entry of the same log. The upper shard serves
-//! again only when root has dropped the plan, so two shards never serve the same slot.
+//! The lower shard's leader cancels a merge that makes no progress, by another entry of the same log. So does the duty at a new
+//! leader of the upper shard. That shard serves again only when root has dropped the plan, so two shards never serve the same slot.
 //!
 //! An earlier split may have left millions of the upper slots' records in the lower shard's files. Each replica deletes some at
 //! each tick, and the leader takes no page until it has none left. Both shards serve meanwhile.
@@ -25,6 +25,7 @@ use quorate_redis::message::Message;
 use quorate_redis::store::MergePage;
 use quorate_redis::{Command, Reply, Slot};
 
+use crate::levels::store_level;
 use crate::requests::{BACKGROUND, Purpose};
 use crate::{Answer, SlotShard, SlotState, Slots};
 
@@ -68,7 +69,7 @@ pub enum MergeAnswer {
     Summary(Bytes),
     /// The next page.
     Page(MergePage),
-    /// It is not drained yet.
+    /// It is not drained yet. Before the beginning, it needs a write first.
     NotYet,
     /// The merge cannot go on from this replica.
     Refused,
@@ -127,11 +128,17 @@ impl Slots {
         let Some(SlotShard { state, .. }) = self.shards.get_mut(group) else {
             return MergeAnswer::Refused;
         };
-        let store = &mut state.store;
+        let (store, stays_frozen) = (&mut state.store, state.mutants.has("leaves_a_shard_frozen"));
         match question {
-            MergeQuestion::Begin if leads => match store.begin_reading(id) {
-                Ok(()) => MergeAnswer::Summary(store.merge_summary()),
-                Err(_) => MergeAnswer::Refused,
+            MergeQuestion::Begin if leads => match store.frozen_for() {
+                // The leader that has frozen the shard is gone, and clients wait until the merge is cancelled.
+                Some(frozen_for) if frozen_for == id && !stays_frozen => MergeAnswer::Refused,
+                Some(_) => MergeAnswer::NotYet,
+                None if store.rules() < store_level(host) => MergeAnswer::NotYet,
+                None => match store.begin_reading(id) {
+                    Ok(()) => MergeAnswer::Summary(store.merge_summary()),
+                    Err(_) => MergeAnswer::Refused,
+                },
             },
             MergeQuestion::Page if leads => {
                 let page = store.next_merge_page(id).ok().flatten();
@@ -262,6 +269,11 @@ impl Slots {
         }
         let (freezes, commits) =
             (*step == MergeStep::Freeze, matches!(step, MergeStep::Commit { .. }));
+        // The shard could not be drained, so its clients would wait in vain.
+        if freezes && self.shards.get(group).is_some_and(|it| it.state.participant.is_overdue()) {
+            self.shards.answer(group, origin, Ok(Reply::Missing), cx);
+            return None;
+        }
         let accepted = match (freezes || commits) && !self.quiesce(group) {
             true => Err(Failure::Unavailable),
             false => self.accept(group, origin, command, cx),

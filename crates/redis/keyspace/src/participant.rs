@@ -34,6 +34,8 @@ const PARKED_ATTEMPT_TICKS: u32 = 2;
 const PARKED_LONG_TICKS: u32 = 16;
 /// For how many ticks a decision waits for its coordinator's acknowledgement.
 const DECISION_TICKS: u32 = 200;
+/// A coordinator that runs has acknowledged its decision after so many ticks.
+const USUAL_DECISION_TICKS: u32 = 5;
 
 const IN_PROGRESS: Answer = Ok(Reply::Refused(Refusal::Locked));
 const LOCK_LOST: Answer = Ok(Reply::Refused(Refusal::LockLost));
@@ -56,6 +58,13 @@ struct HeldStep {
     id: RequestId,
     step: Step,
     ticks: u32,
+}
+
+impl Participant {
+    /// Whether a decision is likely to stay until its recovery.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.decision_ticks.values().any(|ticks| *ticks > USUAL_DECISION_TICKS)
+    }
 }
 
 /// Whether a replica has no lock to look after, and none to take over or to drop.
@@ -83,6 +92,11 @@ pub(crate) fn knows_locks(replica: &mut SlotShard) -> bool {
         std::mem::replace(&mut state.participant, Participant { term, ..Participant::default() });
     answers.extend(before.polls.into_values().map(|poll| (poll.id, Err(Failure::Unavailable))));
     state.locks.clear();
+    if term.is_some() {
+        // The age of an earlier leader's decisions is unknown.
+        let overdue = state.store.journal().decisions().map(|it| (it.0, USUAL_DECISION_TICKS + 1));
+        state.participant.decision_ticks = overdue.collect();
+    }
     if term.is_some() && !state.mutants.has("forgets_logged_locks") {
         state
             .store
@@ -324,6 +338,7 @@ impl Slots {
         let (locks, participant) = (&mut state.locks, &mut state.participant);
         locks.tick(self.now);
         if locks.load() == 0 && locks.ended.is_empty() && state.store.journal().is_empty() {
+            participant.decision_ticks.clear();
             return false;
         }
         let is_over = |_, lock: &Lock| {

@@ -71,7 +71,8 @@ pub const SCENARIOS: [Scenario; 15] = [
 ];
 
 /// The scenarios of merges, and of moves between event loops.
-pub const RESHAPING_SCENARIOS: [Scenario; 2] = [
+pub const RESHAPING_SCENARIOS: [Scenario; 3] = [
+    Scenario::of("leaves_a_shard_frozen", 3, |_| {}, reshaping::ABANDONED_MERGE),
     Scenario::of("merges_without_the_last_writes", 3, |_| {}, reshaping::MERGE),
     Scenario::of("serves_after_a_loop_move", 3, |_| {}, reshaping::LOOP_MOVES),
 ];

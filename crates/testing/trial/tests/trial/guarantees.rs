@@ -22,7 +22,7 @@ fn a_disk_of_another_cluster_is_refused_and_harms_nobody() {
 }
 
 #[test]
-fn no_write_is_lost_in_the_moment_of_a_merge_or_of_a_move_to_another_loop() {
+fn no_write_is_lost_or_held_for_long_by_a_merge_or_by_a_move_to_another_loop() {
     check(&RESHAPING_SCENARIOS);
 }
 
