@@ -536,15 +536,17 @@ impl Model for SlotState {
             return None;
         }
         let shard = directory.shard_of(client.slot.number())?;
+        client.owner.set(Some(shard.group()));
+        let has_moved = client.moved_from == Some(shard.group());
         let is_split = |replica: &SlotShard| {
-            let store = &replica.state.store;
-            // A replaced shard keeps its requests until the directory has the new one.
-            replica.applied() >= FIRST_INDEX && !store.is_replaced() && is_split(store, shard)
+            replica.applied() >= FIRST_INDEX && is_split(&replica.state.store, shard)
         };
         let plan = shard.plan().filter(|plan| {
-            u32::from(client.slot.number()) >= plan.at
+            // A shard that is replaced keeps its requests until the directory has the new one.
+            plan.at > u32::from(*shard.slots().start())
+                && u32::from(client.slot.number()) >= plan.at
                 && !plan.is_cancelled
-                && (client.has_moved || shards.get_as(shard.group()).is_some_and(is_split))
+                && (has_moved || shards.get_as(shard.group()).is_some_and(is_split))
         });
         Some(plan.map_or(shard.group(), |plan| GroupId(plan.group)))
     }
@@ -555,7 +557,10 @@ impl Model for SlotState {
 
     fn is_redirect(client: &mut Client, reply: &Reply) -> bool {
         let has_moved = matches!(reply, Reply::Moved(slot) if *slot == client.slot);
-        client.has_moved ^= has_moved;
+        if has_moved {
+            // If the planned shard says so too, the owner is asked again.
+            client.moved_from = client.owner.get().filter(|it| client.moved_from != Some(*it));
+        }
         has_moved
     }
 }

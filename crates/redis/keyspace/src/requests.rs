@@ -1,5 +1,7 @@
 //! A command's way through the leader of its shard: it is checked, perhaps held back, and then read or proposed.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
 use quorate_multiraft::load::KeySamples;
@@ -33,8 +35,10 @@ const LEADER_WAIT_TICKS: u64 = 2;
 pub struct Client {
     pub(crate) id: RequestId,
     pub(crate) slot: Slot,
-    /// Whether the shard that was to own the slot has said that it does not.
-    pub(crate) has_moved: bool,
+    /// The shard that owned the slot in the directory when the request was last routed.
+    pub(crate) owner: Cell<Option<GroupId>>,
+    /// Such an owner, if it has said that the slot has moved.
+    pub(crate) moved_from: Option<GroupId>,
     /// Whether it only renews or ends the registration of a blocked client, or waits for the changes of a feed.
     pub(crate) is_poll: bool,
     pub(crate) publishing: Option<Publishing>,
@@ -64,7 +68,8 @@ impl Client {
         Client {
             id,
             slot,
-            has_moved: false,
+            owner: Cell::new(None),
+            moved_from: None,
             is_poll: false,
             publishing: None,
             departure: None,
