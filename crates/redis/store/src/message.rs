@@ -166,8 +166,8 @@ pub struct Lineage {
 /// The answer to a listener whose shard is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Successor {
-    /// The slots belong to the shard before them, whose last merge was this one.
-    Lower(u32),
+    /// The slots belong to the shard before them, whose last merge was this one. That shard ends with this slot.
+    Lower(u32, Slot),
     /// Another shard begins with the same slot, and this split has made it.
     InPlace(u32),
 }
@@ -289,20 +289,20 @@ impl Successor {
     /// The successor in a reply, if that is one.
     pub fn from_reply(reply: &Reply) -> Option<Self> {
         let Reply::Integer(number) = *reply else { return None };
-        let id = u32::try_from(number >> 1).ok()?;
-        Some(if number & 1 == 0 { Successor::Lower(id) } else { Successor::InPlace(id) })
+        let (id, last) = ((number >> 1) as u32, Slot::new(u16::try_from(number >> 33).ok()?)?);
+        Some(if number & 1 == 0 { Successor::Lower(id, last) } else { Successor::InPlace(id) })
     }
 
     pub(crate) fn to_reply(self) -> Reply {
         Reply::Integer(match self {
-            Successor::Lower(id) => i64::from(id) << 1,
+            Successor::Lower(id, last) => i64::from(last.number()) << 33 | i64::from(id) << 1,
             Successor::InPlace(id) => i64::from(id) << 1 | 1,
         })
     }
 
     /// Whether a listener misses nothing if its last delivery had this lineage.
     pub fn continues(self, last: Lineage) -> bool {
-        let (Successor::Lower(id) | Successor::InPlace(id)) = self;
+        let (Successor::Lower(id, _) | Successor::InPlace(id)) = self;
         id > 0 && id == last.final_for
     }
 }

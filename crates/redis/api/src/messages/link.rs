@@ -79,7 +79,11 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, inherited: Option
             if request.complete_upto.is_some() && !is_seamless {
                 hub.report(first, Gap::Messages);
             }
-            if let Successor::Lower(_) = successor {
+            if let Successor::Lower(_, last) = successor {
+                if request.complete_upto.is_none() {
+                    // The link has yet to find the further shards. The lower link would take them for split off, and replay them.
+                    hub.confirm(first, 0, last, None);
+                }
                 return hub.end_link(first);
             }
             request = Listen::new(hub.name, first, is_seamless.then_some(Listen::FIRST_ENTRY));

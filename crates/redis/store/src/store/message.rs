@@ -59,12 +59,12 @@ impl Store {
     /// Takes a listener's request in. Returns the reply, unless the request may wait for [`Feed::has_news`]. The reply is that of
     /// [`Store::deliver`], a [`Successor`], or `Done` if the request was not taken and can be sent again.
     pub fn listen(&mut self, request: &Listen) -> Option<Reply> {
-        if !self.meta.owns(request.slot) {
+        let Some(last) = self.last_owned(request.slot) else {
             return Some(Reply::Moved(request.slot));
-        }
+        };
         let lineage = &self.meta.lineage;
         if lineage.merged > 0 && request.slot != self.first_slot() {
-            return Some(Successor::Lower(lineage.merged).to_reply());
+            return Some(Successor::Lower(lineage.merged, last).to_reply());
         }
         if request.origin.is_some_and(|origin| origin != lineage.origin) {
             return Some(Successor::InPlace(lineage.origin).to_reply());

@@ -161,10 +161,15 @@ impl Links {
 
     /// A link's shard is gone.
     fn follow(&mut self, slot: Slot, successor: Successor) -> Option<News> {
-        let link = self.by_first_slot.remove(&slot)?;
+        let mut link = self.by_first_slot.remove(&slot)?;
         let is_seamless = successor.continues(link.lineage);
         match successor {
-            Successor::Lower(_) => {
+            Successor::Lower(_, last) => {
+                let rest = last.next().and_then(|next| SlotRange::new(next, link.slots.last));
+                if let Some(rest) = rest.filter(|_| link.request.complete_upto.is_none()) {
+                    link.slots.last = last;
+                    self.add(rest, None, link.confirmed);
+                }
                 self.by_first_slot.range_mut(..slot).next_back()?.1.slots.last = link.slots.last
             }
             Successor::InPlace(_) => {
@@ -174,7 +179,7 @@ impl Links {
         }
         let is_resumed = link.request.complete_upto.is_some();
         let gap = (is_resumed && !is_seamless).then_some(Gap::Messages);
-        let (Successor::Lower(id) | Successor::InPlace(id)) = successor;
+        let (Successor::Lower(id, _) | Successor::InPlace(id)) = successor;
         let is_overtaken = (1..id).contains(&link.lineage.final_for);
         Some(News { slot, gap, is_first: false, is_resumed, is_overtaken, events: Vec::new() })
     }
