@@ -8,12 +8,15 @@
 //! - A new leader awaits the audience for a short time. Meanwhile it refuses `PUBLISH`, which the sender repeats, and holds the
 //!   answers of other requests that have published. It does not await a node that it knows to be gone. After a
 //!   [transfer](crate::transfer), it awaits only the listeners that the last leader has named.
+//! - A listener may not find a new shard before the directory lists it, so that time has a limit of its own. A leader that leaves
+//!   meanwhile cannot name all listeners. In a new shard, a transferee therefore awaits the audience too.
 //! - If the leader fails during a request, another replica may give the reply. The publisher's node then keeps that reply until
 //!   the next leader awaits no listener.
 //!
 //! No guarantee depends on these waits: a node [checks the order](quorate_redis::publish_order) itself.
 
 use quorate_core::{GroupId, NodeId, RequestId, SortedMap, SortedSet};
+use quorate_multiraft::directory::ShardEntry;
 use quorate_multiraft::host::Peers;
 use quorate_multiraft::{Context, Host, Model};
 use quorate_redis::message::{Audience, Message};
@@ -25,7 +28,9 @@ use crate::{Answer, SlotShard, SlotState, Slots};
 
 /// For how many ticks a new leader awaits the audience.
 const AWAITED_TICKS: u32 = 15;
-/// For how many ticks a leader that has not caught up puts off a transfer for its audience. It may never catch up.
+/// For how many further ticks it does so while the directory does not list its shard. The sum is less than a request's timeout.
+const UNLISTED_TICKS_MAX: u32 = 20;
+/// For how many ticks a leader that has not caught up, or is not listed, puts off a transfer for its audience. That state may last.
 const EARLY_TICKS_MAX: u32 = 5;
 /// For how many ticks a node stays in the audience without a listener. By then it has closed its subscribers.
 const AWAY_TICKS_MAX: u32 = 150;
@@ -38,7 +43,7 @@ const BACKLOG_BYTES_MAX: usize = 32 << 20;
 #[derive(Default)]
 pub(crate) struct Attendance {
     term: u64,
-    /// Since the leader has applied the entries of earlier terms.
+    /// Since the leader has applied the entries of earlier terms, and the directory lists its shard.
     ticks: u32,
     /// The ticks before that.
     early_ticks: u32,
@@ -57,6 +62,8 @@ pub(crate) struct Attendance {
 pub(crate) struct Presence {
     /// The tick at which the connection with each of these peers broke.
     gone: SortedMap<NodeId, u64>,
+    /// The new shards of recent splits, each with the last tick at which the directory did not list it yet.
+    new_shards: SortedMap<GroupId, u64>,
     /// Whether this node has asked for events since its start. The audience may name it for the clients of an earlier process.
     pub(crate) has_listened: bool,
     /// The size of each replica's backlog.
@@ -89,11 +96,6 @@ impl Attendance {
         self.has_put_off_transfer
             && self.ticks < AWAITED_TICKS
             && (self.ticks > 0 || self.early_ticks < EARLY_TICKS_MAX)
-    }
-
-    /// Whether a leader is so slow to catch up that its transfer must not wait for the audience.
-    pub(crate) fn is_stuck(replica: &mut SlotShard) -> bool {
-        !replica.has_caught_up() && Attendance::of(replica).early_ticks >= EARLY_TICKS_MAX
     }
 }
 
@@ -132,8 +134,22 @@ impl Slots {
         };
         replica.state.store.audience().nodes().any(is_awaited)
             && replica.raft().is_leader()
-            && !replica.was_handed_over()
+            && (!replica.was_handed_over() || self.presence.new_shards.contains_key(&group))
             && !self.config.mutants().has("awaits_no_listener")
+    }
+
+    /// Whether the leader here has been out of its listeners' reach for so long that its transfer must not wait for them.
+    pub(crate) fn is_out_of_reach(&mut self, group: GroupId) -> bool {
+        let is_unlisted = self.is_unlisted(group);
+        self.shards.get_mut(group).is_some_and(|replica| {
+            (is_unlisted || !replica.has_caught_up())
+                && Attendance::of(replica).early_ticks >= EARLY_TICKS_MAX
+        })
+    }
+
+    /// Whether a shard was only planned at the last tick.
+    fn is_unlisted(&self, group: GroupId) -> bool {
+        self.presence.new_shards.get(&group).is_some_and(|tick| self.shards.ticks() <= tick + 1)
     }
 
     /// Whether a command is refused until listeners have registered, or have received their replays.
@@ -192,11 +208,13 @@ impl Slots {
     /// Counts a tick of a replica. Returns whether it leads a shard with an audience.
     pub(crate) fn tick_audience(&mut self, group: GroupId, cx: &mut Context<'_>) -> bool {
         self.limit_backlog(group);
+        let is_unlisted = self.is_unlisted(group);
         let Some(replica) = self.shards.get_mut(group).filter(|it| it.raft.is_leader()) else {
             return false;
         };
         let nodes: Vec<NodeId> = replica.state.store.audience().nodes().collect();
-        if replica.has_caught_up() {
+        let is_early = is_unlisted && Attendance::of(replica).early_ticks < UNLISTED_TICKS_MAX;
+        if replica.has_caught_up() && !is_early {
             let attendance = Attendance::of(replica);
             attendance.ticks = attendance.ticks.saturating_add(1);
             attendance.away.retain(|node, _| nodes.contains(node));
@@ -210,6 +228,14 @@ impl Slots {
             attendance.early_ticks = attendance.early_ticks.saturating_add(1);
         }
         !nodes.is_empty()
+    }
+
+    /// Notes the shards that splits are making. To be called at each tick.
+    pub(crate) fn age_new_shards(&mut self, host: &Host) {
+        let (now, new_shards) = (self.shards.ticks(), &mut self.presence.new_shards);
+        new_shards.retain(|_, tick| now <= *tick + u64::from(AWAITED_TICKS));
+        let plans = host.directory().shards().iter().filter_map(ShardEntry::plan);
+        new_shards.extend(plans.map(|plan| (GroupId(plan.group), now)));
     }
 
     /// Shares the memory for backlogs among the shards, and forgets the peers that were gone long ago.

@@ -281,6 +281,7 @@ impl Slots {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.create_children(true, cx);
         self.age_former_shards(cx.host);
+        self.age_new_shards(cx.host);
         self.tick_census(cx);
         self.tick_series();
         if self.config.is_standby {

@@ -43,10 +43,10 @@ impl Transfer {
 impl Slots {
     /// Begins to transfer the leadership of a shard.
     pub(crate) fn transfer_leadership(&mut self, group: GroupId, to: NodeId, cx: &mut Context<'_>) {
-        let awaits_audience = self.awaits_audience(group, cx.host.peers());
+        // A transferee usually awaits only the listeners that are named to it. So even a leader that was just elected waits for them.
+        let awaits_audience =
+            self.awaits_audience(group, cx.host.peers()) && !self.is_out_of_reach(group);
         let Some(replica) = self.shards.get_mut(group) else { return };
-        // The transferee awaits only the listeners that are named to it. So even a leader that was just elected waits for them.
-        let awaits_audience = awaits_audience && !Attendance::is_stuck(replica);
         match &mut replica.state.transfer {
             Some(Transfer { step: Step::Flushing { to: transferee }, .. }) => *transferee = to,
             // This leader cannot name all listeners yet. The caller tries again.

@@ -86,8 +86,16 @@ fn feeds_and_the_archive_go_on_through_merges_and_no_subscriber_is_disconnected(
     );
 }
 
-/// In this seed, a new shard's first leader stops before it has caught up. Its transferee awaited no listener.
 #[test]
-fn a_planned_stop_during_a_move_between_loops_closes_no_subscriber() {
-    Suite::Feeds.run_seed(2_661_032_922_123).result.unwrap_or_else(|failure| panic!("{failure}"));
+fn planned_stops_during_merges_and_moves_between_loops_close_no_subscriber() {
+    for (suite, seed) in [
+        // A new shard's first leader stops before it has caught up.
+        (Suite::Feeds, 2_661_032_922_123),
+        // A shard moves right after its split, and another one's leader stops before the directory lists it.
+        (Suite::Database, 2_364_238_739_094),
+        // A node's first links meet a merge.
+        (Suite::Database, 2_500_000_001_418),
+    ] {
+        suite.run_seed(seed).result.unwrap_or_else(|failure| panic!("{failure}"));
+    }
 }
