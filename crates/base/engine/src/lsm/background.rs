@@ -5,7 +5,6 @@
 //! tables, which the engine adopts when it is polled.
 
 use std::collections::{HashSet, VecDeque};
-use std::ops::Bound;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -475,9 +474,8 @@ impl Shared {
 
     /// Writes memtables to one run of tables, which the tree adopts atomically and durably.
     fn write_tables(&self, sealed: &[Sealed], has_record: bool) -> Result<()> {
-        let everything = (Bound::Unbounded, Bound::Unbounded);
         let sources = sealed.iter().rev().map(|sealed| -> Box<dyn Iterator<Item = _>> {
-            Box::new(sealed.memtable.ascending(&everything).map(Ok))
+            Box::new(sealed.memtable.all_changes().map(Ok))
         });
         let number = highest_number(&self.tree.tree) + 1;
         let OpenTree { tree, tree_dir, orders, resources, .. } = &self.tree;

@@ -1,4 +1,4 @@
-//! Brings what the searches for several keys will read into the processor's caches.
+//! Brings what a flush or the searches for several keys will read into the processor's caches.
 //!
 //! One search is a chain of cache misses, each of which must wait for the one before. The chains of different keys are
 //! independent. So this takes one step of all of them in a tight loop, in which the processor overlaps the misses (Chen,
@@ -6,11 +6,12 @@
 //! the work.
 
 use std::hint::black_box;
+use std::ops::Bound;
 
 use arrayvec::ArrayVec;
 use bytes::Bytes;
 
-use super::{Memtable, Node};
+use super::{Change, Gap, Memtable, Node};
 
 /// How many keys take their steps together: about as many misses as a processor can have under way.
 pub(in crate::lsm) const GROUP: usize = 16;
@@ -55,6 +56,20 @@ impl Memtable {
                 black_box(value.is_unique());
             }
         }
+    }
+
+    /// All changes, keys rising. The keys and values lie in the order of their writes, so those of a leaf are loaded together.
+    pub(in crate::lsm) fn all_changes(&self) -> impl Iterator<Item = Change> + use<'_> {
+        let mut gap = Gap::seek(&self.root, &Bound::Unbounded, true);
+        std::iter::from_fn(move || {
+            let change = gap.next()?;
+            if gap.at == 1 {
+                let keys = (0..).map_while(|at| gap.leaf.keys.get(at));
+                keys.for_each(|key| _ = black_box(key.first().copied()));
+                gap.leaf.values.iter().flatten().for_each(|value| touch(value));
+            }
+            Some(change)
+        })
     }
 }
 
