@@ -23,7 +23,7 @@ use quorate_core::{GroupId, RequestId};
 use quorate_engine::AnyView;
 use quorate_engine::snapshot::Remnant;
 pub use quorate_engine::{BatchNumber, Effort, EngineError, Reclaim, Scrub, Size};
-use quorate_raft::{Index, Raft, Term};
+use quorate_raft::{Entry, Index, Raft, Term};
 
 use crate::backup::Description;
 use crate::directory::{Directory, Kind, ShardEntry};
@@ -98,6 +98,9 @@ pub trait StateMachine: Storage {
     fn may_defer(&self, _payload: &[u8]) -> bool {
         false
     }
+
+    /// A hint that these entries are applied next. The state may load what they need together, in less time than one by one.
+    fn prefetch(&self, _entries: &[Entry]) {}
 
     /// Passes over an entry that has no command to apply.
     fn skip(&mut self, _index: Index) {}

@@ -14,7 +14,7 @@ use quorate_kv::store::snapshot::{SnapshotContents, SnapshotWriter};
 use quorate_kv::store::{Allowance, Answered, Applied, Read, Store};
 use quorate_kv::wire::{self, WireError};
 use quorate_multiraft::model::{Committed, Digest, EngineState, StateMachine, Stop, joined_digest};
-use quorate_raft::Raft;
+use quorate_raft::{Entry, Raft};
 
 use crate::directory::DecodedDirectory;
 use crate::error::Error;
@@ -233,6 +233,10 @@ impl StateMachine for State {
     /// With a ledger, the shards wait for root's entries.
     fn may_defer(&self, payload: &[u8]) -> bool {
         self.store.ledger().is_none() && wire::is_plain_write(payload)
+    }
+
+    fn prefetch(&self, entries: &[Entry]) {
+        self.store.prefetch(&mut entries.iter().filter_map(|it| wire::key_of_put(&it.payload)));
     }
 
     fn has_garbage(&self) -> bool {

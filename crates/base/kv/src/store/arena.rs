@@ -1,6 +1,6 @@
 //! Memory for new records of the store and their keys.
 //!
-//! Each put makes five strings of bytes. They are short, go to the engine together, and leave its memory together: so they
+//! Each put makes up to six strings of bytes. They are short, go to the engine together, and leave its memory together: so they
 //! share a chunk, which is freed with the last of them.
 
 use bytes::{Bytes, BytesMut};
@@ -31,6 +31,14 @@ impl Arena {
         }
         write(&mut self.chunk);
         self.chunk.split().freeze()
+    }
+
+    /// Moves short bytes that have memory of their own into the chunk. That spares cache misses when they are flushed and freed.
+    pub(super) fn adopt(&mut self, bytes: Bytes) -> Bytes {
+        if bytes.len() > SHARED_BYTES_MAX || !bytes.is_unique() {
+            return bytes;
+        }
+        self.lay(bytes.len(), |copy| copy.extend_from_slice(&bytes))
     }
 
     /// The bytes of a message.

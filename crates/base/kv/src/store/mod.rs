@@ -272,6 +272,11 @@ impl Store {
         self.is_meta_stale = true;
     }
 
+    /// A hint that puts of these keys come next: see [`Engine::prefetch`].
+    pub fn prefetch(&self, keys: &mut dyn Iterator<Item = &[u8]>) {
+        self.engine.prefetch(keys.map(layout::live_key), false);
+    }
+
     /// Gives all that was applied to the engine, as one batch. Returns the last batch, also if there was nothing to give.
     pub fn commit(&mut self) -> BatchNumber {
         self.deletions_left = self.deleted_at_once;

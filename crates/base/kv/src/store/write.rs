@@ -163,7 +163,7 @@ impl Store {
         let (value, lease) = self.content(request, step)?;
         self.end_hidden(&request.key)?;
         let raw = live_key_in(&mut self.arena, &request.key);
-        let record = self.map().get(&raw)?;
+        let record = self.map().get(&raw)?.map(|record| self.arena.adopt(record));
         let before = record.clone().map(Version::decode).transpose()?;
         let place = step.take_place();
         let mut version =

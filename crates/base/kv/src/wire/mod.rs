@@ -15,6 +15,7 @@ mod messages;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
+use prost::encoding::WireType;
 use thiserror::Error;
 
 use crate::auth::Principal;
@@ -80,6 +81,17 @@ pub fn encode_into(command: &Command, buffer: &mut BytesMut) {
 /// Whether an entry only writes keys or renews a lease. It is not decoded.
 pub fn is_plain_write(entry: &[u8]) -> bool {
     entry.first().is_some_and(|key| messages::PLAIN_WRITE_KEYS.contains(key))
+}
+
+/// The key of an entry that is a put. The rest is not decoded, or checked.
+pub fn key_of_put(entry: &[u8]) -> Option<&[u8]> {
+    // A put is the first field of a command, and its key is the first field of a put.
+    fn first_field(message: &[u8]) -> Option<&[u8]> {
+        let mut rest = message.strip_prefix(&[1 << 3 | WireType::LengthDelimited as u8])?;
+        let length = prost::decode_length_delimiter(&mut rest).ok()?;
+        rest.get(..length)
+    }
+    first_field(first_field(entry)?)
 }
 
 /// An entry with a stand-in for the key that signs tokens; none if the entry has no such key.

@@ -6,7 +6,9 @@ use proptest::prelude::*;
 use proptest::test_runner::Config;
 use quorate_kv::auth::*;
 use quorate_kv::request::*;
-use quorate_kv::wire::{WireError, decode, decode_with_principal, encode, encode_for, encode_into};
+use quorate_kv::wire::{
+    WireError, decode, decode_with_principal, encode, encode_for, encode_into, key_of_put,
+};
 
 use crate::arbitrary::any_command;
 use crate::ask::*;
@@ -99,6 +101,16 @@ fn the_bytes_of_a_put_stay_what_they_are() {
     let request = PutRequest { lease: LeaseId(3), prev_kv: true, ..put("k", "v") };
     let entry = encode(&Command::Put(request));
     assert_eq!(entry[..], [0x0a, 10, 0x0a, 1, b'k', 0x12, 1, b'v', 0x18, 3, 0x20, 1]);
+}
+
+#[test]
+fn only_a_whole_put_shows_its_key_without_being_decoded() {
+    let key = "k".repeat(200);
+    let entry = encode(&Command::Put(put(&key, "v")));
+    assert_eq!(key_of_put(&entry), Some(key.as_bytes()));
+    assert!((0..entry.len()).all(|length| key_of_put(&entry[..length]).is_none()));
+    let transaction = encode(&Command::Txn(always(vec![Operation::Put(put("k", "v"))])));
+    assert_eq!(key_of_put(&transaction), None);
 }
 
 #[test]

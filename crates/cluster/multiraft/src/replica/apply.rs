@@ -10,6 +10,9 @@ use crate::model::{Committed, Stop};
 use crate::router::sessions::Header;
 use crate::{Context, Failure};
 
+/// How many entries are [prefetched](crate::model::StateMachine::prefetch) together.
+const PREFETCHED_MAX: u64 = 16;
+
 /// The committed entries that a follower has [deferred](crate::deferral).
 #[derive(Clone, Copy)]
 pub(super) struct Deferred {
@@ -87,6 +90,9 @@ impl Replica {
                 break;
             }
             let index = self.applied.next();
+            if (self.applied.0 - before.0).is_multiple_of(PREFETCHED_MAX) {
+                self.prefetch(index);
+            }
             let id = self.committed.front().filter(|(at, _)| *at == index).map(|(_, id)| *id);
             let entry = self.raft.log().get(index);
             let bytes = entry.map_or(0, Entry::memory_bytes);
@@ -119,6 +125,13 @@ impl Replica {
         cx.host.tell(Activity::Applied(self.group, self.applied));
         let is_answered = self.committed.is_empty() || self.is_throttled || self.is_blocked();
         self.config.raft.assert(is_answered, "no command is committed at an applied index");
+    }
+
+    fn prefetch(&self, first: Index) {
+        let last = self.raft.commit().min(Index(first.0 + PREFETCHED_MAX - 1));
+        if last > first {
+            self.state.prefetch(self.raft.log().slice(first..=last));
+        }
     }
 
     /// Ends the state's batch with the marker of the applied entries. Returns false if the log cannot name them.
