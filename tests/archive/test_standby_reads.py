@@ -72,7 +72,13 @@ def test_all_apis_answer_stale_reads_and_refuse_writes(cluster):
         assert stale_keys(new)["key"] == http(new, "/v1/kv/setting?raw&stale")[1] == value
         cluster.until("the record is read", lambda: value in (new.command("topic", "consume", "orders") or ""))  # noqa: B023
 
-    for write in ("SET", "k", 1), ("MSET", "a", 1, "b", 2), ("SET", "cart:1", 1), ("EVAL", "return 1", 1, "k"), ("FLUSHALL",):
+    # Client libraries load a script, and call it without `_RO`.
+    digest = client.ask("SCRIPT", "LOAD", "return redis.call(unpack(ARGV))")
+    assert isinstance(digest, bytes), digest
+    for keys in [], ["a"], ["a", "b"]:
+        assert client.ask("EVALSHA", digest, len(keys), *keys, "MGET", "a", "b") == [value.encode()] * 2
+        assert "READONLY" in str(client.ask("EVALSHA", digest, len(keys), *keys, "DEL", "a"))
+    for write in ("SET", "k", 1), ("MSET", "a", 1, "b", 2), ("SET", "cart:1", 1), ("EVAL", "#!lua\nreturn 1", 1, "k"), ("FLUSHALL",):
         assert "READONLY" in str(client.ask(*write)), write
     for words in ("put", "k", "v"), ("lease", "grant", "60"), ("user", "add", "late", "--no-password"), ("topic", "create", "late"):
         assert "takes no writes" in run(cluster, *words, *at(new), code=1).stderr

@@ -135,3 +135,21 @@ def test_a_script_that_frees_memory_can_be_loaded_at_the_limit(cluster, shards):
     assert client.ask("FUNCTION", "LOAD", "#!lua name=one\nredis.register_function('one', function() return 1 end)") == b"one"
     assert client.ask("FUNCTION", "DELETE", "one") == OK
     assert client.ask("SET", "{b}", 1) == OOM
+
+
+@pytest.mark.parametrize("shards", [1, 4])
+def test_a_script_with_allow_oom_writes_beyond_the_limit(cluster, shards):
+    client = start(cluster, "noeviction", shards=shards, nodes=1)
+    write = "for _, key in ipairs(KEYS) do redis.call('INCR', key) end return 1"
+    function = f"redis.register_function{{function_name='write', flags={{'allow-oom'}}, callback=function(KEYS) {write} end}}"
+    assert client.ask("FUNCTION", "LOAD", f"#!lua name=one\n{function}") == b"one"
+    assert not errors(client, sets("{b}", 0.8))
+    assert client.ask("CONFIG", "SET", "maxmemory", LIMIT // 2) == OK
+    cluster.until("all shards refuse writes", lambda: all(client.ask("SET", f"{{{tag}}}", 1) == OOM for tag in "ab"))
+    # A slow script and a long one leave the shard's round for a transaction.
+    for before in "", "local began = os.clock() while os.clock() - began < 0.3 do end", "for _ = 1, 200 do redis.call('GET', 'b') end":
+        for keys in ["b"], ["a", "b"]:
+            assert client.ask("EVAL", f"#!lua flags=allow-oom\n{before} {write}", len(keys), *keys) == 1
+            assert "OOM" in str(client.ask("EVAL", f"#!lua\n{before} {write}", len(keys), *keys))
+    assert client.ask("FCALL", "write", 1, "b") == client.ask("FCALL", "write", 2, "a", "b") == 1
+    assert client.ask("MGET", "a", "b") == [b"4", b"8"]

@@ -89,6 +89,8 @@ pub struct Call {
     pub stamp: Option<Stamp>,
     /// Whether it may not write.
     pub is_read_only: bool,
+    /// Whether it may add data beyond the memory limit: it has the flag `allow-oom`.
+    pub allows_oom: bool,
     /// Whether the reply is to name the undeclared keys that it has read, for a client that caches the reply.
     pub reports_reads: bool,
     /// Whether the reply is to list the commands that it has called, for `MONITOR`.

@@ -31,6 +31,8 @@ impl<C: Cluster> Attempt<'_, C> {
         let _permit = self.cluster.reserve(Resource::Interpreter).await;
         self.plan.check_departures_since(began, self.cluster)?;
         let killed = killed(self.cluster, self.shards()[0], self.id);
+        // The memory limit stops no script that has begun to write.
+        self.has_written = call.allows_oom;
         let outcome = race(Box::pin(self.evaluate(place, call)), killed).await;
         self.has_written = false;
         match outcome {

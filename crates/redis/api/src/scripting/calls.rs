@@ -5,10 +5,12 @@ use quorate_core::lock;
 use quorate_redis::Reply;
 use quorate_redis::number::parse_integer;
 use quorate_redis::script::{Call, Script};
+use quorate_root::error::Error;
 
 use super::registry::Registry;
 use super::scripts::{self, NO_SCRIPT};
-use super::{functions, source};
+use super::source::{self, Flags};
+use super::{functions, lua};
 use crate::answer::{self, Form, Teller};
 use crate::keyspace::Keyspace;
 use crate::operation::Keyed;
@@ -57,8 +59,8 @@ fn call(
     let (keys, arguments) = request[3..]
         .split_at_checked(count)
         .ok_or("ERR Number of keys can't be greater than number of args")?;
-    let (call, writes) = match function {
-        Some((call, writes)) => (call, Some(writes)),
+    let (call, flags) = match function {
+        Some((call, flags)) => (call, Some(flags)),
         None => {
             let (digest, source) = if name.starts_with("evalsha") {
                 lock(&registry.scripts).get(script).ok_or(NO_SCRIPT)?
@@ -66,18 +68,20 @@ fn call(
                 source::check_length(script)?;
                 (source::sha1_hex(script), script.clone())
             };
-            let writes = source::declares_writes(&source)?;
+            let flags = source::declared_flags(&source)?;
             lock(&registry.scripts).put(&digest, &source);
-            (Call { source, digest, ..Call::default() }, writes)
+            (Call { source, digest, ..Call::default() }, flags)
         }
     };
+    let (writes, allows_oom) = (flags.map(Flags::may_write), flags.is_some_and(Flags::allows_oom));
     if name.ends_with("_ro") && writes == Some(true) {
         return Err("ERR Can not execute a script with write flag using *_ro command.".into());
     }
-    let is_read_only = name.ends_with("_ro") || writes == Some(false);
+    // As at a replica of Redis, a script without flags runs in a standby until it tries to write.
+    let is_read_only = name.ends_with("_ro") || writes.map_or(registry.is_standby(), |it| !it);
     let Call { source, digest, function, .. } = call;
     let (keys, arguments) = (keys.to_vec(), arguments.to_vec());
-    Ok(Call { source, digest, function, keys, arguments, is_read_only, ..options })
+    Ok(Call { source, digest, function, keys, arguments, is_read_only, allows_oom, ..options })
 }
 
 fn keyed(call: Call, teller: fn(Reply) -> Value) -> Keyed {
@@ -116,6 +120,16 @@ pub(crate) async fn call_without_keys(
         Value::Bulk(key) => ask(keyed(Call { anchor: Some(key), ..call }, told)).await,
         value => value,
     })
+}
+
+/// Gives a script that has tried to write in a standby the error of any other write, because clients then look for the primary.
+pub(crate) fn explain_refused_write(registry: &Registry, reply: &mut Value) {
+    if let Value::Encoded(encoded) = reply
+        && encoded.strip_prefix(b"-").is_some_and(|it| it.starts_with(lua::READ_ONLY.as_bytes()))
+        && registry.is_standby()
+    {
+        *reply = answer::unavailable(&Error::Fenced.into());
+    }
 }
 
 /// Whether it calls a script without keys.

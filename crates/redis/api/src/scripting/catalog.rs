@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_redis::script::Call;
 use quorate_redis::{Reply, wire};
 
-use super::source::{self, FLAGS};
+use super::source::{self, FLAGS, Flags};
 use crate::resp::value::Value;
 
 /// All libraries.
@@ -34,8 +34,8 @@ pub(super) struct Declared {
 }
 
 impl Catalog {
-    /// The call of a function, without keys and arguments, and whether the function may write.
-    pub(super) fn find(&self, name: &[u8]) -> Option<(Call, bool)> {
+    /// The call of a function, without keys and arguments, and its flags.
+    pub(super) fn find(&self, name: &[u8]) -> Option<(Call, Flags)> {
         self.libraries.iter().find_map(|library| {
             let function = library.function(name)?;
             let call = Call {
@@ -44,7 +44,7 @@ impl Catalog {
                 function: Some(function.name.clone()),
                 ..Call::default()
             };
-            Some((call, function.flags & 1 == 0))
+            Some((call, Flags(function.flags)))
         })
     }
 }

@@ -51,6 +51,11 @@ impl Registry {
         }
     }
 
+    /// Whether the node is a member of a standby, whose registry only the archive changes.
+    pub(super) fn is_standby(&self) -> bool {
+        self.keyspace.is_standby()
+    }
+
     /// Exchanges flushes with the other members from now on.
     pub(crate) fn share_flushes(&self, node: &LocalNode, services: &mut CallTable) {
         self.node.get_or_init(|| node.clone());

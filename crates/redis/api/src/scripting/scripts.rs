@@ -87,11 +87,15 @@ pub(crate) async fn respond(registry: &Registry, request: &[Bytes]) -> Result<Va
 }
 
 async fn load(registry: &Registry, source: Bytes) -> Result<Value, ErrorText> {
-    source::declares_writes(&source)?;
+    source::declared_flags(&source)?;
     let text = source.clone();
     check(registry, move || lua::check_script(&text)).await?;
     let digest = source::sha1_hex(&source);
-    ask_registry(registry, Script::Keep { digest: digest.clone(), source: source.clone() }).await?;
+    // As a replica of Redis, a member of a standby keeps the script only in its own memory.
+    if !registry.is_standby() {
+        let keep = Script::Keep { digest: digest.clone(), source: source.clone() };
+        ask_registry(registry, keep).await?;
+    }
     lock(&registry.scripts).put(&digest, &source);
     Ok(Value::Bulk(digest))
 }

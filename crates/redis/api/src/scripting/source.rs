@@ -15,10 +15,23 @@ const JUMPS_MAX: usize = 5_000;
 
 pub(super) const TOO_MANY_JUMPS: &str =
     "ERR a script has at most 5000 of the words and, or, elseif and break";
-pub(super) const NO_WRITES: &str = "no-writes";
-/// The flags of scripts and functions. Only the first has an effect here.
+/// The flags of scripts and functions. Only the first two have an effect here.
 pub(super) const FLAGS: [&str; 5] =
-    [NO_WRITES, "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+    ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+
+/// The flags that a script or function declares: a bit for each of [`FLAGS`], from the lowest on.
+#[derive(Clone, Copy)]
+pub(super) struct Flags(pub(super) i64);
+
+impl Flags {
+    pub(super) fn may_write(self) -> bool {
+        self.0 & 1 == 0
+    }
+
+    pub(super) fn allows_oom(self) -> bool {
+        self.0 & 2 != 0
+    }
+}
 
 /// SHA-1 in 40 small hexadecimal digits.
 pub(super) fn sha1_hex(bytes: &[u8]) -> Bytes {
@@ -56,29 +69,29 @@ fn words(line: &[u8]) -> (&[u8], impl Iterator<Item = &[u8]>) {
     (words.next().unwrap_or_default(), words.filter(|word| !word.is_empty()))
 }
 
-/// Whether a script declares that it may write. None if it declares nothing.
-pub(super) fn declares_writes(source: &[u8]) -> Result<Option<bool>, ErrorText> {
+/// The flags in a script's first line. None if it has no such line.
+pub(super) fn declared_flags(source: &[u8]) -> Result<Option<Flags>, ErrorText> {
     let Some(line) = shebang(source) else { return Ok(None) };
     if !source.contains(&b'\n') {
         return Err("ERR Invalid script shebang".into());
     }
     let (engine, options) = words(line);
-    let mut writes = true;
+    let mut bits = 0;
     for option in options {
         let Some(flags) = option.strip_prefix(b"flags=") else {
             return Err(format!("ERR Unknown lua shebang option: {}", quoted(option)).into());
         };
         for flag in flags.split(|byte| *byte == b',').filter(|flag| !flag.is_empty()) {
-            if !FLAGS.iter().any(|known| known.as_bytes() == flag) {
+            let Some(bit) = FLAGS.iter().position(|known| known.as_bytes() == flag) else {
                 return Err(
                     format!("ERR Unexpected flag in script shebang: {}", quoted(flag)).into()
                 );
-            }
-            writes &= flag != NO_WRITES.as_bytes();
+            };
+            bits |= 1 << bit;
         }
     }
     match engine.eq_ignore_ascii_case(b"lua") {
-        true => Ok(Some(writes)),
+        true => Ok(Some(Flags(bits))),
         false => Err(format!("ERR Could not find scripting engine '{}'", quoted(engine)).into()),
     }
 }

@@ -42,7 +42,9 @@ impl Session {
         while let Some(call) = trace::take_command(&mut reply) {
             self.observer.script_commands.push((place, call));
         }
-        self.track_script(reply)
+        let mut reply = self.track_script(reply);
+        calls::explain_refused_write(&self.service.scripts, &mut reply);
+        reply
     }
 
     /// Shows the monitors the commands of the script at a place. They follow the script's own line.

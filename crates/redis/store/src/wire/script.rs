@@ -33,6 +33,8 @@ const REPORTS_COMMANDS: u8 = b'!';
 const REPORTS_READS: u8 = b'+';
 /// Comes before those options, with a byte for the high bits of a further database. It needs level 19.
 const FURTHER_DATABASE: u8 = b'#';
+/// Comes first, so that a version that does not know it still finds all the others.
+const ALLOWS_OOM: u8 = b'*';
 
 impl Field for Call {
     fn put(&self, into: &mut BytesMut) {
@@ -63,6 +65,7 @@ impl Field for Call {
         };
         take_options(&mut call);
         let high_bits = take_database_bits(&mut call.digest);
+        call.allows_oom = take_mark(&mut call.digest, ALLOWS_OOM);
         let flags = reader.byte("flags of a call")?;
         let scope = if flags & SHARD_SCOPE == 0 { Scope::Slot } else { Scope::Shard };
         let database = Database::new((high_bits << DATABASE_SHIFT) | (flags >> DATABASE_SHIFT))
@@ -75,6 +78,7 @@ impl Field for Call {
 
 fn digest_with_options(call: &Call) -> Bytes {
     let mut digest = call.digest.to_vec();
+    digest.extend(call.allows_oom.then_some(ALLOWS_OOM));
     if call.database.is_further() {
         digest.extend([FURTHER_DATABASE, call.database.number() >> DATABASE_SHIFT]);
     }
@@ -94,15 +98,18 @@ fn take_database_bits(digest: &mut Bytes) -> u8 {
     bits
 }
 
+/// Takes a mark off the end of a digest. Returns whether it was there.
+fn take_mark(digest: &mut Bytes, mark: u8) -> bool {
+    let has_mark = digest.last() == Some(&mark);
+    digest.truncate(digest.len() - usize::from(has_mark));
+    has_mark
+}
+
 /// Moves the options from the end of a call's digest into its fields.
 fn take_options(call: &mut Call) {
     let digest = &mut call.digest;
-    for (mark, flag) in
-        [(REPORTS_READS, &mut call.reports_reads), (REPORTS_COMMANDS, &mut call.reports_commands)]
-    {
-        *flag = digest.last() == Some(&mark);
-        digest.truncate(digest.len() - usize::from(*flag));
-    }
+    call.reports_reads = take_mark(digest, REPORTS_READS);
+    call.reports_commands = take_mark(digest, REPORTS_COMMANDS);
     if let Some(at) = digest.iter().rposition(|byte| *byte == EXTRA_MS)
         && let Some(Ok(extra_ms @ 1..)) = parse_integer(&digest[at + 1..]).map(u32::try_from)
     {

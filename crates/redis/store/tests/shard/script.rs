@@ -133,13 +133,14 @@ fn remembered_scripts_replace_only_each_other_until_a_flush() {
 
 #[test]
 fn each_mix_of_the_options_of_a_call_reaches_its_leader() {
-    for bits in 0..8u32 {
+    for bits in 0..16u32 {
         let (reports_reads, reports_commands, extra_ms) = (bits & 1 > 0, bits & 2 > 0, bits & 4);
         let call = Call {
             digest: "a1".into(),
             reports_reads,
             reports_commands,
             extra_ms,
+            allows_oom: bits & 8 > 0,
             ..Call::default()
         };
         let command = Command::from(Script::Call(call));

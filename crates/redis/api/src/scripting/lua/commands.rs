@@ -249,7 +249,7 @@ impl<'a> Commands<'a> {
             return Err(self.meter.abort(Abort::BeforeUpgrade));
         }
         if self.call.is_read_only && !command.is_read() {
-            return Ok(Value::Error(READ_ONLY));
+            return Ok(Value::error(READ_ONLY));
         }
         if self.call.scope == Scope::Slot {
             if !self.is_at_home(&command)? {
@@ -329,7 +329,7 @@ impl<'a> Commands<'a> {
             permissions.check(spec, request, self.selection.database())?;
         }
         if self.call.is_read_only && spec.is(Flag::Write) {
-            return Err(READ_ONLY);
+            return Err(READ_ONLY.into());
         }
         self.selection.check(spec).map(|()| spec)
     }
@@ -350,7 +350,6 @@ impl<'a> Commands<'a> {
     }
 }
 
-const READ_ONLY: ErrorText =
-    ErrorText::Borrowed("ERR Write commands are not allowed from read-only scripts.");
+pub(crate) const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 const NOT_ALLOWED: ErrorText =
     ErrorText::Borrowed("ERR This Valkey command is not allowed from script");

@@ -33,6 +33,7 @@ use values::encoded_error;
 use super::catalog::Declared;
 use super::running::Running;
 use crate::resp::value::ErrorText;
+pub(super) use commands::READ_ONLY;
 pub(crate) use heap::spare_memory;
 use meter::Abort;
 use sandbox::Sandbox;

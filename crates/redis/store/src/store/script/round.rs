@@ -58,6 +58,8 @@ struct Evaluating<'a> {
     writes_before_script: usize,
     /// The state of the store at that moment.
     before_script: Savepoint,
+    /// Whether the present script may add data beyond the memory limit.
+    allows_oom: bool,
     /// Whether a request has named its author. That holds to the end of the entry, so no other request may follow.
     is_signed: bool,
     passed_limit: Option<Refusal>,
@@ -128,6 +130,7 @@ impl Store {
             longest_bytes: 0,
             replied_bytes: 0,
             writes_before_script: 0,
+            allows_oom: false,
             is_signed: false,
             passed_limit: None,
             failure: None,
@@ -223,6 +226,7 @@ impl Evaluating<'_> {
     fn call(&mut self, call: &Call) -> Result<(Reply, bool), EngineError> {
         self.writes_before_script = self.round.writes.len();
         self.before_script = self.store.savepoint();
+        self.allows_oom = call.allows_oom;
         let (evaluator, mut time_left) =
             (self.evaluator, self.time_max.saturating_sub(self.round.spent));
         if self.is_free.is_some() {
@@ -337,8 +341,8 @@ impl Data for Evaluating<'_> {
 
     fn carry_out(&mut self, command: Command) -> Option<Reply> {
         // As in Redis, a script that has begun to write may go on.
-        let has_written = self.round.writes.len() > self.writes_before_script;
-        if command.needs_memory() && !has_written && self.store.is_out_of_memory() {
+        let may_grow = self.allows_oom || self.round.writes.len() > self.writes_before_script;
+        if command.needs_memory() && !may_grow && self.store.is_out_of_memory() {
             return Some(Reply::Refused(Refusal::OutOfMemory));
         }
         // A fork has memory for a longer reply.
