@@ -108,6 +108,17 @@ def test_redirects_passwords_grpc_and_warnings(cluster):
     assert "ann:" not in str(checks(agent))
 
 
+def test_a_url_is_escaped_and_an_empty_body_has_a_length(cluster):
+    (agent,), service = start_quorate(cluster, 1, LOOPBACK_PROBES), Probed(cluster)
+    service.statuses, service.locations = {"/moved": 302}, {"/moved": "/log in"}
+    agent.register("web", "posted", Check=service.check("/posted", Method="POST"))
+    agent.register("web", "moved", Check=service.check("/moved"))
+    agent.register("web", "query", Check=service.check('/%2F/é?query=select "a"'))
+    await_statuses(cluster, agent, posted="passing", moved="passing", query="passing")
+    lengths = {request.path: request.headers.get("Content-Length") for request in service.requests}
+    assert lengths == {"/posted": "0", "/moved": None, "/log%20in": None, "/%2F/%C3%A9?query=select%20%22a%22": None}
+
+
 def test_probes_are_off_by_default(cluster):
     (agent,), service = start_quorate(cluster), Probed(cluster)
     assert "--probe-networks" in refusal(agent, service.check("/"))

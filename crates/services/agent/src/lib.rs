@@ -33,5 +33,5 @@ pub use agent::{Agent, Authority, WriteError};
 pub use datacenter::compare_datacenters;
 pub use follower::ViewRunner;
 pub use leader::Leadership;
-pub use probes::{Connector, Networks, ProbeMetrics, start_probes};
+pub use probes::{Connector, Networks, ProbeMetrics, escaped_url, start_probes};
 pub use waiters::Waiter;

@@ -30,6 +30,7 @@ pub use dial::Connector;
 use dial::Finding;
 pub use metrics::ProbeMetrics;
 pub use networks::Networks;
+pub use target::escaped_url;
 
 /// The most probes in flight. Each takes a file.
 const IN_FLIGHT_MAX: usize = 1024;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Method, StatusCode};
-use quorate_agent::Networks;
+use quorate_agent::{Networks, escaped_url};
 use quorate_api_consul::decode::remove_field;
 use quorate_frontend::{duration, tasks};
 use quorate_registry::records::{Pair, Probe, Status};
@@ -109,8 +109,9 @@ impl Handler {
         }
         let time = take_text(&mut config, "Timeout")?
             .map_or(Some(HTTP_TIMEOUT), |it| duration::parse(&it));
+        let url = take_text(&mut config, "Path")?.ok_or("http_handler_config needs `path`")?;
         let probe = Probe {
-            http: take_text(&mut config, "Path")?.ok_or("http_handler_config needs `path`")?,
+            http: escaped_url(url.as_bytes()),
             method: take_text(&mut config, "Method")?.unwrap_or_else(|| "POST".into()),
             timeout_ms: time.ok_or("timeout: write a time like 10s")?.as_millis() as u64,
             tls_skip_verify: take_flag(&mut config, "TlsSkipVerify")?,

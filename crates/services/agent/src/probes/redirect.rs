@@ -4,6 +4,8 @@ use http::response::Parts;
 use http::{Uri, header};
 use quorate_registry::records::Probe;
 
+use super::escaped_url;
+
 /// The probe that follows a response; none unless the response is a valid redirect, and the check follows redirects.
 pub(super) fn follow(probe: &Probe, response: &Parts) -> Option<Probe> {
     let code = response.status.as_u16();
@@ -13,8 +15,8 @@ pub(super) fn follow(probe: &Probe, response: &Parts) -> Option<Probe> {
         return None;
     }
     let from: Uri = probe.http.parse().ok()?;
-    let location = response.headers.get(header::LOCATION)?.to_str().ok()?;
-    let mut next = Probe { http: resolve(&from, location)?, ..probe.clone() };
+    let location = escaped_url(response.headers.get(header::LOCATION)?.as_bytes());
+    let mut next = Probe { http: resolve(&from, &location)?, ..probe.clone() };
     let to: Uri = next.http.parse().ok()?;
     if code <= 303 && probe.method != "HEAD" {
         next.method.clear();

@@ -1,5 +1,6 @@
 //! What one probe connects to and sends, from the definition of its check.
 
+use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use super::Networks;
 
 /// Services leave requests with this agent out of their logs and metrics.
 const USER_AGENT: &str = "Consul Health Check";
+const TOO_MANY_HEADERS: &str = "Header: there are too many";
 /// The headers that describe the framing of a request, which is the prober's choice.
 const FRAMING: [HeaderName; 3] =
     [header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::UPGRADE];
@@ -121,8 +123,25 @@ impl Target {
         *request.uri_mut() = path.parse::<PathAndQuery>().map_err(|_| invalid)?.into();
         *request.method_mut() = method(&probe.method)?;
         *request.headers_mut() = headers(probe, authority)?;
+        // hyper names no length for an empty body, and some servers answer that with 411.
+        if [Method::POST, Method::PUT, Method::PATCH].contains(request.method()) {
+            let (headers, length) = (request.headers_mut(), probe.body.len().into());
+            headers.try_insert(header::CONTENT_LENGTH, length).map_err(|_| TOO_MANY_HEADERS)?;
+        }
         Ok(Target { host, port, tls, exchange: Exchange::Http(Box::new(request)) })
     }
+}
+
+/// A URL, or a reference to one, with escapes for the bytes that no request line may hold. People and servers write them unescaped.
+pub fn escaped_url(url: &[u8]) -> String {
+    let mut escaped = String::new();
+    for &byte in url {
+        match byte {
+            b' ' | b'"' | b'<' | b'>' | b'`' | 0x80.. => _ = write!(escaped, "%{byte:02X}"),
+            _ => escaped.push(byte.into()),
+        }
+    }
+    escaped
 }
 
 pub(super) fn not_allowed(address: IpAddr) -> String {
@@ -166,7 +185,7 @@ fn headers(probe: &Probe, authority: &Authority) -> Result<HeaderMap, String> {
     ] {
         if !headers.contains_key(&name) {
             let value = HeaderValue::from_str(usual).map_err(|error| error.to_string())?;
-            headers.try_insert(name, value).map_err(|_| "Header: there are too many")?;
+            headers.try_insert(name, value).map_err(|_| TOO_MANY_HEADERS)?;
         }
     }
     Ok(headers)

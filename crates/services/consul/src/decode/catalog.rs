@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
 use prost::Message;
+use quorate_agent::escaped_url;
 use quorate_registry::nodes::AGENT_CHECK;
 use quorate_registry::records::{Address, Check, CheckKind, Instance, Pair, Probe, Status};
 use quorate_registry::write::{CHECKS_MAX, Refusal, Write};
@@ -231,7 +232,7 @@ fn probe(fields: &mut Fields) -> Result<Probe, ConsulError> {
         let name = limited(&name)?;
         headers.extend(values.into_iter().map(|value| Pair { name: name.into(), value }));
     }
-    let http = move_login(fields.take("HTTP")?, &mut headers);
+    let http = escaped_url(move_login(fields.take("HTTP")?, &mut headers).as_bytes());
     if !fields.take::<bool>("DisableRedirects")? && !http.is_empty() {
         headers.push(Pair { name: Probe::FOLLOWS_REDIRECTS.into(), value: "true".into() });
     }
