@@ -7,7 +7,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from clusters import NO_ELECTIONS, http
+from clusters import NO_ELECTIONS, http, node_ports
 from consul_programs import consul_program, dig
 from host_agents import HostAgent, healthy_hosts, statuses
 from nodes import WITHIN_S
@@ -85,6 +85,25 @@ def test_the_agent_repairs_the_catalog_and_keeps_its_name(cluster):
     assert twin.stop() == 0 and healthy_hosts(member) == ["a"]
     subprocess.run([consul_program(), "reload", f"-http-addr={agent.api.address}"], check=True)
     assert agent.stop() == 0 and member.get("catalog/node/a") is None
+
+
+def test_another_program_changes_only_the_tags_of_an_instance_that_allows_it(cluster):
+    (member,) = start_quorate(cluster)
+    own = {"Tags": ["replica"], "EnableTagOverride": True, "TaggedAddresses": {"wan": {"Address": "127.0.0.9", "Port": 9}}}
+    HostAgent(cluster, "a", "--ttl=10s").start().api.register("redis", "redis", **own)
+    expected = member.get("catalog/node/a")["Services"]["redis"] | {"Tags": ["primary"], "ModifyIndex": 0}
+    for kept in "EnableTagOverride", "TaggedAddresses":
+        service = {"Service": "redis", "Address": "127.0.0.1", "Port": 1, "Tags": ["primary"], kept: own[kept]}
+        member.put("catalog/register", {"Node": "a", "Address": "127.0.0.1", "SkipNodeUpdate": True, "Service": service})
+        cluster.until("the rest is back", lambda: member.get("catalog/node/a")["Services"]["redis"] | {"ModifyIndex": 0} == expected)
+
+
+def test_checks_get_their_types_if_the_level_rises_during_the_first_sync(cluster):
+    (node,) = cluster.launch(node_ports(1), ("--consul",))
+    services = [{"name": f"proxy-{number}", "check": {"alias_service": "web"}} for number in range(200)]
+    # A short lease makes the heartbeats frequent. Its end would only make the agent send all again.
+    HostAgent(cluster, "a", "--ttl=3s").configure(services=services).start()
+    cluster.until("all are aliases", lambda: http(node, "/v1/health/node/a")[1].count('"Type":"alias"') == len(services))
 
 
 @pytest.mark.full

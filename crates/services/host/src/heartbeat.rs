@@ -201,7 +201,7 @@ impl HostAgent {
         // Without its lease, the node may have had another agent. A returning host has sent its records since then.
         let has_lost_lease = is_dead || reply.as_ref().is_ok_and(|it| it["Lease"] != *lease);
         if has_lost_lease && !matches!(before, Membership::Returning(_)) {
-            self.state().local.definitions.mark_unsent();
+            self.state().send_all_again();
         }
         if is_dead || reply.as_ref().is_ok_and(|it| it["LacksChecks"] == true) {
             self.state().local.forget_stored_results(self.clock.now_ms());
@@ -243,8 +243,7 @@ impl HostAgent {
             && !std::mem::replace(&mut state.local.sends_types, takes_types)
             && takes_types
         {
-            state.local.definitions.mark_unsent();
-            state.is_synced = false;
+            state.send_all_again();
         }
         if let Some(name) = reply["Datacenter"].as_str() {
             state.datacenter = Some(name.into());

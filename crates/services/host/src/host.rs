@@ -81,6 +81,16 @@ pub(crate) struct State {
     pub(crate) is_synced: bool,
     /// Whether the agent has changes that no member has been asked to take.
     pub(crate) is_behind: bool,
+    /// Whether [`State::send_all_again`] was called since the last sync began.
+    pub(crate) must_send_all: bool,
+}
+
+impl State {
+    /// Has the next sync send all definitions. A sync or a change that is in flight cannot undo that when it ends.
+    pub(crate) fn send_all_again(&mut self) {
+        self.local.definitions.mark_unsent();
+        (self.must_send_all, self.is_synced) = (true, false);
+    }
 }
 
 /// A clock that never jumps. It begins at the time of day, so the times in the data directory fit it.

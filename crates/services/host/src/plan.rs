@@ -197,6 +197,11 @@ fn is_listed_as(instance: &Instance, listed: &Value) -> bool {
         && listed["Port"] == instance.port
         && listed["Weights"]["Passing"] == instance.passing_weight
         && listed["Weights"]["Warning"] == instance.warning_weight
+        && listed["EnableTagOverride"] == instance.enable_tag_override
+        && instance.tagged_addresses.iter().all(|(tag, it)| {
+            let listed = &listed["TaggedAddresses"][tag];
+            listed["Address"] == it.address && listed["Port"] == it.port
+        })
         && listed["Tags"].as_array().is_some_and(|tags| *tags == instance.tags)
         && listed["Meta"].as_object().map_or(0, Map::len) == instance.meta.len()
         && instance.meta.iter().all(|pair| listed["Meta"][&pair.name] == pair.value)
@@ -214,7 +219,7 @@ mod tests {
 
     /// The catalog that agrees with [`with_web`], but for the check's status and output.
     fn catalog(status: &str, output: &str) -> Listed {
-        let web = json!({ "Service": "web", "Address": "", "Port": 1, "Tags": [], "Weights": { "Passing": 1, "Warning": 1 } });
+        let web = json!({ "Service": "web", "Address": "", "Port": 1, "Tags": [], "EnableTagOverride": false, "Weights": { "Passing": 1, "Warning": 1 } });
         let check = json!({ "ServiceID": "web", "Status": status, "Output": output });
         Listed { instances: json!({ "web": web }), checks: json!({ "service:web": check }) }
     }

@@ -46,6 +46,12 @@ impl HostAgent {
 
     /// The caller holds `changing`.
     pub(crate) async fn sync(self: &Arc<Self>, depth: Depth) {
+        {
+            let mut state = self.state();
+            if std::mem::take(&mut state.must_send_all) {
+                state.local.definitions.mark_unsent();
+            }
+        }
         // Without the lease, the node's name may belong to another agent.
         let is_returning = self.is_returning();
         let result = match self.owns_node() && !self.is_away() {
@@ -57,7 +63,7 @@ impl HostAgent {
             false => None,
         };
         let mut state = self.state();
-        state.is_synced = result == Some(true);
+        state.is_synced = result == Some(true) && !state.must_send_all;
         state.is_behind = result.is_none();
         drop(state);
         if is_returning {
