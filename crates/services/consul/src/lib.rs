@@ -5,6 +5,7 @@
 //! | [`plugin`] | declares the flags, and starts the registry with its DNS and probes in a server |
 //! | [`decode`] | turns a request into a [`Call`](call::Call), without I/O |
 //! | `service` | checks access, executes the call, and builds the response |
+//! | `clean_paths` | answers the paths that have a doubled slash |
 //! | `browse`, `listing` | list services and instances for the console, and for the command line |
 //! | `access`, `caller` | find the user or the token that has sent a request |
 //! | `permissions` | names the rights that a call needs |
@@ -29,6 +30,7 @@ mod audit;
 mod browse;
 pub mod call;
 mod caller;
+mod clean_paths;
 pub mod decode;
 mod dns;
 mod failure;
@@ -53,6 +55,7 @@ mod span;
 
 pub use access::token;
 pub use caller::ANONYMOUS_SECRET;
+pub use clean_paths::clean_path;
 pub use dns::DNS_HEADER;
 pub use failure::{ConsulError, MAY_HAVE_HAPPENED, NO_LEADER};
 pub use service::{BODY_BYTES_MAX, Config, Service};

@@ -30,6 +30,7 @@ use crate::access::{self, Credentials, Logins};
 use crate::answers::{Answer, Answers, Share};
 use crate::call::{Call, ClusterQuery, Consistency, Lookup, Query, ReadOptions, Seen};
 use crate::caller::Caller;
+use crate::clean_paths::clean_query;
 use crate::decode::{self, NODE_HEADER, PREFIX, Request};
 use crate::failure::ConsulError;
 use crate::fairness::{self, API, GatedRequest};
@@ -216,7 +217,13 @@ impl Service {
                 Call::Cluster(query) => {
                     self.describe(query, Some(caller.rights(&self.agent)?)).await
                 }
-                Call::Read(query, options) => self.read(&query, options, &caller, gated).await,
+                Call::Read(query, options) => match clean_query(&query).map(Box::new) {
+                    None => self.read(&query, options, &caller, gated).await,
+                    Some(clean) => {
+                        let queries = [&query, &*clean];
+                        Box::pin(self.read_named_or_clean(queries, options, &caller, gated)).await
+                    }
+                },
                 Call::Lookup(lookup, options) => {
                     if !matches!(lookup, Lookup::AgentHealth { .. }) {
                         gated.await_read().await;
@@ -324,7 +331,7 @@ impl Service {
         Ok(needs_sync)
     }
 
-    async fn read(
+    pub(crate) async fn read(
         &self,
         query: &Query,
         options: ReadOptions,

@@ -9,6 +9,7 @@ use http::request::Parts;
 use http::{Method, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use quorate_api_consul::call::{Call, Consistency, Seen};
+use quorate_api_consul::clean_path;
 use quorate_api_consul::decode::PREFIX;
 use quorate_api_consul::{BODY_BYTES_MAX, DNS_HEADER, token};
 use quorate_dns::{HostDns, Upstream, UpstreamError, UpstreamReply};
@@ -262,7 +263,10 @@ fn refusal(rules: &HttpRules, head: &Parts, client: IpAddr) -> Option<&'static s
     let is_from_page =
         head.headers.contains_key(header::ORIGIN) || head.headers.contains_key("sec-fetch-site");
     let path = percent_decode_str(head.uri.path()).decode_utf8_lossy();
-    if rules.blocked_paths.iter().any(|it| path.starts_with(it)) {
+    // A read of keys also finds those of its clean path.
+    let is_blocked =
+        |it: &String| path.starts_with(it) || format!("/{}", clean_path(&path)).starts_with(it);
+    if rules.blocked_paths.iter().any(is_blocked) {
         Some("block_endpoints in the agent's files names this path")
     } else if head.method.is_safe() {
         None

@@ -1,0 +1,36 @@
+"""Paths with a doubled slash, which Consul redirects. A 404 would pass for a missing key."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+from host_agents import HostAgent, enable_users, new_token
+from registries import Agent, after, start_quorate
+
+
+def test_a_read_with_a_doubled_slash_finds_the_keys(cluster):
+    (member,) = start_quorate(cluster)
+    agent = HostAgent(cluster, "a").configure(http_config={"block_endpoints": ["/v1/kv/secret"]}).start().api
+    for key in "config/app", "secret", "base64/a//b", "base64/a/b":
+        member.put(f"kv/{key}", key.encode())
+    for api in member, agent:
+        assert [it["Key"] for it in api.get("kv//?recurse")] == api.get("kv//?keys") == member.get("kv/?keys")
+        assert api.get("kv//config/app") == api.get("kv/config///app") == api.get("kv/config/app")
+        assert api.call("GET", "kv/base64/a//b?raw").body == b"base64/a//b"
+        assert api.call("GET", "kv//missing").status == 404
+    assert agent.call("GET", "kv//secret").status == 403
+
+    with ThreadPoolExecutor(1) as pool:
+        for read, written in ("kv//config/app", "kv/config/app"), ("kv//first", "kv/first"), ("kv//second", "kv//second"):
+            waiting = pool.submit(member.call, "GET", after(f"{read}?raw", member.call("GET", read)))
+            cluster.until("the query blocks", lambda: cluster.nodes[0].metric("quorate_consul_blocking_queries ") > 0)
+            member.put(written, b"new")
+            assert waiting.result().body == b"new"
+
+
+def test_a_doubled_slash_gives_no_further_right(cluster):
+    (member,) = start_quorate(cluster, 1, ("--bcrypt-cost=4",))
+    for key in "open/key", "/open/key", "secret":
+        member.put(f"kv/{key}", key.encode())
+    token = new_token(enable_users(cluster), "open", 'key_prefix "open/" { policy = "read" }')
+    reader = Agent(member.port, token["SecretID"])
+    assert reader.call("GET", "kv//open/key?raw").body == b"open/key"
+    assert [reader.call("GET", f"kv//{key}").status for key in ("secret", "missing")] == [403, 403]
