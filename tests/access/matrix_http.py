@@ -31,7 +31,8 @@ from matrix_transports import classify, post, request
 # The types that take HTTP requests. Another one has routes that no list here finds. `test_agent.py` covers `HostAgent`.
 # While root hangs, `Refuser` gives every caller the same refusal. tests/operations/test_lone_node.py has that case.
 # StandbyPort has no node behind it, and refuses all but `/livez`.
-ROUTERS = ("Console", "Endpoints", "EtcdService", "HostAgent", "Refuser", "Service", "StandbyPort")
+# `DoubledPrefix` has no access to the node, and only redirects. tests/services/test_doubled_slashes.py covers it.
+ROUTERS = ("Console", "DoubledPrefix", "Endpoints", "EtcdService", "HostAgent", "Refuser", "Service", "StandbyPort")
 ENDPOINTS = ("health", "livez", "readyz", "version", "metrics")
 ANONYMOUS_TOKEN = "00000000-0000-0000-0000-000000000002"
 CONSUL = {
@@ -40,11 +41,13 @@ CONSUL = {
     USERS: """GET agent/rights, GET agent/self, GET agent/members, GET agent/services, GET agent/checks, GET catalog/services,
         GET catalog/service/NAME, GET catalog/nodes, GET catalog/node/NODE, GET catalog/datacenters, GET health/service/NAME,
         GET health/checks/NAME, GET health/node/NODE, GET health/state/STATE, GET kv/?recurse, GET kv/?keys, PUT kv/own,
+        GET kv//?recurse,
         GET catalog/node-services/NODE, GET query, GET query/ID, GET query/NAME/execute, GET query/NAME/explain""",
     OWNER: """GET agent/health/service/id/ID, GET agent/health/service/name/NAME, POST query, PUT query/ID, DELETE query/ID,
         GET agent/service/ID, PUT agent/check/update/ID, PUT agent/check/pass/ID, PUT agent/check/warn/ID,
         PUT agent/check/fail/ID, PUT agent/check/register, PUT agent/check/deregister/ID, PUT agent/service/register,
         PUT agent/service/maintenance/ID?enable=true, PUT agent/service/deregister/ID, GET kv/KEY, GET kv/KEY?raw&stale,
+        GET kv//KEY?raw,
         PUT kv/KEY, PUT txn, DELETE kv/KEY, DELETE kv/?recurse, GET session/info/SESSION, GET session/list,
         GET session/node/NODE, PUT session/create, PUT session/renew/SESSION, PUT session/destroy/SESSION,
         PUT agent/dns, PUT agent/heartbeat, PUT agent/maintenance?enable=false, PUT catalog/register, PUT catalog/deregister,

@@ -1,8 +1,11 @@
 """Paths with a doubled slash, which Consul redirects. A 404 would pass for a missing key."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from http.client import HTTPConnection
 
 from host_agents import HostAgent, enable_users, new_token
+from nodes import WITHIN_S
 from registries import Agent, after, start_quorate
 
 
@@ -16,6 +19,10 @@ def test_a_read_with_a_doubled_slash_finds_the_keys(cluster):
         assert api.get("kv//config/app") == api.get("kv/config///app") == api.get("kv/config/app")
         assert api.call("GET", "kv/base64/a//b?raw").body == b"base64/a//b"
         assert api.call("GET", "kv//missing").status == 404
+        with closing(HTTPConnection("127.0.0.1", api.port, timeout=WITHIN_S)) as connection:
+            connection.request("PUT", "//v1/kv/a//b?cas=0", b"value")
+            response = connection.getresponse()
+            assert (response.status, response.headers["Location"]) == (308, "/v1/kv/a//b?cas=0")
     assert agent.call("GET", "kv//secret").status == 403
 
     with ThreadPoolExecutor(1) as pool:

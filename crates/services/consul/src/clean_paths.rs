@@ -4,16 +4,47 @@
 //!
 //! | path | here |
 //! |---|---|
+//! | `//v1/…` | It is redirected. |
 //! | `kv//?recurse`, `kv/config//app` | A key may have such a name. A read gives the named keys if there are any, or else the clean ones. |
 
 use bytes::Bytes;
-use http::{Response, StatusCode};
+use http::request::Parts;
+use http::{HeaderValue, Response, StatusCode, Uri, header};
+use quorate_frontend::plain_http::{HttpApi, HttpRequest, Responding, TEXT, text};
 
 use crate::call::{Query, ReadOptions};
 use crate::caller::Caller;
 use crate::failure::ConsulError;
 use crate::fairness::GatedRequest;
-use crate::service::Service;
+use crate::service::{BODY_BYTES_MAX, Service};
+
+const DOUBLED_PREFIX: &str = "//v1/";
+
+/// Redirects the calls of a client whose address ends with a slash.
+#[derive(Debug)]
+pub(crate) struct DoubledPrefix;
+
+impl HttpApi for DoubledPrefix {
+    fn prefix(&self) -> &'static str {
+        DOUBLED_PREFIX
+    }
+
+    fn body_bytes_max(&self) -> usize {
+        BODY_BYTES_MAX
+    }
+
+    fn is_urgent(&self, _: &Parts) -> bool {
+        false
+    }
+
+    fn respond(&self, request: Result<HttpRequest, (StatusCode, String)>) -> Responding<'_> {
+        Box::pin(std::future::ready(match request {
+            Ok(request) => redirect_doubled_prefix(&request.head.uri)
+                .unwrap_or_else(|| text(StatusCode::BAD_REQUEST, TEXT, "the path is invalid")),
+            Err((status, why)) => text(status, TEXT, why),
+        }))
+    }
+}
 
 impl Service {
     /// Executes a read for which [`clean_query`] has given `clean`.
@@ -43,6 +74,16 @@ impl Service {
             _ => read(empty.first().unwrap_or(&named), options).await,
         }
     }
+}
+
+/// The redirect for a path that begins with `//v1/`. Unlike Consul's 301, it lets no client turn a write into a read.
+pub fn redirect_doubled_prefix(uri: &Uri) -> Option<Response<Bytes>> {
+    let target = uri.path_and_query()?.as_str();
+    let location = HeaderValue::from_str(target.strip_prefix('/')?).ok();
+    let location = location.filter(|_| target.starts_with(DOUBLED_PREFIX))?;
+    let mut response = text(StatusCode::PERMANENT_REDIRECT, TEXT, "the path has a doubled slash\n");
+    response.headers_mut().insert(header::LOCATION, location);
+    Some(response)
 }
 
 /// The same read with a clean key; none if it reads no keys, or its key is clean.

@@ -14,6 +14,7 @@ use quorate_plugin::{KeyspacePlugin, NodeParts, PluginHost, PluginNeeds};
 use quorate_registry::layout::Section;
 use quorate_root::levels;
 
+use crate::clean_paths::DoubledPrefix;
 use crate::dns::DnsToken;
 use crate::grants::RegistryGrants;
 use crate::listing::RegistryAdmin;
@@ -115,6 +116,7 @@ impl KeyspacePlugin for RegistryPlugin {
             node.stopped.clone(),
         ));
         parts.mounts.apis.push(service.clone());
+        parts.mounts.apis.push(Arc::new(DoubledPrefix));
         parts.mounts.metrics.insert(0, service.clone());
         parts.mounts.views.push(service);
     }

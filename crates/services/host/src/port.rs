@@ -9,9 +9,9 @@ use http::request::Parts;
 use http::{Method, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use quorate_api_consul::call::{Call, Consistency, Seen};
-use quorate_api_consul::clean_path;
 use quorate_api_consul::decode::PREFIX;
 use quorate_api_consul::{BODY_BYTES_MAX, DNS_HEADER, token};
+use quorate_api_consul::{clean_path, redirect_doubled_prefix};
 use quorate_dns::{HostDns, Upstream, UpstreamError, UpstreamReply};
 use quorate_frontend::listener::Caller;
 use quorate_frontend::plain_http::{TEXT, text};
@@ -42,7 +42,8 @@ impl HostAgent {
     /// An error is the text of a response with the status 500.
     async fn answer(self: Arc<Self>, head: Parts, body: Bytes) -> Outcome {
         let Some(path) = head.uri.path().strip_prefix(PREFIX) else {
-            return Ok(self.describe(head.uri.path()));
+            let redirect = redirect_doubled_prefix(&head.uri);
+            return Ok(redirect.unwrap_or_else(|| self.describe(head.uri.path())));
         };
         let source = Source { token: token(&head).unwrap_or_default(), is_file: false };
         let mut call = forwarded(&head, path, body, self.token_for(&source));
