@@ -11,6 +11,7 @@ use percent_encoding::percent_decode_str;
 use quorate_api_consul::call::{Call, Consistency, Seen};
 use quorate_api_consul::decode::PREFIX;
 use quorate_api_consul::{BODY_BYTES_MAX, DNS_HEADER, token};
+use quorate_api_consul::{clean_path, redirect_doubled_prefix};
 use quorate_dns::{HostDns, Upstream, UpstreamError, UpstreamReply};
 use quorate_frontend::listener::Caller;
 use quorate_frontend::plain_http::{TEXT, text};
@@ -41,7 +42,8 @@ impl HostAgent {
     /// An error is the text of a response with the status 500.
     async fn answer(self: Arc<Self>, head: Parts, body: Bytes) -> Outcome {
         let Some(path) = head.uri.path().strip_prefix(PREFIX) else {
-            return Ok(self.describe(head.uri.path()));
+            let redirect = redirect_doubled_prefix(&head.uri);
+            return Ok(redirect.unwrap_or_else(|| self.describe(head.uri.path())));
         };
         let source = Source { token: token(&head).unwrap_or_default(), is_file: false };
         let mut call = forwarded(&head, path, body, self.token_for(&source));
@@ -262,7 +264,10 @@ fn refusal(rules: &HttpRules, head: &Parts, client: IpAddr) -> Option<&'static s
     let is_from_page =
         head.headers.contains_key(header::ORIGIN) || head.headers.contains_key("sec-fetch-site");
     let path = percent_decode_str(head.uri.path()).decode_utf8_lossy();
-    if rules.blocked_paths.iter().any(|it| path.starts_with(it)) {
+    // A read of keys also finds those of its clean path.
+    let is_blocked =
+        |it: &String| path.starts_with(it) || format!("/{}", clean_path(&path)).starts_with(it);
+    if rules.blocked_paths.iter().any(is_blocked) {
         Some("block_endpoints in the agent's files names this path")
     } else if head.method.is_safe() {
         None
