@@ -8,6 +8,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::server::NoServerSessionStorage;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::{self, ServerConfig};
 
@@ -196,16 +197,22 @@ fn server_config(
     } else {
         None
     };
+    let checks_certificates = roots.is_some();
     let builder = match roots {
         Some(roots) => builder.with_client_cert_verifier(verify::of_clients(
             roots,
             port.allowed.clone(),
             is_optional,
-        )?),
+        )),
         None => builder.with_no_client_auth(),
     };
     let pair = pair.map_or_else(|| read_pair(&port.pair, decoders.map(|it| &it.pair)), Ok)?;
     let mut config = builder.with_cert_resolver(pair);
+    if checks_certificates {
+        // A resumed session skips the verifier and gets a new ticket, so an expired certificate would never stop logging in.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+    }
     config.alpn_protocols = port.protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     Ok(config)
 }

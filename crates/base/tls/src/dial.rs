@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::accept::{Loaded, in_words};
@@ -99,7 +100,7 @@ impl Dialer {
 
 fn client_config(caller: &Caller) -> Result<ClientConfig, TlsError> {
     let roots = read_authorities(&caller.authorities, None)?;
-    let verifier = verify::of_servers(roots, caller.allowed.clone())?;
+    let verifier = verify::of_servers(roots, caller.allowed.clone());
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&caller.versions.supported())
         .map_err(|error| TlsError::Setup(error.to_string()))?
@@ -110,6 +111,8 @@ fn client_config(caller: &Caller) -> Result<ClientConfig, TlsError> {
         Some(pair) => builder.with_client_cert_resolver(read_pair(pair, None)?),
         None => builder.with_no_client_auth(),
     };
+    // A resumed session would skip the verifier, also after the server's certificate has expired.
+    config.resumption = Resumption::disabled();
     config.alpn_protocols = caller.protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     Ok(config)
 }

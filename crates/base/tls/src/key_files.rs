@@ -27,6 +27,16 @@ pub struct Decoders {
     pub authorities: Decoder,
 }
 
+/// The trusted certificates of one side.
+#[derive(Debug)]
+pub(crate) struct Trusted {
+    pub(crate) all: Arc<RootCertStore>,
+    /// Those that may sign other certificates.
+    pub(crate) signers: Arc<RootCertStore>,
+    /// The others, such as one client's self-signed certificate. Each vouches only for itself.
+    pub(crate) pinned: Vec<CertificateDer<'static>>,
+}
+
 /// Reads a certificate and its key, and sees to it that they belong together. An expired certificate is accepted here:
 /// clients will report it, and a node that refused to start would serve no client at all.
 pub(crate) fn read_pair(
@@ -71,28 +81,35 @@ fn is_version_1(pair: &CertifiedKey) -> bool {
 pub(crate) fn read_authorities(
     authorities: &Authorities,
     decoder: Option<&Decoder>,
-) -> Result<Option<Arc<RootCertStore>>, TlsError> {
+) -> Result<Option<Trusted>, TlsError> {
     const WHAT: &str = "certificate of a trusted authority";
-    let mut store = RootCertStore::empty();
+    let (mut all, mut signers) = (RootCertStore::empty(), RootCertStore::empty());
+    let mut pinned = Vec::new();
     match authorities {
         Authorities::Anyone => return Ok(None),
         Authorities::System => {
-            store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            if store.is_empty() {
+            all.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            if all.is_empty() {
                 return Err(TlsError::NoAuthorities);
             }
+            signers.roots.clone_from(&all.roots);
         }
         Authorities::File(path) => {
             for certificate in certificates(path, WHAT, decoder)? {
-                store.add(certificate).map_err(|error| TlsError::Damaged {
+                all.add(certificate.clone()).map_err(|error| TlsError::Damaged {
                     what: WHAT,
                     path: path.clone(),
                     fault: error.to_string(),
                 })?;
+                if x509::forbids_signing(&certificate) {
+                    pinned.push(certificate);
+                } else {
+                    signers.roots.extend(all.roots.last().cloned());
+                }
             }
         }
     }
-    Ok(Some(Arc::new(store)))
+    Ok(Some(Trusted { all: Arc::new(all), signers: Arc::new(signers), pinned }))
 }
 
 /// Reads a file in PEM or DER.

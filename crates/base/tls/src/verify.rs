@@ -17,39 +17,48 @@ use tokio_rustls::rustls::{
     SignatureScheme,
 };
 
-use crate::error::TlsError;
+use crate::key_files::Trusted;
 use crate::legacy::{self, Purpose};
 use crate::options::Allowed;
 use crate::provider::provider;
 use crate::x509;
 
-/// A client must show a certificate that one of `roots` has signed and that is allowed. If `is_optional`, it may show none.
+/// A client must show a certificate that a trusted authority has signed and that is allowed. If `is_optional`, it may show none.
 pub(crate) fn of_clients(
-    roots: Arc<RootCertStore>,
+    trusted: Trusted,
     allowed: Allowed,
     is_optional: bool,
-) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    let signed = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
-        .build()
-        .map_err(|error| TlsError::Setup(error.to_string()))?;
-    Ok(Arc::new(Clients { signed, roots, allowed, is_optional, algorithms: algorithms() }))
+) -> Arc<dyn ClientCertVerifier> {
+    let hints = trusted.all.subjects();
+    Arc::new(Clients { trusted, hints, allowed, is_optional, algorithms: algorithms() })
 }
 
-/// A server must show a certificate that one of `roots` has signed and that is allowed. Without roots anyone is.
+/// A server must show a certificate that a trusted authority has signed and that is allowed. Without authorities anyone is.
 pub(crate) fn of_servers(
-    roots: Option<Arc<RootCertStore>>,
+    trusted: Option<Trusted>,
     allowed: Allowed,
-) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+) -> Arc<dyn ServerCertVerifier> {
     let algorithms = algorithms();
-    let Some(roots) = roots else { return Ok(Arc::new(AnyServer { algorithms })) };
-    let signed = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider())
-        .build()
-        .map_err(|error| TlsError::Setup(error.to_string()))?;
-    Ok(Arc::new(Servers { signed, roots, allowed, algorithms }))
+    let Some(trusted) = trusted else { return Arc::new(AnyServer { algorithms }) };
+    Arc::new(Servers { trusted, allowed, algorithms })
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
     provider().signature_verification_algorithms
+}
+
+impl Trusted {
+    /// The roots and the intermediates that may vouch for a certificate. webpki takes every root for an authority, and reads no
+    /// key usage. So the holder of a certificate that must not sign could make certificates with any name.
+    fn issuers<'a>(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'a>],
+    ) -> (&Arc<RootCertStore>, Vec<CertificateDer<'a>>) {
+        let is_pinned = self.pinned.iter().any(|it| it.as_ref() == certificate.as_ref());
+        let signing = intermediates.iter().filter(|it| !x509::forbids_signing(it));
+        (if is_pinned { &self.all } else { &self.signers }, signing.cloned().collect())
+    }
 }
 
 impl Allowed {
@@ -90,9 +99,9 @@ struct Stranger(String);
 
 #[derive(Debug)]
 struct Clients {
-    signed: Arc<dyn ClientCertVerifier>,
+    trusted: Trusted,
+    hints: Vec<DistinguishedName>,
     is_optional: bool,
-    roots: Arc<RootCertStore>,
     allowed: Allowed,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -103,7 +112,7 @@ impl ClientCertVerifier for Clients {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.signed.root_hint_subjects()
+        &self.hints
     }
 
     fn verify_client_cert(
@@ -112,8 +121,13 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.signed.verify_client_cert(certificate, intermediates, now);
-        let Clients { roots, algorithms, .. } = self;
+        let Clients { trusted, algorithms, .. } = self;
+        let (roots, intermediates) = trusted.issuers(certificate, intermediates);
+        // Without revocation lists, the builder fails only if there are no roots.
+        let verified = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
+            .build()
+            .map_err(|_| CertificateError::UnknownIssuer)?
+            .verify_client_cert(certificate, &intermediates, now);
         let verified = verified.or_else(|error| {
             let is_good = legacy::is_good(certificate, roots, algorithms, Purpose::Client, now);
             if is_good { Ok(ClientCertVerified::assertion()) } else { Err(error) }
@@ -140,14 +154,13 @@ impl ClientCertVerifier for Clients {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signed.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 
 #[derive(Debug)]
 struct Servers {
-    signed: Arc<WebPkiServerVerifier>,
-    roots: Arc<RootCertStore>,
+    trusted: Trusted,
     allowed: Allowed,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -161,8 +174,12 @@ impl ServerCertVerifier for Servers {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified = self.signed.verify_server_cert(certificate, intermediates, name, ocsp, now);
-        let Servers { roots, algorithms, .. } = self;
+        let Servers { trusted, algorithms, .. } = self;
+        let (roots, intermediates) = trusted.issuers(certificate, intermediates);
+        let verified = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider())
+            .build()
+            .map_err(|_| CertificateError::UnknownIssuer)?
+            .verify_server_cert(certificate, &intermediates, name, ocsp, now);
         let verified = verified.or_else(|error| {
             if !legacy::is_good(certificate, roots, algorithms, Purpose::Server, now) {
                 return Err(error);
@@ -179,7 +196,7 @@ impl ServerCertVerifier for Servers {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.signed.verify_tls12_signature(message, certificate, signature)
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -188,11 +205,11 @@ impl ServerCertVerifier for Servers {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.signed.verify_tls13_signature(message, certificate, signature)
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signed.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 

@@ -21,8 +21,11 @@ const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25];
 /// 2.5.29.17, encoded, and the tag of a URI among those names.
 const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
 const URI: Tag = Tag::ContextSpecific { constructed: false, number: TagNumber::N6 };
-/// 2.5.29.15 and 2.5.29.18: key usage and the issuer's alternative names. They may be critical, and are not needed here.
-const KNOWN_AND_UNREAD: [&[u8]; 2] = [&[0x55, 0x1d, 0x0f], &[0x55, 0x1d, 0x12]];
+/// 2.5.29.15, encoded, and the bit `keyCertSign` in the first byte of its flags.
+const KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x0f];
+const SIGNS_CERTIFICATES: u8 = 0x04;
+/// The key usage, and 2.5.29.18: the issuer's alternative names. They may be critical, and [`Parts`] does not need them.
+const KNOWN_AND_UNREAD: [&[u8]; 2] = [KEY_USAGE, &[0x55, 0x1d, 0x12]];
 
 /// The parts of a certificate. Names and algorithms lack their DER header, as in [`TrustAnchor`].
 ///
@@ -98,10 +101,7 @@ pub(crate) fn parts(certificate: &[u8]) -> Option<Parts<'_>> {
 impl<'a> Parts<'a> {
     fn take_extensions(&mut self, mut extensions: SliceReader<'a>) -> Option<()> {
         while !extensions.is_finished() {
-            let mut extension = enter(&mut extensions, Tag::Sequence)?;
-            let name = take(&mut extension, Tag::ObjectIdentifier)?;
-            let is_critical = take_flag(&mut extension)?;
-            let value = take(&mut extension, Tag::OctetString)?;
+            let (name, is_critical, value) = take_extension(&mut extensions)?;
             match name {
                 BASIC_CONSTRAINTS => self.is_authority = take_flag(&mut sequence(value)?)?,
                 ALTERNATIVE_NAMES => self.alternative_names = value,
@@ -116,6 +116,28 @@ impl<'a> Parts<'a> {
         }
         Some(())
     }
+}
+
+/// Whether a certificate says that its key must not sign certificates (RFC 5280, sections 4.2.1.3 and 4.2.1.9). One without
+/// these extensions says nothing, as the authorities of older tools do.
+pub(crate) fn forbids_signing(certificate: &[u8]) -> bool {
+    let is_authority = |value| take_flag(&mut sequence(value)?);
+    let signs = |value| {
+        let flags = BitStringRef::from_der(value).ok()?.raw_bytes();
+        Some(flags.first()? & SIGNS_CERTIFICATES != 0)
+    };
+    extension(certificate, BASIC_CONSTRAINTS).is_some_and(|it| is_authority(it) != Some(true))
+        || extension(certificate, KEY_USAGE).is_some_and(|it| signs(it) != Some(true))
+}
+
+/// The value of an extension. Unlike [`parts`], it passes over unknown critical ones, such as an authority's name constraints.
+fn extension<'a>(certificate: &'a [u8], wanted: &[u8]) -> Option<&'a [u8]> {
+    let mut fields = from_serial(certificate)?;
+    let field = std::iter::from_fn(|| AnyRef::decode(&mut fields).ok())
+        .find(|it| it.tag() == EXTENSIONS)?;
+    let mut extensions = sequence(field.value())?;
+    std::iter::from_fn(|| take_extension(&mut extensions))
+        .find_map(|(name, _, value)| (name == wanted).then_some(value))
 }
 
 /// The secret number of an ECDSA key that lacks its public half (RFC 5208, RFC 5915); none for any other key.
@@ -246,6 +268,13 @@ pub(crate) fn take<'a>(reader: &mut SliceReader<'a>, tag: Tag) -> Option<&'a [u8
     AnyRef::decode(reader).ok().filter(|element| element.tag() == tag).map(AnyRef::value)
 }
 
+/// The name of the next extension, whether it is critical, and its value.
+fn take_extension<'a>(reader: &mut SliceReader<'a>) -> Option<(&'a [u8], bool, &'a [u8])> {
+    let mut extension = enter(reader, Tag::Sequence)?;
+    let name = take(&mut extension, Tag::ObjectIdentifier)?;
+    Some((name, take_flag(&mut extension)?, take(&mut extension, Tag::OctetString)?))
+}
+
 /// A `BOOLEAN DEFAULT FALSE`. Any value but 0 is true, as in BER.
 fn take_flag(reader: &mut SliceReader<'_>) -> Option<bool> {
     Some(reader.peek_tag() == Ok(Tag::Boolean) && take(reader, Tag::Boolean)? != [0])
@@ -318,6 +347,7 @@ mod tests {
                 changed[at] ^= change;
                 // Only that it ends in an answer is claimed here.
                 let _ = (common_name(&changed), not_after(&changed), parts(&changed).is_some());
+                let _ = forbids_signing(&changed);
             }
         }
     }

@@ -1,0 +1,130 @@
+"""Which certificates may sign others, and that each connection's certificate is verified."""
+
+import socket
+import ssl
+import subprocess
+from contextlib import suppress
+
+from nodes import WITHIN_S, wait_until
+from restoring import run
+
+AUTHORITY = "basicConstraints=critical,CA:TRUE"
+NO_AUTHORITY = "basicConstraints=critical,CA:FALSE"
+SIGNS_NO_CERTIFICATES = "keyUsage=critical,digitalSignature,cRLSign"
+OWN_HOST = "subjectAltName=IP:127.0.0.1"
+
+
+class Certificates:
+    """Makes NAME.key, and NAME.pem with the whole chain."""
+
+    def __init__(self, directory):
+        self.directory = directory
+
+    def make(self, name, issuer, *extensions):
+        words = [
+            "openssl",
+            "req",
+            "-x509",
+            "-config",
+            "/dev/null",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:P-256",
+            "-nodes",
+        ]
+        words += ["-subj", f"/CN={name}", "-keyout", self.key(name), "-out", self.pem(name)]
+        words += ["-CA", self.pem(issuer), "-CAkey", self.key(issuer)] if issuer else []
+        subprocess.run(
+            [*words, *(word for it in extensions for word in ("-addext", it))], check=True, capture_output=True
+        )
+        return self.join(name, name, issuer) if issuer else name
+
+    def join(self, name, *parts):
+        self.pem(name).write_text("".join(self.pem(it).read_text() for it in parts))
+        return name
+
+    def pem(self, name):
+        return self.directory / f"{name}.pem"
+
+    def key(self, name):
+        return self.directory / f"{name}.key"
+
+    def client(self, name):
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.load_cert_chain(self.pem(name), self.key(name))
+        return context
+
+    def start_node(self, cluster, own, trusted):
+        flags = [
+            f"--cert-file={self.pem(own)}",
+            f"--key-file={self.key(own)}",
+            f"--trusted-ca-file={self.pem(trusted)}",
+        ]
+        node = cluster.prepare(arguments=flags)
+        node.flags |= {
+            name: url.replace("http:", "https:") for name, url in node.flags.items() if name.endswith("client-urls")
+        }
+        node.start()
+        return node
+
+
+def served_session(node, context, session=None):
+    """The session of a connection that the node has served, and whether it was resumed; None after a refusal."""
+    with (
+        suppress(OSError),
+        socket.create_connection(("127.0.0.1", node.port), WITHIN_S) as plain,
+        context.wrap_socket(plain, session=session) as connection,
+    ):
+        connection.sendall(b"GET /version HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+        if connection.recv(100).startswith(b"HTTP/1.1 200"):
+            return connection.session, connection.session_reused
+    return None
+
+
+def test_a_certificate_that_must_not_sign_vouches_for_no_other(cluster):
+    files = Certificates(cluster.directory)
+    root, pinned = files.make("root", None, AUTHORITY), files.make("pinned", None, NO_AUTHORITY)
+    idle_root = files.make("idle-root", None, AUTHORITY, SIGNS_NO_CERTIFICATES)
+    # Older tools give an authority no extension for that.
+    plain_root = files.make("plain-root", None, OWN_HOST)
+    limit = "nameConstraints=critical,permitted;IP:127.0.0.0/255.0.0.0"
+    signs = {
+        root: True,
+        plain_root: True,
+        files.make("usual", root, AUTHORITY, "keyUsage=critical,keyCertSign"): True,
+        files.make("limited", root, AUTHORITY, limit): True,
+        pinned: False,
+        idle_root: False,
+        files.make("idle", root, AUTHORITY, SIGNS_NO_CERTIFICATES): False,
+        files.make("idle-and-limited", root, AUTHORITY, limit, SIGNS_NO_CERTIFICATES): False,
+    }
+    trusted = files.join("trusted", root, plain_root, pinned, idle_root)
+    node = files.start_node(cluster, files.make("server", "idle", NO_AUTHORITY, OWN_HOST), trusted)
+    wait_until([node], "the pinned certificate is accepted", lambda: bool(served_session(node, files.client(pinned))))
+
+    # A client's certificate that may sign others takes another path through the verifier.
+    for kind, issuers in (NO_AUTHORITY, signs), (AUTHORITY, (root, pinned, idle_root)):
+        served = {
+            it: bool(served_session(node, files.client(files.make("client", it, kind, OWN_HOST)))) for it in issuers
+        }
+        assert served == {it: signs[it] for it in issuers}
+
+    login = f"--cert={files.pem(pinned)}", f"--key={files.key(pinned)}", f"--cacert={files.pem(root)}"
+    refusal = run(cluster, "get", "key", f"--endpoints=https://127.0.0.1:{node.port}", f"--timeout={WITHIN_S}", *login, code=1)
+    assert "no trusted authority has signed" in refusal.stderr
+
+
+def test_a_port_that_checks_certificates_resumes_no_session(cluster):
+    """A resumed session would outlast its certificate."""
+    files = Certificates(cluster.directory)
+    own = files.make("own", None, NO_AUTHORITY, OWN_HOST)
+    node = files.start_node(cluster, own, own)
+    wait_until([node], "it serves", lambda: bool(served_session(node, files.client(own))))
+    for version in ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3:
+        context = files.client(own)
+        context.maximum_version = version
+        session, _ = served_session(node, context)
+        _, is_resumed = served_session(node, context, session)
+        assert not is_resumed, version
