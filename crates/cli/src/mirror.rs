@@ -23,7 +23,7 @@ use quorate_client::{Client, ClientError};
 use quorate_kv::reserved;
 use quorate_terminal::Progress;
 
-use crate::endpoints::{EndpointArgs, Nodes, TlsChoice, credentials};
+use crate::endpoints::{EndpointArgs, Nodes, TlsChoice, credentials, typed_password};
 use crate::error::CliError;
 use crate::kv_commands::request::{Span, bounds};
 use crate::{complain, diagnosis};
@@ -131,11 +131,9 @@ pub(crate) fn run(args: MirrorArgs) -> Result<(), CliError> {
     };
     let user = login.dest_user.clone().map(|user| {
         let advice = "give the password with --dest-user NAME:PASSWORD or --dest-password";
-        credentials(
-            user,
-            || login.dest_password_file.as_ref().or(login.dest_password.as_ref()).cloned(),
-            advice,
-        )
+        let password = login.dest_password_file.as_ref().or(login.dest_password.as_ref());
+        let typed = typed_password(password.map(String::as_str), "QUORATE_DEST_PASSWORD");
+        credentials(user, typed, || password.cloned(), advice)
     });
     let user = user.transpose()?;
     args.endpoints.ask(async |nodes| {

@@ -593,12 +593,18 @@ impl EndpointArgs {
 
 /// A user that is written as `NAME` or `NAME:PASSWORD`. Asks for the password if it is nowhere; `advice` is shown if there
 /// is no terminal.
+///
+/// `typed` is the password of a flag beside the user's flag. With it, a colon is part of the name, as in etcdctl, unless the
+/// same password follows the colon.
 pub fn credentials(
     user: String,
+    typed: Option<&str>,
     password: impl FnOnce() -> Option<String>,
     advice: &str,
 ) -> Result<Credentials, CliError> {
-    if let Some((name, password)) = user.split_once(':') {
+    if let Some((name, password)) = user.split_once(':')
+        && typed.is_none_or(|it| it == password)
+    {
         return Ok(Credentials { name: name.to_owned(), password: password.to_owned() });
     }
     let password = match password() {
@@ -606,6 +612,11 @@ pub fn credentials(
         None => password::ask(&format!("Password of {user}"), advice)?,
     };
     Ok(Credentials { name: user, password })
+}
+
+/// The password of a flag, unless it is that of the flag's variable. A variable may be meant for another user.
+pub fn typed_password<'a>(password: Option<&'a str>, variable: &str) -> Option<&'a str> {
+    password.filter(|it| text_variable(variable).as_deref() != Some(it))
 }
 
 /// The entries of a list. Empty ones are skipped.

@@ -77,7 +77,9 @@ impl EndpointArgs {
         };
         let advice = "give the password with --password-file FILE, or with --user NAME:PASSWORD";
         let password = || text_variable(OWN_PASSWORD).or_else(|| self.password_if(&may_use));
-        credentials(user, password, advice).map(Some)
+        let is_typed = self.user.is_some() && !self.source.variables.contains(&"user");
+        let typed = self.password_if(&|_| false).filter(|_| is_typed);
+        credentials(user, typed.as_deref(), password, advice).map(Some)
     }
 
     fn is_usable(&self, id: &str, may_use: &dyn Fn(Family) -> bool) -> bool {
@@ -134,7 +136,7 @@ impl EndpointArgs {
         let is_own = |it| it == family;
         let user = match (self.user_if(&is_own), self.password_if(&is_own)) {
             (Some(user), password) if user.contains(':') || password.is_some() => {
-                Some(credentials(user, || password, "")?)
+                Some(credentials(user, None, || password, "")?)
             }
             _ => self.token_file_if(&is_own).map(token::read).transpose()?,
         };

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use quorate_client::Credentials;
 use quorate_command::api_ports::{PORTS_FLAG, PortApi};
-use quorate_command::endpoints::{EndpointArgs, HEADING, SourceTlsArgs, credentials};
+use quorate_command::endpoints::{
+    EndpointArgs, HEADING, SourceTlsArgs, credentials, typed_password,
+};
 use quorate_command::error::CliError;
 use quorate_command::{print, wait_for};
 use quorate_quoting as quoting;
@@ -159,7 +161,9 @@ fn follow(args: FollowArgs) -> Result<(), CliError> {
     let advice = "give the password with --source-user NAME:PASSWORD or QUORATE_SOURCE_PASSWORD";
     let password = args.source_password_file.or(args.source_password);
     let user = args.source_user.or_else(|| password.is_some().then(|| "default".into()));
-    let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
+    let typed = typed_password(password.as_deref(), "QUORATE_SOURCE_PASSWORD");
+    let user =
+        user.map(|user| credentials(user, typed, || password.clone(), advice)).transpose()?;
     let source = Server::new(args.source, user, args.tls.dialer()?)?;
     Ok(migrate::follow(&source, args.target.connect(Some(&args.choice))?, &args.choice)?)
 }

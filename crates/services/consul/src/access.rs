@@ -26,6 +26,8 @@ use crate::service::Service;
 
 /// How many checked tokens are remembered.
 const LOGINS_MAX: usize = 16_384;
+/// The most colons of a user's name in a token. Each one costs a lookup before the login.
+const NAME_COLONS_MAX: usize = 16;
 
 /// What a request has shown to log in.
 pub(crate) struct Credentials {
@@ -63,8 +65,12 @@ impl Logins {
     }
 
     /// Checks the password in a token.
-    async fn log_in(&self, token: &str, host: IpAddr) -> Result<Principal, ConsulError> {
-        let (user, password) = token.split_once(':').ok_or_else(ConsulError::no_token)?;
+    async fn log_in(
+        &self,
+        token: &str,
+        (user, password): (&str, &str),
+        host: IpAddr,
+    ) -> Result<Principal, ConsulError> {
         let check = self.check(token);
         let checking = check.get_or_try_init(|| async {
             let login = self.users.log_in(user.into(), password.into(), host.to_string()).await?;
@@ -121,7 +127,7 @@ impl Credentials {
 
     /// The user that a failed login has named. Any other text might be part of a secret.
     pub(crate) fn claimed_user(&self, table: &AuthTable) -> String {
-        let pair = self.token.as_ref().and_then(|token| token.split_once(':'));
+        let pair = self.token.as_ref().and_then(|token| split_login(token, table));
         pair.map(|(user, _)| user).filter(|user| table.has_user(user)).unwrap_or_default().into()
     }
 }
@@ -147,14 +153,14 @@ impl Service {
 
     async fn log_in(&self, token: &str, credentials: &Credentials) -> Result<Caller, ConsulError> {
         let logins = self.agent.node().state::<NodeLogins>();
-        let (name, secret) = token.split_once(':').unwrap_or(("", token));
+        let (name, secret) = split_login(token, &self.agent.table()).unwrap_or(("", token));
         let shown = match &credentials.certificate {
             Some(Identity::Certificate(names)) => Some(&**names),
             _ => None,
         };
         let identity = logins.verify_token(secret, shown).await?;
         if identity.is_none() && token.contains(':') {
-            let user = self.logins.log_in(token, credentials.host).await?;
+            let user = self.logins.log_in(token, (name, secret), credentials.host).await?;
             // The user may be newer than this node's copy.
             self.agent.sync().await?;
             return Ok(Caller::of_user(Some(user)));
@@ -174,6 +180,15 @@ impl Service {
         logins.failures.delay(name.as_bytes(), secret.as_bytes()).await;
         Err(ConsulError::acl_not_found())
     }
+}
+
+/// The two halves of `user:password`. Both may have colons, so the name ends at the first colon that makes it a user's name.
+fn split_login<'a>(token: &'a str, table: &AuthTable) -> Option<(&'a str, &'a str)> {
+    let mut splits = token
+        .match_indices(':')
+        .take(NAME_COLONS_MAX + 1)
+        .map(|(at, _)| (&token[..at], &token[at + 1..]));
+    splits.find(|(name, _)| table.has_user(name)).or_else(|| token.split_once(':'))
 }
 
 /// A request's token, from the first of Consul's three places that has one.

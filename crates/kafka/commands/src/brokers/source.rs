@@ -1,7 +1,7 @@
 //! The flags that name another cluster, which may be any Kafka.
 
 use clap::Args;
-use quorate_command::endpoints::{SourceTlsArgs, credentials};
+use quorate_command::endpoints::{SourceTlsArgs, credentials, typed_password};
 use quorate_command::error::CliError;
 use quorate_kafka_client::{BrokerError, BrokerOptions, host_of};
 use quorate_quoting::printable;
@@ -50,7 +50,9 @@ impl SourceArgs {
         let advice =
             "give the password with --source-user NAME:PASSWORD or QUORATE_SOURCE_PASSWORD";
         let password = self.source_password_file.or(self.source_password);
-        let user = self.source_user.map(|user| credentials(user, || password, advice));
+        let typed = typed_password(password.as_deref(), "QUORATE_SOURCE_PASSWORD");
+        let user =
+            self.source_user.map(|user| credentials(user, typed, || password.clone(), advice));
         let login = user.transpose()?.map(|user| self.source_mechanism.login(user));
         let dialer = self.tls.dialer()?;
         let options = BrokerOptions { dialer, login, is_source: true };
