@@ -16,7 +16,7 @@ from restore_points import archive_to_folder, next_point, restore_point
 from restoring import at, b64, etcd, etcd_keys, ranges, redis, run
 from s3_relay import Relay
 from standbys import Standby, await_fence, kept_shards, start_standby
-from wire import Error
+from wire import Error, encode
 
 REDIS = ["--redis"]
 ALL_APIS = [*REDIS, "--redis-shards=2", "--consul", "--kafka", f"--kafka-port-offset={KAFKA_PORT_OFFSET}"]
@@ -107,6 +107,28 @@ def test_a_promotion_fences_the_old_cluster_on_all_apis_until_it_is_released(clu
         run(cluster, "backup", "verify", archive, f"--timeline={timeline}")
         restore_point(cluster, archive, 1, REDIS, f"--timeline={timeline}")
         assert sorted(contents(cluster)) == keys
+
+
+def test_a_fence_ends_the_waits_of_workers_and_not_those_of_readers(cluster):
+    old, archive = source(cluster, arguments=[*REDIS, "--redis-shards=2"])
+    standby = start_standby(cluster, archive, 1, REDIS)
+    client = redis(cluster, old)
+    client.ask("XGROUP", "CREATE", "stream", "group", "$", "MKSTREAM")
+    takes = ["BLPOP a b 0", "XREADGROUP GROUP group me BLOCK 0 STREAMS stream >", "TASK.CLAIM mail 1000 BLOCK 0"]
+    # Idle workers with a timeout share their reads.
+    takes += ["BRPOP jobs 3600"] * 4
+    *workers, reader = connections = [cluster.connect(old) for _ in range(len(takes) + 1)]
+    reader_id = reader.ask("CLIENT", "ID")
+    for connection, line in zip(connections, [*takes, "XREAD BLOCK 0 STREAMS stream $"]):
+        connection.socket.sendall(encode(*line.split()))
+    cluster.until("all wait", lambda: f"blocked_clients:{len(connections)}" in str(client.ask("INFO", "clients")))
+    standby.catch_up()
+
+    standby.promote("--yes")
+    for worker, line in zip(workers, takes):
+        assert "READONLY the cluster takes no writes" in str(worker.read()), line
+        assert "READONLY the cluster takes no writes" in str(worker.ask(*line.split())), line
+    assert client.ask("CLIENT", "UNBLOCK", reader_id) == 1
 
 
 def test_a_standby_follows_new_bases_and_a_new_timeline_and_replaces_a_damaged_state(cluster):

@@ -228,6 +228,13 @@ impl Clients {
         lock(&self.table).clients.values().filter(|client| client.is_writing()).cloned().collect()
     }
 
+    /// Makes each client in a command like `BLPOP` check whether it may go on waiting.
+    pub(crate) fn interrupt_waiting(&self) {
+        for client in self.all().iter().filter(|it| matches!(it.about().wait, Wait::Waiting)) {
+            client.inbox.interrupt();
+        }
+    }
+
     pub(crate) fn count(&self) -> usize {
         lock(&self.table).clients.len()
     }

@@ -14,6 +14,8 @@ use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 use quorate_kv::request::Command;
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 
 use crate::LocalNode;
 
@@ -25,7 +27,10 @@ const OF_STANDBY: u8 = 3;
 
 /// See the module. Each keyspace's client knows which of its requests are writes.
 #[derive(Debug, Default)]
-pub struct WriteGate(AtomicU8);
+pub struct WriteGate {
+    state: AtomicU8,
+    has_closed: Notify,
+}
 
 impl LocalNode {
     /// The gate that all APIs of this node share.
@@ -37,7 +42,7 @@ impl LocalNode {
     /// Whether this node is a member of a [standby](crate::standby).
     #[inline]
     pub fn is_standby(&self) -> bool {
-        self.write_gate().0.load(SeqCst) == OF_STANDBY
+        self.write_gate().state.load(SeqCst) == OF_STANDBY
     }
 }
 
@@ -45,33 +50,42 @@ impl WriteGate {
     /// Closes the gate if a directory has a fence, and opens it otherwise.
     pub fn follow(&self, directory: &Directory) {
         match directory.catalog().write_fence() {
-            Some(_) => _ = self.0.fetch_max(CLOSED, SeqCst),
+            Some(_) => {
+                if self.state.fetch_max(CLOSED, SeqCst) == OPEN {
+                    self.has_closed.notify_one();
+                }
+            }
             None => {
-                _ = self.0.fetch_update(SeqCst, SeqCst, |it| (it != OF_STANDBY).then_some(OPEN))
+                _ = self.state.fetch_update(SeqCst, SeqCst, |it| (it != OF_STANDBY).then_some(OPEN))
             }
         }
     }
 
+    /// Waits until a fence has closed the gate since the last such wait. Only one task may call it.
+    pub fn closing(&self) -> Notified<'_> {
+        self.has_closed.notified()
+    }
+
     /// Makes the node a member of a standby, before any of its tasks runs.
     pub fn close_for_standby(&self) {
-        self.0.store(OF_STANDBY, SeqCst);
+        self.state.store(OF_STANDBY, SeqCst);
     }
 
     /// Seals the gate, unless it is open. Returns whether it is sealed.
     pub fn seal(&self) -> bool {
-        self.0.compare_exchange(CLOSED, SEALED, SeqCst, SeqCst) != Err(OPEN)
+        self.state.compare_exchange(CLOSED, SEALED, SeqCst, SeqCst) != Err(OPEN)
     }
 
     /// Whether new writes are refused.
     #[inline]
     pub fn is_closed(&self) -> bool {
-        self.0.load(SeqCst) != OPEN
+        self.state.load(SeqCst) != OPEN
     }
 
     /// Whether no write may be acknowledged any more. Ask this after the write's reply has come.
     #[inline]
     pub fn is_sealed(&self) -> bool {
-        self.0.load(SeqCst) == SEALED
+        self.state.load(SeqCst) == SEALED
     }
 
     /// The outcome of a request as its client may learn it.

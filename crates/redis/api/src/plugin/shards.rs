@@ -73,6 +73,7 @@ pub(super) async fn maintain(
             () = keyspace.is_old.notified() => {}
             _ = surveys.changed() => {}
             () = redirected => {}
+            () = keyspace.client.write_gate().closing() => service.clients.interrupt_waiting(),
         }
     }
 }

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_redis_duties::waiting::BlockedClient;
+use quorate_root::error::Error;
 use quorate_runtime::beat;
 use tokio::time::{Instant, timeout_at};
 
@@ -51,9 +52,11 @@ impl Session {
     ) -> io::Result<()> {
         let mut until = Instant::now() + blocking.timeout.unwrap_or(NEVER).min(NEVER);
         let waiter = self.service.loads.join(&blocking.attempt.command);
-        // Without confirmed access, the attempt finds out whether the client may wait.
-        let idle_timeout =
-            blocking.timeout.filter(|_| !self.was_served && self.access.is_confirmed());
+        // From here on, a fence interrupts the client.
+        self.client.about().wait = Wait::Waiting;
+        // Without confirmed access, or behind a fence, the attempt finds out whether the client may wait.
+        let may_wait = || self.access.is_confirmed() && !self.is_fenced(&blocking);
+        let idle_timeout = blocking.timeout.filter(|_| !self.was_served && may_wait());
         let wait =
             BlockedClient::new(&self.service.waiting, &blocking.attempt.command, idle_timeout);
         if wait.is_unchecked() && idle_timeout >= Some(ROUNDED_TIMEOUT_MIN) {
@@ -62,7 +65,6 @@ impl Session {
         let is_queued = (waiter.is_some() && Instant::now() < until) || wait.is_unchecked();
         self.show(&call);
         self.observer.blocked = Some((call, Duration::ZERO));
-        self.client.about().wait = Wait::Waiting;
         self.client.about().is_blocked = waiter.is_some();
         self.blocked = Some(Blocked {
             blocking,
@@ -73,7 +75,11 @@ impl Session {
             is_silent,
             waiter,
         });
-        if is_queued { Ok(()) } else { self.try_again(Chance::Attempt, output).await }
+        if !is_queued {
+            self.try_again(Chance::Attempt, output).await?;
+        }
+        // An attempt on empty keys of several shards writes nothing, so the fence has not refused it.
+        self.end_fenced_wait(output).await
     }
 
     /// Tries the command again that the client waits for, and tells it what came of that. If there is nothing, it goes on
@@ -156,8 +162,8 @@ impl Session {
         })
     }
 
-    /// Does what `CLIENT KILL` or `CLIENT UNBLOCK` of another client has asked for. No attempt runs meanwhile, but for a
-    /// transaction, which is awaited. So an element is either left where it is, or in the client's reply.
+    /// Does what `CLIENT KILL` or `CLIENT UNBLOCK` of another client has asked for, or what a fence demands. No attempt runs
+    /// meanwhile, but for a transaction, which is awaited. So an element is either left where it is, or in the client's reply.
     pub(crate) async fn obey(&mut self, output: &mut Output) -> io::Result<()> {
         if self.client.is_killed() {
             self.is_over = true;
@@ -165,7 +171,7 @@ impl Session {
             return self.stop_waiting(output).await;
         }
         let Wait::Unblocking { with_error, unblocked } = self.client.take_unblocking() else {
-            return Ok(());
+            return self.end_fenced_wait(output).await;
         };
         self.cancel_attempt(output).await?;
         let Some(blocked) = &mut self.blocked else { return Ok(()) };
@@ -179,6 +185,24 @@ impl Session {
             (false, false) => self.end_wait(Value::NullArray, output).await,
             (false, true) => Ok(()),
         }
+    }
+
+    /// Whether a command would take an element in a cluster that takes no writes.
+    fn is_fenced(&self, blocking: &Blocking) -> bool {
+        self.service.keyspace.is_read_only() && !blocking.attempt.command.is_read()
+    }
+
+    /// No element comes behind a fence. The error sends a worker to the cluster that has taken over.
+    async fn end_fenced_wait(&mut self, output: &mut Output) -> io::Result<()> {
+        if !self.blocked.as_ref().is_some_and(|it| self.is_fenced(&it.blocking)) {
+            return Ok(());
+        }
+        self.cancel_attempt(output).await?;
+        if self.blocked.is_none() {
+            return Ok(());
+        }
+        self.set_pause(None);
+        self.end_wait(answer::unavailable(&Error::Fenced.into()), output).await
     }
 
     /// The connection ends. If it is too late to cancel an attempt, the client still gets the reply.
