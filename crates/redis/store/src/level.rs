@@ -174,7 +174,7 @@ fn drop_implied_parts(command: &mut Command) {
         {
             run.commands.iter_mut().for_each(drop_implied_parts);
         } else if let Extended::Script(Script::Call(call)) = &mut **extended {
-            call.length_max = None;
+            (call.length_max, call.allows_oom) = (None, false);
         } else if let Extended::Task(task) = &mut **extended {
             if let Some(earlier) = task.earlier_form() {
                 *task = earlier;

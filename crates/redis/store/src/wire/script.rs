@@ -33,7 +33,7 @@ const REPORTS_COMMANDS: u8 = b'!';
 const REPORTS_READS: u8 = b'+';
 /// Comes before those options, with a byte for the high bits of a further database. It needs level 19.
 const FURTHER_DATABASE: u8 = b'#';
-/// Comes first, so that a version that does not know it still finds all the others.
+/// Comes before all others. It is sent from level 21 on.
 const ALLOWS_OOM: u8 = b'*';
 
 impl Field for Call {
