@@ -34,6 +34,7 @@ class Probed(ThreadingHTTPServer):
         self.address = f"127.0.0.1:{self.server_port}"
         self.statuses: dict[str, int] = {}
         self.locations: dict[str, str] = {}
+        self.headers: dict[str, list[tuple[str, str]]] = {}
         self.requests: list[Request] = []
         self.connections = 0
         threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
@@ -73,6 +74,8 @@ class Handler(BaseHTTPRequestHandler):
             return
         self.send_response(status, SECRET)
         self.send_header("Location", self.server.locations.get(self.path, "/elsewhere"))
+        for name, value in self.server.headers.get(self.path, []):
+            self.send_header(name, value)
         self.end_headers()
         self.wfile.write(SECRET.encode())
 

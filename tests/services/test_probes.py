@@ -119,6 +119,15 @@ def test_a_url_is_escaped_and_an_empty_body_has_a_length(cluster):
     assert lengths == {"/posted": "0", "/moved": None, "/log%20in": None, "/%2F/%C3%A9?query=select%20%22a%22": None}
 
 
+def test_unusual_headers_of_a_response_fail_no_check(cluster):
+    (agent,), service = start_quorate(cluster, 1, LOOPBACK_PROBES), Probed(cluster)
+    cases = {"folded": [("X", "a\r\n b")], "padded": [("X ", "a")], "spaced": [("X Y", "a")], "many": 150 * [("X", "a")]}
+    for name, headers in cases.items():
+        service.headers[f"/{name}"] = headers
+        agent.register("web", name, Check=service.check(f"/{name}"))
+    await_statuses(cluster, agent, **dict.fromkeys(cases, "passing"))
+
+
 def test_probes_are_off_by_default(cluster):
     (agent,), service = start_quorate(cluster), Probed(cluster)
     assert "--probe-networks" in refusal(agent, service.check("/"))

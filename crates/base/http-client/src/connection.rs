@@ -18,6 +18,8 @@ use tokio::time::timeout;
 
 /// The longest head of a proxy's answer.
 const PROXY_HEAD_BYTES_MAX: usize = 16 << 10;
+/// hyper allocates room for so many headers with each response. Its own limit is 100.
+const LENIENT_HEADERS_MAX: usize = 1_000;
 
 /// The half of hyper's client that reads and writes the stream.
 type Driver = http1::Connection<TokioIo<Stream>, Full<Bytes>>;
@@ -39,6 +41,8 @@ pub struct HeadOptions {
     pub has_title_case: bool,
     /// The longest head of a response, at least 8 KiB. Without it, hyper allows about 400 KiB.
     pub bytes_max: Option<usize>,
+    /// Whether a response may have folded, invalid or very many headers, as with Go's client. A proxy must not allow that.
+    pub is_lenient: bool,
 }
 
 /// Why a request has got no response.
@@ -143,7 +147,8 @@ pub fn tunnel(
     request: Request<Bytes>,
 ) -> BoxFuture<'static, io::Result<Result<TcpStream, StatusCode>>> {
     Box::pin(async move {
-        let options = HeadOptions { has_title_case: false, bytes_max: Some(PROXY_HEAD_BYTES_MAX) };
+        let options =
+            HeadOptions { bytes_max: Some(PROXY_HEAD_BYTES_MAX), ..HeadOptions::default() };
         let (mut sender, driver) = handshake(Stream::Plain(proxy), options).await?;
         // This future drops the sender and the body of a refusal, which ends the driver.
         let asking = async move {
@@ -178,6 +183,11 @@ async fn handshake(
 ) -> io::Result<(SendRequest<Full<Bytes>>, Driver)> {
     let mut builder = http1::Builder::new();
     builder.title_case_headers(options.has_title_case);
+    if options.is_lenient {
+        builder.allow_obsolete_multiline_headers_in_responses(true);
+        builder.allow_spaces_after_header_name_in_responses(true);
+        builder.ignore_invalid_headers_in_responses(true).max_headers(LENIENT_HEADERS_MAX);
+    }
     if let Some(bytes_max) = options.bytes_max {
         builder.max_buf_size(bytes_max);
     }

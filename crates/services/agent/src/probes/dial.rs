@@ -173,7 +173,8 @@ impl Connector {
 }
 
 async fn exchange(stream: Stream, request: Request<Bytes>, deadline: Instant) -> io::Result<Parts> {
-    let options = HeadOptions { has_title_case: true, bytes_max: Some(RESPONSE_BYTES_MAX) };
+    let options =
+        HeadOptions { has_title_case: true, bytes_max: Some(RESPONSE_BYTES_MAX), is_lenient: true };
     let mut connection = Connection::over(stream, options).await?;
     let head = timeout_at(deadline, connection.send(request)).await??;
     // The status is known, whatever becomes of the body.
