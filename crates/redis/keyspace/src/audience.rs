@@ -30,7 +30,7 @@ use crate::{Answer, SlotShard, SlotState, Slots};
 const AWAITED_TICKS: u32 = 15;
 /// For how many further ticks it does so while the directory does not list its shard. The sum is less than a request's timeout.
 const UNLISTED_TICKS_MAX: u32 = 20;
-/// For how many ticks a leader that has not caught up, or is not listed, puts off a transfer for its audience. That state may last.
+/// For how many ticks a leader that has not caught up, or is not listed, puts off a transfer. Either may last.
 const EARLY_TICKS_MAX: u32 = 5;
 /// For how many ticks a node stays in the audience without a listener. By then it has closed its subscribers.
 const AWAY_TICKS_MAX: u32 = 150;

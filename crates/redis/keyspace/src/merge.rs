@@ -6,7 +6,7 @@
 //! 4. It has the lower shard commit. That entry decides, and its leader has root complete the directory.
 //!
 //! The lower shard's leader cancels a merge that makes no progress, by another entry of the same log. So does the duty at a new
-//! leader of the upper shard. That shard serves again only when root has dropped the plan, so two shards never serve the same slot.
+//! leader of the upper shard. That shard serves again only when root has dropped the plan, so no slot has two owners.
 //!
 //! An earlier split may have left millions of the upper slots' records in the lower shard's files. Each replica deletes some at
 //! each tick, and the leader takes no page until it has none left. Both shards serve meanwhile.

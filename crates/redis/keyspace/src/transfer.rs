@@ -43,7 +43,7 @@ impl Transfer {
 impl Slots {
     /// Begins to transfer the leadership of a shard.
     pub(crate) fn transfer_leadership(&mut self, group: GroupId, to: NodeId, cx: &mut Context<'_>) {
-        // A transferee usually awaits only the listeners that are named to it. So even a leader that was just elected waits for them.
+        // A transferee usually awaits only the listeners that are named to it. So even a new leader waits for them.
         let awaits_audience =
             self.awaits_audience(group, cx.host.peers()) && !self.is_out_of_reach(group);
         let Some(replica) = self.shards.get_mut(group) else { return };
