@@ -1,5 +1,6 @@
 """`quorate torture` on Quorate, on its mutants, and on the real peers."""
 
+import csv
 import json
 import re
 import signal
@@ -134,6 +135,11 @@ def test_an_interrupted_run_leaves_no_process_and_no_data(binary, tmp_path, how)
         ("--api redis --workload watch", "needs etcd's API"),
         (f"--system etcd --program {sys.executable} --faults wipe", "the fault wipe is only for Quorate"),
         ("--system valkey --program nowhere", "cannot find the program nowhere"),
+        ("--long 2h --nodes 1", "a long run needs three nodes"),
+        ("--long 2h --faults split", "adds shards without end"),
+        ("--long 2h --workload bank", "cannot be used with"),
+        ("--long 2h --epoch 1s", "write a time from 4s to 1h"),
+        ("--namespaces", "--long"),
         ("--faults kill,flood", "`flood` is no fault"),
         (f"--system etcd --program {sys.executable} --shards 3", "--shards is only for Quorate"),
         ("--api etcd,consul --workload bank", "the only workload is register"),
@@ -144,6 +150,64 @@ def test_an_interrupted_run_leaves_no_process_and_no_data(binary, tmp_path, how)
 def test_a_run_that_does_not_exist_is_refused_before_anything_is_made(binary, tmp_path, flags, error):
     done = torture(binary, tmp_path / "run", flags)
     assert done.returncode == 2 and error in done.stderr and not any(tmp_path.iterdir())
+
+
+def long_run(binary, folder, flags, after, act):
+    """Calls `act` with the process and its output when a line begins with `after`. Returns the exit code and all output."""
+    command = [binary, "torture", "--out", folder, "--long", "20m", "--epoch", "4s", "--rate", "60", *flags.split()]
+    output = ""
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as run:
+        try:
+            for line in run.stdout:
+                print(line, end="")
+                output += line
+                if line.startswith(after):
+                    act(run, output)
+        except BaseException:
+            run.kill()
+            raise
+    assert not processes_in(folder) and not (folder / "data").exists()
+    return run.returncode, output
+
+
+def read_csv(file):
+    return list(csv.DictReader(file.read_text().splitlines()))
+
+
+@pytest.mark.parametrize(
+    ("flags", "epochs"),
+    [
+        ("--nodes 3 --faults kill,partition", 4),
+        pytest.param("--namespaces", 9, marks=pytest.mark.full),
+    ],
+)
+def test_an_interrupted_long_run_has_its_ledger_and_its_curves_but_no_trend(binary, tmp_path, flags, epochs):
+    if "--namespaces" in flags and subprocess.run(["unshare", "--map-root-user", "--net", "true"], check=False).returncode:
+        pytest.skip("this machine allows no network namespaces")
+    folder = tmp_path / "run"
+    code, output = long_run(binary, folder, flags, f"epoch {epochs}: ", lambda run, _: run.send_signal(signal.SIGINT))
+    assert code == 3 and "\nundecided: a trend needs 60 minutes" in output
+    assert re.search(r"ledger: [1-9]\S* values and records in the cluster, [1-9]\S* in the standby", output)
+    ledger = read_csv(folder / "ledger.csv")
+    assert len(ledger) >= 4 * epochs and all(row["history"] == "valid" and int(row["ok"]) for row in ledger)
+    assert ledger[0]["fault"].startswith("kill ") and not any(re.match("kill.* n1", row["fault"]) for row in ledger)
+    measured = {(row["gauge"], row["subject"]) for row in read_csv(folder / "curves.csv") if float(row["value"]) > 0}
+    gauges = ["memory (MiB)", "threads", "open files", "disk (MiB)", "write-ahead log (MiB)"]
+    assert {(gauge, subject) for gauge in gauges for subject in ["n1", "n3", "standby"]} <= measured
+    assert (folder / "report.html").read_text().count("<svg") == 7
+    assert not (folder / f"epoch-{epochs}").exists()
+
+
+def test_a_long_run_ends_as_invalid_if_old_data_is_lost(binary, tmp_path):
+    def delete_the_first_epoch(_, output):
+        endpoint = re.search(r"n1 at (\S+);", output)[1]
+        for letter in "AmKw":
+            subprocess.run([binary, "del", "--prefix", f"{letter}/001", "--endpoints", endpoint], check=True)
+
+    flags = "--nodes 3 --api etcd --faults none"
+    code, output = long_run(binary, tmp_path / "run", flags, "epoch 1: ", delete_the_first_epoch)
+    assert code == 1 and re.search(r"^invalid: .*-differs", output, re.MULTILINE)
+    assert re.search(r"^standby-differs.*epoch 1: the key \S+ has nothing, and the ledger has \d+$", output, re.MULTILINE)
 
 
 def test_a_run_without_a_write_is_undecided(binary, tmp_path):

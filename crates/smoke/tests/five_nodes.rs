@@ -60,6 +60,7 @@ async fn all_apis_keep_their_writes_when_the_leader_and_then_all_nodes_are_kille
         duration: Duration::ZERO,
         seed: 1,
         mutant: None,
+        long: None,
     };
     let folder = Folder::new();
     let histories = run_crashes(&options, folder.path.path(), &|line| println!("{line}")).await;

@@ -1,8 +1,8 @@
 //! `quorate check history`: judges a history from a file. `quorate torture` ends with it.
 
 pub(crate) mod combined;
-mod page;
-mod plot;
+pub(crate) mod page;
+pub(crate) mod plot;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -63,7 +63,7 @@ pub struct HistoryArgs {
 
 /// The answer of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+pub(crate) enum Verdict {
     Valid,
     Invalid,
     Undecided,
@@ -149,11 +149,7 @@ pub(crate) fn check(
 
 impl Judged {
     pub(crate) fn exit_code(&self) -> ExitCode {
-        ExitCode::from(match self.verdict() {
-            Verdict::Valid => 0,
-            Verdict::Invalid => 1,
-            Verdict::Undecided => 3,
-        })
+        self.verdict().exit_code()
     }
 
     /// The verdict, and one example of each anomaly.
@@ -187,7 +183,7 @@ impl Judged {
         format!("{verdict}\n")
     }
 
-    fn verdict(&self) -> Verdict {
+    pub(crate) fn verdict(&self) -> Verdict {
         match &self.checked.findings {
             findings if !findings.wrong.is_empty() => Verdict::Invalid,
             findings if findings.undecided.is_some() => Verdict::Undecided,
@@ -233,13 +229,14 @@ impl Judged {
         }
     }
 
-    fn endings(&self) -> [usize; 3] {
+    /// How many operations ended with `ok`, with `fail`, and with an unknown outcome.
+    pub(crate) fn endings(&self) -> [usize; 3] {
         let count = |ending| self.checked.timings.iter().filter(|it| it.ending == ending).count();
         [Ending::Ok, Ending::Failed, Ending::Unknown].map(count)
     }
 
     /// How many operations ended with `fail` only because their condition did not hold.
-    fn unmatched(&self) -> usize {
+    pub(crate) fn unmatched(&self) -> usize {
         self.checked.timings.iter().filter(|it| it.is_unmatched).count()
     }
 
@@ -262,7 +259,15 @@ impl Judged {
 }
 
 impl Verdict {
-    fn name(self) -> &'static str {
+    pub(crate) fn exit_code(self) -> ExitCode {
+        ExitCode::from(match self {
+            Verdict::Valid => 0,
+            Verdict::Invalid => 1,
+            Verdict::Undecided => 3,
+        })
+    }
+
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Verdict::Valid => "valid",
             Verdict::Invalid => "invalid",

@@ -1,16 +1,24 @@
 //! `quorate torture`: starts a cluster, puts it under load and faults, and checks what its clients saw.
 
+mod curves;
+mod long;
+mod trend;
+
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, value_parser};
-use quorate_check::file::{Checked, Kind, Level};
+use quorate_check::file::{Kind, Level};
+use quorate_check::judge::Findings;
 use quorate_quoting as quoting;
+use quorate_terminal::units::{positive_time, time};
 use quorate_terminal::{CommandError, Stop, positive_seconds, print, waiting_runtime};
 use quorate_torture::TortureError;
-use quorate_torture::run::{Api, ApiRecording, Fault, Options, Recording, System, Workload};
+use quorate_torture::run::{
+    Api, ApiRecording, Fault, LongOptions, Options, Recording, System, Workload,
+};
 
 use crate::history::combined::{Combined, Part};
 use crate::history::{self, Judged, SEARCH_SECONDS};
@@ -27,6 +35,7 @@ Examples:
   quorate torture
   quorate torture --workload bank --api redis --seconds 300
   quorate torture --system valkey --workload queue --faults partition
+  quorate torture --long 7d
 
 It touches only the processes and the folder that it has made. The histories, the logs and a report stay there.
 
@@ -56,6 +65,19 @@ pub struct TortureArgs {
     /// How long clients work
     #[arg(long, default_value_t = 60.0, value_parser = positive_seconds)]
     seconds: f64,
+
+    /// Run for this time, such as 2h or 7d, with an archive, a standby and delays between the nodes; memory, threads, files,
+    /// disk and latency must level off
+    #[arg(long, value_name = "TIME", value_parser = positive_time, conflicts_with_all = ["seconds", "workload", "system"])]
+    long: Option<Duration>,
+
+    /// With --long, the time from one fault to the next, from 4s to 1h
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = epoch, requires = "long")]
+    epoch: Duration,
+
+    /// With --long, give each node its own network namespace; it needs unshare, nsenter and ip
+    #[arg(long, requires = "long")]
+    namespaces: bool,
 
     /// The size of the cluster
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u8).range(1..=9))]
@@ -92,6 +114,13 @@ struct Faults(Vec<Fault>);
 /// Runs `quorate torture`.
 pub fn run(args: TortureArgs) -> Result<ExitCode, CommandError> {
     let options = args.options()?;
+    if args.namespaces {
+        quorate_torture::run::enter_namespace().map_err(|error| {
+            CommandError::Misuse(format!(
+                "{error}\nWithout --namespaces, the nodes run on loopback."
+            ))
+        })?;
+    }
     let command = args.command(&options);
     let folder = make_folder(args.out.as_deref())?;
     print(&format!("{command}\n"))?;
@@ -102,8 +131,9 @@ pub fn run(args: TortureArgs) -> Result<ExitCode, CommandError> {
             .obstacle(*fault)
             .map_or(Ok(()), |why| print(&format!("without the fault {fault}, which {why}\n")))?;
     }
-    // A closed output ends no run: the verdict is in the exit code and the report too.
-    let tell = |line: &str| drop(print(&format!("{line}\n")));
+    if options.long.is_some() {
+        return long::run(&options, &command, &folder);
+    }
     let runtime = waiting_runtime()?;
     let mut stop = runtime.block_on(async { Stop::listen() })?;
     let ended = runtime.block_on(async {
@@ -132,6 +162,11 @@ pub fn run(args: TortureArgs) -> Result<ExitCode, CommandError> {
     Ok(combined.exit_code())
 }
 
+/// Prints a line. A closed output ends no run: the verdict is in the exit code and the report too.
+fn tell(line: &str) {
+    drop(print(&format!("{line}\n")));
+}
+
 /// Checks the history of each API.
 fn judge(
     options: &Options,
@@ -143,16 +178,23 @@ fn judge(
     for ApiRecording { api, history: file, outage, trouble } in &recording.apis {
         let mut checked =
             history::check(file, Some(kind(options, *api)), consistency, SEARCH_SECONDS)?;
-        trouble.iter().chain(&recording.trouble).for_each(|trouble| note(trouble, &mut checked));
+        trouble
+            .iter()
+            .chain(&recording.trouble)
+            .for_each(|trouble| note(trouble, &mut checked.findings));
         let judged =
             Judged { title: format!("{api} API"), command: command.into(), consistency, checked };
         parts.push(Part { judged, outage: *outage });
     }
-    let version = match &recording.version {
+    Ok(Combined::new(title(options, recording.version.as_deref()), parts))
+}
+
+fn title(options: &Options, version: Option<&str>) -> String {
+    let version = match version {
         Some(version) => quoting::printable(version),
         None => format!("{} (unknown version)", options.system),
     };
-    Ok(Combined::new(format!("{version}, in a cluster of {}", options.nodes), parts))
+    format!("{version}, in a cluster of {}", options.nodes)
 }
 
 impl TortureArgs {
@@ -173,9 +215,12 @@ impl TortureArgs {
             shards: self.shards.map(usize::from),
             clients: self.clients.into(),
             rate: self.rate,
-            duration: Duration::from_secs_f64(self.seconds),
+            duration: self.long.unwrap_or(Duration::from_secs_f64(self.seconds)),
             seed: self.seed.unwrap_or(now.as_micros() as u64 % 1_000_000),
             mutant: self.mutant.clone(),
+            long: self
+                .long
+                .map(|_| LongOptions { epoch: self.epoch, has_namespaces: self.namespaces }),
         };
         // libfaketime hangs some programs, so others get it only on request.
         let is_default = |fault: &Fault| {
@@ -259,23 +304,31 @@ impl TortureArgs {
             self.program.iter().map(|it| format!(" --program {}", word(&it.to_string_lossy())));
         let mutant = self.mutant.iter().map(|name| format!(" --mutant {}", word(name)));
         let faults = Vec::from_iter(options.faults.iter().map(ToString::to_string)).join(",");
+        let length = match self.long {
+            Some(long) => format!(
+                "--long {}s --epoch {}s{}",
+                long.as_secs_f64(),
+                self.epoch.as_secs_f64(),
+                if self.namespaces { " --namespaces" } else { "" }
+            ),
+            None => format!("--seconds {}", self.seconds),
+        };
         format!(
             "quorate torture {target}{} --faults {} --nodes {nodes} --clients {clients} --rate {rate} \
-             --seconds {} --seed {seed}",
+             {length} --seed {seed}",
             String::from_iter(shards.chain(program).chain(mutant).chain(workload)),
             if faults.is_empty() { "none" } else { &faults },
-            self.seconds
         )
     }
 }
 
 /// A node that ends by itself has a bug. A cluster that does not recover in time may only be slow.
-fn note(trouble: &TortureError, checked: &mut Checked) {
+fn note(trouble: &TortureError, findings: &mut Findings) {
     match trouble {
         TortureError::Ended { .. } | TortureError::UncleanEnd { .. } => {
-            checked.findings.wrong("crashed", trouble.to_string());
+            findings.wrong("crashed", trouble.to_string());
         }
-        _ => checked.findings.undecided = Some(format!("the run has ended early: {trouble}")),
+        _ => findings.undecided = Some(format!("the run has ended early: {trouble}")),
     }
 }
 
@@ -310,6 +363,12 @@ fn make_folder(named: Option<&Path>) -> Result<PathBuf, CommandError> {
             quoting::path(&folder)
         )));
     }
+}
+
+fn epoch(text: &str) -> Result<Duration, String> {
+    let epoch = time(text)?;
+    let is_in_range = (Duration::from_secs(4)..=Duration::from_secs(3_600)).contains(&epoch);
+    is_in_range.then_some(epoch).ok_or_else(|| "write a time from 4s to 1h".into())
 }
 
 fn faults(list: &str) -> Result<Faults, String> {

@@ -1,4 +1,4 @@
-//! Plain HTTP: GET for probes and metrics, POST for the JSON gateway, PUT for Consul's keys.
+//! Plain HTTP: GET for probes and metrics, POST for the JSON gateway, PUT and DELETE for Consul's keys.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,6 +30,15 @@ pub(crate) async fn put(
     within: Duration,
 ) -> io::Result<Answer> {
     ask(address, "PUT", path, body, within).await
+}
+
+/// As [`get`], with the method DELETE.
+pub(crate) async fn delete(
+    address: SocketAddr,
+    path: &str,
+    within: Duration,
+) -> io::Result<Answer> {
+    ask(address, "DELETE", path, "", within).await
 }
 
 async fn ask(

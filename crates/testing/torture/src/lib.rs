@@ -19,7 +19,7 @@
 //! | [`ports`] | ports that stay reserved while their node is down |
 //! | [`process`] | a process that runs beside the test |
 //! | [`relay`] | a TCP relay that stalls, delays, mutes or resets connections, for partitions |
-//! | [`http`] | plain HTTP: GET for probes and metrics, POST for the JSON gateway, PUT for Consul's keys |
+//! | [`http`] | plain HTTP: GET for probes and metrics, POST for the JSON gateway, PUT and DELETE for Consul's keys |
 //!
 //! What must never live here: code of the database, or a dependency on it. Everything is seen from outside, through the
 //! binary's command line, its ports, its files and its signals.

@@ -1,4 +1,4 @@
-//! A TCP relay on loopback that stands for a network.
+//! A TCP relay that stands for a network.
 //!
 //! A stalled relay keeps its connections open and delivers their bytes late, as TCP does across a partition that heals.
 
@@ -37,6 +37,8 @@ struct Rules {
     /// Connections are stalled if the name of their caller contains one of these.
     stalled: Vec<String>,
     delay: Duration,
+    /// The lasting delay of each caller whose name contains the text. It adds to `delay`.
+    distances: Vec<(String, Duration)>,
     /// How many connections were accepted. They are numbered from 0.
     accepted: u64,
     muted_below: u64,
@@ -44,11 +46,20 @@ struct Rules {
 }
 
 impl Relay {
-    /// Listens on a port, or on any free one for 0. Must be called within a tokio runtime.
+    /// Listens on a port of loopback, or on any free one for 0. Must be called within a tokio runtime.
     ///
     /// The name of a caller is what `identify` says, or else the first bytes that it sends.
     pub fn start(port: u16, target: SocketAddr, identify: Option<Identify>) -> io::Result<Self> {
-        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
+        Self::start_at((Ipv4Addr::LOCALHOST, port).into(), target, identify)
+    }
+
+    /// As [`Self::start`], at any address.
+    pub(crate) fn start_at(
+        address: SocketAddr,
+        target: SocketAddr,
+        identify: Option<Identify>,
+    ) -> io::Result<Self> {
+        let listener = std::net::TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
         let (address, rules) = (listener.local_addr()?, watch::Sender::default());
         let task =
@@ -74,6 +85,11 @@ impl Relay {
     /// Delays all bytes, in each direction.
     pub fn delay(&self, by: Duration) {
         self.rules.send_modify(|rules| rules.delay = by);
+    }
+
+    /// Delays the later connections of the callers whose name contains this text, in each direction. Healing keeps this delay.
+    pub(crate) fn add_distance(&self, caller: String, one_way: Duration) {
+        self.rules.send_modify(|rules| rules.distances.push((caller, one_way)));
     }
 
     /// Ends a stall and a delay, and delivers what was held back.
@@ -134,13 +150,15 @@ async fn relay(
             String::from_utf8_lossy(&greeting[..length]).into_owned()
         }
     };
+    let distance = rules.borrow().distances.iter().find(|it| name.contains(&it.0)).map(|it| it.1);
+    let distance = distance.unwrap_or_default();
     let is_open = |rules: &Rules| !rules.stalled.iter().any(|it| name.contains(it));
     let replies_pass = |rules: &Rules| is_open(rules) && number >= rules.muted_below;
     let ((from_caller, to_caller), (from_called, to_called)) = (caller.split(), called.split());
     let mut resets = rules.clone();
     tokio::select! {
-        ended = carry(from_caller, to_called, rules.clone(), is_open) => ended,
-        ended = carry(from_called, to_caller, rules.clone(), replies_pass) => ended,
+        ended = carry(from_caller, to_called, rules.clone(), distance, is_open) => ended,
+        ended = carry(from_called, to_caller, rules.clone(), distance, replies_pass) => ended,
         _ = resets.wait_for(|rules| number < rules.reset_below) => Ok(()),
     }
 }
@@ -149,6 +167,7 @@ async fn carry(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
     mut rules: watch::Receiver<Rules>,
+    distance: Duration,
     may_pass: impl Fn(&Rules) -> bool,
 ) -> io::Result<()> {
     let (sender, mut in_flight) = mpsc::channel(CHUNKS_MAX);
@@ -158,7 +177,7 @@ async fn carry(
         loop {
             // The end of a connection is an empty chunk: it does not cross a partition either.
             let length = from.read(&mut buffer).await.unwrap_or(0);
-            let due = Instant::now() + delays.borrow().delay;
+            let due = Instant::now() + distance + delays.borrow().delay;
             if sender.send((due, buffer[..length].to_vec())).await.is_err() || length == 0 {
                 return std::future::pending().await;
             }

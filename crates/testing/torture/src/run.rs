@@ -9,6 +9,8 @@
 //! | `fleet`, `systems/` | the processes with their ports and folders; how each system is started and asked |
 //! | `nemesis` | the faults |
 //! | `crashes` | a fixed sequence of crashes instead of the nemesis, for `cargo smoke` |
+//! | [`long`] | a run of hours or days, in epochs, with an archive and a standby |
+//! | `network` | the nodes' addresses: on loopback, or in network namespaces |
 //! | `api_load` | the clients of one API |
 //! | `workload`, `clients/` | what clients ask; how that is said in each API |
 //! | `recorder`, `outage` | the histories; the longest outage |
@@ -18,7 +20,9 @@ mod callers;
 mod clients;
 mod crashes;
 mod fleet;
+pub mod long;
 mod nemesis;
+mod network;
 mod options;
 mod outage;
 mod recorder;
@@ -36,7 +40,8 @@ use api_load::ApiLoad;
 pub use crashes::run_crashes;
 use fleet::Fleet;
 use nemesis::Nemesis;
-pub use options::{Api, Fault, Options, System, Workload};
+pub use network::enter_namespace;
+pub use options::{Api, Fault, LongOptions, Options, System, Workload};
 pub use outage::Outage;
 use recorder::Recorder;
 
@@ -88,7 +93,7 @@ pub async fn run(
     let recorder = Recorder::create(folder, &options.apis, tell)?;
     let mut loads = Vec::new();
     for history in &recorder.histories {
-        loads.push(ApiLoad::prepare(options, fleet.endpoints(history.api), history).await?);
+        loads.push(ApiLoad::prepare(options, fleet.endpoints(history.api), history, 0).await?);
     }
     let end = Instant::now() + options.duration;
     let clients = join_all(loads.iter().map(|load| load.run(end)));

@@ -18,13 +18,17 @@ pub(crate) struct Part {
 /// The results of all APIs. The worst verdict is the verdict of the run.
 pub(crate) struct Combined {
     title: String,
-    parts: Vec<Part>,
+    pub(crate) parts: Vec<Part>,
 }
 
 impl Combined {
     pub(crate) fn new(title: String, parts: Vec<Part>) -> Self {
         assert!(!parts.is_empty(), "a run tests at least one API");
         Combined { title, parts }
+    }
+
+    pub(crate) fn verdict(&self) -> Verdict {
+        self.worst().verdict()
     }
 
     pub(crate) fn exit_code(&self) -> ExitCode {
@@ -72,7 +76,7 @@ impl Combined {
             .judged
     }
 
-    fn reason(&self) -> String {
+    pub(crate) fn reason(&self) -> String {
         let worst = self.worst();
         match (self.parts.len(), worst.verdict()) {
             (1, _) => worst.reason(),

@@ -29,7 +29,7 @@ td, th { text-align: left; padding: 0 1.5rem 0 0 }
 .arrow { stroke: currentColor; fill: none; marker-end: url(#head) }
 ";
 
-pub(super) fn write(file: &Path, page: &str) -> Result<(), CommandError> {
+pub(crate) fn write(file: &Path, page: &str) -> Result<(), CommandError> {
     std::fs::write(file, page).map_err(|error| {
         CommandError::Misuse(format!("cannot write {}: {error}", quoting::path(file)))
     })
@@ -40,7 +40,7 @@ pub(super) fn render(judged: &Judged) -> String {
 }
 
 /// The whole page around `body`, which is HTML.
-pub(super) fn frame(
+pub(crate) fn frame(
     title: &str,
     verdict: Verdict,
     reason: &str,

@@ -1,4 +1,4 @@
-//! The two pictures of a report, as SVG: latency over time, and a counterexample.
+//! The pictures of a report, as SVG: latency over time, a counterexample, and the curves of a long run.
 
 use quorate_check::file::{Ending, FaultEvent, Timing};
 use quorate_check::judge::{Arrow, Bar, Picture};
@@ -17,6 +17,19 @@ const DECADES: [&str; 6] = ["0.1 ms", "1 ms", "10 ms", "100 ms", "1 s", "10 s"];
 const ROW: f64 = 44.0;
 const BARS_LEFT: f64 = 150.0;
 const LABEL_CHARACTERS_MAX: usize = 110;
+/// The colours of curves. Readers with a colour deficiency can tell the first seven apart.
+const COLOURS: [&str; 8] =
+    ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#888", "#8c564b"];
+/// How many points of one curve are drawn.
+const POINTS_MAX: usize = 400;
+
+/// One curve of a picture.
+pub(crate) struct Line<'a> {
+    pub(crate) label: &'a str,
+    /// Seconds, and the value then.
+    pub(crate) points: &'a [(f64, f64)],
+    pub(crate) is_dashed: bool,
+}
 
 /// Whether an event of the nemesis ends a fault.
 pub(super) fn is_end(fault: &FaultEvent) -> bool {
@@ -121,6 +134,41 @@ pub(super) fn counterexample(picture: &Picture, has_times: bool) -> String {
         let (x1, y1, x2, y2) = (point(from), y(from) + 5.0 * side, point(to), y(to) - 5.0 * side);
         svg += &format!("<path class=\"arrow\" d=\"M{x1:.1} {y1}L{x2:.1} {y2}\"/>");
         svg += &text(0.7 * x1 + 0.3 * x2 + 6.0, 0.7 * y1 + 0.3 * y2 + 4.0, "start", label);
+    }
+    svg + "</svg>"
+}
+
+/// Curves over time, with axes that begin at zero. Where a curve has too many points, the highest of each group is drawn.
+pub(crate) fn curves(name: &str, lines: &[Line<'_>]) -> String {
+    let (top, bottom, right) = (10.0, 210.0, RIGHT - 70.0);
+    let (mut seconds_max, mut value_max) = (1.0_f64, 1.0_f64);
+    for (seconds, value) in lines.iter().flat_map(|line| line.points) {
+        (seconds_max, value_max) = (seconds_max.max(*seconds), value_max.max(*value));
+    }
+    let (unit, unit_seconds) = if seconds_max > 7_200.0 { ("h", 3_600.0) } else { ("min", 60.0) };
+    let mut svg = open(bottom + 30.0, name);
+    for part in [0.0, 0.25, 0.5, 0.75, 1.0] {
+        let at = bottom - (bottom - top) * part;
+        svg += &format!("<path class=\"grid\" d=\"M{LEFT} {at}H{right}\"/>");
+        svg += &text(LEFT - 6.0, at + 4.0, "end", &format!("{:.1}", value_max * part));
+        let time = format!("{:.1} {unit}", seconds_max * part / unit_seconds);
+        svg += &text(LEFT + (right - LEFT) * part, bottom + 20.0, "middle", &time);
+    }
+    for (index, line) in lines.iter().enumerate() {
+        let at = top + 6.0 + 16.0 * index as f64;
+        // The path begins with its sample in the legend.
+        let mut path = format!("M{} {at}h20M", right + 8.0);
+        for group in line.points.chunks(line.points.len().div_ceil(POINTS_MAX).max(1)) {
+            let value = group.iter().map(|point| point.1).fold(0.0, f64::max);
+            let x = LEFT + (right - LEFT) * group[0].0 / seconds_max;
+            path += &format!(" {x:.1} {:.1}", bottom - (bottom - top) * value / value_max);
+        }
+        let (colour, dashes) =
+            (COLOURS[index % COLOURS.len()], if line.is_dashed { "4 3" } else { "none" });
+        svg += &format!(
+            "<path d=\"{path}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"2\" stroke-dasharray=\"{dashes}\"/>"
+        );
+        svg += &text(right + 32.0, at + 4.0, "start", line.label);
     }
     svg + "</svg>"
 }

@@ -1,6 +1,6 @@
 //! The clients of one API: the requests before the faults, the load during them, and the reads after them.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -21,6 +21,8 @@ pub(super) struct ApiLoad<'a> {
     endpoints: Endpoints,
     shared: Shared,
     acknowledged_writes: Cell<u64>,
+    /// The numbers of the writes whose outcome is unknown.
+    unknown_writes: RefCell<Vec<u64>>,
     is_stopping: Cell<bool>,
     meter: Cell<OutageMeter>,
     /// When the clients stopped sending, in the history's time.
@@ -28,18 +30,24 @@ pub(super) struct ApiLoad<'a> {
 }
 
 impl<'a> ApiLoad<'a> {
-    /// Creates the data that the workload begins with.
+    /// Creates the data that the workload begins with. Each `epoch` has its own registers and its own topic.
     pub(super) async fn prepare(
         options: &'a Options,
         endpoints: Endpoints,
         history: &'a History,
+        epoch: u64,
     ) -> Result<Self, TortureError> {
-        let shared = Shared::new(options, history.api);
+        let shared = Shared::new(options, history.api, epoch);
         for request in shared.first_requests() {
-            insist(&mut Client::new(&endpoints, NodeIndex(0), history), &request, options, false)
-                .await?;
+            insist(
+                &mut Client::new(&endpoints, NodeIndex(0), Some(history)),
+                &request,
+                options,
+                false,
+            )
+            .await?;
         }
-        let (acknowledged_writes, is_stopping, stopped) = Default::default();
+        let (acknowledged_writes, unknown_writes, is_stopping, stopped) = Default::default();
         let meter = Cell::new(OutageMeter::new(history.now()));
         Ok(ApiLoad {
             options,
@@ -47,6 +55,7 @@ impl<'a> ApiLoad<'a> {
             endpoints,
             shared,
             acknowledged_writes,
+            unknown_writes,
             is_stopping,
             meter,
             stopped,
@@ -76,8 +85,21 @@ impl<'a> ApiLoad<'a> {
         self.meter.get().longest_until(self.stopped.get().unwrap_or_else(|| self.history.now()))
     }
 
+    pub(super) fn take_unknown_writes(&self) -> Vec<u64> {
+        self.unknown_writes.take()
+    }
+
     /// Reads all that was written, which shows a lost write. The reads are final if no write follows them.
     pub(super) async fn read_all(&self, is_final: bool) -> Result<(), TortureError> {
+        let mut client = Client::new(&self.endpoints, NodeIndex(0), Some(self.history));
+        for request in self.last_requests()? {
+            read_to_end(&mut client, request, self.options, is_final).await?;
+        }
+        Ok(())
+    }
+
+    /// The reads of all that was written. Fails if no write was acknowledged.
+    pub(super) fn last_requests(&self) -> Result<Vec<Request>, TortureError> {
         // Reads of an empty store would pass every check.
         if self.acknowledged_writes() == 0 {
             return Err(TortureError::NotSeen {
@@ -86,17 +108,7 @@ impl<'a> ApiLoad<'a> {
                 last: "see the errors in the history".into(),
             });
         }
-        let mut client = Client::new(&self.endpoints, NodeIndex(0), self.history);
-        for mut request in self.shared.last_requests() {
-            loop {
-                let answer = insist(&mut client, &request, self.options, is_final).await?;
-                match request.continued(&answer) {
-                    Some(next) => request = next,
-                    None => break,
-                }
-            }
-        }
-        Ok(())
+        Ok(self.shared.last_requests())
     }
 
     /// One client: it asks one thing at a time, at its share of the rate.
@@ -105,7 +117,8 @@ impl<'a> ApiLoad<'a> {
         let earlier = clients * apis.iter().take_while(|api| **api != self.history.api).count();
         let mut script =
             Script::new(&self.shared, Rng::for_purpose(seed, (1 + earlier + number) as u64));
-        let mut client = Client::new(&self.endpoints, NodeIndex(number % nodes), self.history);
+        let mut client =
+            Client::new(&self.endpoints, NodeIndex(number % nodes), Some(self.history));
         let interval = Duration::from_secs_f64((clients * apis.len()) as f64 / f64::from(rate));
         while Instant::now() < end && !self.is_stopping.get() {
             let next = Instant::now() + script.pause(interval);
@@ -117,6 +130,9 @@ impl<'a> ApiLoad<'a> {
                 if has_result && !request.is_read() {
                     self.acknowledged_writes.update(|count| count + u64::from(outcome.is_ok()));
                     self.meter.update(|meter| meter.with_result(self.history.now()));
+                }
+                if matches!(outcome, Err(Failure { ending: Ending::Unknown, .. })) {
+                    self.unknown_writes.borrow_mut().extend(request.written());
                 }
                 script.learn(&request, outcome.as_ref());
             } else {
@@ -130,8 +146,24 @@ impl<'a> ApiLoad<'a> {
     }
 }
 
+/// Reads a register, or polls a log to its end. Returns the answers.
+pub(super) async fn read_to_end(
+    client: &mut Client<'_>,
+    request: Request,
+    options: &Options,
+    is_final: bool,
+) -> Result<Vec<Value>, TortureError> {
+    let (mut next, mut answers) = (Some(request), Vec::new());
+    while let Some(request) = next {
+        let answer = insist(client, &request, options, is_final).await?;
+        next = request.continued(&answer);
+        answers.push(answer);
+    }
+    Ok(answers)
+}
+
 /// Asks until a node answers. A request that may have happened must be safe to repeat.
-async fn insist(
+pub(super) async fn insist(
     client: &mut Client<'_>,
     request: &Request,
     options: &Options,

@@ -23,6 +23,8 @@ pub(super) struct Endpoints {
     pub(super) addresses: Vec<SocketAddr>,
     /// Whether a client has to look for the one node that serves.
     pub(super) has_one_primary: bool,
+    /// Whether the nodes are a standby, which answers only stale reads.
+    pub(super) is_standby: bool,
 }
 
 /// Why a request was not acknowledged.
@@ -34,7 +36,8 @@ pub(super) struct Failure {
 
 pub(super) struct Client<'a> {
     endpoints: &'a Endpoints,
-    history: &'a History,
+    /// Where its requests are recorded. The audits of a ledger are in no history.
+    history: Option<&'a History>,
     node: NodeIndex,
     /// Its number in the history. It takes a new one after a request that may still be in flight.
     process: u64,
@@ -65,8 +68,13 @@ impl Failure {
 }
 
 impl<'a> Client<'a> {
-    pub(super) fn new(endpoints: &'a Endpoints, node: NodeIndex, history: &'a History) -> Self {
-        Client { endpoints, history, node, process: history.new_process(), connection: None }
+    pub(super) fn new(
+        endpoints: &'a Endpoints,
+        node: NodeIndex,
+        history: Option<&'a History>,
+    ) -> Self {
+        let process = history.map_or(0, History::new_process);
+        Client { endpoints, history, node, process, connection: None }
     }
 
     /// Connects, unless it is connected. A client stays with its node, so that nodes which are cut off get requests too.
@@ -74,14 +82,20 @@ impl<'a> Client<'a> {
         if self.connection.is_some() {
             return Ok(());
         }
-        let (address, primary) =
-            (self.endpoints.addresses[self.node.0], self.endpoints.has_one_primary);
+        let Endpoints { ref addresses, has_one_primary, is_standby, api } = *self.endpoints;
+        let address = addresses[self.node.0];
         let connect = async {
-            match self.endpoints.api {
-                Api::Etcd => etcd::Connection::open(address).await.map(Connection::Etcd),
-                Api::Redis => redis::connect(address, primary).await.map(Connection::Redis),
-                Api::Kafka => kafka::Connection::open(address).await.map(Connection::Kafka),
-                Api::Consul => consul::Connection::open(address).await.map(Connection::Consul),
+            match api {
+                Api::Etcd => {
+                    etcd::Connection::open(address, is_standby).await.map(Connection::Etcd)
+                }
+                Api::Redis => redis::connect(address, has_one_primary).await.map(Connection::Redis),
+                Api::Kafka => {
+                    kafka::Connection::open(address, addresses).await.map(Connection::Kafka)
+                }
+                Api::Consul => {
+                    consul::Connection::open(address, is_standby).await.map(Connection::Consul)
+                }
             }
         };
         let connected = within(ANSWER_WITHIN, connect).await;
@@ -108,8 +122,8 @@ impl<'a> Client<'a> {
             event["final"] = true.into();
         }
         let record = |ending, event: &mut Value| {
-            if request.is_recorded() {
-                self.history.record(ending, event);
+            if let Some(history) = self.history.filter(|_| request.is_recorded()) {
+                history.record(ending, event);
             }
         };
         record(None, &mut event);
@@ -131,7 +145,7 @@ impl<'a> Client<'a> {
         let ending = if request.is_read() { Ending::Failed } else { failure.ending };
         record(Some(ending), &mut event);
         if ending == Ending::Unknown {
-            self.process = self.history.new_process();
+            self.process = self.history.map_or(0, History::new_process);
         }
         if failure.ending == Ending::Unknown {
             self.connection = None;

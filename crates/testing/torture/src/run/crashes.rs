@@ -37,7 +37,7 @@ pub async fn run_crashes(
     let recorder = Recorder::create(folder, &options.apis, tell)?;
     let mut loads = Vec::new();
     for history in &recorder.histories {
-        loads.push(ApiLoad::prepare(options, fleet.endpoints(history.api), history).await?);
+        loads.push(ApiLoad::prepare(options, fleet.endpoints(history.api), history, 0).await?);
     }
     Crashes { fleet, loads: &loads, recorder: &recorder }.run().await?;
     recorder.tell_progress()?;

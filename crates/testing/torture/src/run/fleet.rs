@@ -1,17 +1,18 @@
 //! The processes of a run, with their ports, relays and folders. It touches nothing else on the machine.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
 use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::callers::{self, Callers};
 use super::clients::Endpoints;
+use super::network::Network;
 use super::{Api, Options, PATIENCE, RETRY_PAUSE, System, systems};
 use crate::ports::{self, Claim};
 use crate::process::{Process, forget_settings};
@@ -48,12 +49,24 @@ pub(super) struct Fleet<'a> {
     pub(super) options: &'a Options,
     data: PathBuf,
     logs: PathBuf,
+    /// The cluster's nodes, and then the standby of a long run.
     nodes: Vec<Node>,
+    network: Network,
     callers: Callers,
     /// Leads the process group of all nodes. Ctrl-C in a terminal does not reach that group.
     group: Process,
     /// Kills the group and removes the data if this process dies without a chance to.
     _watchdog: Process,
+}
+
+impl Port {
+    fn of(api: Api) -> Self {
+        match api {
+            Api::Etcd | Api::Consul => Port::Etcd,
+            Api::Redis => Port::Redis,
+            Api::Kafka => Port::Kafka,
+        }
+    }
 }
 
 impl<'a> Fleet<'a> {
@@ -64,9 +77,18 @@ impl<'a> Fleet<'a> {
         fs::create_dir(&logs).map_err(file_error("make", &logs))?;
         let (group, _watchdog) = guard(&data)?;
         let callers = Callers::default();
-        let nodes = (0..options.nodes).map(|_| Node::new(options.system, &callers));
+        let count = options.nodes + usize::from(options.long.is_some());
+        let network = match options.long {
+            Some(long) if long.has_namespaces => Network::with_namespaces(count)?,
+            _ => Network::Loopback,
+        };
+        let nodes =
+            (0..count).map(|it| Node::new(options.system, &callers, &network, NodeIndex(it)));
         let nodes = nodes.collect::<Result<_, _>>()?;
-        let mut fleet = Fleet { options, data, logs, nodes, callers, group, _watchdog };
+        let mut fleet = Fleet { options, data, logs, nodes, network, callers, group, _watchdog };
+        if options.long.is_some() {
+            super::long::prepare(&fleet)?;
+        }
         for node in fleet.all() {
             fleet.make_folder(node)?;
             systems::prepare(&fleet, node).await?;
@@ -77,22 +99,43 @@ impl<'a> Fleet<'a> {
         Ok(fleet)
     }
 
+    /// The nodes of the cluster, without the standby.
     pub(super) fn all(&self) -> impl Iterator<Item = NodeIndex> + Clone + use<> {
-        (0..self.nodes.len()).map(NodeIndex)
+        (0..self.options.nodes).map(NodeIndex)
+    }
+
+    /// The only member of a long run's standby.
+    pub(super) fn standby(&self) -> NodeIndex {
+        NodeIndex(self.options.nodes)
+    }
+
+    /// The folder of a long run's archive.
+    pub(super) fn archive(&self) -> PathBuf {
+        self.data.join("archive")
+    }
+
+    /// The id of the node's first process, while it runs.
+    pub(super) fn pid(&self, node: NodeIndex) -> Option<u32> {
+        self.nodes[node.0].processes.first().map(Process::pid)
     }
 
     pub(super) fn address(&self, node: NodeIndex, port: Port) -> SocketAddr {
-        loopback(&self.nodes[node.0].ports[port as usize])
+        let host = match port {
+            Port::ToPeer | Port::ToControl => self.network.relay_host(),
+            _ => self.network.host(node),
+        };
+        (host, self.nodes[node.0].ports[port as usize].port).into()
     }
 
     pub(super) fn endpoints(&self, api: Api) -> Endpoints {
-        let port = match api {
-            Api::Etcd | Api::Consul => Port::Etcd,
-            Api::Redis => Port::Redis,
-            Api::Kafka => Port::Kafka,
-        };
-        let addresses = self.all().map(|node| self.address(node, port)).collect();
-        Endpoints { api, addresses, has_one_primary: self.options.system == System::Valkey }
+        let addresses = self.all().map(|node| self.address(node, Port::of(api))).collect();
+        let has_one_primary = self.options.system == System::Valkey;
+        Endpoints { api, addresses, has_one_primary, is_standby: false }
+    }
+
+    pub(super) fn standby_endpoints(&self, api: Api) -> Endpoints {
+        let addresses = vec![self.address(self.standby(), Port::of(api))];
+        Endpoints { api, addresses, has_one_primary: false, is_standby: true }
     }
 
     /// The node's folder for its data and its configuration.
@@ -102,6 +145,11 @@ impl<'a> Fleet<'a> {
 
     pub(super) fn has_joined(&self, node: NodeIndex) -> bool {
         self.nodes[node.0].has_joined
+    }
+
+    /// The command that runs this program in the node's network.
+    pub(super) fn command(&self, node: NodeIndex) -> Command {
+        self.network.command(node, &self.options.program)
     }
 
     /// Starts a node that is down, and waits for nothing.
@@ -174,10 +222,19 @@ impl<'a> Fleet<'a> {
 
     /// Fails if a process has ended by itself.
     pub(super) fn check_processes(&mut self) -> Result<(), TortureError> {
-        for node in self.all() {
+        for node in (0..self.nodes.len()).map(NodeIndex) {
             if let Some(status) = self.nodes[node.0].processes.iter_mut().find_map(Process::end) {
                 return Err(TortureError::Ended { node, status, log: self.last_lines(node) });
             }
+        }
+        Ok(())
+    }
+
+    /// Waits, and meanwhile notices a process that ends by itself.
+    pub(super) async fn watch_until(&mut self, until: Instant) -> Result<(), TortureError> {
+        while Instant::now() < until {
+            self.check_processes()?;
+            sleep_until(until.min(Instant::now() + RETRY_PAUSE)).await;
         }
         Ok(())
     }
@@ -198,11 +255,11 @@ impl<'a> Fleet<'a> {
         }
     }
 
-    fn make_folder(&self, node: NodeIndex) -> Result<(), TortureError> {
+    pub(super) fn make_folder(&self, node: NodeIndex) -> Result<(), TortureError> {
         fs::create_dir_all(self.folder(node)).map_err(file_error("make", &self.folder(node)))
     }
 
-    fn log(&self, node: NodeIndex) -> PathBuf {
+    pub(super) fn log(&self, node: NodeIndex) -> PathBuf {
         self.logs.join(format!("{node}.log"))
     }
 
@@ -225,13 +282,23 @@ impl Drop for Fleet<'_> {
 }
 
 impl Node {
-    fn new(system: System, callers: &Callers) -> Result<Self, TortureError> {
+    fn new(
+        system: System,
+        callers: &Callers,
+        network: &Network,
+        node: NodeIndex,
+    ) -> Result<Self, TortureError> {
         let ports: [Claim; 8] = ports::claim_row()?;
         let callers = callers.clone();
         let identify: Identify = Arc::new(move |address| callers.identify(address));
         let relay = |from: Port, to: Port| {
-            let (from, to) = (ports[from as usize].port, loopback(&ports[to as usize]));
-            let relay = Relay::start(from, to, (!system.greets()).then(|| identify.clone()));
+            let [from, to] = [from, to].map(|it| ports[it as usize].port);
+            let (own, target) = ((network.relay_host(), from), (network.host(node), to));
+            let relay = Relay::start_at(
+                own.into(),
+                target.into(),
+                (!system.greets()).then(|| identify.clone()),
+            );
             relay.map_err(|_| TortureError::NoPorts { from, to: from })
         };
         let peer = if system == System::Valkey { Port::Redis } else { Port::Peer };
@@ -251,10 +318,6 @@ fn guard(data: &Path) -> Result<(Process, Process), TortureError> {
     let script = r#"read line; kill -s KILL -- "-$1"; sleep 1; rm -rf -- "$2""#;
     let watchdog = shell(script, &[group.pid().to_string().as_ref(), data.as_ref()])?;
     Ok((group, watchdog))
-}
-
-fn loopback(claim: &Claim) -> SocketAddr {
-    (Ipv4Addr::LOCALHOST, claim.port).into()
 }
 
 pub(super) fn file_error(

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use quorate_sim::Rng;
 use rustix::process::Signal;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use super::fleet::Fleet;
 use super::recorder::Recorder;
 use super::systems::{self, admin};
-use super::{Fault, Options, RETRY_PAUSE, System};
+use super::{Fault, Options, System};
 use crate::{NodeIndex, TortureError};
 
 /// The time between two faults.
@@ -64,15 +64,19 @@ impl<'a, 'f> Nemesis<'a, 'f> {
         }
     }
 
-    async fn cause(&mut self, fault: Fault, end: Instant) -> Result<(), TortureError> {
-        let minority = self.minority().await;
+    /// Causes one fault, and heals it by `end`. The cluster may not have recovered yet.
+    pub(super) async fn cause(&mut self, fault: Fault, end: Instant) -> Result<(), TortureError> {
+        let ends_process =
+            matches!(fault, Fault::Kill | Fault::Restart | Fault::Wipe | Fault::Member);
+        let spared = if ends_process { self.options.lasting_nodes() } else { 0 };
+        let minority = self.minority(spared).await;
         let (one, all) = (minority[0], Vec::from_iter(self.fleet.all()));
         // The draws of a fault do not depend on the cluster, so a seed gives the same sequence of faults.
         let mut rng = Rng::new(self.rng.bits());
         let begin = |detail: String| self.recorder.fault(&fault.to_string(), &detail);
         match fault {
             Fault::Kill => {
-                let nodes = if rng.below(4) == 0 { all } else { minority };
+                let nodes = if rng.below(4) == 0 && spared == 0 { all } else { minority };
                 begin(names(&nodes));
                 self.fleet.kill(&nodes)?;
                 self.hold(end).await?;
@@ -153,7 +157,9 @@ impl<'a, 'f> Nemesis<'a, 'f> {
     }
 
     /// One node or more, but less than half if possible. Two times in three the first is the leader.
-    async fn minority(&mut self) -> Vec<NodeIndex> {
+    ///
+    /// The first `spared` nodes are never chosen.
+    async fn minority(&mut self, spared: usize) -> Vec<NodeIndex> {
         let mut nodes = Vec::from_iter(self.fleet.all());
         for last in (1..nodes.len()).rev() {
             nodes.swap(last, self.rng.below(last as u64 + 1) as usize);
@@ -164,6 +170,7 @@ impl<'a, 'f> Nemesis<'a, 'f> {
         {
             nodes.sort_by_key(|node| *node != leader);
         }
+        nodes.retain(|node| node.0 >= spared);
         nodes.truncate(count);
         nodes
     }
@@ -173,14 +180,9 @@ impl<'a, 'f> Nemesis<'a, 'f> {
             .await
     }
 
-    /// Waits, and meanwhile notices a process that ends by itself.
     async fn wait(&mut self, range: &Range<Duration>, end: Instant) -> Result<(), TortureError> {
         let until = end.min(Instant::now() + self.rng.duration(range));
-        while Instant::now() < until {
-            self.fleet.check_processes()?;
-            sleep_until(until.min(Instant::now() + RETRY_PAUSE)).await;
-        }
-        Ok(())
+        self.fleet.watch_until(until).await
     }
 }
 

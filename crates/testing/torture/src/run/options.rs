@@ -137,6 +137,17 @@ pub struct Options {
     pub seed: u64,
     /// A deliberate bug of Quorate.
     pub mutant: Option<String>,
+    /// What a [long run](super::long) needs in addition.
+    pub long: Option<LongOptions>,
+}
+
+/// The settings that only a long run has.
+#[derive(Clone, Copy, Debug)]
+pub struct LongOptions {
+    /// The least length of an epoch. Each epoch has one fault.
+    pub epoch: Duration,
+    /// Whether each node gets a network namespace. The caller must [enter one](super::enter_namespace) first.
+    pub has_namespaces: bool,
 }
 
 impl System {
@@ -194,6 +205,12 @@ impl Options {
         if system != System::Quorate && self.mutant.is_some() {
             return Err("only Quorate has mutants".into());
         }
+        if self.long.is_some() && self.nodes < 3 {
+            return Err("a long run needs three nodes".into());
+        }
+        if self.long.is_some() && !cfg!(target_os = "linux") {
+            return Err("a long run needs Linux, to measure the processes".into());
+        }
         if let Some(why) = self.apis.iter().find_map(|api| api.obstacle(self.workload_of(*api))) {
             return Err(why.into());
         }
@@ -214,11 +231,17 @@ impl Options {
                 "cannot reach etcd, which reads the clock without libc"
             }
             Clock if clock_library().is_none() => "needs libfaketime: install that package",
+            Split if self.long.is_some() => "adds shards without end, so nothing would level off",
             Split if self.apis == [Api::Kafka] => "cannot split Kafka's partitions",
             Split | Move if self.keyspaces_for(fault).is_empty() => "needs shards (see --shards)",
             Move if self.nodes < 4 => "needs four nodes, so that one has no replica",
             _ => return None,
         })
+    }
+
+    /// How many of the first nodes no fault ends. A long run needs such nodes, because a restart hides a leak.
+    pub(super) fn lasting_nodes(&self) -> usize {
+        self.long.map_or(0, |_| (self.nodes - 1) / 2)
     }
 
     /// How many shards etcd's keyspace begins with. Consul's keys are stored there too.

@@ -111,7 +111,7 @@ impl History {
         self.write(event);
     }
 
-    fn flush(&self) -> Result<(), TortureError> {
+    pub(super) fn flush(&self) -> Result<(), TortureError> {
         let flushed = match &mut *self.file.borrow_mut() {
             Ok(file) => file.flush(),
             Err(error) => Err(io::Error::new(error.kind(), error.to_string())),

@@ -144,7 +144,11 @@ pub(super) fn peer_url(fleet: &Fleet<'_>, node: NodeIndex) -> String {
 /// Adds the flags that Quorate and etcd share.
 fn etcd(mut command: Command, fleet: &Fleet<'_>, node: NodeIndex) -> Command {
     let url = |port| format!("http://{}", fleet.address(node, port));
-    let members = Vec::from_iter(fleet.all().map(|it| format!("{it}={}", peer_url(fleet, it))));
+    let (members, token) = match node == fleet.standby() {
+        true => (vec![node], "standby"),
+        false => (fleet.all().collect(), "torture"),
+    };
+    let members = Vec::from_iter(members.iter().map(|it| format!("{it}={}", peer_url(fleet, *it))));
     let state = if fleet.has_joined(node) { "existing" } else { "new" };
     command.args(["--name", &node.to_string(), "--data-dir", "data"]);
     command.args([
@@ -160,13 +164,13 @@ fn etcd(mut command: Command, fleet: &Fleet<'_>, node: NodeIndex) -> Command {
         &url(Port::ToPeer),
     ]);
     command.args(["--initial-cluster", &members.join(","), "--initial-cluster-state", state]);
-    command.args(["--initial-cluster-token", &format!("torture-{}", std::process::id())]);
+    command.args(["--initial-cluster-token", &format!("{token}-{}", std::process::id())]);
     command
 }
 
 fn quorate(fleet: &Fleet<'_>, node: NodeIndex) -> Command {
     let options = fleet.options;
-    let mut command = Command::new(&options.program);
+    let mut command = fleet.command(node);
     command.arg("serve");
     let offset = |port: Port| (port as u8).to_string();
     command.args(["--shards", &options.etcd_shards().to_string()]);
@@ -186,5 +190,8 @@ fn quorate(fleet: &Fleet<'_>, node: NodeIndex) -> Command {
         command.args(["--nodes-on-host", &options.nodes.to_string()]);
     }
     command.args(options.mutant.iter().flat_map(|name| ["--mutant", name]));
+    if let Some(long) = options.long {
+        super::long::add_flags(&mut command, fleet, node, long.epoch);
+    }
     etcd(command, fleet, node)
 }

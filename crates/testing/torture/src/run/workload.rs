@@ -29,6 +29,8 @@ const KEYS: u64 = 6;
 const REQUESTS_PER_REGISTER: u64 = 100;
 const REQUESTS_PER_LIST: u64 = 30;
 const STEPS_MAX: u64 = 4;
+/// Each epoch of a long run has its own registers, which begin at a multiple of this.
+const KEYS_PER_EPOCH: u64 = 1_000_000;
 
 /// One request. Every value that is written is a new number.
 #[derive(Clone, Debug)]
@@ -67,9 +69,14 @@ pub(super) enum Request {
     Dequeue,
     /// Reads what is left in the queue.
     Drain,
-    /// Creates the topic unless it exists. It is no part of the history.
+    /// Creates the topic of this log unless it exists. It is no part of the history.
     CreateTopic {
+        log: u64,
         replicas: usize,
+    },
+    /// Deletes the topic of this log if it exists. It is no part of the history.
+    DeleteTopic {
+        log: u64,
     },
     Send {
         log: u64,
@@ -100,6 +107,8 @@ pub(super) struct Shared {
     workload: Workload,
     api: Api,
     nodes: usize,
+    /// The epoch of a long run, or else 0.
+    epoch: u64,
     numbers: Cell<u64>,
     requests: Cell<u64>,
     /// The value that was last seen in each register that is in use.
@@ -151,6 +160,7 @@ impl Request {
             Request::Dequeue => ("dequeue", Value::Null),
             Request::Drain => ("drain", Value::Null),
             Request::CreateTopic { .. } => ("create-topic", Value::Null),
+            Request::DeleteTopic { .. } => ("delete-topic", Value::Null),
             Request::Send { log, message } => ("send", json!({ "log": log, "message": message })),
             Request::Poll { log, from } => ("poll", json!({ "log": log, "from": from })),
             Request::Put { keys, value } => {
@@ -164,7 +174,10 @@ impl Request {
     }
 
     pub(super) fn is_recorded(&self) -> bool {
-        !matches!(self, Request::OpenAccounts | Request::CreateTopic { .. })
+        !matches!(
+            self,
+            Request::OpenAccounts | Request::CreateTopic { .. } | Request::DeleteTopic { .. }
+        )
     }
 
     /// Whether it changes nothing, so that it has not happened unless it was answered.
@@ -179,6 +192,16 @@ impl Request {
         }
     }
 
+    /// The number that a write of a register, or a send, stores.
+    pub(super) fn written(&self) -> Option<u64> {
+        match *self {
+            Request::Write { value, .. }
+            | Request::Cas { new: value, .. }
+            | Request::Send { message: value, .. } => Some(value),
+            _ => None,
+        }
+    }
+
     /// The request that goes on reading after this answer, if there is more.
     pub(super) fn continued(&self, answer: &Value) -> Option<Request> {
         let Request::Poll { log, .. } = *self else { return None };
@@ -187,17 +210,23 @@ impl Request {
 }
 
 impl Shared {
-    pub(super) fn new(options: &Options, api: Api) -> Self {
+    pub(super) fn new(options: &Options, api: Api, epoch: u64) -> Self {
         let (workload, nodes) = (options.workload_of(api), options.nodes);
         let (numbers, requests, seen) = Default::default();
-        Shared { workload, api, nodes, numbers, requests, seen }
+        Shared { workload, api, nodes, epoch, numbers, requests, seen }
     }
 
     /// What is done before the first fault.
     pub(super) fn first_requests(&self) -> Vec<Request> {
         match (self.workload, self.api) {
             (Workload::Bank, _) => vec![Request::OpenAccounts, Request::Balances],
-            (_, Api::Kafka) => vec![Request::CreateTopic { replicas: self.nodes.min(3) }],
+            (_, Api::Kafka) => {
+                let (log, replicas) = (self.first_log(), self.nodes.min(3));
+                let mut requests = vec![Request::CreateTopic { log, replicas }];
+                // An answered poll shows that the partition has a leader, so that the load begins without errors.
+                requests.append(&mut self.last_requests());
+                requests
+            }
             _ => Vec::new(),
         }
     }
@@ -206,9 +235,9 @@ impl Shared {
     pub(super) fn last_requests(&self) -> Vec<Request> {
         let keys = |requests_per_key| 0..self.requests.get() / requests_per_key + KEYS;
         match (self.workload, self.api) {
-            (Workload::Register, _) => {
-                keys(REQUESTS_PER_REGISTER).map(|key| Request::Read { key }).collect()
-            }
+            (Workload::Register, _) => keys(REQUESTS_PER_REGISTER)
+                .map(|key| Request::Read { key: self.first_key() + key })
+                .collect(),
             (Workload::ListAppend, _) => {
                 let reads = Vec::from_iter(keys(REQUESTS_PER_LIST).map(|key| (key, None)));
                 reads.chunks(16).map(|steps| Request::Txn(steps.into())).collect()
@@ -216,11 +245,20 @@ impl Shared {
             (Workload::Bank, _) => vec![Request::Balances],
             (Workload::Watch, _) => vec![Request::Changes],
             (Workload::Lock, _) => Vec::new(),
-            (Workload::Queue, Api::Kafka) => {
-                (0..LOGS).map(|log| Request::Poll { log, from: 0 }).collect()
-            }
+            (Workload::Queue, Api::Kafka) => (0..LOGS)
+                .map(|log| Request::Poll { log: self.first_log() + log, from: 0 })
+                .collect(),
             (Workload::Queue, _) => vec![Request::Drain],
         }
+    }
+
+    fn first_key(&self) -> u64 {
+        self.epoch * KEYS_PER_EPOCH
+    }
+
+    /// Each epoch has its own topic, whose partitions are the logs from this one on.
+    fn first_log(&self) -> u64 {
+        self.epoch * LOGS
     }
 
     fn new_number(&self) -> u64 {
@@ -245,7 +283,7 @@ impl<'a> Script<'a> {
         let choice = rng.below(10);
         match (shared.workload, shared.api) {
             (Workload::Register, _) => {
-                let key = count / REQUESTS_PER_REGISTER + rng.below(KEYS);
+                let key = shared.first_key() + count / REQUESTS_PER_REGISTER + rng.below(KEYS);
                 match (choice, shared.seen.borrow().get(&key)) {
                     (..5, _) => Request::Read { key },
                     (..7, Some(&old)) => Request::Cas { key, old, new: shared.new_number() },
@@ -279,9 +317,9 @@ impl<'a> Script<'a> {
                 lock: rng.below(LOCKS),
                 owner: shared.new_number(),
             }),
-            (Workload::Queue, Api::Kafka) => match rng.below(LOGS) {
+            (Workload::Queue, Api::Kafka) => match shared.first_log() + rng.below(LOGS) {
                 log if choice < 6 => Request::Send { log, message: shared.new_number() },
-                log => Request::Poll { log, from: self.positions[log as usize] },
+                log => Request::Poll { log, from: self.positions[(log % LOGS) as usize] },
             },
             (Workload::Queue, _) if choice < 5 => Request::Enqueue(shared.new_number()),
             (Workload::Queue, _) => Request::Dequeue,
@@ -316,7 +354,7 @@ impl<'a> Script<'a> {
     }
 
     fn advance(&mut self, log: u64, to: Option<u64>) {
-        let position = &mut self.positions[log as usize];
+        let position = &mut self.positions[(log % LOGS) as usize];
         *position = to.unwrap_or(*position);
     }
 }
@@ -324,6 +362,11 @@ impl<'a> Script<'a> {
 /// The key for a number. Its first letter takes turns, so that neighbours are in different shards of etcd's keyspace.
 pub(super) fn key_name(number: u64) -> String {
     format!("{}/{number:09}", ["A", "m", "K", "w"][number as usize % 4])
+}
+
+/// The topic that has a log, and the log's partition there.
+pub(super) fn partition_of(log: u64) -> (String, i32) {
+    (format!("torture-{}", log / LOGS), (log % LOGS) as i32)
 }
 
 /// The position after the last of these records or changes, each of which begins with its own.

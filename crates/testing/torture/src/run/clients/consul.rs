@@ -10,12 +10,17 @@ use crate::http::{self, Answer};
 use crate::run::PATIENCE;
 use crate::run::workload::{Request, key_name};
 
-/// The address of a node that has accepted a connection.
-pub(super) struct Connection(SocketAddr);
+/// A node that has accepted a connection.
+pub(super) struct Connection {
+    address: SocketAddr,
+    /// Whether a register is read without asking the leader.
+    reads_stale: bool,
+}
 
 impl Connection {
-    pub(super) async fn open(address: SocketAddr) -> Result<Self, Failure> {
-        TcpStream::connect(address).await.map(|_| Connection(address)).map_err(Failure::refused)
+    pub(super) async fn open(address: SocketAddr, reads_stale: bool) -> Result<Self, Failure> {
+        TcpStream::connect(address).await.map_err(Failure::refused)?;
+        Ok(Connection { address, reads_stale })
     }
 
     /// Executes the request, and completes `value` with what was read.
@@ -26,8 +31,9 @@ impl Connection {
     ) -> Result<(), Failure> {
         match *request {
             Request::Read { key } => {
+                let query = if self.reads_stale { "?raw&stale" } else { "?raw" };
                 value[1] =
-                    self.get(key, "?raw").await?.map_or(Value::Null, |it| stored(it.as_bytes()));
+                    self.get(key, query).await?.map_or(Value::Null, |it| stored(it.as_bytes()));
                 Ok(())
             }
             Request::Write { key, value } => self.put(key, "", value).await,
@@ -36,6 +42,11 @@ impl Connection {
                 Ok(None) => Err(Failure::unmatched("it has another value")),
                 Err(failure) => Err(Failure::refused(failure.why)),
             },
+            Request::Delete { key } => {
+                let answer = http::delete(self.address, &path(key, ""), PATIENCE).await;
+                let answer = answer.map_err(Failure::unknown)?;
+                if answer.status == 200 { Ok(()) } else { Err(unexpected(&answer)) }
+            }
             _ => Err(unsupported(request)),
         }
     }
@@ -53,7 +64,7 @@ impl Connection {
     /// The answer's body, or `None` if the key is absent.
     async fn get(&self, key: u64, query: &str) -> Result<Option<String>, Failure> {
         let answer =
-            http::get(self.0, &path(key, query), PATIENCE).await.map_err(Failure::unknown)?;
+            http::get(self.address, &path(key, query), PATIENCE).await.map_err(Failure::unknown)?;
         match answer.status {
             200 => Ok(Some(answer.body)),
             404 if answer.body.is_empty() => Ok(None),
@@ -62,7 +73,7 @@ impl Connection {
     }
 
     async fn put(&self, key: u64, query: &str, value: u64) -> Result<(), Failure> {
-        let answer = http::put(self.0, &path(key, query), &value.to_string(), PATIENCE).await;
+        let answer = http::put(self.address, &path(key, query), &value.to_string(), PATIENCE).await;
         let answer = answer.map_err(Failure::unknown)?;
         match (answer.status, answer.body.trim()) {
             (200, "true") => Ok(()),

@@ -34,7 +34,11 @@ const REPLY_BYTES_MAX: usize = 256 << 20;
 /// How many revisions are read at a time at the end.
 const READS_IN_FLIGHT: usize = 32;
 
-pub(in crate::run) struct Connection(Channel);
+pub(in crate::run) struct Connection {
+    channel: Channel,
+    /// Whether a register is read without asking the leader.
+    reads_stale: bool,
+}
 
 /// Keys as one transaction has read them. An absent key has no value, and revision 0.
 type Snapshot = SortedMap<u64, KeyValue>;
@@ -47,7 +51,9 @@ impl From<Status> for Failure {
 
 /// Whether this node says that it leads.
 pub(in crate::run) async fn leads(address: SocketAddr) -> bool {
-    let Ok(Connection(channel)) = Connection::open(address).await else { return false };
+    let Ok(Connection { channel, .. }) = Connection::open(address, false).await else {
+        return false;
+    };
     let status = MaintenanceClient::new(channel).status(StatusRequest::default()).await;
     status.is_ok_and(|it| {
         it.get_ref().header.as_ref().is_some_and(|own| own.member_id == it.get_ref().leader)
@@ -55,10 +61,11 @@ pub(in crate::run) async fn leads(address: SocketAddr) -> bool {
 }
 
 impl Connection {
-    pub(super) async fn open(address: SocketAddr) -> Result<Self, Failure> {
+    pub(super) async fn open(address: SocketAddr, reads_stale: bool) -> Result<Self, Failure> {
         let endpoint =
             Endpoint::from_shared(format!("http://{address}")).map_err(Failure::refused)?;
-        endpoint.connect().await.map(Connection).map_err(Failure::refused)
+        let channel = endpoint.connect().await.map_err(Failure::refused)?;
+        Ok(Connection { channel, reads_stale })
     }
 
     /// Executes the request, and completes `value` with what was read.
@@ -69,7 +76,8 @@ impl Connection {
     ) -> Result<(), Failure> {
         match *request {
             Request::Read { key } => {
-                let found = self.kv().range(get(key)).await?.into_inner().kvs;
+                let request = RangeRequest { serializable: self.reads_stale, ..get(key) };
+                let found = self.kv().range(request).await?.into_inner().kvs;
                 value[1] = found.first().map_or(Value::Null, |it| stored(&it.value));
             }
             Request::Write { key, value } => drop(self.kv().put(put(key, value)).await?),
@@ -106,7 +114,7 @@ impl Connection {
             }
             Request::Release { owner, .. } => {
                 let request = LeaseRevokeRequest { id: owner as i64 };
-                match LeaseClient::new(self.0.clone()).lease_revoke(request).await {
+                match LeaseClient::new(self.channel.clone()).lease_revoke(request).await {
                     Err(status) if status.code() != Code::NotFound => return Err(status.into()),
                     _ => {}
                 }
@@ -129,7 +137,7 @@ impl Connection {
     }
 
     fn kv(&self) -> KvClient<Channel> {
-        KvClient::new(self.0.clone()).max_decoding_message_size(REPLY_BYTES_MAX)
+        KvClient::new(self.channel.clone()).max_decoding_message_size(REPLY_BYTES_MAX)
     }
 
     async fn read(&self, keys: impl IntoIterator<Item = u64>) -> Result<Snapshot, Failure> {
@@ -214,9 +222,11 @@ impl Connection {
     /// Takes a lock with a new lease. The fencing token is the revision at which it was granted.
     async fn acquire(&self, lock: u64, lease: i64) -> Result<i64, Failure> {
         let grant = LeaseGrantRequest { id: lease, ttl: (LOCK_TTL_MS / 1_000) as i64 };
-        LeaseClient::new(self.0.clone()).lease_grant(grant).await?;
+        LeaseClient::new(self.channel.clone()).lease_grant(grant).await?;
         let request = LockRequest { name: key_name(lock).into(), lease };
-        Ok(revision(LockClient::new(self.0.clone()).lock(request).await?.get_ref().header.as_ref()))
+        Ok(revision(
+            LockClient::new(self.channel.clone()).lock(request).await?.get_ref().header.as_ref(),
+        ))
     }
 
     async fn dequeue(&self) -> Result<Value, Failure> {
@@ -239,7 +249,7 @@ impl Connection {
         };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         let mut client =
-            WatchClient::new(self.0.clone()).max_decoding_message_size(REPLY_BYTES_MAX);
+            WatchClient::new(self.channel.clone()).max_decoding_message_size(REPLY_BYTES_MAX);
         let mut incoming =
             client.watch(stream::iter([request]).chain(stream::pending())).await?.into_inner();
         let mut next = incoming.message().await?;

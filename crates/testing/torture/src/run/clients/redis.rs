@@ -106,6 +106,7 @@ pub(super) async fn perform(
         }
         Request::Dequeue => *value = present(ask(connection, &["LPOP", QUEUE]).await?),
         Request::Drain => *value = list(ask(connection, &["LRANGE", QUEUE, "0", "-1"]).await?),
+        Request::Delete { key } => ask::<()>(connection, &["DEL", &key_name(key)]).await?,
         _ => return Err(unsupported(request)),
     }
     Ok(())

@@ -8,6 +8,7 @@ use futures_util::future::try_join_all;
 
 use super::ASK_WITHIN;
 use crate::command::run_to_end;
+use crate::run::Api;
 use crate::run::clients::kafka::Connection;
 use crate::run::fleet::{Fleet, Port, file_error};
 use crate::{NodeIndex, TortureError};
@@ -67,8 +68,10 @@ pub(super) fn command(fleet: &Fleet<'_>) -> Command {
 /// Whether each broker knows all, and all replicas are in sync.
 pub(super) async fn readiness(fleet: &Fleet<'_>) -> Result<(), String> {
     let ask = async |node| {
-        let ask =
-            async { Connection::open(fleet.address(node, Port::Kafka)).await?.metadata().await };
+        let brokers = fleet.endpoints(Api::Kafka).addresses;
+        let ask = async {
+            Connection::open(fleet.address(node, Port::Kafka), &brokers).await?.metadata().await
+        };
         let answer = tokio::time::timeout(ASK_WITHIN, ask)
             .await
             .map_err(|_| format!("{node} does not answer"))?;
