@@ -174,13 +174,8 @@ def read_csv(file):
     return list(csv.DictReader(file.read_text().splitlines()))
 
 
-@pytest.mark.parametrize(
-    ("flags", "epochs"),
-    [
-        ("--nodes 3 --faults kill,partition", 4),
-        pytest.param("--namespaces", 9, marks=pytest.mark.full),
-    ],
-)
+@pytest.mark.full
+@pytest.mark.parametrize(("flags", "epochs"), [("--nodes 3 --faults kill,partition", 4), ("--namespaces", 9)])
 def test_an_interrupted_long_run_has_its_ledger_and_its_curves_but_no_trend(binary, tmp_path, flags, epochs):
     if "--namespaces" in flags and subprocess.run(["unshare", "--map-root-user", "--net", "true"], check=False).returncode:
         pytest.skip("this machine allows no network namespaces")
