@@ -101,6 +101,8 @@ struct Link {
     unconfirmed: Option<u64>,
     /// Whether the link's shard has long been unavailable.
     is_lost: bool,
+    /// Whether subscriptions rely on its events.
+    has_listened: bool,
 }
 
 /// What a link is to tell its shard.
@@ -113,8 +115,17 @@ pub(crate) struct Update {
 
 impl Link {
     fn new(slots: SlotRange) -> Self {
-        let (reach, changed) = (slots.last, SortedSet::new());
-        Link { slots, reach, adopted: None, task: None, changed, unconfirmed: None, is_lost: false }
+        let (adopted, task, changed, unconfirmed, is_lost, has_listened) = Default::default();
+        Link {
+            slots,
+            reach: slots.last,
+            adopted,
+            task,
+            changed,
+            unconfirmed,
+            is_lost,
+            has_listened,
+        }
     }
 
     /// Removes the slots after `last` from the link, and returns a link for them.
@@ -347,17 +358,34 @@ impl Hub {
         let mut table = lock(&self.table);
         let Some(link) = table.links.get_mut(&first) else { return };
         let unconfirmed = link.oldest_unconfirmed();
-        link.is_lost = false;
+        (link.is_lost, link.has_listened) = (false, true);
         if link.unconfirmed.is_some_and(|oldest| oldest <= version) {
             link.unconfirmed = (!link.changed.is_empty()).then_some(version + 1);
         }
         if let Some(rest) = link.cut_after(last) {
-            let mut link = Link { unconfirmed, ..rest };
+            let mut link = Link { unconfirmed, has_listened: served.is_some(), ..rest };
             self.start(&mut link, served);
             table.links.insert(link.slots.first, link);
         }
         if unconfirmed.is_some() {
             self.note_confirmed(&table);
+        }
+    }
+
+    /// A link's shard ends with the slot `last`. If it has taken over a shard whose link lacks its last events, this reports that
+    /// link's gap. Its subscribers must not get the later events first.
+    pub(crate) fn report_overtaken(&self, first: Slot, last: Slot) {
+        let table = lock(&self.table);
+        let Some(reach) = table.links.get(&first).map(|it| it.reach).filter(|it| *it < last) else {
+            return;
+        };
+        let is_overtaken =
+            |it: &&Link| it.has_listened && reach < it.slots.first && it.slots.first <= last;
+        let links = table.links.values().filter(is_overtaken);
+        let overtaken = Vec::from_iter(links.map(|it| it.slots.first));
+        drop(table);
+        for first in overtaken {
+            self.report(first, Gap::Messages);
         }
     }
 

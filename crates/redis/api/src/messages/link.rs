@@ -144,6 +144,7 @@ fn take(
     if let Some(gap) = request.advance(&delivery) {
         hub.report(request.slot, gap);
     }
+    hub.report_overtaken(request.slot, delivery.last);
     let receivers = if served.is_replaying { served.version } else { version };
     hub.fan_out(delivery.events, receivers);
     // A new subscription is confirmed only when the replay is over, because it gets no message until then.

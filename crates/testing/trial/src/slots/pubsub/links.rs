@@ -156,6 +156,12 @@ impl Links {
             link.slots.last = delivery.last;
             self.add(rest, complete_upto, confirmed);
         }
+        // The shard may have taken over one whose link lacks its last events. That gap comes before these events.
+        let lacks_events = |(first, it): (&Slot, &Link)| {
+            *first > slot && it.request.complete_upto.is_some() && it.lineage.final_for == 0
+        };
+        let has_overtaken = self.by_first_slot.range(..=delivery.last).any(lacks_events);
+        let gap = if has_overtaken { Some(Gap::Messages) } else { gap };
         Some(News { slot, gap, is_first, is_resumed, is_overtaken: false, events: delivery.events })
     }
 

@@ -86,6 +86,12 @@ fn feeds_and_the_archive_go_on_through_merges_and_no_subscriber_is_disconnected(
     );
 }
 
+/// In this seed, a node's link to the upper shard is silent during a merge, while its link to the lower one goes on.
+#[test]
+fn no_event_of_a_merged_shard_overtakes_the_gap_of_a_late_listener() {
+    Suite::Kafka.run_seed(2_431_869_044_485).result.unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn planned_stops_during_merges_and_moves_between_loops_close_no_subscriber() {
     for (suite, seed) in [
