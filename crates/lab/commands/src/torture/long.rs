@@ -73,7 +73,7 @@ pub(super) fn run(
         Err(trouble) => note(&trouble, &mut summary.findings),
     }
     let (verdict, text) = summary.report()?;
-    tell(&format!("\n{text}report: {}", quoting::path(&folder.join("report.html"))));
+    tell(&format!("\n{text}report: {}", quoting::path(folder.join("report.html"))));
     Ok(verdict.exit_code())
 }
 

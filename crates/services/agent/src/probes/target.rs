@@ -132,7 +132,7 @@ impl Target {
     }
 }
 
-/// A URL, or a reference to one, with escapes for the bytes that no request line may hold. People and servers write them unescaped.
+/// A URL, or a reference to one, with escapes for the bytes that no request line may hold. They are often unescaped.
 pub fn escaped_url(url: &[u8]) -> String {
     let mut escaped = String::new();
     for &byte in url {

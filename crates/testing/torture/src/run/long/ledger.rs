@@ -1,7 +1,7 @@
 //! The ledger: what the final reads of some epochs have found.
 //!
 //! The check of an epoch's history shows that its final reads have all acknowledged writes. No client writes that data again,
-//! so each later read, in the cluster or in the standby, must find the same. Only a write with an unknown outcome may still arrive.
+//! so each later read, in the cluster or in the standby, must find the same. Only a write of unknown outcome may still arrive.
 
 use serde_json::Value;
 
