@@ -103,7 +103,9 @@ impl Links {
         let leaders = Vec::from_iter(leaders);
         // A former shard keeps its slots and its leader for a while, and the one that replaces it may have the same term.
         let is_current = leaders.iter().any(|it| it.raft().term().0 == registration.0)
-            && leaders.iter().all(|it| it.state.store.frozen_for().is_none());
+            && leaders.iter().all(|it| it.state.store.frozen_for().is_none())
+            // The followers of a leader that lags may have applied a split.
+            && leaders.iter().all(|it| it.applied() == it.raft().commit());
         is_current.then_some((*first, registration))
     }
 
