@@ -125,7 +125,11 @@ impl Slots {
         let Some(replica) = self.shards.get(group) else { return false };
         let attendance = &replica.state.attendance;
         let is_new = attendance.term != replica.raft().term().0;
-        let may_return = self.presence.has_listened || self.shards.ticks() > AWAY_TICKS_MAX.into();
+        // This node may have listened to a new shard's slots through another event loop.
+        let is_new_shard = self.presence.new_shards.contains_key(&group);
+        let may_return = self.presence.has_listened
+            || is_new_shard
+            || self.shards.ticks() > AWAY_TICKS_MAX.into();
         let is_awaited = |node: NodeId| {
             (is_new || (attendance.ticks < AWAITED_TICKS && !attendance.arrived.contains(&node)))
                 && !self.presence.gone.contains_key(&node)
@@ -134,7 +138,7 @@ impl Slots {
         };
         replica.state.store.audience().nodes().any(is_awaited)
             && replica.raft().is_leader()
-            && (!replica.was_handed_over() || self.presence.new_shards.contains_key(&group))
+            && (!replica.was_handed_over() || is_new_shard)
             && !self.config.mutants().has("awaits_no_listener")
     }
 

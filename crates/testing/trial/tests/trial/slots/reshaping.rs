@@ -101,6 +101,8 @@ fn planned_stops_during_merges_and_moves_between_loops_close_no_subscriber() {
         (Suite::Database, 2_364_238_739_094),
         // A node's first links meet a merge.
         (Suite::Database, 2_500_000_001_418),
+        // A shard moves to a loop through which its leader's node has not listened since its start.
+        (Suite::Tasks, 2_049_287_470_695),
     ] {
         suite.run_seed(seed).result.unwrap_or_else(|failure| panic!("{failure}"));
     }
