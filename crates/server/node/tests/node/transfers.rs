@@ -25,7 +25,7 @@ fn chunks_sent(leader: &mut Driven) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn a_transfer_restarts_if_the_wanted_chunk_cannot_be_found_again() {
+fn a_transfer_goes_on_behind_the_chunks_that_have_arrived_after_all() {
     let (disk, mut durable) = (MemoryDisk::new(), Durable::in_memory(&GROUPS));
     durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()).into());
     let mut leader = Driven::boot_on(3, durable);
@@ -47,5 +47,5 @@ fn a_transfer_restarts_if_the_wanted_chunk_cannot_be_found_again() {
     // The chunks have arrived after all.
     answer(&mut leader, DAMAGED, Outcome::ChunksTaken { transfer: 1, next: 4 });
     answer(&mut leader, DAMAGED, Outcome::NeedsSnapshot(Index(2)));
-    assert_eq!(chunks_sent(&mut leader).first(), Some(&(2, 0)));
+    assert_eq!(chunks_sent(&mut leader).first(), Some(&(1, 4)));
 }
