@@ -67,7 +67,7 @@ def names_of_keys(t: Transcript) -> None:
     for key in ("a%20b", "a+b", "%C3%A4", "a%2Fb", "a%3Fb", "a%25b", "folder/", "UPPER", "upper", "a:b", "%22%3C"):
         t.put(f"kv/names/{key}", key.encode())
         t.get(f"kv/names/{key}")
-    t.get("kv/names?keys", "kv/names?recurse")
+    t.get("kv/names?keys", "kv/names?recurse", "kv/names//upper")
     t.get("kv/")
     t.put("kv/", b"no key")
     t.delete("kv/")

@@ -161,6 +161,13 @@ def the_key_keeps_its_create_index(consul: Exchange, quorate: Exchange) -> None:
             ours["LockIndex"]["has grown by"] += ours["LockIndex"]["has grown by"] == -1
 
 
+@difference("a key with a doubled slash")
+def a_read_needs_no_redirect(consul: Exchange, quorate: Exchange) -> None:
+    is_redirected = consul.request.startswith("GET kv/") and (consul.status, quorate.status) == (301, 200)
+    if is_redirected and consul.raw.headers["location"] == f"/v1/kv/{quorate.body[0]['Key']}":
+        consul.status, consul.headers, consul.body = quorate.outcome()
+
+
 @difference("the output of a probe")
 def probes_store_no_body(consul: Exchange, quorate: Exchange) -> None:
     for theirs, ours in side_by_side(consul, quorate):
