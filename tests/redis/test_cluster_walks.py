@@ -1,7 +1,9 @@
-"""`SCAN` and `FLUSHALL` of a cluster client skip no shard whose leadership moves to a node that the client has already asked."""
+"""A cluster client's commands on all keys skip no shard whose leadership moves to a node that the client has already asked."""
 
 from __future__ import annotations
 
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -31,6 +33,24 @@ def led_keys(node: Node) -> int:
     return count if isinstance(count, int) else 0
 
 
+def await_leading_nothing(cluster: Cluster, node: Node, owed: set[bytes]) -> None:
+    """Also checks that the node lists and counts the keys `owed` until two seconds after it has last redirected none of them."""
+    led_at = 0.0
+
+    def has_given_all_away() -> bool:
+        nonlocal led_at
+        began = time.monotonic()
+        with closing(Connection(node.redis_port + 1)) as connection:
+            *values, keys, count = connection.pipeline([*(("GET", key) for key in owed), ("KEYS", "*"), ("DBSIZE",)])
+        if all(value == b"1" for value in values):
+            led_at = began
+        if time.monotonic() < led_at + 2 and isinstance(keys, list) and isinstance(count, int):
+            assert owed <= set(keys) and len(owed) <= count
+        return count == 0
+
+    cluster.until("the node leads nothing", has_given_all_away)
+
+
 @pytest.mark.parametrize("cause", ["drain", "restart"])
 def test_the_last_node_covers_the_shards_that_it_has_just_given_away(cluster: Cluster, cause: str) -> None:
     *others, last = nodes = cluster.start_shards(3, 6, NO_ELECTIONS)
@@ -44,8 +64,11 @@ def test_the_last_node_covers_the_shards_that_it_has_just_given_away(cluster: Cl
     assert owed
 
     if cause == "drain":
-        assert last.command("shards", "placement", "--replicas", "2") is not None
-        assert last.command("shards", "drain", last.name) is not None
+        with ThreadPoolExecutor(1) as pool:
+            watching = pool.submit(await_leading_nothing, cluster, last, owed)
+            assert last.command("shards", "placement", "--replicas", "2") is not None
+            assert last.command("shards", "drain", last.name) is not None
+            watching.result()
     else:
         last.stop()
         cluster.until("the others lead all shards", lambda: sum(map(led_keys, others)) == len(KEYS))

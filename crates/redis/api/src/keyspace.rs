@@ -174,7 +174,7 @@ pub struct Topology {
     /// The slots of all shards in order, each range with the place of its shard among `shards`.
     ranges: Vec<(SlotRange, usize)>,
     health: ShardHealth,
-    lately_led: Vec<SlotRange>,
+    lately_led: Vec<(SlotRange, Instant)>,
     is_alone: bool,
 }
 
@@ -202,8 +202,8 @@ impl Topology {
         Topology { health, ..self }
     }
 
-    /// The same, with the slots of the shards that this member has led lately.
-    pub fn with_lately_led(self, lately_led: Vec<SlotRange>) -> Self {
+    /// The same, with the slots of the shards that this member has led lately, and when each leadership ended.
+    pub fn with_lately_led(self, lately_led: Vec<(SlotRange, Instant)>) -> Self {
         Topology { lately_led, ..self }
     }
 
@@ -229,13 +229,15 @@ impl Topology {
         self.shards.len() < 2 || places.next().is_some_and(|first| places.all(|it| it == first))
     }
 
-    /// The slots that this member leads or has led lately, in order. After a merge, a part of a shard counts for all of it.
-    pub(crate) fn scanned_slots(&self) -> Vec<SlotRange> {
-        let is_scanned = |(slots, place): &&(SlotRange, usize)| {
+    /// The slots that this member leads or has led within `time`, in order. After a merge, a part of a shard counts for all of it.
+    pub(crate) fn led_within(&self, time: Duration) -> Vec<SlotRange> {
+        let is_led = |(slots, place): &&(SlotRange, usize)| {
             self.shards[*place].leader == Some(self.me)
-                || self.lately_led.iter().any(|it| it.first <= slots.last && slots.first <= it.last)
+                || self.lately_led.iter().any(|(led, ended_at)| {
+                    led.first <= slots.last && slots.first <= led.last && ended_at.elapsed() < time
+                })
         };
-        self.ranges.iter().filter(is_scanned).map(|(slots, _)| *slots).collect()
+        self.ranges.iter().filter(is_led).map(|(slots, _)| *slots).collect()
     }
 
     /// The shards that need attention.

@@ -1,6 +1,6 @@
-//! The Redis shards that this node has led lately. Its `SCAN` for cluster clients still covers them.
+//! The Redis shards that this node has led lately. Its `SCAN`, `KEYS` and `DBSIZE` for cluster clients still cover them.
 //!
-//! Such a client scans one node after the other. It would miss a shard whose leadership moves to a node that it has finished.
+//! Such a client asks one node after the other. It would miss a shard whose leadership moves to a node that it has finished.
 
 use std::time::{Duration, Instant};
 
@@ -25,13 +25,13 @@ impl Leaderships {
         Leaderships { me, has_forgotten: is_restart, led: Vec::new(), ended_at: SortedMap::new() }
     }
 
-    /// Takes the slots that the node leads now, in order. Returns those whose leadership has ended lately.
+    /// Takes the slots that the node leads now, in order. Returns those whose leadership has ended lately, and when.
     pub(crate) fn update(
         &mut self,
         led: Vec<SlotRange>,
         shards: &[ShardStatus],
         has_eventual_keys: bool,
-    ) -> Vec<SlotRange> {
+    ) -> Vec<(SlotRange, Instant)> {
         let (me, now) = (self.me, Instant::now());
         let replicas = || shards.iter().filter(move |it| it.nodes.contains(&me));
         if !shards.is_empty() && std::mem::take(&mut self.has_forgotten) {
@@ -47,6 +47,6 @@ impl Leaderships {
             }
         }
         self.ended_at.retain(|_, at| now.duration_since(*at) < REMEMBERED_FOR);
-        self.ended_at.keys().copied().collect()
+        self.ended_at.iter().map(|(slots, at)| (*slots, *at)).collect()
     }
 }

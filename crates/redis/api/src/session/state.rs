@@ -1,6 +1,7 @@
 //! One connection's state.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_frontend::certificate_names::CertificateNames;
 use quorate_redis::SlotRange;
@@ -29,6 +30,8 @@ use crate::service::Service;
 use crate::walk;
 
 const NOT_JOINED: &str = "CLUSTERDOWN this node has yet to hear from its cluster";
+/// The nodes learn of a new leader up to a second apart. The rest is the time that a client has to ask them all.
+const COUNTED_AFTER_LEADING: Duration = Duration::from_secs(3);
 
 /// The state of a connection.
 pub(crate) struct Session {
@@ -206,15 +209,18 @@ impl Session {
 
     /// The slots that a command on all keys covers at this port.
     ///
-    /// A cluster client asks the nodes one by one, and a leadership may move to a node that it has asked already. So a flush and
-    /// a scan, for which an overlap does no harm, cover more than the shards that this node leads.
+    /// A cluster client asks the nodes one by one, and a leadership may move to a node that it has asked already. So these commands
+    /// cover more than the shards that this node leads. An overlap shows in the results of `KEYS` and `DBSIZE`, so theirs is short.
     pub(super) fn slots(&self, walk: &Walk) -> Vec<SlotRange> {
         let topology = self.access.topology();
         match (self.port, walk) {
             (Port::Any, _) | (_, Walk::Clear | Walk::ClearAll | Walk::Queues(_)) => {
                 vec![SlotRange::ALL]
             }
-            (_, Walk::Scan { .. } | Walk::ScanEventual { .. }) => topology.scanned_slots(),
+            (_, Walk::Scan { .. } | Walk::ScanEventual { .. }) => {
+                topology.led_within(Duration::MAX)
+            }
+            (_, Walk::Keys(_) | Walk::Count) => topology.led_within(COUNTED_AFTER_LEADING),
             _ => topology.led_by(topology.me()),
         }
     }
