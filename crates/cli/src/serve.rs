@@ -183,6 +183,7 @@ fn event_loop(on_thread_start: fn()) -> Result<LocalRuntime, CliError> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .on_thread_start(on_thread_start)
+        .thread_keep_alive(quorate_server::IDLE_THREAD_ENDS_AFTER)
         .build_local(LocalOptions::default())
         .map_err(CliError::Runtime)
 }

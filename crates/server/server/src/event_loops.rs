@@ -35,6 +35,12 @@ use crate::node::ServerError;
 /// How often a node with the uniform layout checks the feature level.
 const CHECK_LEVEL_EVERY: Duration = Duration::from_secs(1);
 
+/// How long a loop's thread for blocking work may be idle before it ends.
+///
+/// Tokio gives each job to the thread that has waited longest. So a burst's threads, and their memory, stay for as long as each
+/// gets a job within this time. A node's periodic jobs alone keep about thirty threads at Tokio's default of ten seconds.
+pub const IDLE_THREAD_ENDS_AFTER: Duration = Duration::from_secs(1);
+
 /// Why an event loop cannot run.
 #[derive(Debug, Error)]
 pub enum EventLoopError {
@@ -230,6 +236,7 @@ impl Threads {
             (oneshot::channel(), std::sync::mpsc::channel());
         let run = move || {
             let mut builder = runtime::Builder::new_current_thread();
+            builder.thread_keep_alive(IDLE_THREAD_ENDS_AFTER);
             let runtime = match builder.enable_all().build_local(runtime::LocalOptions::default()) {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(built.send(Err(error))),

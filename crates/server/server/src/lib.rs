@@ -52,7 +52,7 @@ mod stand_in;
 mod wal_dir;
 
 pub use config::{Config, ConfigError, Settings};
-pub use event_loops::EventLoopError;
+pub use event_loops::{EventLoopError, IDLE_THREAD_ENDS_AFTER};
 pub use mutant::mutant;
 pub use node::{ServerError, Serving, serve, serve_standalone};
 pub use quorate_admin_service::hung::hung_disk_in;
