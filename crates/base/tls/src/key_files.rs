@@ -33,6 +33,8 @@ pub(crate) struct Trusted {
     pub(crate) all: Arc<RootCertStore>,
     /// Those that may sign other certificates.
     pub(crate) signers: Arc<RootCertStore>,
+    /// When each of the signers expires, in their order; none if that cannot be read.
+    pub(crate) signers_expire: Vec<Option<SystemTime>>,
     /// The others, such as one client's self-signed certificate. Each vouches only for itself.
     pub(crate) pinned: Vec<CertificateDer<'static>>,
 }
@@ -84,11 +86,16 @@ pub(crate) fn read_authorities(
 ) -> Result<Option<Trusted>, TlsError> {
     const WHAT: &str = "certificate of a trusted authority";
     let (mut all, mut signers) = (RootCertStore::empty(), RootCertStore::empty());
-    let mut pinned = Vec::new();
+    let (mut signers_expire, mut pinned) = (Vec::new(), Vec::new());
     match authorities {
         Authorities::Anyone => return Ok(None),
         Authorities::System => {
-            all.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            for certificate in rustls_native_certs::load_native_certs().certs {
+                let expires = x509::not_after(&certificate);
+                if all.add(certificate).is_ok() {
+                    signers_expire.push(expires);
+                }
+            }
             if all.is_empty() {
                 return Err(TlsError::NoAuthorities);
             }
@@ -105,11 +112,12 @@ pub(crate) fn read_authorities(
                     pinned.push(certificate);
                 } else {
                     signers.roots.extend(all.roots.last().cloned());
+                    signers_expire.push(x509::not_after(&certificate));
                 }
             }
         }
     }
-    Ok(Some(Trusted { all: Arc::new(all), signers: Arc::new(signers), pinned }))
+    Ok(Some(Trusted { all: Arc::new(all), signers: Arc::new(signers), signers_expire, pinned }))
 }
 
 /// Reads a file in PEM or DER.

@@ -54,3 +54,4 @@ pub use log_throttle::LogThrottle;
 pub use options::{Allowed, Authorities, Caller, CipherSuites, PairFiles, Port, Version, Versions};
 pub use port_or_socket::PortOrSocket;
 pub use stream::Stream;
+pub use verify::refuse_expired_authorities;

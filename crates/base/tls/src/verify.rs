@@ -1,6 +1,8 @@
 //! Verification of certificates beyond the checks of rustls.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
 
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
@@ -22,6 +24,14 @@ use crate::legacy::{self, Purpose};
 use crate::options::Allowed;
 use crate::provider::provider;
 use crate::x509;
+
+static REFUSES_EXPIRED_AUTHORITIES: AtomicBool = AtomicBool::new(false);
+
+/// Sets whether a trusted authority stops vouching for certificates when its own has expired, as in Go and OpenSSL. It applies to
+/// all later handshakes of this process. It is off by default, because webpki and earlier releases read no dates of a root.
+pub fn refuse_expired_authorities(refuses: bool) {
+    REFUSES_EXPIRED_AUTHORITIES.store(refuses, Ordering::SeqCst);
+}
 
 /// A client must show a certificate that a trusted authority has signed and that is allowed. If `is_optional`, it may show none.
 pub(crate) fn of_clients(
@@ -54,10 +64,50 @@ impl Trusted {
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'a>],
-    ) -> (&Arc<RootCertStore>, Vec<CertificateDer<'a>>) {
+        now: UnixTime,
+    ) -> (Arc<RootCertStore>, Vec<CertificateDer<'a>>) {
         let is_pinned = self.pinned.iter().any(|it| it.as_ref() == certificate.as_ref());
         let signing = intermediates.iter().filter(|it| !x509::forbids_signing(it));
-        (if is_pinned { &self.all } else { &self.signers }, signing.cloned().collect())
+        let mut roots = Arc::clone(if is_pinned { &self.all } else { &self.signers });
+        if !is_pinned {
+            for place in self.expired_signers(now).into_iter().rev() {
+                Arc::make_mut(&mut roots).roots.remove(place);
+            }
+        }
+        (roots, signing.cloned().collect())
+    }
+
+    /// The places of the signers that no longer count, in ascending order.
+    fn expired_signers(&self, now: UnixTime) -> Vec<usize> {
+        if !REFUSES_EXPIRED_AUTHORITIES.load(Ordering::SeqCst) {
+            return Vec::new();
+        }
+        let now = UNIX_EPOCH + Duration::from_secs(now.as_secs());
+        let ends = self.signers_expire.iter().enumerate();
+        ends.filter(|(_, end)| end.is_some_and(|end| end < now)).map(|(place, _)| place).collect()
+    }
+
+    /// Names the cause if a chain has no known issuer because its authority has expired.
+    fn explained(
+        &self,
+        error: Error,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Error {
+        let expired = self.expired_signers(now);
+        let has_expired_issuer = |it: &[u8]| {
+            x509::serial_and_issuer(it).is_some_and(|(_, issuer)| {
+                expired.iter().any(|place| self.signers.roots[*place].subject.as_ref() == issuer)
+            })
+        };
+        if matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer))
+            && (has_expired_issuer(certificate.as_ref())
+                || intermediates.iter().any(|it| has_expired_issuer(it.as_ref())))
+        {
+            return stranger("its authority has expired; renew that authority".into());
+        }
+        error
     }
 }
 
@@ -122,15 +172,17 @@ impl ClientCertVerifier for Clients {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let Clients { trusted, algorithms, .. } = self;
-        let (roots, intermediates) = trusted.issuers(certificate, intermediates);
+        let (roots, intermediates) = trusted.issuers(certificate, intermediates, now);
         // Without revocation lists, the builder fails only if there are no roots.
         let verified = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
             .build()
-            .map_err(|_| CertificateError::UnknownIssuer)?
-            .verify_client_cert(certificate, &intermediates, now);
+            .map_err(|_| Error::from(CertificateError::UnknownIssuer))
+            .and_then(|it| it.verify_client_cert(certificate, &intermediates, now));
         let verified = verified.or_else(|error| {
-            let is_good = legacy::is_good(certificate, roots, algorithms, Purpose::Client, now);
-            if is_good { Ok(ClientCertVerified::assertion()) } else { Err(error) }
+            if !legacy::is_good(certificate, &roots, algorithms, Purpose::Client, now) {
+                return Err(trusted.explained(error, certificate, &intermediates, now));
+            }
+            Ok(ClientCertVerified::assertion())
         })?;
         self.allowed.check(certificate).map(|()| verified)
     }
@@ -175,14 +227,14 @@ impl ServerCertVerifier for Servers {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Servers { trusted, algorithms, .. } = self;
-        let (roots, intermediates) = trusted.issuers(certificate, intermediates);
+        let (roots, intermediates) = trusted.issuers(certificate, intermediates, now);
         let verified = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider())
             .build()
-            .map_err(|_| CertificateError::UnknownIssuer)?
-            .verify_server_cert(certificate, &intermediates, name, ocsp, now);
+            .map_err(|_| Error::from(CertificateError::UnknownIssuer))
+            .and_then(|it| it.verify_server_cert(certificate, &intermediates, name, ocsp, now));
         let verified = verified.or_else(|error| {
-            if !legacy::is_good(certificate, roots, algorithms, Purpose::Server, now) {
-                return Err(error);
+            if !legacy::is_good(certificate, &roots, algorithms, Purpose::Server, now) {
+                return Err(trusted.explained(error, certificate, &intermediates, now));
             }
             let parsed = ParsedCertificate::try_from(certificate)?;
             verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion())

@@ -17,6 +17,8 @@ use crate::table::{self, Align};
 
 /// The change after which a refused setting stops a member's start.
 const SETTINGS: &str = "foreign-settings";
+/// The change after which a member refuses the certificates of an expired authority.
+const EXPIRY: &str = "authority-expiry";
 
 #[derive(Debug, Args)]
 pub(super) struct AdoptArgs {
@@ -28,7 +30,7 @@ pub(super) struct AdoptArgs {
     #[arg(long)]
     all: bool,
 
-    /// Adopt foreign-settings although a member runs with a refused setting; remove that setting before the member's next start
+    /// Adopt although a member has an expired authority, or a refused setting that will stop its next start
     #[arg(long)]
     force: bool,
 
@@ -51,10 +53,12 @@ pub(super) async fn ask(nodes: &Nodes, endpoint: &String) -> Option<Vec<Behaviou
 
 pub(super) fn adopt(args: &AdoptArgs) -> Result<(), CliError> {
     let request = AdoptBehavioursRequest { names: args.names.clone(), all: args.all };
-    let ends_wait = args.all || args.names.iter().any(|name| name == SETTINGS);
+    let is_checked =
+        |change: &str| !args.force && (args.all || args.names.iter().any(|name| name == change));
+    let (settings, expiry) = (is_checked(SETTINGS), is_checked(EXPIRY));
     let (names, members) = args.flags.endpoints.ask(async |nodes| {
-        if ends_wait && !args.force {
-            check_settings(nodes).await?;
+        if settings || expiry {
+            check_members(nodes, settings, expiry).await?;
         }
         adopt_at_all(nodes, request.clone()).await
     })?;
@@ -76,18 +80,32 @@ pub(super) fn adopt(args: &AdoptArgs) -> Result<(), CliError> {
     })
 }
 
-/// Fails if a member could not start again once its settings have stopped waiting.
-async fn check_settings(nodes: &Nodes) -> Result<(), CliError> {
-    let mut lines = String::new();
+/// With `settings`, fails if a member could not start again once its settings have stopped waiting. With `expiry`, fails if a
+/// member has an expired authority.
+async fn check_members(nodes: &Nodes, settings: bool, expiry: bool) -> Result<(), CliError> {
+    let (mut lines, mut expired) = (String::new(), String::new());
     for node in survey(nodes).await? {
         let Some(client) = client_at(nodes, &node) else { continue };
         let request = VersionRequest { wants_checkup: true, ..Default::default() };
         let checkup = client.version_with(request).await?.and_then(|it| it.checkup);
         let name = node.member.map_or(node.endpoint, |it| it.name);
-        let findings = checkup.unwrap_or_default().findings.into_iter();
-        for line in findings.filter(|it| it.kind == "settings-refused").flat_map(|it| it.details) {
-            lines += &format!("\n  {}", printable(&format!("{name}: {line}")));
+        let line = |text: &str| format!("\n  {}", printable(&format!("{name}: {text}")));
+        for finding in checkup.unwrap_or_default().findings {
+            if settings && finding.kind == "settings-refused" {
+                lines.extend(finding.details.iter().map(|it| line(it)));
+            } else if expiry
+                && finding.kind == "certificate-expired"
+                && finding.problem.contains("authority")
+            {
+                expired += &line(&finding.problem);
+            }
         }
+    }
+    if !expired.is_empty() {
+        return Err(CliError::NotDone(format!(
+            "nothing was adopted, because the members would refuse all certificates of these authorities. Renew the authorities, \
+             or remove them from their files:{expired}"
+        )));
     }
     if lines.is_empty() {
         return Ok(());

@@ -20,12 +20,14 @@ pub const ONLY_IPV4: Behaviours = Behaviours(1 << 3);
 pub const IGNORES_SETTINGS: Behaviours = Behaviours(1 << 4);
 /// The balancer counts replicas and bytes, and looks neither at the load nor at the sizes of disks.
 pub const IGNORES_LOAD: Behaviours = Behaviours(1 << 5);
+/// A node trusts an authority also after the authority's own certificate has expired.
+pub const TRUSTS_EXPIRED: Behaviours = Behaviours(1 << 6);
 
 /// All earlier behaviours.
-pub const EARLIER: Behaviours = Behaviours((1 << 6) - 1);
+pub const EARLIER: Behaviours = Behaviours((1 << 7) - 1);
 
 /// The behaviours that all releases below [`LEVEL`] have.
-pub const RECENT: Behaviours = Behaviours(IGNORES_SETTINGS.0 | IGNORES_LOAD.0);
+pub const RECENT: Behaviours = Behaviours(IGNORES_SETTINGS.0 | IGNORES_LOAD.0 | TRUSTS_EXPIRED.0);
 
 /// The highest level of a release that has all those behaviours.
 pub const EARLIER_UPTO: Level = Level(14);

@@ -194,7 +194,7 @@ pub const FURTHER_DATABASES: Level = Level(19);
 pub const EVENTUAL_LIFETIMES: Level = Level(19);
 
 /// The [changes](crate::behaviours) that a cluster of an earlier release leaves to its operator.
-pub const BEHAVIOUR_CHANGES: [BehaviourChange; 6] = [
+pub const BEHAVIOUR_CHANGES: [BehaviourChange; 7] = [
     BehaviourChange {
         name: "kafka-variables",
         summary: "Nodes read KAFKA_LISTENERS, KAFKA_BROKER_RACK and all other KAFKA_ variables.",
@@ -229,6 +229,12 @@ pub const BEHAVIOUR_CHANGES: [BehaviourChange; 6] = [
         name: "balance-by-load",
         summary: "Shards follow the load and the sizes of the disks.",
         ends: behaviours::IGNORES_LOAD,
+        needs_restart: false,
+    },
+    BehaviourChange {
+        name: "authority-expiry",
+        summary: "Nodes refuse the certificates of an authority that has expired.",
+        ends: behaviours::TRUSTS_EXPIRED,
         needs_restart: false,
     },
 ];

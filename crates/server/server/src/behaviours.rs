@@ -17,7 +17,9 @@ use quorate_kv::wire;
 use quorate_loops::engines;
 use quorate_loops::recovery::{draw_log_id, log_options, read_log};
 use quorate_members::behaviours::Certainty;
-use quorate_node::behaviours::{Behaviours, EARLIER, EARLIER_UPTO, LEVEL, RECENT, kept_at};
+use quorate_node::behaviours::{
+    Behaviours, EARLIER, EARLIER_UPTO, LEVEL, RECENT, TRUSTS_EXPIRED, kept_at,
+};
 use quorate_node::{DEFAULT_GROUP, Durable};
 use quorate_storage::data_dir::{self, DataDir, DataDirError, Identity, LOG_NAME, Origin};
 use quorate_storage::vfs::DiskVfs;
@@ -74,6 +76,13 @@ impl StartBehaviours {
             ClusterState::Existing => Certainty::Unknown,
         };
         StartBehaviours { kept: Behaviours::NONE, certainty }
+    }
+
+    /// Tells the TLS of this process whether expired authorities count. They do until the node knows its cluster's behaviours,
+    /// because a node with an empty disk could not ask an upgraded cluster otherwise.
+    pub(crate) fn apply_to_tls(self) {
+        let is_known = self.certainty == Certainty::Known;
+        quorate_tls::refuse_expired_authorities(is_known && !self.kept.has(TRUSTS_EXPIRED));
     }
 
     /// Brings the file of an open data directory up to date. Existing data starts on a full disk too.

@@ -94,6 +94,7 @@ async fn run_node(
     member: Option<&StandbyMember>,
 ) -> Result<(), ServerError> {
     let files_max = open_files::raise_limit();
+    config.behaviours.apply_to_tls();
     let mut keyspaces = Keyspaces::new(config.keyspaces.clone(), standalone)?;
     let mut ports = Ports::open(&mut config, &mut keyspaces)?;
     let routes = Routes::new(ports.dialer.clone());

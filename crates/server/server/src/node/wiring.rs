@@ -22,7 +22,7 @@ use quorate_members::cluster_identity::Refusal;
 use quorate_members::maintenance::MemberMaintenance;
 use quorate_members::vitals::Vitals;
 use quorate_members::{DutySettings, LoadSettings, LocalMember, behaviours, readiness};
-use quorate_node::behaviours::{IGNORES_LOAD, RECENT};
+use quorate_node::behaviours::{IGNORES_LOAD, RECENT, TRUSTS_EXPIRED};
 use quorate_plugin::{AdmitsAlone, NodeParts, PluginHost};
 use quorate_runtime::{Metrics, tasks};
 use quorate_storage::data_dir::Origin;
@@ -148,11 +148,16 @@ fn start_behaviours(
     parts: &mut NodeParts,
 ) -> BoxFuture<'static, ()> {
     let (StartBehaviours { kept, certainty }, dir) = (config.behaviours, config.data_dir.clone());
-    let save = move |kept| StartBehaviours::known(kept).write(&dir).map_err(|it| it.to_string());
+    let save = move |kept| {
+        let known = StartBehaviours::known(kept);
+        known.apply_to_tls();
+        known.write(&dir).map_err(|it| it.to_string())
+    };
     let state = client.state::<NodeBehaviours>();
     state.waiting.get_or_init(|| config.waiting.clone());
-    // No part of a node's start depends on the balancer's rules.
-    let irrelevant = if config.is_same_if_waiting { RECENT } else { IGNORES_LOAD };
+    // No part of a node's start depends on the balancer's rules, or on the expiry of authorities.
+    let irrelevant =
+        if config.is_same_if_waiting { RECENT } else { IGNORES_LOAD.with(TRUSTS_EXPIRED) };
     parts.pending.push(Box::new(move || state.kept().is_none()));
     behaviours::start(
         client,
