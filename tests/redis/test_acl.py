@@ -341,3 +341,20 @@ def test_configured_users_hold_from_the_first_request_and_a_file_is_loaded_and_s
     file.write_text("user eve on\n")
     assert [ask(client, "ACL LOAD"), ask(client, "ACL USERS"), ask(ann, "GET key")] == [OK, [b"default", b"eve"], CLOSED]
     assert ask(server.connect(), "GET key") == NO_AUTH
+
+
+@pytest.mark.parametrize("saving", ["ACL SAVE", "CONFIG REWRITE"])
+def test_a_server_starts_with_the_users_that_it_has_saved(cluster, saving):
+    server = Server(cluster)
+    settings, users = server.dir / "redis.conf", server.dir / "users.acl"
+    users.touch()
+    settings.write_text(f"aclfile {users}\n" if saving == "ACL SAVE" else "")
+    client = server.start(settings)
+    assert client.ask("ACL", "SETUSER", 'a"b', "~f(*)", "&it's", "(~f(*) %R~g() &h(1) +get)", "(+set ~f(*))") == OK
+    assert client.ask("ACL", "SETUSER", "split", "(+get", "~a)", "~b", "+set", "(~c)", "(~d", "+del)") == OK
+    assert len(client.ask("ACL", "GETUSER", "split")[-1]) == 3
+    lines = ask(client, "ACL LIST")
+    assert ask(client, saving) == OK
+    server.shut_down(client)
+    _, client = first_reply(server, settings)
+    assert ask(client, "ACL LIST") == lines

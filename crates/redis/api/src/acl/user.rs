@@ -254,12 +254,16 @@ fn from_hex(hex: &[u8]) -> Result<Digest, &'static str> {
     Ok(digest)
 }
 
-/// Makes one rule of the words from a `(` to the next `)`.
+/// Makes one rule of the words from a `(` to the `)` that ends its selector.
 fn join_selectors(words: &[impl AsRef<[u8]>]) -> Result<Vec<Vec<u8>>, RuleError> {
     let (mut rules, mut words) = (Vec::new(), words.iter().map(AsRef::<[u8]>::as_ref));
     while let Some(first) = words.next() {
         let mut rule = first.to_vec();
-        while rule.starts_with(b"(") && !rule.ends_with(b")") {
+        let mut last = first.strip_prefix(b"(").unwrap_or(first);
+        // A pattern such as `~f(*)` ends with a parenthesis too. In a saved selector, the command rules follow it.
+        let opens = first.starts_with(b"(");
+        let is_saved = opens && is_closed_later(words.clone());
+        while opens && (!rule.ends_with(b")") || (is_saved && is_pattern(last))) {
             let Some(next) = words.next() else {
                 let why = format!(
                     "Unmatched parenthesis in acl selector starting at '{}'.",
@@ -269,8 +273,18 @@ fn join_selectors(words: &[impl AsRef<[u8]>]) -> Result<Vec<Vec<u8>>, RuleError>
             };
             rule.push(b' ');
             rule.extend_from_slice(next);
+            last = next;
         }
         rules.push(rule);
     }
     Ok(rules)
+}
+
+fn is_pattern(word: &[u8]) -> bool {
+    matches!(word, [b'~' | b'%' | b'&', ..]) && !has_spaces(word)
+}
+
+/// Whether a command rule closes a selector before the next selector opens.
+fn is_closed_later<'a>(words: impl Iterator<Item = &'a [u8]>) -> bool {
+    words.take_while(|it| !it.starts_with(b"(")).any(|it| matches!(it, [b'+' | b'-', .., b')']))
 }
