@@ -1,12 +1,14 @@
-"""Which certificates may sign others, and that each connection's certificate is verified."""
+"""Which certificates may sign others, until when, and that each connection's certificate is verified."""
 
+import shutil
 import socket
 import ssl
 import subprocess
 from contextlib import suppress
 
+from clusters import node_ports
 from nodes import WITHIN_S, wait_until
-from restoring import run
+from restoring import at, run
 
 AUTHORITY = "basicConstraints=critical,CA:TRUE"
 NO_AUTHORITY = "basicConstraints=critical,CA:FALSE"
@@ -39,6 +41,13 @@ class Certificates:
             [*words, *(word for it in extensions for word in ("-addext", it))], check=True, capture_output=True
         )
         return self.join(name, name, issuer) if issuer else name
+
+    def expired(self, authority):
+        """Makes a copy of an authority's certificate that expired yesterday."""
+        name = f"expired-{authority}"
+        words = "openssl", "x509", "-in", self.pem(authority), "-key", self.key(authority), "-days", "-1", "-out", self.pem(name)
+        subprocess.run(words, check=True, capture_output=True)
+        return name
 
     def join(self, name, *parts):
         self.pem(name).write_text("".join(self.pem(it).read_text() for it in parts))
@@ -114,6 +123,61 @@ def test_a_certificate_that_must_not_sign_vouches_for_no_other(cluster):
     login = f"--cert={files.pem(pinned)}", f"--key={files.key(pinned)}", f"--cacert={files.pem(root)}"
     refusal = run(cluster, "get", "key", f"--endpoints=https://127.0.0.1:{node.port}", f"--timeout={WITHIN_S}", *login, code=1)
     assert "no trusted authority has signed" in refusal.stderr
+
+
+def test_an_expired_authority_vouches_for_no_certificate_until_it_is_renewed(cluster):
+    files = Certificates(cluster.directory)
+    old, other = files.make("old", None, AUTHORITY), files.make("other", None, AUTHORITY)
+    own = files.make("own", other, NO_AUTHORITY, OWN_HOST)
+    clients = [
+        files.make("direct", old, NO_AUTHORITY),
+        files.make("indirect", files.make("between", old, AUTHORITY), NO_AUTHORITY),
+        files.make("signing", old, AUTHORITY),
+    ]
+    node = files.start_node(cluster, own, files.join("trusted", files.expired(old), other))
+    wait_until([node], "the other authority counts", lambda: bool(served_session(node, files.client(own))))
+    assert not any(served_session(node, files.client(it)) for it in clients)
+    node.await_output("its authority has expired")
+
+    files.join("trusted", files.expired(old), old)
+    wait_until([node], "the renewed authority counts", lambda: all(served_session(node, files.client(it)) for it in clients))
+
+
+def test_an_upgraded_cluster_trusts_its_expired_authority_until_it_adopts_the_change(cluster, last_release):
+    files, ports = Certificates(cluster.directory), node_ports(3)
+    root = files.make("root", None, AUTHORITY)
+    own, trusted = files.make("own", root, NO_AUTHORITY, OWN_HOST), files.join("trusted", files.expired(root))
+    flags = {"cert": files.pem(own), "key": files.key(own), "trusted-ca": files.pem(trusted)}
+    arguments = [f"--peer-{name}-file={path}" for name, path in flags.items()]
+    for index in range(3):
+        node = cluster.prepare(ports, arguments, index=index)
+        node.flags |= {name: url.replace("http:", "https:") for name, url in node.flags.items() if "peer" in name or "cluster" in name}
+        node.program = last_release
+        cluster.add(node)
+    first, _, last = cluster.nodes
+    for node in cluster.nodes:
+        cluster.await_ready(node)
+    for node in cluster.nodes:
+        node.stop()
+        node.program = cluster.binary
+        node.start()
+        cluster.await_ready(node)
+    cluster.await_level()
+
+    # A member with an empty disk must reach the others to learn their behaviours.
+    last.stop()
+    shutil.rmtree(last.flags["--data-dir"])
+    last.start()
+    cluster.await_ready(last)
+
+    adopt = "upgrade", "adopt", "authority-expiry", *at(first)
+    assert "peer authority has expired" in run(cluster, *adopt, code=1).stderr
+    assert "No restart is needed" in run(cluster, *adopt, "--force").stdout
+    last.stop()
+    last.start()
+    last.await_output("its authority has expired")
+    files.join(trusted, root)
+    cluster.await_ready(last)
 
 
 def test_a_port_that_checks_certificates_resumes_no_session(cluster):

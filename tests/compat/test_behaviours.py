@@ -1,4 +1,4 @@
-"""A cluster from feature level 14 or below keeps six earlier behaviours until its operator adopts the new ones."""
+"""A cluster from feature level 14 or below keeps seven earlier behaviours until its operator adopts the new ones."""
 
 import json
 import shutil
@@ -21,6 +21,8 @@ NEW = {"kafka-variables", "certificate-logins", "flush-all-shards", "ipv6"}
 SETTINGS = "foreign-settings"
 # tests/shards/test_load.py is about this one.
 LOAD = "balance-by-load"
+# tests/access/test_chains.py is about this one.
+EXPIRY = "authority-expiry"
 AT_RESTART = {"kafka-variables", "ipv6"}
 LEVEL = 21
 # The stored data has this login too.
@@ -144,7 +146,7 @@ def upgrade(cluster, *words, code=0):
 
 def adopted(cluster):
     changes = json.loads(upgrade(cluster, "status", "--json").stdout)["behaviours"]
-    return {it["name"] for it in changes if it["is_adopted"]} - {SETTINGS, LOAD}
+    return {it["name"] for it in changes if it["is_adopted"]} - {SETTINGS, LOAD, EXPIRY}
 
 
 def await_level(cluster):
@@ -247,7 +249,7 @@ def test_a_new_cluster_that_is_killed_at_level_0_stays_new(cluster):
     await_level(cluster)
     assert all(is_open("127.0.0.1", port + 7) for port in ports)
     status = json.loads(run(cluster, "upgrade", "status", "--json", *at(first)).stdout)
-    assert {it["name"] for it in status["behaviours"] if it["is_adopted"] and not it["members_to_restart"]} == {*NEW, SETTINGS, LOAD}
+    assert {it["name"] for it in status["behaviours"] if it["is_adopted"] and not it["members_to_restart"]} == {*NEW, SETTINGS, LOAD, EXPIRY}
 
 
 def test_an_earlier_cluster_at_level_0_is_old_also_for_an_initial_member_with_a_new_disk(cluster, release_below):
@@ -261,7 +263,7 @@ def test_an_earlier_cluster_at_level_0_is_old_also_for_an_initial_member_with_a_
     cluster.until("it has started again", lambda: "starting again" in wiped.log.read_text())
     cluster.await_ready(wiped)
     told = json.loads(http(wiped, "/v3/upgrade/behaviours", b"{}")[1])["changes"]
-    assert {it["name"] for it in told if not it.get("is_adopted") and not it.get("awaits_restart")} == {*NEW, SETTINGS, LOAD}
+    assert {it["name"] for it in told if not it.get("is_adopted") and not it.get("awaits_restart")} == {*NEW, SETTINGS, LOAD, EXPIRY}
 
 
 @pytest.mark.full

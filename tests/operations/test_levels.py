@@ -126,7 +126,8 @@ def test_an_upgraded_leader_raises_a_mixed_cluster_for_its_first_grant(cluster, 
     upgrade(cluster, others, cluster.binary, first.arguments)
     await_newest(cluster, nodes)
     changes = json.loads(run(cluster, "upgrade", "status", "--json", *at(first)).stdout)["behaviours"]
-    assert [it["name"] for it in changes if not it["is_adopted"]] == ["foreign-settings", "balance-by-load"], "it has had a level above 14"
+    waiting = [it["name"] for it in changes if not it["is_adopted"]]
+    assert waiting == ["foreign-settings", "balance-by-load", "authority-expiry"], "it has had a level above 14"
 
 
 def test_a_member_that_has_never_started_is_named_by_its_id(cluster):
