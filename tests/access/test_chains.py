@@ -6,6 +6,7 @@ import ssl
 import subprocess
 from contextlib import suppress
 
+import pytest
 from clusters import node_ports
 from nodes import WITHIN_S, wait_until
 from restoring import at, run
@@ -143,6 +144,7 @@ def test_an_expired_authority_vouches_for_no_certificate_until_it_is_renewed(clu
     wait_until([node], "the renewed authority counts", lambda: all(served_session(node, files.client(it)) for it in clients))
 
 
+@pytest.mark.full
 def test_an_upgraded_cluster_trusts_its_expired_authority_until_it_adopts_the_change(cluster, last_release):
     files, ports = Certificates(cluster.directory), node_ports(3)
     root = files.make("root", None, AUTHORITY)
