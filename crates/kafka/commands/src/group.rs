@@ -151,17 +151,20 @@ async fn describe(brokers: &mut Brokers, name: &str, format: RowFormat) -> Resul
         (members::describe(brokers, name).await?, committed(brokers, name).await?);
     let members::Group { mut summary, members, owners } = group;
     let partitions: SortedSet<_> = committed.keys().chain(owners.keys()).collect();
-    let (mut ends, retry) = (SortedMap::new(), RetryPacer::for_description());
+    let (mut starts, mut ends) = (SortedMap::new(), SortedMap::new());
+    let retry = RetryPacer::for_description();
     for topic in partitions.iter().map(|(topic, _)| topic).collect::<SortedSet<_>>() {
         // A member may still have a topic that was deleted.
         if let Ok(described) = brokers.describe(topic, &retry).await {
+            starts.insert(topic, described.starts);
             ends.insert(topic, described.ends);
         }
     }
     let row = |partition @ (topic, index): &Partition| {
         let offset = committed.get(partition).copied();
         let end = ends.get(topic).and_then(|it| it.get(index)).copied();
-        let lag = end.zip(offset).map(|(end, offset)| end.saturating_sub(offset).max(0));
+        let start = starts.get(topic).and_then(|it| it.get(index)).copied().unwrap_or(0);
+        let lag = end.zip(offset).map(|(end, offset)| end.saturating_sub(offset.max(start)).max(0));
         let owner = owners.get(partition);
         json!({ "topic": topic, "partition": index, "offset": offset, "end": end, "lag": lag, "member": owner })
     };

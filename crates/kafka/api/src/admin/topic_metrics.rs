@@ -14,7 +14,7 @@ use quorate_admin::private_names;
 use quorate_core::SortedMap;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_groups::{GroupProgress, Offset};
-use quorate_kafka_keyspace::progress::{self, GetGroupProgress};
+use quorate_kafka_keyspace::progress::{self, GetGroupProgress, ReplicaExtent};
 use quorate_kafka_keyspace::{KafkaClient, KafkaShard, TopicCatalog};
 
 /// How many topics, and how many groups, have series unless the operator says otherwise.
@@ -50,7 +50,7 @@ const MEMBERS: Family =
     ("quorate_kafka_group_members", "Members of a consumer group that this node coordinates");
 const LAG: Family = (
     "quorate_kafka_group_lag",
-    "Offsets after a group's commits; absent while a partition's leader does not answer",
+    "Retained offsets after a group's commits; absent while a leader does not answer",
 );
 const OMITTED: Family =
     ("quorate_kafka_names_omitted", "Topics or groups without series; see --kafka-metrics-names");
@@ -107,14 +107,15 @@ impl TopicMetrics {
             .flat_map(|it| &it.offsets)
             .filter_map(|it| shard_of(catalog, it))
             .collect();
-        let ends = end_offsets(client, shards).await;
+        let extents = leader_extents(client, shards).await;
         for GroupProgress { id, members, mut offsets } in groups {
             self.add(MEMBERS, &[("group", id.as_str())], members as i64);
             offsets.retain(|it| it.offset >= 0 && shard_of(catalog, it).is_some());
             for same in offsets.chunk_by(|one, next| one.partition.topic == next.partition.topic) {
                 let lag = same.iter().try_fold(0_i64, |sum, it| {
-                    let end = ends.get(&shard_of(catalog, it)?.group.0)?;
-                    Some(sum.saturating_add(end.saturating_sub(it.offset).max(0)))
+                    let extent = extents.get(&shard_of(catalog, it)?.group.0)?;
+                    let next = it.offset.max(extent.start_offset);
+                    Some(sum.saturating_add(extent.end_offset.saturating_sub(next).max(0)))
                 });
                 if let Some(lag) = lag {
                     self.add(
@@ -179,9 +180,12 @@ async fn led_groups(
     (groups, total)
 }
 
-/// The end offsets that the leaders of some partitions give, by their groups.
-async fn end_offsets(client: &KafkaClient, shards: Vec<&KafkaShard>) -> SortedMap<u32, i64> {
-    let (leaders, mut asked, mut ends) =
+/// The extents that the leaders of some partitions give, by their groups.
+async fn leader_extents(
+    client: &KafkaClient,
+    shards: Vec<&KafkaShard>,
+) -> SortedMap<u32, ReplicaExtent> {
+    let (leaders, mut asked, mut extents) =
         (client.leaders(shards).await, Vec::new(), SortedMap::new());
     for member in client.members(false).await.map(|it| it.members).unwrap_or_default() {
         let led = Vec::from_iter(
@@ -192,11 +196,9 @@ async fn end_offsets(client: &KafkaClient, shards: Vec<&KafkaShard>) -> SortedMa
         }
     }
     for answer in progress::of_members(client, asked).await.into_values() {
-        ends.extend(
-            answer.extents.iter().filter(|it| it.is_leader).map(|it| (it.group, it.end_offset)),
-        );
+        extents.extend(answer.extents.iter().filter(|it| it.is_leader).map(|it| (it.group, *it)));
     }
-    ends
+    extents
 }
 
 /// The partition of an offset, unless its topic was deleted.

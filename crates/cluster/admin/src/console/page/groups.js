@@ -3,7 +3,7 @@ import { read } from "./api.js";
 import { panes, parameter, searchForm, show, showList, showPages } from "./browse.js";
 import { badge, empty, facts, fill, h, heading, itemLink, nameText, notice, table } from "./dom.js";
 import { count, decode, encode } from "./text.js";
-import { askMembers, total } from "./topics.js";
+import { askMembers, lagOf, total } from "./topics.js";
 
 const stateBadge = (group) => badge(group.state === "Stable" ? "good" : "info", group.state);
 
@@ -26,13 +26,10 @@ export function groupsPage(place) {
 /** The ends are read after the commits, so they are newer. */
 async function withLag(groups) {
   const commitsOf = (group) => (group.offsets ?? []).filter(([, , offset]) => offset >= 0);
-  const ends = new Map();
+  const extents = new Map();
   await askMembers("offsets", [...new Set(groups.flatMap(commitsOf).map(([topic]) => topic))],
-    ({ items }) => items.forEach(([topic, partition, , end]) => ends.set(`${topic} ${partition}`, end)));
-  const commit = ([topic, partition, offset]) => {
-    const end = ends.get(`${topic} ${partition}`);
-    return { topic, partition, offset, lag: end === undefined ? undefined : Math.max(end - offset, 0) };
-  };
+    ({ items }) => items.forEach(([topic, partition, start, end]) => extents.set(`${topic} ${partition}`, { start, end })));
+  const commit = ([topic, partition, offset]) => ({ topic, partition, offset, lag: lagOf(offset, extents.get(`${topic} ${partition}`)) });
   return groups.map((group) => ({ ...group, commits: commitsOf(group).map(commit) }));
 }
 

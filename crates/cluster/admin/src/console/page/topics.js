@@ -105,14 +105,14 @@ function retained(topic, { extents }) {
   return topic.partitions.map((_, number) => extents.get(`${topic.name} ${number}`)).map((it) => it && it.end - it.start);
 }
 
+/** How many offsets a partition still has after a commit. */
+export const lagOf = (offset, extent) => extent && Math.max(extent.end - Math.max(offset, extent.start), 0);
+
 /** The groups that have committed offsets in a topic, each with its lag in those partitions. */
 function consumers(topic, { groups, laterExtents }) {
   return groups.map((group) => {
     const commits = (group.offsets ?? []).filter(([name, , offset]) => name === topic.name && offset >= 0);
-    const lags = new Map(commits.map(([, partition, offset]) => {
-      const end = laterExtents.get(`${topic.name} ${partition}`)?.end;
-      return [partition, end === undefined ? undefined : Math.max(end - offset, 0)];
-    }));
+    const lags = new Map(commits.map(([, partition, offset]) => [partition, lagOf(offset, laterExtents.get(`${topic.name} ${partition}`))]));
     return { ...group, lags };
   }).filter((group) => group.lags.size > 0);
 }
