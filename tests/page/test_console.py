@@ -165,6 +165,11 @@ class TestHealthyCluster:
         browser.choose("orders")
         browser.see(".groups tr", rf"{re.escape(MARKUP)}\s+classic\s+Empty\s+3 of 3\s+35")
         assert_text_only(browser)
+        deletion = f"topic delete-records orders --partition 2 --before-offset 25 --brokers 127.0.0.1:{first.kafka_port}"
+        subprocess.run([healthy.binary, *deletion.split()], check=True)
+        browser.see(".groups tr", r"3 of 3\s+10")
+        browser.go("groups")
+        browser.see(".groups tr", rf"{re.escape(MARKUP)}\s+Empty\s+10")
         browser.go("services")
         browser.see(".services tr", r"web\s+1\s+1 critical")
         browser.choose("web")
