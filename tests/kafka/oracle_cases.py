@@ -355,6 +355,7 @@ def join(broker: Connection, version: int, name: str) -> Replies:
     yield "no group", broker.ask("JoinGroup", version, **joining(""))
     yield "short session", broker.ask("JoinGroup", version, **joining(name, SessionTimeoutMs=1))
     yield "no protocols", broker.ask("JoinGroup", version, **joining(name, Protocols=[]))
+    yield "short session and no protocols", broker.ask("JoinGroup", version, **joining(name, SessionTimeoutMs=1, Protocols=[]))
     first = broker.ask("JoinGroup", version, **joining(name))
     yield "first", first
     if first["ErrorCode"] == MEMBER_ID_REQUIRED:

@@ -13,7 +13,7 @@ from kafka_programs import HERE, java, python_clients
 from oracle_cases import await_coordinator, commit, committed, joining, stable_member
 from tracked_topic import Topic
 
-ILLEGAL_GENERATION = 22
+ILLEGAL_GENERATION, INVALID_SESSION_TIMEOUT = 22, 26
 COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, UNKNOWN_MEMBER_ID, REBALANCE_IN_PROGRESS = 15, 16, 25, 27
 # Brokers refuse for so long after the lister has changed. A slower client may get the groups twice, or not at all.
 LISTING_WITHIN_S = 2
@@ -307,6 +307,12 @@ def test_the_java_client_gets_all_groups_from_each_broker_and_shows_them_once(sh
     tool = java("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand", "--bootstrap-server", addresses(shared), "--list")
     shown = subprocess.run(tool, capture_output=True, text=True, timeout=WITHIN_S, check=True).stdout.split()
     assert sorted(name for name in shown if name.startswith("java-")) == groups
+
+
+def test_a_session_timeout_is_checked_before_the_protocols(shared):
+    broker = connect(shared, shared.nodes[0])
+    request = joining("hasty", SessionTimeoutMs=3000, Protocols=[])
+    until("the timeout is refused", lambda: broker.ask("JoinGroup", 2, **request)["ErrorCode"] == INVALID_SESSION_TIMEOUT)
 
 
 def test_the_command_line_shows_lag_resets_offsets_and_deletes(shared):

@@ -19,7 +19,7 @@ use crate::store::Store;
 use crate::timers::Timers;
 use crate::transactions::duties::Duties;
 use crate::transactions::{Census, Ending, Ticket};
-use crate::{Client, Command, GroupState, Reply, Request, admission, limits};
+use crate::{Client, Command, GroupState, Refusal, Reply, Request, admission, limits};
 
 /// For how long a leader holds a request that waits for a rebalance. The sender then asks again, which renews the session.
 const HOLD_MS: u64 = 1_000;
@@ -230,9 +230,13 @@ impl Coordinators {
         shard: GroupId,
         request: &Request,
     ) -> Option<Result<Reply, Failure>> {
-        if let Err(refusal) =
-            limits::check(request).and_then(|()| self.settings.check(&request.command))
-        {
+        let timeout = self.settings.check(&request.command);
+        let checked = match limits::check(request) {
+            // Kafka checks a member's session timeout before its protocols.
+            limit @ Err(Refusal::INCONSISTENT_GROUP_PROTOCOL) => timeout.and(limit),
+            limit => limit.and(timeout),
+        };
+        if let Err(refusal) = checked {
             return Some(Ok(Reply::Refused(refusal)));
         }
         let replica = self.shards.get(shard)?;
