@@ -51,7 +51,7 @@ def ask_leader(ports, call):
 
 def fill(ports, partitions):
     with closing(Connection(ports[0])) as broker:
-        assert not error_codes(broker.ask("CreateTopics", 7, Topics=[new_topic("orders", partitions)], TimeoutMs=60_000))
+        assert not error_codes(broker.ask("CreateTopics", 7, Topics=[new_topic("orders", partitions)]))
     for partition in range(partitions):
         append(ports, partition, 0)
 
