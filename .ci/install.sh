@@ -60,7 +60,7 @@ install_for_other_cases() {
     call tests/redis/servers.py 'import shutil; shutil.which("age") or install_from_debian("age")' &&
     call tools/local_cluster.py 'etcd_program(); etcd_go_clients()' &&
     call tests/harness/etcd_programs.py 'jetcd_class_path(); coredns_program(); debian_etcdctl()' &&
-    call tests/kafka/kafka_programs.py 'jars(); kafkajs(); go_clients(); burrow()' &&
+    call tests/kafka/kafka_programs.py 'jars(); kafkajs(); go_clients(); kafkatop()' &&
     call tests/services/consul_programs.py 'go_clients(); spring_application(); nomad_program(); vault_program(); case_clients()' &&
     call tests/redis/failover_clients.py 'java_class_path(); go_program()' &&
     call tests/redis/servers.py 'exporter_program()' &&

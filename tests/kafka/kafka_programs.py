@@ -13,7 +13,7 @@ from functools import cache
 from pathlib import Path
 
 from local_cluster import free_base_port, go_programs, maven_jars, node_modules_with, python_with
-from servers import install_from_debian, unpacked_from_debian
+from servers import install_from_debian
 
 HERE = Path(__file__).resolve().parent
 READY_WITHIN_S = 180
@@ -33,9 +33,9 @@ def kcat() -> str:
     return required("kcat")
 
 
-def burrow() -> Path:
-    """LinkedIn's monitor of consumer lag."""
-    return unpacked_from_debian("burrow", "Burrow")
+def kafkatop() -> Path:
+    """A monitor of consumer lag."""
+    return python_with("kafkatop", "kafkatop==1.16", "confluent-kafka==2.16.0").with_name("kafkatop")
 
 
 def kafkajs() -> Path:

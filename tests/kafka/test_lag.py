@@ -1,42 +1,17 @@
-"""The lag of consumer groups, as Quorate reports it and as Burrow does."""
+"""The lag of consumer groups, as Quorate reports it and as a monitor does."""
 
 import json
-import socket
 import subprocess
-import urllib.request
 from contextlib import closing
 
 import pytest
 from clusters import http
 from kafka_connection import WITHIN_S, Connection, error_codes, new_topic, until
-from kafka_programs import burrow
+from kafka_programs import kafkatop
 from kafka_protocol import batch
-from local_cluster import free_base_port
 from oracle_cases import commit
 
 RECORDS = 10
-BURROW_SETTINGS = """
-[general]
-pidfile = "{directory}/burrow.pid"
-[zookeeper]
-servers = ["127.0.0.1:{zookeeper_port}"]
-root-path = "/"
-[client-profile.any]
-kafka-version = "2.1.0"
-[cluster.local]
-class-name = "kafka"
-client-profile = "any"
-servers = {servers}
-topic-refresh = 1
-offset-refresh = 1
-[consumer.local]
-class-name = "kafka"
-client-profile = "any"
-cluster = "local"
-servers = {servers}
-[httpserver.default]
-address = "127.0.0.1:{port}"
-"""
 
 
 def ask_leader(ports, call):
@@ -71,27 +46,17 @@ def delete_before(ports, partition, offset):
     ask_leader(ports, lambda it: it.ask("DeleteRecords", 2, Topics=topics, TimeoutMs=60_000))
 
 
-class Burrow:
-    def __init__(self, cluster, ports):
-        # Burrow demands an address of ZooKeeper, which only its notifiers use. This port refuses connections.
-        zookeeper = cluster.cleanup.enter_context(socket.socket())
-        zookeeper.bind(("127.0.0.1", 0))
-        self.port, servers = free_base_port(1), json.dumps([f"127.0.0.1:{port}" for port in ports])
-        settings = BURROW_SETTINGS.format(
-            directory=cluster.directory, zookeeper_port=zookeeper.getsockname()[1], servers=servers, port=self.port
-        )
-        (cluster.directory / "burrow.toml").write_text(settings)
-        cluster.prepare_program("burrow", [burrow(), "--config-dir", cluster.directory]).start()
-
-    def get(self, path):
-        try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{self.port}/v3/kafka/local/{path}", timeout=WITHIN_S) as response:
-                return json.load(response)
-        except OSError:
-            return {}
-
-    def lags(self, group):
-        return [it["current-lag"] for it in self.get(f"consumer/{group}").get("topics", {}).get("orders", [])]
+def monitored(ports):
+    """The state of each group, with its smallest and its largest lag in a partition. It is None if kafkatop fails."""
+    command = [kafkatop(), "--kafka-broker", ",".join(f"127.0.0.1:{port}" for port in ports), "--all", "--summary-json"]
+    done = subprocess.run(command, stdout=subprocess.PIPE, timeout=WITHIN_S, check=False)
+    if done.returncode != 0:
+        return None
+    return {
+        name: (group["state"].removeprefix("ConsumerGroupState."), lags["lag_min"], lags["lag_max"])
+        for name, group in json.loads(done.stdout).items()
+        for lags in group["topics"].values()
+    }
 
 
 def test_the_lag_leaves_out_deleted_records(cluster):
@@ -109,20 +74,17 @@ def test_the_lag_leaves_out_deleted_records(cluster):
 
 
 @pytest.mark.full
-def test_burrow_follows_the_lag_of_groups_through_the_loss_of_a_node(cluster):
+def test_kafkatop_follows_the_lag_of_groups_through_the_loss_of_a_node(cluster):
     nodes = cluster.start_kafka(3)
     ports = [node.kafka_port for node in nodes]
     fill(ports, 3)
-    monitor = Burrow(cluster, ports)
-    # Burrow drops a commit for a partition whose end it does not know yet.
-    until("Burrow knows the ends", lambda: monitor.get("topic/orders").get("offsets") == [RECORDS] * 3)
-    for partition, offset in enumerate([10, 4, 0]):
+    for partition, offset in enumerate([10, 4, 1]):
         commit_offset(ports, "billing", partition, offset)
-    until("Burrow shows the lag", lambda: monitor.lags("billing") == [0, 6, 10])
+    until("kafkatop shows the lag", lambda: monitored(ports) == {"billing": ("EMPTY", 0, 9)})
 
     nodes[0].kill()
     for partition in range(3):
         append(ports[1:], partition, RECORDS)
         commit_offset(ports[1:], "audit", partition, 15 + partition)
-    until("the lag has grown", lambda: monitor.lags("billing") == [10, 16, 20])
-    until("Burrow shows the new group", lambda: monitor.lags("audit") == [5, 4, 3])
+    expected = {"billing": ("EMPTY", 10, 19), "audit": ("EMPTY", 3, 5)}
+    until("kafkatop shows both groups", lambda: monitored(ports[1:]) == expected)

@@ -99,20 +99,15 @@ def redis_program() -> str:
 
 
 def exporter_program() -> Path:
-    """Prometheus' exporter for Redis."""
-    return unpacked_from_debian(EXPORTER, EXPORTER)
-
-
-def unpacked_from_debian(package: str, name: str) -> Path:
-    """A program on PATH, or else Debian's. The package is only unpacked, because its installation would start a service."""
-    home = CACHE / package
-    program = Path(shutil.which(name) or home / "usr" / "bin" / name)
+    """Prometheus' exporter for Redis. Debian's package is only unpacked, because its installation would start a service."""
+    home = CACHE / EXPORTER
+    program = Path(shutil.which(EXPORTER) or home / "usr" / "bin" / EXPORTER)
     if not program.exists() and shutil.which("apt-get"):
         shutil.rmtree(home, ignore_errors=True)
         home.mkdir(parents=True)
         if os.geteuid() == 0:
             subprocess.run(["apt-get", "-qq", "update"], check=True)
-        subprocess.run(["apt-get", "-qq", "download", package], cwd=home, check=True)
+        subprocess.run(["apt-get", "-qq", "download", EXPORTER], cwd=home, check=True)
         subprocess.run(["dpkg", "-x", *home.glob("*.deb"), home], check=True)
     return program
 
