@@ -50,7 +50,8 @@ def monitored(ports):
     """The state of each group, with its smallest and its largest lag in a partition. It is None if kafkatop fails."""
     command = [kafkatop(), "--kafka-broker", ",".join(f"127.0.0.1:{port}" for port in ports), "--all", "--summary-json"]
     done = subprocess.run(command, stdout=subprocess.PIPE, timeout=WITHIN_S, check=False)
-    if done.returncode != 0:
+    # kafkatop prints an error before the summary while Metadata still lists a dead broker.
+    if done.returncode != 0 or not done.stdout.startswith(b"{"):
         return None
     return {
         name: (group["state"].removeprefix("ConsumerGroupState."), lags["lag_min"], lags["lag_max"])
