@@ -1,11 +1,12 @@
 //! Paths with a doubled slash, as programs make them when they join an address, a prefix and a key.
 //!
-//! Consul redirects them to the *clean* path, which has single slashes. A 404 in its place would pass for a missing key.
+//! Consul redirects them to the *clean* path, which has single slashes. A 404 or an empty list in its place would pass for missing records.
 //!
 //! | path | here |
 //! |---|---|
-//! | `//v1/…` | It is redirected. |
-//! | `kv//?recurse`, `kv/config//app` | A key may have such a name. A read gives the named keys if there are any, or else the clean ones. |
+//! | `//v1/…`, `/v1//kv/app`, `catalog/node//web-1` | It is redirected. |
+//! | `kv//?recurse`, `kv/config//app`, `health/service//web` | A key or a service may have such a name. A read gives the named records if there are any, or else the clean ones. |
+//! | `agent/service/deregister//dubbo/web` | An id is taken as it is. An unknown one is an error. |
 
 use bytes::Bytes;
 use http::request::Parts;
@@ -14,11 +15,23 @@ use quorate_frontend::plain_http::{HttpApi, HttpRequest, Responding, TEXT, text}
 
 use crate::call::{Query, ReadOptions};
 use crate::caller::Caller;
+use crate::decode::PREFIX;
 use crate::failure::ConsulError;
 use crate::fairness::GatedRequest;
 use crate::service::{BODY_BYTES_MAX, Service};
 
 const DOUBLED_PREFIX: &str = "//v1/";
+/// The paths that go on with a name or an id that may have slashes of its own.
+const BEFORE_NAMES: [&str; 8] = [
+    "/v1/kv/",
+    "/v1/query/",
+    "/v1/agent/service/",
+    "/v1/agent/check/",
+    "/v1/agent/health/service/",
+    "/v1/catalog/service/",
+    "/v1/health/service/",
+    "/v1/health/checks/",
+];
 
 /// Redirects the calls of a client whose address ends with a slash.
 #[derive(Debug)]
@@ -39,7 +52,7 @@ impl HttpApi for DoubledPrefix {
 
     fn respond(&self, request: Result<HttpRequest, (StatusCode, String)>) -> Responding<'_> {
         Box::pin(std::future::ready(match request {
-            Ok(request) => redirect_doubled_prefix(&request.head.uri)
+            Ok(request) => redirect_doubled_slash(&request.head.uri)
                 .unwrap_or_else(|| text(StatusCode::BAD_REQUEST, TEXT, "the path is invalid")),
             Err((status, why)) => text(status, TEXT, why),
         }))
@@ -59,7 +72,7 @@ impl Service {
         let mut empty = Vec::new();
         for query in [named, clean] {
             match read(query, ReadOptions { seen: None, ..options }).await {
-                Ok(response) if response.status() != StatusCode::OK => empty.push(query),
+                Ok(response) if is_empty(query, &response) => empty.push(query),
                 Ok(_) if options.seen.is_some() => return read(query, options).await,
                 // The choice must not tell whether a key exists that the caller may not read.
                 Err(error) if error.status == StatusCode::FORBIDDEN => {}
@@ -76,17 +89,28 @@ impl Service {
     }
 }
 
-/// The redirect for a path that begins with `//v1/`. Unlike Consul's 301, it lets no client turn a write into a read.
-pub fn redirect_doubled_prefix(uri: &Uri) -> Option<Response<Bytes>> {
-    let target = uri.path_and_query()?.as_str();
-    let location = HeaderValue::from_str(target.strip_prefix('/')?).ok();
-    let location = location.filter(|_| target.starts_with(DOUBLED_PREFIX))?;
+/// The redirect that removes the first doubled slash, unless that may belong to a name. Unlike Consul's 301, it lets no client
+/// turn a write into a read.
+pub fn redirect_doubled_slash(uri: &Uri) -> Option<Response<Bytes>> {
+    let (before, after) =
+        uri.path_and_query()?.as_str().split_at_checked(uri.path().find("//")? + 1)?;
+    let target = [before, after.strip_prefix('/')?].concat();
+    if !target.starts_with(PREFIX) || BEFORE_NAMES.iter().any(|it| before.starts_with(it)) {
+        return None;
+    }
+    let location = HeaderValue::from_str(&target).ok()?;
     let mut response = text(StatusCode::PERMANENT_REDIRECT, TEXT, "the path has a doubled slash\n");
     response.headers_mut().insert(header::LOCATION, location);
     Some(response)
 }
 
-/// The same read with a clean key; none if it reads no keys, or its key is clean.
+/// Whether the response to a read has no record.
+fn is_empty(query: &Query, response: &Response<Bytes>) -> bool {
+    let is_empty_list = !matches!(query, Query::RawKey(_)) && response.body().starts_with(b"[]");
+    is_empty_list || response.status() != StatusCode::OK
+}
+
+/// The same read with a clean key or service; none if it names neither, or the name is clean.
 pub(crate) fn clean_query(query: &Query) -> Option<Query> {
     let clean = |key: &str| (key.starts_with('/') || key.contains("//")).then(|| clean_path(key));
     Some(match query {
@@ -96,6 +120,20 @@ pub(crate) fn clean_query(query: &Query) -> Option<Query> {
         Query::Keys { prefix, separator } => {
             Query::Keys { prefix: clean(prefix)?, separator: separator.clone() }
         }
+        Query::Catalog { service, tags } => {
+            Query::Catalog { service: clean(service)?, tags: tags.clone() }
+        }
+        Query::Health { service, tags, is_passing } => {
+            Query::Health { service: clean(service)?, tags: tags.clone(), is_passing: *is_passing }
+        }
+        Query::ServiceChecks(service) => Query::ServiceChecks(clean(service)?),
+        Query::WithFilter(query, text) => {
+            Query::WithFilter(Box::new(clean_query(query)?), text.clone())
+        }
+        Query::WithNodeMeta(query, meta) => {
+            Query::WithNodeMeta(Box::new(clean_query(query)?), meta.clone())
+        }
+        Query::Near(query, node) => Query::Near(Box::new(clean_query(query)?), node.clone()),
         _ => return None,
     })
 }

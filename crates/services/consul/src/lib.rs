@@ -55,7 +55,7 @@ mod span;
 
 pub use access::token;
 pub use caller::ANONYMOUS_SECRET;
-pub use clean_paths::{clean_path, redirect_doubled_prefix};
+pub use clean_paths::{clean_path, redirect_doubled_slash};
 pub use dns::DNS_HEADER;
 pub use failure::{ConsulError, MAY_HAVE_HAPPENED, NO_LEADER};
 pub use service::{BODY_BYTES_MAX, Config, Service};

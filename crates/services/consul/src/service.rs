@@ -30,7 +30,7 @@ use crate::access::{self, Credentials, Logins};
 use crate::answers::{Answer, Answers, Share};
 use crate::call::{Call, ClusterQuery, Consistency, Lookup, Query, ReadOptions, Seen};
 use crate::caller::Caller;
-use crate::clean_paths::clean_query;
+use crate::clean_paths::{clean_query, redirect_doubled_slash};
 use crate::decode::{self, NODE_HEADER, PREFIX, Request};
 use crate::failure::ConsulError;
 use crate::fairness::{self, API, GatedRequest};
@@ -107,6 +107,9 @@ impl Service {
 
     async fn answer(&self, request: HttpRequest) -> Result<Response<Bytes>, ConsulError> {
         let HttpRequest { head, body, connection, certified_user, is_from_page } = request;
+        if let Some(redirect) = redirect_doubled_slash(&head.uri) {
+            return Ok(redirect);
+        }
         let path = head.uri.path();
         let path = path[..path.floor_char_boundary(LOGGED_PATH_BYTES)].to_owned();
         let caller = match connection.address.ip().to_canonical() {

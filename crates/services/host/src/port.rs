@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 use quorate_api_consul::call::{Call, Consistency, Seen};
 use quorate_api_consul::decode::PREFIX;
 use quorate_api_consul::{BODY_BYTES_MAX, DNS_HEADER, token};
-use quorate_api_consul::{clean_path, redirect_doubled_prefix};
+use quorate_api_consul::{clean_path, redirect_doubled_slash};
 use quorate_dns::{HostDns, Upstream, UpstreamError, UpstreamReply};
 use quorate_frontend::listener::Caller;
 use quorate_frontend::plain_http::{TEXT, text};
@@ -41,9 +41,11 @@ enum Operation {
 impl HostAgent {
     /// An error is the text of a response with the status 500.
     async fn answer(self: Arc<Self>, head: Parts, body: Bytes) -> Outcome {
+        if let Some(redirect) = redirect_doubled_slash(&head.uri) {
+            return Ok(redirect);
+        }
         let Some(path) = head.uri.path().strip_prefix(PREFIX) else {
-            let redirect = redirect_doubled_prefix(&head.uri);
-            return Ok(redirect.unwrap_or_else(|| self.describe(head.uri.path())));
+            return Ok(self.describe(head.uri.path()));
         };
         let source = Source { token: token(&head).unwrap_or_default(), is_file: false };
         let mut call = forwarded(&head, path, body, self.token_for(&source));
@@ -264,7 +266,7 @@ fn refusal(rules: &HttpRules, head: &Parts, client: IpAddr) -> Option<&'static s
     let is_from_page =
         head.headers.contains_key(header::ORIGIN) || head.headers.contains_key("sec-fetch-site");
     let path = percent_decode_str(head.uri.path()).decode_utf8_lossy();
-    // A read of keys also finds those of its clean path.
+    // A read also finds the records of its clean path.
     let is_blocked =
         |it: &String| path.starts_with(it) || format!("/{}", clean_path(&path)).starts_with(it);
     if rules.blocked_paths.iter().any(is_blocked) {
