@@ -24,7 +24,7 @@ use quorate_registry::write::Write;
 use crate::call::{Call, ClusterQuery, HeartbeatOptions, Instances, Lookup, Query};
 use crate::failure::ConsulError;
 pub(crate) use acl::is_uuid;
-pub use fields::{is_blank, remove_field};
+pub use fields::{is_blank, lossy_json, remove_field};
 use params::Params;
 pub use scanner::Scanner;
 

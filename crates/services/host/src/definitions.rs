@@ -11,7 +11,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use quorate_agent::Networks;
 use quorate_api_consul::ConsulError;
 use quorate_api_consul::call::Call;
-use quorate_api_consul::decode::{PREFIX, Request, decode, is_blank, remove_field};
+use quorate_api_consul::decode::{PREFIX, Request, decode, is_blank, lossy_json, remove_field};
 use quorate_registry::nodes::{self, local_id, maintenance_id};
 use quorate_registry::records::{Check, Instance, Probe, Status};
 use quorate_registry::write::{self, Write};
@@ -71,8 +71,9 @@ pub(crate) struct Definitions {
 impl Change {
     pub(crate) fn read(path: &str, bytes: &[u8], source: Source) -> Result<Self, String> {
         // The decoder checks the body of each call that needs one.
+        let text = lossy_json(bytes);
         let body =
-            serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes));
+            serde_json::from_slice(text.strip_prefix('\u{feff}').unwrap_or(&text).as_bytes());
         let (body, mut locals): (Map<String, Value>, _) = (body.unwrap_or_default(), Vec::new());
         let plain = map_checks(path, body.clone(), &mut |mut check| {
             locals.push(LocalCheck::take(&mut check, source.is_file)?);

@@ -12,7 +12,7 @@ use quorate_registry::nodes::AGENT_CHECK;
 use quorate_registry::records::{Address, Check, CheckKind, Instance, Pair, Probe, Status};
 use quorate_registry::write::{CHECKS_MAX, Refusal, Write};
 
-use super::fields::{Fields, malformed};
+use super::fields::{Fields, lossy_json, malformed};
 use super::params::Params;
 use super::{Request, id_on, limited, name, required_id};
 use crate::failure::ConsulError;
@@ -63,7 +63,8 @@ pub(super) fn register_check(request: Request<'_>) -> Result<Write, ConsulError>
 }
 
 pub(super) fn update_check(id: String, body: &[u8]) -> Result<Write, ConsulError> {
-    let mut fields = Fields::of_body(body)?;
+    // A healthy instance must not turn critical because its output has another encoding, or is cut within a character.
+    let mut fields = Fields::of_body(lossy_json(body).as_bytes())?;
     let status = status(&fields.take::<String>("Status")?)?;
     let output = output(&fields.take::<String>("Output")?);
     fields.finish()?;

@@ -10,6 +10,8 @@ use crate::failure::ConsulError;
 
 /// The longest TTL, interval or other time.
 const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+/// The length of an escape such as `\u00e9`.
+const ESCAPE_BYTES: usize = 6;
 
 /// The fields that were not taken yet.
 #[derive(Default)]
@@ -140,6 +142,29 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ConsulError> 
     // Some editors and shells begin a file with a byte order mark.
     serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body))
         .map_err(malformed)
+}
+
+/// A body with U+FFFD for each byte that is not UTF-8, and for each escape of half a character. Consul reads JSON like that.
+pub fn lossy_json(body: &[u8]) -> String {
+    let (mut text, mut at) = (String::from_utf8_lossy(body).into_owned(), 0);
+    while let Some(offset) = text.get(at..).and_then(|rest| rest.find('\\')) {
+        at += offset;
+        at += match (escaped_unit(&text, at), escaped_unit(&text, at + ESCAPE_BYTES)) {
+            (Some(0xD800..=0xDBFF), Some(0xDC00..=0xDFFF)) => 2 * ESCAPE_BYTES,
+            (Some(0xD800..=0xDFFF), _) => {
+                text.replace_range(at..at + ESCAPE_BYTES, "\\ufffd");
+                ESCAPE_BYTES
+            }
+            // The escaped character may be a backslash.
+            _ => 2,
+        };
+    }
+    text
+}
+
+/// The UTF-16 code unit whose escape begins at this byte.
+fn escaped_unit(text: &str, at: usize) -> Option<u16> {
+    u16::from_str_radix(text.get(at..at + ESCAPE_BYTES)?.strip_prefix("\\u")?, 16).ok()
 }
 
 pub(super) fn malformed(why: impl std::fmt::Display) -> ConsulError {

@@ -49,7 +49,7 @@ pub(super) fn transaction(body: &[u8]) -> Result<Write, ConsulError> {
 
 fn query(key: &str, params: &Params) -> Result<Query, ConsulError> {
     Ok(if params.has("keys") {
-        let separator = params.get("separator").unwrap_or_default().into();
+        let separator = params.separator().into();
         Query::Keys { prefix: key.into(), separator }
     } else if params.has("recurse") {
         Query::Tree(key.into())

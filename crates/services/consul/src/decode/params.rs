@@ -79,6 +79,11 @@ impl Params {
         self.all("tag").map(String::from).collect()
     }
 
+    /// Consul also takes the spelling of its early versions.
+    pub(super) fn separator(&self) -> &str {
+        self.get("separator").or_else(|| self.get("seperator")).unwrap_or_default()
+    }
+
     pub(super) fn filter(&self) -> Option<&str> {
         self.get("filter").filter(|text| !text.is_empty())
     }
@@ -105,7 +110,7 @@ impl Params {
         // A blocking query keeps them in memory.
         if self
             .all("tag")
-            .chain(self.all("separator"))
+            .chain([self.separator()])
             .chain(self.all("node-meta"))
             .map(str::len)
             .sum::<usize>()
