@@ -12,6 +12,7 @@ from typing import NamedTuple
 import pytest
 from clusters import http
 from consul_programs import DNS_PORT_OFFSET, dig
+from host_agents import HostAgent
 from local_cluster import PORTS_PER_NODE, free_base_port
 from nodes import WITHIN_S
 from registries import Agent, await_registry
@@ -120,7 +121,7 @@ def test_a_large_answer_is_shuffled_and_cut_to_the_size_that_the_client_takes(cl
     name = "web.service.consul"
     cluster.until("all are there", lambda: len(ask(port, name, "A", "+tcp").records) == 100)
     # A header and the question take 36 bytes, EDNS 11, and a record 16.
-    for option, size in [("+noedns", 512 - 36), ("+bufsize=100", 512 - 47), ("+bufsize=1232", 1232 - 47)]:
+    for option, size in [("+noedns", 512 - 36), ("+bufsize=513", 513 - 47), ("+bufsize=1232", 1232 - 47)]:
         answer = ask(port, name, "A", option, "+ignore")
         assert "tc" in answer.flags and size // 16 - 1 <= len(answer.records) <= size // 16, option
     whole, again = (ask(port, name, "A", "+bufsize=4096", "+ignore") for _ in range(2))
@@ -129,6 +130,22 @@ def test_a_large_answer_is_shuffled_and_cut_to_the_size_that_the_client_takes(cl
     locations = ask(port, name, "SRV", "+bufsize=5000", "+ignore")
     assert "tc" not in locations.flags and len(locations.records) == 100 > len(locations.additional)
     assert len(ask(port, name, "SRV").additional) == 100, "dig asks again over TCP"
+
+
+def test_haproxy_gets_a_sample_of_a_large_answer(cluster):
+    """By default, it names 512 bytes with EDNS, does not retry over TCP, and drops addresses with the truncation bit."""
+    (member,), (port,) = start(cluster)
+    for number in range(40):
+        member.register("web", f"web-{number}", Address=f"10.0.0.{number}")
+    name = "web.service.consul"
+    cluster.until("all are there", lambda: len(ask(port, name, "A", "+tcp").records) == 40)
+    for at in port, HostAgent(cluster, "a").start().dns_port:
+        await_name(cluster, at, name)
+        cluster.until("the locations are known", lambda at=at: ask(at, name, "SRV").records != [])
+        addresses, locations = (ask(at, name, kind, "+bufsize=512", "+ignore") for kind in ("A", "SRV"))
+        assert "tc" not in addresses.flags | locations.flags and len(addresses.records) >= 28
+        targets = {it.split()[-1] for it in locations.records}
+        assert len(targets) == 3 and {it.split()[0] for it in locations.additional} == targets
 
 
 def test_bad_packets_get_an_error_or_no_reply(cluster):

@@ -3,7 +3,7 @@
 use hickory_proto::op::{
     Edns, Header, Message, MessageType, Metadata, OpCode, Query, ResponseCode, emit_message_parts,
 };
-use hickory_proto::rr::{DNSClass, RecordType};
+use hickory_proto::rr::{DNSClass, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinEncoder};
 
 use crate::records::{self, Answer, Source};
@@ -18,6 +18,9 @@ const DATAGRAM_BYTES_MIN: u16 = 512;
 const RECORD_BYTES_MIN: usize = 16;
 /// The byte of the header that has the truncation bit, and that bit.
 const TRUNCATION: (usize, u8) = (2, 0b10);
+
+/// So many SRV records fit into the smallest datagram together with their targets' addresses. Consul sends as many.
+const SAMPLED_LOCATIONS: usize = 3;
 
 /// How a query has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,7 +102,19 @@ impl Request {
 
     pub(crate) fn respond(&self, answer: &Answer) -> Option<Response> {
         let (query, edns) = self.parts();
-        encode(&self.metadata, query, edns, answer, self.bytes_max)
+        let first = |count| encode(&self.metadata, query, edns, answer, count, self.bytes_max);
+        let mut response = first(answer.records.len())?;
+        // By default, HAProxy names the smallest size with EDNS, and never retries over TCP. It drops truncated addresses, and
+        // cannot resolve SRV targets that change with each response. So it gets a sample of the instances, as from Consul.
+        let takes_sample = edns.is_some() && self.bytes_max == DATAGRAM_BYTES_MIN;
+        if takes_sample && response.bytes[TRUNCATION.0] & TRUNCATION.1 != 0 {
+            match query?.query_type {
+                RecordType::SRV => return first(SAMPLED_LOCATIONS),
+                RecordType::A | RecordType::AAAA => response.bytes[TRUNCATION.0] &= !TRUNCATION.1,
+                _ => {}
+            }
+        }
+        Some(response)
     }
 
     fn parts(&self) -> (Option<&Query>, Option<&Edns>) {
@@ -107,13 +122,22 @@ impl Request {
     }
 }
 
+/// Encodes the first `count` records of an answer, as far as they fit.
 fn encode(
     request: &Metadata,
     query: Option<&Query>,
     edns: Option<&Edns>,
     answer: &Answer,
+    count: usize,
     bytes_max: u16,
 ) -> Option<Response> {
+    let records = answer.records.get(..count).unwrap_or(&answer.records);
+    let is_needed = |additional: &&Record| {
+        records.len() == answer.records.len()
+            || records.iter().any(
+                |it| matches!(&it.data, RData::SRV(location) if location.target == additional.name),
+            )
+    };
     let mut metadata = Metadata::response_from_request(request);
     metadata.response_code = answer.code;
     metadata.authoritative = matches!(answer.code, ResponseCode::NoError | ResponseCode::NXDomain);
@@ -128,15 +152,15 @@ fn encode(
     let written = emit_message_parts(
         &metadata,
         &mut query.into_iter(),
-        &mut answer.records.iter(),
+        &mut records.iter(),
         &mut answer.authority.iter(),
-        &mut answer.additional.iter(),
+        &mut answer.additional.iter().filter(is_needed),
         edns.as_ref(),
         None,
         &mut encoder,
     );
     // Additional records that do not fit are no reason to ask again (RFC 2181, section 9).
-    if usize::from(written.ok()?.counts.answers) == answer.records.len() {
+    if usize::from(written.ok()?.counts.answers) == records.len() {
         bytes[TRUNCATION.0] &= !TRUNCATION.1;
     }
     Some(Response { bytes, code: answer.code })
