@@ -173,6 +173,16 @@ def test_https_needs_a_trusted_certificate_unless_the_check_says_otherwise(clust
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(cert, key)
         services[name] = Probed(cluster, context).server_port
+    # Without extensions, `openssl x509 -req` has long made certificates of version 1.
+    request, plain = cluster.directory / "plain.csr", cluster.directory / "plain.crt"
+    subprocess.run(["openssl", "req", "-new", "-key", key, "-subj", "/CN=plain", "-out", request], check=True, capture_output=True)
+    subprocess.run(["openssl", "x509", "-req", "-in", request, "-signkey", key, "-out", plain], check=True, capture_output=True)
+    plain_services = {}
+    for name, version in ("plain_12", ssl.TLSVersion.TLSv1_2), ("plain_13", ssl.TLSVersion.TLSv1_3):
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.maximum_version = version
+        context.load_cert_chain(plain, key)
+        plain_services[name] = Probed(cluster, context).address
     variables = {"SSL_CERT_FILE": str(cluster.directory / "trusted.crt")}
     (node,) = cluster.start(1, ("--consul", *LOOPBACK_PROBES), lambda _: variables)
     agent = Agent(node.port)
@@ -182,6 +192,7 @@ def test_https_needs_a_trusted_certificate_unless_the_check_says_otherwise(clust
         ("misnamed", f"localhost:{services['trusted']}", False),
         ("unknown", f"127.0.0.1:{services['unknown']}", False),
         ("skipped", f"127.0.0.1:{services['unknown']}", True),
+        *((name, address, True) for name, address in plain_services.items()),
     ]:
         check = {"HTTP": f"https://{address}", "Interval": "1s", "TLSSkipVerify": skips, "Status": "warning"}
         agent.register("web", name, Check=check)
@@ -191,6 +202,8 @@ def test_https_needs_a_trusted_certificate_unless_the_check_says_otherwise(clust
         agent.register("web", f"tcp_{name}", Check={"TCP": f"localhost:{port}", "TCPUseTLS": True, **named})
     await_statuses(cluster, agent, named="passing", tcp_trusted="passing", tcp_unknown="critical")
     await_statuses(cluster, agent, trusted="passing", misnamed="critical", unknown="critical", skipped="passing")
+    cluster.until("both are probed", lambda: all(checks(agent)[name]["Status"] != "warning" for name in plain_services))
+    assert [checks(agent)[name]["Status"] for name in plain_services] == ["passing"] * 2
 
 
 @pytest.mark.parametrize("arguments", [(), pytest.param(("--shards", "2"), marks=pytest.mark.full)])
