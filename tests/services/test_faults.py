@@ -1,5 +1,6 @@
 """The registry while instances and nodes are killed."""
 
+import shutil
 import signal
 import threading
 from contextlib import contextmanager
@@ -202,6 +203,29 @@ def test_a_node_without_a_majority_answers_only_stale_reads(cluster):
     for path, old in before.items():
         assert agents[0].get(f"{path}{'&' if '?' in path else '?'}stale") == old
     cluster.until("it knows no leader", lambda: agents[0].call("GET", "kv/lock?stale").headers["x-consul-knownleader"] == "false")
+
+
+@pytest.mark.full
+def test_a_member_with_a_new_disk_answers_no_stale_read_before_it_has_the_data(cluster):
+    old, new, _ = agents = start_quorate(cluster, 3)
+    for key in "setting", "later":
+        patiently(cluster, old, "PUT", f"kv/{key}", b"value")
+    for agent in agents:
+        patiently(cluster, agent, "GET", "kv/later")
+    assert cluster.nodes[0].stop() == 0
+    for node in cluster.nodes[1:]:
+        node.kill()
+    cluster.nodes[0].start()
+    assert patiently(cluster, old, "GET", "kv/setting?raw&stale").body == b"value"
+    cluster.nodes[0].kill()
+
+    shutil.rmtree(cluster.nodes[1].flags["--data-dir"])
+    cluster.nodes[1].start()
+    cluster.until("it listens", lambda: new.call("GET", "status/leader").status != 0)
+    assert new.call("GET", f"{HEALTH}?stale").status == 500
+    for node in cluster.nodes[::2]:
+        node.start()
+    assert patiently(cluster, new, "GET", "kv/setting?raw&stale").body == b"value"
 
 
 @pytest.mark.full

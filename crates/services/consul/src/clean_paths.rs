@@ -1,11 +1,12 @@
 //! Paths with a doubled slash, as programs make them when they join an address, a prefix and a key.
 //!
-//! Consul redirects them to the *clean* path, which has single slashes. A 404 or an empty list in its place would pass for missing records.
+//! Consul redirects them to the *clean* path, which has single slashes. A 404 or an empty list in its place would pass for missing
+//! records.
 //!
 //! | path | here |
 //! |---|---|
 //! | `//v1/…`, `/v1//kv/app`, `catalog/node//web-1` | It is redirected. |
-//! | `kv//?recurse`, `kv/config//app`, `health/service//web` | A key or a service may have such a name. A read gives the named records if there are any, or else the clean ones. |
+//! | `kv//?recurse`, `kv/config//app`, `health/service//web` | A read gives the records with that name, or else the clean ones. |
 //! | `agent/service/deregister//dubbo/web` | An id is taken as it is. An unknown one is an error. |
 
 use bytes::Bytes;

@@ -5,6 +5,7 @@
 //! | [`plugin`] | declares the flags, and starts the registry with its DNS and probes in a server |
 //! | [`decode`] | turns a request into a [`Call`](call::Call), without I/O |
 //! | `service` | checks access, executes the call, and builds the response |
+//! | `first_sync` | keeps a member with a new disk from answering `stale` reads |
 //! | `clean_paths` | answers the paths that have a doubled slash |
 //! | `browse`, `listing` | list services and instances for the console, and for the command line |
 //! | `access`, `caller` | find the user or the token that has sent a request |
@@ -36,6 +37,7 @@ mod dns;
 mod failure;
 mod fairness;
 mod filter;
+mod first_sync;
 mod grants;
 mod heartbeat;
 mod json;

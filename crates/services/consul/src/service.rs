@@ -34,6 +34,7 @@ use crate::clean_paths::{clean_query, redirect_doubled_slash};
 use crate::decode::{self, NODE_HEADER, PREFIX, Request};
 use crate::failure::ConsulError;
 use crate::fairness::{self, API, GatedRequest};
+use crate::first_sync::FirstSync;
 use crate::lookup::HEALTH_HEADER;
 use crate::metrics::Stats;
 use crate::quota::QuotaUsage;
@@ -68,6 +69,7 @@ pub struct Service {
     pub(crate) agent: Arc<Agent>,
     client: NodeClient,
     gate: Arc<FairGate>,
+    first_sync: Arc<FirstSync>,
     pub(crate) answers: Answers,
     pub(crate) stats: Stats,
     pub(crate) config: Config,
@@ -94,6 +96,7 @@ impl Service {
             answers: Answers::new(agent.clone(), client.clone(), node),
             stats: Stats::new(client.memory().bytes()),
             roster: Roster::start(agent.clone(), traffic),
+            first_sync: FirstSync::start(agent.clone()),
             config,
             logins: Logins::new(users, random().unwrap_or_default()),
             member,
@@ -321,6 +324,7 @@ impl Service {
                         return Err(quorate_root::error::Error::OnlyStale.into());
                     }
                     Consistency::Linearizable => true,
+                    _ if self.first_sync.is_missing() => true,
                     Consistency::Bounded => self.agent.leadership().borrow().leader.is_none(),
                     Consistency::Stale => false,
                 }
