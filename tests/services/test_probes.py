@@ -175,8 +175,11 @@ def test_https_needs_a_trusted_certificate_unless_the_check_says_otherwise(clust
         services[name] = Probed(cluster, context).server_port
     # Without extensions, `openssl x509 -req` has long made certificates of version 1.
     request, plain = cluster.directory / "plain.csr", cluster.directory / "plain.crt"
-    subprocess.run(["openssl", "req", "-new", "-key", key, "-subj", "/CN=plain", "-out", request], check=True, capture_output=True)
-    subprocess.run(["openssl", "x509", "-req", "-in", request, "-signkey", key, "-out", plain], check=True, capture_output=True)
+    for words in (
+        ["req", "-new", "-key", key, "-subj", "/CN=plain", "-out", request],
+        ["x509", "-req", "-in", request, "-signkey", key, "-out", plain],
+    ):
+        subprocess.run(["openssl", *words], check=True, capture_output=True)
     plain_services = {}
     for name, version in ("plain_12", ssl.TLSVersion.TLSv1_2), ("plain_13", ssl.TLSVersion.TLSv1_3):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

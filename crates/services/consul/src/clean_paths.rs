@@ -1,7 +1,6 @@
 //! Paths with a doubled slash, as programs make them when they join an address, a prefix and a key.
 //!
-//! Consul redirects them to the *clean* path, which has single slashes. A 404 or an empty list in its place would pass for missing
-//! records.
+//! Consul redirects them to the *clean* path, which has single slashes. A 404 or an empty list would pass for missing records.
 //!
 //! | path | here |
 //! |---|---|
