@@ -257,7 +257,9 @@ impl Slots {
     fn limit_backlog(&mut self, group: GroupId) {
         if let Some((replica, bytes)) = self.shards.get_mut(group).zip(self.presence.backlog_bytes)
         {
-            replica.state.store.feed_mut().limit_backlog(bytes);
+            let feed = replica.state.store.feed_mut();
+            feed.set_mirror(self.config.is_standby);
+            feed.limit_backlog(bytes);
         }
     }
 

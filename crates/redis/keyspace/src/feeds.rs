@@ -14,12 +14,16 @@
 //! that a client can have seen, including those of the transactions that are only prepared here.
 //!
 //! Only answers to clients are held. The next round of scripts, and the writes behind it, do not wait for a listener.
+//!
+//! In a standby, each mirror of a shard serves listeners, and its feed counts the entries of the source's log.
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
 use quorate_core::{GroupId, Mutants, NodeId, RequestId, SortedMap};
-use quorate_multiraft::Context;
 use quorate_multiraft::host::Peers;
+use quorate_multiraft::wire::decode_snapshot;
+use quorate_multiraft::{Config, Context};
 use quorate_raft::Index;
 use quorate_redis::cross_shard::TransactionId;
 use quorate_redis::feed::{Feed, Receipt};
@@ -53,6 +57,8 @@ struct Listener {
     slot: Slot,
     /// Its request that waits for events.
     poll: Option<RequestId>,
+    /// The feed's index when it last asked.
+    asked_at: u64,
     /// It has all events up to this entry.
     acknowledged: Index,
     /// Whether its catch-up has had to wait for a transaction, so that it still needs a complete delivery.
@@ -119,7 +125,16 @@ fn is_enrolled(store: &Store, listener: u64, node: Option<NodeId>) -> bool {
 }
 
 /// Tells the feed how far the log is applied, and in which term this replica leads.
-fn update_feed(replica: &mut SlotShard) {
+fn update_feed(replica: &mut SlotShard, config: &Config) {
+    if config.is_standby {
+        let store = &mut replica.state.store;
+        let source = decode_snapshot(Bytes::copy_from_slice(store.applied()));
+        let feed = store.feed_mut();
+        feed.set_mirror(true);
+        feed.skip_to(source.map_or(0, |it| it.index.0));
+        // The mirrors of a shard have equal terms, and none must accept the registration of another.
+        return feed.lead_in(config.raft.me.0);
+    }
     let term = if replica.raft.is_leader() { replica.raft.term().0 } else { 0 };
     let (applied, feed) = (replica.applied(), replica.state.store.feed_mut());
     feed.skip_to(applied.0);
@@ -153,12 +168,13 @@ impl Slots {
         cx: &mut Context<'_>,
     ) -> bool {
         let Some(Message::Listen(request)) = command.as_message() else { return false };
-        let (node, keeps_audience) = (self.sender_of(id), self.keeps_audience(cx.host));
+        let node = self.sender_of(id);
+        let keeps_audience = self.keeps_audience(cx.host) && !self.config.is_standby;
         // The next transfer would wait for such a listener in vain.
         let has_stopped = node.is_some_and(|node| self.has_stopped(node, cx.host.peers()));
         let Some(replica) = self.shards.get_mut(group) else { return true };
         let request = &*mutate(request, replica.applied(), self.config.mutants());
-        update_feed(replica);
+        update_feed(replica, &self.config);
         // The transferee would not wait for a listener that registers now.
         let is_late = request.registration.is_none()
             && replica.raft.is_transferring_leadership()
@@ -186,6 +202,7 @@ impl Slots {
                 node,
                 slot: request.slot,
                 poll,
+                asked_at: replica.state.store.feed().index(),
                 acknowledged,
                 is_catching_up,
                 is_enrolling,
@@ -217,7 +234,7 @@ impl Slots {
         if replica.state.feeds.is_idle() {
             return;
         }
-        update_feed(replica);
+        update_feed(replica, &self.config);
         if replica.state.feeds.listeners.values().any(|it| it.is_catching_up) {
             let prepared = prepared(replica);
             replica.state.store.feed_mut().retain_transactions(&prepared);
@@ -251,7 +268,12 @@ impl Slots {
                 || (is_flushing && listener.acknowledged < applied);
             if let Some(id) = listener.poll.take_if(|_| is_due) {
                 listener.is_catching_up = is_waiting;
-                let reply = store.deliver(*name, listener.slot);
+                // The listener's member may not have this restore point yet. Its next request waits until both have the same.
+                let is_early = self.config.is_standby
+                    && listener.asked_at != store.feed().index()
+                    && store.feed().has_news(*name);
+                let reply =
+                    if is_early { Reply::Done } else { store.deliver(*name, listener.slot) };
                 answers.push((id, Ok(reply)));
             }
         }

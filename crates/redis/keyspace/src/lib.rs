@@ -284,6 +284,10 @@ impl Slots {
         self.age_new_shards(cx.host);
         self.tick_census(cx);
         self.tick_series();
+        let is_survey = self.shards.ticks().is_multiple_of(SURVEY_TICKS);
+        if is_survey {
+            self.survey_audiences(cx.host);
+        }
         if self.config.is_standby {
             // Its source recovers transactions, removes expired keys and sweeps the queues.
             return;
@@ -291,7 +295,6 @@ impl Slots {
         if !self.orphans().is_empty() {
             self.shards.note_news();
         }
-        let is_survey = self.shards.ticks().is_multiple_of(SURVEY_TICKS);
         if is_survey || self.has_listeners() {
             self.queue_removals();
         }
@@ -301,7 +304,6 @@ impl Slots {
         }
         if is_survey {
             self.measure(cx.host);
-            self.survey_audiences(cx.host);
         }
     }
 

@@ -48,6 +48,8 @@ pub struct Feed {
     /// No entry behind this one has split the shard.
     last_split: u64,
     backlog: Backlog,
+    /// See [`Feed::set_mirror`].
+    is_mirror: bool,
     /// The events of the entry that is being applied, and how many of them can no longer be taken back.
     staged: Vec<Event>,
     kept: usize,
@@ -117,7 +119,8 @@ impl Feed {
     /// The store has the effects of all entries up to this one. Those that it has not applied itself, because they came with a
     /// snapshot or before a restart, may have had messages.
     pub fn skip_to(&mut self, index: u64) {
-        if index > self.index {
+        // A mirror goes back when it loads an older base, and its listeners must not get the same events again.
+        if index > self.index || (self.is_mirror && index < self.index) {
             (self.last_message, self.last_command) = (index, index);
             self.listeners.clear();
             self.backlog.forget_upto(index);
@@ -128,6 +131,16 @@ impl Feed {
     /// The entry of the log that was last applied.
     pub fn index(&self) -> u64 {
         self.index
+    }
+
+    /// Says whether the shard is a standby's mirror. A mirror always keeps a backlog, because its listeners cannot join the
+    /// audience, and may come from another member's mirror at each restore point.
+    pub fn set_mirror(&mut self, is_mirror: bool) {
+        self.is_mirror = is_mirror;
+    }
+
+    pub(crate) fn is_mirror(&self) -> bool {
+        self.is_mirror
     }
 
     /// Sets how many bytes of events the backlog keeps.
@@ -358,7 +371,7 @@ impl Feed {
     pub(crate) fn dispatch(&mut self, audience: &Audience) {
         self.last_command = self.index;
         if self.staged.is_empty() {
-            return self.backlog.add(self.index, &[], audience);
+            return self.backlog.add(self.index, &[], audience, self.is_mirror);
         }
         let mut next = Cursor::behind(self.index.saturating_sub(1));
         let place = |event: Event| {
@@ -368,7 +381,7 @@ impl Feed {
         };
         let events: Vec<_> = std::mem::take(&mut self.staged).into_iter().map(place).collect();
         self.kept = 0;
-        self.backlog.add(self.index, &events, audience);
+        self.backlog.add(self.index, &events, audience, self.is_mirror);
         if events.iter().any(|(_, event)| matches!(event, Event::Published(_))) {
             self.last_message = self.index;
             self.receipts.extend((!audience.is_empty()).then_some(Receipt::OF_AUDIENCE));

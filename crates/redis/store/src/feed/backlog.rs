@@ -71,13 +71,19 @@ impl Backlog {
         (self.messages, self.notifications, self.changes) = (loss(), loss(), last);
     }
 
-    /// Takes the events of an entry with a command, as far as the audience needs them.
-    pub(super) fn add(&mut self, entry: u64, events: &[(Cursor, Event)], audience: &Audience) {
+    /// Takes the events of an entry with a command, as far as the audience or a mirror needs them.
+    pub(super) fn add(
+        &mut self,
+        entry: u64,
+        events: &[(Cursor, Event)],
+        audience: &Audience,
+        is_mirror: bool,
+    ) {
         let (last, tracks) = (Some(Cursor::end_of(entry)), audience.tracks());
         if !tracks {
             self.changes = last;
         }
-        if audience.is_empty() {
+        if audience.is_empty() && !is_mirror {
             self.notifications.unknown = last;
             if self.bytes() > 0 || events.iter().any(|it| matches!(it.1, Event::Published(_))) {
                 self.forget_upto(entry);

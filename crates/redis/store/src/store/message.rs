@@ -53,7 +53,9 @@ impl Store {
 
     /// Whether the changes of keys are turned into events.
     pub(super) fn notes_changes(&self) -> bool {
-        self.feed.has_listeners() || self.keeps_changes()
+        self.feed.has_listeners()
+            || self.keeps_changes()
+            || (self.feed.is_mirror() && self.meta.notifications.classes.is_on())
     }
 
     /// Takes a listener's request in. Returns the reply, unless the request may wait for [`Feed::has_news`]. The reply is that of
@@ -85,7 +87,9 @@ impl Store {
             self.last_owned(slot).and_then(|last| self.feed.delivery(listener, last, notifies));
         let Some(mut delivery) = delivery else { return Reply::Missing };
         delivery.progress.take_if(|_| self.rules() < StoreLevel::Unbounded);
-        let final_for = self.frozen_for().filter(|_| delivery.complete_upto > 0).unwrap_or(0);
+        // A mirror's merge does not wait until the listener has subscribed at the lower shard.
+        let is_final = delivery.complete_upto > 0 && !self.feed.is_mirror();
+        let final_for = self.frozen_for().filter(|_| is_final).unwrap_or(0);
         delivery.lineage = Lineage { origin: self.meta.lineage.origin, final_for };
         Reply::Value(delivery.encode())
     }
