@@ -138,6 +138,31 @@ def test_watches_blocked_reads_and_caches_get_the_changes_of_each_point(cluster,
     assert values == ["first", *(f"value-{number}" for number in range(20))]
 
 
+@pytest.mark.parametrize("members", [1, pytest.param(4, marks=pytest.mark.full)])
+def test_subscribers_get_each_message_and_notification_of_the_source_once(cluster, members):
+    [old] = cluster.start(1, FOUR_SHARDS)
+    cluster.await_level()
+    source = redis(cluster, old)
+    source.ask_all([("CONFIG", "SET", "notify-keyspace-events", "Ex"), ("PUBLISH", "news", "early")])
+    standby = start_standby(cluster, archive_to_folder(cluster), members, FOUR_SHARDS)
+    standby.catch_up()
+    # Of four members, each lacks some shard, and asks whichever other member has its point.
+    subscribers = [cluster.connect(node) for node in standby.nodes]
+    for subscriber in subscribers:
+        subscriber.pipeline([("SUBSCRIBE", "news"), ("SUBSCRIBE", "__keyevent@0__:expired"), ("SSUBSCRIBE", "sharded")])
+
+    for number in range(4):
+        text = str(number).encode()
+        for command, expected in (
+            (("PUBLISH", "news", text), [b"message", b"news", text]),
+            (("SPUBLISH", "sharded", text), [b"smessage", b"sharded", text]),
+            (("EVAL", "return redis.call('PUBLISH', 'news', KEYS[1])", 1, text), [b"message", b"news", text]),
+            (("SET", text, 1, "PX", 1), [b"message", b"__keyevent@0__:expired", text]),
+        ):
+            source.ask(*command)
+            assert [it.read() for it in subscribers] == [expected] * members
+
+
 def test_a_member_answers_all_apis_without_a_majority(cluster):
     [old] = cluster.start(1, ALL_APIS)
     cluster.await_level()
