@@ -219,12 +219,14 @@ async fn begin(client: &Client, args: &SaveArgs) -> Result<Snapshot, CliError> {
     if let Some(snapshot) = client.selective_backup(request).await? {
         return Ok(snapshot);
     }
+    // A standby refuses both requests.
+    let snapshot = client.snapshot().await?;
     if client.shards().await.is_ok_and(|shards| !shards.is_empty()) {
         eprintln!(
             "warning: this node's version saves no Redis keys; save them with `redis-cli --rdb FILE`"
         );
     }
-    Ok(client.snapshot().await?)
+    Ok(snapshot)
 }
 
 async fn receive(

@@ -22,9 +22,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use quorate_api_redis::plugin::StandaloneEvent;
+use quorate_server::ServerError;
 use tokio::sync::mpsc;
 
-use super::{Purpose, event_loop, run_as_task, told_to_stop, yield_to_event_loop};
+use super::{Purpose, event_loop, run_as_task, start_again, told_to_stop, yield_to_event_loop};
 use crate::config::Report;
 use crate::error::CliError;
 use crate::{print, quoting};
@@ -108,6 +109,7 @@ fn start(name: &str, words: &[OsString], parent: Option<Parent>) -> Result<ExitC
         return daemon::spawn(name, words);
     }
     let mut args = node::flags_of_variables(Purpose::Start)?;
+    let started_in = is_repeatable.then(working_dir).transpose()?;
     let dir = options.dir.clone();
     std::env::set_current_dir(&dir).map_err(|error| CliError::File {
         action: "use the dir",
@@ -123,7 +125,8 @@ fn start(name: &str, words: &[OsString], parent: Option<Parent>) -> Result<ExitC
         quorate_frontend::process_stats::resident_bytes,
     );
     quorate_frontend::process_stats::return_freed_memory_by(quorate_allocator::purge);
-    let outcome = lock_dir().and_then(|_lock| serve(node, args.force_new_cluster, parent));
+    let outcome =
+        lock_dir().and_then(|_lock| serve(node, args.force_new_cluster, parent, started_in));
     outcome.inspect_err(|error| tracing::error!("{error}")).map(|()| ExitCode::SUCCESS)
 }
 
@@ -140,7 +143,13 @@ fn lock_dir() -> Result<Option<File>, CliError> {
     Ok(Some(dir))
 }
 
-fn serve(node: Node, force_new_cluster: bool, parent: Option<Parent>) -> Result<(), CliError> {
+/// `started_in` is the directory in which the command line can be repeated, unless the configuration came from a pipe.
+fn serve(
+    node: Node,
+    force_new_cluster: bool,
+    parent: Option<Parent>,
+    started_in: Option<PathBuf>,
+) -> Result<(), CliError> {
     let dir = &node.options.dir;
     let beside = [dir.clone(), dir.join(node::ADMIN_SOCKET), dir.join(&node.options.rdb_file)];
     quorate_server::ownership::check(&node.config, &beside).map_err(CliError::not_done)?;
@@ -171,7 +180,16 @@ fn serve(node: Node, force_new_cluster: bool, parent: Option<Parent>) -> Result<
         };
         let served = quorate_server::serve_standalone(node.config, standalone, shutdown).await;
         pid_file.remove();
-        served.map_err(CliError::not_done)
+        match served {
+            Err(why @ ServerError::RoleChanged(_))
+                if started_in
+                    .as_ref()
+                    .is_some_and(|dir| std::env::set_current_dir(dir).is_ok()) =>
+            {
+                Err(start_again(&why))
+            }
+            served => served.map_err(CliError::not_done),
+        }
     });
     // What was acknowledged is on the disk.
     runtime.shutdown_background();

@@ -76,11 +76,12 @@ pub(super) fn take_over(node: &Node) -> Result<StopAsked, CliError> {
         )));
     }
     let config = &node.config;
-    let joins = config.cluster_state == quorate_server::config::ClusterState::Existing;
+    let joins = config.cluster_state == quorate_server::config::ClusterState::Existing
+        || config.standby.is_on();
     if config.members.len() > 1 || joins || config.wal_dir.is_some() {
         return Err(CliError::NotDone(format!(
-            "{rdb} is loaded only by a server without other members and without QUORATE_WAL_DIR. Move it elsewhere, start the \
-             server, and run `quorate redis import`"
+            "{rdb} is loaded only by a server without other members, QUORATE_STANDBY_OF or QUORATE_WAL_DIR. Move it elsewhere, \
+             start the server, and run `quorate redis import`"
         )));
     }
     load(node, file, &rdb, &print)
@@ -135,6 +136,7 @@ fn import(
         clients_max: None,
         admin_socket: None,
         is_loading: true,
+        data_dir: dir.into(),
         ..node.standalone(events)
     };
     let config = closed_config(&node.config, dir);

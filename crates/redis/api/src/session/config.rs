@@ -47,13 +47,15 @@ pub(super) async fn respond(session: &mut Session, request: &[Bytes]) -> Value {
 }
 
 impl Service {
-    /// Gives settings these values. Stored settings that have them already are not written.
+    /// Gives settings these values. Stored settings that have them already are not written. A standby keeps those of its source.
     ///
     /// # Errors
     /// If a shard does not answer. The call can be repeated.
     pub async fn configure(&self, settings: &[Setting]) -> Result<(), Unavailable> {
         let present = self.read_settings(&*self.keyspace, settings).await?;
-        let changes: Vec<_> = settings.iter().copied().filter(|it| !present.contains(it)).collect();
+        let is_own = |it: &Setting| !(it.is_stored() && self.keyspace.is_standby());
+        let changes: Vec<_> =
+            settings.iter().copied().filter(|it| !present.contains(it) && is_own(it)).collect();
         self.write_settings(&*self.keyspace, &changes).await
     }
 

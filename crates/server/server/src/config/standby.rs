@@ -38,7 +38,7 @@ pub struct StandbyConfig {
 
 impl StandbyConfig {
     /// Whether the node follows an archive. Once the node runs, that says whether it is a member of a standby.
-    pub(crate) fn is_on(&self) -> bool {
+    pub fn is_on(&self) -> bool {
         !self.url.is_empty()
     }
 }
