@@ -7,7 +7,7 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from clusters import http
+from clusters import http, node_ports
 from eventual_keys import OK, await_replies, declare
 from kafka_connection import Connection, error_codes, produce_request
 from kafka_protocol import batch
@@ -516,3 +516,38 @@ def test_flags_that_do_not_fit_the_data_directory_are_refused(cluster):
     assert "a standby with another --initial-cluster" in new.try_start().stderr
     new.arguments = []
     assert "was not promoted" in new.try_start().stderr
+
+
+def start_redis_server(cluster, name, settings, **variables):
+    """A lone member under the name redis-server. Its file and its `dir` are relative to the directory of its start."""
+    [port], directory = node_ports(1), cluster.directory / name
+    (directory / "data").mkdir(parents=True)
+    (directory / "redis.conf").write_text(f"port {port + 2}\nbind 127.0.0.1\ndir data\n{settings}\n")
+    client, peer = (f"http://127.0.0.1:{it}" for it in (port, port + 1))
+    variables |= {"NAME": "n1", "LISTEN_CLIENT_URLS": client, "LISTEN_PEER_URLS": peer, "INITIAL_CLUSTER": f"n1={peer}"}
+    environment = {f"QUORATE_{key}": str(value) for key, value in variables.items()}
+    server = cluster.prepare_program(name, [cluster.link("redis-server"), "redis.conf"], environment)
+    server.working_directory, server.port, server.redis_port = directory, port, port + 2
+    server.start()
+    return server
+
+
+def test_redis_servers_with_other_settings_and_saved_files_change_their_roles_by_themselves(cluster):
+    old = start_redis_server(cluster, "old", "maxmemory 100mb")
+    cluster.nodes = [old]
+    cluster.until("it takes writes", lambda: ask(old, "SET", "key", "first") == OK)
+    archive = archive_to_folder(cluster)
+    new = start_redis_server(cluster, "new", "maxmemory 200mb", STANDBY_OF=archive, INITIAL_CLUSTER_TOKEN="west")
+    cluster.nodes.append(new)
+    cluster.until("the standby answers", lambda: ask(new, "GET", "key") == b"first")
+    assert ask(new, "CONFIG", "GET", "maxmemory") == [b"maxmemory", b"%d" % (100 << 20)]
+    for server in old, new:
+        assert redis(cluster, server).ask("SAVE") == OK
+    assert "saves no Redis keys" not in run(cluster, "snapshot", "save", cluster.directory / "file", *at(new), code=1).stderr
+
+    standby = Standby(cluster, archive, [], "west")
+    cluster.until("the standby is on time", lambda: [it["state"] for it in standby.reports()] == ["following"])
+    run(cluster, "standby", "switch", f"--wait={WITHIN_S}s", *at(old))
+    cluster.until("the new cluster takes writes", lambda: ask(new, "SET", "key", "second") == OK)
+    assert ask(new, "CONFIG", "GET", "maxmemory") == [b"maxmemory", b"%d" % (200 << 20)]
+    cluster.until("the old cluster follows", lambda: ask(old, "GET", "key") == b"second")
