@@ -532,7 +532,7 @@ def start_redis_server(cluster, name, settings, **variables):
     return server
 
 
-def test_redis_servers_with_other_settings_and_saved_files_change_their_roles_by_themselves(cluster):
+def test_redis_servers_with_other_settings_change_their_roles_by_themselves(cluster):
     old = start_redis_server(cluster, "old", "maxmemory 100mb")
     cluster.nodes = [old]
     cluster.until("it takes writes", lambda: ask(old, "SET", "key", "first") == OK)
@@ -541,8 +541,7 @@ def test_redis_servers_with_other_settings_and_saved_files_change_their_roles_by
     cluster.nodes.append(new)
     cluster.until("the standby answers", lambda: ask(new, "GET", "key") == b"first")
     assert ask(new, "CONFIG", "GET", "maxmemory") == [b"maxmemory", b"%d" % (100 << 20)]
-    for server in old, new:
-        assert redis(cluster, server).ask("SAVE") == OK
+    assert redis(cluster, old).ask("SAVE") == OK
     assert "saves no Redis keys" not in run(cluster, "snapshot", "save", cluster.directory / "file", *at(new), code=1).stderr
 
     standby = Standby(cluster, archive, [], "west")

@@ -141,7 +141,6 @@ impl Node {
             settings: settings.collect(),
             rdb_path: (!options.rdb_file.as_os_str().is_empty())
                 .then(|| options.dir.join(&options.rdb_file)),
-            data_dir: self.config.data_dir.clone(),
             facts: vec![
                 ("bind", bind.join(" ")),
                 ("daemonize", if options.daemonize { "yes" } else { "no" }.into()),

@@ -136,7 +136,6 @@ fn import(
         clients_max: None,
         admin_socket: None,
         is_loading: true,
-        data_dir: dir.into(),
         ..node.standalone(events)
     };
     let config = closed_config(&node.config, dir);

@@ -19,8 +19,6 @@ pub struct Standalone {
     pub file: Option<ConfigFile>,
     /// The path of `dbfilename`, unless that is empty.
     pub rdb_path: Option<PathBuf>,
-    /// The whole data directory, which keeps that file's fingerprint. A standby's node runs in a folder that a promotion deletes.
-    pub data_dir: PathBuf,
     /// The TLS of the Redis ports that speak it.
     pub tls: Option<quorate_tls::Port>,
     /// Whether a client may show no certificate, although `tls` demands one.

@@ -1,6 +1,6 @@
 //! What happens before the Redis ports accept clients: the settings take effect, and the log names the ports.
 
-use std::path::{self, Path};
+use std::path::{self, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ pub(crate) fn startup(
         standalone.map_or_else(|| Some(node.data_dir.join(RDB_NAME)), |it| it.rdb_path.clone());
     let rdb_file = rdb_path.map(|file| RdbFile {
         path: path::absolute(&file).unwrap_or(file),
-        data_dir: standalone.map_or(&node.data_dir, |it| &it.data_dir).clone(),
+        data_dir: PathBuf::from(&node.data_dir),
     });
     let Some(standalone) = standalone else {
         let hosts: Vec<String> = plain().map(|at| at.address.ip().to_string()).collect();
