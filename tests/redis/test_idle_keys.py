@@ -22,6 +22,8 @@ def test_idle_times_and_memory_are_told_without_a_limit(cluster):
     assert client.ask("OBJECT", "IDLETIME", "used") < client.ask("OBJECT", "IDLETIME", "idle")
     memory = client.ask("INFO", "memory")
     assert b"total_system_memory:" in memory and b"mem_fragmentation_ratio:1.00" in memory
+    fields = dict(line.split(":") for line in memory.decode().splitlines() if ":" in line)
+    assert fields["used_memory_peak_perc"] == f"{100 * int(fields['used_memory']) / int(fields['used_memory_peak']):.2f}%"
 
 
 def test_the_first_idle_times_of_a_large_shard_are_right(cluster):

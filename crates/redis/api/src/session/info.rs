@@ -156,7 +156,12 @@ fn memory(session: &Session, shards: &ShardFigures, process: &ProcessStats, line
         if is_limited { settings.map(|_| sum(shards, |it| it.used_bytes)) } else { resident };
     lines.add_bytes("used_memory", used);
     if !is_limited {
-        lines.add_bytes("used_memory_peak", process.resident_peak_bytes.map(i64::unsigned_abs));
+        let peak = process.resident_peak_bytes.map(i64::unsigned_abs);
+        lines.add_bytes("used_memory_peak", peak);
+        if let Some((used, peak)) = used.zip(peak) {
+            let percent = 100.0 * used as f64 / peak.max(1) as f64;
+            lines.add("used_memory_peak_perc", format_args!("{percent:.2}%"));
+        }
     }
     lines.add_bytes("used_memory_rss", resident);
     lines.add_bytes("total_system_memory", memory_size::bytes());
