@@ -109,3 +109,12 @@ def test_a_cancelled_save_leaves_the_earlier_file(cluster):
     assert (persistence(node)["rdb_saves"], persistence(node)["rdb_last_bgsave_status"]) == ("1", "ok")
     assert b"unsaved" not in dump_of(node).read_bytes() and not dump_of(node).with_suffix(".rdb.part").exists()
     assert client.ask("SAVE") == OK and b"unsaved" in dump_of(node).read_bytes()
+
+
+def test_a_save_waits_for_the_save_of_another_client(cluster):
+    (node,) = cluster.start()
+    savers = [cluster.connect() for _ in range(4)]
+    for saver in savers:
+        saver.send("SAVE")
+    assert [saver.read() for saver in savers] == [OK] * 4
+    assert persistence(node)["rdb_saves"] == "4"

@@ -28,6 +28,8 @@ pub(crate) struct Saves {
     pub(crate) status: Mutex<SaveStatus>,
     /// Tells that a save has its cut, so that its file lacks all later writes.
     pub(crate) has_cut: Notify,
+    /// Held during a `SAVE`. Redis serves no client meanwhile, so another request to save waits, and is not refused.
+    pub(crate) foreground: tokio::sync::Mutex<()>,
     /// Held during a save.
     turn: Arc<tokio::sync::Mutex<()>>,
 }

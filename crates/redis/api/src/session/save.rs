@@ -38,12 +38,14 @@ pub(super) async fn respond(session: &Session, request: &Request<'_>) -> Value {
             }
         };
     }
+    let foreground = session.service.saves.foreground.lock().await;
     let Some(turn) = session.service.try_save_turn() else {
         return Value::error("ERR Background save already in progress");
     };
     let has_cut = session.service.saves.has_cut.notified();
     let saving = session.service.save(turn, place);
     if request.name == "bgsave" {
+        drop(foreground);
         // As in Redis, the file lacks what the client does next, such as a risky migration.
         tokio::select! {
             () = has_cut => {}
