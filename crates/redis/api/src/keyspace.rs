@@ -229,7 +229,7 @@ impl Topology {
         self.shards.len() < 2 || places.next().is_some_and(|first| places.all(|it| it == first))
     }
 
-    /// The slots that this member leads or has led within `time`, in order. After a merge, a part of a shard counts for all of it.
+    /// The slots that this member leads or has led within `time`, in order. After a merge, a part of a shard counts for all.
     pub(crate) fn led_within(&self, time: Duration) -> Vec<SlotRange> {
         let is_led = |(slots, place): &&(SlotRange, usize)| {
             self.shards[*place].leader == Some(self.me)

@@ -209,8 +209,9 @@ impl Session {
 
     /// The slots that a command on all keys covers at this port.
     ///
-    /// A cluster client asks the nodes one by one, and a leadership may move to a node that it has asked already. So these commands
-    /// cover more than the shards that this node leads. An overlap shows in the results of `KEYS` and `DBSIZE`, so theirs is short.
+    /// A cluster client asks the nodes one by one, and a leadership may move to a node that it has asked already. So these
+    /// commands cover more than the shards that this node leads. An overlap shows in the results of `KEYS` and `DBSIZE`, so
+    /// theirs is short.
     pub(super) fn slots(&self, walk: &Walk) -> Vec<SlotRange> {
         let topology = self.access.topology();
         match (self.port, walk) {
