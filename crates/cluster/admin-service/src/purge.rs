@@ -29,6 +29,10 @@ pub(crate) async fn purge(
     node: &NodeClient,
     request: wire::PurgeRequest,
 ) -> Outcome<wire::PurgeResponse> {
+    // A node answers before the loops of its shards run. Their replicas would be missing from the lists below.
+    if node.cluster(true).await?.needs_loops {
+        node.loops_started().await;
+    }
     if !request.points.is_empty() {
         let wanted: SortedMap<_, _> =
             request.points.iter().map(|it| (it.group, Index(it.index))).collect();
