@@ -82,12 +82,10 @@ impl Ranges {
             && let Some(advance) = self.due_advance(group, false, root, cx.host.directory())
         {
             let is_applied = self.shards.with(group, cx, |replica, cx| {
-                replica
-                    .state
-                    .store
-                    .advance(&advance)
-                    .map_err(|error| replica.fail(error, cx))
-                    .is_ok()
+                let outcome = replica.state.store.advance(&advance);
+                // The new revision lets a watch read its changes, and a watch sees only what the engine has.
+                replica.state.store.commit();
+                outcome.map_err(|error| replica.fail(error, cx)).is_ok()
             });
             self.shards.wake(group);
             if is_applied != Some(true) {
