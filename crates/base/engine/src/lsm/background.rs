@@ -629,12 +629,12 @@ impl Shared {
     fn merge_or_rewrite(&self, plan: &MergePlan) -> Result<Merged> {
         let OpenTree { tree, tree_dir, orders, .. } = &self.tree;
         let strategy = Arc::new(plan.strategy());
-        let before = tree.current_version().id();
+        let (earlier, before) = (lock(&self.state).tables.clone(), tree.current_version().id());
         orders.merge_from(tree.next_table_id());
         fault::guarded("merge tables of", tree_dir.path(), || {
             tree.compact(strategy, KEEP_NO_OLD_VERSIONS)
         })?;
-        let version = self.publish().tables.version();
+        let version = self.publish_merged(earlier);
         // If nothing presses: deletions, and what overwrites, sink to the level of what they are about only as more is written
         // above them, which may be never.
         if version == before { self.rewrite(None, plan) } else { Ok(Merged::Done) }
@@ -650,7 +650,6 @@ impl Shared {
             || plan.is_stuck(&tables)
             || garbage.is_worth_rewriting(effort)
             || (effort == Some(Effort::Full) && tables.may_have_garbage());
-        drop(tables);
         if !is_due {
             return Ok(Merged::Done);
         }
@@ -668,8 +667,16 @@ impl Shared {
         fault::guarded("rewrite", tree_dir.path(), || {
             tree.major_compact(plan.table_bytes, KEEP_NO_OLD_VERSIONS)
         })?;
-        drop(self.publish());
+        self.publish_merged(tables);
         Ok(Merged::Done)
+    }
+
+    /// Publishes the result of a merge of these tables, and returns its version.
+    fn publish_merged(&self, earlier: Arc<Tables>) -> u64 {
+        let later = self.publish().tables.clone();
+        earlier.evict_blocks_not_in(&later, self.tree.tree.id());
+        drop(earlier);
+        later.version()
     }
 
     /// Makes the tables that the tree has now visible. The state is returned for what goes with them.

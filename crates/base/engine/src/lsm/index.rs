@@ -6,10 +6,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use lsm_tree::coding::Decode;
-use lsm_tree::table::block::Header;
 use lsm_tree::table::block::decoder::ParsedItem;
+use lsm_tree::table::block::{BlockType, Header};
 use lsm_tree::table::{Block, BlockHandle, IndexBlock, KeyedBlockHandle};
-use lsm_tree::{CompressionType, SeqNo, Table};
+use lsm_tree::{Checksum, CompressionType, SeqNo, Slice, Table};
 
 use super::fault;
 
@@ -125,6 +125,38 @@ pub(super) fn large_blocks(table: &Table, stored_min: u32) -> lsm_tree::Result<V
         }
     }
     Ok(sizes)
+}
+
+/// Removes a table's blocks from the block cache.
+///
+/// The cache has no call for that. But it refuses a block that exceeds its capacity, and then drops the one of the same name.
+pub(super) fn evict_blocks(table: &Table, tree_id: u64) -> lsm_tree::Result<()> {
+    let header = Header {
+        block_type: BlockType::Data,
+        checksum: Checksum::from_raw(0),
+        data_length: 0,
+        uncompressed_length: u32::MAX,
+    };
+    let evict = |offset| {
+        let oversized = Block { header, data: Slice::empty() };
+        table.cache.insert_block((tree_id, table.id()).into(), offset, oversized);
+    };
+    let (file, regions) = (File::open(&*table.path)?, &table.regions);
+    let evict_listed = |index| -> lsm_tree::Result<Vec<KeyedBlockHandle>> {
+        let listed = read_index(&file, table, index)?;
+        listed.iter().for_each(|block| evict(block.offset()));
+        Ok(listed)
+    };
+    regions.filter.iter().chain([&regions.tli]).for_each(|block| evict(block.offset()));
+    if let Some(filter_index) = regions.filter_tli {
+        evict_listed(filter_index)?;
+    }
+    for block in evict_listed(regions.tli)? {
+        if regions.index.is_some() {
+            evict_listed(block.into_inner())?;
+        }
+    }
+    Ok(())
 }
 
 fn read_index(

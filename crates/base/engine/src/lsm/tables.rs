@@ -163,9 +163,20 @@ impl Tables {
 
     /// How many entries the tables have that merges have replaced in a later set.
     pub(super) fn entries_not_in(&self, later: &Tables) -> u64 {
+        self.not_in(later).map(|table| table.metadata.item_count).sum()
+    }
+
+    /// Removes the blocks of those tables from the cache. They would stay until it is full, however little data there is.
+    pub(super) fn evict_blocks_not_in(&self, later: &Tables, tree_id: u64) {
+        for table in self.not_in(later) {
+            // Damage in a replaced table harms nobody, and only leaves its blocks in the cache.
+            let _ = fault::guarded("read", &table.path, || index::evict_blocks(table, tree_id));
+        }
+    }
+
+    fn not_in(&self, later: &Tables) -> impl Iterator<Item = &Table> {
         let kept: HashSet<TableId> = later.ids().collect();
-        let merged = self.runs.iter().flatten().filter(|table| !kept.contains(&table.id()));
-        merged.map(|table| table.metadata.item_count).sum()
+        self.runs.iter().flatten().filter(move |table| !kept.contains(&table.id()))
     }
 
     /// The newest change to a key, if there is one.

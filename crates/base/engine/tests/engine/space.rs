@@ -156,6 +156,25 @@ fn reclaim(engine: &mut LsmEngine, effort: Effort) {
 }
 
 #[test]
+fn the_blocks_of_merged_tables_leave_the_cache() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let options = EngineOptions::default();
+    let resources = options.resources.clone();
+    let mut engine = LsmEngine::open(dir.path(), options).expect("the engine opens");
+    // The first table comes from a flush. The later ones are rewritten, and have a partitioned index.
+    write_all(&mut engine, |number| Some(value(0, number)));
+    for round in 0..3 {
+        for number in 0..KEYS {
+            assert_eq!(engine.get(&key(number)), Ok(Some(value(round, number))));
+        }
+        assert!(resources.cached_bytes() > LIVE_BYTES / 2);
+        write_all(&mut engine, |number| Some(value(round + 1, number)));
+        reclaim(&mut engine, Effort::Full);
+        assert!(resources.cached_bytes() < LIVE_BYTES / 50);
+    }
+}
+
+#[test]
 fn a_few_long_values_give_their_space_back_without_a_flush() {
     for shorter in [None, Some("short")] {
         let dir = tempfile::tempdir().expect("a directory");
