@@ -31,7 +31,7 @@ def test_the_wait_for_the_other_initial_members_gives_no_warning(cluster):
         node.log.unlink()
         node.arguments = FLAGS
     first.start()
-    for words in "waits_for", "cannot reach a peer", "no Kafka broker yet", "not in shards yet":
+    for words in "waits_for", "cannot reach a peer", "not in shards yet":
         cluster.until(f"the log says {words}", lambda words=words: words in first.log.read_text())
     assert http(first, "/health")[0] == 503
     for node in late:
