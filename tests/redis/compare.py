@@ -103,7 +103,9 @@ def run_part(comparison: Comparison, part: str, options: argparse.Namespace) -> 
     grammar = Grammar(options.seed, options.databases)
     if part == "cases":
         if options.family is None:
-            comparison.run_cases(Path(__file__).with_name("cases.txt").read_text())
+            lines = Path(__file__).with_name("cases.txt").read_text().split("\n")
+            # WAIT and WAITAOF count copies, and Valkey runs alone.
+            comparison.run_cases("\n".join(it for it in lines if options.nodes == 1 or not it.startswith("WAIT")))
         for family in comparison.families:
             comparison.run_cases(family.CASES)
     elif part == "commands":
