@@ -7,6 +7,7 @@
 //! | `port.rs` | has the settings and limits that all listeners share |
 //! | `shares.rs` | keeps the clients of one API from taking all connections |
 //! | `evictable.rs` | cuts off a client that does not read while memory is short |
+//! | `raw_targets.rs` | takes a URL with unescaped quotes |
 //! | `http2` | serves HTTP/2, with one task for each connection |
 //! | [`pages`] | checks the host and the origin of a request |
 //! | `body.rs`, [`status`] | have the bodies of requests and responses, and encode gRPC's status |
@@ -22,6 +23,7 @@ mod http2;
 pub mod pages;
 mod plain_api;
 mod port;
+mod raw_targets;
 mod router;
 mod serve;
 mod shares;

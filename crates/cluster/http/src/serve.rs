@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 
 use crate::evictable::EvictableStream;
 use crate::http2::{self, Http2Limits, Http2Reply, RequestHead, ResponseFuture};
+use crate::raw_targets::{Exchange, MaskingStream, RequestLine};
 use crate::shares::{Admission, Share};
 use crate::{HttpBody, HttpRouter, ResponseBody, RouteRequest, is_grpc, pages};
 
@@ -188,14 +189,22 @@ impl Client {
             });
             return Ok(http2::serve(stream, limits, replies, (service, at_gate), closing).await?);
         }
+        let line = Arc::<RequestLine>::default();
+        let stream = MaskingStream { stream, line: line.clone() };
         let service = service_fn(move |mut request: Request<Incoming>| {
+            let exchange = line.restore(request.uri_mut());
             let (client, under_way) = (self.clone(), requests.begin());
             let is_socket = pages::asks_for_websocket(request.headers());
             let upgrade = is_socket.then(|| (hyper::upgrade::on(&mut request), under_way.clone()));
             Box::pin(async move {
+                let exchange = exchange?;
                 let request = request.map(|body| HttpBody::Http1(Box::new(body)));
                 let answer = client.respond(request, upgrade).await;
-                Ok::<_, Infallible>(answer.map(|payload| Answer { payload, _under_way: under_way }))
+                Ok::<_, io::Error>(answer.map(|payload| Answer {
+                    payload,
+                    _under_way: under_way,
+                    _exchange: exchange,
+                }))
             })
         });
         let mut builder = http1::Builder::new();
@@ -290,6 +299,7 @@ fn is_not_http(error: &(dyn std::error::Error + Send + Sync + 'static)) -> bool 
 struct Answer {
     payload: ResponseBody,
     _under_way: UnderWay,
+    _exchange: Exchange,
 }
 
 impl Body for Answer {
