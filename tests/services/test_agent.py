@@ -107,12 +107,24 @@ def test_checks_get_their_types_if_the_level_rises_during_the_first_sync(cluster
 
 
 @pytest.mark.full
-def test_a_reaped_instance_stays_away(cluster):
-    start_quorate(cluster)
-    agent = HostAgent(cluster, "a").start()
-    agent.api.register("web", "web", Check={"TTL": "1s", "DeregisterCriticalServiceAfter": "1m"})
-    cluster.until("the agent forgets it", lambda: (cluster.directory / "a/registrations.json").read_text() == "[]")
-    cluster.until("the catalog has lost it", lambda: agent.api.get("catalog/node/a")["Services"] == {})
+def test_a_reaped_instance_stays_away_and_a_registration_restarts_its_time(cluster):
+    (member,) = start_quorate(cluster)
+    agent, check = HostAgent(cluster, "a").start(), {"TTL": "1s", "DeregisterCriticalServiceAfter": "1m"}
+    for api in member, agent.api:
+        api.register("web", "restarting", Check=check)
+        # The maintenance would go with the instance.
+        api.put("agent/service/maintenance/restarting?enable=true")
+        api.register("web", "dead", Check=check)
+
+    def has_reaped():
+        for api in member, agent.api:
+            api.register("web", "restarting", Check=check)
+        return [it["ServiceID"] for it in member.get("catalog/service/web")] == ["restarting"] * 2
+
+    cluster.until("the catalog has lost the dead instances", has_reaped)
+    cluster.until("the agent forgets its own", lambda: "dead" not in (agent.data_dir / "registrations.json").read_text())
+    for api in member, agent.api:
+        assert sorted(api.get("agent/checks")) == ["_service_maintenance:restarting", "service:restarting"]
 
 
 @pytest.mark.full

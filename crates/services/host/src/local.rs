@@ -159,7 +159,7 @@ impl LocalState {
         for (id, definition) in
             self.definitions.checks.iter().filter(|(id, _)| registered.contains(id))
         {
-            self.reports.restart_ttl(id, &definition.check, at_ms);
+            self.reports.restart_timers(id, &definition.check, at_ms);
         }
     }
 

@@ -155,9 +155,11 @@ impl Reports {
     }
 
     /// A program has registered a check again. It keeps its status, so that a repeated registration takes no instance out.
-    pub(crate) fn restart_ttl(&mut self, id: &str, check: &Check, now_ms: u64) {
+    /// Its TTL and its `DeregisterCriticalServiceAfter` begin again.
+    pub(crate) fn restart_timers(&mut self, id: &str, check: &Check, now_ms: u64) {
         if let Some(report) = self.all.get_mut(id) {
             report.deadline_ms = deadline(check, report.status, now_ms);
+            report.critical_since_ms = report.critical_since_ms.map(|it| it.max(now_ms));
         }
     }
 

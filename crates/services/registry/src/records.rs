@@ -130,8 +130,8 @@ pub struct Check {
     /// What came with the status.
     #[prost(string, tag = "6")]
     pub output: String,
-    /// The revision since which it has been critical, or has not been. Stored as 0 by the write that changes this; a
-    /// [`View`](crate::view::View) fills that in.
+    /// The revision since which it has been critical, or has not been. Stored as 0 by the write that changes this, or
+    /// that restarts its `deregister_after_ms`; a [`View`](crate::view::View) fills that in.
     #[prost(int64, tag = "7")]
     pub since: i64,
     /// It turns critical if it is not updated for so long. 0 for no TTL.

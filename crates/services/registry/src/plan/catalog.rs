@@ -195,10 +195,15 @@ impl Draft<'_> {
 
     /// Stores the definition of a check. One that exists keeps its status, so that a repeated registration takes no instance out.
     fn define_check(&mut self, id: &str, mut check: Check) {
-        if let Some(old) = self.view.check(id) {
+        let old = self.view.check(id);
+        if let Some(old) = old {
             (check.status, check.output) = (old.status, old.output.clone());
         }
-        self.attach_check(id, check);
+        self.attach_check(id, check.clone());
+        // A restarted instance needs the whole time to become healthy. Once it is deregistered, nothing registers it again.
+        if self.has_space && old.is_some() && check.is_critical() && check.deregister_after_ms > 0 {
+            self.put(Section::Check, id, &Check { since: 0, ..check });
+        }
     }
 
     /// Stores a check with the given status.
