@@ -288,3 +288,26 @@ def test_a_prepared_query_answers_in_a_named_datacenter(cluster):
         text = agent.call("GET", path).body
         assert b'"east"' in text and b'"dc1"' not in text, path
     assert agent.call("GET", "catalog/nodes?dc=dc1").status == 500
+
+
+def test_a_node_is_found_by_its_id_and_has_addresses_of_both_families(cluster):
+    (api,), (port,) = start(cluster)
+    uuid = "40e4a748-2192-161a-0510-9bf59fe950b5"
+    node = {"Node": "a", "ID": uuid, "Address": "10.0.0.1", "TaggedAddresses": {"lan_ipv6": "fd00::1"}}
+    for service in (
+        {"Service": "inherits"},
+        {"Service": "single", "Address": "10.0.0.2"},
+        {"Service": "dual", "Address": "fd00::3", "TaggedAddresses": {"lan_ipv4": {"Address": "10.0.0.3"}}},
+    ):
+        api.put("catalog/register", node | {"Service": service})
+    await_name(cluster, port, "dual.service.consul")
+    for name, addresses in {
+        "a.node": ["10.0.0.1", "fd00::1"],
+        f"{uuid}.node": ["10.0.0.1", "fd00::1"],
+        "inherits.service": ["10.0.0.1", "fd00::1"],
+        "single.service": ["10.0.0.2"],
+        "dual.service": ["10.0.0.3", "fd00::3"],
+    }.items():
+        assert [it.split()[-1] for kind in ("A", "AAAA") for it in ask(port, f"{name}.consul", kind).records] == addresses, name
+    for path in "catalog/node", "catalog/node-services":
+        assert api.get(f"{path}/{uuid}") == api.get(f"{path}/a")

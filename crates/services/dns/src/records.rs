@@ -63,6 +63,10 @@ struct Endpoint<'a> {
     node: Option<&'a str>,
     port: u16,
     weight: u16,
+    /// The instance, if the address is its own.
+    instance: Option<&'a Instance>,
+    /// The node's tagged addresses, if the address is the node's.
+    node_addresses: &'a [Pair],
 }
 
 impl Answer {
@@ -91,6 +95,20 @@ impl Sight<'_> {
 impl Endpoint<'_> {
     fn ip(&self) -> Option<IpAddr> {
         ip_of(self.address)
+    }
+
+    /// The address of the family that a question asks for. A dual-stack endpoint has the second one as a tagged address.
+    fn ip_for(&self, kind: RecordType) -> Option<IpAddr> {
+        let own = self.ip()?;
+        if is_asked(kind, own) {
+            return Some(own);
+        }
+        let tag = if own.is_ipv4() { "lan_ipv6" } else { "lan_ipv4" };
+        let tagged = match self.instance {
+            Some(instance) => &instance.tagged_addresses.get(tag)?.address,
+            None => &self.node_addresses.iter().find(|it| it.name == tag)?.value,
+        };
+        ip_of(tagged).filter(|ip| is_asked(kind, *ip))
     }
 
     fn host(&self) -> Option<Name> {
@@ -150,7 +168,9 @@ fn look_up(owner: &Name, kind: RecordType, source: Source, records_max: usize) -
         Lookup::Apex => Answer::of((kind == RecordType::SOA).then(start_of_authority)),
         Lookup::Interior => Answer::of(None),
         Lookup::Address(ip) => Answer::of(is_asked(kind, ip).then(|| address_record(owner, ip))),
-        Lookup::Node(name) => node(owner, kind, source, &nodes::key(&name), records_max),
+        Lookup::Node(name) => {
+            node(owner, kind, source, view.node_key(&nodes::key(&name)), records_max)
+        }
         Lookup::Reverse(ip) => match name_at(source, ip) {
             // Another server may know the address.
             None => Answer::error(ResponseCode::Refused),
@@ -203,7 +223,11 @@ fn node(owner: &Name, kind: RecordType, source: Source, key: &str, records_max: 
     addresses(
         owner,
         kind,
-        vec![Endpoint { address: &node.address, ..Endpoint::default() }],
+        vec![Endpoint {
+            address: &node.address,
+            node_addresses: &node.tagged_addresses,
+            ..Endpoint::default()
+        }],
         records_max,
     )
 }
@@ -255,12 +279,14 @@ fn endpoint<'a>(
     };
     let (port, weight) = (instance.port.try_into().ok()?, weight.try_into().unwrap_or(u16::MAX));
     let key = nodes::node_of(&instance.id);
-    let node = view.node(key).filter(|_| instance.address.is_empty()).map(|it| it.name.as_str());
+    let node = view.node(key).filter(|_| instance.address.is_empty());
     (view.has_node(key) && sight.has_instance(instance)).then_some(Endpoint {
         address: view.address_of(instance),
-        node,
+        node: node.map(|it| it.name.as_str()),
         port,
         weight,
+        instance: node.is_none().then_some(&instance.record),
+        node_addresses: node.map(|it| it.tagged_addresses.as_slice()).unwrap_or_default(),
     })
 }
 
@@ -303,8 +329,8 @@ fn addresses(
         return Answer::of(host.map(alias));
     }
     let mut seen = HashSet::new();
-    let ips = shuffled(endpoints).filter_map(|endpoint| endpoint.ip());
-    let ips = ips.filter(|ip| is_asked(kind, *ip) && seen.insert(*ip));
+    let ips = shuffled(endpoints).filter_map(|endpoint| endpoint.ip_for(kind));
+    let ips = ips.filter(|ip| seen.insert(*ip));
     Answer::of(ips.take(records_max).map(|ip| address_record(owner, ip)))
 }
 

@@ -12,6 +12,8 @@ use crate::nodes::{self, AGENT_CHECK};
 use crate::records::{Check, Instance, Node};
 use crate::write::Heartbeat;
 
+const UUID_BYTES: usize = 36;
+
 /// The [lease](crate::leases) of a host whose agent counts as alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HostLease {
@@ -25,6 +27,14 @@ impl View {
     /// A node's record. The shared node has none.
     pub fn node(&self, node: &str) -> Option<&Arc<Stored<Node>>> {
         self.nodes.get(node)
+    }
+
+    /// The key of the node that has a key or else a UUID. A text that names no node stays as it is.
+    pub fn node_key<'a>(&'a self, asked: &'a str) -> &'a str {
+        if asked.len() != UUID_BYTES || self.has_node(asked) {
+            return asked;
+        }
+        self.nodes().find(|it| it.uuid == asked).map_or(asked, |it| &*it.id)
     }
 
     /// Whether a node exists.
