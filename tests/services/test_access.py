@@ -9,6 +9,7 @@ from http.client import HTTPSConnection
 import pytest
 from deployments import consul_command
 from documented_calls import calls, example
+from host_agents import new_token
 from registries import PREFIX, patiently, start_quorate
 
 # A valid body for each call that needs one, so that only the token decides.
@@ -119,3 +120,18 @@ def test_a_client_certificate_is_a_login(anonymous, cluster):
     assert status("reader", "GET", "kv/secret") == status("reader", "PUT", "kv/app/setting") == 403
     assert status("stranger", "GET", "kv/app/setting") == status("stranger", "GET", "agent/self") == 403
     assert status("reader", "GET", "kv/secret?token=root:root-password") == 200
+
+
+def test_a_repeated_attribute_of_a_policy_grants_no_more_than_in_consul(anonymous):
+    root = anonymous._replace(token=anonymous._replace(token="root:root-password").put("acl/bootstrap")["SecretID"])
+    cases = {
+        ("write", "read"): 403,
+        ("read", "write"): 200,
+        ("deny", "write"): 403,
+    }
+    for values, status in cases.items():
+        acl, policy = ("\n".join(f'{name} = "{it}"' for it in values) for name in ("acl", "policy"))
+        # Separate blocks add up.
+        rules = f'{acl} key "once" {{ {policy} }} key "twice" {{ policy = "write" }} key "twice" {{ policy = "read" }}'
+        api = root._replace(token=new_token(root, "-".join(values), rules)["SecretID"])
+        assert [api.call("PUT", it).status for it in ("acl/token", "kv/once", "kv/twice")] == [status, status, 200], values

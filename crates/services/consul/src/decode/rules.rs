@@ -25,6 +25,9 @@ struct Parser<'a> {
     tokens: Scanner<'a>,
     path: Vec<String>,
     rules: BTreeSet<Rule>,
+    /// The rules of the last `acl`, and of the last `policy` in the current block. A repeated attribute replaces them.
+    acl: Option<Rule>,
+    policy: Option<Rule>,
 }
 
 /// The normalized rules that are stored with a policy.
@@ -43,8 +46,13 @@ pub(crate) fn about_queries(text: &str) -> Vec<Rule> {
 
 /// An unknown word is refused, because a misspelled denial would have no effect.
 fn parse_all(text: &str) -> Result<Vec<Rule>, ConsulError> {
-    let mut parser =
-        Parser { tokens: Scanner::new(text), path: Vec::new(), rules: BTreeSet::new() };
+    let mut parser = Parser {
+        tokens: Scanner::new(text),
+        path: Vec::new(),
+        rules: BTreeSet::new(),
+        acl: None,
+        policy: None,
+    };
     parser.document().map_err(|why| {
         let line = parser.tokens.line();
         ConsulError::invalid(format!("Failed to parse ACL rules: line {line}: {why}"))
@@ -60,6 +68,7 @@ impl Parser<'_> {
         while self.tokens.peek().is_some() {
             self.item(0)?;
         }
+        self.rules.extend(self.acl.take());
         Ok(())
     }
 
@@ -78,6 +87,9 @@ impl Parser<'_> {
         }
         self.value(depth)?;
         self.path.truncate(outer);
+        if outer < PATH_MAX - 1 {
+            self.rules.extend(self.policy.take());
+        }
         self.tokens.take(",");
         Ok(())
     }
@@ -93,6 +105,7 @@ impl Parser<'_> {
             while !self.tokens.take("}") {
                 self.item(depth + 1)?;
             }
+            self.rules.extend(self.policy.take());
         } else if self.tokens.take("[") {
             while !self.tokens.take("]") {
                 self.value(depth + 1)?;
@@ -100,9 +113,21 @@ impl Parser<'_> {
             }
         } else {
             let word = self.tokens.quoted()?.to_ascii_lowercase();
-            self.rules.extend(rule(&self.path, &word)?);
+            self.set(rule(&self.path, &word)?);
         }
         Ok(())
+    }
+
+    /// As in Consul, the last value of an attribute counts, so a policy that is copied from there grants no more here.
+    /// Unlike there, a denial stays.
+    fn set(&mut self, rule: Option<Rule>) {
+        let slot = match self.path.last().map(|it| it.to_ascii_lowercase()).as_deref() {
+            Some("acl") => &mut self.acl,
+            Some("policy") => &mut self.policy,
+            _ => return,
+        };
+        let earlier = std::mem::replace(slot, rule);
+        self.rules.extend(earlier.filter(|it| it.disposition() == Disposition::Deny));
     }
 }
 
