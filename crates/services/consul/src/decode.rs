@@ -24,7 +24,7 @@ use quorate_registry::write::Write;
 use crate::call::{Call, ClusterQuery, HeartbeatOptions, Instances, Lookup, Query};
 use crate::failure::ConsulError;
 pub(crate) use acl::is_uuid;
-pub use fields::{is_blank, lossy_json, remove_field};
+pub use fields::{fill_null_texts, is_blank, lossy_json, remove_field};
 use params::Params;
 pub use scanner::Scanner;
 
@@ -235,6 +235,11 @@ fn name(text: &str, what: &str) -> Result<String, ConsulError> {
         "" => Err(ConsulError::invalid(format!("Missing {what}"))),
         text => limited(text).map(String::from),
     }
+}
+
+/// A session's id is a UUID, so its case does not matter.
+fn session_id(text: &str) -> Result<String, ConsulError> {
+    name(&text.to_ascii_lowercase(), "session")
 }
 
 /// The [id](nodes::id) for a local id that must be given.

@@ -26,7 +26,7 @@ enum Expression {
 enum Step {
     /// A field. The JSON may leave it out if it has its type's zero value.
     Field(String),
-    /// An entry of a map. If the entry is absent, only negated tests hold.
+    /// An entry of a map. An absent entry is empty, and passes no other test.
     Key(String),
     /// The objects in a list. The test, negated or not, must hold for one of them.
     Each,
@@ -80,7 +80,9 @@ impl Test {
         let below = |inner: &Value| self.holds_at(inner, rest, is_negated);
         match step {
             Step::Field(name) => below(&value[name]),
-            Step::Key(name) => value.get(name).map_or(is_negated, below),
+            Step::Key(name) => {
+                value.get(name).map_or(matches!(self, Test::IsEmpty) != is_negated, below)
+            }
             Step::Each => value.as_array().is_some_and(|all| all.iter().any(below)),
         }
     }

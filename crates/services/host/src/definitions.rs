@@ -11,7 +11,9 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use quorate_agent::Networks;
 use quorate_api_consul::ConsulError;
 use quorate_api_consul::call::Call;
-use quorate_api_consul::decode::{PREFIX, Request, decode, is_blank, lossy_json, remove_field};
+use quorate_api_consul::decode::{
+    PREFIX, Request, decode, fill_null_texts, is_blank, lossy_json, remove_field,
+};
 use quorate_registry::nodes::{self, local_id, maintenance_id};
 use quorate_registry::records::{Check, Instance, Probe, Status};
 use quorate_registry::write::{self, Write};
@@ -74,7 +76,10 @@ impl Change {
         let text = lossy_json(bytes);
         let body =
             serde_json::from_slice(text.strip_prefix('\u{feff}').unwrap_or(&text).as_bytes());
-        let (body, mut locals): (Map<String, Value>, _) = (body.unwrap_or_default(), Vec::new());
+        let (mut body, mut locals): (Map<String, Value>, _) =
+            (body.unwrap_or_default(), Vec::new());
+        // Earlier releases refuse these, as members and in the agent's directory.
+        fill_null_texts(&mut body);
         let plain = map_checks(path, body.clone(), &mut |mut check| {
             locals.push(LocalCheck::take(&mut check, source.is_file)?);
             Ok(check)

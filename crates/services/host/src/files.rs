@@ -73,7 +73,7 @@ impl Files {
         };
         let (mut services, mut checks) = (Vec::new(), Vec::new());
         for (fields, origin) in definitions(&["service", "services"])? {
-            let read = with_own_checks(fields)
+            let read = with_own_checks(with_both_weights(fields))
                 .and_then(|it| change(REGISTER_SERVICE, it, networks, allows_scripts));
             services.push(read.map_err(|why| format!("{origin}: {why}"))?);
         }
@@ -113,7 +113,8 @@ fn judge(paths: &[PathBuf], is_waiting: bool) -> Result<FileKeys, String> {
     for path in paths {
         for file in list(path).map_err(|error| format!("{}: {error}", path.display()))? {
             let name = file.display().to_string();
-            let text = fs::read_to_string(&file).map_err(|error| format!("{name}: {error}"))?;
+            let bytes = fs::read(&file).map_err(|error| format!("{name}: {error}"))?;
+            let text = String::from_utf8_lossy(&bytes);
             let text = text.trim_start_matches('\u{feff}');
             let fields = match text.trim_start().starts_with('{') {
                 true => serde_json::from_slice(text.as_bytes()).map_err(|error| error.to_string()),
@@ -138,6 +139,20 @@ fn list(path: &Path) -> std::io::Result<Vec<PathBuf>> {
         }
     }
     Ok(files)
+}
+
+/// In a file, unlike in a call, a weight that is left out is 1.
+fn with_both_weights(mut service: Map<String, Value>) -> Map<String, Value> {
+    if let Some(mut weights) = remove_field(&mut service, "Weights") {
+        if let Some(given) = weights.as_object_mut() {
+            for name in ["Passing", "Warning"] {
+                let weight = remove_field(given, name).unwrap_or_else(|| Value::from(1_u64));
+                given.insert(name.into(), weight);
+            }
+        }
+        service.insert("Weights".into(), weights);
+    }
+    service
 }
 
 /// One call registers a service with its checks, so only the service's token counts.

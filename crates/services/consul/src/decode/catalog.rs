@@ -12,7 +12,7 @@ use quorate_registry::nodes::AGENT_CHECK;
 use quorate_registry::records::{Address, Check, CheckKind, Instance, Pair, Probe, Status};
 use quorate_registry::write::{CHECKS_MAX, Refusal, Write};
 
-use super::fields::{Fields, lossy_json, malformed};
+use super::fields::{Fields, malformed};
 use super::params::Params;
 use super::{Request, id_on, limited, name, required_id};
 use crate::failure::ConsulError;
@@ -24,7 +24,7 @@ const CHECK_BYTES_MAX: usize = 32 << 10;
 const DEREGISTER_AFTER_MS_MIN: u64 = 60_000;
 
 pub(super) fn register(request: Request<'_>, replaces_checks: bool) -> Result<Write, ConsulError> {
-    let mut fields = Fields::of_body(request.put_body()?)?;
+    let mut fields = Fields::of_lenient_body(request.put_body()?)?;
     let service =
         name(&fields.take::<String>("Name")?, "service name: the body needs the field \"Name\"")?;
     let address = if request.node.is_empty() { request.caller.to_string() } else { String::new() };
@@ -55,7 +55,7 @@ pub(super) fn register(request: Request<'_>, replaces_checks: bool) -> Result<Wr
 }
 
 pub(super) fn register_check(request: Request<'_>) -> Result<Write, ConsulError> {
-    let mut fields = Fields::of_body(request.put_body()?)?;
+    let mut fields = Fields::of_lenient_body(request.put_body()?)?;
     let name = name(&fields.take::<String>("Name")?, "check name")?;
     let id = check_id(request.node, &or_else(given_id(&mut fields)?, || name.clone()))?;
     let instance = id_on(request.node, &fields.take::<String>("ServiceID")?)?;
@@ -63,8 +63,7 @@ pub(super) fn register_check(request: Request<'_>) -> Result<Write, ConsulError>
 }
 
 pub(super) fn update_check(id: String, body: &[u8]) -> Result<Write, ConsulError> {
-    // A healthy instance must not turn critical because its output has another encoding, or is cut within a character.
-    let mut fields = Fields::of_body(lossy_json(body).as_bytes())?;
+    let mut fields = Fields::of_lenient_body(body)?;
     let status = status(&fields.take::<String>("Status")?)?;
     let output = output(&fields.take::<String>("Output")?);
     fields.finish()?;

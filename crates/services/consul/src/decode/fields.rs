@@ -26,6 +26,14 @@ impl Fields {
         Ok(Fields(parse::<Option<_>>(body)?.unwrap_or_default()))
     }
 
+    /// Reads the body of a registration or a session as Consul does. A text in another encoding, or a tag that is `null`, must not
+    /// keep an instance out of the catalog.
+    pub(super) fn of_lenient_body(body: &[u8]) -> Result<Self, ConsulError> {
+        let mut fields = Fields::of_body(lossy_json(body).as_bytes())?;
+        fill_null_texts(&mut fields.0);
+        Ok(fields)
+    }
+
     pub(super) fn of(object: Map<String, Value>) -> Self {
         Fields(object)
     }
@@ -136,6 +144,23 @@ pub fn remove_field(object: &mut Map<String, Value>, name: &str) -> Option<Value
         !is_it
     });
     found
+}
+
+/// Replaces each `null` among a registration's tags and metadata by an empty text.
+pub fn fill_null_texts(body: &mut Map<String, Value>) {
+    let fill = |value: &mut Value| {
+        if value.is_null() {
+            *value = Value::String(String::new());
+        }
+    };
+    for (name, value) in body {
+        match (name.replace('_', "").to_ascii_lowercase().as_str(), value) {
+            ("tags", Value::Array(tags)) => tags.iter_mut().for_each(fill),
+            ("meta" | "nodemeta", Value::Object(pairs)) => pairs.values_mut().for_each(fill),
+            ("service", Value::Object(instance)) => fill_null_texts(instance),
+            _ => {}
+        }
+    }
 }
 
 pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ConsulError> {

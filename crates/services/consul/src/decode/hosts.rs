@@ -110,7 +110,7 @@ pub(super) fn node_name(text: &str) -> Result<String, ConsulError> {
 }
 
 fn body(request: Request<'_>) -> Result<Fields, ConsulError> {
-    let mut fields = Fields::of_body(request.put_body()?)?;
+    let mut fields = Fields::of_lenient_body(request.put_body()?)?;
     check_datacenter(request, &fields.take::<String>("Datacenter")?)?;
     // py-consul repeats its token there.
     fields.remove("WriteRequest");

@@ -9,7 +9,7 @@ use quorate_registry::write::{KeyOperation, Verb, Write};
 
 use super::fields::{self, Fields, malformed};
 use super::params::Params;
-use super::{Request, limited, name, not_allowed};
+use super::{Request, limited, name, not_allowed, session_id};
 use crate::call::{Call, Query};
 use crate::failure::ConsulError;
 
@@ -64,8 +64,8 @@ fn put(params: &Params) -> Result<Verb, ConsulError> {
     match (params.number("cas")?, params.get("acquire"), params.get("release")) {
         (None, None, None) => Ok(Verb::Set),
         (Some(index), None, None) => Ok(Verb::Cas(index)),
-        (None, Some(session), None) => Ok(Verb::Lock(name(session, "session")?)),
-        (None, None, Some(session)) => Ok(Verb::Unlock(name(session, "session")?)),
+        (None, Some(session), None) => Ok(Verb::Lock(session_id(session)?)),
+        (None, None, Some(session)) => Ok(Verb::Unlock(session_id(session)?)),
         _ => Err(ConsulError::invalid("Conflicting flags: give one of cas, acquire and release")),
     }
 }
@@ -86,20 +86,21 @@ fn transaction_operation(mut fields: Fields) -> Result<KeyOperation, ConsulError
     let verb = match fields.take::<String>("Verb")?.as_str() {
         "set" => Verb::Set,
         "cas" => Verb::Cas(index),
-        "lock" => Verb::Lock(name(&session, "session")?),
-        "unlock" => Verb::Unlock(name(&session, "session")?),
+        "lock" => Verb::Lock(session_id(&session)?),
+        "unlock" => Verb::Unlock(session_id(&session)?),
         "get" => Verb::Get,
         "get-or-empty" => Verb::GetOrEmpty,
         "get-tree" => Verb::GetTree,
         "check-index" => Verb::CheckIndex(index),
-        "check-session" => Verb::CheckSession(limited(&session)?.into()),
+        "check-session" => Verb::CheckSession(limited(&session)?.to_ascii_lowercase()),
         "check-not-exists" => Verb::CheckNotExists,
         "delete" => Verb::Delete,
         "delete-tree" => Verb::DeleteTree,
         "delete-cas" => Verb::DeleteCas(index),
         other => return Err(ConsulError::unsupported(format_args!("the KV verb {other:?}"))),
     };
-    let data = STANDARD.decode(fields.take::<String>("Value")?);
+    // The command `base64` and some libraries break long lines.
+    let data = STANDARD.decode(fields.take::<String>("Value")?.replace(['\r', '\n'], ""));
     let data = data.map_err(|error| malformed(format_args!("Value is not Base64: {error}")))?;
     let value = Value { data: data.into(), flags: fields.take("Flags")? };
     let key: String = fields.take("Key")?;

@@ -59,7 +59,7 @@ fn definition(body: &[u8]) -> Result<Box<PreparedQuery>, ConsulError> {
     let mut failover = service.object("Failover")?;
     let query = PreparedQuery {
         name: fields.take("Name")?,
-        session: fields.take("Session")?,
+        session: fields.take::<String>("Session")?.to_ascii_lowercase(),
         token_hash: match fields.take::<String>("Token")?.as_str() {
             "" => Vec::new(),
             secret if is_uuid(secret) => hash_secret(secret).to_vec(),

@@ -10,7 +10,7 @@ use quorate_registry::write::Write;
 
 use super::fields::{Fields, milliseconds};
 use super::params::Params;
-use super::{Request, id_on, name, split, uuid};
+use super::{Request, id_on, name, session_id, split, uuid};
 use crate::call::{Call, Query};
 use crate::failure::ConsulError;
 
@@ -29,9 +29,9 @@ pub(super) fn call(
         ("create", "") => {
             Call::Write(Write::CreateSession(uuid((request.random)()?), session(request)?))
         }
-        ("renew", _) => Call::Write(Write::RenewSession(name(id, "session")?)),
-        ("destroy", _) => Call::Write(Write::DestroySession(name(id, "session")?)),
-        ("info", _) => params.read(Query::Session(name(id, "session")?))?,
+        ("renew", _) => Call::Write(Write::RenewSession(session_id(id)?)),
+        ("destroy", _) => Call::Write(Write::DestroySession(session_id(id)?)),
+        ("info", _) => params.read(Query::Session(session_id(id)?))?,
         ("list", "") => params.read(Query::Sessions)?,
         ("node", _) => params.read(Query::NodeSessions(nodes::key(&name(id, "node name")?)))?,
         _ => return Ok(None),
@@ -39,7 +39,7 @@ pub(super) fn call(
 }
 
 fn session(request: Request<'_>) -> Result<Session, ConsulError> {
-    let mut fields = Fields::of_body(request.put_body()?)?;
+    let mut fields = Fields::of_lenient_body(request.put_body()?)?;
     let node = match fields.take::<String>("Node")?.as_str() {
         "" => request.node.to_owned(),
         given => nodes::key(&name(given, "node name")?),
