@@ -5,12 +5,15 @@
 //! | a stored Redis user | those of that user |
 //! | else the name `default` | `on nopass ~* &* +@all` |
 //! | else a user with the role `root` or `redis` | `on ~* &* +@all`, with that user's password |
+//!
+//! A standby or a fenced cluster cannot store the users of its configuration. They count only where the stored users would
+//! leave the data open: see [`Acl::unstored_account`].
 
 use std::collections::HashMap;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use quorate_access::quotas::NodeQuotas;
 use quorate_core::{SortedSet, lock};
@@ -57,6 +60,11 @@ pub trait UserStore: UserSource {
         false
     }
 
+    /// Whether the cluster refuses all changes, because it is a standby or is fenced.
+    fn is_read_only(&self) -> bool {
+        false
+    }
+
     /// Whether this node is the only member, as far as it knows.
     fn is_only_member(&self) -> Asking<'_, bool>;
 
@@ -88,10 +96,12 @@ pub enum ChangeError {
 pub struct Acl {
     pub(super) store: Arc<dyn UserStore>,
     pub(super) configured: Configured,
-    /// Whether the configured users are stored, as far as this node knows. Until then no client is admitted.
+    /// Whether the configured users are stored, as far as this node knows, or are `unstored`. Until then no client is admitted.
     pub(super) is_ready: AtomicBool,
-    /// Whether a majority has confirmed that since the start.
+    /// Whether a majority has confirmed since the start that they are stored.
     pub(super) is_stored: AtomicBool,
+    /// The configured users, if the cluster has refused to store them.
+    pub(super) unstored: OnceLock<HashMap<String, Arc<Account>>>,
     all_channels: AtomicBool,
     /// The text of the last `requirepass` that this node was given.
     pub(super) password: Mutex<Option<Vec<u8>>>,
@@ -132,6 +142,7 @@ impl Acl {
             store,
             is_ready: AtomicBool::new(configured.is_empty()),
             is_stored: AtomicBool::new(configured.is_empty()),
+            unstored: OnceLock::new(),
             all_channels: AtomicBool::new(configured.all_channels),
             password: Mutex::new(configured.password.clone()),
             configured,
@@ -141,7 +152,7 @@ impl Acl {
         }
     }
 
-    /// Whether the configured users are stored.
+    /// Whether clients can be admitted.
     pub fn is_ready(&self) -> bool {
         self.is_ready.load(Ordering::Acquire)
     }
@@ -168,6 +179,22 @@ impl Acl {
 
     /// The user with a name. See the module.
     pub(crate) fn account(&self, table: &AuthTable, name: &str) -> Option<Arc<Account>> {
+        self.unstored_account(table, name).or_else(|| self.stored_account(table, name))
+    }
+
+    /// A configured user that is in force without being stored. It must restore no login that the stored users have lost, so it
+    /// counts only while they give everything to every client. An open `default` with fewer rights can only get a password.
+    pub(super) fn unstored_account(&self, table: &AuthTable, name: &str) -> Option<Arc<Account>> {
+        let unstored = self.unstored.get().filter(|_| !self.is_stored.load(Ordering::Acquire))?;
+        let account = unstored.get(name)?;
+        let is_open = |user: &User| user.is_on && takes_any_password(table, DEFAULT, user);
+        let counts = is_open(&self.stored_account(table, DEFAULT)?.user)
+            && (!table.redis().is_guarded || (name == DEFAULT && !is_open(&account.user)));
+        counts.then(|| account.clone())
+    }
+
+    /// The user with a name, by the table alone.
+    pub(super) fn stored_account(&self, table: &AuthTable, name: &str) -> Option<Arc<Account>> {
         let Some(record) = table.redis().users.get(name) else {
             let takes_cluster_password = role_of(table, name, None).is_some();
             let is_nopass = name == DEFAULT;
@@ -199,7 +226,7 @@ impl Acl {
     /// The user with a name, if it has stored rules.
     pub(super) fn stored_user(&self, table: &AuthTable, name: &str) -> Option<User> {
         table.redis().users.get(name)?;
-        Some(self.account(table, name)?.user.clone())
+        Some(self.stored_account(table, name)?.user.clone())
     }
 
     /// The user as clients are shown it. `default` needs a password while the cluster's authentication is enabled.
@@ -210,22 +237,29 @@ impl Acl {
     }
 
     /// The names of all users, in order.
-    pub(crate) fn names(table: &AuthTable) -> SortedSet<&str> {
+    pub(crate) fn names<'a>(&'a self, table: &'a AuthTable) -> SortedSet<&'a str> {
         let with_role = table.user_names().filter(|name| role_of(table, name, None).is_some());
-        table.redis().users.keys().chain(with_role).map(String::as_str).chain([DEFAULT]).collect()
+        let unstored = self.unstored.get().into_iter().flat_map(HashMap::keys);
+        let unstored = unstored.filter(|name| self.unstored_account(table, name).is_some());
+        let names = table.redis().users.keys().chain(with_role).chain(unstored);
+        names.map(String::as_str).chain([DEFAULT]).collect()
     }
 
     /// The lines of `ACL LIST`.
     pub(crate) fn lines(&self, table: &AuthTable) -> Vec<Vec<u8>> {
         let line = |name: &str| Some(self.shown(table, name)?.line(name));
-        Acl::names(table).into_iter().filter_map(line).collect()
+        self.names(table).into_iter().filter_map(line).collect()
     }
 
-    /// The lines of a file: `default`, and the stored users.
+    /// The lines of a file: all users but those that have only a role.
     pub(super) fn stored_lines(&self, table: &AuthTable) -> Vec<Vec<u8>> {
-        let is_stored = |name: &&str| *name == DEFAULT || table.redis().users.contains_key(*name);
+        let has_rules = |name: &&str| {
+            *name == DEFAULT
+                || table.redis().users.contains_key(*name)
+                || self.unstored_account(table, name).is_some()
+        };
         let line = |name: &str| Some(self.account(table, name)?.user.line(name));
-        Acl::names(table).into_iter().filter(is_stored).filter_map(line).collect()
+        self.names(table).into_iter().filter(has_rules).filter_map(line).collect()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Changes the stored users: reads them, applies rules here, and has root store the result unless another change came first.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -9,7 +10,9 @@ use quorate_kv::auth::{AuthCommand, Principal, ROOT};
 use quorate_kv::store::AuthTable;
 use tokio::task::spawn_blocking;
 
-use super::accounts::{Acl, ChangeError, REDIS_ROLE, Role, enters_by_role, role_of, roles_apply};
+use super::accounts::{
+    Account, Acl, ChangeError, REDIS_ROLE, Role, enters_by_role, role_of, roles_apply,
+};
 use super::configured::{Configured, write_file};
 use super::selector::Source;
 use super::user::{User, sha256, valid_name};
@@ -74,6 +77,23 @@ impl Acl {
             self.is_ready
                 .fetch_or(change.set.is_empty() && change.deleted.is_empty(), Ordering::Release);
         }
+    }
+
+    /// Admits clients although the cluster cannot store the configured users. Returns false if their file cannot be read.
+    pub(super) async fn admit_unstored(&self) -> bool {
+        let Ok(mut users) = read(self.configured.clone()).await else { return false };
+        if let Some(password) =
+            self.configured.password.as_ref().filter(|_| !users.contains_key(DEFAULT))
+        {
+            users.insert(DEFAULT.into(), self.default_with(&self.table(), password));
+        }
+        let account = |(name, user): (String, User)| {
+            let account = Account { rights: user.rights(&name), user, since: 0 };
+            (name, Arc::new(account))
+        };
+        self.unstored.get_or_init(|| users.into_iter().map(account).collect());
+        self.is_ready.store(true, Ordering::Release);
+        true
     }
 
     /// Ends the passwords that a Redis user has of its own, if a change ends the logins of the cluster's user with that name.
@@ -292,8 +312,9 @@ impl Acl {
     }
 
     fn default_with(&self, table: &AuthTable, password: &[u8]) -> User {
-        let mut user =
-            self.account(table, DEFAULT).map_or_else(User::unrestricted, |it| it.user.clone());
+        let mut user = self
+            .stored_account(table, DEFAULT)
+            .map_or_else(User::unrestricted, |it| it.user.clone());
         user.set_password(password);
         user
     }
@@ -347,7 +368,8 @@ impl Acl {
         for (name, user) in &edit.users {
             let stored = table.redis().users.get(name).map(|stored| &**stored);
             let had_rules = stored.is_some() || name == DEFAULT;
-            let before = self.account(table, name).filter(|_| had_rules && !edit.is_of_only_file);
+            let before =
+                self.stored_account(table, name).filter(|_| had_rules && !edit.is_of_only_file);
             revoked::note(
                 &mut change,
                 table,

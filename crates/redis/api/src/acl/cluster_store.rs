@@ -29,6 +29,8 @@ use crate::keyspace::{Asking, Unavailable};
 /// How long a change waits for the feature level, which a new cluster gets a moment after its start.
 const LEVEL_WITHIN: Duration = Duration::from_secs(3);
 const RETRY_EVERY: Duration = Duration::from_millis(50);
+/// How often a cluster that takes no writes is checked for a release.
+const CHECK_RELEASE_EVERY: Duration = Duration::from_secs(1);
 /// After how long the log says why the Redis ports are not open.
 const WARN_AFTER: Duration = Duration::from_secs(3);
 
@@ -105,16 +107,31 @@ pub async fn await_ready(acl: &Arc<Acl>, eventual: &EventualClient) {
     }
 }
 
-/// Tries until the configured users are stored.
+/// Tries until the configured users are stored, or the cluster turns out to take no writes.
 async fn store_configured(acl: Arc<Acl>) {
     let (began, throttle) = (Instant::now(), LogThrottle::default());
     while let Err(error) = acl.store_configured().await {
+        if acl.store.is_read_only() && acl.admit_unstored().await {
+            tracing::warn!(
+                "the cluster takes no writes, so its stored Redis users stay in force; the configured users count only where those \
+                 need no login"
+            );
+            tasks::spawn("postponed Redis users", store_after_release(acl));
+            return;
+        }
         if began.elapsed() >= WARN_AFTER && throttle.is_news(&error.to_string()) {
             log_start_wait!(began.elapsed(), %error, "Redis clients wait until the configured users are stored");
         }
         sleep(RETRY_EVERY).await;
     }
     log_earlier_users(acl).await;
+}
+
+/// Stores the configured users once a fence is released. A promotion starts the process again instead.
+async fn store_after_release(acl: Arc<Acl>) {
+    while acl.store.is_read_only() || acl.store_configured().await.is_err() {
+        sleep(CHECK_RELEASE_EVERY).await;
+    }
 }
 
 impl ClusterStore {
@@ -184,6 +201,10 @@ impl UserStore for ClusterStore {
 
     fn admits_alone(&self) -> bool {
         self.eventual.active_count() > 0
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.node.write_gate().is_closed()
     }
 
     fn is_only_member(&self) -> Asking<'_, bool> {

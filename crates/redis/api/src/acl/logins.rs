@@ -93,7 +93,9 @@ impl Acl {
     ) -> bool {
         let is_left_to_roles =
             table.is_enabled() && matches!(purpose, Purpose::Users | Purpose::Feed(_));
-        if !table.redis().is_guarded || roles_apply(table) || is_left_to_roles {
+        let is_guarded =
+            table.redis().is_guarded || self.unstored_account(table, DEFAULT).is_some();
+        if !is_guarded || roles_apply(table) || is_left_to_roles {
             return true;
         }
         let login = redis_login(table, if name.is_empty() { DEFAULT } else { name }, password);

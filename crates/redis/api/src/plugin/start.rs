@@ -18,6 +18,8 @@ use crate::{Port, RdbFile, Service};
 const RDB_NAME: &str = "dump.rdb";
 /// The pause before the settings are given to shards that did not answer.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
+/// How often a cluster that takes no writes is checked for a release.
+const CHECK_RELEASE_EVERY: Duration = Duration::from_secs(1);
 
 /// What `CONFIG`, `SENTINEL` and `SHUTDOWN` need to know of the node.
 pub(crate) fn startup(
@@ -80,6 +82,8 @@ pub(crate) fn open_after(
         }
         let throttle = LogThrottle::default();
         let settings = standalone.as_ref().map_or(&[][..], |it| &it.settings);
+        let mut postponed = settings.to_vec();
+        postponed.retain(|it| it.is_stored() && service.keyspace.is_read_only());
         while let Err(error) = service.configure(settings).await {
             if throttle.is_news("settings") {
                 info!(%error, "Redis clients wait until the cluster has taken the settings");
@@ -99,7 +103,16 @@ pub(crate) fn open_after(
             // Without a receiver, the node is stopping already.
             let _ = standalone.events.send(StandaloneEvent::Serving);
         }
+        let after_release = async {
+            while !postponed.is_empty()
+                && (service.keyspace.is_read_only() || service.configure(&postponed).await.is_err())
+            {
+                tokio::time::sleep(CHECK_RELEASE_EVERY).await;
+            }
+            std::future::pending::<()>().await;
+        };
         tokio::select! {
+            () = after_release => {}
             () = service.close_idle_clients() => {}
             () = open.closed() => {}
         }

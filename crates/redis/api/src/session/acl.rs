@@ -61,8 +61,9 @@ impl Session {
             ("acl|load", _) => done(self.acl()?.load(&self.access).await),
             ("acl|save", _) => done(self.confirmed_acl().await?.save().await),
             ("acl|users", _) => {
-                let table = self.confirmed_acl().await?.table();
-                Ok(Value::Array(Acl::names(&table).into_iter().map(Value::bulk).collect()))
+                let acl = self.confirmed_acl().await?;
+                let table = acl.table();
+                Ok(Value::Array(acl.names(&table).into_iter().map(Value::bulk).collect()))
             }
             ("acl|list", _) => {
                 let acl = self.confirmed_acl().await?;

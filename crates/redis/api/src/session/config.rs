@@ -47,16 +47,22 @@ pub(super) async fn respond(session: &mut Session, request: &[Bytes]) -> Value {
 }
 
 impl Service {
-    /// Gives settings these values. Stored settings that have them already are not written. A standby keeps those of its source.
+    /// Gives settings these values. Stored settings that have them already are not written. A standby or a fenced cluster
+    /// keeps its stored settings.
     ///
     /// # Errors
     /// If a shard does not answer. The call can be repeated.
     pub async fn configure(&self, settings: &[Setting]) -> Result<(), Unavailable> {
-        let present = self.read_settings(&*self.keyspace, settings).await?;
-        let is_own = |it: &Setting| !(it.is_stored() && self.keyspace.is_standby());
-        let changes: Vec<_> =
-            settings.iter().copied().filter(|it| !present.contains(it) && is_own(it)).collect();
+        let mut changes = self.changeable(settings);
+        let present = self.read_settings(&*self.keyspace, &changes).await?;
+        changes.retain(|it| !present.contains(it));
         self.write_settings(&*self.keyspace, &changes).await
+    }
+
+    /// Leaves out the stored settings while the cluster takes no writes. The node's file then has their later values.
+    fn changeable(&self, settings: &[Setting]) -> Vec<Setting> {
+        let is_read_only = self.keyspace.is_read_only();
+        settings.iter().copied().filter(|it| !(is_read_only && it.is_stored())).collect()
     }
 
     /// The same settings with their present values. Asks shards only for stored ones.
@@ -294,7 +300,8 @@ async fn rewrite(session: &Session) -> Result<Value, Unavailable> {
         return Ok(Value::error("ERR The server is running without a config file"));
     };
     let _alone = service.settings.rewriting.lock().await;
-    let settings = service.read_settings(&*session.access, &Setting::defaults()).await?;
+    let own = service.changeable(&Setting::defaults());
+    let settings = service.read_settings(&*session.access, &own).await?;
     let lines = if service.acl_file().is_none() { service.acl_lines() } else { Vec::new() };
     let users = Users { password: service.requirepass(), lines };
     let rewritten = tokio::task::spawn_blocking(move || file.rewrite(&settings, &users)).await;
