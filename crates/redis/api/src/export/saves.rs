@@ -105,6 +105,7 @@ impl Service {
         loop {
             beat::next_round(CHECK_EVERY).await;
             if let Some(place) = &self.settings.startup.rdb_file
+                && self.saves_by_rules()
                 && self.is_save_due().await
                 && let Some(turn) = self.try_save_turn()
             {
@@ -116,12 +117,17 @@ impl Service {
 
     /// Whether the node may have to save before it stops.
     pub(crate) fn saves_at_stop(&self) -> bool {
-        let status = lock(&self.saves.status);
-        match status.at_stop {
-            StopSave::WithRules => !status.rules.is_empty(),
+        let at_stop = lock(&self.saves.status).at_stop;
+        match at_stop {
+            StopSave::WithRules => self.saves_by_rules(),
             StopSave::IfChanged => true,
             StopSave::Never => false,
         }
+    }
+
+    /// Whether a rule of `save` is in force. A standby can make no file, so its rules wait for the promotion.
+    pub(crate) fn saves_by_rules(&self) -> bool {
+        !self.keyspace.is_standby() && !lock(&self.saves.status).rules.is_empty()
     }
 
     /// The last save of a node. A failure does not keep the node running, because all writes are on its disk anyway.

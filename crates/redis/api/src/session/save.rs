@@ -38,6 +38,9 @@ pub(super) async fn respond(session: &Session, request: &Request<'_>) -> Value {
             }
         };
     }
+    if session.service.keyspace.is_standby() {
+        return Value::error("ERR a standby saves no RDB file; ask its source");
+    }
     let foreground = session.service.saves.foreground.lock().await;
     let Some(turn) = session.service.try_save_turn() else {
         return Value::error("ERR Background save already in progress");

@@ -26,7 +26,7 @@ pub(super) async fn respond(session: &mut Session, options: &[Bytes]) -> Value {
         return Value::error("ERR No shutdown in progress.");
     }
     tracing::info!(client = session.client.id, "a client has sent SHUTDOWN");
-    let saves = save > 0 || (no_save == 0 && !lock(&service.saves.status).rules.is_empty());
+    let saves = save > 0 || (no_save == 0 && service.saves_by_rules());
     let mut at_stop = StopSave::Never;
     if let Some(place) = service.settings.startup.rdb_file.clone().filter(|_| saves) {
         match service.save(service.save_turn().await, place).await {
