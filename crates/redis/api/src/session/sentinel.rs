@@ -54,6 +54,8 @@ pub(super) fn respond(session: &Session, request: &[Bytes]) -> Value {
         return if query == Query::Address { Value::NullArray } else { unknown };
     };
     let answer = match query {
+        // The client then asks its other Sentinels, which may belong to the cluster that takes writes.
+        Query::Address if service.keyspace.is_read_only() => Some(Value::NullArray),
         Query::Address => primary(&topology).map(|member| {
             let port = Value::bulk(member.port.to_string());
             Value::Array(vec![Value::bulk(host(session, member)), port])
@@ -108,7 +110,9 @@ fn is_available(topology: &Topology) -> bool {
 }
 
 fn describe_primary(session: &Session, topology: &Topology, name: &str) -> Option<Value> {
-    let mut fields = fields(session, primary(topology)?, name, "master");
+    let flags =
+        if session.service.keyspace.is_read_only() { "s_down,o_down,master" } else { "master" };
+    let mut fields = fields(session, primary(topology)?, name, flags);
     let voters = topology.shard_of(quorate_redis::Slot::FIRST)?.replicas.len();
     fields.extend([
         ("role-reported", "master".into()),
