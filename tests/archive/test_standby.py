@@ -4,9 +4,10 @@ import json
 import re
 import shutil
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
+import pytest
 from clusters import http, node_ports
 from eventual_keys import OK, await_replies, declare
 from kafka_connection import Connection, error_codes, produce_request
@@ -16,6 +17,7 @@ from restore_points import archive_to_folder, next_point, restore_point
 from restoring import at, b64, etcd, etcd_keys, ranges, redis, run
 from s3_relay import Relay
 from standbys import Standby, await_fence, kept_shards, start_standby
+from wire import Connection as RedisConnection
 from wire import Error, encode
 
 REDIS = ["--redis"]
@@ -87,6 +89,10 @@ def test_a_promotion_fences_the_old_cluster_on_all_apis_until_it_is_released(clu
     assert "takes no writes" in command(cluster, old, "feed", "delete", "changes", code=1)
     assert "fenced" in command(cluster, old, "backup", "new-timeline", code=1)
     assert [redis(cluster, it).ask("ROLE")[0] for it in (old, new)] == [b"slave", b"master"]
+    # A Sentinel client that lists both clusters takes the first answer with a live primary.
+    primaries = [redis(cluster, it).ask("SENTINEL", "get-master-addr-by-name", "mymaster") for it in (old, new)]
+    assert primaries == [None, [b"127.0.0.1", b"%d" % new.redis_port]]
+    assert ["s_down" in str(redis(cluster, it).ask("SENTINEL", "masters")) for it in (old, new)] == [True, False]
     assert http(old, "/v1/kv/k", b"v", method="PUT")[0] == 503
     with closing(Connection(old.kafka_port)) as broker:
         [topic] = broker.ask("Produce", 9, **produce_request("orders", batch(b"two")))["Responses"]
@@ -537,11 +543,18 @@ def test_redis_servers_with_other_settings_change_their_roles_by_themselves(clus
     cluster.nodes = [old]
     cluster.until("it takes writes", lambda: ask(old, "SET", "key", "first") == OK)
     archive = archive_to_folder(cluster)
-    new = start_redis_server(cluster, "new", "maxmemory 200mb", STANDBY_OF=archive, INITIAL_CLUSTER_TOKEN="west")
+    new = start_redis_server(cluster, "new", "maxmemory 200mb\nsave 1 1", STANDBY_OF=archive, INITIAL_CLUSTER_TOKEN="west")
     cluster.nodes.append(new)
     cluster.until("the standby answers", lambda: ask(new, "GET", "key") == b"first")
     assert ask(new, "CONFIG", "GET", "maxmemory") == [b"maxmemory", b"%d" % (100 << 20)]
     assert redis(cluster, old).ask("SAVE") == OK
+    assert "standby" in str(redis(cluster, new).ask("BGSAVE"))
+    assert redis(cluster, new).ask("CONFIG", "REWRITE") == OK
+    with closing(RedisConnection(new.redis_port)) as client, pytest.raises(ConnectionError):
+        client.ask("SHUTDOWN")
+    assert new.process.wait(WITHIN_S) == 0 and "cannot save" not in new.log.read_text()
+    new.start()
+    cluster.until("the standby answers again", lambda: ask(new, "GET", "key") == b"first")
     assert "saves no Redis keys" not in run(cluster, "snapshot", "save", cluster.directory / "file", *at(new), code=1).stderr
 
     standby = Standby(cluster, archive, [], "west")
@@ -550,3 +563,43 @@ def test_redis_servers_with_other_settings_change_their_roles_by_themselves(clus
     cluster.until("the new cluster takes writes", lambda: ask(new, "SET", "key", "second") == OK)
     assert ask(new, "CONFIG", "GET", "maxmemory") == [b"maxmemory", b"%d" % (200 << 20)]
     cluster.until("the old cluster follows", lambda: ask(old, "GET", "key") == b"second")
+
+
+def ask_as(server, login, *words):
+    """The reply to a command after `AUTH`; none if the login fails."""
+    with suppress(OSError), closing(RedisConnection(server.redis_port)) as client:
+        return client.ask(*words) if client.ask("AUTH", *login.split()) == OK else None
+
+
+def test_the_users_and_settings_of_a_redis_conf_wait_while_its_cluster_takes_no_writes(cluster):
+    old = start_redis_server(cluster, "old", "")
+    cluster.nodes = [old]
+    cluster.until("it takes writes", lambda: ask(old, "SET", "key", "v") == OK)
+    archive = archive_to_folder(cluster)
+    users = "requirepass west\nuser reader on >secret ~* +get"
+    new = start_redis_server(cluster, "new", users, STANDBY_OF=archive, INITIAL_CLUSTER_TOKEN="west")
+    cluster.nodes.append(new)
+
+    def takes(server, *logins):
+        known = "east", "west", "later", "reader secret"
+        cluster.until(f"{server.name} takes {logins}", lambda: tuple(it for it in known if ask_as(server, it, "GET", "key") == b"v") == logins)
+
+    # The source needs no login, and that must not open the standby.
+    takes(new, "west", "reader secret")
+    assert "NOAUTH" in str(ask(new, "GET", "key")) and "NOPERM" in str(ask_as(new, "reader secret", "DBSIZE"))
+    assert ask_as(new, "west", "ACL", "USERS") == [b"default", b"reader"]
+    assert ask(old, "CONFIG", "SET", "requirepass", "east") == OK
+    takes(new, "east")
+    run(cluster, "standby", "promote", archive, "--yes", f"--wait={WITHIN_S}s")
+    takes(new, "west", "reader secret")
+
+    cluster.until("the old cluster is fenced", lambda: "READONLY" in str(ask_as(old, "east", "DEL", "other")))
+    assert old.stop() == 0
+    with (old.working_directory / "redis.conf").open("a") as file:
+        file.write("requirepass later\nmaxmemory 100mb\n")
+    old.start()
+    takes(old, "east")
+    run(cluster, "standby", "release", "--yes", "--redis-password=east", *at(old))
+    takes(old, "later")
+    limit = [b"maxmemory", b"%d" % (100 << 20)]
+    cluster.until("it has its setting", lambda: ask_as(old, "later", "CONFIG", "GET", "maxmemory") == limit)

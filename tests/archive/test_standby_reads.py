@@ -57,7 +57,10 @@ def test_all_apis_answer_stale_reads_and_refuse_writes(cluster):
     declare(cluster, "cart:", 1, 1, 1)
     cluster.until("the topic exists", lambda: old.command("topic", "create", "orders", "--partitions=1") is not None)
     archive = archive_to_folder(cluster)
-    standby = start_standby(cluster, archive, 1, ALL_APIS)
+    # A broker publishes such a setting before it opens its port, but a standby cannot.
+    properties = cluster.directory / "server.properties"
+    properties.write_text("num.partitions=3\n")
+    standby = start_standby(cluster, archive, 1, [*ALL_APIS, f"--kafka-config={properties}"])
     [new] = standby.nodes
     for number in range(2):
         value = f"value-{number}"
