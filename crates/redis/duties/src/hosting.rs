@@ -263,7 +263,10 @@ impl KeyspaceHost for SlotHost {
         let Some(own) = own.filter(|_| task == Task::Collect && answer == Answer::NotYet) else {
             return Some(Poll::Ready(answer));
         };
-        if self.slots.ask(step.id, own.first, Command::Tick, None, &mut step.cx).is_err() {
+        // A mirror takes no entry, and the router would repeat this one until its timeout.
+        if step.cx.host.is_standby()
+            || self.slots.ask(step.id, own.first, Command::Tick, None, &mut step.cx).is_err()
+        {
             return Some(Poll::Ready(Answer::Unusable));
         }
         self.collections.insert(step.id);
