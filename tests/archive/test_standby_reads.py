@@ -14,7 +14,7 @@ from pathlib import Path
 from threading import Event
 
 import pytest
-from clusters import FOUR_SHARDS, http
+from clusters import FOUR_SHARDS, http, node_ports
 from doctor_findings import await_findings
 from eventual_keys import declare
 from kafka_connection import SECRET, Connection
@@ -36,7 +36,7 @@ from restoring import (
     transfers,
     try_etcd,
 )
-from standbys import start_standby
+from standbys import Standby, start_standby
 from wire import Connection as RedisConnection
 from wire import Error, Push
 
@@ -164,6 +164,29 @@ def test_subscribers_get_each_message_and_notification_of_the_source_once(cluste
         ):
             source.ask(*command)
             assert [it.read() for it in subscribers] == [expected] * members
+
+
+@pytest.mark.full
+def test_each_partition_is_led_by_a_broker_although_some_members_are_none(cluster):
+    [old] = cluster.start_kafka()
+    cluster.await_level()
+    with closing(Connection(old.kafka_port)) as broker:
+        broker.create_topic("orders", 24)
+    archive, ports = archive_to_folder(cluster), node_ports(4)
+    flags = [f"--standby-of={archive}", "--initial-cluster-token=west"]
+    (directory := cluster.directory / "west").mkdir()
+    # Each partition has three mirrors, so at least one of the two brokers has it.
+    nodes = [cluster.prepare(ports, [*flags, *(old.arguments if index < 2 else [])], None, index, directory) for index in range(4)]
+    for node in nodes:
+        node.start()
+    Standby(cluster, archive, nodes, "west").catch_up()
+
+    def knows_all_leaders(node):
+        with closing(Connection(node.kafka_port)) as broker:
+            [topic] = broker.ask("Metadata", 9, Topics=[{"Name": "orders"}])["Topics"]
+        return sum(it["LeaderId"] >= 0 for it in topic["Partitions"]) == 24
+
+    cluster.until("each partition has a leader", lambda: all(map(knows_all_leaders, nodes[:2])))
 
 
 def test_a_member_answers_all_apis_without_a_majority(cluster):

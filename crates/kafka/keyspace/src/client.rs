@@ -97,7 +97,11 @@ impl KafkaClient {
         shards: impl IntoIterator<Item = &'a KafkaShard>,
     ) -> SortedMap<GroupId, KafkaLeader> {
         let (mut by_loop, mut bases) = (SortedMap::<_, Vec<_>>::new(), SortedMap::new());
+        let mut mirrors = SortedMap::new();
         for shard in shards {
+            if self.is_standby() {
+                mirrors.insert(shard.group, &shard.replicas[..]);
+            }
             by_loop.entry(shard.event_loop).or_default().push(shard.group);
             // A journal's epoch is always 0, because a coordinator's terms begin again after a recovery.
             if shard.journal.is_none() {
@@ -112,10 +116,25 @@ impl KafkaClient {
                 // A standby's terms are unrelated to the epochs in its records. Without an epoch, clients compare none.
                 let epoch =
                     if self.is_standby() { -1 } else { epoch.try_into().unwrap_or(i32::MAX) };
-                leaders.insert(group, KafkaLeader { node: leader.node, term: leader.term, epoch });
+                let node = mirrors
+                    .get(&group)
+                    .map_or(leader.node, |it| self.broker_among(it, leader.node));
+                leaders.insert(group, KafkaLeader { node, term: leader.term, epoch });
             }
         }
         leaders
+    }
+
+    /// In a standby each mirror leads, and the one that this node knows may be no broker. The brokers with a mirror then take
+    /// turns, because one of them may be down.
+    fn broker_among(&self, mirrors: &[NodeId], known: NodeId) -> NodeId {
+        let catalog = self.cached_catalog();
+        if catalog.broker_of(known).is_some() {
+            return known;
+        }
+        let turn = self.uptime().as_secs() as usize % mirrors.len().max(1);
+        let mut in_turn = mirrors[turn..].iter().chain(mirrors).copied();
+        in_turn.find(|it| catalog.broker_of(*it).is_some()).unwrap_or(known)
     }
 
     /// Sends a command to a partition now, so that commands keep the order of the calls. The reply may be awaited later.
