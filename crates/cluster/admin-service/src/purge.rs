@@ -29,10 +29,9 @@ pub(crate) async fn purge(
     node: &NodeClient,
     request: wire::PurgeRequest,
 ) -> Outcome<wire::PurgeResponse> {
-    // A node answers before the loops of its shards run. Their replicas would be missing from the lists below.
-    if node.cluster(true).await?.needs_loops {
-        node.loops_started().await;
-    }
+    // The lists below must have the replicas of all shards that exist by now.
+    node.cluster(true).await?;
+    node.await_loops().await?;
     if !request.points.is_empty() {
         let wanted: SortedMap<_, _> =
             request.points.iter().map(|it| (it.group, Index(it.index))).collect();

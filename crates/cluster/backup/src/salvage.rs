@@ -25,9 +25,11 @@ impl BackupService {
         mut root: Backup,
         reason: SalvageReason,
     ) -> Result<ClusterBackup, String> {
+        // A survivor is often asked just after its start.
+        self.node().await_loops().await.map_err(text)?;
         let session = BackupSession::open(self, &root).await?;
         let time_ms = self.node().cluster_time().0;
-        let mut views = session.all_replicas().await;
+        let mut views = session.all_replicas().await?;
         for part in &self.parts {
             part.salvage(self.node(), &mut root).await?;
         }

@@ -91,9 +91,21 @@ impl BackupSession {
         Ok(())
     }
 
-    /// Takes views of all replicas on the members that answer.
-    pub(crate) async fn all_replicas(&self) -> Vec<MemberView> {
-        self.export(&self.0.members, ViewOperation::Export(false)).concat().await
+    /// Takes views of all replicas on the members that answer. Fails if a member has yet to open its replicas, because those may
+    /// be the newest or the only ones.
+    pub(crate) async fn all_replicas(&self) -> Result<Vec<MemberView>, String> {
+        let operation = Some(ViewOperation::Export(false));
+        let asked: Vec<_> = self.0.members.iter().map(|member| member.ask(operation)).collect();
+        let mut views = Vec::new();
+        for (answer, member) in join_all(asked).await.into_iter().zip(&self.0.members) {
+            let ViewAnswer { states, failure, .. } = answer.unwrap_or_default();
+            if let Some(why) = failure {
+                let name = &member.member.info.name;
+                return Err(format!("member {name} cannot give its replicas: {why}; try again"));
+            }
+            views.extend(MemberView::all_of(states, member, &self.0));
+        }
+        Ok(views)
     }
 
     async fn new(service: &BackupService, root: &Backup) -> Result<Self, String> {
@@ -139,14 +151,8 @@ impl BackupSession {
     ) -> FuturesUnordered<BoxFuture<'static, Vec<MemberView>>> {
         let export = |member: Arc<SessionMember>| {
             let (answer, leases) = (member.ask(Some(operation)), self.0.clone());
-            let view = move |info| MemberView {
-                info,
-                skipped: Vec::new(),
-                member: member.clone(),
-                _leases: leases.clone(),
-            };
             answer
-                .map(|it| Vec::from_iter(it.unwrap_or_default().states.into_iter().map(view)))
+                .map(move |it| MemberView::all_of(it.unwrap_or_default().states, &member, &leases))
                 .boxed()
         };
         members.iter().cloned().map(export).collect()
@@ -154,6 +160,20 @@ impl BackupSession {
 }
 
 impl MemberView {
+    fn all_of(
+        states: Vec<StateInfo>,
+        member: &Arc<SessionMember>,
+        leases: &Arc<MemberLeases>,
+    ) -> Vec<Self> {
+        let view = |info| MemberView {
+            info,
+            skipped: Vec::new(),
+            member: member.clone(),
+            _leases: leases.clone(),
+        };
+        states.into_iter().map(view).collect()
+    }
+
     /// The member that has the view.
     pub fn node(&self) -> NodeId {
         self.member.member.node

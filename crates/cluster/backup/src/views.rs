@@ -115,7 +115,7 @@ pub(crate) struct ViewAnswer {
     /// The chunk that was read; none after the last.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub(crate) chunk: Option<Bytes>,
-    /// Why the chunk could not be read.
+    /// Why the chunk could not be read, or why the views of some replicas are missing.
     #[prost(string, optional, tag = "3")]
     pub(crate) failure: Option<String>,
     /// After the last chunk: what the chunks have left out, in words.
@@ -155,6 +155,9 @@ impl KeptViews {
         self.renew(&request).await?;
         match request.operation {
             Some(ViewOperation::Export(only_leaders)) => {
+                if !only_leaders && self.node.lacks_loops().await? {
+                    answer.failure = Some("it is still opening its shards".into());
+                }
                 let selection = if only_leaders { Selection::Leaders } else { Selection::All };
                 answer.states = self.keep(request.number, self.export(selection).await?).await?;
             }

@@ -72,6 +72,7 @@ impl LocalNode {
     /// # Errors
     /// [`Error::NoSpace`] if the data that remains of a replica does not fit into the free space. The other replicas are done.
     pub async fn defragment(&self) -> Result<(), Error> {
+        self.await_loops().await?;
         let failure = reclaim(self.replicas().await?, Effort::Full).await;
         self.note_defragmented();
         match failure {

@@ -57,6 +57,8 @@ impl LocalMember {
         let KeyspaceQuota { keyspace, flag, remedy, bytes: quota_bytes, .. } = quota;
         let alarm = Alarm::OverQuota(quota.kind);
         loop {
+            // A size without the shards would clear the alarm.
+            self.node.await_loops().await?;
             // In this order, so that an alarm that was cleared after a defragmentation is not raised by an older size.
             let is_raised = self.has_alarm(alarm).await;
             let used_bytes = self.node.disk_usage().await?.bytes_of(quota.kind);

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_core::lock;
 use quorate_multiraft::directory::{Directory, Kind};
@@ -81,6 +82,31 @@ impl LocalNode {
             }
             self.timeout(LOOPS_START_WITHIN, self.loops_started()).await;
             self.cluster(false).await
+        })
+    }
+
+    /// Whether the node needs loops that do not run yet. It answers meanwhile, but its lists and sizes lack their replicas.
+    ///
+    /// # Errors
+    /// See [`LocalNode`].
+    pub fn lacks_loops(&self) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            let have_started = self.loops_started().now_or_never().is_some();
+            Ok(!have_started && self.cluster(false).await?.needs_loops)
+        })
+    }
+
+    /// Waits until the node [lacks no loops](LocalNode::lacks_loops), and the new loops know root's directory.
+    ///
+    /// # Errors
+    /// See [`LocalNode`].
+    pub fn await_loops(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            if self.lacks_loops().await? {
+                self.loops_started().await;
+                self.cluster(false).await?;
+            }
+            Ok(())
         })
     }
 
