@@ -34,3 +34,9 @@ def test_a_member_that_opens_its_shards_keeps_its_alarm_and_neither_defragments_
         assert has_alarm()
     assert "redis: 1 key" in saving.communicate(timeout=WITHIN_S)[0]
     run(cluster, "defrag", *at(node))
+
+
+def test_a_member_with_an_empty_disk_gives_no_snapshot(cluster):
+    node = cluster.add(cluster.prepare(node_ports(3)))
+    cluster.until("it answers", lambda: http(node, "/version")[0] == 200)
+    assert "has not received the cluster's data" in http(node, "/v3/maintenance/snapshot", b"{}")[1]

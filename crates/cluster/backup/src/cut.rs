@@ -148,7 +148,20 @@ impl BackupService {
     async fn take_shards(&self, scope: BackupScope) -> Result<ClusterBackup, String> {
         let (node, is_etcd) = (self.node(), scope == BackupScope::Etcd);
         let mut root = node.backup().await.map_err(text)?;
-        let has_leader = node.status().await.map_err(text)?.leader.is_some();
+        let status = node.status().await.map_err(text)?;
+        let mut has_leader = status.leader.is_some();
+        // An empty file from a new disk could replace a whole backup, and etcd's file has no place for a warning.
+        if scope != BackupScope::Salvage
+            && (status.applied_index == 0 || status.awaits_readmission())
+        {
+            if node.members(true).await.is_err() {
+                return Err(
+                    "this member has not received the cluster's data yet; ask another member"
+                        .into(),
+                );
+            }
+            (root, has_leader) = (node.backup().await.map_err(text)?, true);
+        }
         let mut is_confirmed = has_leader || is_etcd;
         // A replica of root that lags may not know of the other keyspaces yet.
         if scope == BackupScope::All && directory_of(&root)?.is_unused() {
