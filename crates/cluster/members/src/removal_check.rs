@@ -8,7 +8,9 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::{join_all, ok};
+use futures_util::stream::FuturesUnordered;
 use quorate_core::NodeId;
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_multiraft::directory::Directory;
@@ -57,6 +59,7 @@ pub trait RemovalCheck: Debug + Sync {
 
 impl LocalMember {
     /// Fails with [`Error::MemberHasReplicas`] unless each shard of `member` shows in time that it works without that member.
+    /// A member without shards may go while it runs, so root must work without it too.
     pub(crate) async fn check_shards_of(&self, member: NodeId) -> Result<(), Error> {
         let (node, deadline) = (&self.node, self.node.uptime() + ANSWERS_WITHIN);
         // The reads wake the shards that sleep, so that their reports are current.
@@ -68,9 +71,9 @@ impl LocalMember {
         }
         loop {
             let directory = node.cluster(false).await?.directory;
-            if !directory.placed().any(|shard| shard.is_at(member))
-                || node.mutants().has("trusts_the_reads_before_a_removal")
-            {
+            if !directory.placed().any(|shard| shard.is_at(member)) {
+                return self.check_voters_without(member).await;
+            } else if node.mutants().has("trusts_the_reads_before_a_removal") {
                 return Ok(());
             }
             let reports = self.vitals.ask_members().await.ok_or(Error::NoLeader)?;
@@ -81,5 +84,33 @@ impl LocalMember {
             }
             node.sleep(ASK_EVERY).await;
         }
+    }
+
+    /// Fails with [`Error::MemberNotEnoughStarted`] if too many of the other voters are found to be down.
+    ///
+    /// Raft counts a voter as running for up to two election timeouts after its end. A silent voter is left to Raft, which has
+    /// had the time of this wait to miss it.
+    async fn check_voters_without(&self, member: NodeId) -> Result<(), Error> {
+        let members = self.node.members(false).await?.members;
+        let (mut answers, mut is_voter) = (FuturesUnordered::new(), false);
+        for voter in &members {
+            if voter.node == member {
+                is_voter = !voter.is_learner;
+            } else if !voter.is_learner {
+                answers.push(self.is_running(voter));
+            }
+        }
+        let mut needed = answers.len() / 2 + 1;
+        let lacks_majority = async {
+            while needed > 0 {
+                let Some(is_running) = answers.next().await else { return true };
+                needed -= usize::from(is_running);
+            }
+            false
+        };
+        if is_voter && self.node.timeout(ANSWERS_WITHIN, lacks_majority).await == Some(true) {
+            return Err(Error::MemberNotEnoughStarted);
+        }
+        Ok(())
     }
 }

@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, ok};
 use quorate_core::{NodeId, SortedSet};
-use quorate_duties::calls;
 use quorate_duties::event_loops::{ClusterView, GetReplicas};
 use quorate_duties::peers::{PeerCall, PeerError};
 use quorate_duties::service::Member;
 use quorate_duties::table::CallTable;
+use quorate_duties::{BoxFuture, calls};
 use quorate_kv::auth::AuthQuery;
 use quorate_multiraft::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
 use quorate_multiraft::load::{LoadMeter, LoadSettings, Survey};
@@ -334,6 +334,13 @@ impl LocalMember {
                 .insert(node, answer.map_or_else(|it| it, |it| NodeReport::Replicas(it.replicas)));
         }
         all
+    }
+
+    /// Whether a member answers now.
+    pub(crate) fn is_running<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            matches!(self.ask_member(member).await, Ok(_) | Err(NodeReport::EarlierVersion))
+        })
     }
 
     /// The error says why the member has given no replicas.
