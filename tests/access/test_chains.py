@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import pytest
 from clusters import node_ports
+from host_agents import HostAgent
 from nodes import WITHIN_S, wait_until
 from restoring import at, run
 
@@ -66,8 +67,9 @@ class Certificates:
         context.load_cert_chain(self.pem(name), self.key(name))
         return context
 
-    def start_node(self, cluster, own, trusted):
+    def start_node(self, cluster, own, trusted, *more):
         flags = [
+            *more,
             f"--cert-file={self.pem(own)}",
             f"--key-file={self.key(own)}",
             f"--trusted-ca-file={self.pem(trusted)}",
@@ -142,6 +144,28 @@ def test_an_expired_authority_vouches_for_no_certificate_until_it_is_renewed(clu
 
     files.join("trusted", files.expired(old), old)
     wait_until([node], "the renewed authority counts", lambda: all(served_session(node, files.client(it)) for it in clients))
+
+
+def test_an_upgraded_agent_trusts_an_expired_authority_until_it_adopts_its_settings(cluster):
+    files = Certificates(cluster.directory)
+    root = files.make("root", None, AUTHORITY)
+    own, trusted = files.make("own", root, NO_AUTHORITY, OWN_HOST), files.join("trusted", files.expired(root))
+    node = files.start_node(cluster, own, root, "--consul")
+    agent = HostAgent(cluster, "a", f"--cacert={files.pem(trusted)}", f"--cert={files.pem(own)}", f"--key={files.key(own)}")
+    agent.endpoints = [f"https://127.0.0.1:{node.port}"]
+    # The directory of an earlier release.
+    agent.data_dir.mkdir()
+    (agent.data_dir / "registrations.json").write_text("[]")
+    agent.start().api.put("kv/key", b"value")
+    agent.stop()
+
+    agent.flags.append("--adopt-settings")
+    agent.launch()
+    wait_until([node], "the agent answers", lambda: agent.api.call("GET", "kv/key").status != 0)
+    assert agent.api.call("GET", "kv/key").status == 500
+    wait_until([node], "the agent names the cause", lambda: "its authority has expired" in agent.log.read_text())
+    files.join(trusted, root)
+    wait_until([node], "the renewed authority counts", lambda: agent.api.call("GET", "kv/key?raw").body == b"value")
 
 
 @pytest.mark.full

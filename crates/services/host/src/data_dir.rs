@@ -14,7 +14,7 @@ use crate::local::LocalState;
 use crate::reports::{Absence, Reports};
 
 const UUID: &str = "node-id";
-/// An empty file. Without it, the keys that earlier releases ignored wait.
+/// An empty file. Without it, the keys that earlier releases ignored wait, and expired authorities count.
 const ADOPTED: &str = "settings-adopted";
 pub(crate) const DEFINITIONS: &str = "registrations.json";
 pub(crate) const QUEUE: &str = "queued.json";

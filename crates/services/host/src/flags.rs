@@ -43,7 +43,7 @@ pub struct AgentFlags {
     #[arg(long, value_name = "PATH", alias = "config-file", env = "QUORATE_AGENT_CONFIG_DIR")]
     pub(crate) config_dir: Vec<PathBuf>,
 
-    /// Let the keys in the files count that earlier releases ignored; an upgraded --data-dir needs this once
+    /// Heed what earlier releases ignored: keys in the files, and expiry of authorities; an upgraded --data-dir needs this once
     #[arg(long, env = "QUORATE_AGENT_ADOPT_SETTINGS")]
     pub(crate) adopt_settings: bool,
 

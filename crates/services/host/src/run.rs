@@ -56,6 +56,9 @@ pub fn run(flags: AgentFlags) -> Result<(), CliError> {
 }
 
 fn open(mut flags: AgentFlags) -> Result<(HostAgent, Ports), CliError> {
+    let is_waiting = DataDir::is_waiting(&flags.data_dir) && !flags.adopt_settings;
+    // An agent of an earlier release may run on an expired authority, and its upgrade must not cut the host off.
+    quorate_tls::refuse_expired_authorities(!is_waiting);
     flags.cluster.ignore_etcdctl();
     let nodes = flags.cluster.nodes()?;
     let networks =
@@ -64,7 +67,6 @@ fn open(mut flags: AgentFlags) -> Result<(HostAgent, Ports), CliError> {
                 "--probe-networks {value:?}: write a network as in 10.0.1.0/24"
             ))
         })?;
-    let is_waiting = DataDir::is_waiting(&flags.data_dir) && !flags.adopt_settings;
     let files = Files::read(&flags.config_dir, &networks, is_waiting).map_err(CliError::Misuse)?;
     let tls = flags.tls(&nodes, &files.keys).map_err(CliError::Misuse)?;
     let ports = flags.ports(&files.keys).map_err(CliError::Misuse)?;
