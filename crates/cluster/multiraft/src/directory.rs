@@ -268,6 +268,11 @@ impl Directory {
         self.next_group > earlier.next_group
     }
 
+    /// No group that a later directory adds has a lower id.
+    pub fn next_group(&self) -> u32 {
+        self.next_group
+    }
+
     /// Whether root has all data of the cluster. The settings of an archive alone do not change that.
     pub fn is_unused(&self) -> bool {
         self.version == 0

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_kv::request::Level;
-use quorate_multiraft::directory::Directory;
+use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::load;
 use quorate_multiraft::member::holders;
-use quorate_placement::balancer::{self, Health, Member, Rules};
+use quorate_placement::balancer::{self, Health, Member, Rules, Shard, Step};
 use quorate_raft::{Membership, Term};
 
 use crate::Root;
@@ -26,6 +26,8 @@ use crate::members::MemberInfo;
 const SHARDS_PER_INTERVAL: usize = 2_000;
 /// The most steps of one run. It bounds the entry in root's log.
 const STEPS_MAX: usize = 4_096;
+/// For so many intervals a new partition keeps a sound leader. Some producers do not repeat their first writes.
+const NEW_PARTITION_INTERVALS: u32 = 25;
 
 /// How patient placement is.
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +82,10 @@ pub(crate) struct Balancing {
     is_settling: bool,
     /// Until when in its term a new directory alone causes no run.
     rests_until: Duration,
+    /// The directory's next group at the last tick.
+    next_group: Option<u32>,
+    /// The first id of each recent addition of groups, and until when in its term those count as new. The oldest comes first.
+    new_groups: Vec<(u32, Duration)>,
 }
 
 /// All that the balancer's steps depend on.
@@ -93,7 +99,7 @@ struct Seen {
 }
 
 impl Root {
-    /// Time has passed: notes which members are silent, if this replica leads.
+    /// Time has passed: notes which members are silent and which groups are new, if this replica leads.
     pub(crate) fn count_silences(&mut self) {
         let (raft, balancing) = (&self.replica.raft, &mut self.balancing);
         if !raft.is_leader() || balancing.term != raft.term() {
@@ -106,6 +112,13 @@ impl Root {
         let so_far = |node| balancing.silences.get(node).copied().unwrap_or_default();
         let silences = silent.map(|node| (*node, so_far(node) + self.config.tick_interval));
         balancing.silences = silences.collect();
+
+        let (now, next) = (balancing.led_for, self.replica.state.directory.current.next_group());
+        if let Some(first) = balancing.next_group.replace(next).filter(|it| *it < next) {
+            let until = now + self.config.placement.interval * NEW_PARTITION_INTERVALS;
+            balancing.new_groups.push((first, until));
+        }
+        balancing.new_groups.retain(|(_, until)| now < *until);
     }
 
     /// The next directory, if this replica leads and the balancer has something to do.
@@ -152,10 +165,17 @@ impl Root {
             false => directory.for_repair(&members),
         };
         let mut steps = balancer::next_steps(&members, &shards, &rules);
+        let (planned, first_new) = (steps.len(), self.balancing.new_groups.first().map(|it| it.0));
+        steps.retain(|(place, step)| {
+            let shard = &shards[*place];
+            let is_new = first_new.is_some_and(|first| shard.key >= first);
+            !(is_new && deposes_sound_leader(shard, *step, &members))
+        });
+        let has_put_off = steps.len() < planned;
         self.balancing.is_settling = balancer::is_unsettled(&shards, &steps);
         steps.truncate(STEPS_MAX);
         if self.config.mutants().has("never_cancels_a_copy") {
-            steps.retain(|(_, step)| !matches!(step, balancer::Step::Cancel { .. }));
+            steps.retain(|(_, step)| !matches!(step, Step::Cancel { .. }));
         }
         let mut observed = self.with_health(directory.clone());
         if level >= REPLICA_COUNTS
@@ -174,7 +194,7 @@ impl Root {
             self.balancing.rests_until =
                 self.balancing.led_for + self.config.placement.interval * intervals;
         }
-        self.balancing.at_rest = next.is_none().then_some(seen);
+        self.balancing.at_rest = (next.is_none() && !has_put_off).then_some(seen);
         next
     }
 
@@ -247,4 +267,22 @@ impl Root {
             Health::Up
         }
     }
+}
+
+/// Whether a step takes a partition from a leader that could keep it, against no user's assignment.
+fn deposes_sound_leader(shard: &Shard, step: Step, members: &[Member]) -> bool {
+    let Some(leader) = members.iter().find(|it| Some(it.node) == shard.leader) else {
+        return false;
+    };
+    let deposes = match step {
+        Step::Move { from, .. } => from == leader.node,
+        step => matches!(step, Step::Lead(_)),
+    };
+    deposes
+        && Kind(shard.model).has_leader_epochs()
+        && shard.assigned.is_empty()
+        && (shard.servers.is_empty() || shard.servers.contains(&leader.node))
+        && leader.health == Health::Up
+        && !leader.is_draining
+        && !leader.is_impaired
 }

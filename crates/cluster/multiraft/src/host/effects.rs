@@ -93,6 +93,11 @@ impl<'a> Context<'a> {
         }
     }
 
+    /// Sets a group's election timer again.
+    pub(crate) fn arm_election(&mut self, group: GroupId, after: Range<Duration>) {
+        self.out.arm(Timer::Group(group, raft::Timer::Election), after);
+    }
+
     /// Has [`Timer::Collect`] fire soon.
     pub fn arm_collect(&mut self) {
         self.arm_once(Timer::Collect, COLLECT_INTERVAL);

@@ -209,6 +209,19 @@ impl Shards {
         is_eager
     }
 
+    /// Leaves the first election of a new partition to its preferred leader, which repeats a campaign within two timeouts.
+    /// Another winner would soon transfer the leadership, and the first producers would get an error.
+    pub(super) fn yield_first_election(&self, group: GroupId, cx: &mut Context<'_>) {
+        let (directory, config) = (cx.host.directory(), &self.config.raft);
+        let preferred = directory.shard(group).and_then(ShardEntry::preferred_leader);
+        if self.kind.has_leader_epochs()
+            && self.get(group).is_some_and(has_had_no_election)
+            && preferred.is_some_and(|it| it != config.me && !directory.is_unavailable(it))
+        {
+            cx.arm_election(group, config.election_timeout * 2..config.election_timeout * 3);
+        }
+    }
+
     /// Has a leader that is to leave its shard transfer first. It then still learns what became of the requests that it has
     /// accepted, and subscribers stay connected. Returns false once it has given that up.
     pub(super) fn transfer_to_leave(&mut self, shard: &ShardEntry, host: &Host) -> bool {

@@ -273,6 +273,7 @@ impl Shards {
         self.volumes.inventory().factory.note_kind(group, self.kind);
         self.leadership.insert(group, Leadership::new(self.ticks));
         self.note_half_started(group, cx);
+        self.yield_first_election(group, cx);
         self.with(group, cx, |_, _| ());
         self.wake(group);
     }
