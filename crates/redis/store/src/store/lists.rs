@@ -9,8 +9,8 @@ use super::Store;
 use super::budget::Purpose;
 use super::elements::{Elements, ExecuteError, Open, Outcome};
 use super::sorted_sets::{Row, row};
-use crate::collection::{End, ListAction};
-use crate::command::Kind;
+use crate::collection::{Collection, End, ListAction};
+use crate::command::{Command, Kind};
 use crate::reply::{Refusal, Reply};
 
 /// Up to how many elements are removed one by one, however few others there are.
@@ -97,6 +97,18 @@ impl Store {
                 Ok(Reply::Done)
             }
             _ => Err(Refusal::Unsupported.into()),
+        }
+    }
+
+    /// Has an `LREM` that the leader has just evaluated search from the nearer end, if the effect is the same. The replicas then
+    /// do not repeat the leader's long search.
+    pub(super) fn shorten_search(&mut self, command: &mut Command, reply: &Reply) {
+        if let Command::Collection(Collection::List { action, .. }) = command.unwrapped_mut()
+            && let ListAction::Remove { count, .. } = action
+            && matches!(reply, Reply::Integer(1..))
+            && let Some(nearer) = self.nearer_removal.take()
+        {
+            *count = nearer;
         }
     }
 
@@ -250,6 +262,10 @@ impl Store {
         let kept = items.filter(|(index, _)| found.binary_search(index).is_err());
         let kept: Vec<Bytes> = kept.map(|(_, item)| item).collect();
         self.check_writes(kept.len() as u64)?;
+        // The search has covered the other side, so the list has no further element with the value.
+        let has_crossed = count == 0 || (count < 0) == is_before;
+        self.nearer_removal = (has_crossed && self.visits_any_number() && !kept.contains(value))
+            .then_some(if is_before { removed as i64 } else { -(removed as i64) });
         let rest = Row { first: if is_before { removed } else { 0 }, count: list.length - removed };
         self.shift_items(list, if is_before { removed } else { first }, kept);
         found.iter().rev().for_each(|index| list.note_splice(*index, 1, None));

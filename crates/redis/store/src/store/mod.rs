@@ -187,6 +187,8 @@ pub struct Store {
     is_unlogged: Cell<bool>,
     /// Whether the present command is refused as slow if it is long, so that a fork divides it (`cross_shard/steps.rs`).
     defers_long_write: bool,
+    /// The count with which the last `LREM` would have had its effect after a shorter search, if there is one.
+    nearer_removal: Option<i64>,
     /// What the caller last gave to keep.
     applied: Vec<u8>,
     /// Whether the two above are not in the engine as they are here.
@@ -277,6 +279,7 @@ impl Store {
             long_read_bytes: None,
             is_unlogged: Cell::new(false),
             defers_long_write: false,
+            nearer_removal: None,
             applied: Vec::new(),
             is_meta_stale: false,
             is_unread: false,

@@ -362,11 +362,13 @@ impl Fork {
             return self.read_with_memory(command);
         }
         if !command.is_read() && !reply.is_beyond_limit() {
-            let bytes = self.written_bytes() + wire::encode_command(command).len();
+            let mut command = command.clone();
+            self.store.shorten_search(&mut command, &reply);
+            let bytes = self.written_bytes() + wire::encode_command(&command).len();
             if let Err(refusal) = self.admit_writes(bytes + size_of_val(&self.writes[..])) {
                 return Ok(Reply::Refused(refusal));
             }
-            self.writes.push((command.clone(), bytes));
+            self.writes.push((command, bytes));
         }
         Ok(reply)
     }

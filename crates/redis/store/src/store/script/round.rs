@@ -320,6 +320,7 @@ impl Evaluating<'_> {
         self.replied_bytes += reply.bytes();
         let is_of_state = command.as_message().is_none();
         self.is_signed |= command.is_signature();
+        self.store.shorten_search(&mut command, &reply);
         self.round.writes.push(command);
         self.round.written.push(is_of_state.then(|| reply.clone()));
         Ok(Ok(reply))
