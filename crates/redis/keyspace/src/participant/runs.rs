@@ -210,6 +210,7 @@ impl Slots {
         let state = &mut self.shards.get_mut(group)?.state;
         let mut fork = state.participant.workspaces.get_mut(&id)?.fork.take()?;
         fork.advance(run.at);
+        fork.is_divisible = run.is_divisible;
         fork.see_subscribers(state.store.feed());
         let result = match refuse(state, id, run, &fork) {
             Ok(None) if matches!(admitted, Command::Transaction(_)) => {

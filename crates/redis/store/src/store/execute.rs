@@ -8,6 +8,7 @@ use quorate_engine::EngineError;
 use super::Store;
 use super::cross_shard::{is_divisible, is_long_deletion};
 use super::databases::Databases;
+use super::eviction::may_expand;
 use crate::collection::ELEMENTS_MAX;
 use crate::command::{Command, SHORT_BATCH_BYTES, UnixMillis};
 use crate::large::overhead_bytes;
@@ -66,10 +67,16 @@ impl Store {
             false => store.execute_single(command),
         };
         if let Command::Batch(_) = request {
+            let mut expanded_bytes = 0;
             return each(request, limits, |command| {
                 self.pending.budget.renew();
                 let reply = self.atomically(|store| execute(store, command))?;
-                Ok(self.executed(reply))
+                let mut executed = self.executed(reply);
+                if may_expand(command) {
+                    expanded_bytes += self.pending.budget.charges().0;
+                    executed.ends_batch |= self.needs_admission(expanded_bytes);
+                }
+                Ok(executed)
             });
         }
         self.atomically(|store| {

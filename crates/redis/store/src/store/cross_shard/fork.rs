@@ -14,7 +14,7 @@ use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::script::{self, Call, Cancellation, Data, Evaluator};
 use crate::store::Store;
-use crate::store::eviction::UsedKeys;
+use crate::store::eviction::{UsedKeys, may_expand};
 use crate::store::execute::Savepoint;
 use crate::wire;
 
@@ -29,6 +29,8 @@ pub struct Fork {
     writes: Vec<(Command, usize)>,
     used: UsedKeys,
     pub(super) large: Option<LargeData>,
+    /// Whether its commands are a pipeline, which is sent again in smaller parts after a refusal.
+    pub is_divisible: bool,
 }
 
 /// What a fork needs to run a script.
@@ -78,7 +80,7 @@ impl Store {
         }
         store.begin();
         let (writes, used) = (Vec::new(), UsedKeys::default());
-        Fork { store, numbers: self.meta.numbers, writes, used, large: None }
+        Fork { store, numbers: self.meta.numbers, writes, used, large: None, is_divisible: false }
     }
 
     /// A fork for [`Fork::predict`]. It has the time of a transaction, even if the store's time has moved on since the grant.
@@ -187,6 +189,12 @@ impl Fork {
             };
             if is_aborted || reply.is_beyond_limit() || matches!(reply, Reply::Moved(_)) {
                 return Ok(reply);
+            }
+            if self.is_divisible
+                && may_expand(command)
+                && self.store.needs_admission(self.store.pending.budget.charges().0)
+            {
+                return Ok(Reply::Refused(Refusal::OverBudget));
             }
             bytes += reply.bytes();
             elements += reply.elements();

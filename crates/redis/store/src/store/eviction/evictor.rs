@@ -3,7 +3,8 @@
 //! What a write adds is known only once it is applied. So keys are evicted after the shard has passed its share, and three rules
 //! keep it near:
 //!
-//! 1. A batch ends where it would fill the room that is left. The rest of it is sent again, and is judged then.
+//! 1. A batch ends where it would fill the room that is left. The rest of it is sent again, and is judged then. The store also
+//!    ends a batch whose commands have added far more than they brought.
 //! 2. A write that finds the shard beyond its share has keys evicted first. If it can't free as much as it brings while the
 //!    shard is far beyond, it waits.
 //! 3. If nothing can be evicted, the write is refused.

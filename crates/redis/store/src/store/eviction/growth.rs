@@ -1,9 +1,12 @@
 //! Estimates what commands will add, and cuts or refuses those for which there is no room.
 
+use crate::cardinality::Cardinality;
 use crate::collection::Collection;
 use crate::command::Command;
 use crate::cross_shard::{CrossShard, Step};
+use crate::dump::Dump;
 use crate::eviction::Eviction;
+use crate::extended::Extended;
 
 /// About what the smallest record counts.
 pub(super) const RECORD_BYTES: u64 = 16;
@@ -46,6 +49,29 @@ pub(super) fn growth(command: &Command) -> u64 {
         command => command.as_call().filter(|call| !call.is_read_only).map_or(0, |call| {
             call.arguments.iter().map(|it| it.len() as u64).sum::<u64>() + RECORD_BYTES
         }),
+    }
+}
+
+/// Whether a single command can add far more than it [brings](growth).
+pub(in crate::store) fn may_expand(command: &Command) -> bool {
+    match command.unwrapped().1 {
+        Command::SetRange { .. }
+        | Command::Copy { .. }
+        | Command::CopyTo { .. }
+        | Command::Collection(Collection::KeepRange { .. } | Collection::Combine(_)) => {
+            command.takes_room()
+        }
+        Command::Extended(extended) => {
+            matches!(
+                **extended,
+                Extended::Bitmap(_)
+                    | Extended::Cardinality(Cardinality::Merge { .. })
+                    | Extended::Dump(Dump::Restore { .. })
+                    | Extended::Geo(_)
+                    | Extended::Sort(_)
+            ) && command.takes_room()
+        }
+        _ => false,
     }
 }
 

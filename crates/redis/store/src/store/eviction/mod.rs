@@ -36,11 +36,13 @@ use super::value::Value;
 use super::{Store, layout};
 use crate::command::{Kind, UnixMillis};
 use crate::eviction::{Eviction, NOT_TRACKED, OTHER_MEASURE, Policy, Settings, Usage};
+use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::slot::{SLOTS, Slot, SlotRange};
 pub use account::Urgency;
 pub use census::{Census, Report};
 pub use evictor::{Admission, Evictor, Step};
+pub(super) use growth::may_expand;
 pub(super) use meter::translate_size;
 pub use uses::UsedKeys;
 
@@ -105,6 +107,14 @@ impl Store {
     /// Whether there is a limit. Without one, nothing is counted and nothing is evicted.
     pub fn is_limited(&self) -> bool {
         self.meta.limit.settings.bytes_max > 0
+    }
+
+    /// Whether a pipeline that has written so many bytes must be admitted again before it goes on. The leader cannot foresee
+    /// what some commands add. The answer is the same on all replicas.
+    pub(super) fn needs_admission(&self, written_bytes: u64) -> bool {
+        self.is_limited()
+            && self.rules() >= StoreLevel::Unbounded
+            && written_bytes > self.usage().share_bytes / census::SLACK_DIVISOR
     }
 
     /// What it tells of its memory.

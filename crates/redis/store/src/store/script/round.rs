@@ -168,6 +168,7 @@ impl Evaluating<'_> {
             || self.written_bytes.max(self.replied_bytes) > BATCH_BYTES / SHARE as usize
             || self.store.passed.get() > ELEMENTS_MAX / u64::from(SHARE)
             || self.store.pending.budget.is_step_spent()
+            || self.store.needs_admission(self.store.pending.budget.charges().0)
     }
 
     fn request(&mut self, request: &Command) -> Result<Reply, EngineError> {
