@@ -32,6 +32,9 @@ use crate::{Opened, Shards};
 pub use engine_state::EngineState;
 pub use table::{Table, TableState};
 
+/// The action in the error of an entry that is [postponed](Stop::postponed).
+const POSTPONED: &str = "yet apply";
+
 /// Why a state cannot go on. No later entry is applied.
 #[derive(Clone, Debug)]
 pub enum Stop {
@@ -39,6 +42,17 @@ pub enum Stop {
     Storage(EngineError),
     /// The data is from a newer version, as the text explains. The node must stop.
     Unknown(String),
+}
+
+impl Stop {
+    /// The state has done a bounded part of the work that an entry needs first, and must get the same entry again.
+    pub fn postponed(what: &str, why: &str) -> Self {
+        Stop::Storage(EngineError::Io { action: POSTPONED, what: what.into(), why: why.into() })
+    }
+
+    pub(crate) fn is_postponed(&self) -> bool {
+        matches!(self, Stop::Storage(EngineError::Io { action: POSTPONED, .. }))
+    }
 }
 
 impl From<EngineError> for Stop {

@@ -167,6 +167,22 @@ pub(crate) fn replay_entry(
     entry: &Entry,
     shard: &ShardEntry,
 ) -> Result<bool, Stop> {
+    loop {
+        match try_replay_entry(state, raft, index, entry, shard) {
+            Err(stop) if stop.is_postponed() => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+/// As [`replay_entry`], but the entry may be [postponed](Stop::postponed).
+pub(crate) fn try_replay_entry(
+    state: &mut dyn AnyState,
+    raft: &Raft,
+    index: Index,
+    entry: &Entry,
+    shard: &ShardEntry,
+) -> Result<bool, Stop> {
     let (term, mut payload) = (entry.term, entry.payload.clone());
     let header = Header::take(&mut payload)?;
     if entry.origin.is_none() || header.has_expired(term, state.requires_term()) {

@@ -202,10 +202,10 @@ impl SlotState {
     }
 
     fn apply_merge(&mut self, merge: &Merge, index: Index, raft: &Raft) -> Result<Reply, Stop> {
-        if merge.step.needs_upper_slots() && self.merging.may_lag && !self.store.reopen_some()? {
-            // The store would delete all of them at once. The replica tries again at its next tick.
-            let why = "the records that a split has left are still being deleted".into();
-            return Err(EngineError::Io { action: "apply", what: "a merge yet".into(), why }.into());
+        if merge.step.needs_upper_slots() && !self.store.reopen_some()? {
+            // The store would delete all of them at once. A replica tries again at its next tick.
+            let why = "the records that a split has left are still being deleted";
+            return Err(Stop::postponed("a merge", why));
         }
         self.commit_before(index, raft);
         self.merging.ticks = 0;

@@ -43,8 +43,6 @@ pub(crate) struct Merging {
     pub(crate) ticks: u32,
     /// Whether it has committed a merge since its last tick. A recovery needs the new slots in the flushed state.
     pub(crate) is_unflushed: bool,
-    /// Whether an entry may wait for a later tick. That is not so in a replay.
-    pub(crate) may_lag: bool,
     /// The last proposal to cancel a split or a merge.
     cancellation: Option<RequestId>,
 }
@@ -184,7 +182,6 @@ impl Slots {
         let is_reopening = replica.failure().is_none() && replica.state.store.is_reopening();
         let (leads, SlotState { store, merging, .. }) =
             (replica.raft.is_leader() && !self.config.is_standby, &mut replica.state);
-        merging.may_lag = !self.config.is_standby;
         // The engine reports damage by itself. After other errors, the merge stalls and is cancelled.
         if is_reopening && !store.is_saturated() && store.reopen_some().is_ok() {
             merging.ticks = 0;

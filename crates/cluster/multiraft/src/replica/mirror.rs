@@ -11,7 +11,7 @@ use super::Replica;
 use crate::backup::failed;
 use crate::directory::{Kind, ShardEntry};
 use crate::model::{Committed, Import, Stop};
-use crate::replay::{follower_with, replay_entry};
+use crate::replay::{follower_with, try_replay_entry};
 use crate::standby::{Fed, Feed};
 use crate::wire::{decode_snapshot, encode_snapshot};
 use crate::{Config, Context, FIRST_INDEX, Failure, ROOT};
@@ -135,7 +135,7 @@ impl Replica {
         {
             let (index, term, payload) = (applied.next(), entry.term, entry.payload.clone());
             outcome = match &shard {
-                Some(shard) => replay_entry(&mut self.state, &raft, index, entry, shard)
+                Some(shard) => try_replay_entry(&mut self.state, &raft, index, entry, shard)
                     .and_then(|fits| fits.then_some(()).ok_or_else(unfit)),
                 None if entry.origin.is_none() => Ok(()),
                 None => {
@@ -152,7 +152,11 @@ impl Replica {
         let marker = raft.log().snapshot_at(applied).ok_or_else(unfit)?;
         self.state.commit(Some(&encode_snapshot(&marker)));
         self.maintenance.note_activity();
-        outcome.map(|()| applied > before)
+        match outcome {
+            // The feeder brings the entry again, and the event loop serves others in between.
+            Err(stop) if !stop.is_postponed() => Err(stop),
+            _ => Ok(applied > before),
+        }
     }
 
     fn flush_mirror(&mut self) -> Result<bool, Stop> {
