@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::cache::Cache;
+use crate::domain::Domain;
 use crate::message::{DATAGRAM_BYTES_MAX, Request, Response, Transport};
 use crate::name::Lookup;
 use crate::records::{Answer, TTL_SECONDS_MAX};
@@ -28,6 +29,10 @@ static TARGET_SOCKETS: Semaphore = Semaphore::const_new(16 * TARGETS_MAX);
 /// One host's settings for DNS. The default changes no answer.
 #[derive(Debug, Default)]
 pub struct HostDns {
+    /// The domain of the registry's names, also in the answers to reverse lookups.
+    pub domain: Domain,
+    /// A second domain with the same names.
+    pub alt_domain: Option<Domain>,
     /// The time to live of each service's records, by its name in lower case. A name that ends with `*` is a prefix.
     pub service_ttls: Vec<(String, Duration)>,
     /// The time to live of a node's records.
@@ -52,14 +57,16 @@ impl HostDns {
             Ok(query) => query,
             Err(code) => return request.respond(&Answer::error(code)),
         };
-        let mut answer = cache.answer(query).await;
-        self.adjust(&query.name, &mut answer);
+        let mut answer = self.ask_members(cache, query.clone()).await;
+        if let Some(target) = self.own_alias(query, &answer) {
+            answer.records.extend(self.ask_members(cache, target).await.records);
+        }
         if self.recursors.is_empty() {
             return request.respond(&answer);
         }
         // An outage of the members must not stop the reverse lookups of other machines.
         let is_unknown = matches!(answer.code, ResponseCode::Refused | ResponseCode::ServFail);
-        if is_unknown && !is_own(&query.name) {
+        if is_unknown && !self.is_own(&query.name) {
             if let Some((bytes, message)) = self.forward(packet, transport).await {
                 let code = message.metadata.response_code;
                 if answer.code == ResponseCode::Refused || code == ResponseCode::NoError {
@@ -73,6 +80,41 @@ impl HostDns {
         let mut response = request.respond(&answer)?;
         response.bytes[RECURSION.0] |= RECURSION.1;
         Some(response)
+    }
+
+    /// The host's domain that has a name. One of the two may be below the other.
+    fn domain_of(&self, name: &Name) -> Option<&Domain> {
+        let depth = self.domain.depth_in(name);
+        let second = self.alt_domain.as_ref().filter(|it| it.depth_in(name) > depth);
+        second.or(depth.map(|_| &self.domain))
+    }
+
+    fn is_own(&self, name: &Name) -> bool {
+        self.domain_of(name).is_some()
+    }
+
+    /// The members' answer, with the host's settings and in the domain of the question.
+    async fn ask_members(&self, cache: &Cache, mut query: Query) -> Answer {
+        let (domain, of_members) = (self.domain_of(&query.name), Domain::default());
+        match domain {
+            Some(domain) => domain.move_name(&mut query.name, &of_members),
+            None if matches!(Lookup::of(&query.name, ""), Lookup::Reverse(_)) => {}
+            None => return Answer::error(ResponseCode::Refused),
+        }
+        let mut answer = cache.answer(&query).await;
+        self.adjust(&query.name, &mut answer);
+        of_members.move_answer(&mut answer, domain.unwrap_or(&self.domain));
+        answer
+    }
+
+    /// The question for the target of an alias in the host's domain. The members follow only aliases in their own.
+    fn own_alias(&self, query: &Query, answer: &Answer) -> Option<Query> {
+        let RData::CNAME(CNAME(target)) = &answer.records.last()?.data else { return None };
+        let is_seen = answer.records.iter().any(|record| record.name == *target);
+        let is_asked = matches!(query.query_type, RecordType::A | RecordType::AAAA);
+        let mut query = query.clone();
+        query.name.clone_from(target);
+        (is_asked && !is_seen && self.is_own(target)).then_some(query)
     }
 
     fn adjust(&self, name: &Name, answer: &mut Answer) {
@@ -107,7 +149,7 @@ impl HostDns {
     /// Adds the addresses of an instance that has a host name in another domain. A stub resolver does not ask for them itself.
     async fn follow_alias(&self, query: &Query, answer: &mut Answer) -> Option<()> {
         let RData::CNAME(CNAME(target)) = &answer.records.last()?.data else { return None };
-        if is_own(target) || !matches!(query.query_type, RecordType::A | RecordType::AAAA) {
+        if self.is_own(target) || !matches!(query.query_type, RecordType::A | RecordType::AAAA) {
             return None;
         }
         let found = self.resolve(query, target, query.query_type).await?;
@@ -121,7 +163,7 @@ impl HostDns {
         for record in &answer.records {
             if let RData::SRV(location) = &record.data
                 && targets.len() < TARGETS_MAX
-                && !is_own(&location.target)
+                && !self.is_own(&location.target)
                 && !targets.contains(&&location.target)
             {
                 targets.push(&location.target);
@@ -158,10 +200,6 @@ impl HostDns {
         }
         None
     }
-}
-
-fn is_own(name: &Name) -> bool {
-    !matches!(Lookup::of(name, ""), Lookup::Foreign | Lookup::Reverse(_))
 }
 
 /// Each query has its own socket, and so a random port (RFC 5452).

@@ -1,7 +1,7 @@
 //! The service registry's DNS server: healthy instances and nodes in the domain `consul`, and reverse lookups.
 //!
 //! It answers from the node's own view of the registry and asks no other node, so it works without a majority.
-//! On a host's agent it answers from a cache of the members' responses, and can forward other domains.
+//! On a host's agent it answers from a cache of the members' responses, under domains of its own, and can forward other domains.
 //!
 //! What must never live here: a resolver of its own, or a change of the registry.
 //!
@@ -9,6 +9,7 @@
 
 mod cache;
 mod datagrams;
+mod domain;
 mod host;
 mod message;
 mod name;
@@ -16,6 +17,7 @@ mod records;
 mod server;
 
 pub use cache::{Upstream, UpstreamError, UpstreamReply};
+pub use domain::Domain;
 pub use host::HostDns;
 pub use message::{QUERY_BYTES_MAX, Response, Transport, respond};
 pub use records::{Sight, Source};

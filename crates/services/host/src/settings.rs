@@ -7,7 +7,7 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
 use quorate_agent::Networks;
-use quorate_dns::HostDns;
+use quorate_dns::{Domain, HostDns};
 use serde_json::{Map, Value};
 
 use crate::file_keys::{FileKeys, as_text, as_time};
@@ -147,6 +147,8 @@ fn one_address(keys: &FileKeys, name: &str) -> Result<Option<String>, String> {
 
 fn dns(keys: &FileKeys) -> Result<HostDns, String> {
     let mut dns = HostDns {
+        domain: domain(keys, "domain")?.unwrap_or_default(),
+        alt_domain: domain(keys, "alt_domain")?,
         node_ttl: keys.time("dns_config.node_ttl")?.unwrap_or_default(),
         addresses_max: keys.count("dns_config.a_record_limit")?.unwrap_or(0),
         recursor_timeout: keys.time("dns_config.recursor_timeout")?.unwrap_or(RECURSOR_TIMEOUT),
@@ -172,6 +174,14 @@ fn dns(keys: &FileKeys) -> Result<HostDns, String> {
         }
     }
     Ok(dns)
+}
+
+fn domain(keys: &FileKeys, name: &str) -> Result<Option<Domain>, String> {
+    let read = |value: &Value| match as_text(value)? {
+        text if text.is_empty() => Ok(None),
+        text => Domain::parse(&text).map(Some).ok_or_else(|| "write a name like \"consul\"".into()),
+    };
+    Ok(keys.last(&[name], &read)?.flatten())
 }
 
 fn http(keys: &FileKeys) -> Result<HttpRules, String> {
