@@ -153,3 +153,32 @@ def test_a_script_with_allow_oom_writes_beyond_the_limit(cluster, shards):
             assert "OOM" in str(client.ask("EVAL", f"#!lua\n{before} {write}", len(keys), *keys))
     assert client.ask("FCALL", "write", 1, "b") == client.ask("FCALL", "write", 2, "a", "b") == 1
     assert client.ask("MGET", "a", "b") == [b"4", b"8"]
+
+
+LARGE = LIMIT // 40
+EXPANDING = {
+    "SETRANGE": lambda key, _: ("SETRANGE", key, 15_000, "x"),
+    "COPY": lambda key, tag: ("COPY", f"{tag}text", key),
+    "COPY from one shard": lambda key, _: ("COPY", "{a}text", key),
+    "SUNIONSTORE": lambda key, tag: ("SUNIONSTORE", key, f"{tag}set"),
+    "EVAL": lambda key, _: ("EVAL", f"return redis.call('SET', KEYS[1], ('x'):rep({LARGE}))", 1, key),
+}
+
+
+@pytest.mark.parametrize(("shards", "tags"), [(1, "a"), (4, "a"), (4, "abcd")])
+def test_a_pipeline_stops_near_the_limit_whatever_its_commands_add(cluster, shards, tags):
+    client = start(cluster, "noeviction", shards, nodes=1)
+    cluster.await_level()
+    tags = [f"{{{it}}}" for it in tags]
+    for tag in tags:
+        assert not errors(client, [("SET", f"{tag}text", "x" * LARGE), ("SADD", f"{tag}set", *(f"{it:500}" for it in range(80)))])
+    used = {}
+    for name, command in EXPANDING.items():
+        if name == "EVAL" and len(tags) > 1:
+            continue
+        keys = [(f"{tags[number % len(tags)]}{number}", tags[number % len(tags)]) for number in range(300)]
+        assert set(errors(client, [command(*it) for it in keys])) <= {OOM} or name == "EVAL"
+        used[name] = info(client)["used_memory"] / LIMIT
+        assert client.ask("DEL", *(key for key, _ in keys)) > 0
+        cluster.until("there is room", lambda: all(client.ask("SET", tag, 1) == OK for tag in tags))
+    assert all(1 < it < 1.2 for it in used.values()), used

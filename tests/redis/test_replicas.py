@@ -6,7 +6,7 @@ import os
 import signal
 import threading
 from contextlib import closing, contextmanager
-from itertools import count
+from itertools import count, product
 from random import Random
 
 import pytest
@@ -308,6 +308,28 @@ def test_a_long_key_is_not_repeated_for_each_element(cluster):
     send(client, [("LPUSH", key, *numbers), ("RPUSH", key, *numbers)])
     replica.assert_same()
     assert int(info(client)["master_repl_offset"]) < 30 * len(key)
+
+
+def test_the_lrem_of_a_script_is_repeated_from_the_nearer_end_if_that_has_the_same_effect(cluster):
+    cluster.start(1, FOUR_SHARDS)
+    cluster.await_level()
+    client, replica = cluster.connect(), Replica(cluster)
+    replica.catch_up()
+    monitor = cluster.cleanup.enter_context(closing(Connection(replica.port, WITHIN_S)))
+    assert monitor.ask("MONITOR") == OK
+    # The places of the value among 200 elements, the script's count, and the replicated one.
+    cases = [([190], 1, -1), ([9], -1, 1), ([180, 190], 0, -2), ([180, 190], 5, -2), ([180, 190], 1, 1), ([9, 19], -1, -1), ([9], 3, 3)]
+    # A second key in another shard makes the script a transaction.
+    for keys, (places, asked, repeated) in product((["{a}list"], ["{a}list", "{b}other"]), cases):
+        items = [b"x" if it in places else b"%d" % it for it in range(200)]
+        send(client, [("DEL", keys[0]), ("RPUSH", keys[0], *items)])
+        removed = (places if asked >= 0 else places[::-1])[: abs(asked) or None]
+        script = "redis.call('INCR', KEYS[2] or '{a}other') return redis.call('LREM', KEYS[1], ARGV[1], 'x')"
+        assert client.ask("EVAL", script, len(keys), *keys, asked) == len(removed)
+        assert client.ask("LRANGE", keys[0], 0, -1) == [it for place, it in enumerate(items) if place not in removed]
+        line = next(it.text for it in iter(monitor.read, None) if '"LREM"' in it.text.upper())
+        assert line.endswith(f'"{repeated}" "x"'), (keys, places, asked)
+    replica.assert_same()
 
 
 def test_a_replica_needs_the_right_to_read_all_keys(cluster):

@@ -112,6 +112,7 @@ def test_a_key_that_would_have_no_effect_stops_a_new_agent(cluster):
         ({"server": True}, "an agent is no server"),
         ({"leave_on_terminate": "yes"}, "leave_on_terminate: write true or false"),
         ({"bind_addr": '{{ GetInterfaceIP "none" }}'}, "bind_addr: the template finds no address"),
+        ({"domain": "http://example"}, "domain: write a name"),
         ({"verify_outgoing": True}, "write https://"),
         ({"check": {"name": "c", "args": ["true"], "interval": "1s"}}, "enable_local_script_checks"),
         ({"watches": [{"type": "event", "args": ["true"]}]}, "watches: type"),
@@ -120,7 +121,7 @@ def test_a_key_that_would_have_no_effect_stops_a_new_agent(cluster):
     ):
         assert expected in agent.configure(**keys).refusal() and not agent.data_dir.exists()
     (agent.files / "consul.hcl").write_text(PRODUCTION)
-    agent.configure(domain="example")
+    agent.configure(server=True)
     said = run(cluster, "config", "check", agent.files, code=1).stdout
     assert "refused   " in said and "consul.hcl, line 4: encrypt" in said and "not a secret" not in said
     (agent.files / "consul.hcl").unlink()
@@ -170,6 +171,29 @@ def test_the_files_change_the_answers_of_dns(cluster):
     assert records(tuned.dns_port, "db.service.consul", "SRV", section="additional") == [(9, "192.0.2.7")]
     assert [records(it.dns_port, "www.example") for it in (plain, tuned)] == [[], [(9, "192.0.2.7")]]
     assert records(tuned.dns_port, "none.service.consul") == []
+
+
+def test_dns_serves_the_domains_of_the_files(cluster):
+    (member,) = start_quorate(cluster)
+    keys = {"recursors": [start_recursor(cluster)], "dns_config": {"service_ttl": {"*": "5s"}}}
+    agent = HostAgent(cluster, "a").configure(domain="Corp.Example.", alt_domain="old.corp.example", **keys).start()
+    member.register("web", "web", Address="10.0.0.1", Port=80)
+    member.register("www", "www", Address="web.service.corp.example")
+
+    def found(*words, **options):
+        return [(ttl, data.lower()) for ttl, data in records(agent.dns_port, *words, **options)]
+
+    for domain in "corp.example", "OLD.corp.example":
+        assert found(f"web.service.dc1.{domain}") == found(f"web.service.{domain}", "SRV", section="additional") == [(5, "10.0.0.1")]
+        assert found(f"web.service.{domain}", "SRV") == [(5, f"0a000001.addr.dc1.{domain.lower()}.")]
+        assert found(f"0a000001.addr.dc1.{domain}") == [(0, "10.0.0.1")]
+        assert found(f"www.service.{domain}") == [(5, "10.0.0.1"), (5, "web.service.corp.example.")]
+        assert found(f"none.service.{domain}") == []
+    assert found("-x", "10.0.0.1") == [(0, "web.service.dc1.corp.example.")]
+    assert found("web.service.consul") == found("www.example") == [(9, "192.0.2.7")]
+    agent.configure(domain="c", alt_domain="consul").api.put("agent/reload")
+    assert found("web.service.consul") == found("web.service.c") == [(0, "10.0.0.1")]
+    assert found("web.service.corp.example") == []
 
 
 def test_dns_shows_only_what_its_token_may_read(cluster):

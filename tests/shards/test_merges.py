@@ -256,15 +256,23 @@ def test_the_shards_that_have_split_by_themselves_merge_once_nine_in_ten_keys_ar
 def test_a_merge_right_after_a_large_split_brings_back_no_key_that_the_upper_half_has_deleted(cluster):
     first, second, _ = cluster.start(3)
     cluster.await_level()
-    client = connect(cluster, first)
+    client, archive = connect(cluster, first), archive_to_folder(cluster)
+    standby = start_standby(cluster, archive, 1, ("--redis",), "standby")
     # So many that the lower shard needs several steps to delete its old copies. It has more bytes, so it does not rewrite its files.
     keys = [f"{UPPER_TAG}{number}" for number in range(60_000)]
     for start in range(0, len(keys), 1000):
         assert client.ask("MSET", *(word for key in keys[start : start + 1000] for word in (key, 1))) == Status("OK")
         assert client.ask("SET", f"{{{ACCOUNTS[0]}}}{start}", os.urandom(MIB // 8)) == Status("OK")
+    # The standby gets the split and the merge in one piece, so it has deleted no old copy when the first page comes.
+    standby.catch_up()
+    standby.nodes[0].stop()
     with ledger_at(cluster, second):
         split(cluster, 8192)
         assert sum(client.ask("DEL", *keys[start + 1 : start + 1000]) for start in range(0, len(keys), 1000)) == len(keys) - 60
         merge(cluster, 8192)
-    assert sorted(client.ask("KEYS", f"{UPPER_TAG}*")) == sorted(key.encode() for key in keys[::1000])
-    assert client.ask("DBSIZE") == 2 * 60 + len(ACCOUNTS)
+    next_point(cluster, archive)
+    standby.nodes[0].start()
+    standby.catch_up()
+    for reader in client, connect(cluster, standby.nodes[0]):
+        assert sorted(reader.ask("KEYS", f"{UPPER_TAG}*")) == sorted(key.encode() for key in keys[::1000])
+        assert reader.ask("DBSIZE") == 2 * 60 + len(ACCOUNTS)

@@ -179,7 +179,9 @@ fn dns(keys: &FileKeys) -> Result<HostDns, String> {
 fn domain(keys: &FileKeys, name: &str) -> Result<Option<Domain>, String> {
     let read = |value: &Value| match as_text(value)? {
         text if text.is_empty() => Ok(None),
-        text => Domain::parse(&text).map(Some).ok_or_else(|| "write a name like \"consul\"".into()),
+        text => {
+            Domain::parse(&text).map(Some).ok_or_else(|| "write a name like \"consul\"".to_owned())
+        }
     };
     Ok(keys.last(&[name], &read)?.flatten())
 }
