@@ -117,11 +117,17 @@ impl UsersBarrier {
     }
 }
 
-/// Appends an entry that the store refuses. A log learns only with its next entry that a change is committed: without one, a
-/// node that restarts alone would admit clients by the old users.
-async fn log_the_commit(node: &LocalNode) {
-    let refused = RedisChange { version: u64::MAX, ..RedisChange::default() };
-    drop(node.command(Command::Auth(AuthCommand::Redis(Box::new(refused)))).await);
+/// Has the logs record that the last change of users is committed. Otherwise a node that restarts alone goes by the old users.
+///
+/// It appends two entries that the store refuses. A follower may learn of the commit only with the first, and its log records
+/// what it knew before each entry.
+pub fn log_the_commit(node: &LocalNode) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        for _ in 0..2 {
+            let refused = RedisChange { version: u64::MAX, ..RedisChange::default() };
+            drop(node.command(Command::Auth(AuthCommand::Redis(Box::new(refused)))).await);
+        }
+    })
 }
 
 /// Whether the cluster has a keyspace whose API keeps a copy of the users. Root itself checks only the requests to ranges.

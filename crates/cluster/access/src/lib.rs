@@ -48,6 +48,6 @@ pub mod token_key;
 #[expect(clippy::disallowed_methods, reason = "the simulator has no connections")]
 pub mod users;
 
-pub use barrier::UsersBarrier;
+pub use barrier::{UsersBarrier, log_the_commit};
 pub use cache::AuthCache;
 pub use node_users::NodeUsers;

@@ -157,13 +157,9 @@ impl ClusterStore {
                 "a rule for a database above 15, before feature level 19",
             ));
         }
-        let propose =
-            |change| self.node.command(Command::Auth(AuthCommand::Redis(Box::new(change))));
-        let outdated = RedisChange { version: change.version, ..RedisChange::default() };
-        propose(change).await?;
-        // A log learns only with its next entry that this one is committed. Without one, a node that restarts alone after a
-        // crash would not know the password, and would give a backup to any client. The store refuses this entry.
-        drop(propose(outdated).await);
+        self.node.command(Command::Auth(AuthCommand::Redis(Box::new(change)))).await?;
+        // A node that restarts alone without knowing the password would give a backup to any client.
+        quorate_access::log_the_commit(&self.node).await;
         Ok(())
     }
 }
