@@ -43,9 +43,11 @@ impl Fields {
         self.0.values().all(is_blank)
     }
 
-    /// Drops the fields that say nothing.
+    /// Drops the fields that say nothing. A key of the metadata says something also without a value.
     pub(super) fn drop_blanks(&mut self) {
-        self.0.retain(|_, value| !is_blank(value));
+        self.0.retain(|name, value| {
+            !is_blank(value) || (name.eq_ignore_ascii_case("meta") && value.is_object())
+        });
     }
 
     pub(super) fn optional<T: DeserializeOwned>(
