@@ -1,6 +1,7 @@
 //! The part of [`ObjectStore`] that is the same for folders and buckets.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_archive::{ObjectInfo, ObjectStore, Page, StoreError, StoreFuture};
@@ -9,6 +10,10 @@ use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 
 use crate::{Patience, invalid, unavailable};
+
+/// A folder's requests get one thread each, and Tokio lets idle threads take turns. So with a longer time, a standby's polls would
+/// keep all threads of a burst, and each of them collects about a megabyte of the allocator's pages.
+const IDLE_THREAD_ENDS_AFTER: Duration = Duration::from_millis(50);
 
 /// A folder or a bucket.
 pub(crate) trait Backend: Send + Sync {
@@ -152,7 +157,10 @@ fn runtime() -> std::io::Result<Handle> {
     if let Some(handle) = started.as_ref() {
         return Ok(handle.clone());
     }
-    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .thread_keep_alive(IDLE_THREAD_ENDS_AFTER)
+        .build()?;
     let handle = runtime.handle().clone();
     let serve = move || runtime.block_on(std::future::pending::<()>());
     std::thread::Builder::new().name("bucket".into()).spawn(serve)?;

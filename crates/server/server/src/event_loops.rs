@@ -38,7 +38,7 @@ const CHECK_LEVEL_EVERY: Duration = Duration::from_secs(1);
 /// How long a loop's thread for blocking work may be idle before it ends.
 ///
 /// Tokio gives each job to the thread that has waited longest. So a burst's threads, and their memory, stay for as long as each
-/// gets a job within this time. A node's periodic jobs alone keep about thirty threads at Tokio's default of ten seconds.
+/// gets a job within this time.
 pub const IDLE_THREAD_ENDS_AFTER: Duration = Duration::from_secs(1);
 
 /// Why an event loop cannot run.

@@ -13,7 +13,6 @@ use tokio::runtime::{Builder, Runtime};
 use tracing::warn;
 
 use super::{StandbyError, StandbyFolder};
-use crate::IDLE_THREAD_ENDS_AFTER;
 use crate::config::Config;
 use crate::restore::pause;
 
@@ -38,10 +37,7 @@ pub(super) struct Failures {
 impl<'a> ArchiveAccess<'a> {
     /// It fails if the URL or the file of the private key is wrong.
     pub(super) fn open(config: &'a Config, folder: &StandbyFolder) -> Result<Self, StandbyError> {
-        let runtime = Builder::new_current_thread()
-            .enable_all()
-            .thread_keep_alive(IDLE_THREAD_ENDS_AFTER)
-            .build()?;
+        let runtime = Builder::new_current_thread().enable_all().build()?;
         let (downloads, store) = (folder.downloads(), open_store(config, &config.standby.url)?);
         let access = ArchiveAccess { config, downloads, runtime, store };
         access.identities().map(|_| access)
