@@ -26,8 +26,8 @@ impl Fields {
         Ok(Fields(parse::<Option<_>>(body)?.unwrap_or_default()))
     }
 
-    /// Reads the body of a registration or a session as Consul does. A text in another encoding, or a tag that is `null`, must not
-    /// keep an instance out of the catalog.
+    /// Reads the body of a registration or a session as Consul does. A text in another encoding, or a tag that is `null`,
+    /// must not keep an instance out of the catalog.
     pub(super) fn of_lenient_body(body: &[u8]) -> Result<Self, ConsulError> {
         let mut fields = Fields::of_body(lossy_json(body).as_bytes())?;
         fill_null_texts(&mut fields.0);
