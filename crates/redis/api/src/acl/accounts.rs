@@ -188,9 +188,17 @@ impl Acl {
         let unstored = self.unstored.get().filter(|_| !self.is_stored.load(Ordering::Acquire))?;
         let account = unstored.get(name)?;
         let is_open = |user: &User| user.is_on && takes_any_password(table, DEFAULT, user);
-        let counts = is_open(&self.stored_account(table, DEFAULT)?.user)
-            && (!table.redis().is_guarded || (name == DEFAULT && !is_open(&account.user)));
-        counts.then(|| account.clone())
+        let default = self.stored_account(table, DEFAULT).filter(|it| is_open(&it.user))?;
+        if !table.redis().is_guarded {
+            return Some(account.clone());
+        }
+        if name != DEFAULT || is_open(&account.user) {
+            return None;
+        }
+        let mut user = default.user.clone();
+        (user.is_on, user.is_nopass) = (account.user.is_on, false);
+        user.passwords.clone_from(&account.user.passwords);
+        Some(Arc::new(Account { user, rights: default.rights.clone(), since: 0 }))
     }
 
     /// The user with a name, by the table alone.
