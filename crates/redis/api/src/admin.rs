@@ -39,6 +39,8 @@ pub struct RedisAdmin {
     pub metrics_queues: Option<usize>,
     /// The node's copy of the users.
     pub users: Arc<AuthCache>,
+    /// Whether the node's configuration has Redis users or a password.
+    pub has_own_users: bool,
 }
 
 impl KeyspaceAdmin for RedisAdmin {
@@ -82,8 +84,10 @@ impl KeyspaceAdmin for RedisAdmin {
         if level == Level(0) {
             return None;
         }
-        let queues_max =
-            self.metrics_queues.unwrap_or_else(|| queue_metrics::default_limit(&self.users));
+        // The copy of the users lacks a password that a standby or a fenced cluster cannot store.
+        let may_be_guarded = self.has_own_users && endpoints.node.write_gate().is_closed();
+        let default = if may_be_guarded { 0 } else { queue_metrics::default_limit(&self.users) };
+        let queues_max = self.metrics_queues.unwrap_or(default);
         Some(Box::pin(async move {
             let shards = SlotsClient(&endpoints.node).shards().await.unwrap_or_default();
             let queues = match shards.is_empty() {

@@ -244,6 +244,7 @@ impl KeyspacePlugin for RedisPlugin {
             api: self.config.api.clone(),
             metrics_queues: self.config.metrics_queues,
             users: node.users.clone(),
+            has_own_users: !self.config.users.is_empty(),
         }));
         self.serve(node, parts, acl, eventual);
     }

@@ -8,10 +8,13 @@ use super::{Operation, Resource};
 use crate::context::{Context, Session};
 
 impl Session {
-    /// Whether a Redis password is set, and authentication is off.
+    /// Whether a Redis password is set, and authentication is off. A standby's password may be only in its configuration.
     pub(crate) fn is_guarded_by_redis(&self) -> bool {
         let table = self.service.table.current();
-        !table.is_enabled() && table.redis().is_guarded
+        let (redis, no_login) = (self.service.table.redis(), RedisLogin::default());
+        !table.is_enabled()
+            && (table.redis().is_guarded
+                || !redis.admits(&table, &no_login, Some(&RedisNeed::Users)))
     }
 
     /// Takes a Redis user's password, and returns whether the connection may go on without another login. The password is
@@ -21,7 +24,11 @@ impl Session {
             self.service.table.current(),
             RedisLogin { user: user.into(), password: password.into() },
         );
-        if self.service.table.redis().admits(&table, &login, None) {
+        let redis = self.service.table.redis();
+        // A user with `nopass` proves nothing to a listener that demands a login.
+        let no_password = RedisLogin { user: user.into(), ..RedisLogin::default() };
+        let is_unproven = self.listener.demands_sasl && redis.admits(&table, &no_password, None);
+        if !is_unproven && redis.admits(&table, &login, None) {
             // An authorizer knows no Redis users.
             let needs_user = self.service.authorizer(&table).is_some()
                 && (self.listener.demands_sasl || table.has_user(user));

@@ -72,18 +72,19 @@ impl Session {
         // The operator has named such a super user in the node's own settings.
         let is_exempt =
             self.own_name.get().zip(authorizer).is_some_and(|(name, it)| it.is_super_user(name));
+        // A cluster that takes no writes cannot store the password of its configuration.
+        let may_be_guarded =
+            table.redis().is_guarded || self.service.topics.write_gate().is_closed();
         match rights {
             Rights::None => Rights::None,
-            _ if table.is_enabled() || !table.redis().is_guarded || is_exempt => rights,
+            _ if table.is_enabled() || !may_be_guarded || is_exempt => rights,
             _ => Rights::GuardedByRedis(Box::new(rights)),
         }
     }
 
     /// Whether the client has logged in as a JAAS user, or with a Redis password that is still valid.
     fn has_other_login(&self, table: &AuthTable) -> bool {
-        let is_valid = |shown| {
-            !table.redis().is_guarded || self.service.table.redis().admits(table, shown, None)
-        };
+        let is_valid = |shown| self.service.table.redis().admits(table, shown, None);
         self.own_name.get().is_some() || self.redis_login.get().is_some_and(is_valid)
     }
 

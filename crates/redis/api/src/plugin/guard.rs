@@ -151,12 +151,18 @@ impl RedisAccess for AclGuard {
     }
 
     fn admits(&self, table: &AuthTable, login: &RedisLogin, need: Option<&RedisNeed>) -> bool {
-        self.acl.admits(
-            table,
-            &login.user,
-            login.password.as_bytes(),
-            need.map_or(Purpose::Login, purpose_of),
-        )
+        // The configured users may be about to guard the data, and the table will not show that.
+        let is_undecided = !self.acl.is_ready()
+            && self.node.write_gate().is_closed()
+            && !table.redis().is_guarded
+            && !table.is_enabled();
+        !is_undecided
+            && self.acl.admits(
+                table,
+                &login.user,
+                login.password.as_bytes(),
+                need.map_or(Purpose::Login, purpose_of),
+            )
     }
 
     fn keeps_reader(
