@@ -134,11 +134,10 @@ fn has_idle_acls(table: &AuthTable) -> bool {
 }
 
 /// Whether this node is a broker, with its settings, and with as much of a listener as the feature level allows. A standby
-/// or a fenced cluster keeps the stored settings until its promotion or release.
+/// has the settings of its source, and publishes its own only after a promotion.
 fn is_registered(client: &KafkaClient, listener: &ListenerRules, settings: &SettingValues) -> bool {
     let catalog = client.cached_catalog();
     let broker = catalog.broker_of(client.me());
     broker.is_some_and(|it| listener.address_of(it).is_some() || !catalog.has_extensions())
-        && (client.write_gate().is_closed()
-            || !catalog.awaits_settings(client.me(), Some(settings)))
+        && (client.is_standby() || !catalog.awaits_settings(client.me(), Some(settings)))
 }
