@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from clusters import http, node_ports
 from eventual_keys import OK, await_replies, declare
-from kafka_connection import Connection, error_codes, produce_request
+from kafka_connection import SECRET, Connection, error_codes, produce_request
 from kafka_protocol import batch
 from nodes import KAFKA_PORT_OFFSET, WITHIN_S, ask, wait_until
 from restore_points import archive_to_folder, next_point, restore_point
@@ -22,7 +22,7 @@ from wire import Error, encode
 
 REDIS = ["--redis"]
 ALL_APIS = [*REDIS, "--redis-shards=2", "--consul", "--kafka", f"--kafka-port-offset={KAFKA_PORT_OFFSET}"]
-POLICY_VIOLATION = 44
+TOPIC_AUTHORIZATION_FAILED, POLICY_VIOLATION = 29, 44
 
 
 def command(cluster, node, *words, code=0):
@@ -603,3 +603,30 @@ def test_the_users_and_settings_of_a_redis_conf_wait_while_its_cluster_takes_no_
     takes(old, "later")
     limit = [b"maxmemory", b"%d" % (100 << 20)]
     cluster.until("it has its setting", lambda: ask_as(old, "later", "CONFIG", "GET", "maxmemory") == limit)
+
+
+def test_the_own_password_of_a_standby_guards_feeds_and_queue_names_and_adds_no_right(cluster):
+    kafka = {"KAFKA": "true", "KAFKA_PORT_OFFSET": KAFKA_PORT_OFFSET}
+    old = start_redis_server(cluster, "old", "", **kafka)
+    cluster.nodes = [old]
+    cluster.until("it takes writes", lambda: ask(old, "MSET", "public", "v", "private", "v") == OK)
+    command(cluster, old, "feed", "create", "--keyspace=redis", "--prefix=private", "--topic=changes")
+    assert ask(old, "TASK.ADD", "payroll", "task", "") == 1
+    archive = archive_to_folder(cluster)
+    new = start_redis_server(cluster, "new", f"requirepass {SECRET}", STANDBY_OF=archive, INITIAL_CLUSTER_TOKEN="west", **kafka)
+    cluster.nodes.append(new)
+    cluster.until("the standby answers", lambda: ask_as(new, SECRET, "GET", "private") == b"v")
+
+    def fetch_error(user):
+        with closing(Connection(new.port + KAFKA_PORT_OFFSET, user)) as broker:
+            return broker.fetch("changes", 0)["ErrorCode"]
+
+    cluster.until("a client without a login is refused", lambda: fetch_error(None) == TOPIC_AUTHORIZATION_FAILED)
+    cluster.until("the password opens the feed", lambda: fetch_error("default") == 0)
+    assert "payroll" in http(old, "/metrics")[1] and "payroll" not in http(new, "/metrics")[1]
+
+    assert ask(old, "ACL", "SETUSER", "admin", "on", ">admin", "~*", "+@all") == OK
+    assert ask(old, "ACL", "SETUSER", "default", "resetkeys", "~public", "-@dangerous") == OK
+    cluster.until("the source's rules count", lambda: "NOPERM" in str(ask_as(new, SECRET, "GET", "private")))
+    assert ask_as(new, SECRET, "GET", "public") == b"v" and "NOAUTH" in str(ask(new, "GET", "public"))
+    assert fetch_error("default") == TOPIC_AUTHORIZATION_FAILED

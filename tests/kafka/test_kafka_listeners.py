@@ -5,11 +5,12 @@ from contextlib import closing
 
 import pytest
 from clusters import broker_count, http, node_ports
+from eventual_keys import OK
 from kafka_connection import SECRET, Connection, new_topic
 from nodes import KAFKA_PORT_OFFSET
 from restoring import at, redis, run
 
-UNSUPPORTED_SASL_MECHANISM, LISTENER_NOT_FOUND = 33, 72
+UNSUPPORTED_SASL_MECHANISM, SASL_AUTHENTICATION_FAILED, LISTENER_NOT_FOUND = 33, 58, 72
 # The ports that a node without Redis leaves free.
 OFFSETS = {"INSIDE": KAFKA_PORT_OFFSET, "OUTSIDE": 2, "SSL": 3, "SASL_PLAINTEXT": 4, "CONTROLLER": 1}
 
@@ -107,6 +108,10 @@ def test_a_change_of_the_redis_password_ends_its_connections_to_a_sasl_listener(
     (node,) = cluster.launch([port], flags)
     cluster.await_ready(node)
     admin = redis(cluster, node)
+    # A user that takes any password is no login.
+    assert admin.ask("ACL", "SETUSER", "default", "-acl") == OK
+    with closing(Connection(node.kafka_port)) as stranger:
+        assert stranger.log_in("default", "any") == SASL_AUTHENTICATION_FAILED
     admin.ask("CONFIG", "SET", "requirepass", SECRET)
     broker = cluster.cleanup.enter_context(closing(Connection(node.kafka_port, "default")))
     assert broker.ask("Metadata", 9, Topics=[])["Brokers"]
