@@ -7,6 +7,7 @@ import urllib.error
 import urllib.request
 
 import pytest
+from clusters import NO_ELECTIONS
 from nodes import WITHIN_S
 from restoring import at, b64, etcd, redis, restore, run
 
@@ -93,3 +94,39 @@ def test_an_old_password_gets_no_backup_from_members_that_know_the_new_one(clust
     [node] = restore(cluster, cluster.directory / "backup", 1)
     assert "of etcd" in run(cluster, "get", "key", NEW, *at(node)).stdout
     assert cluster.connect(node).pipeline([("AUTH", "root", "new"), ("GET", "key")])[-1] == b"of redis"
+
+
+@pytest.mark.parametrize(
+    ("change", "refusal"),
+    [
+        (None, "user name is empty"),
+        ("role revoke-permission readers key", "permission denied"),
+        ("role grant-permission readers write key", "permission denied"),
+        ("user revoke-role reader readers", "permission denied"),
+    ],
+)
+def test_a_member_that_restarts_alone_knows_the_last_change_of_users(cluster, change, refusal):
+    """With two members, each has acknowledged every entry."""
+    first, _ = nodes = cluster.start(2, ["--bcrypt-cost", "4", *NO_ELECTIONS])
+    cluster.await_level()
+    cluster.await_introductions()
+    setup = "put key value", "user add root:old", "user add reader:secret", "role add readers"
+    for words in (*setup, "role grant-permission readers read key", "user grant-role reader readers", "auth enable"):
+        run(cluster, *words.split(), *at(first))
+    login = {}
+    if change:
+        login = {"token": call(first, "auth/authenticate", {}, name="reader", password="secret")[1]["token"]}
+        run(cluster, *change.split(), OLD, *at(first))
+    for node in nodes:
+        node.kill()
+
+    def read(node):
+        return call(node, "kv/range", login, key=b64("key"), serializable=True)
+
+    for node in nodes:
+        node.start()
+        cluster.until("it answers", lambda node=node: read(node)[0] not in (0, 503))
+        assert refusal in str(read(node)), node.name
+        if not change:
+            assert refusal in str(call(node, "maintenance/snapshot", {}))
+        node.kill()

@@ -23,7 +23,7 @@ use crate::AuthCache;
 pub struct UsersBarrier {
     cache: Arc<AuthCache>,
     keeps_lease: bool,
-    admits_alone: Arc<dyn Fn() -> bool + Send + Sync>,
+    logs_commit: bool,
 }
 
 calls! {
@@ -47,17 +47,18 @@ impl fmt::Debug for UsersBarrier {
 impl UsersBarrier {
     /// Answers the barriers of other members from now on, and renews the lease of `cache` if `keeps_lease`.
     ///
-    /// `admits_alone` says whether the cluster has data that nodes serve without a majority, and thus without a lease.
+    /// With `logs_commit`, each barrier begins with [`log_the_commit`]. A node needs that, because it serves serializable reads,
+    /// backups and eventual keys without a lease.
     pub fn start(
         cache: Arc<AuthCache>,
         services: &mut CallTable,
         keeps_lease: bool,
-        admits_alone: Arc<dyn Fn() -> bool + Send + Sync>,
+        logs_commit: bool,
     ) -> Self {
         if keeps_lease {
             cache.node.spawn("users' lease", cache.clone().keep_fresh());
         }
-        let barrier = UsersBarrier { cache: cache.clone(), keeps_lease, admits_alone };
+        let barrier = UsersBarrier { cache: cache.clone(), keeps_lease, logs_commit };
         services.add(move |_: RefreshUsers| {
             let cache = cache.clone();
             async move { cache.refresh().await.map(|()| UsersRefreshed { by: Some(cache.node.me().0) }) }
@@ -86,7 +87,7 @@ impl UsersBarrier {
 
     async fn run(&self) {
         let AuthCache { node, election_timeout, .. } = &*self.cache;
-        if (self.admits_alone)() {
+        if self.logs_commit {
             log_the_commit(node).await;
         }
         if self.keeps_lease || may_others_cache(node).await {

@@ -15,7 +15,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -101,8 +101,6 @@ pub struct PluginHost {
     pub users: Arc<AuthCache>,
     /// Puts a change of users in force on all members.
     pub barrier: UsersBarrier,
-    /// Tells the barrier whether nodes admit clients without a majority. One keyspace may set it.
-    pub admits_alone: AdmitsAlone,
     /// Closes when the listeners are to stop.
     pub stopped: watch::Receiver<()>,
     /// The TLS of the client ports.
@@ -140,9 +138,6 @@ impl std::fmt::Display for UnfitSettings {
 }
 
 impl std::error::Error for UnfitSettings {}
-
-/// The type of [`PluginHost::admits_alone`].
-pub type AdmitsAlone = Arc<OnceLock<Arc<dyn Fn() -> bool + Send + Sync>>>;
 
 /// The parts that the plug-ins add to a node.
 #[derive(Default)]

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_access::log_the_commit;
 use quorate_access::password::PASSWORD_BYTES_MAX;
 use quorate_access::token_key::{await_usable_key, standby_key};
 use quorate_admin::consent::check_change_of_users;
@@ -447,6 +448,16 @@ impl EtcdService {
         );
         if let Some(barrier) = barrier.filter(|_| is_in_effect) {
             barrier.pass().await?;
+        }
+        // Root checks permissions itself, so their changes need no barrier. But a grant replaces a wider one on the same keys.
+        if matches!(
+            command,
+            AuthCommand::GrantPermission { .. } | AuthCommand::RevokePermission { .. }
+        ) && answer.is_ok()
+            && self.auth_barrier.is_some()
+            && users.is_enabled()
+        {
+            log_the_commit(&self.node.local()).await;
         }
         // A new administrator no longer takes the tokens that have its own name.
         if matches!(&command, AuthCommand::GrantRole { role, .. } if role == ROOT)

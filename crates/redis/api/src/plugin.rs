@@ -230,8 +230,6 @@ impl KeyspacePlugin for RedisPlugin {
         quorate_redis_duties::ChangeCounts::serve(&node.client, &mut parts.peer_services);
         let eventual =
             quorate_redis_eventual::start(&node.client, &node.users, &node.member.vitals);
-        let is_first = node.admits_alone.set(cluster_store::admits_alone(eventual.clone())).is_ok();
-        assert!(is_first, "only one keyspace admits clients without a majority");
         let acl = cluster_store::acl(
             self.is_served().then(|| self.config.users.clone()),
             node.bcrypt_cost,

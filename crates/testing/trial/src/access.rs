@@ -67,7 +67,7 @@ impl UserLeases {
         let of_boot = shared.clone();
         let duties = Duties::new(mutants, move |node, services| {
             let cache = AuthCache::new(node.clone(), election_timeout);
-            let barrier = UsersBarrier::start(cache.clone(), services, true, Arc::new(|| false));
+            let barrier = UsersBarrier::start(cache.clone(), services, true, false);
             lock(&of_boot).copies.insert(node.me(), (cache, barrier));
         });
         let (cut, changes, holders, lost_leases, violation, is_done) = Default::default();

@@ -58,11 +58,6 @@ pub fn acl(
     acl
 }
 
-/// Tells the [`UsersBarrier`] whether nodes admit clients without a majority, which they do if there are eventual keys.
-pub fn admits_alone(eventual: Arc<EventualClient>) -> Arc<dyn Fn() -> bool + Send + Sync> {
-    Arc::new(move || eventual.active_count() > 0)
-}
-
 /// Begins to answer the etcd API's requests to end passwords. It ends when all handles are dropped.
 pub fn serve_passwords(acl: Arc<Acl>) -> RedisPasswords {
     let (handle, mut asked) = RedisPasswords::channel();

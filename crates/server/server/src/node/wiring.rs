@@ -23,7 +23,7 @@ use quorate_members::maintenance::MemberMaintenance;
 use quorate_members::vitals::Vitals;
 use quorate_members::{DutySettings, LoadSettings, LocalMember, behaviours, readiness};
 use quorate_node::behaviours::{IGNORES_LOAD, RECENT, TRUSTS_EXPIRED};
-use quorate_plugin::{AdmitsAlone, NodeParts, PluginHost};
+use quorate_plugin::{NodeParts, PluginHost};
 use quorate_runtime::{Metrics, tasks};
 use quorate_storage::data_dir::Origin;
 use tokio::sync::watch;
@@ -196,9 +196,6 @@ fn host(
         token_key::draw_standby_secret(&started.client);
     }
     let keeps_lease = keyspaces.needs().iter().any(|it| it.keeps_users_lease);
-    let admits_alone = AdmitsAlone::default();
-    let registered = admits_alone.clone();
-    let check = Arc::new(move || registered.get().is_some_and(|check| check()));
     let url = config.advertise_client_urls.iter().find_map(|url| url.parse::<HttpUrl>().ok());
     let (stop, stopped) = watch::channel(());
     let host = PluginHost {
@@ -213,9 +210,8 @@ fn host(
         cluster_id: identity.identity.cluster_id,
         is_restart: started.is_restart,
         metrics: started.metrics.clone(),
-        barrier: UsersBarrier::start(users.clone(), &mut parts.peer_services, keeps_lease, check),
+        barrier: UsersBarrier::start(users.clone(), &mut parts.peer_services, keeps_lease, true),
         users,
-        admits_alone,
         stopped,
         tls: ports.client_tls.clone().with_name_rules(config.logins.name_rules.clone()),
         connections_max: started
