@@ -58,6 +58,38 @@ def test_a_url_may_have_unescaped_quotes_and_a_body_stays_as_it_is(cluster):
         assert api.get("agent/checks")["service:one"]["Output"] == '"gr\ufffdn"'
 
 
+def test_a_connection_keeps_its_bodies_and_outlasts_quotes_outside_a_url(cluster):
+    (member,) = start_quorate(cluster)
+    value = b'GET /"a"<b>\xff HTTP/1.1\r\n\r\n'
+    delete, put = (b"%s /v1/kv/key HTTP/1.1\r\nHost: 127.0.0.1\r\n" % it for it in (b"DELETE", b"PUT"))
+    sized, chunked = put + b"Content-Length: %d\r\n" % len(value), put + b"Transfer-Encoding: chunked\r\n"
+    for api in member, HostAgent(cluster, "a").start().api:
+        connection = cluster.cleanup.enter_context(socket.create_connection(("127.0.0.1", api.port), WITHIN_S))
+
+        def send(piece, ending=b"\r\n\r\ntrue", connection=connection):
+            connection.sendall(piece)
+            received = b""
+            while not received.endswith(ending):
+                received += (read := connection.recv(4096))
+                assert read, (piece, received)
+
+        # Each pipeline is cut in two, and its second piece is sent after the first response.
+        for first, second in (
+            (sized + b"If-Match:", b' "a"\r\n\r\n' + value),
+            (sized + b"User-Agent: ", b'APP "\xc3\xb6"\r\n\r\n' + value),
+            (sized, b"\r\n" + value),
+            (sized + b"\r\n", value),
+            (chunked + b"\r\n%x\r\n" % len(value), value + b"\r\n0\r\n\r\n"),
+        ):
+            send(delete + b"\r\n" + first)
+            send(second)
+            assert api.call("GET", "kv/key?raw").body == value
+        send(delete + b"\r\n")
+        send(sized + b"Expect: 100-continue\r\n\r\n", b" 100 Continue\r\n\r\n")
+        send(value)
+        assert api.call("GET", "kv/key?raw").body == value
+
+
 def test_a_registration_may_have_nulls_and_another_encoding(cluster):
     (member,) = start_quorate(cluster)
     fields = b'"Tags": ["gr\xf6n", null], "Meta": {"version": null}'

@@ -2,6 +2,9 @@
 //!
 //! hyper refuses such a request before a service sees it. So the stream *masks* those bytes in the request line, and the service
 //! restores the target with escapes. A mask has the length of its byte, so it cannot move the end of a request.
+//!
+//! No service gets a masked body: masking begins only while no request is in flight, and ends at the first line break. It may begin
+//! within a pipelined head, or within a body that hyper discards. So only bytes that look like a request line are masked.
 
 use std::fmt::Write;
 use std::io;
@@ -24,7 +27,7 @@ const TARGET_BYTES_MAX: usize = 64 << 10;
 #[derive(Default)]
 pub(crate) struct RequestLine(Mutex<Received>);
 
-/// The bytes that arrive after this value is dropped begin the next request.
+/// A request in flight. The bytes that arrive after the last one is dropped begin the next request.
 pub(crate) struct Exchange(Arc<RequestLine>);
 
 /// A stream that masks the bytes of its request lines.
@@ -38,12 +41,16 @@ struct Received {
     part: Part,
     /// The bytes as the client has sent them.
     target: Vec<u8>,
+    /// hyper may take the next request before it drops a streamed answer whose length is known.
+    exchanges: usize,
 }
 
 #[derive(Clone, Copy, Default)]
 enum Part {
     #[default]
+    Start,
     Method,
+    Space,
     Target,
     Rest,
 }
@@ -54,8 +61,9 @@ impl RequestLine {
     /// # Errors
     /// If the masked bytes were not those of this target, as may happen in a pipeline. The connection must end then.
     pub(crate) fn restore(self: &Arc<Self>, uri: &mut Uri) -> io::Result<Exchange> {
-        let ended = Received { part: Part::Rest, target: Vec::new() };
-        let Received { target, .. } = std::mem::replace(&mut *lock(&self.0), ended);
+        let mut received = lock(&self.0);
+        received.part = Part::Rest;
+        let target = std::mem::take(&mut received.target);
         if target.iter().any(|byte| needs_escape(*byte)) {
             let (mut masked, mut escaped) = (String::new(), String::new());
             for byte in target {
@@ -71,6 +79,7 @@ impl RequestLine {
             let restored = escaped.parse::<Uri>().ok().filter(|_| parsed == masked);
             *uri = restored.ok_or_else(|| io::Error::other("a target has unescaped bytes"))?;
         }
+        received.exchanges += 1;
         Ok(Exchange(self.clone()))
     }
 
@@ -78,8 +87,13 @@ impl RequestLine {
         let mut received = lock(&self.0);
         for byte in read {
             match (received.part, *byte) {
-                (Part::Method, b'A'..=b'Z') => {}
-                (Part::Method, b' ') => received.part = Part::Target,
+                (Part::Start | Part::Method, b'A'..=b'Z') => received.part = Part::Method,
+                (Part::Method, b' ') => received.part = Part::Space,
+                // A target is a path, or a URL that begins with `http`.
+                (Part::Space, sent @ (b'/' | b'h')) => {
+                    received.part = Part::Target;
+                    received.target.push(sent);
+                }
                 (Part::Target, sent @ b'!'..)
                     if sent != b'#' && received.target.len() < TARGET_BYTES_MAX =>
                 {
@@ -99,7 +113,11 @@ impl RequestLine {
 
 impl Drop for Exchange {
     fn drop(&mut self) {
-        lock(&self.0.0).part = Part::Method;
+        let mut received = lock(&self.0.0);
+        received.exchanges -= 1;
+        if received.exchanges == 0 {
+            received.part = Part::Start;
+        }
     }
 }
 
