@@ -34,7 +34,10 @@ impl View {
         if asked.len() != UUID_BYTES || self.has_node(asked) {
             return asked;
         }
-        self.nodes().find(|it| it.uuid == asked).map_or(asked, |it| &*it.id)
+        // A renamed host stays in the catalog under its old name too, with the same UUID.
+        let is_alive = |key: &str| self.agent_check(key).is_none_or(|it| !it.is_critical());
+        let named = self.nodes().filter(|it| it.uuid == asked);
+        named.max_by_key(|it| (is_alive(&it.id), it.created.0)).map_or(asked, |it| &*it.id)
     }
 
     /// Whether a node exists.
