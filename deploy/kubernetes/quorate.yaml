@@ -250,7 +250,7 @@ spec:
       initContainers:
         - name: prepare
           command: [sh, /etc/quorate/chart/prepare.sh]
-          image: "quorate:0.4.0"
+          image: "quorate:0.5.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -301,7 +301,7 @@ spec:
       containers:
         - name: quorate
           command: [quorate, serve]
-          image: "quorate:0.4.0"
+          image: "quorate:0.5.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
