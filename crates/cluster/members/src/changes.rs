@@ -106,6 +106,12 @@ impl LocalMember {
         let reply = node
             .call_until(leader, &call, |it| !matches!(it, Err(PeerError::Unreachable(_))))
             .await;
+        if let (Err(PeerError::Unanswered(_)), MemberChange::Update { node: moved, peer_urls }) =
+            (&reply, change)
+            && *moved == leader.node
+        {
+            return self.await_urls(*moved, peer_urls).await;
+        }
         reply.map(Members::from).map_err(|error| match error {
             // Permissions were checked before, so the leader could not confirm the ticket.
             PeerError::Refused(Error::Store(StoreError::PermissionDenied)) => Error::Unsupported(
@@ -115,6 +121,20 @@ impl LocalMember {
             PeerError::Unreachable(_) => Error::NoLeader,
             PeerError::Unanswered(_) | PeerError::OtherCluster(_) => Error::TimedOut,
         })
+    }
+
+    /// Waits until a member has these peer URLs. New URLs of the leader end the connection on which its answer would come.
+    async fn await_urls(&self, moved: NodeId, urls: &[String]) -> Result<Members, Error> {
+        let deadline = self.node.uptime() + CHANGE_WITHIN;
+        while self.node.uptime() < deadline {
+            if let Ok(now) = self.node.members(true).await
+                && now.members.iter().any(|it| it.node == moved && it.info.peer_urls == urls)
+            {
+                return Ok(now);
+            }
+            self.node.sleep(TRY_EVERY).await;
+        }
+        Err(Error::TimedOut)
     }
 
     /// A change is not forwarded a second time: two nodes that each take the other for the leader would never stop.
