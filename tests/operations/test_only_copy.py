@@ -242,6 +242,8 @@ def test_a_crash_before_the_withdrawal_of_a_write_costs_only_that_write(cluster,
     for value in (VALUES["key:398"], VALUES["key:399"]):
         assert [put_code(node, "later", value.decode()) for _ in range(20)] == [0] * 20
         cluster.until("the store is flushed since", lambda value=value: has_flushed(node, value[:20]))
+    # The node's alarm is an entry about the members too, and may come after the last flush.
+    assert node.command("member", "update", node.name, "--peer-urls", f"http://localhost:{node.port + 1}") is not None
     assert put_code(node, "key:000") == 0
     # The syncs must not hang: the write would never reach the log behind a record of the node's own, such as its alarm.
     with ThreadPoolExecutor() as pool, disks.slow(node, 3, "/log/"):

@@ -85,8 +85,18 @@ impl Raft {
     pub fn resume_confirming(&mut self, config: &Config, state: Index) {
         let is_alone = self.memberships.newest().is_only_voter(config.me);
         let mut later = (state.0 + 1..=self.log.last_index().0).map(|at| self.log.get(Index(at)));
-        // During a change of the members, other nodes may have had any entry.
-        let is_known = is_alone && later.all(|it| it.is_some_and(|it| it.membership.is_none()));
+        // During a change of the members, other nodes may have had any entry. A new context, such as an alarm, is no such change.
+        let before = self.log.snapshot_at(state).map(|it| it.membership);
+        let has_same_members = |now: &Membership| {
+            now.is_only_voter(config.me)
+                && before.as_ref().is_some_and(|it| {
+                    it.is_only_voter(config.me) && it.members.keys().eq(now.members.keys())
+                })
+        };
+        let is_known = is_alone
+            && later.all(|it| {
+                it.is_some_and(|it| it.membership.as_deref().is_none_or(has_same_members))
+            });
         let (applied, answered_before) = (self.commit, is_known.then_some(self.commit));
         let resumed = Confirmations {
             applied,

@@ -141,3 +141,18 @@ fn after_a_crash_only_an_entry_that_lacks_its_confirmation_is_withdrawn() {
         assert_eq!([again.withdraw(answered), again.withdraw(failed)], [false, has_confirmed]);
     }
 }
+
+#[test]
+fn a_crash_after_a_new_context_allows_a_withdrawal_but_one_after_a_new_member_does_not() {
+    let update = Change::Update { node: ME, context: "alarm".into() };
+    let addition = Change::AddLearner { node: LEARNER, context: Default::default() };
+    for (change, is_withdrawn) in [(update, true), (addition, false)] {
+        let mut voter = Voter::start(Vec::new(), true, false);
+        voter.raft.begin_confirming(voter.raft.commit());
+        let changed = voter.commit(Request::ChangeMembership(change));
+        voter.raft.confirm(changed, &mut Out::new(&mut voter.world));
+        let failed = voter.propose();
+        let mut again = Voter::start(voter.world.records.clone(), true, true);
+        assert_eq!(again.withdraw(failed), is_withdrawn);
+    }
+}
