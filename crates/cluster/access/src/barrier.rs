@@ -47,8 +47,8 @@ impl fmt::Debug for UsersBarrier {
 impl UsersBarrier {
     /// Answers the barriers of other members from now on, and renews the lease of `cache` if `keeps_lease`.
     ///
-    /// With `logs_commit`, each barrier begins with [`log_the_commit`]. A node needs that, because it serves backups and some
-    /// reads without a lease.
+    /// With `logs_commit`, each barrier begins with [`log_the_commit`]. A node needs that record, because it serves backups
+    /// and some reads without a lease.
     pub fn start(
         cache: Arc<AuthCache>,
         services: &mut CallTable,

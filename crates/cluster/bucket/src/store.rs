@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use crate::{Patience, invalid, unavailable};
 
 /// A folder's requests get one thread each, and Tokio lets idle threads take turns. So with a longer time, a standby's polls
-/// would keep all threads of a burst, and each of them collects about a megabyte of the allocator's pages.
+/// would keep all threads of a burst, and each thread collects about a megabyte of the allocator's pages.
 const IDLE_THREAD_ENDS_AFTER: Duration = Duration::from_millis(50);
 
 /// A folder or a bucket.

@@ -3,8 +3,8 @@
 //! hyper refuses such a request before a service sees it. So the stream *masks* those bytes in the request line, and the service
 //! restores the target with escapes. A mask has the length of its byte, so it cannot move the end of a request.
 //!
-//! No service gets a masked body: masking begins only while no request is in flight, and ends at the first line break. It may
-//! begin within a pipelined head, or a body that hyper discards. So only bytes that look like a request line are masked.
+//! No service gets a masked body: masking begins only while no request is in flight, and ends at the first line break. Masking
+//! may begin within a pipelined head, or a body that hyper discards. So only bytes that look like a request line are masked.
 
 use std::fmt::Write;
 use std::io;
