@@ -127,6 +127,13 @@ impl AuthCache {
 
     /// Brings the copy up to date with all committed changes, and renews the lease.
     pub async fn refresh(&self) -> Result<(), Error> {
+        // A barrier waits only for the members whose addition is committed, but the leader answers a learner's reads earlier.
+        if self.valid_until_ms.load(Ordering::Acquire) == 0
+            && !self.node.mutants().has("leases_before_it_is_added")
+            && !self.node.members(true).await?.members.iter().any(|it| it.node == self.node.me())
+        {
+            return Err(Error::NoLeader);
+        }
         let valid_until = self
             .node
             .steady_time()

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorate_core::Mutants;
-use quorate_sim::{Outcome, Plan};
+use quorate_sim::{Outcome, Plan, Replay};
 use quorate_trial::access::{MUTANTS, cut_link, judge};
-use quorate_trial::{Tallies, database};
+use quorate_trial::{Suite, Tallies, database};
 
 const LONG_CUT: Duration = Duration::from_secs(6);
 
@@ -31,6 +31,16 @@ fn a_long_cut_catches_each_mutant() {
         let result = cut_link(Mutants::only(mutant), LONG_CUT).result;
         assert!(result.is_err_and(|it| it.what.contains("after the barrier")), "{mutant}");
     }
+}
+
+#[test]
+fn a_learner_that_is_added_during_a_barrier_takes_no_lease_on_old_users() {
+    let replay: Replay = "2460770027015:keep=".parse().expect("it is a replay");
+    let plan = Plan::of(&replay, &Suite::Everything.bounds(replay.seed));
+    tallies(database::judge_everything(Mutants::NONE, &plan));
+    let result =
+        database::judge_everything(Mutants::only("leases_before_it_is_added"), &plan).result;
+    assert!(result.is_err_and(|it| it.what.contains("after the barrier")));
 }
 
 #[test]
