@@ -3,11 +3,14 @@
 import json
 import signal
 import subprocess
+from contextlib import closing
 
 import pytest
 from clusters import http
 from nodes import PatientConnection, ask
+from servers import ServerError
 from sleeping import await_sleep
+from wire import Status
 
 KEYS = [f"key{number}" for number in range(60)]
 # With three shards, a message between the nodes has about 36 bytes while they are awake, and 22 while they sleep.
@@ -46,19 +49,26 @@ def test_dead_shards_of_both_keyspaces_are_named_and_fail_no_probe(cluster, loop
     cluster.until("etcd's keys are in a shard", lambda: listed(first, "ranges", "ranges"))
     cluster.until("one replica is asked for", lambda: first.command("shards", "placement", "--replicas", "1") is not None)
 
+    def shards(node):
+        return listed(node, "list", "shards") + listed(node, "ranges", "ranges")
+
     def is_spread():
-        shards = listed(first, "list", "shards") + listed(first, "ranges", "ranges")
-        holders = [holder for it in shards for holder in it["members"] + it.get("leaving", [])]
-        return sorted(map(holders.count, set(holders))) == [2, 2, 3] and not any(it.get("is_moving") for it in shards)
+        holders = [holder for it in shards(first) for holder in it["members"] + it.get("leaving", [])]
+        return sorted(map(holders.count, set(holders))) == [2, 2, 3]
 
     cluster.until("each shard has one replica", is_spread)
     cluster.until("balancing is off", lambda: first.command("shards", "placement", "--balancer", "off") is not None)
-    PatientConnection(first.redis_port).ask_all([("SET", key, "v") for key in KEYS])
+    # A move may have begun before the balancer was off.
+    cluster.until("no replica moves", lambda: not any(it.get("is_moving") for node in nodes for it in shards(node)))
+    with closing(PatientConnection(first.redis_port)) as connection:
+        assert connection.ask_all([("SET", key, "v") for key in KEYS]) == [Status("OK")] * len(KEYS)
+        slots = connection.ask_all([("CLUSTER", "KEYSLOT", key) for key in KEYS])
     cluster.until("all is well", lambda: is_well(first, ["redis", "etcd"]))
     (etcd_shard,) = listed(first, "ranges", "ranges")
     (victim,) = (node for node in nodes if [str(node.member_id())] == etcd_shard["members"])
     dead = [it for it in listed(victim, "list", "shards") if it["members"] == etcd_shard["members"]]
-    ids, lost_keys = [it["id"] for it in dead], sum(int(it.get("keys", 0)) for it in dead)
+    ids = [it["id"] for it in dead]
+    lost_keys = sum(it.get("first_slot", 0) <= slot <= it["last_slot"] for it in dead for slot in slots)
     assert 0 < lost_keys < len(KEYS)
 
     victim.kill()
@@ -66,14 +76,29 @@ def test_dead_shards_of_both_keyspaces_are_named_and_fail_no_probe(cluster, loop
         expected = {"redis": ids, "etcd": [etcd_shard["id"]]}
         cluster.until("the shards are named", lambda node=node, expected=expected: in_state(node, "unavailable") == expected)
         check_tools(cluster, node, victim, expected)
-        keys = f"keys={len(KEYS) - lost_keys},"
-        cluster.until("INFO counts the other keys", lambda node=node, keys=keys: keys in fields(node, "INFO").get("db0", ""))
+        check_count(cluster, node, len(KEYS) - lost_keys, len(ids))
         for probe in ("/livez", "/readyz", "/health"):
             cluster.until(f"{probe} passes", lambda node=node, probe=probe: http(node, probe)[0] == 200)
 
     victim.start()
     cluster.until("all is well again", lambda: all(run(node, "health").returncode == 0 for node in nodes))
     cluster.until("CLUSTER INFO says so", lambda: fields(first, "CLUSTER", "INFO").get("cluster_state") == "ok")
+
+
+def check_count(cluster, node, keys, dead_shards):
+    """`INFO` counts the keys of the other shards. On a busy machine it leaves out further shards for a moment."""
+    info = {}
+
+    def has_the_others():
+        nonlocal info
+        info = fields(node, "INFO")
+        return info.get("shards_not_counted") == str(dead_shards)
+
+    try:
+        cluster.until("INFO leaves out only the dead shards", has_the_others)
+    except ServerError as error:
+        pytest.fail(f"{error}: {dead_shards} are dead, and {node.name} leaves out {info.get('shards_not_counted')}")
+    assert info["db0"].partition(",")[0] == f"keys={keys}"
 
 
 def marked(table):
