@@ -165,6 +165,7 @@ impl Actor {
         self.pause(50).await;
         let ending = match self.rng.below(8) {
             0 => Ending::Release,
+            _ if claim.tries > workflows::FAILED_UNDOS_MAX => Ending::Done,
             1 => Ending::Fail,
             2..5 if claim.action == Action::Undo => Ending::Fail,
             _ => Ending::Done,

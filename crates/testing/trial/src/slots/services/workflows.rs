@@ -22,6 +22,8 @@ const TIMER_MS: u64 = 600;
 const TIME_OUT_MS: u64 = 900;
 const LEASE_MS: u32 = 500;
 const TRIES: u32 = 2;
+/// Each try doubles the pause after a lease that ends. With more failures, that pause could outlast the run.
+pub(super) const FAILED_UNDOS_MAX: u32 = 10;
 
 /// What the clients of these sagas have sent, and what they were told. A saga is named by its place in `adds`.
 #[derive(Default)]

@@ -83,6 +83,12 @@ fn unequal_nodes_need_their_loops_to_hand_messages_over() {
     }
 }
 
+/// Without a bound on failures, one undo of this seed has twenty tries, and its next pause outlasts the run.
+#[test]
+fn an_undo_that_often_fails_ends_within_the_run() {
+    EVERYTHING.run(Mutants::NONE, 2_271_827_728_809).result.unwrap_or_else(|it| panic!("{it}"));
+}
+
 #[test]
 fn a_leader_that_is_short_of_memory_still_sends_snapshots() {
     assert_eq!(
