@@ -75,11 +75,11 @@ def restore(
     return cluster.nodes
 
 
-def start_at_level_0(cluster: Cluster, count: int) -> list[Node]:
+def start_at_level_0(cluster: Cluster, count: int, flags: Sequence[str] = ()) -> list[Node]:
     """Starts an empty cluster whose members hold feature level 0. Only a new cluster ignores the hold, so this one is restored."""
     backup = cluster.directory / "empty"
     run(cluster, "snapshot", "save", backup, *at(cluster.start(1, [])[0]))
-    return restore(cluster, backup, count, ["--hold-feature-level"])
+    return restore(cluster, backup, count, ["--hold-feature-level", *flags])
 
 
 def end_hold(cluster: Cluster, nodes: Sequence[Node]) -> None:

@@ -9,7 +9,7 @@ import urllib.request
 import pytest
 from clusters import NO_ELECTIONS
 from nodes import WITHIN_S
-from restoring import at, b64, etcd, redis, restore, run
+from restoring import at, b64, etcd, redis, restore, run, start_at_level_0
 
 OLD, NEW = "--user=root:old", "--user=root:new"
 
@@ -97,18 +97,23 @@ def test_an_old_password_gets_no_backup_from_members_that_know_the_new_one(clust
 
 
 @pytest.mark.parametrize(
-    ("change", "refusal"),
+    ("change", "refusal", "is_at_level_0"),
     [
-        (None, "user name is empty"),
-        ("role revoke-permission readers key", "permission denied"),
-        ("role grant-permission readers write key", "permission denied"),
-        ("user revoke-role reader readers", "permission denied"),
+        (None, "user name is empty", False),
+        (None, "user name is empty", True),
+        ("role revoke-permission readers key", "permission denied", False),
+        ("role grant-permission readers write key", "permission denied", False),
+        ("user revoke-role reader readers", "permission denied", False),
     ],
 )
-def test_a_member_that_restarts_alone_knows_the_last_change_of_users(cluster, change, refusal):
+def test_a_member_that_restarts_alone_knows_the_last_change_of_users(cluster, change, refusal, is_at_level_0):
     """With two members, each has acknowledged every entry."""
-    first, _ = nodes = cluster.start(2, ["--bcrypt-cost", "4", *NO_ELECTIONS])
-    cluster.await_level()
+    flags = ["--bcrypt-cost", "4", *NO_ELECTIONS]
+    if is_at_level_0:
+        first, _ = nodes = start_at_level_0(cluster, 2, flags)
+    else:
+        first, _ = nodes = cluster.start(2, flags)
+        cluster.await_level()
     cluster.await_introductions()
     setup = "put key value", "user add root:old", "user add reader:secret", "role add readers"
     for words in (*setup, "role grant-permission readers read key", "user grant-role reader readers", "auth enable"):

@@ -9,7 +9,6 @@ use quorate_duties::service::Member;
 use quorate_duties::table::CallTable;
 use quorate_duties::{BoxFuture, LocalNode, calls};
 use quorate_kv::auth::AuthCommand;
-use quorate_kv::auth::redis::RedisChange;
 use quorate_kv::request::Command;
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::recovery::lease_over;
@@ -120,13 +119,12 @@ impl UsersBarrier {
 
 /// Has the logs record that the last change of users is committed. Otherwise a node that restarts alone goes by the old users.
 ///
-/// It appends two entries that the store refuses. A follower may learn of the commit only with the first, and its log records
-/// what it knew before each entry.
+/// It appends two entries that every version knows and refuses: roles without a name. A follower may learn of the commit only
+/// with the first, and its log records what it knew before each entry.
 pub fn log_the_commit(node: &LocalNode) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         for _ in 0..2 {
-            let refused = RedisChange { version: u64::MAX, ..RedisChange::default() };
-            drop(node.command(Command::Auth(AuthCommand::Redis(Box::new(refused)))).await);
+            drop(node.command(Command::Auth(AuthCommand::AddRole(String::new()))).await);
         }
     })
 }
