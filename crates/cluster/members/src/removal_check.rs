@@ -88,8 +88,8 @@ impl LocalMember {
 
     /// Fails with [`Error::MemberNotEnoughStarted`] if too many of the other voters are found to be down.
     ///
-    /// Raft counts a voter as running for up to two election timeouts after its end. A silent voter is left to Raft, which has
-    /// had the time of this wait to miss it.
+    /// Raft counts a voter as running for up to two election timeouts after its end. A silent voter is left to Raft if this
+    /// wait was long enough for Raft to miss it. Otherwise it counts as down.
     async fn check_voters_without(&self, member: NodeId) -> Result<(), Error> {
         let members = self.node.members(false).await?.members;
         let (mut answers, mut is_voter) = (FuturesUnordered::new(), false);
@@ -108,7 +108,10 @@ impl LocalMember {
             }
             false
         };
-        if is_voter && self.node.timeout(ANSWERS_WITHIN, lacks_majority).await == Some(true) {
+        let silent_is_down = self.election_timeout >= ANSWERS_WITHIN / 2;
+        if is_voter
+            && self.node.timeout(ANSWERS_WITHIN, lacks_majority).await.unwrap_or(silent_is_down)
+        {
             return Err(Error::MemberNotEnoughStarted);
         }
         Ok(())
