@@ -293,11 +293,15 @@ def test_a_prepared_query_answers_in_a_named_datacenter(cluster):
 def test_the_id_of_a_renamed_node_finds_its_new_name(cluster):
     (api,), (port,) = start(cluster)
     uuid = "40e4a748-2192-161a-0510-9bf59fe950b5"
-    for name, address in ("b", "10.0.0.1"), ("c", "10.0.0.2"), ("a", "10.0.0.3"):
+
+    def addresses(node):
+        return [it.split()[-1] for it in ask(port, f"{node}.node.consul").records]
+
+    for name, address in ("b", "10.0.0.1"), ("c", "10.0.0.2"), ("a", "10.0.0.3"), ("b", "10.0.0.4"):
         api.put("catalog/register", {"Node": name, "ID": uuid, "Address": address})
-        await_name(cluster, port, f"{name}.node.consul")
+        cluster.until("DNS has the address", lambda name=name, address=address: addresses(name) == [address])
         assert api.get(f"catalog/node/{uuid}")["Node"]["Node"] == name
-        assert [it.split()[-1] for it in ask(port, f"{uuid}.node.consul").records] == [address]
+        assert addresses(uuid) == [address]
 
 
 def test_a_node_is_found_by_its_id_and_has_addresses_of_both_families(cluster):

@@ -37,7 +37,7 @@ impl View {
         // A renamed host stays in the catalog under its old name too, with the same UUID.
         let is_alive = |key: &str| self.agent_check(key).is_none_or(|it| !it.is_critical());
         let named = self.nodes().filter(|it| it.uuid == asked);
-        named.max_by_key(|it| (is_alive(&it.id), it.created.0)).map_or(asked, |it| &*it.id)
+        named.max_by_key(|it| (is_alive(&it.id), it.modified.0)).map_or(asked, |it| &*it.id)
     }
 
     /// Whether a node exists.
