@@ -218,7 +218,7 @@ def consul(sizes: Namespace) -> Iterator[Sample]:
     # Each query has a connection.
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    args = Namespace(**vars(sizes), instances_per_service=10, queries=sizes.instances, renewal=10, rate=20)
+    args = Namespace(**vars(sizes), instances_per_service=10, queries=sizes.instances, renewal=10, rate=20, quorate_agents=0)
     for system in script.QUORATE, script.CONSUL:
         for name, value, with_agents in script.run(system, args.instances, args):
             yield system, name, value
