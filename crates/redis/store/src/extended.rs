@@ -47,7 +47,7 @@ pub trait Family {
 }
 
 /// A command of one of the families.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 pub enum Extended {
     /// On all keys, in one step.
     AllKeys(AllKeys),
@@ -112,6 +112,34 @@ impl Extended {
             Extended::Statistics(command) => command,
             Extended::Stream(command) => command,
             Extended::Task(command) => command,
+        }
+    }
+}
+
+/// A derived `clone` would be compiled again in each crate that clones a command.
+impl Clone for Extended {
+    #[inline(never)]
+    fn clone(&self) -> Self {
+        match self {
+            Extended::AllKeys(command) => Extended::AllKeys(command.clone()),
+            Extended::Bitmap(command) => Extended::Bitmap(command.clone()),
+            Extended::Block(command) => Extended::Block(command.clone()),
+            Extended::Capture(command) => Extended::Capture(command.clone()),
+            Extended::Cardinality(command) => Extended::Cardinality(command.clone()),
+            Extended::CrossShard(command) => Extended::CrossShard(command.clone()),
+            Extended::Dump(command) => Extended::Dump(command.clone()),
+            Extended::Eviction(command) => Extended::Eviction(command.clone()),
+            Extended::FieldExpiry(command) => Extended::FieldExpiry(command.clone()),
+            Extended::Geo(command) => Extended::Geo(command.clone()),
+            Extended::Lock(command) => Extended::Lock(command.clone()),
+            Extended::Merge(command) => Extended::Merge(command.clone()),
+            Extended::Message(command) => Extended::Message(command.clone()),
+            Extended::RateLimit(command) => Extended::RateLimit(command.clone()),
+            Extended::Script(command) => Extended::Script(command.clone()),
+            Extended::Sort(command) => Extended::Sort(command.clone()),
+            Extended::Statistics(command) => Extended::Statistics(command.clone()),
+            Extended::Stream(command) => Extended::Stream(command.clone()),
+            Extended::Task(command) => Extended::Task(command.clone()),
         }
     }
 }
