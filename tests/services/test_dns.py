@@ -297,11 +297,17 @@ def test_the_id_of_a_renamed_node_finds_its_new_name(cluster):
     def addresses(node):
         return [it.split()[-1] for it in ask(port, f"{node}.node.consul").records]
 
-    for name, address in ("b", "10.0.0.1"), ("c", "10.0.0.2"), ("a", "10.0.0.3"), ("b", "10.0.0.4"):
+    # The last registration repeats a former one word for word.
+    for name, address in ("b", "10.0.0.1"), ("c", "10.0.0.2"), ("a", "10.0.0.3"), ("b", "10.0.0.4"), ("c", "10.0.0.2"):
         api.put("catalog/register", {"Node": name, "ID": uuid, "Address": address})
-        cluster.until("DNS has the address", lambda name=name, address=address: addresses(name) == [address])
         assert api.get(f"catalog/node/{uuid}")["Node"]["Node"] == name
-        assert addresses(uuid) == [address]
+        cluster.until("DNS has the address", lambda address=address: addresses(uuid) == [address])
+        assert addresses(name) == [address]
+
+    # Another machine takes a former name.
+    api.put("catalog/register", {"Node": "a", "Address": "10.0.0.5"})
+    assert api.get("catalog/node/a")["Node"]["ID"] == ""
+    assert api.get(f"catalog/node/{uuid}")["Node"]["Node"] == "c"
 
 
 def test_a_node_is_found_by_its_id_and_has_addresses_of_both_families(cluster):

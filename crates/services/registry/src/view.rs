@@ -96,6 +96,8 @@ pub struct View {
     replaced_bytes: u64,
     stamps: [SortedMap<Name, Stamp>; Section::COUNT],
     nodes: Records<Node>,
+    /// The UUID and the key of each node that has a UUID. A renamed host stays in the catalog under its old name too.
+    uuids: SortedSet<(String, Name)>,
     /// The instances of [`MEMBERS_SERVICE`], which are not stored.
     members: Vec<Arc<Stored<Instance>>>,
     /// The nodes and instances by their IP addresses.

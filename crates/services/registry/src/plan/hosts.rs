@@ -23,11 +23,19 @@ impl Registration {
         let Some(old) = view.node(&key) else {
             return (!key.is_empty() && !new.address.is_empty()).then_some(new);
         };
+        let has_agent = view.agent_check(&key).is_some();
+        let is_former = !has_agent && view.is_renamed(old);
         // Another UUID would lock the node's agent out.
-        if new.uuid.is_empty() || view.agent_check(&key).is_some() {
+        let states_uuid = !has_agent && !new.uuid.is_empty();
+        if !states_uuid {
             new.uuid.clone_from(&old.uuid);
         }
-        (!self.keeps_node && new != old.record).then_some(new)
+        let is_changed = new != old.record || (is_former && states_uuid);
+        // Any write of a former name would take the UUID back.
+        if is_former && !states_uuid {
+            new.uuid.clear();
+        }
+        (is_changed && !self.keeps_node).then_some(new)
     }
 
     /// The service of one of the checks; empty for a check of the node.
@@ -162,7 +170,7 @@ impl Draft<'_> {
     fn store_node(&mut self, node: &str, record: &Node) {
         let old = self.view.node(node);
         self.read(Section::Node, node);
-        if old.is_none_or(|old| old.record != *record) {
+        if old.is_none_or(|old| old.record != *record || self.view.is_renamed(old)) {
             self.put(Section::Node, node, record);
             self.grows |= old.is_none_or(|old| old.record.encoded_len() < record.encoded_len());
         }

@@ -195,7 +195,12 @@ impl View {
         let pairs = node.as_ref().map_or(0, |it| it.meta.len() + it.tagged_addresses.len());
         self.count_texts(Section::Node, key, 2 * pairs);
         let (address, is_gone) = (node.as_ref().and_then(|it| ip_of(&it.address)), node.is_none());
+        let uuid = node.as_ref().map(|it| it.uuid.clone()).filter(|it| !it.is_empty());
         let old = change.replace(&mut self.nodes, node);
+        if let Some(old) = &old {
+            self.uuids.remove(&(old.uuid.clone(), old.id.clone()));
+        }
+        self.uuids.extend(uuid.map(|uuid| (uuid, change.name.clone())));
         if old.is_some() && is_gone {
             batch.deletions.push((Section::GoneNode, "".into(), change.at));
         }

@@ -34,10 +34,20 @@ impl View {
         if asked.len() != UUID_BYTES || self.has_node(asked) {
             return asked;
         }
-        // A renamed host stays in the catalog under its old name too, with the same UUID.
+        self.present_name(asked).unwrap_or(asked)
+    }
+
+    /// Whether a node's UUID has gone to another name.
+    pub(crate) fn is_renamed(&self, node: &Stored<Node>) -> bool {
+        self.present_name(&node.uuid).is_some_and(|key| *key != *node.id)
+    }
+
+    /// The key of the node with this UUID that was written last. A node whose agent is dead yields to the others.
+    fn present_name(&self, uuid: &str) -> Option<&str> {
         let is_alive = |key: &str| self.agent_check(key).is_none_or(|it| !it.is_critical());
-        let named = self.nodes().filter(|it| it.uuid == asked);
-        named.max_by_key(|it| (is_alive(&it.id), it.modified.0)).map_or(asked, |it| &*it.id)
+        let keys = self.uuids.range((uuid.to_owned(), Name::default())..);
+        let named = keys.take_while(|it| it.0 == uuid).filter_map(|it| self.node(&it.1));
+        named.max_by_key(|it| (is_alive(&it.id), it.modified.0)).map(|it| &*it.id)
     }
 
     /// Whether a node exists.
