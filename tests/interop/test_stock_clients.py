@@ -5,7 +5,7 @@ import subprocess
 from contextlib import closing
 
 import pytest
-from clusters import Cluster
+from clusters import NO_ELECTIONS, Cluster
 from consul_programs import dig
 from etcd_programs import coredns_program, debian_etcdctl, jetcd_class_path
 from local_cluster import etcd_go_clients, free_base_port
@@ -82,3 +82,25 @@ def test_etcdctl(shared, program, tmp_path):
         says(line)
     says(f"lease revoke {lease}")
     assert says("del ctl/ --prefix") == "1\n"
+
+
+def test_the_watches_of_etcdctl_outlast_their_leader(cluster):
+    """They require a leader, and come to another node while it elects one."""
+    nodes = cluster.start(3, NO_ELECTIONS)
+    words = [etcd_go_clients() / "etcdctl", "--endpoints", ",".join(urls(cluster)), "watch", "signal", "--rev=1"]
+    watches = [cluster.prepare_program(f"watch-{number}", words) for number in range(9)]
+    for watch in watches:
+        watch.start()
+
+    def announce(value):
+        cluster.until("the put is done", lambda: nodes[0].command("put", "signal", value))
+        for watch in watches:
+            watch.await_output(value)
+
+    announce("at-first")
+    for death in range(5):
+        leader = next(node for node in nodes if node.metric("etcd_server_is_leader"))
+        leader.kill()
+        leader.start()
+        cluster.await_ready(leader)
+        announce(f"after-{death}")

@@ -26,24 +26,28 @@ pub(crate) struct LeaderMonitor {
     node: NodeClient,
     election_timeout: Duration,
     started: Instant,
-    is_lost: OnceLock<watch::Receiver<bool>>,
+    /// How many checks in a row have found no leader.
+    misses: OnceLock<watch::Receiver<u32>>,
 }
 
 impl LeaderMonitor {
     pub(crate) fn new(node: NodeClient, election_timeout: Duration) -> Self {
-        LeaderMonitor { node, election_timeout, started: Instant::now(), is_lost: OnceLock::new() }
+        LeaderMonitor { node, election_timeout, started: Instant::now(), misses: OnceLock::new() }
     }
 
-    /// Fails if the node has no leader. Just after its start it waits for one: etcd takes no calls until then, and its clients
-    /// give a watch up if they come back to a node that says it has none.
+    /// Fails if the node has had no leader for an election timeout.
+    ///
+    /// Clients give a watch up if they come back to a node that says it has none. etcd notices a leader's death only after that
+    /// timeout, and takes no calls before its first leader. So a node that has just started waits longer.
     pub(crate) async fn require(&self) -> Result<(), Error> {
+        let misses = self.misses();
         loop {
             let status = self.node.status().await?;
             if status.leader.is_some() {
                 return Ok(());
             }
             let is_starting = self.started.elapsed() < self.election_timeout * TIMEOUTS_OF_A_START;
-            if !is_starting || status.has_had_leader {
+            if (!is_starting || status.has_had_leader) && *misses.borrow() > CHECKS_PER_TIMEOUT {
                 return Err(Error::NoLeader);
             }
             tokio::time::sleep(self.election_timeout / CHECKS_PER_TIMEOUT).await;
@@ -52,24 +56,27 @@ impl LeaderMonitor {
 
     /// Ends once the node has had no leader for three election timeouts.
     pub(crate) fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut is_lost = self.is_lost.get_or_init(|| self.start()).clone();
+        let mut misses = self.misses().clone();
         async move {
             // The wait fails if the node has stopped. Then there is no leader either.
-            let _ = is_lost.wait_for(|is_lost| *is_lost).await;
+            let _ = misses.wait_for(|it| *it > CHECKS_PER_TIMEOUT * TIMEOUTS_WITHOUT_MAX).await;
         }
     }
 
-    fn start(&self) -> watch::Receiver<bool> {
-        let (sender, receiver) = watch::channel(false);
+    fn misses(&self) -> &watch::Receiver<u32> {
+        self.misses.get_or_init(|| self.start())
+    }
+
+    fn start(&self) -> watch::Receiver<u32> {
+        let (sender, receiver) = watch::channel(0);
         let node = self.node.clone();
         let check_every = self.election_timeout / CHECKS_PER_TIMEOUT;
         tasks::spawn("leader monitor", async move {
             // This counts checks, not time: a process that was suspended did not check.
-            let mut checks_without = 0;
+            let mut misses = 0_u32;
             while let Ok(status) = node.status().await {
-                checks_without = if status.leader.is_some() { 0 } else { checks_without + 1 };
-                let is_lost = checks_without > CHECKS_PER_TIMEOUT * TIMEOUTS_WITHOUT_MAX;
-                sender.send_if_modified(|known| std::mem::replace(known, is_lost) != is_lost);
+                misses = if status.leader.is_some() { 0 } else { misses.saturating_add(1) };
+                sender.send_if_modified(|known| std::mem::replace(known, misses) != misses);
                 tokio::select! {
                     () = sender.closed() => return,
                     () = tokio::time::sleep(check_every) => {}

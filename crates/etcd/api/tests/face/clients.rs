@@ -51,7 +51,7 @@ async fn who_requires_a_leader_is_refused_where_there_is_none() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_just_started_waits_for_its_first_leader_and_for_no_later_one() {
+async fn a_call_that_requires_a_leader_waits_for_the_first_one_and_for_an_election() {
     let node = FakeNode::default();
     let (has_none, has_had_one) = (node.has_lost_leader.clone(), node.has_had_leader.clone());
     has_none.store(true, Relaxed);
@@ -60,15 +60,16 @@ async fn a_node_that_has_just_started_waits_for_its_first_leader_and_for_no_late
         let request = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
         served.kv().await.range(requiring_a_leader(request)).await
     };
-    let elect = async {
+    let elect = async || {
         tokio::time::sleep(Duration::from_millis(100)).await;
         has_none.store(false, Relaxed);
     };
-    tokio::join!(get(), elect).0.expect("it has waited");
+    tokio::join!(get(), elect()).0.expect("it has waited for the first leader");
     has_had_one.store(true, Relaxed);
     has_none.store(true, Relaxed);
-    let refused = tokio::time::timeout(Duration::from_secs(5), get()).await;
-    assert_no_leader(&refused.expect("it does not wait").expect_err("there is none"));
+    tokio::join!(get(), elect()).0.expect("it has waited for the next leader");
+    has_none.store(true, Relaxed);
+    assert_no_leader(&get().await.expect_err("there is none"));
 }
 
 #[tokio::test]
