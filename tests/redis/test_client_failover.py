@@ -43,6 +43,9 @@ def test_a_plain_client_goes_on_when_its_node_restarts(cluster, client):
 def test_a_client_goes_on_when_its_node_dies(cluster, client, mode):
     nodes = cluster.start(3, FOUR_SHARDS)
     cluster.until("all know each other", lambda: all(len(ask(node, "SENTINEL", "SENTINELS", "mymaster")) == 2 for node in nodes))
+    # Redisson loses a node that trades all its slots between two scans, also with Valkey. A new cluster's leaders can move so.
+    cluster.settle_leaders()
+    cluster.set_balancer("on")
     write_and_read = start(cluster, client, mode, [node.redis_port + (mode == "cluster") for node in nodes])
     # The primary leads a shard, so cluster clients use it too.
     _, port = ask(nodes[0], "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
