@@ -17,17 +17,17 @@ pytestmark = pytest.mark.full
 MIB = 1 << 20
 # The garbage outweighs the topic and one more file of the log.
 DISK_MIB, RESERVE_MIB, GARBAGE_MIB = 1536, 256, 280
-# The history compresses this padding. The topic has it twice for each deleted key.
-PADDING = "x" * 8192
-KEYS_PER_MIB = 64
+# The topic has this padding twice for each deleted key. The history compresses it, except in its index, which has a key for each 4 KiB.
+PADDING = "x" * 1024
+KEYS_PER_MIB, KEYS_PER_TXN = 512, 128
 
 
 def fill_the_disk(cluster, backlog_mib, free_mib):
     """Starts a node with a full disk, on which the deletion of `old/` gives a feed this backlog. Returns the node and the topic."""
     on_a_small_disk(cluster, DISK_MIB)
     (node,) = cluster.start_kafka(1, ["--redis"])
-    for first in range(0, backlog_mib * KEYS_PER_MIB, KEYS_PER_MIB):
-        keys = (f"old/{first + it}/{PADDING}" for it in range(KEYS_PER_MIB))
+    for first in range(0, backlog_mib * KEYS_PER_MIB, KEYS_PER_TXN):
+        keys = (f"old/{first + it}/{PADDING}" for it in range(KEYS_PER_TXN))
         etcd(cluster, node, "kv/txn", success=[{"request_put": {"key": b64(key)}} for key in keys])
     for number in range(GARBAGE_MIB):
         etcd(cluster, node, "kv/put", key=b64(f"old/large-{number}"), value=b64encode(random.randbytes(MIB)).decode())
