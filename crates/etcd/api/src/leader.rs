@@ -43,12 +43,14 @@ impl LeaderMonitor {
         let misses = self.misses();
         loop {
             let status = self.node.status().await?;
-            if status.leader.is_some() {
-                return Ok(());
-            }
-            let is_starting = self.started.elapsed() < self.election_timeout * TIMEOUTS_OF_A_START;
-            if (!is_starting || status.has_had_leader) && *misses.borrow() > CHECKS_PER_TIMEOUT {
-                return Err(Error::NoLeader);
+            let is_missed = *misses.borrow() > CHECKS_PER_TIMEOUT;
+            let is_starting = !status.has_had_leader
+                && self.started.elapsed() < self.election_timeout * TIMEOUTS_OF_A_START;
+            match status.leader {
+                // Until the monitor has seen the leader too, `lost` could end the call.
+                Some(_) if !is_missed => return Ok(()),
+                None if is_missed && !is_starting => return Err(Error::NoLeader),
+                _ => {}
             }
             tokio::time::sleep(self.election_timeout / CHECKS_PER_TIMEOUT).await;
         }

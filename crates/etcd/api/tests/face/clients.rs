@@ -15,6 +15,7 @@ use quorate_core::NodeId;
 use quorate_root::error::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{Message, Role};
 use tonic::codegen::tokio_stream::StreamExt;
@@ -70,6 +71,33 @@ async fn a_call_that_requires_a_leader_waits_for_the_first_one_and_for_an_electi
     tokio::join!(get(), elect()).0.expect("it has waited for the next leader");
     has_none.store(true, Relaxed);
     assert_no_leader(&get().await.expect_err("there is none"));
+}
+
+#[tokio::test]
+async fn streams_that_have_waited_long_for_the_first_leader_stay_open() {
+    let node = FakeNode::default();
+    let has_none = node.has_lost_leader.clone();
+    has_none.store(true, Relaxed);
+    let election_timeout = Duration::from_secs(1);
+    let config = EtcdConfig { election_timeout, ..config(NodeId(1)) };
+    let served = Served::start_with(config, node.start()).await;
+    let mut streams = JoinSet::new();
+    for _ in 0..8 {
+        let mut client = LeaseClient::new(served.channel().await);
+        streams.spawn(async move {
+            let renewals = tonic::codegen::tokio_stream::pending::<LeaseKeepAliveRequest>();
+            let mut stream = client.lease_keep_alive(requiring_a_leader(renewals)).await?;
+            let silence = tokio::time::timeout(election_timeout / 2, stream.get_mut().message());
+            silence.await.unwrap_or(Ok(None))
+        });
+        // Each call looks for the leader at other moments.
+        tokio::time::sleep(election_timeout / 32).await;
+    }
+    tokio::time::sleep(election_timeout * 53 / 16).await;
+    has_none.store(false, Relaxed);
+    for outcome in streams.join_all().await {
+        outcome.expect("the stream stays open");
+    }
 }
 
 #[tokio::test]
